@@ -46,7 +46,7 @@ pub(crate) struct Failpoint {
 
 /// Failpoints that are not ordinary crash points. Each either makes some event more frequent, or crashes the member
 /// only when it handles a particular key. The test passes that key as the failpoint's argument.
-pub(crate) const KNOBS: [&str; 7] = [
+pub(crate) const KNOBS: [&str; 8] = [
     "apply_put_of_key",
     "exchange_is_unknown",
     "fold_often",
@@ -54,6 +54,7 @@ pub(crate) const KNOBS: [&str; 7] = [
     "reopen_is_due",
     "rows_are_small",
     "snapshot_as_files",
+    "values_are_small",
 ];
 
 /// Failpoints of a takeover from etcd, in order; `it/operations/takeover.rs` crashes a member at each.
@@ -70,6 +71,7 @@ const REOPEN: &str = "reopen_is_due=return";
 const PACK: &str = "pack_often=return";
 const FOLD: &str = "fold_often=return";
 const ROWS: &str = "rows_are_small=return";
+const VALUES: &str = "values_are_small=return";
 
 const fn at(name: &'static str, scenario: Scenario, passes_max: u32) -> Failpoint {
     Failpoint { name, scenario, passes_max, with: "" }
@@ -159,6 +161,13 @@ pub(crate) const FAILPOINTS: &[Failpoint] = &[
     often(ROWS, at("rows_before_sync", Scenario::Redis, 2)),
     often(ROWS, at("rows_after_sync", Scenario::Redis, 2)),
     often(ROWS, at("rows_before_removal", Scenario::Redis, 2)),
+    often(VALUES, at("values_after_create", Scenario::First, 5)),
+    often(VALUES, at("values_before_write", Scenario::First, 10)),
+    often(VALUES, at("values_before_sync", Scenario::First, 3)),
+    often(VALUES, at("values_after_table", Scenario::First, 5)),
+    often(VALUES, at("values_after_sync", Scenario::First, 3)),
+    often(VALUES, at("values_after_move", Scenario::First, 1)),
+    often(VALUES, at("values_before_removal", Scenario::First, 3)),
     // Checkpoints and compaction.
     at("checkpoint_before", Scenario::First, 3),
     at("checkpoint_after", Scenario::First, 3),

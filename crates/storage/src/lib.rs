@@ -34,6 +34,10 @@ use bytes::Bytes;
 /// - No other keys may sort between the first prefix and the last prefix.
 pub const APPEND_ONLY_PREFIXES: [u8; 3] = [b'd', b'k', b'l'];
 
+/// The first byte of the keys of long values. Such a value is cheap to read or remove by itself, and is not read when
+/// the store is opened. A key consists of the prefix and 12 bytes; no other key may begin with the prefix.
+pub const VALUE_PREFIX: u8 = b'v';
+
 /// Writes that become visible and durable together.
 #[derive(Debug, Default, Clone)]
 pub struct Batch {
@@ -85,10 +89,15 @@ impl StorageError {
 /// that order, usually by committing from one thread.
 ///
 /// After the first error every later call fails as well, and the member must stop. The exception is damage to
-/// append-only pairs, which fails only the reads of the damaged data; see [`Backend::is_damaged`].
+/// append-only pairs and to long values, which fails only the reads of the damaged data; see [`Backend::is_damaged`].
 pub trait Backend: Send + Sync + 'static {
     /// The value of `key` after every commit so far.
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StorageError>;
+
+    /// Whether `key` has a value. For a key with [`VALUE_PREFIX`], this never reads from the disk.
+    fn contains(&self, key: &[u8]) -> Result<bool, StorageError> {
+        Ok(self.get(key)?.is_some())
+    }
 
     /// Calls `visit` for each pair with `start <= key < end`, in key order, until it breaks.
     ///
@@ -151,7 +160,8 @@ pub trait Backend: Send + Sync + 'static {
     /// which happens whenever many records have changed. Free space within files does not count.
     fn size_bytes(&self) -> u64;
 
-    /// Returns the space of removed data to the file system, after which [`Backend::size_bytes`] is exact.
+    /// Returns the space of removed data to the file system, after which [`Backend::size_bytes`] is exact. If many
+    /// long values have to be moved for that, the work continues in the background.
     ///
     /// This may take seconds; call it where blocking is allowed.
     fn reclaim(&self) -> Result<(), StorageError> {
@@ -171,6 +181,10 @@ pub trait Backend: Send + Sync + 'static {
 impl Backend for Box<dyn Backend> {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
         (**self).get(key)
+    }
+
+    fn contains(&self, key: &[u8]) -> Result<bool, StorageError> {
+        (**self).contains(key)
     }
 
     fn scan(

@@ -5,14 +5,14 @@ use std::sync::Arc;
 
 use super::memory::Memory;
 use super::sled::{SledBackend, SledOptions};
-use super::{APPEND_ONLY_PREFIXES, Backend, Batch};
+use super::{APPEND_ONLY_PREFIXES, Backend, Batch, VALUE_PREFIX};
 
 /// All pairs of the store.
 pub(super) fn all(store: &dyn Backend) -> Vec<(Vec<u8>, Vec<u8>)> {
     pairs(store, b"", b"\xff\xff")
 }
 
-fn pairs(store: &dyn Backend, start: &[u8], end: &[u8]) -> Vec<(Vec<u8>, Vec<u8>)> {
+pub(super) fn pairs(store: &dyn Backend, start: &[u8], end: &[u8]) -> Vec<(Vec<u8>, Vec<u8>)> {
     let mut pairs = Vec::new();
     let mut visit = |key: &[u8], value: &[u8]| {
         pairs.push((key.to_vec(), value.to_vec()));
@@ -144,6 +144,11 @@ fn append_only_pairs_do_not_count_towards_the_size() {
 pub(super) fn append_only_key(number: u64) -> Vec<u8> {
     let prefix = APPEND_ONLY_PREFIXES[number as usize % APPEND_ONLY_PREFIXES.len()];
     [&[prefix][..], &number.to_be_bytes(), &[0; 4]].concat()
+}
+
+/// The key of a long value.
+pub(super) fn value_key(number: u64) -> Vec<u8> {
+    [&[VALUE_PREFIX][..], &number.to_be_bytes(), &[0; 4]].concat()
 }
 
 #[test]

@@ -240,6 +240,11 @@ fn record(number: u64) -> (Vec<u8>, Vec<u8>) {
     ([b"r", &number.to_be_bytes()[..]].concat(), value)
 }
 
+/// The key and the long value that belong to the record `number`.
+fn long_value(number: u64) -> (Vec<u8>, Vec<u8>) {
+    ([b"v", &number.to_be_bytes()[..], &[0; 4]].concat(), record(number).1)
+}
+
 /// Whether the record `number` is kept forever. The records in between are removed, so that the storage's leaf nodes
 /// become sparse.
 fn is_lasting(number: u64) -> bool {
@@ -251,14 +256,16 @@ fn count_commits(store: &SledBackend) -> u64 {
     let count = store.get(b"count").unwrap();
     let count = count.map_or(0, |value| u64::from_be_bytes(value[..].try_into().unwrap()));
     let is_there = |number: &u64| *number + LIVE > count || is_lasting(*number);
-    let mut expected = (1..=count).filter(is_there).map(record);
-    let mut visit = |key: &[u8], value: &[u8]| {
-        let (expected_key, expected_value) = expected.next().expect("a record too many");
-        assert!(key == expected_key && value == expected_value, "a wrong record of {count}");
-        ControlFlow::Continue(())
-    };
-    store.scan(b"r", b"s", &mut visit).unwrap();
-    assert_eq!(expected.next(), None, "records of {count} are missing");
+    for (prefix, pair) in [(b'r', record as fn(u64) -> _), (b'v', long_value)] {
+        let mut expected = (1..=count).filter(is_there).map(pair);
+        let mut visit = |key: &[u8], value: &[u8]| {
+            let (expected_key, expected_value) = expected.next().expect("a record too many");
+            assert!(key == expected_key && value == expected_value, "a wrong record of {count}");
+            ControlFlow::Continue(())
+        };
+        store.scan(&[prefix], &[prefix + 1], &mut visit).unwrap();
+        assert_eq!(expected.next(), None, "records of {count} are missing");
+    }
     count
 }
 
@@ -271,6 +278,7 @@ fn a_small_store() {
     let eager = SledOptions {
         flush_writes_max: 500,
         reopen_bytes: 200_000,
+        segment_bytes: 20_000,
         // Punches holes after every flush.
         low_space_bytes: u64::MAX,
         ..SledOptions::default()
@@ -285,10 +293,12 @@ fn a_small_store() {
         for _ in 0..400 {
             count += 1;
             let mut batch = Batch::default();
-            let (key, value) = record(count);
-            batch.put(key, value);
-            if count > LIVE && !is_lasting(count - LIVE) {
-                batch.remove(record(count - LIVE).0);
+            for pair in [record, long_value] {
+                let (key, value) = pair(count);
+                batch.put(key, value);
+                if count > LIVE && !is_lasting(count - LIVE) {
+                    batch.remove(pair(count - LIVE).0);
+                }
             }
             batch.put("count", count.to_be_bytes().to_vec());
             store.commit(batch).unwrap();

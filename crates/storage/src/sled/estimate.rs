@@ -18,6 +18,7 @@ use super::queue::Commit;
 use super::segments::{self, TOMBSTONE_BYTES};
 use super::slots::{Slot, SlotMap};
 use super::usage::disk_bytes;
+use super::values::{VALUE_OVERHEAD_BYTES, is_value_key};
 
 /// The bytes that even the smallest flush may write: the leaf with the sequence number, a frame of metadata, and the
 /// manifest.
@@ -35,8 +36,8 @@ pub(super) struct Estimate {
     /// The bytes that the flush writes even if there are no commits.
     fixed_bytes: u64,
     leaf_bytes: u64,
-    /// The space for append-only pairs. These pairs are written when their commit is applied, not by the flush.
-    segment_bytes: u64,
+    /// The space for append-only pairs and long values. They are written when their commit is applied, not by the flush.
+    appended_bytes: u64,
 }
 
 impl Estimate {
@@ -59,12 +60,12 @@ impl Estimate {
 
     /// The part of the estimate that commits have caused.
     pub(super) fn commit_bytes(&self) -> u64 {
-        self.leaf_bytes + self.segment_bytes
+        self.leaf_bytes + self.appended_bytes
     }
 
-    /// Records that the append-only pairs have been written.
+    /// Records that the append-only pairs and the long values have been written.
     pub(super) fn mark_applied(&mut self) {
-        self.segment_bytes = 0;
+        self.appended_bytes = 0;
     }
 
     /// Returns this estimate plus the space to rewrite `bytes` bytes of leaves.
@@ -117,7 +118,12 @@ impl Estimate {
     fn add<'v>(&mut self, key: &[u8], value: Option<&'v Bytes>) -> Option<&'v Bytes> {
         if segments::is_append_only(key) {
             let bytes = value.map(|value| (value.len() + PAIR_OVERHEAD_BYTES + 1) as u64);
-            self.segment_bytes += bytes.unwrap_or(TOMBSTONE_BYTES);
+            self.appended_bytes += bytes.unwrap_or(TOMBSTONE_BYTES);
+            return None;
+        }
+        if is_value_key(key) {
+            self.appended_bytes +=
+                value.map_or(0, |value| value.len() + VALUE_OVERHEAD_BYTES) as u64;
             return None;
         }
         if let Some((slot, bytes)) = self.slots.as_ref().and_then(|slots| slots.slot_of(key))

@@ -1,7 +1,7 @@
 //! Copies the files of a running store as they were after a particular commit. No leaf is decompressed.
 //!
 //! The writer flushes after that commit and captures an [`Image`]. The image consists of sled's metadata, the list of
-//! used slots (the places in sled's files that hold leaves), and the lengths of the segment files. The writer then
+//! used slots (the places in sled's files that hold leaves), and the lengths of all other files. The writer then
 //! continues with later commits while the image is read block by block.
 //!
 //! **Invariant:** a slot does not change before the export has read it.
@@ -10,7 +10,8 @@
 //!   before it punches holes.
 //! - sled flushes an unknown number of times when it is closed. So closing or reopening sled aborts all exports.
 //!
-//! Segments are only appended to, and a deleted segment stays readable through its open file handle.
+//! Segments and value files are only appended to, and stay readable through their open handles after they were deleted.
+//! They are read last, so a large store depends on sled's files only at the start of its export.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::fs::{self, File};
@@ -20,36 +21,24 @@ use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak, mpsc};
 
-use bytes::Bytes;
 use parking_lot::Mutex;
 
+use super::block::{BLOCK_BYTES, FileBlock};
 use super::layout::{DATABASE, MANIFEST, METADATA, SEGMENTS, SETTINGS, SLABS_DIR};
 use super::manifest::{self, Manifest};
 use super::segments::Segments;
 use super::slots::{Slot, SlotMap};
+use super::values::{KeptFiles, ValueExport};
 use crate::StorageError;
-
-/// The maximum size of a block, unless a single slot is larger.
-const BLOCK_BYTES: u64 = 512 * 1024;
 
 /// An export fails if its in-memory copies of freed slots would exceed this size.
 const PRESERVED_BYTES_MAX: u64 = 32 << 20;
-
-/// A part of one of the store's files. Bytes of a file that no block covers are unused.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct FileBlock {
-    /// The path of the file within the store's directory.
-    pub name: String,
-    /// The position of `data` in the file.
-    pub offset: u64,
-    /// The bytes of the block. Empty only if the whole file is empty.
-    pub data: Bytes,
-}
 
 /// Reads the files of a store in blocks, from which a [`FileImport`](super::FileImport) builds an identical store.
 pub struct FileExport {
     captured: mpsc::Receiver<io::Result<SharedImage>>,
     image: Option<SharedImage>,
+    kept: KeptFiles,
 }
 
 /// Asks the writer thread to capture an image. The writer sends the image to the waiting [`FileExport`] through this
@@ -62,7 +51,13 @@ type SharedImage = Arc<Mutex<Result<Image, String>>>;
 impl FileExport {
     pub(super) fn new() -> (FileExport, ExportRequest) {
         let (request, captured) = mpsc::channel();
-        (FileExport { captured, image: None }, ExportRequest(request))
+        (FileExport { captured, image: None, kept: KeptFiles::new() }, ExportRequest(request))
+    }
+
+    /// Leaves out what the receiver has `kept` from an interrupted import.
+    #[must_use]
+    pub fn resuming(self, kept: KeptFiles) -> FileExport {
+        FileExport { kept, ..self }
     }
 
     /// The next block; `None` at the end. The first call waits for a flush.
@@ -83,7 +78,7 @@ impl FileExport {
         };
         // Hold the lock during the read, so that the writer cannot reuse the slots in the meantime.
         match &mut *image.lock() {
-            Ok(image) => image.next_block(),
+            Ok(image) => image.next_block(&self.kept),
             Err(reason) => Err(io::Error::other(reason.clone())),
         }
     }
@@ -94,16 +89,9 @@ impl FileExport {
 pub(super) struct Exports(Vec<Weak<Mutex<Result<Image, String>>>>);
 
 impl Exports {
-    /// Starts an export of the store in `dir`. The store must have been flushed after commit `seq`, and not changed
-    /// since.
-    pub(super) fn start(
-        &mut self,
-        request: ExportRequest,
-        dir: &Path,
-        seq: u64,
-        segments: &Segments,
-    ) {
-        let image = Image::capture(dir, seq, segments).map(|image| Arc::new(Mutex::new(Ok(image))));
+    /// Starts an export of `image`. The store must not have changed since the image was captured.
+    pub(super) fn start(&mut self, request: ExportRequest, image: io::Result<Image>) {
+        let image = image.map(|image| Arc::new(Mutex::new(Ok(image))));
         self.0.extend(image.iter().map(Arc::downgrade));
         // Ignore the error: the export may have been dropped in the meantime.
         request.0.send(image).ok();
@@ -141,7 +129,10 @@ impl Exports {
     /// Makes all exports that still need sled's files fail with `reason`.
     pub(super) fn abort(&mut self, reason: &str) {
         for image in self.0.drain(..).filter_map(|image| image.upgrade()) {
-            *image.lock() = Err(reason.to_owned());
+            let mut image = image.lock();
+            if image.as_ref().is_ok_and(|image| !image.unread_slots.is_empty()) {
+                *image = Err(reason.to_owned());
+            }
         }
     }
 }
@@ -156,6 +147,7 @@ pub(super) struct Image {
     slabs: Vec<(PathBuf, u64)>,
     unread_slots: BTreeSet<Slot>,
     segments: Vec<UnreadSegment>,
+    values: ValueExport,
 }
 
 struct UnreadSegment {
@@ -165,16 +157,18 @@ struct UnreadSegment {
 }
 
 impl Image {
-    fn capture(dir: &Path, seq: u64, segments: &Segments) -> io::Result<Image> {
+    /// Captures the store in `dir`. It must have been flushed after commit `seq`, and not changed since.
+    pub(super) fn capture(
+        dir: &Path,
+        seq: u64,
+        segments: &Segments,
+        values: ValueExport,
+    ) -> io::Result<Image> {
         let database_dir = dir.join(DATABASE);
         let (listed, contents) = manifest::read_metadata_files(&database_dir)?;
         let mut metadata = VecDeque::new();
         let mut add = |name: String, content: Vec<u8>| {
-            let content = Bytes::from(content);
-            for offset in (0..content.len().max(1)).step_by(BLOCK_BYTES as usize) {
-                let data = content.slice(offset..content.len().min(offset + BLOCK_BYTES as usize));
-                metadata.push_back(FileBlock { name: name.clone(), offset: offset as u64, data });
-            }
+            metadata.extend(FileBlock::split(name, 0, content.into()));
         };
         for (name, content) in contents {
             add(format!("{DATABASE}/{METADATA}/{name}"), content);
@@ -189,11 +183,11 @@ impl Image {
             range: 0..bytes,
         });
         let segments = segments.collect();
-        Ok(Image { metadata, preserved: VecDeque::new(), slabs, unread_slots, segments })
+        Ok(Image { metadata, preserved: VecDeque::new(), slabs, unread_slots, segments, values })
     }
 
     /// Returns the next block. Blocks that are held in memory come first, so that their memory is freed early.
-    fn next_block(&mut self) -> io::Result<Option<FileBlock>> {
+    fn next_block(&mut self, kept: &KeptFiles) -> io::Result<Option<FileBlock>> {
         if let Some(block) = self.preserved.pop_front().or_else(|| self.metadata.pop_front()) {
             return Ok(Some(block));
         }
@@ -206,7 +200,7 @@ impl Image {
             return self.read_slots(slab, first..end).map(Some);
         }
         let Some(UnreadSegment { name, file, range }) = self.segments.last_mut() else {
-            return Ok(None);
+            return self.values.next_block(kept);
         };
         let end = range.end.min(range.start + BLOCK_BYTES);
         let block = read_block(name.clone(), file, range.start..end)?;

@@ -7,9 +7,10 @@ use std::io;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
-use super::export::FileBlock;
-use super::layout::{DATABASE, MANIFEST, METADATA, SEGMENTS, SLABS_DIR};
+use super::block::FileBlock;
+use super::layout::{DATABASE, MANIFEST, METADATA, SEGMENTS, SLABS_DIR, VALUES};
 use super::manifest::invalid_data;
+use super::values::ValueImport;
 use super::{SledBackend, SledOptions};
 use crate::StorageError;
 
@@ -22,6 +23,7 @@ pub struct FileImport {
     options: SledOptions,
     /// The files by name. They stay open, so that no write-back error is missed.
     files: BTreeMap<String, ImportedFile>,
+    values: ValueImport,
     unsynced_bytes: usize,
 }
 
@@ -33,12 +35,25 @@ struct ImportedFile {
 impl FileImport {
     /// Starts a store in the empty directory `dir`.
     ///
+    /// Value files are collected in `partial_dir`, which must be on the same file system. They stay there if the import
+    /// is dropped; see [`kept_files`](super::kept_files). That directory, too, has to be deleted after a crash.
+    ///
     /// # Errors
     /// If the disk fails.
-    pub fn new(dir: &Path, options: SledOptions) -> Result<FileImport, StorageError> {
+    pub fn new(
+        dir: &Path,
+        partial_dir: &Path,
+        options: SledOptions,
+    ) -> Result<FileImport, StorageError> {
         let created = subdirectories().iter().try_for_each(|name| fs::create_dir(dir.join(name)));
         created.map_err(|error| failed(dir, error))?;
-        Ok(FileImport { dir: dir.to_owned(), options, files: BTreeMap::new(), unsynced_bytes: 0 })
+        Ok(FileImport {
+            dir: dir.to_owned(),
+            options,
+            files: BTreeMap::new(),
+            values: ValueImport::new(partial_dir),
+            unsynced_bytes: 0,
+        })
     }
 
     /// Writes a block.
@@ -50,16 +65,21 @@ impl FileImport {
     }
 
     fn write_block(&mut self, FileBlock { name, offset, data }: FileBlock) -> io::Result<()> {
-        let imported = match self.files.entry(name) {
-            Entry::Occupied(entry) => entry.into_mut(),
-            Entry::Vacant(entry) => {
-                check_name(entry.key())?;
-                let file = File::create_new(self.dir.join(entry.key()))?;
-                entry.insert(ImportedFile { file, is_synced: false })
+        check_name(&name)?;
+        match name.split_once('/') {
+            Some((VALUES, name)) => self.values.write(name, offset, &data)?,
+            _ => {
+                let imported = match self.files.entry(name) {
+                    Entry::Occupied(entry) => entry.into_mut(),
+                    Entry::Vacant(entry) => {
+                        let file = File::create_new(self.dir.join(entry.key()))?;
+                        entry.insert(ImportedFile { file, is_synced: false })
+                    }
+                };
+                imported.is_synced = false;
+                imported.file.write_all_at(&data, offset)?;
             }
-        };
-        imported.is_synced = false;
-        imported.file.write_all_at(&data, offset)?;
+        }
         self.unsynced_bytes += data.len();
         if self.unsynced_bytes >= SYNC_EVERY_BYTES { self.sync_files() } else { Ok(()) }
     }
@@ -70,7 +90,7 @@ impl FileImport {
             imported.is_synced = true;
         }
         self.unsynced_bytes = 0;
-        Ok(())
+        self.values.sync()
     }
 
     /// Makes the store durable and opens it. The store's files stay in the page cache.
@@ -79,8 +99,10 @@ impl FileImport {
     /// If the disk fails, or if files are missing.
     pub fn finish(mut self) -> Result<SledBackend, StorageError> {
         self.make_durable().map_err(|error| failed(&self.dir, error))?;
-        let FileImport { dir, options, files, .. } = self;
+        let FileImport { dir, options, files, values, .. } = self;
         drop(files);
+        // Opening the store syncs its directory.
+        values.finish(&dir).map_err(|error| failed(&dir, error))?;
         SledBackend::open_synced(&dir, options)
     }
 
@@ -106,6 +128,7 @@ fn check_name(name: &str) -> io::Result<()> {
         !file.is_empty() && file.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
     };
     let is_valid = match name.rsplit_once('/') {
+        Some((VALUES, file)) => is_plain(file),
         Some((dir, file)) => subdirectories().iter().any(|known| known == dir) && is_plain(file),
         None => name == MANIFEST,
     };

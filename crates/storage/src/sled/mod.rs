@@ -16,6 +16,7 @@
 //!   database after writing [`SledOptions::reopen_bytes`] (`handles`).
 //! - *Dense leaves.* sled never merges sparse leaves; `pack` does.
 //! - *Cheap short-lived pairs.* Pairs with append-only keys are stored in separate files (`segments`).
+//! - *Cheap long values.* They are stored in files of their own, and read one by one (`values`).
 //! - *A size that excludes free space.* sled's files are larger than the data. So `usage` counts only the slots
 //!   (fixed-size places in these files) that hold a leaf.
 //! - *Freeing space on a full disk.* sled only truncates files; `slots` punches holes to free the space within them.
@@ -28,6 +29,7 @@
 //! **Invariant:** when the store is opened, it contains every commit up to some sequence number. That number is at
 //! least as high as the sequence number in the manifest.
 
+mod block;
 mod database;
 mod error;
 mod estimate;
@@ -43,12 +45,15 @@ mod queue;
 mod segments;
 mod slots;
 mod usage;
+mod values;
 mod writer;
 
 #[cfg(test)]
 mod space_tests;
 #[cfg(test)]
 mod tests;
+#[cfg(test)]
+mod value_tests;
 
 use std::iter::Peekable;
 use std::ops::ControlFlow;
@@ -65,18 +70,21 @@ use quorate_space::{Claim, Volume};
 use self::database::{Database, SEQ_KEY};
 use self::error::storage_error;
 use self::handles::{HandlePool, close_database, open_database};
-use self::layout::{DATABASE, SEGMENTS};
+use self::layout::{DATABASE, SEGMENTS, VALUES};
 use self::manifest::Manifest;
 use self::queue::{Queue, SPACE_POLL};
 use self::segments::{SegmentWriter, Segments, Visit};
 use self::slots::SlotMap;
 use self::usage::Usage;
+use self::values::{Scrubber, ValueWriter, Values, is_value_key};
 use self::writer::{Recovered, Shared, Writer};
 use crate::{Backend, Batch, StorageError};
 
-pub use self::export::{FileBlock, FileExport};
+pub use self::block::FileBlock;
+pub use self::export::FileExport;
 pub use self::import::FileImport;
 pub use self::options::SledOptions;
+pub use self::values::{KeptFiles, kept_files};
 
 /// A scan copies about this many bytes of pairs, then visits them without a lock.
 const SCAN_CHUNK_BYTES: usize = 256 * 1024;
@@ -96,6 +104,8 @@ const SCAN_TOUCH_EVERY: usize = 16;
 pub struct SledBackend {
     shared: Arc<Shared>,
     segments: Arc<Segments>,
+    values: Arc<Values>,
+    _scrubber: Scrubber,
     writer: Option<JoinHandle<()>>,
     dir: PathBuf,
 }
@@ -130,15 +140,17 @@ impl SledBackend {
         let database = open_database(&database_dir, &options)?;
         fail::fail_point!("open_after_database");
         let recover = || {
-            // Check the sequence number before calling `SegmentWriter::open`, which truncates the segments to the
-            // lengths in the catalog. With an outdated catalog, it would cut off valid data.
+            // Check the sequence number before opening the segments and the value files, which truncates them to the
+            // lengths in their catalogs. With an outdated catalog, that would cut off valid data.
             let seq = check_seq(stored_seq(&database)?, manifest.as_ref())?;
             let segment_writer =
                 SegmentWriter::open(dir.join(SEGMENTS), options.segment_bytes, &database)?;
+            let value_writer =
+                ValueWriter::open(dir.join(VALUES), options.segment_bytes, &database)?;
             write_manifest(dir, &database_dir, seq)?;
-            Ok((segment_writer, seq))
+            Ok((segment_writer, value_writer, seq))
         };
-        let (segment_writer, seq) = match recover() {
+        let (segment_writer, value_writer, seq) = match recover() {
             Ok(opened) => opened,
             Err(error) => {
                 // Report the original error and ignore a failure of the close, which adds no information.
@@ -150,6 +162,8 @@ impl SledBackend {
 
         let usage = Usage::measure(&database_dir).map_err(failed)?;
         let segments = segment_writer.segments();
+        let values = value_writer.values();
+        let scrubber = Scrubber::start(Arc::clone(&values), options.scrub_delay).map_err(failed)?;
         let shared = Arc::new(Shared {
             queue: Queue::new(seq, Arc::clone(&volume)),
             volume,
@@ -158,15 +172,23 @@ impl SledBackend {
             segment_bytes: AtomicU64::new(segments.bytes()),
             unflushed_bytes: AtomicU64::new(0),
         });
-        let recovered = Recovered { database, segments: segment_writer, seq, usage };
+        let recovered =
+            Recovered { database, segments: segment_writer, values: value_writer, seq, usage };
         let writer = Writer::new(shared.clone(), recovered, dir, options);
         let thread = thread::Builder::new().name("storage-writer".to_owned());
         let writer = thread.spawn(move || writer.run()).map_err(failed)?;
-        Ok(SledBackend { shared, segments, writer: Some(writer), dir: dir.to_owned() })
+        Ok(SledBackend {
+            shared,
+            segments,
+            values,
+            _scrubber: scrubber,
+            writer: Some(writer),
+            dir: dir.to_owned(),
+        })
     }
 
     fn failed(&self, error: io::Error) -> StorageError {
-        let error = storage_error(format!("read the state in {}", self.dir.display()), error);
+        let error = self.read_failed(error);
         if !self.shared.queue.has_failed() {
             segments::log_damage(&error);
         }
@@ -214,8 +236,30 @@ impl SledBackend {
         self.shared.queue.wait_applied()?;
         self.segments.scan(start, end, visit).map_err(|error| {
             self.segments.report_damage(&error);
-            storage_error(format!("read the state in {}", self.dir.display()), error)
+            self.read_failed(error)
         })
+    }
+
+    /// Visits the long values.
+    fn scan_values(
+        &self,
+        start: &[u8],
+        end: &[u8],
+        visit: &mut Visit<'_>,
+    ) -> Result<ControlFlow<()>, StorageError> {
+        if start >= end {
+            return Ok(ControlFlow::Continue(()));
+        }
+        // Read the overlay first, as in `scan_sled`.
+        let pending = self.shared.queue.overlay().read().range(start, end);
+        let mut merge = Merge { pending: pending.into_iter().peekable(), visit };
+        let flow = self.values.scan(start, end, &mut |key, value| merge.merge_pair(key, value));
+        let flow = flow.map_err(|error| self.read_failed(error))?;
+        Ok(if flow.is_break() { flow } else { merge.finish() })
+    }
+
+    fn read_failed(&self, error: io::Error) -> StorageError {
+        storage_error(format!("read the state in {}", self.dir.display()), error)
     }
 
     /// Reads pairs from sled, starting at `start`, until the chunk is full.
@@ -288,7 +332,7 @@ struct Chunk {
 /// A write that is not in sled yet; `None` removes the key.
 type PendingWrite = (Bytes, Option<Bytes>);
 
-/// Merges pairs from sled with pending writes.
+/// Merges stored pairs with pending writes.
 struct Merge<'v> {
     pending: Peekable<vec::IntoIter<PendingWrite>>,
     visit: &'v mut Visit<'v>,
@@ -296,23 +340,24 @@ struct Merge<'v> {
 
 impl Merge<'_> {
     fn merge_chunk(&mut self, chunk: &Chunk) -> ControlFlow<()> {
-        for (key, value) in &chunk.pairs {
-            while let Some((ahead, written)) = self.pending.next_if(|(ahead, _)| **ahead < **key) {
-                if let Some(value) = written {
-                    (self.visit)(&ahead, &value)?;
-                }
-            }
-            match self.pending.next_if(|(ahead, _)| **ahead == **key) {
-                Some((_, Some(written))) => (self.visit)(key, &written)?,
-                Some((_, None)) => {}
-                None if key.first() == SEQ_KEY.first() => {}
-                None => (self.visit)(key, value)?,
-            }
-        }
-        ControlFlow::Continue(())
+        chunk.pairs.iter().try_for_each(|(key, value)| self.merge_pair(key, value))
     }
 
-    /// Visits the pending writes after the last pair of sled.
+    fn merge_pair(&mut self, key: &[u8], value: &[u8]) -> ControlFlow<()> {
+        while let Some((ahead, written)) = self.pending.next_if(|(ahead, _)| **ahead < *key) {
+            if let Some(value) = written {
+                (self.visit)(&ahead, &value)?;
+            }
+        }
+        match self.pending.next_if(|(ahead, _)| **ahead == *key) {
+            Some((_, Some(written))) => (self.visit)(key, &written),
+            Some((_, None)) => ControlFlow::Continue(()),
+            None if key.first() == SEQ_KEY.first() => ControlFlow::Continue(()),
+            None => (self.visit)(key, value),
+        }
+    }
+
+    /// Visits the pending writes after the last stored pair.
     fn finish(&mut self) -> ControlFlow<()> {
         for (key, written) in self.pending.by_ref() {
             if let Some(value) = written {
@@ -337,9 +382,21 @@ impl Backend for SledBackend {
         if let Some(pending) = self.shared.queue.overlay().read().get(key) {
             return Ok(pending);
         }
+        if is_value_key(key) {
+            return self.values.get(key).map_err(|error| self.read_failed(error));
+        }
         let read = self.shared.handles.with(|database| database.get(key));
         let value = read.map_err(|error| self.failed(error))?;
         Ok(value.map(|value| Bytes::copy_from_slice(&value)))
+    }
+
+    fn contains(&self, key: &[u8]) -> Result<bool, StorageError> {
+        if !is_value_key(key) {
+            return Ok(self.get(key)?.is_some());
+        }
+        self.shared.queue.check()?;
+        let pending = self.shared.queue.overlay().read().get(key);
+        Ok(pending.map_or_else(|| self.values.contains(key), |value| value.is_some()))
     }
 
     fn scan(
@@ -349,15 +406,16 @@ impl Backend for SledBackend {
         visit: &mut dyn FnMut(&[u8], &[u8]) -> ControlFlow<()>,
     ) -> Result<(), StorageError> {
         self.shared.queue.check()?;
-        // Scan in three parts: sled's keys before the append-only keys, the append-only keys, and sled's keys after
-        // them.
+        // sled has the keys before, between and after the append-only keys and those of long values.
         if self.scan_sled(start, end.min(segments::FIRST), visit)?.is_break()
             || self.scan_segments(start, end, visit)?.is_break()
+            || self.scan_sled(start.max(segments::END), end.min(values::FIRST), visit)?.is_break()
+            || self.scan_values(start.max(values::FIRST), end.min(values::END), visit)?.is_break()
         {
             return Ok(());
         }
         // This was the last part, so it does not matter whether `visit` ended it.
-        match self.scan_sled(start.max(segments::END), end, visit)? {
+        match self.scan_sled(start.max(values::END), end, visit)? {
             ControlFlow::Continue(()) | ControlFlow::Break(()) => Ok(()),
         }
     }
@@ -383,7 +441,7 @@ impl Backend for SledBackend {
     }
 
     fn is_damaged(&self) -> bool {
-        self.segments.is_damaged() || self.shared.queue.has_failed()
+        self.segments.is_damaged() || self.values.is_damaged() || self.shared.queue.has_failed()
     }
 
     fn on_drain(&self, below_bytes: usize, wake: Box<dyn Fn() + Send + Sync>) {
@@ -393,7 +451,7 @@ impl Backend for SledBackend {
     fn size_bytes(&self) -> u64 {
         let Shared { queue, size_bytes, unflushed_bytes, .. } = &*self.shared;
         let coming = queue.database_bytes() as u64 + unflushed_bytes.load(Ordering::Relaxed);
-        size_bytes.load(Ordering::Relaxed) + coming
+        size_bytes.load(Ordering::Relaxed) + self.values.live_bytes() + coming
     }
 
     fn reclaim(&self) -> Result<(), StorageError> {

@@ -20,8 +20,11 @@ pub struct SledOptions {
     /// Reopen sled after this many bytes were written, because sled keeps written data in memory until it is reopened.
     /// The limit is up to three times as high if a slow disk makes reopening slow.
     pub reopen_bytes: usize,
-    /// Start a new segment of append-only pairs when the current one has reached this size.
+    /// Start a new segment of append-only pairs, or a new value file, when the current one has reached this size. A large
+    /// store has larger files.
     pub segment_bytes: u64,
+    /// Start to verify the value files this long after the store was opened.
+    pub scrub_delay: Duration,
     /// While the free disk space is below this threshold, the writer looks up which leaves a flush will rewrite, to
     /// estimate the space that it needs. After each flush, it also returns the unused space within files to the file
     /// system.
@@ -39,6 +42,7 @@ impl Default for SledOptions {
             flush_bytes_max: 8 << 20,
             reopen_bytes: 16 << 20,
             segment_bytes: 4 << 20,
+            scrub_delay: Duration::from_secs(600),
             low_space_bytes: 1 << 30,
             volume: None,
         }

@@ -61,7 +61,7 @@ pub(super) struct Commit {
 pub(super) struct BatchSize {
     /// The bytes that count towards the backlog; 0 for background work.
     bytes: usize,
-    /// The size of the writes that sled will store, which excludes append-only pairs.
+    /// The size of the writes that count towards the store's size, which excludes append-only pairs.
     database_bytes: usize,
     /// The size of the puts, which excludes removals.
     put_bytes: usize,
@@ -103,7 +103,7 @@ impl Sum for BatchSize {
 pub(super) enum Work {
     /// Apply these commits to sled.
     Apply(Vec<Commit>),
-    /// Merge segments, since there is nothing else to do.
+    /// Merge segments or rewrite value files, since there is nothing else to do.
     Merge,
     /// Flush, because a checkpoint is waiting or the flush interval has elapsed.
     Flush,
@@ -250,7 +250,7 @@ impl Queue {
         std::mem::take(&mut state.commits)
     }
 
-    /// The part of the backlog that sled will store.
+    /// The part of the backlog that counts towards the store's size.
     pub(super) fn database_bytes(&self) -> usize {
         self.database_bytes.load(Ordering::Relaxed)
     }
@@ -357,7 +357,7 @@ impl Queue {
     /// For the writer: blocks until there is something to do.
     ///
     /// `flush_at` is the deadline for the next flush, or `None` if there is nothing to flush. `can_merge` means that
-    /// the writer may have segments to merge while it is otherwise idle.
+    /// the writer may have files to merge while it is otherwise idle.
     pub(super) fn next(&self, flush_at: Option<Instant>, can_merge: bool) -> Work {
         let mut state = self.state.lock();
         loop {

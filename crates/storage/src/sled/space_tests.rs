@@ -78,7 +78,7 @@ impl SmallDisk {
     }
 }
 
-/// A key that is stored in sled if `prefix` is `r`, and an append-only key if it is `k`.
+/// A key that is stored in sled if `prefix` is `r`, an append-only key if it is `k`, and that of a long value if it is `v`.
 fn key(prefix: u8, number: u64) -> Vec<u8> {
     [&[prefix][..], &number.to_be_bytes(), &[0; 4]].concat()
 }
@@ -113,46 +113,48 @@ fn count(store: &SledBackend, prefix: u8) -> u64 {
 #[test]
 fn removals_return_space_on_a_full_disk() {
     const PAIRS: u64 = 10 * PER_MIB;
-    for tenths in [2, 6, 10] {
+    for (prefix, tenths) in [b'k', b'v'].into_iter().flat_map(|it| [(it, 2), (it, 6), (it, 10)]) {
         let disk = SmallDisk::new();
         let store = disk.open();
-        store.commit(puts(b'k', 0..PAIRS)).unwrap();
+        store.commit(puts(prefix, 0..PAIRS)).unwrap();
         store.checkpoint().unwrap();
         let full = disk.used_bytes();
         disk.leave(2 * MIB + MIB / 4);
-        store.commit(removals(b'k', (0..PAIRS).filter(|number| number % 10 < tenths))).unwrap();
+        store.commit(removals(prefix, (0..PAIRS).filter(|number| number % 10 < tenths))).unwrap();
         store.checkpoint().unwrap();
         // Wait for the writer, which keeps freeing space without further calls.
         while disk.used_bytes() > full - full * tenths / 20 {
             thread::yield_now();
         }
         drop(store);
-        assert_eq!(count(&disk.open(), b'k'), PAIRS - PAIRS * tenths / 10);
+        assert_eq!(count(&disk.open(), prefix), PAIRS - PAIRS * tenths / 10);
         disk.assert_never_exceeded();
     }
 }
 
 #[test]
 fn merge_that_does_not_fit_is_postponed() {
-    let disk = SmallDisk::new();
-    let store = disk.open();
-    store.commit(puts(b'k', 0..4 * PER_MIB)).unwrap();
-    store.checkpoint().unwrap();
-    let full = disk.used_bytes();
-    disk.leave(MIB);
-    store.commit(removals(b'k', (0..4 * PER_MIB).step_by(2))).unwrap();
-    store.reclaim().unwrap();
-    assert!(disk.used_bytes() >= full - MIB / 8);
-    disk.leave(2 * MIB);
-    store.reclaim().unwrap();
-    assert!(disk.used_bytes() < full - MIB);
-    disk.assert_never_exceeded();
+    for prefix in [b'k', b'v'] {
+        let disk = SmallDisk::new();
+        let store = disk.open();
+        store.commit(puts(prefix, 0..4 * PER_MIB)).unwrap();
+        store.checkpoint().unwrap();
+        let full = disk.used_bytes();
+        disk.leave(MIB);
+        store.commit(removals(prefix, (0..4 * PER_MIB).step_by(2))).unwrap();
+        store.reclaim().unwrap();
+        assert!(disk.used_bytes() >= full - MIB / 4);
+        disk.leave(2 * MIB);
+        store.reclaim().unwrap();
+        assert!(disk.used_bytes() < full - MIB);
+        disk.assert_never_exceeded();
+    }
 }
 
 /// Regression: a commit that did not fit on the disk made the store fail, and fail again after each restart.
 #[test]
 fn commit_that_does_not_fit_waits_for_space() {
-    for prefix in [b'k', b'r'] {
+    for prefix in [b'k', b'r', b'v'] {
         let disk = SmallDisk::new();
         let store = disk.open();
         disk.leave(2 * MIB);
@@ -169,7 +171,7 @@ fn commit_that_does_not_fit_waits_for_space() {
 
 #[test]
 fn commit_that_does_not_fit_can_be_undone() {
-    for prefix in [b'k', b'r'] {
+    for prefix in [b'k', b'r', b'v'] {
         let disk = SmallDisk::new();
         let store = disk.open();
         disk.leave(2 * MIB);

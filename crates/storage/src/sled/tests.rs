@@ -10,8 +10,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::pack::leaf_lookups;
 use super::usage::disk_bytes;
-use super::{SledBackend, SledOptions, segments};
-use crate::tests::{append_only_key, seed};
+use super::{SledBackend, SledOptions, segments, values};
+use crate::tests::{append_only_key, seed, value_key};
 use crate::{Backend, Batch, StorageError};
 
 /// Number of live revisions.
@@ -67,14 +67,16 @@ fn append_only_pairs(commits: impl Iterator<Item = u64>) -> Vec<(Vec<u8>, Vec<u8
 }
 
 /// Builds commit `n`, which adds revision `n`, removes an old revision, and updates the counter. It adds and removes
-/// append-only pairs in the same way.
+/// append-only pairs and long values in the same way.
 pub(super) fn numbered(n: u64) -> Batch {
     let mut batch = Batch::default();
     batch.put(key(n), value(n));
     batch.put(append_only_key(n), short_value(n));
+    batch.put(value_key(n), short_value(n));
     if n > LIVE && !is_kept(n - LIVE) {
         batch.remove(key(n - LIVE));
         batch.remove(append_only_key(n - LIVE));
+        batch.remove(value_key(n - LIVE));
     }
     batch.put("mcount", n.to_be_bytes().to_vec());
     batch
@@ -100,7 +102,13 @@ pub(super) fn checked_count(store: &SledBackend) -> Result<u64, StorageError> {
         pairs.push((key.to_vec(), value.to_vec()));
         ControlFlow::Continue(())
     })?;
-    assert!(pairs == append_only_pairs(all), "of {count} commits");
+    assert!(pairs == append_only_pairs(all.clone()), "of {count} commits");
+    let mut expected = all.map(|n| (value_key(n), short_value(n)));
+    store.scan(values::FIRST, values::END, &mut |key, value| {
+        assert_eq!(Some((key.to_vec(), value.to_vec())), expected.next(), "of {count} commits");
+        ControlFlow::Continue(())
+    })?;
+    assert_eq!(expected.next(), None, "long values are missing");
     Ok(count)
 }
 
@@ -326,7 +334,7 @@ fn power_loss_during_a_flush_is_atomic() {
             let old = fs::read(before.path().join(name));
             let new = fs::read(&file).unwrap();
             let mut mixed = old.unwrap_or_default();
-            if name.starts_with("sled/slabs") || name.starts_with("rows") {
+            if ["sled/slabs", "rows", "values"].iter().any(|dir| name.starts_with(dir)) {
                 mix_pages(&mut mixed, &new, || log_too || random.bool());
             } else if name.starts_with("sled/metadata") && log_too && new.len() > mixed.len() {
                 let cut = random.usize(mixed.len()..=new.len());

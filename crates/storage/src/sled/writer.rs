@@ -12,6 +12,7 @@
 mod room;
 
 use std::collections::BTreeMap;
+use std::ops::Bound::{Excluded, Included};
 use std::panic::{self, AssertUnwindSafe};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -25,7 +26,7 @@ use quorate_space::{Claim, Volume};
 use super::database::{Database, LEAF_FANOUT, SEQ_KEY};
 use super::error::storage_error;
 use super::estimate::Estimate;
-use super::export::{ExportRequest, Exports, TOO_MANY_CHANGES};
+use super::export::{ExportRequest, Exports, Image, TOO_MANY_CHANGES};
 use super::handles::{HandlePool, close_database, open_database};
 use super::layout::DATABASE;
 use super::manifest::Manifest;
@@ -35,6 +36,7 @@ use super::queue::{Commit, Queue, Work, write_bytes};
 use super::segments::{self, SegmentWriter};
 use super::slots::SlotMap;
 use super::usage::{Flushed, Usage};
+use super::values::{self, ValueWriter, is_value_key};
 use crate::StorageError;
 
 /// Approximate memory use of a leaf entry in addition to its key and value.
@@ -60,6 +62,9 @@ const REOPEN_FACTOR_EXPORTING: usize = 6;
 const RECLAIM_FLUSHES: usize = 3;
 const RECLAIM_FLUSHES_MAX: usize = 20;
 
+/// `reclaim` waits for this many steps of the rewriting of value files, at most. Commits wait meanwhile.
+const RECLAIM_REWRITE_STEPS: usize = 8;
+
 /// After this many removals, holes are punched even if there is enough disk space.
 const REMOVALS_PER_PUNCH: usize = 100_000;
 
@@ -79,7 +84,7 @@ pub(super) struct Shared {
     pub(super) size_bytes: AtomicU64,
     /// Size of the segments after the last flush.
     pub(super) segment_bytes: AtomicU64,
-    /// Bytes that were applied to sled since the last flush, not counting the bytes written to segments.
+    /// Bytes that were applied to sled since the last flush, not counting those in segments and value files.
     pub(super) unflushed_bytes: AtomicU64,
 }
 
@@ -87,6 +92,7 @@ pub(super) struct Shared {
 pub(super) struct Recovered {
     pub(super) database: Database,
     pub(super) segments: SegmentWriter,
+    pub(super) values: ValueWriter,
     pub(super) seq: u64,
     pub(super) usage: Usage,
 }
@@ -97,6 +103,7 @@ pub(super) struct Writer {
     /// `None` only while reopening.
     database: Option<Database>,
     segments: SegmentWriter,
+    values: ValueWriter,
     dir: PathBuf,
     database_dir: PathBuf,
     options: SledOptions,
@@ -107,7 +114,7 @@ pub(super) struct Writer {
     /// The estimated disk space for the next flush. `claim` holds that space.
     estimate: Estimate,
     claim: Claim,
-    /// Whether there may be segments to merge, and enough disk space to merge them.
+    /// Whether there may be segments to merge or value files to rewrite, and enough disk space for that.
     can_merge: bool,
     usage: Usage,
     exports: Exports,
@@ -135,12 +142,13 @@ impl Writer {
         dir: &Path,
         options: SledOptions,
     ) -> Self {
-        let Recovered { database, segments, seq, usage } = recovered;
+        let Recovered { database, segments, values, seq, usage } = recovered;
         Writer {
             claim: shared.volume.claim(quorate_space::Writer::Storage),
             shared,
             database: Some(database),
             segments,
+            values,
             dir: dir.to_owned(),
             database_dir: dir.join(DATABASE),
             options,
@@ -232,7 +240,7 @@ impl Writer {
                     append_only.push(&key, value)?;
                 } else {
                     writes += 1;
-                    bytes += write_bytes(&key, value.as_ref());
+                    bytes += if is_value_key(&key) { 0 } else { write_bytes(&key, value.as_ref()) };
                     merged.insert(key, (commit.seq, value));
                 }
                 if should_yield(taken) {
@@ -243,12 +251,15 @@ impl Writer {
         }
         let database_bytes = bytes;
         bytes += self.segments.apply(append_only)?;
+        let long = merged.range::<[u8], _>((Included(values::FIRST), Excluded(values::END)));
+        bytes += self.values.apply(long.map(|(key, (_, value))| (key, value.as_ref())))?;
+        let in_sled = || merged.iter().filter(|(key, _)| !is_value_key(key));
         let database = self.database.as_ref().expect("only taken while reopening");
         let mut puts = ::sled::Batch::default();
         puts.insert(SEQ_KEY, self.applied_seq.to_be_bytes());
         let mut put_bytes = 0;
         fail::fail_point!("state_before_puts");
-        let stored = merged.iter().filter_map(|(key, (_, value))| Some((key, value.as_ref()?)));
+        let stored = in_sled().filter_map(|(key, (_, value))| Some((key, value.as_ref()?)));
         for (nth, (key, value)) in stored.enumerate() {
             put_bytes += key.len() + value.len() + LEAF_ENTRY_OVERHEAD_BYTES;
             puts.insert(key.as_ref(), value.as_ref());
@@ -259,7 +270,7 @@ impl Writer {
         }
         database.apply_batch(puts)?;
         fail::fail_point!("state_after_puts");
-        let removed = merged.iter().filter(|(_, (_, value))| value.is_none());
+        let removed = in_sled().filter(|(_, (_, value))| value.is_none());
         let kept_bytes = self.remove(removed.map(|(key, _)| key))?;
         self.unflushed.add(writes, bytes + kept_bytes);
         self.shared.unflushed_bytes.fetch_add(database_bytes as u64, Ordering::Relaxed);
@@ -375,11 +386,13 @@ impl Writer {
         let database = self.database.as_ref().expect("only taken while reopening");
         fail::fail_point!("state_before_flush");
         let prepared = self.segments.prepare_flush(database);
+        let prepared = prepared.and_then(|()| self.values.prepare_flush(database));
         let flushed = prepared.and_then(|()| database.flush()).and_then(|flushed| {
             self.exports.preserve_freed_slots(&self.database_dir);
             fail::fail_point!("state_before_note");
             Manifest::describe(&self.database_dir, self.applied_seq)?.store(&self.dir)?;
             self.segments.after_flush()?;
+            self.values.after_flush()?;
             self.punch_holes()?;
             let flushed = Flushed {
                 leaves: flushed.objects_flushed,
@@ -406,7 +419,8 @@ impl Writer {
     fn export(&mut self, request: ExportRequest) -> Result<(), StorageError> {
         // If a reopen is due, do it before the export starts, so that a reopen is less likely to abort the export.
         self.flush_and_reopen()?;
-        self.exports.start(request, &self.dir, self.applied_seq, &self.segments.segments());
+        let (segments, values) = (self.segments.segments(), self.values.export());
+        self.exports.start(request, Image::capture(&self.dir, self.applied_seq, &segments, values));
         Ok(())
     }
 
@@ -434,7 +448,11 @@ impl Writer {
     /// moves other leaves into that space, and the third truncates the files. sled takes these steps only in flushes
     /// that write something.
     fn reclaim(&mut self) -> Result<(), StorageError> {
-        while self.merge()? {}
+        while self.merge_segments()? {}
+        self.values.request_tidying();
+        for _ in 0..RECLAIM_REWRITE_STEPS {
+            self.can_merge = self.rewrite_values()?;
+        }
         let mut sizes = Vec::new();
         while sizes.len() < RECLAIM_FLUSHES_MAX {
             let database = self.database.as_ref().expect("only taken while reopening");

@@ -1,6 +1,7 @@
 //! Tests that an export contains exactly the commits made before it started, whatever the store does while the export
 //! is read.
 
+use bytes::Bytes;
 use tempfile::TempDir;
 
 use super::*;
@@ -42,7 +43,7 @@ struct Transfer {
 impl Transfer {
     fn begin(source: &Source) -> Transfer {
         let dir = tempfile::tempdir().unwrap();
-        let import = FileImport::new(dir.path(), lazy()).unwrap();
+        let import = FileImport::new(dir.path(), &dir.path().join("partial"), lazy()).unwrap();
         Transfer { export: source.store.export_files(0).unwrap(), import, dir, count: source.count }
     }
 
@@ -124,11 +125,20 @@ fn export_fails_rather_than_keep_much_in_memory() {
 #[test]
 fn import_refuses_foreign_and_missing_files() {
     let dir = tempfile::tempdir().unwrap();
-    let mut import = FileImport::new(dir.path(), lazy()).unwrap();
+    let mut import = FileImport::new(dir.path(), &dir.path().join("partial"), lazy()).unwrap();
     let outside = format!("{}-outside", dir.path().display());
-    for name in
-        ["", "x", "../x", "rows/..", "rows/../../x", "rows/", "sled/x/y", "sled/slabs", &outside]
-    {
+    for name in [
+        "",
+        "x",
+        "../x",
+        "rows/..",
+        "rows/../../x",
+        "rows/",
+        "sled/x/y",
+        "sled/slabs",
+        "values/../x",
+        &outside,
+    ] {
         let block = FileBlock { name: name.to_owned(), offset: 0, data: Bytes::from("data") };
         assert!(import.write(block).is_err(), "{name}");
     }

@@ -2,8 +2,8 @@
 //! for space.
 //!
 //! sled cannot continue after a failed write, and a restart would replay the same commits and fail again. So a commit
-//! is applied only if there is disk space for the flush that follows. Merges of segments are optional: a merge runs
-//! only if there is space for it.
+//! is applied only if there is disk space for the flush that follows. Merges of segments and rewrites of value files
+//! are optional: they run only if there is space for them.
 //!
 //! While a commit waits for space, later commits are still accepted. If they remove the pairs that the waiting commit
 //! adds, all these commits are applied together and the pairs are never written. So if data was accepted but does not
@@ -19,17 +19,17 @@ use crate::sled::segments::Urgency;
 const FLUSH_PART: u64 = 4;
 
 /// The volume's reserve of free space is increased by 1/`UPKEEP_PART` of the store's size. That is enough to rewrite
-/// one segment or sled's metadata.
+/// one segment, one value file or sled's metadata.
 const UPKEEP_PART: u64 = 64;
 
-/// Segments are rewritten more eagerly if the free space beyond the reserve is less than this. The largest command
+/// Files are rewritten more eagerly if the free space beyond the reserve is less than this. The largest command
 /// needs about this much space.
 const SHORT_BYTES: u64 = 256 << 20;
 
 impl Writer {
-    /// The space for everything in `estimate`, and for the catalog of the segments.
+    /// The space for everything in `estimate`, and for what a flush records about segments and value files.
     pub(super) fn needed_bytes(&self, estimate: &Estimate) -> u64 {
-        estimate.bytes() + self.segments.catalog_bytes()
+        estimate.bytes() + self.segments.catalog_bytes() + self.values.flush_bytes()
     }
 
     /// Whether the commits in `estimate` need so little of the free disk space that their flush can wait.
@@ -48,7 +48,8 @@ impl Writer {
 
     /// Adds to the volume's reserve, so that new data cannot take the space that the store needs in order to shrink.
     pub(super) fn reserve_for_upkeep(&self) {
-        let bytes = self.usage.used_bytes() + self.segments.segments().bytes();
+        let bytes =
+            self.usage.used_bytes() + self.segments.segments().bytes() + self.values.bytes();
         self.shared.volume.set_upkeep_bytes(bytes / UPKEEP_PART);
     }
 
@@ -121,14 +122,42 @@ impl Writer {
         Ok(())
     }
 
-    /// Runs the cheapest merge that is due, if it fits. Returns whether it makes sense to try again.
+    /// Does a step of the work that frees the space of removed pairs. Returns whether it makes sense to try again.
     pub(super) fn merge(&mut self) -> Result<bool, StorageError> {
+        Ok(self.merge_segments()? | self.rewrite_values()?)
+    }
+
+    fn urgency(&self) -> Urgency {
         let volume = &self.shared.volume;
-        let urgency = match volume.available_bytes().checked_sub(volume.reserve_bytes()) {
+        match volume.available_bytes().checked_sub(volume.reserve_bytes()) {
             None => Urgency::Full,
             Some(..SHORT_BYTES) => Urgency::Short,
             Some(_) => Urgency::Normal,
-        };
+        }
+    }
+
+    /// Does a step of the rewrite that is due, if it fits. Returns whether it makes sense to try again.
+    pub(super) fn rewrite_values(&mut self) -> Result<bool, StorageError> {
+        let urgency = self.urgency();
+        let flush_bytes = self.needed_bytes(&self.estimate);
+        let moved =
+            self.values.rewrite_step(urgency, |bytes| self.claim.try_resize(flush_bytes + bytes));
+        let moved = moved.map_err(|error| self.failed("write to", error))?;
+        self.claim.shrink_to(self.needed_bytes(&self.estimate));
+        if let Some(written) = moved {
+            self.unflushed.add(0, written);
+        }
+        // Flush, because an empty file is deleted only after a flush.
+        if urgency != Urgency::Normal && self.values.has_empty_files() {
+            self.flush()?;
+            return Ok(true);
+        }
+        Ok(moved.is_some())
+    }
+
+    /// Runs the cheapest merge that is due, if it fits. Returns whether it makes sense to try again.
+    pub(super) fn merge_segments(&mut self) -> Result<bool, StorageError> {
+        let urgency = self.urgency();
         let Some(merge) = self.segments.next_merge(urgency) else { return Ok(false) };
         let flush_bytes = self.needed_bytes(&self.estimate);
         let merged =
