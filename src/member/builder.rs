@@ -135,9 +135,15 @@ impl MemberBuilder {
         self.lessor.start(&node);
         let on_fatal = Arc::clone(&self.on_fatal);
         let replica = Arc::clone(node.replica());
-        Arc::clone(&self.compactor).start(self.compactor_woken, replica, move |error| {
-            on_fatal(&error.to_string());
-        });
+        let quota_bytes = self.options.quota_bytes.cast_unsigned();
+        Arc::clone(&self.compactor).start(
+            self.compactor_woken,
+            replica,
+            quota_bytes,
+            move |error| {
+                on_fatal(&error.to_string());
+            },
+        );
         self.compactor.wake();
         let history = Arc::new(StateHistory {
             replica: Arc::clone(node.replica()),
@@ -239,7 +245,9 @@ impl Observer for MemberObserver {
     }
 
     fn applied(&self, group: GroupId, outcomes: Vec<Applied>) {
-        if outcomes.iter().any(|applied| matches!(applied.outcome, Ok(Response::Compact))) {
+        // A higher feature level may start a migration.
+        if outcomes.iter().any(|it| matches!(it.outcome, Ok(Response::Compact | Response::Cluster)))
+        {
             self.compactor.wake();
         }
         self.counts

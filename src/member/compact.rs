@@ -23,7 +23,7 @@ use parking_lot::RwLockWriteGuard;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
 use super::worker::Worker;
-use super::{CompactionPace, OperationCounts};
+use super::{CompactionPace, OperationCounts, migration};
 use crate::clock;
 use crate::limits;
 use crate::raft::{Replica, Store};
@@ -160,18 +160,23 @@ impl Compactor {
         drop(finished.wait_for(|at| *at >= revision).await);
     }
 
-    /// Runs until the process exits. `failed` receives a storage error.
+    /// Runs until the process exits. Between compactions, the same thread migrates old records. `failed` receives a storage error.
     pub(crate) fn start(
         self: Arc<Self>,
         mut woken: UnboundedReceiver<()>,
         replica: Arc<Replica>,
+        quota_bytes: u64,
         failed: impl Fn(StorageError) + Send + 'static,
     ) {
         tasks::spawn_dedicated("compactor", async move {
             while woken.recv().await.is_some() {
                 // One run covers all wake-ups so far.
                 while woken.try_recv().is_ok() {}
-                if let Err(error) = self.run(&replica).await {
+                let worked = async {
+                    self.run(&replica).await?;
+                    migration::run(&replica, quota_bytes, || !woken.is_empty()).await
+                };
+                if let Err(error) = worked.await {
                     return failed(error);
                 }
             }

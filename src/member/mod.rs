@@ -15,7 +15,7 @@
 //! | `builder` | creating a member and starting its tasks; notifications from raft |
 //! | `changes` | the history of keys for clients, and rollbacks |
 //! | `client` | the identity of a caller |
-//! | `compact` | removing compacted history |
+//! | `compact`, `migration` | removing compacted history; moving old records to value files |
 //! | `continuous` | the log and copies of the state, for continuous backups |
 //! | `corruption` | comparing the members' data |
 //! | `counts`, `histograms`, `usage` | metrics |
@@ -86,6 +86,7 @@ pub(crate) mod lessor;
 mod login;
 mod maintenance;
 mod members;
+mod migration;
 mod model_clocks;
 mod model_maintenance;
 mod models;

@@ -26,7 +26,8 @@
 //! | `models` | the data of the Redis, ZooKeeper and DynamoDB APIs, without revisions and history |
 //! | `auth`, `rate_limits` | users, roles and permissions; limits for their writes |
 //! | `cluster`, `alarm`, `level` | feature level and members; alarms; what each feature level introduced |
-//! | `schema`, `records`, `open` | layout of the storage; long records in chunks; loading at a start |
+//! | `schema`, `records`, `open` | layout of the storage; long records; loading at a start |
+//! | `migration` | moves the long values of earlier releases to value files |
 //! | `snapshot` | copies for members, and copies in etcd's file format |
 
 use std::collections::BTreeMap;
@@ -44,6 +45,7 @@ pub mod error;
 mod kv;
 mod lease;
 pub mod level;
+mod migration;
 mod models;
 mod mvcc;
 mod open;
@@ -78,6 +80,7 @@ pub use kv::txn_read::{TxnPlan, TxnRead};
 pub use kv::write::KEPT_RESPONSE_BYTES_MAX;
 pub use kv::{check, hash, history, key_range, range, txn};
 pub use lease::{Lease, LeaseExpiries};
+pub use migration::Migration;
 pub use models::dynamodb::read_changes;
 pub use models::kind::ModelKind;
 pub use models::store::ModelExport;
@@ -103,6 +106,7 @@ use quorate_proto::quorate::command::auth_change::Change;
 use quorate_proto::quorate::command::command::Body;
 use quorate_proto::quorate::command::{AuthChange, Cluster, Command, PublishMember};
 use quorate_storage::{Backend, StorageError};
+use records::Layout;
 use requests::Requests;
 use schema::Progress;
 use stamps::{Author, NewRevision, Stamps};
@@ -129,6 +133,8 @@ pub struct State<B> {
     leases: Leases,
     compaction: Compaction,
     pins: Pins,
+    /// The first record that may still have to be moved to a value file; see [`Migration`].
+    unmigrated: Option<Revision>,
     models: Models,
     stamps: Stamps,
     requests: Requests,
@@ -291,7 +297,7 @@ impl<B: Backend> State<B> {
         self.stamps.finish(&mut pending.metadata);
         self.requests.finish(&mut pending.metadata);
         self.models.finish(&mut pending.metadata);
-        self.backend.commit(pending.into_batch())?;
+        self.backend.commit(pending.into_batch(Layout::at(self.level())))?;
         // Evict from the cache only after the commit. Until then, the new pairs cannot be read back from the storage.
         self.index.evict();
         Ok(())

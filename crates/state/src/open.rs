@@ -1,7 +1,7 @@
 //! Opening a state: the index is rebuilt from the records.
 //!
 //! A single scan finds the versions of every key and the keys of every lease, and caches pairs until the memory limit
-//! is reached. After a crash, the only recovery needed is to undo a partly stored log entry. Everything else is derived
+//! is reached. It reads no value file. After a crash, the only recovery needed is to undo a partly stored log entry. Everything else is derived
 //! from the committed data.
 
 use std::collections::BTreeMap;
@@ -16,7 +16,7 @@ use super::lease::Leases;
 use super::mvcc::entry::KeyVersion;
 use super::mvcc::index::{Index, IndexWrite};
 use super::mvcc::record::{self, Pair};
-use super::records;
+use super::records::{self, Layout, Stored};
 use super::revision::Revision;
 use super::schema::{self, Progress, damaged};
 use super::{Options, State};
@@ -48,12 +48,18 @@ impl<B: Backend> State<B> {
         partial::roll_back(&*backend, revision)?;
         let mut leases = Leases::read(&*backend)?;
         let mut stamps = StampLoader::read(&*backend)?;
+        let cluster = read_cluster(&*backend)?;
+        // Below level 3, any record that is written from now on may have to be migrated, too.
+        let mut unmigrated =
+            (Layout::at(Level(cluster.level)) == Layout::Chunked).then(Revision::default);
         let mut note_record = |record: &LoadedRecord| {
+            if record.is_unmigrated {
+                unmigrated.get_or_insert(record.version.revision());
+            }
             leases.note_record(&record.key, record.lease);
             stamps.note_record(record.version.main);
         };
         let index = load_index(&*backend, options, revision, requested, &mut note_record)?;
-        let cluster = read_cluster(&*backend)?;
         // Data imported from etcd may contain keys whose lease no longer exists. Such keys never expire.
         leases.attach_keys(cluster.inherited)?;
         let models = Models::read(&*backend, Level(cluster.level))?;
@@ -69,6 +75,7 @@ impl<B: Backend> State<B> {
             leases,
             compaction,
             pins: Pins::default(),
+            unmigrated,
             models,
             stamps: stamps.finish(&*backend, revision)?,
             requests: Requests::read(&*backend)?,
@@ -128,8 +135,10 @@ const SORTED_BYTES: usize = 4 << 20;
 struct LoadedRecord {
     key: Box<[u8]>,
     version: KeyVersion,
-    /// The encoded pair; `None` for a tombstone.
+    /// The encoded pair; `None` for a tombstone, and if it is in a value file.
     kv: Option<Box<[u8]>>,
+    /// Whether it is stored in chunks, but belongs into a value file.
+    is_unmigrated: bool,
     /// The lease of the pair; 0 for none.
     lease: i64,
 }
@@ -148,16 +157,18 @@ fn load_index<B: Backend>(
     let mut loaded = Vec::new();
     let mut loaded_bytes = 0;
     let bounds = (schema::record_key(Revision::default()), schema::RECORDS_END);
-    records::scan(backend, &bounds.0, bounds.1, &mut |at, value| {
-        let record = Some(at).filter(|at| at.main <= revision);
+    records::scan_leaves(backend, &bounds.0, bounds.1, &mut |at, stored| {
         newest = at.main;
-        let Some(record) = record.and_then(|at| read_record(at, value)) else {
-            error = Some(damaged(format!("the record at revision {} is malformed", at.main)));
-            return ControlFlow::Break(());
+        let record = match load_record(backend, at, &stored, revision) {
+            Ok(record) => record,
+            Err(failure) => {
+                error = Some(failure);
+                return ControlFlow::Break(());
+            }
         };
         note_record(&record);
+        loaded_bytes += record.key.len() + record.kv.as_ref().map_or(0, |kv| kv.len());
         loaded.push(record);
-        loaded_bytes += value.len();
         if loaded.len() == SORTED_RECORDS || loaded_bytes >= SORTED_BYTES {
             add_records(&mut index, &mut loaded);
             loaded_bytes = 0;
@@ -176,8 +187,30 @@ fn load_index<B: Backend>(
     error.map_or(Ok(index), Err)
 }
 
-fn read_record(at: Revision, value: &[u8]) -> Option<LoadedRecord> {
-    let (kind, kv) = record::split(value)?;
+/// Checks the record at `at` in a state at `revision`.
+fn load_record<B: Backend>(
+    backend: &B,
+    at: Revision,
+    stored: &Stored<'_>,
+    revision: i64,
+) -> Result<LoadedRecord, StorageError> {
+    if matches!(stored, Stored::Head { .. })
+        && !backend.contains(&schema::value_key(&schema::record_key(at)))?
+    {
+        return Err(records::missing_value(at));
+    }
+    let record = read_record(at, stored).filter(|_| at.main <= revision);
+    record.ok_or_else(|| damaged(format!("the record at revision {} is malformed", at.main)))
+}
+
+fn read_record(at: Revision, stored: &Stored<'_>) -> Option<LoadedRecord> {
+    let (kind, kv, len, whole) = match *stored {
+        Stored::Head { kv_len, kv } => (EventKind::Put, kv, kv_len, None),
+        Stored::Whole(value) => {
+            let (kind, kv) = record::split(value)?;
+            (kind, kv, u32::try_from(kv.len()).ok()?, Some(value))
+        }
+    };
     let pair = Pair::decode(kv)?;
     let is_put = kind == EventKind::Put;
     if pair.mod_revision != at.main || !pair.is_sound(is_put) {
@@ -188,11 +221,13 @@ fn read_record(at: Revision, value: &[u8]) -> Option<LoadedRecord> {
         sub: at.sub,
         create_revision: pair.create_revision,
         version: pair.version,
-        len: u32::try_from(kv.len()).ok()?,
+        len,
     };
     let key = pair.key.into();
     let lease = pair.lease;
-    Some(LoadedRecord { key, version, kv: is_put.then(|| kv.into()), lease })
+    let is_unmigrated = whole.and_then(records::separate_head).is_some();
+    let kv = (is_put && whole.is_some()).then(|| kv.into());
+    Some(LoadedRecord { key, version, kv, is_unmigrated, lease })
 }
 
 /// Moves `loaded` into the index, and evicts pairs beyond the memory limit.

@@ -1,33 +1,44 @@
-//! Records in the storage. Long records are split into chunks.
+//! Records in the storage. A long record is stored in a value file, or split into chunks.
 //!
 //! The storage reads, compresses and writes about a hundred entries (a leaf) at a time, and keeps several hundred
 //! leaves in memory. With values of 64 KiB, a single read would load 8 MiB, and the leaves in memory would take
-//! gigabytes. Long values are therefore split, so that no entry is much longer than [`CHUNK_BYTES`].
+//! gigabytes. So no entry is much longer than [`CHUNK_BYTES`].
 //!
 //! ```text
-//! r <main> <sub>             →  <kind> <encoded pair>                                short
-//! r <main> <sub>             →  <kind | 0x80> <length: 4 bytes BE> <chunk 0>         long
+//! r <main> <sub>             →  <kind> <encoded pair>                                      short
+//!
+//! r <main> <sub>             →  <kind | 0x40> <length: 4 bytes BE> <pair without value>    separate
+//! v <main> <sub>             →  <kind> <encoded pair>, in a value file
+//!
+//! r <main> <sub>             →  <kind | 0x80> <length: 4 bytes BE> <chunk 0>               chunked
 //! r <main> <sub> <n: 4 BE>   →  <chunk n>, from 1 on
 //! ```
-//! The first storage entry of a long record is its *head*. The remaining chunks follow the head in key order. A head
-//! and its chunks are always written and removed in the same batch.
+//! The first storage entry of a long record is its *head*. It is always written and removed in the same batch as the rest
+//! of the record. Records with long values are separate from feature level 3 on; see [`Layout`]. Chunks remain for the
+//! records of lower levels until `migration` has moved them, for very long keys, and for the other data models.
 
 use std::ops::ControlFlow;
 
 use bytes::{Bytes, BytesMut};
 
+use super::level::{Level, V0_4};
+use super::mvcc::record::Pair;
 use super::revision::Revision;
 use super::schema::{self, RECORD_KEY_BYTES, RecordKey, damaged};
 use quorate_storage::{Backend, Batch, StorageError};
 
 /// The maximum size of a chunk.
 const CHUNK_BYTES: usize = 512;
-/// The approximate size of a leaf that is full of chunks.
-const LEAF_BYTES: usize = 128 * CHUNK_BYTES;
+/// The number of entries in a full leaf.
+const LEAF_ENTRIES: u64 = 128;
 /// The overhead per entry, including its key, that the storage counts in its backlog.
 const ENTRY_OVERHEAD_BYTES: usize = 80;
 /// Set in the kind of a record that is split into chunks.
 const IS_CHUNKED: u8 = 0x80;
+/// Set in the kind of the head of a separate record.
+const IS_SEPARATE: u8 = 0x40;
+/// The typical size of such a head in the storage.
+const SEPARATE_HEAD_BYTES: usize = 128;
 /// The maximum memory that is reserved for a long record before its chunks have been read.
 const RESERVED_BYTES_MAX: usize = 64 * 1024;
 /// The size of kind and length, before the first chunk.
@@ -43,26 +54,60 @@ fn chunk_key(record: &[u8], number: usize) -> Bytes {
     Bytes::from([record, &number.to_be_bytes()].concat())
 }
 
-/// Splits the long records of `whole`. Its values consist of the kind and the encoded pair.
-pub(super) fn in_chunks(whole: Batch) -> Batch {
-    let is_long = |value: &Option<Bytes>| value.as_ref().is_none_or(|value| !is_short_value(value));
-    if !whole.writes.iter().any(|(_, value)| is_long(value)) {
-        // The usual case: nothing is copied.
-        return whole;
+/// How the records of etcd's keys are stored if they are long. It does not affect any result.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Layout {
+    Chunked,
+    /// Earlier releases cannot read this layout.
+    Separate,
+}
+
+impl Layout {
+    pub(super) fn at(level: Level) -> Layout {
+        if level >= V0_4 { Layout::Separate } else { Layout::Chunked }
     }
-    let mut batch = Batch::default();
-    batch.writes.reserve(whole.writes.len());
-    for (at, value) in whole.writes {
-        put(&mut batch, at, value.expect("a record is only written"));
+
+    /// Turns `whole`, whose values consist of the kind and the encoded pair, into storage entries.
+    pub(super) fn entries(self, whole: Batch) -> Batch {
+        let is_short = |value: &Option<Bytes>| value.as_deref().is_some_and(is_short_value);
+        if whole.writes.iter().all(|(_, value)| is_short(value)) {
+            // The usual case: nothing is copied.
+            return whole;
+        }
+        let mut batch = Batch::default();
+        batch.writes.reserve(whole.writes.len());
+        for (at, value) in whole.writes {
+            self.put(&mut batch, at, value.expect("a record is only written"));
+        }
+        batch
     }
-    batch
+
+    /// Writes a record to the storage key `at`. `value` consists of the kind and the encoded pair.
+    pub(super) fn put(self, batch: &mut Batch, at: Bytes, value: Bytes) {
+        let head = (self == Layout::Separate).then(|| separate_head(&value)).flatten();
+        let Some(head) = head else { return put(batch, at, value) };
+        batch.put(schema::value_key(&at).to_vec(), value);
+        batch.put(at, head);
+    }
+}
+
+/// The head with which `record` is stored separately; `None` if its value is too short or its key too long for that.
+pub(super) fn separate_head(record: &[u8]) -> Option<Vec<u8>> {
+    let (kind, kv) = record.split_first().filter(|_| !is_short_value(record))?;
+    let pair = Pair::decode(kv).filter(|pair| pair.value.len() > CHUNK_BYTES)?;
+    let pair = Some(Pair { value: &[], ..pair }).filter(|it| it.encoded_len() <= CHUNK_BYTES)?;
+    let mut head = Vec::with_capacity(LONG_HEAD_BYTES + pair.encoded_len());
+    head.push(kind | IS_SEPARATE);
+    head.extend_from_slice(&u32::try_from(record.len()).ok()?.to_be_bytes());
+    pair.encode(&mut head);
+    Some(head)
 }
 
 fn is_short_value(value: &[u8]) -> bool {
     value.len() <= 1 + CHUNK_BYTES
 }
 
-/// Writes a record to the storage key `at`. `value` consists of the kind and the encoded pair.
+/// Writes a record to the storage key `at`, in chunks if it is long.
 pub(super) fn put(batch: &mut Batch, at: Bytes, value: Bytes) {
     if is_short_value(&value) {
         return batch.put(at, value);
@@ -84,22 +129,48 @@ pub(super) fn is_short(len: u32) -> bool {
     len as usize <= CHUNK_BYTES
 }
 
-/// Removes the record at `revision`, whose pair has `len` bytes.
-pub(super) fn remove(batch: &mut Batch, revision: Revision, len: u32) {
-    remove_at(batch, schema::record_key(revision), len);
+/// Removes the record at `revision`, whose pair has `len` bytes. Returns the size of its entries in the storage's leaves.
+pub(super) fn remove<B: Backend>(
+    backend: &B,
+    batch: &mut Batch,
+    revision: Revision,
+    len: u32,
+) -> Result<LeafUse, StorageError> {
+    let at = schema::record_key(revision);
+    let value_key = schema::value_key(&at);
+    if is_short(len) || !backend.contains(&value_key)? {
+        remove_at(batch, at, len);
+        return Ok(LeafUse::chunked(len));
+    }
+    batch.remove(at.to_vec());
+    batch.remove(value_key.to_vec());
+    Ok(LeafUse { bytes: SEPARATE_HEAD_BYTES, entry_bytes: SEPARATE_HEAD_BYTES })
 }
 
-/// An estimate of the bytes that the storage rewrites to remove the record at `revision`, whose pair has `len` bytes.
-/// `previous` is the revision of the record that was removed before it.
+/// What a record takes in the storage's leaves.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct LeafUse {
+    pub(super) bytes: usize,
+    /// The size that is assumed for the neighboring entries.
+    entry_bytes: usize,
+}
+
+impl LeafUse {
+    fn chunked(len: u32) -> LeafUse {
+        LeafUse { bytes: len as usize, entry_bytes: CHUNK_BYTES }
+    }
+}
+
+/// An estimate of the bytes that the storage rewrites to remove the record at `revision`. `previous` is the revision of
+/// the record that was removed before it.
 ///
 /// The records between these two revisions are kept, so the storage must copy them, but it copies at most one leaf. The
 /// bytes of the removed record are only read and not written, so they are counted at half their size.
 pub(super) fn removal_work_bytes(
     previous: Option<Revision>,
     revision: Revision,
-    len: u32,
+    LeafUse { bytes, entry_bytes }: LeafUse,
 ) -> usize {
-    let len = len as usize;
     let kept_records = match previous {
         None => u64::MAX,
         Some(previous) if previous.main == revision.main => {
@@ -110,11 +181,11 @@ pub(super) fn removal_work_bytes(
             .saturating_mul(u64::from(previous.sub) + 1)
             .saturating_add(revision.sub.into()),
     };
-    let kept_bytes = kept_records.saturating_mul(len.max(CHUNK_BYTES) as u64);
-    kept_bytes.min(LEAF_BYTES as u64) as usize + (len + ENTRY_OVERHEAD_BYTES) / 2
+    let kept_bytes = kept_records.saturating_mul(bytes.max(entry_bytes) as u64);
+    kept_bytes.min(LEAF_ENTRIES * entry_bytes as u64) as usize + (bytes + ENTRY_OVERHEAD_BYTES) / 2
 }
 
-/// Removes the record at the storage key `at`, which has `len` bytes after its kind.
+/// Removes the short or chunked record at the storage key `at`, which has `len` bytes after its kind.
 pub(super) fn remove_at(batch: &mut Batch, at: [u8; RECORD_KEY_BYTES], len: u32) {
     batch.remove(at.to_vec());
     for number in 1..(len as usize).div_ceil(CHUNK_BYTES) {
@@ -131,7 +202,7 @@ struct PartialRecord {
 }
 
 impl PartialRecord {
-    /// Reads the head of a record. Returns the record itself if it is short.
+    /// Reads the head of a record. Returns `entry` itself unless the record is chunked.
     fn begin(revision: Revision, entry: &[u8]) -> Option<Result<&[u8], PartialRecord>> {
         let (kind, rest) = entry.split_first()?;
         if kind & IS_CHUNKED == 0 {
@@ -176,6 +247,52 @@ pub(super) fn scan<B: Backend>(
     end: &[u8],
     visit: &mut dyn FnMut(Revision, &[u8]) -> ControlFlow<()>,
 ) -> Result<(), StorageError> {
+    let mut failure = None;
+    scan_leaves(backend, start, end, &mut |revision, stored| {
+        let read = match stored {
+            Stored::Head { .. } => get(backend, revision),
+            Stored::Whole(record) => return visit(revision, record),
+        };
+        match read {
+            Ok(Some(record)) => visit(revision, &record),
+            // A compaction has removed the record since its head was read.
+            Ok(None) => ControlFlow::Continue(()),
+            Err(error) => {
+                failure = Some(error);
+                ControlFlow::Break(())
+            }
+        }
+    })?;
+    failure.map_or(Ok(()), Err)
+}
+
+/// What the storage's leaves have of a record.
+pub(super) enum Stored<'r> {
+    /// The kind and the encoded pair.
+    Whole(&'r [u8]),
+    /// The head of a separate put: the length of the whole encoded pair, and the encoded pair without its value.
+    Head { kv_len: u32, kv: &'r [u8] },
+}
+
+impl Stored<'_> {
+    /// Interprets the short entry at `key`.
+    fn of<'r>(key: &[u8], entry: &'r [u8]) -> Option<Stored<'r>> {
+        let Some(rest) = entry.strip_prefix(&[IS_SEPARATE]).filter(|_| schema::is_record(key))
+        else {
+            return Some(Stored::Whole(entry));
+        };
+        let (length, kv) = rest.split_first_chunk()?;
+        Some(Stored::Head { kv_len: u32::from_be_bytes(*length).checked_sub(1)?, kv })
+    }
+}
+
+/// Like [`scan`], but reads no value file.
+pub(super) fn scan_leaves<B: Backend>(
+    backend: &B,
+    start: &[u8],
+    end: &[u8],
+    visit: &mut dyn FnMut(Revision, Stored<'_>) -> ControlFlow<()>,
+) -> Result<(), StorageError> {
     let mut partial: Option<PartialRecord> = None;
     let mut error = None;
     let mut is_stopped = false;
@@ -183,7 +300,7 @@ pub(super) fn scan<B: Backend>(
         let next = match (RecordKey::of(key), &mut partial) {
             (Some(RecordKey::Head(revision)), None) => {
                 match PartialRecord::begin(revision, entry) {
-                    Some(Ok(value)) => Some(visit(revision, value)),
+                    Some(Ok(entry)) => Stored::of(key, entry).map(|it| visit(revision, it)),
                     Some(Err(begun)) => {
                         partial = Some(begun);
                         Some(ControlFlow::Continue(()))
@@ -194,7 +311,9 @@ pub(super) fn scan<B: Backend>(
             (Some(RecordKey::Chunk(revision, number)), Some(long)) => {
                 long.take(revision, number, entry).then(|| {
                     let whole = partial.take_if(|long| long.is_whole());
-                    whole.map_or(ControlFlow::Continue(()), |long| visit(revision, &long.value))
+                    whole.map_or(ControlFlow::Continue(()), |long| {
+                        visit(revision, Stored::Whole(&long.value))
+                    })
                 })
             }
             _ => None,
@@ -219,9 +338,14 @@ pub(super) fn get<B: Backend>(
     revision: Revision,
 ) -> Result<Option<Bytes>, StorageError> {
     let at = schema::record_key(revision);
+    // Try the value files first, which saves reading the head. A miss costs only a lookup in memory.
+    if let Some(record) = backend.get(&schema::value_key(&at))? {
+        return Ok(Some(record));
+    }
     let Some(entry) = backend.get(&at)? else { return Ok(None) };
     let malformed = || damaged(format!("the record at revision {} is malformed", revision.main));
     let mut long = match PartialRecord::begin(revision, &entry).ok_or_else(malformed)? {
+        Ok([IS_SEPARATE, ..]) => return Err(missing_value(revision)),
         Ok(_) => return Ok(Some(entry)),
         Err(long) => long,
     };
@@ -240,8 +364,13 @@ pub(super) fn get<B: Backend>(
     Ok((is_sound && long.is_whole()).then(|| long.value.freeze()))
 }
 
-/// Reads the records at the storage keys `wanted`, which must be sorted. A record that does not exist or is being
-/// removed is returned as `None`. Records that are close to each other are read by one scan.
+/// The error for the head of a separate record that is in no value file.
+pub(super) fn missing_value(revision: Revision) -> StorageError {
+    damaged(format!("the value of the record at revision {} is missing", revision.main))
+}
+
+/// Reads a data model's records at the storage keys `wanted`, which must be sorted. A record that does not exist or is
+/// being removed is returned as `None`. Records that are close to each other are read by one scan.
 pub(super) fn get_all<B: Backend>(
     backend: &B,
     wanted: &[[u8; RECORD_KEY_BYTES]],
@@ -375,7 +504,7 @@ mod tests {
         let mut batch = Batch::default();
         for (main, length) in (1..).zip(LENGTHS) {
             let len = u32::try_from(length).unwrap();
-            remove(&mut batch, Revision { main, sub: 0 }, len);
+            remove(&store, &mut batch, Revision { main, sub: 0 }, len).unwrap();
         }
         store.commit(batch).unwrap();
         store.scan(b"", b"\xff", &mut |key, _| panic!("{key:02x?} is left")).unwrap();

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! r <main: 8 bytes BE> <sub: 4 bytes BE>  →  <kind: 1 byte> <encoded mvccpb.KeyValue>, see `records`
+//! v <main> <sub>                          →  the same for a long value, in a value file
 //! mauth/ <bucket> / <key>                 →  a pair of etcd's buckets of users and roles, see `auth`
 //! mcluster                                →  encoded quorate.command.Cluster; missing at feature level 0
 //! mcompact                                →  requested, finished        (i64 BE each)
@@ -30,7 +31,7 @@ use quorate_data_model::Slot;
 
 use super::models::kind::ModelKind;
 use super::revision::{Position, Revision};
-use quorate_storage::StorageError;
+use quorate_storage::{StorageError, VALUE_PREFIX};
 
 /// A key and its value in the storage.
 pub(crate) type StoredPair = (Bytes, Bytes);
@@ -71,6 +72,18 @@ pub(super) fn record_key(revision: Revision) -> [u8; RECORD_KEY_BYTES] {
     let mut key = [RECORD_PREFIX; RECORD_KEY_BYTES];
     key[1..9].copy_from_slice(&revision.main.to_be_bytes());
     key[9..].copy_from_slice(&revision.sub.to_be_bytes());
+    key
+}
+
+/// Whether `key` belongs to a record of etcd's keys.
+pub(super) fn is_record(key: &[u8]) -> bool {
+    key.first() == Some(&RECORD_PREFIX)
+}
+
+/// The storage key under which the record at the storage key `at` is stored in a value file.
+pub(super) fn value_key(at: &[u8]) -> [u8; RECORD_KEY_BYTES] {
+    let mut key = [VALUE_PREFIX; RECORD_KEY_BYTES];
+    key[1..].copy_from_slice(&at[1..]);
     key
 }
 
@@ -295,6 +308,7 @@ pub(super) fn is_of_model(key: &[u8]) -> bool {
 /// Whether `key` is a valid key in this layout.
 pub(super) fn is_known(key: &[u8]) -> bool {
     RecordKey::of(key).is_some()
+        || key.len() == RECORD_KEY_BYTES && key[0] == VALUE_PREFIX
         || [FORMAT, POSITION, MEMBERSHIP, COMPACT, CLUSTER].contains(&key)
         || is_of_model(key)
         || lease_id(key).is_some()

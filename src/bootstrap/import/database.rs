@@ -192,10 +192,9 @@ impl Backup {
         options: ImportOptions,
     ) -> Result<(i64, u64), BackupError> {
         let mut import = Import::new(backend);
-        let wanted = |bucket: &[u8]| !IGNORED_BUCKETS.contains(&bucket);
+        let wanted = |bucket: &[u8]| bucket != b"key" && !IGNORED_BUCKETS.contains(&bucket);
         self.reader.read(&wanted, &mut |bucket, key, value| {
             match bucket {
-                b"key" => import.record(key, value)?,
                 b"lease" => {
                     let malformed =
                         |_| ImportError::Malformed(format!("lease {key:02x?} is malformed"));
@@ -212,6 +211,9 @@ impl Backup {
                 _ => {}
             }
             Ok::<_, BackupError>(())
+        })?;
+        self.reader.read(&|bucket| bucket == b"key", &mut |_, key, value| {
+            Ok::<_, BackupError>(import.record(key, value)?)
         })?;
         let membership = codec::encode_first_membership(members)?;
         let compacted = self.compacted;

@@ -24,7 +24,7 @@ use crate::compact::pins::Pin;
 use crate::kv::write::PendingWrites;
 use quorate_storage::{Backend, Batch, StorageError};
 
-/// A step ends once it has deleted this many bytes of records. The limit is needed because the storage rewrites the
+/// A step ends once it has deleted this many bytes from leaves. The limit is needed because the storage rewrites the
 /// affected leaves in one flush, which must fit even on a full disk.
 const STEP_BYTES_MAX: usize = 256 * 1024;
 
@@ -171,11 +171,12 @@ impl<B: Backend> State<B> {
                 let mut removed = Vec::new();
                 for _ in 0..keys_max.max(1) {
                     let Some((revision, len)) = sweep.queue.take_first() else { break };
-                    records::remove(&mut batch, revision, len);
+                    let leaf_use = records::remove(&**self.backend(), &mut batch, revision, len)?;
                     removed.push(revision.main);
-                    bytes += len as usize;
+                    bytes += leaf_use.bytes;
                     let previous = previous.replace(revision);
-                    batch.background_bytes += records::removal_work_bytes(previous, revision, len);
+                    batch.background_bytes +=
+                        records::removal_work_bytes(previous, revision, leaf_use);
                     if bytes >= STEP_BYTES_MAX || batch.background_bytes >= STEP_WORK_BYTES_MAX {
                         break;
                     }

@@ -42,6 +42,9 @@ pub(crate) fn roll_back<B: Backend>(backend: &B, revision: i64) -> Result<(), St
     loop {
         let mut batch = Batch::default();
         backend.scan(&start, schema::RECORDS_END, &mut |key, _| {
+            if key.len() == schema::RECORD_KEY_BYTES {
+                batch.remove(schema::value_key(key).to_vec());
+            }
             batch.remove(Bytes::copy_from_slice(key));
             if batch.writes.len() < PART_RECORDS {
                 return ControlFlow::Continue(());

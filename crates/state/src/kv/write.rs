@@ -19,7 +19,7 @@ use crate::level;
 use crate::mvcc::entry::KeyVersion;
 use crate::mvcc::index::{IndexWrite, Traversal};
 use crate::mvcc::record::{self, Pair, Record};
-use crate::records;
+use crate::records::{self, Layout};
 use crate::response::{DeleteRangeResult, LeaseExpireResult, PutResult, RangeResult};
 use crate::revision::Revision;
 use crate::schema;
@@ -73,8 +73,8 @@ impl PendingWrites {
     }
 
     /// All writes in one batch.
-    pub(crate) fn into_batch(mut self) -> Batch {
-        let mut batch = records::in_chunks(self.records);
+    pub(crate) fn into_batch(mut self, layout: Layout) -> Batch {
+        let mut batch = layout.entries(self.records);
         batch.writes.append(&mut self.metadata.writes);
         batch
     }
@@ -270,7 +270,8 @@ impl<'a, B: Backend> WriteTxn<'a, B> {
         self.state.leases.detach(key);
         // Commit in parts only from level 2 on: earlier releases cannot open a storage with a partial entry.
         if self.pending.records.writes.len() >= PART_RECORDS && self.state.level() >= level::V0_3 {
-            let part = records::in_chunks(std::mem::take(&mut self.pending.records));
+            let part =
+                Layout::at(self.state.level()).entries(std::mem::take(&mut self.pending.records));
             // The error can be ignored, because the entry's final commit will fail, too.
             drop(partial::commit(&*self.state.backend, part, &mut self.pending.metadata));
         }

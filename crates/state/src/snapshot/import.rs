@@ -12,7 +12,7 @@ use crate::lease::LEASE_TTL_SECONDS_MAX;
 use crate::lease::{self, expiry_ms};
 use crate::level::{self, Level, UnsupportedLevel, V0_2, V0_4};
 use crate::mvcc::record::{Pair, Record};
-use crate::records;
+use crate::records::Layout;
 use crate::response::LeaseInfo;
 use crate::revision::{Position, Revision};
 use crate::schema::{self, Progress};
@@ -106,7 +106,8 @@ impl<'a, B: Backend> Import<'a, B> {
         }
     }
 
-    /// Imports a pair of etcd's bucket `key`. The pairs must come in order.
+    /// Imports a pair of etcd's bucket `key`. The pairs must come in order. Import them last, because the other
+    /// buckets determine the feature level, and with it how long values are stored.
     ///
     /// # Errors
     /// If the pair is malformed, or the storage fails.
@@ -135,7 +136,7 @@ impl<'a, B: Backend> Import<'a, B> {
         let Record { at, value } = Record::new(revision, kind, &pair);
         self.batch_bytes += value.len();
         self.records += 1;
-        records::put(&mut self.batch, at, value);
+        Layout::at(self.level).put(&mut self.batch, at, value);
         if self.batch_bytes >= BATCH_BYTES {
             self.commit()?;
         }

@@ -41,10 +41,12 @@ impl SnapshotReader {
     pub fn new<B: Backend>(state: &State<B>) -> Self {
         let progress = state.progress();
         let models = state.models.parts();
-        let mut key_ranges = vec![(
-            schema::record_key(Revision::default()).to_vec(),
-            schema::record_key(Revision::first(state.revision() + 1)).to_vec(),
-        )];
+        let first = schema::record_key(Revision::default());
+        let end = schema::record_key(Revision::first(state.revision() + 1));
+        let mut key_ranges = vec![
+            (schema::value_key(&first).to_vec(), schema::value_key(&end).to_vec()),
+            (first.to_vec(), end.to_vec()),
+        ];
         key_ranges.extend(models.iter().map(|part| part.records.clone()));
         // Pin the revision up to which records have already been deleted, not the compact revision. The reader copies a
         // key's put before it reaches the key's tombstone. If a compaction deleted both records between those two

@@ -1,0 +1,43 @@
+//! Moves the long values that were written below feature level 3 to value files, slowly enough not to delay writes.
+
+use std::time::Duration;
+
+use crate::raft::Replica;
+use crate::storage::{Backend, StorageError};
+use crate::tasks;
+
+/// The pause between two steps, which limits the migration to about 12 MiB per second.
+const PAUSE: Duration = Duration::from_millis(20);
+
+/// A step waits while the storage has more than this many bytes of any work queued.
+const QUEUED_BYTES_MAX: usize = 4 << 20;
+
+/// Migrates until nothing is left, there is too little room, or `is_interrupted` returns true. Must not run concurrently
+/// with a compaction.
+pub(super) async fn run(
+    replica: &Replica,
+    quota_bytes: u64,
+    is_interrupted: impl Fn() -> bool,
+) -> Result<(), StorageError> {
+    loop {
+        let Some(mut step) = replica.state.read().begin_migration() else { return Ok(()) };
+        let backend = replica.state.backend();
+        // Stay well below the quota: values can grow when they move, because they are then compressed one by one.
+        if replica.space_low() || quota_bytes > 0 && backend.size_bytes() > quota_bytes / 4 * 3 {
+            return Ok(());
+        }
+        step.read()?;
+        loop {
+            let is_busy = backend.background_bytes().saturating_add(backend.backlog_bytes())
+                > QUEUED_BYTES_MAX;
+            let is_done = !is_busy && replica.state.write().finish_migration(&mut step)?;
+            tasks::sleep_blocking(PAUSE).await;
+            if is_interrupted() {
+                return Ok(());
+            }
+            if is_done {
+                break;
+            }
+        }
+    }
+}
