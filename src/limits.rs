@@ -110,14 +110,15 @@ pub const SNAPSHOT_FRAME_TIMEOUT: Duration = Duration::from_secs(20);
 /// must shrink by a tenth within each period of this length. Meanwhile the log grows on disk.
 pub const SNAPSHOT_CATCHUP_TIME: Duration = Duration::from_secs(30);
 
-/// The log that is retained for receivers of snapshots may grow to this multiple of [`LOG_RETAINED_BYTES_MAX`], if
-/// there is enough disk space. A receiver that falls further behind needs another snapshot.
+/// The log that is retained for receivers of snapshots may grow to this multiple of [`LOG_RETAINED_BYTES_MAX`], or
+/// to the size of the state, if there is enough disk space. A receiver that falls further behind needs another snapshot.
 pub const LOG_PINNED_TIMES_MAX: u64 = 16;
 
 /// The interval at which a member checks whether it needs a checkpoint.
 pub const CHECKPOINT_POLL: Duration = Duration::from_millis(500);
 
-/// The maximum size of the log that is kept for slow followers. A follower that falls further behind gets a snapshot.
+/// The maximum size of the log that is kept for slow followers. A follower that falls further behind gets a snapshot,
+/// unless the state is more than eight times as large; see `raft/checkpoints.rs`.
 pub const LOG_RETAINED_BYTES_MAX: u64 = 256 * 1024 * 1024;
 
 /// The removal of expired keys and outdated records pauses while the storage backlog exceeds this size. The pause is

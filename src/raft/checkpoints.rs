@@ -3,8 +3,9 @@
 //! The log is purged up to the last checkpoint, but the newest entries are retained so that slightly slower followers
 //! can catch up from them. openraft does not purge entries that it is currently sending, so a slow follower that keeps
 //! acknowledging could pin the log forever. To prevent that, the stream to such a follower is closed once the log is
-//! twice as long as intended, and the follower gets a snapshot. On a nearly full disk, checkpoints are frequent, and no
-//! more log is retained than necessary.
+//! twice as long as intended, and the follower gets a snapshot. A snapshot of a large state takes minutes, so the leader
+//! of such a state retains more of the entries that a member lacks. On a nearly full disk, checkpoints are frequent, and
+//! no more log is retained than necessary.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,6 +21,9 @@ use crate::limits;
 
 /// The maximum time between checkpoints while the state is changing.
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(30);
+
+/// The log that a member lacks is retained up to 1/`LACKED_LOG_PART` of the state's size.
+const LACKED_LOG_PART: u64 = 8;
 
 impl Node {
     /// Creates checkpoints and purges the log, until openraft stops.
@@ -88,6 +92,7 @@ impl Node {
         // openraft's snapshot is the current state, which may not be durable yet. A checkpoint that was just triggered
         // is not complete yet either.
         let upto = self.purgeable_index(target, bytes).min(self.replica.checkpointed_index());
+        let upto = upto.min(self.unlacked_index());
         if upto > 0 {
             self.raft.trigger().purge_log(upto).await?;
             if bytes > 2 * retained_max {
@@ -97,13 +102,25 @@ impl Node {
         Ok(upto == target)
     }
 
+    /// The index up to which the log of a large state can be purged, so that members that are behind need no snapshot.
+    fn unlacked_index(&self) -> u64 {
+        let bytes_max = self.replica.state.size_bytes() / LACKED_LOG_PART;
+        if bytes_max <= limits::LOG_RETAINED_BYTES_MAX || self.replica.space_low() {
+            return u64::MAX;
+        }
+        let too_old = self.replica.log.purge_index_keeping(u64::MAX, bytes_max).unwrap_or(0);
+        self.acknowledged_by_all().max(too_old)
+    }
+
     /// The index up to which the log can be purged, at most `upto`. `bytes` is the size of the log. Entries are kept if
     /// a member that is being sent a snapshot needs them to catch up afterwards, unless the log is too long or the disk
     /// is nearly full.
     fn purgeable_index(&self, upto: u64, bytes: u64) -> u64 {
         let pins = &self.replica.log_pins;
         let held_max = limits::LOG_PINNED_TIMES_MAX * self.options.log_retained_bytes_max;
-        if bytes > held_max || self.replica.space_low() {
+        // A large state takes long to send, and the log is cheaper than another snapshot as long as it is smaller.
+        let is_too_long = bytes > held_max && bytes > self.replica.state.size_bytes();
+        if is_too_long || self.replica.space_low() {
             if pins.release_all() {
                 tracing::warn!(
                     bytes,

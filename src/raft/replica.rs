@@ -12,7 +12,7 @@ use super::cluster_clock::ClusterClock;
 use super::log::{LogPins, LogStore};
 use super::lost_writes::AppliedLeaders;
 use super::peers::Peers;
-use super::snapshot::SnapshotSpace;
+use super::snapshot::{KeptFilesExpiry, SnapshotSpace};
 use super::sole_member::SoleMember;
 use super::state_lock::StateLock;
 use super::time_of_day::TimeOfDay;
@@ -42,6 +42,7 @@ pub struct Replica {
     /// Held while a snapshot is being received, so that only one is received at a time.
     pub(crate) snapshot_lock: tokio::sync::Mutex<()>,
     pub(crate) snapshot_space: Arc<SnapshotSpace>,
+    pub(crate) kept_files_expiry: KeptFilesExpiry,
     /// The storage that a snapshot replaced, until its files are removed.
     pub(crate) replaced_backend: Mutex<Option<Weak<Box<dyn Backend>>>>,
     backlog_limit: BacklogLimit,
@@ -83,6 +84,7 @@ impl Replica {
             time_of_day: TimeOfDay::default(),
             log: parts.log,
             observer: parts.observer,
+            kept_files_expiry: KeptFilesExpiry::default(),
             snapshot_space: Arc::new(SnapshotSpace::new(Arc::clone(&disk.state))),
             disk,
             state_dir: parts.state_dir,

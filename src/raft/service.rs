@@ -25,20 +25,21 @@ use super::types::TypeConfig;
 use super::{WriteError, codec, offload};
 use crate::config::SkipEntry;
 use crate::level::V0_3;
-use crate::limits;
 use crate::pb::quorate::command::Group;
 use crate::pb::quorate::peer::peer_server::Peer;
 use crate::pb::quorate::peer::{
     AppendRequest, AppendResponse, AwaitAppliedReply, AwaitAppliedRequest, ChangeRefusal,
     ChangeReply, ChangeRequest, ConfirmReply, ConfirmRequest, EntryFateReply, EntryFateRequest,
     FetchSnapshotRequest, ForwardOutcome, ForwardReply, ForwardRequest, HashReply, HashRequest,
-    LeaseRenewReply, LeaseRenewRequest, LeaseTimeToLiveReply, LeaseTimeToLiveRequest, MembersReply,
-    MembersRequest, ProposeReply, ProposeRequest, PublishReply, PublishRequest, ReadIndexReply,
-    ReadIndexRequest, RecordReadsReply, RecordReadsRequest, RedisStatusReply, RedisStatusRequest,
-    RejoinReply, RejoinRequest, SnapshotFrame, SnapshotReply, Standing, StandingReply,
-    StandingRequest, Subscriptions, SubscriptionsRequest, TransferLeaderReply,
-    TransferLeaderRequest, VoteRequest, VoteResponse,
+    KeptFile, KeptFilesReply, KeptFilesRequest, LeaseRenewReply, LeaseRenewRequest,
+    LeaseTimeToLiveReply, LeaseTimeToLiveRequest, MembersReply, MembersRequest, ProposeReply,
+    ProposeRequest, PublishReply, PublishRequest, ReadIndexReply, ReadIndexRequest,
+    RecordReadsReply, RecordReadsRequest, RedisStatusReply, RedisStatusRequest, RejoinReply,
+    RejoinRequest, SnapshotFrame, SnapshotReply, Standing, StandingReply, StandingRequest,
+    Subscriptions, SubscriptionsRequest, TransferLeaderReply, TransferLeaderRequest, VoteRequest,
+    VoteResponse,
 };
+use crate::{limits, tasks};
 
 /// Handles the requests of other members that the raft layer cannot answer itself.
 pub trait PeerRequestHandler: Send + Sync + 'static {
@@ -228,6 +229,18 @@ impl Peer for PeerService {
         let response =
             snapshot_installed.map_err(|fatal| Status::unavailable(fatal.to_string()))?;
         Ok(Response::new(SnapshotReply { vote: Some(codec::vote_to_pb(&response.vote)) }))
+    }
+
+    async fn kept_files(
+        &self,
+        request: Request<KeptFilesRequest>,
+    ) -> Result<Response<KeptFilesReply>, Status> {
+        let (_, running) = self.check(&request)?;
+        let state_dir = Arc::clone(&running.node.replica().state_dir);
+        let kept = tasks::spawn_blocking(move || state_dir.kept_files()).await;
+        let kept = kept.map_err(|panic| Status::internal(panic.to_string()))?;
+        let files = kept.into_iter().map(|(name, bytes)| KeptFile { name, bytes }).collect();
+        Ok(Response::new(KeptFilesReply { files }))
     }
 
     async fn transfer_leader(

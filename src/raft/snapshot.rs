@@ -6,12 +6,15 @@
 //! cases the receiver writes to a new, staged storage. The receiver verifies the number of frames and their checksums,
 //! makes the staged storage durable, opens it, and then switches to it atomically. If the stream breaks or a process
 //! crashes before the switch, the old state is unchanged. The incomplete data is deleted at once, or at the next start
-//! after a crash.
+//! after a crash. Only value files, which are most of a large state, are kept for a while after a broken stream, and the
+//! next transfer continues with them.
 //!
 //! - `send`: the leader's side
 //! - `receive`: the follower's side, up to a state that can be installed
+//! - `kept_files`: deletes the value files of a transfer that is not resumed
 //! - `space`: refuses snapshots that do not fit on the disk
 
+mod kept_files;
 mod receive;
 mod send;
 mod space;
@@ -26,6 +29,7 @@ use tokio::runtime::Handle;
 use super::replica::{Replica, to_io_error};
 use super::types::{SnapshotMeta, TypeConfig};
 use super::{Adopt, Store, codec};
+pub(crate) use kept_files::KeptFilesExpiry;
 pub(crate) use receive::receive_snapshot;
 pub(crate) use send::send_snapshot;
 pub(crate) use space::SnapshotSpace;
@@ -33,7 +37,7 @@ pub(crate) use space::SnapshotSpace;
 use crate::state::SnapshotReader;
 use crate::storage::Backend;
 use crate::storage::sled::FileBlock;
-use crate::{clock, limits, tasks};
+use crate::{clock, level, limits, tasks};
 
 /// The data of a snapshot, as passed to and from openraft.
 pub enum SnapshotData {
@@ -53,6 +57,15 @@ pub struct OutgoingSnapshot {
     reader: SnapshotReader,
     backend: Arc<Box<dyn Backend>>,
     replica: Arc<Replica>,
+}
+
+impl SnapshotData {
+    /// Whether this is an outgoing state that may have enough value files to resume an earlier transfer.
+    pub(crate) async fn is_resumable(&self) -> bool {
+        let SnapshotData::Outgoing(outgoing) = self else { return false };
+        outgoing.backend.size_bytes() >= send::FILES_BYTES_MIN
+            && outgoing.replica.state.read_async().await.level() >= level::V0_4
+    }
 }
 
 /// A received state that is ready to be installed.

@@ -8,9 +8,9 @@ use parking_lot::Mutex;
 use quorate_space::{DiskAccount, Volume};
 
 use super::recovery::replay_marker::ReplayMarker;
-use crate::data_dir::{DataDir, DataDirError};
+use crate::data_dir::{DataDir, DataDirError, StagingDir};
 use crate::level::ClusterVersion;
-use crate::storage::sled::{FileImport, SledBackend, SledOptions};
+use crate::storage::sled::{FileImport, KeptFiles, SledBackend, SledOptions, kept_files};
 use crate::storage::{Backend, StorageError};
 
 /// Creates and activates the storages of received snapshots. May block.
@@ -28,6 +28,14 @@ pub trait StateDir: Send + Sync + 'static {
     fn stage_files(&self) -> Result<StagedFiles, StorageError> {
         Err(StorageError::new("receiving files", io::ErrorKind::Unsupported.into()))
     }
+
+    /// The value files that were received by an interrupted [`StateDir::stage_files`]. The next one continues with them.
+    fn kept_files(&self) -> KeptFiles {
+        KeptFiles::new()
+    }
+
+    /// Deletes the [`StateDir::kept_files`].
+    fn discard_kept_files(&self) {}
 
     /// The member's disk space account.
     fn disk_account(&self) -> DiskAccount {
@@ -76,6 +84,8 @@ pub type Adopt = Box<dyn FnOnce() -> Result<(), StorageError> + Send + Sync>;
 /// Storages in sled within a data directory.
 pub struct SledStateDir {
     data_dir: Arc<Mutex<DataDir>>,
+    /// Where incoming value files are collected.
+    partial: Mutex<Option<StagingDir>>,
     cache_bytes: usize,
     account: DiskAccount,
 }
@@ -83,18 +93,29 @@ pub struct SledStateDir {
 impl SledStateDir {
     /// Creates the `StateDir` for `data_dir`, which this member has already locked.
     pub fn new(data_dir: DataDir, cache_bytes: usize, account: DiskAccount) -> SledStateDir {
-        SledStateDir { data_dir: Arc::new(Mutex::new(data_dir)), cache_bytes, account }
+        SledStateDir {
+            data_dir: Arc::new(Mutex::new(data_dir)),
+            partial: Mutex::default(),
+            cache_bytes,
+            account,
+        }
     }
 
     /// Creates an empty directory for a storage.
     fn new_directory(&self) -> Result<(PathBuf, Adopt), StorageError> {
-        let making = failed("creating a directory for a snapshot");
-        let directory = self.data_dir.lock().new_staging_dir().map_err(making)?;
+        let directory = self.new_staging_dir()?;
         let path = directory.path().to_owned();
         let data_dir = Arc::clone(&self.data_dir);
         let adopt =
             move || data_dir.lock().switch_to(directory).map_err(failed("adopting a snapshot"));
         Ok((path, Box::new(adopt)))
+    }
+
+    fn new_staging_dir(&self) -> Result<StagingDir, StorageError> {
+        self.data_dir
+            .lock()
+            .new_staging_dir()
+            .map_err(failed("creating a directory for a snapshot"))
     }
 
     fn options(&self) -> SledOptions {
@@ -105,13 +126,27 @@ impl SledStateDir {
 
 impl StateDir for SledStateDir {
     fn stage(&self) -> Result<StagedStore, StorageError> {
+        self.discard_kept_files();
         let (path, adopt) = self.new_directory()?;
         Ok(StagedStore { backend: Box::new(SledBackend::open(path, self.options())?), adopt })
     }
 
     fn stage_files(&self) -> Result<StagedFiles, StorageError> {
         let (path, adopt) = self.new_directory()?;
-        Ok(StagedFiles { import: FileImport::new(&path, self.options())?, adopt })
+        let mut partial = self.partial.lock();
+        let partial = match &mut *partial {
+            Some(partial) => partial,
+            none => none.insert(self.new_staging_dir()?),
+        };
+        Ok(StagedFiles { import: FileImport::new(&path, partial.path(), self.options())?, adopt })
+    }
+
+    fn kept_files(&self) -> KeptFiles {
+        self.partial.lock().as_ref().map(|partial| kept_files(partial.path())).unwrap_or_default()
+    }
+
+    fn discard_kept_files(&self) {
+        *self.partial.lock() = None;
     }
 
     fn disk_account(&self) -> DiskAccount {

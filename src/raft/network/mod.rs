@@ -4,7 +4,7 @@
 //! - `vote`: requests for votes
 //! - `snapshot`: sending snapshots
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -37,9 +37,10 @@ pub(crate) struct Network {
     needs_records: NeedsRecords,
 }
 
-/// The members that rejected their last snapshot, or whose last snapshot transfer stalled. Their next snapshot is sent
-/// record by record, not as a copy of the storage's files.
-type NeedsRecords = Arc<Mutex<BTreeSet<u64>>>;
+/// The members that rejected their last snapshot, or whose last snapshot transfer stalled, each with the bytes of value
+/// files that it had before that transfer. Unless it has more now, its next snapshot is sent record by record, not as a
+/// copy of the storage's files.
+type NeedsRecords = Arc<Mutex<BTreeMap<u64, u64>>>;
 
 impl Network {
     pub(super) fn new(

@@ -20,6 +20,7 @@ use crate::pb::quorate::peer::{SnapshotFrame, SnapshotReply};
 use crate::raft::peers::{CONFLICTING_HISTORY, wire};
 use crate::raft::snapshot::{Snapshot, SnapshotData, send_snapshot};
 use crate::raft::types::{TypeConfig, Vote};
+use crate::storage::sled::KeptFiles;
 
 /// How long a receiver may take to verify and open a complete snapshot. On timeout, the sender starts over.
 const SNAPSHOT_INSTALL_TIMEOUT: Duration = Duration::from_secs(300);
@@ -52,8 +53,10 @@ impl NetSnapshot<TypeConfig> for NetworkClient {
         _option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         let mut client = self.client()?;
-        let accepts_files = !self.needs_records.lock().contains(&self.target);
-        let (frames, transfer) = send_snapshot(self.target, vote, snapshot, accepts_files)?;
+        let kept = self.kept_files(&snapshot).await?;
+        let kept_bytes = kept.values().sum();
+        let kept = self.accepts_files(kept_bytes).then_some(kept);
+        let (frames, transfer) = send_snapshot(self.target, vote, snapshot, kept)?;
         let deadline = Arc::new(Mutex::new(clock::now() + limits::SNAPSHOT_FRAME_TIMEOUT));
         let extended = Arc::clone(&deadline);
         let frames =
@@ -69,7 +72,7 @@ impl NetSnapshot<TypeConfig> for NetworkClient {
                 Err(status) => TransferEnd::Failed(status),
             },
             () = deadline_passed(&deadline) => {
-                self.needs_records.lock().insert(self.target);
+                self.needs_records.lock().insert(self.target, kept_bytes);
                 TransferEnd::Canceled(no_progress())
             }
             () = transfer.canceled() => TransferEnd::Canceled(log_purged()),
@@ -91,7 +94,7 @@ impl NetSnapshot<TypeConfig> for NetworkClient {
                     Err(_) => Err(Unreachable::new(&status).into()),
                 }
             }
-            TransferEnd::Failed(status) => Err(self.transfer_failed(&status)),
+            TransferEnd::Failed(status) => Err(self.transfer_failed(&status, kept_bytes)),
             TransferEnd::Canceled(status) => {
                 let member = format!("{:x}", self.target);
                 let reason = status.message();
@@ -112,10 +115,27 @@ impl NetSnapshot<TypeConfig> for NetworkClient {
 }
 
 impl NetworkClient {
-    /// Records what the failure of a transfer says about its receiver.
-    fn transfer_failed(&mut self, status: &Status) -> StreamingError<TypeConfig> {
+    /// The value files that the receiver has kept from earlier transfers.
+    async fn kept_files(
+        &mut self,
+        snapshot: &Snapshot,
+    ) -> Result<KeptFiles, StreamingError<TypeConfig>> {
+        if !snapshot.snapshot.is_resumable().await {
+            return Ok(KeptFiles::new());
+        }
+        let kept = self.peers.kept_files(self.target, limits::SNAPSHOT_FRAME_TIMEOUT).await;
+        kept.map_err(|status| self.failed(&status).into())
+    }
+
+    /// Whether the state may be sent as files: unless the last transfer has failed, and the receiver gained nothing by it.
+    fn accepts_files(&self, kept_bytes: u64) -> bool {
+        self.needs_records.lock().get(&self.target).is_none_or(|before| kept_bytes > *before)
+    }
+
+    /// Records what the failure of a transfer says about its receiver, which had `kept_bytes` before it.
+    fn transfer_failed(&mut self, status: &Status, kept_bytes: u64) -> StreamingError<TypeConfig> {
         if is_rejected(status) {
-            self.needs_records.lock().insert(self.target);
+            self.needs_records.lock().insert(self.target, kept_bytes);
         }
         if status.metadata().contains_key(CONFLICTING_HISTORY) {
             self.peers.stale_disk().report_conflict(self.target);

@@ -16,11 +16,13 @@ use crate::pb::quorate::peer::change_request::Change;
 use crate::pb::quorate::peer::peer_client::PeerClient;
 use crate::pb::quorate::peer::{
     AwaitAppliedRequest, ChangeRefusal, ChangeReply, ChangeRequest, EntryFateReply,
-    EntryFateRequest, FetchSnapshotRequest, HashReply, HashRequest, LeaseRenewRequest,
-    LeaseTimeToLiveReply, LeaseTimeToLiveRequest, ProposeRequest, PublishRequest, ReadIndexRequest,
-    RecordReadsRequest, RedisStatusReply, RedisStatusRequest, RejoinReply, RejoinRequest,
-    SnapshotFrame, Standing, StandingRequest, Subscriptions, SubscriptionsRequest,
+    EntryFateRequest, FetchSnapshotRequest, HashReply, HashRequest, KeptFilesRequest,
+    LeaseRenewRequest, LeaseTimeToLiveReply, LeaseTimeToLiveRequest, ProposeRequest,
+    PublishRequest, ReadIndexRequest, RecordReadsRequest, RedisStatusReply, RedisStatusRequest,
+    RejoinReply, RejoinRequest, SnapshotFrame, Standing, StandingRequest, Subscriptions,
+    SubscriptionsRequest,
 };
+use crate::storage::sled::KeptFiles;
 
 impl Peers {
     /// Like [`Peers::request`], for a call that fails after `timeout`.
@@ -204,6 +206,18 @@ impl Peers {
         let request = self.request_within(timeout, target, AwaitAppliedRequest { index });
         // A failure does not mark the member as unreachable: it may only be slow, or run an older release.
         drop(PeerClient::new(channel).await_applied(request).await);
+    }
+
+    /// Requests the names and lengths of the value files that `target` has kept from an interrupted snapshot.
+    pub(crate) async fn kept_files(
+        &self,
+        target: u64,
+        timeout: Duration,
+    ) -> Result<KeptFiles, tonic::Status> {
+        let mut client = PeerClient::new(self.channel(target).map_err(unavailable)?);
+        let request = self.request_within(timeout, target, KeptFilesRequest {});
+        let files = client.kept_files(request).await?.into_inner().files;
+        Ok(files.into_iter().map(|file| (file.name, file.bytes)).collect())
     }
 
     /// Requests the channels and patterns to which the Redis clients of `target` are subscribed.

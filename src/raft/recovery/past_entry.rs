@@ -30,7 +30,7 @@ impl Node {
         // receiver discards the vote.
         let leader_id = LeaderId { term: last.leader_id.term + 1, node_id: self.member_id() };
         let sent =
-            snapshot::send_snapshot(receiver, Vote { leader_id, committed: true }, current, false);
+            snapshot::send_snapshot(receiver, Vote { leader_id, committed: true }, current, None);
         let (frames, _) = sent.map_err(|error| Status::internal(error.to_string()))?;
         tasks::spawn("purge-crashing-entry", Arc::clone(self).purge_crashing_entry(index));
         Ok(frames)

@@ -50,10 +50,11 @@ pub(crate) async fn receive_snapshot(
         return Err(replica.peers.refuse_history(from, "snapshot", index));
     }
     let timer = replica.peers.metrics().snapshots_received.start_timer();
+    let _expiry = has_files.then(|| replica.kept_files_expiry.begin(&replica.state_dir));
     let mut receiver = {
         let state_dir = Arc::clone(&replica.state_dir);
         let begin = move || SnapshotReceiver::begin(&*state_dir, has_files);
-        blocking(move || begin().map(DropInBackground::new)).await?
+        blocking(replica, move || begin().map(DropInBackground::new)).await?
     };
     let backlog_limit = BacklogLimit::new(SNAPSHOT_BACKLOG_BYTES_MAX);
     if let Target::Records(backend) = &receiver.target {
@@ -68,7 +69,7 @@ pub(crate) async fn receive_snapshot(
                     let _claim = space.claim_frame()?;
                     receiver.into_inner().take(body).map(DropInBackground::new)
                 };
-                receiver = blocking(take).await?;
+                receiver = blocking(replica, take).await?;
                 backlog_limit.wait(|| receiver.backlog_bytes()).await;
             }
             None => return Err(Status::aborted("the snapshot ended before its footer")),
@@ -76,8 +77,13 @@ pub(crate) async fn receive_snapshot(
     };
     let options = replica.state_options;
     let expected = meta.clone();
-    let finish = move || receiver.into_inner().finish(&footer, &expected, options);
-    let staged = blocking(finish).await?;
+    let state_dir = Arc::clone(&replica.state_dir);
+    let finish = move || {
+        let staged = receiver.into_inner().finish(&footer, &expected, options)?;
+        state_dir.discard_kept_files();
+        Ok(staged)
+    };
+    let staged = blocking(replica, finish).await?;
     timer.observe_duration();
     Ok((vote, Snapshot { meta, snapshot: SnapshotData::Received(Box::new(staged)) }))
 }
@@ -108,10 +114,14 @@ pub(super) fn read_header(
     Ok((vote, SnapshotMeta { last_log_id, last_membership }))
 }
 
-/// Runs `work` on a thread that may block. An error ends the transfer, and the leader then starts a new transfer.
+/// Runs `work` on a thread that may block. An error ends the transfer, and the leader then starts a new transfer
+/// from the beginning.
 async fn blocking<T: Send + 'static>(
+    replica: &Replica,
     work: impl FnOnce() -> Result<T, StorageError> + Send + 'static,
 ) -> Result<T, Status> {
+    let state_dir = Arc::clone(&replica.state_dir);
+    let work = move || work().inspect_err(|_| state_dir.discard_kept_files());
     match tasks::spawn_blocking(work).await {
         Ok(Ok(value)) => Ok(value),
         Ok(Err(error)) => {

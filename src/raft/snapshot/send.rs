@@ -26,7 +26,7 @@ use crate::raft::log::SnapshotTransfer;
 use crate::raft::replica::Replica;
 use crate::raft::types::{SnapshotMeta, TypeConfig, Vote};
 use crate::state::SnapshotReader;
-use crate::storage::sled::{FileBlock, FileExport};
+use crate::storage::sled::{FileBlock, FileExport, KeptFiles};
 use crate::storage::{Backend, StorageError};
 use crate::tasks;
 
@@ -38,16 +38,16 @@ const SNAPSHOT_FRAME_BYTES: usize = 512 * 1024;
 const SNAPSHOT_READ_BYTES: usize = 4 * 1024 * 1024;
 
 /// A state below this size is sent as records, which takes less than a second and needs no flush.
-const FILES_BYTES_MIN: u64 = 16 << 20;
+pub(super) const FILES_BYTES_MIN: u64 = 16 << 20;
 
 /// Streams the frames of `snapshot` as fast as the `receiver` reads them. The state is sent as files only if
-/// `accepts_files` is set, and otherwise as records. Dropping the returned `SnapshotTransfer` ends the transfer, so
+/// `kept` is given, without what the receiver has kept, and otherwise as records. Dropping the returned `SnapshotTransfer` ends the transfer, so
 /// keep it until the receiver has responded.
 pub(crate) fn send_snapshot(
     receiver: u64,
     vote: Vote,
     snapshot: Snapshot,
-    accepts_files: bool,
+    kept: Option<KeptFiles>,
 ) -> Result<
     (impl Stream<Item = SnapshotFrame> + Send + 'static, Arc<SnapshotTransfer>),
     StreamingError<TypeConfig>,
@@ -62,11 +62,18 @@ pub(crate) fn send_snapshot(
     // Runs once the stream is polled.
     let start = async move {
         started.begin();
-        let files = if accepts_files { export_files(&replica, &vote).await } else { None };
+        let kept_bytes: u64 = kept.iter().flat_map(KeptFiles::values).sum();
+        let files = match kept {
+            Some(kept) => export_files(&replica, &vote, kept).await,
+            None => None,
+        };
         let (header, files) = files.unzip();
         let header = header.unwrap_or_else(|| header_of(&vote, &meta, reader.revision()));
         let has_files = files.is_some();
         tracing::info!(revision = header.revision, files = has_files, "sending database snapshot");
+        if has_files && kept_bytes > 0 {
+            tracing::info!(kept_bytes, "resuming database snapshot");
+        }
         let header = if has_files { Body::FilesHeader(header) } else { Body::Header(header) };
         let reader = FrameReader { reader, backend, files, footer: SnapshotFooter::default() };
         let ready = VecDeque::from([SnapshotFrame { body: Some(header) }]);
@@ -86,14 +93,18 @@ fn header_of(vote: &Vote, meta: &SnapshotMeta, revision: i64) -> SnapshotHeader 
 }
 
 /// The files of the current state, with their header. `None` if the state has to be sent as records.
-async fn export_files(replica: &Replica, vote: &Vote) -> Option<(SnapshotHeader, FileExport)> {
+async fn export_files(
+    replica: &Replica,
+    vote: &Vote,
+    kept: KeptFiles,
+) -> Option<(SnapshotHeader, FileExport)> {
     // Hold the state's lock, so that no entry is committed to the storage meanwhile.
     let state = replica.state.read_async().await;
     if state.cluster_version().level < V0_3 {
         return None;
     }
     let header = header_of(vote, &meta_of(&state).ok()?, state.revision());
-    Some((header, state.backend().export_files(files_bytes_min())?))
+    Some((header, state.backend().export_files(files_bytes_min())?.resuming(kept)))
 }
 
 fn files_bytes_min() -> u64 {

@@ -13,7 +13,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use futures_util::future::{join, join_all};
+use quorate::storage::sled::kept_files;
 use quorate::{clock, limits};
+use rustix::process::Signal;
 
 use crate::support::client::{assert_same_data, channel, kv, put};
 use crate::support::cluster::Cluster;
@@ -295,5 +297,41 @@ async fn large_state_is_sent_as_files() {
     for endpoint in &endpoints {
         load.check(endpoint).await;
     }
+    assert_same_data(&endpoints).await;
+}
+
+/// The bytes of value files that `member` has in staged states.
+fn received_bytes(member: &Server) -> u64 {
+    let states = std::fs::read_dir(member.launched().data_dir.join("member/state")).unwrap();
+    states.flatten().flat_map(|state| kept_files(&state.path()).into_values()).sum()
+}
+
+/// The receiver hangs until the sender gives up. The next transfer continues with the value files that have arrived.
+#[tokio::test]
+#[ignore = "slow: tests/long.sh runs it"]
+async fn interrupted_transfer_resumes() {
+    let _busy = BUSY.lock().await;
+    let mut cluster = Cluster::start_with(&program_under_test(), 3, &FLAGS);
+    let endpoints = cluster.endpoints();
+    let leader = cluster.leader().await;
+    let [receiver, sender] =
+        cluster.members.get_disjoint_mut([(leader + 1) % 3, leader]).expect("two members");
+    receiver.kill().await;
+    fill(sender.endpoint(), seed()).await;
+    until_purged(sender).await;
+    receiver.restart();
+    receiver.until_line("receiving database snapshot", time_limit()).await;
+    let deadline = clock::now() + time_limit();
+    while received_bytes(receiver) < 4 << 20 {
+        assert!(clock::now() < deadline, "{}", receiver.recent_log());
+        tokio::task::yield_now().await;
+    }
+    receiver.signal(Signal::STOP);
+    // The leader gives up within this time, whether or not its pings detect the hang.
+    tokio::time::sleep(limits::SNAPSHOT_FRAME_TIMEOUT + Duration::from_secs(10)).await;
+    receiver.signal(Signal::CONT);
+    receiver.until_line("applied snapshot", time_limit()).await;
+    receiver.until_ready().await;
+    assert!(sender.line("resuming database snapshot").is_some(), "{}", sender.recent_log());
     assert_same_data(&endpoints).await;
 }

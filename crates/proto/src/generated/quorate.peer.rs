@@ -492,6 +492,21 @@ pub struct SnapshotBlock {
     pub checksum: u32,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct KeptFilesRequest {}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct KeptFilesReply {
+    #[prost(message, repeated, tag = "1")]
+    pub files: ::prost::alloc::vec::Vec<KeptFile>,
+}
+/// The start of a value file, which a snapshot may leave out.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct KeptFile {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub bytes: u64,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SnapshotFooter {
     #[prost(uint64, tag = "1")]
     pub frames: u64,
@@ -1386,6 +1401,28 @@ pub mod peer_client {
                 .insert(GrpcMethod::new("quorate.peer.Peer", "AwaitApplied"));
             self.inner.unary(req, path, codec).await
         }
+        /// Returns the value files that the receiver has kept from an interrupted snapshot. Called from feature level 3 on.
+        pub async fn kept_files(
+            &mut self,
+            request: impl tonic::IntoRequest<super::KeptFilesRequest>,
+        ) -> std::result::Result<tonic::Response<super::KeptFilesReply>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.peer.Peer/KeptFiles",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.peer.Peer", "KeptFiles"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -1557,6 +1594,11 @@ pub mod peer_server {
             tonic::Response<super::AwaitAppliedReply>,
             tonic::Status,
         >;
+        /// Returns the value files that the receiver has kept from an interrupted snapshot. Called from feature level 3 on.
+        async fn kept_files(
+            &self,
+            request: tonic::Request<super::KeptFilesRequest>,
+        ) -> std::result::Result<tonic::Response<super::KeptFilesReply>, tonic::Status>;
     }
     /// The service that members offer to each other.
     #[derive(Debug)]
@@ -2631,6 +2673,49 @@ pub mod peer_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = AwaitAppliedSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quorate.peer.Peer/KeptFiles" => {
+                    #[allow(non_camel_case_types)]
+                    struct KeptFilesSvc<T: Peer>(pub Arc<T>);
+                    impl<T: Peer> tonic::server::UnaryService<super::KeptFilesRequest>
+                    for KeptFilesSvc<T> {
+                        type Response = super::KeptFilesReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::KeptFilesRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Peer>::kept_files(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = KeptFilesSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
