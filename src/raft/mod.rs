@@ -44,6 +44,7 @@
 //! - `time_of_day`: the time that is stored with revisions
 //! - `network/`: openraft's outgoing calls
 //! - `service`: answers the calls of other members
+//! - `appends`: serves a leader's stream of log entries
 //! - `deferred`: sends responses that no member waits for together with later ones
 //! - `peers/`: connections to other members, and the identity that every call carries
 //! - `heartbeats`: sends a leader's heartbeats
@@ -64,6 +65,7 @@ use crate::state::{Applied, Event, State};
 use crate::storage::Backend;
 
 mod append_rate;
+mod appends;
 mod backlog_limit;
 mod checkpoints;
 mod cluster_clock;

@@ -1,16 +1,13 @@
 //! The gRPC service `Peer`, which answers the calls of other members.
 
-use std::error::Error as _;
 use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
-use futures_util::{Stream, StreamExt, stream};
-use openraft::raft::AppendEntriesRequest;
-use parking_lot::Mutex;
-use tonic::{Code, Request, Response, Status, Streaming};
+use futures_util::{Stream, StreamExt};
+use tonic::{Request, Response, Status, Streaming};
 
 use super::deferred::defer;
 use super::log::LogStore;
@@ -21,10 +18,8 @@ use super::peers::{NOT_APPENDED, Peers, wire};
 use super::recovery::crashing_entry::EntryStatus;
 use super::recovery::rejoin::rejoin_reply;
 use super::snapshot::receive_snapshot;
-use super::types::TypeConfig;
-use super::{WriteError, codec, offload};
+use super::{WriteError, appends, codec, offload};
 use crate::config::SkipEntry;
-use crate::level::V0_3;
 use crate::pb::quorate::command::Group;
 use crate::pb::quorate::peer::peer_server::Peer;
 use crate::pb::quorate::peer::{
@@ -166,42 +161,8 @@ impl Peer for PeerService {
         request: Request<Streaming<AppendRequest>>,
     ) -> Result<Response<Self::AppendStream>, Status> {
         let (sender, running) = self.check_leader(&request)?;
-        let refusal = Arc::<Mutex<Option<Status>>>::default();
-        let appends = AppendRequests {
-            messages: request.into_inner(),
-            sender,
-            peers: Arc::clone(&self.peers),
-            node: Arc::clone(&running.node),
-            refusal: Arc::clone(&refusal),
-            is_first: true,
-            has_committed: false,
-        };
-        let requests = stream::unfold(appends, |mut appends| async move {
-            let request = appends.next().await?;
-            Some((request, appends))
-        });
-        let answers = running.node.raft().stream_append(requests);
-        // Defer replies that report no progress. They usually acknowledge only a new commit index, and the leader does
-        // not wait for them. Below feature level 2, defer nothing, because earlier releases measure the round-trip time
-        // with these replies.
-        let mut last_matched = None;
-        let peers = Arc::clone(&self.peers);
-        let answers = defer(answers, move |answer| match answer {
-            Ok(Ok(matched)) => {
-                last_matched.replace(*matched) == Some(*matched)
-                    && peers.version().cluster_version().level >= V0_3
-            }
-            _ => false,
-        });
-        let responses = answers.map(|answer| match answer {
-            Ok(result) => Ok(wire::append_result_to_pb(&result)),
-            Err(fatal) => Err(Status::unavailable(fatal.to_string())),
-        });
-        // If this member refused a request, send the refusal after the responses to all earlier requests, so that the
-        // leader learns why the stream ends.
-        let end = stream::iter(std::iter::from_fn(move || refusal.lock().take().map(Err)));
-        let mut response: Response<Self::AppendStream> =
-            Response::new(Box::pin(responses.chain(end)));
+        let responses = appends::serve(&running.node, &self.peers, sender, request.into_inner());
+        let mut response: Response<Self::AppendStream> = Response::new(responses);
         self.peers.version().write_metadata(response.metadata_mut());
         Ok(response)
     }
@@ -505,99 +466,6 @@ impl Peer for PeerService {
             reply.as_ref().is_ok_and(|reply| reply.outcome() == ForwardOutcome::Applied)
         };
         Ok(Response::new(Box::pin(defer(replies, is_applied))))
-    }
-}
-
-impl Node {
-    /// Refuses a leader whose log contradicts what is committed here.
-    ///
-    /// openraft assumes that the leader's entries up to the committed index match the local entries. That is false if
-    /// the leader belongs to another incarnation of the cluster. The comparison of incarnation ids detects such a
-    /// leader only once both sides have an id. Without this additional check, the member would keep its own old entries
-    /// and append the other incarnation's entries to them.
-    ///
-    /// # Errors
-    /// If there is a contradiction, which is also logged.
-    pub(super) fn reject_conflicting_history(
-        &self,
-        leader: u64,
-        request: &AppendEntriesRequest<TypeConfig>,
-    ) -> Result<(), Status> {
-        let log = &self.replica().log;
-        if log.saved_vote().is_some_and(|vote| vote > request.vote) {
-            // An outdated leader. openraft rejects it.
-            return Ok(());
-        }
-        let entries = request.entries.iter().map(|entry| entry.log_id);
-        let Some(conflict) = log.conflicting_log_id(request.prev_log_id.into_iter().chain(entries))
-        else {
-            return Ok(());
-        };
-        Err(self.peers().refuse_history(leader, "log", conflict.index))
-    }
-}
-
-/// The requests of one append stream.
-struct AppendRequests {
-    messages: Streaming<AppendRequest>,
-    sender: u64,
-    peers: Arc<Peers>,
-    node: Arc<Node>,
-    /// Why this member ended the stream; `None` if the leader or the network did.
-    refusal: Arc<Mutex<Option<Status>>>,
-    is_first: bool,
-    /// Whether the leader's log is known to contain everything that is committed here.
-    has_committed: bool,
-}
-
-impl AppendRequests {
-    /// Returns the next request. `None` ends the stream, and the leader then opens a new stream.
-    async fn next(&mut self) -> Option<AppendEntriesRequest<TypeConfig>> {
-        let message = match self.messages.message().await {
-            Ok(message) => message?,
-            Err(status) => {
-                self.peers.metrics_of(self.sender).received_failures.inc();
-                // Report only decoding errors to the leader. A network error can be recognized by its `source` or by a
-                // different status code.
-                let is_undecodable = [Code::Internal, Code::OutOfRange].contains(&status.code());
-                if is_undecodable && status.source().is_none() {
-                    self.refuse(status.message());
-                }
-                return None;
-            }
-        };
-        let mut request = match wire::append_request_from_pb(message, self.sender) {
-            Ok(request) => request,
-            Err(error) => {
-                self.refuse(&error.to_string());
-                return None;
-            }
-        };
-        if let Err(status) = self.node.reject_conflicting_history(self.sender, &request) {
-            *self.refusal.lock() = Some(status);
-            return None;
-        }
-        let log = &self.node.replica().log;
-        self.has_committed = self.has_committed || log.is_committed_at_leader(&request);
-        if !self.has_committed {
-            // Cap the leader's commit index at this member's own. openraft adopts the index even if it refuses the
-            // request's entries. If the leader's disk is old, this member's log may end before the leader's commit
-            // index. Without the cap, entries that are later appended up to that index would never be applied.
-            request.leader_commit = request.leader_commit.min(log.committed());
-        }
-        self.node.leader_contact().record();
-        self.peers.contacted_by(self.sender);
-        if std::mem::take(&mut self.is_first) {
-            // Requests of earlier streams may still be waiting for the disk. Stop reading until they are done.
-            // Otherwise a leader that keeps reconnecting would exhaust this member's memory.
-            self.node.wait_queue_drained().await.ok()?;
-        }
-        Some(request)
-    }
-
-    fn refuse(&self, why: &str) {
-        self.peers.log_problem(self.sender, "cannot decode an append request of a member", why);
-        *self.refusal.lock() = Some(Status::invalid_argument(why));
     }
 }
 

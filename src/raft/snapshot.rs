@@ -31,13 +31,13 @@ use super::types::{SnapshotMeta, TypeConfig};
 use super::{Adopt, Store, codec};
 pub(crate) use kept_files::KeptFilesExpiry;
 pub(crate) use receive::receive_snapshot;
-pub(crate) use send::send_snapshot;
+pub(crate) use send::{is_resumable, send_snapshot};
 pub(crate) use space::SnapshotSpace;
 
 use crate::state::SnapshotReader;
 use crate::storage::Backend;
 use crate::storage::sled::FileBlock;
-use crate::{clock, level, limits, tasks};
+use crate::{clock, limits, tasks};
 
 /// The data of a snapshot, as passed to and from openraft.
 pub enum SnapshotData {
@@ -57,15 +57,6 @@ pub struct OutgoingSnapshot {
     reader: SnapshotReader,
     backend: Arc<Box<dyn Backend>>,
     replica: Arc<Replica>,
-}
-
-impl SnapshotData {
-    /// Whether this is an outgoing state that may have enough value files to resume an earlier transfer.
-    pub(crate) async fn is_resumable(&self) -> bool {
-        let SnapshotData::Outgoing(outgoing) = self else { return false };
-        outgoing.backend.size_bytes() >= send::FILES_BYTES_MIN
-            && outgoing.replica.state.read_async().await.level() >= level::V0_4
-    }
 }
 
 /// A received state that is ready to be installed.

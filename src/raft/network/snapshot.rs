@@ -18,7 +18,7 @@ use crate::limits;
 use crate::pb::quorate::peer::snapshot_frame::Body;
 use crate::pb::quorate::peer::{SnapshotFrame, SnapshotReply};
 use crate::raft::peers::{CONFLICTING_HISTORY, wire};
-use crate::raft::snapshot::{Snapshot, SnapshotData, send_snapshot};
+use crate::raft::snapshot::{Snapshot, SnapshotData, is_resumable, send_snapshot};
 use crate::raft::types::{TypeConfig, Vote};
 use crate::storage::sled::KeptFiles;
 
@@ -120,7 +120,7 @@ impl NetworkClient {
         &mut self,
         snapshot: &Snapshot,
     ) -> Result<KeptFiles, StreamingError<TypeConfig>> {
-        if !snapshot.snapshot.is_resumable().await {
+        if !is_resumable(snapshot).await {
             return Ok(KeptFiles::new());
         }
         let kept = self.peers.kept_files(self.target, limits::SNAPSHOT_FRAME_TIMEOUT).await;

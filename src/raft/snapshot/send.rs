@@ -16,7 +16,7 @@ use prost::encoding::encode_varint;
 use tokio::task::JoinHandle;
 
 use super::{OutgoingSnapshot, Snapshot, SnapshotData, block_checksum, meta_of};
-use crate::level::V0_3;
+use crate::level::{V0_3, V0_4};
 use crate::pb::quorate::peer::snapshot_frame::Body;
 use crate::pb::quorate::peer::{
     SnapshotBlock, SnapshotFooter, SnapshotFrame, SnapshotHeader, SnapshotRecords,
@@ -38,7 +38,14 @@ const SNAPSHOT_FRAME_BYTES: usize = 512 * 1024;
 const SNAPSHOT_READ_BYTES: usize = 4 * 1024 * 1024;
 
 /// A state below this size is sent as records, which takes less than a second and needs no flush.
-pub(super) const FILES_BYTES_MIN: u64 = 16 << 20;
+const FILES_BYTES_MIN: u64 = 16 << 20;
+
+/// Whether `snapshot` may have enough value files to resume an earlier transfer.
+pub(crate) async fn is_resumable(snapshot: &Snapshot) -> bool {
+    let SnapshotData::Outgoing(outgoing) = &snapshot.snapshot else { return false };
+    outgoing.backend.size_bytes() >= FILES_BYTES_MIN
+        && outgoing.replica.state.read_async().await.level() >= V0_4
+}
 
 /// Streams the frames of `snapshot` as fast as the `receiver` reads them. The state is sent as files only if
 /// `kept` is given, without what the receiver has kept, and otherwise as records. Dropping the returned `SnapshotTransfer` ends the transfer, so
