@@ -104,6 +104,8 @@ const MUTANTS: &[(&str, &str)] = &[
     ("mutant_healthy_by_contact", "A member is healthy as long as it hears the leader."),
     ("mutant_forget_request_ids", "Snapshots omit the ids and responses of recent requests."),
     ("mutant_stamp_own_clock", "The leader takes its own wall clock for the time of revisions."),
+    ("mutant_snapshot_without_values", "Snapshots omit the long values."),
+    ("mutant_compact_only_values", "A compaction removes a long value, but not its record."),
 ];
 
 /// How a mutant was caught.
