@@ -318,7 +318,14 @@ async fn interrupted_transfer_resumes() {
         cluster.members.get_disjoint_mut([(leader + 1) % 3, leader]).expect("two members");
     receiver.kill().await;
     fill(sender.endpoint(), seed()).await;
-    until_purged(sender).await;
+    // The log is purged only while entries are written.
+    let load =
+        Load::new(vec![sender.endpoint().to_owned()], Clients { putters: 2, counters: 1 }, seed());
+    join(load.run(), async {
+        until_purged(sender).await;
+        load.stop();
+    })
+    .await;
     receiver.restart();
     receiver.until_line("receiving database snapshot", time_limit()).await;
     let deadline = clock::now() + time_limit();
