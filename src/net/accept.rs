@@ -23,6 +23,10 @@ use crate::tls::DetachedSocket;
 /// reserved.
 const DESCRIPTORS_RESERVED: u64 = 256;
 
+/// If the process's limit is high, clients leave a sixteenth of it free, up to this number. A large store needs several
+/// hundred descriptors for its value files.
+const DESCRIPTORS_RESERVED_MAX: u64 = 1024;
+
 /// The number of file descriptors that peer connections must leave free. It is lower than the number for clients, so
 /// that peers can still connect when clients have used up their descriptors.
 const DESCRIPTORS_RESERVED_FROM_PEERS: u64 = DESCRIPTORS_RESERVED / 2;
@@ -47,6 +51,12 @@ fn descriptor_limit(reserved: u64) -> u64 {
     limit - reserved.min(limit / 4)
 }
 
+/// The number of descriptors that client connections must leave free.
+fn reserved_from_clients() -> u64 {
+    let limit = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+    (limit / 16).clamp(DESCRIPTORS_RESERVED, DESCRIPTORS_RESERVED_MAX)
+}
+
 /// Accepts client connections and assigns them to the worker threads round-robin.
 ///
 /// The last file descriptors are reserved for files. If the process ran out of descriptors, the storage or the log
@@ -66,7 +76,7 @@ impl Dispatcher {
         Dispatcher {
             tls_acceptor,
             workers: Vec::new(),
-            descriptor_limit: descriptor_limit(DESCRIPTORS_RESERVED),
+            descriptor_limit: descriptor_limit(reserved_from_clients()),
             is_full: AtomicBool::new(false),
         }
     }

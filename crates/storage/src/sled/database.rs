@@ -8,8 +8,8 @@ use ::sled::Db;
 /// costs 25 % more CPU, a scan costs 40 % more, and there are twice as many leaves to keep in memory.
 pub(super) const LEAF_FANOUT: usize = 128;
 
-/// The key that stores the sequence number of the last commit. All keys that begin with the same byte (`!`) are internal
-/// and hidden from callers; this is the last of them.
+/// The key that stores the sequence number of the last commit. All keys that begin with the same byte (`!`) are
+/// internal and hidden from callers; this is the last of them.
 pub(super) const SEQ_KEY: &[u8] = b"!seq";
 
 /// The only type of sled database in use.

@@ -36,7 +36,8 @@ pub(super) struct Estimate {
     /// The bytes that the flush writes even if there are no commits.
     fixed_bytes: u64,
     leaf_bytes: u64,
-    /// The space for append-only pairs and long values. They are written when their commit is applied, not by the flush.
+    /// The space for append-only pairs and long values. They are written when their commit is applied, not by the
+    /// flush.
     appended_bytes: u64,
 }
 

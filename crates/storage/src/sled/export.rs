@@ -10,7 +10,7 @@
 //!   before it punches holes.
 //! - sled flushes an unknown number of times when it is closed. So closing or reopening sled aborts all exports.
 //!
-//! Segments and value files are only appended to, and stay readable through their open handles after they were deleted.
+//! Segments and value files are only appended to, and stay readable until the export ends.
 //! They are read last, so a large store depends on sled's files only at the start of its export.
 
 use std::collections::{BTreeSet, VecDeque};

@@ -20,8 +20,8 @@ pub struct SledOptions {
     /// Reopen sled after this many bytes were written, because sled keeps written data in memory until it is reopened.
     /// The limit is up to three times as high if a slow disk makes reopening slow.
     pub reopen_bytes: usize,
-    /// Start a new segment of append-only pairs, or a new value file, when the current one has reached this size. A large
-    /// store has larger files.
+    /// Start a new segment of append-only pairs, or a new value file, when the current one has reached this size. A
+    /// large store has larger files.
     pub segment_bytes: u64,
     /// Start to verify the value files this long after the store was opened.
     pub scrub_delay: Duration,

@@ -78,7 +78,8 @@ impl SmallDisk {
     }
 }
 
-/// A key that is stored in sled if `prefix` is `r`, an append-only key if it is `k`, and that of a long value if it is `v`.
+/// A key that is stored in sled if `prefix` is `r`, an append-only key if it is `k`, and that of a long value if it is
+/// `v`.
 fn key(prefix: u8, number: u64) -> Vec<u8> {
     [&[prefix][..], &number.to_be_bytes(), &[0; 4]].concat()
 }

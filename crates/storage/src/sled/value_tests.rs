@@ -1,4 +1,5 @@
-//! Tests of long values: the model, disk space, damage, and resumed copies. The crash tests in `tests` include them, too.
+//! Tests of long values: the model, disk space, damage, and resumed copies. The crash tests in `tests` include them,
+//! too.
 
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
@@ -120,6 +121,26 @@ fn dead_values_are_reclaimed_while_readers_see_the_live_ones() {
     }
     remove_all(&store, 0..VALUES);
     assert_eq!(files_below(&dir.path().join("values")), Vec::<PathBuf>::new());
+}
+
+#[test]
+fn files_are_neither_rewritten_nor_deleted_during_an_export() {
+    let [source, partial, target] = [(); 3].map(|()| tempfile::tempdir().unwrap());
+    let store = SledBackend::open(source.path(), small_files()).unwrap();
+    put_all(&store, 0..500);
+    let (expected, files) = (all(&store), value_files(source.path()));
+    let mut export = store.export_files(0).unwrap();
+    remove_all(&store, (0..500).filter(|number| *number < 250 || number % 2 == 0));
+    store.reclaim().unwrap();
+    assert_eq!(value_files(source.path()), files);
+    let mut import = FileImport::new(target.path(), partial.path(), lazy()).unwrap();
+    while let Some(block) = export.next_block().unwrap() {
+        import.write(block).unwrap();
+    }
+    assert!(all(&import.finish().unwrap()) == expected);
+    drop(export);
+    store.reclaim().unwrap();
+    assert!(value_files(source.path()).len() <= files.len() / 2);
 }
 
 #[test]

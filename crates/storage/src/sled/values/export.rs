@@ -17,6 +17,8 @@ use crate::sled::layout::VALUES;
 /// The parts of the value files that an export has not read yet.
 pub(crate) struct ValueExport {
     values: Arc<Values>,
+    /// Tells the writer to neither rewrite nor delete files.
+    _hold: Arc<()>,
     /// The last file is being read.
     files: Vec<UnreadFile>,
     /// The unread frames of the last file; `None` until its table was read.
@@ -32,6 +34,7 @@ struct UnreadFile {
 impl ValueExport {
     pub(super) fn new<'f>(
         values: &Arc<Values>,
+        hold: Arc<()>,
         files: impl Iterator<Item = &'f ValueFile>,
     ) -> ValueExport {
         let unread = |file: &ValueFile| UnreadFile {
@@ -41,7 +44,13 @@ impl ValueExport {
         let mut files: Vec<_> = files.map(unread).collect();
         // Read the files in the order of their creation, as far as it is known, because old files change least.
         files.reverse();
-        ValueExport { values: Arc::clone(values), files, frames: None, ready: VecDeque::new() }
+        ValueExport {
+            values: Arc::clone(values),
+            _hold: hold,
+            files,
+            frames: None,
+            ready: VecDeque::new(),
+        }
     }
 
     /// The next block; `None` at the end. Values that the receiver has `kept` are left out.
@@ -49,12 +58,11 @@ impl ValueExport {
         while self.ready.is_empty() {
             let Some(unread) = self.files.last() else { return Ok(None) };
             let name = unread.handle.name;
-            let damaged = |error| self.values.report_damage(&unread.handle, error);
+            let damaged = |error| self.values.report_if_damage(&unread.handle, error);
             match &mut self.frames {
                 None => {
-                    let table =
-                        file::read_table(&self.values.dir, &unread.handle, &unread.entry, &[])
-                            .map_err(damaged)?;
+                    let table = file::read_table(&self.values.dir, name, &unread.entry, &[])
+                        .map_err(damaged)?;
                     let kept_bytes = kept.get(&name.to_string()).copied().unwrap_or(0);
                     let frames = format::rows(&table).filter(|(_, it)| it.end() > kept_bytes);
                     self.frames = Some(frames.collect());
@@ -89,7 +97,8 @@ fn read_frames(
         let at = (u64::from(extent.offset) - start) as usize;
         let frame = &mut data[at..at + extent.len as usize];
         // Read a doubtful frame again by itself, which reports the damage. A dead frame may have any content.
-        if !unread.entry.is_dead(extent.ordinal) && !(is_read && format::is_intact(id, frame)) {
+        let is_intact = is_read && format::is_intact(id, frame);
+        if !is_intact && !unread.entry.is_dead(extent.ordinal) {
             frame.copy_from_slice(&values.read_frame(&unread.handle, id, extent)?);
         }
     }

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use super::format::{self, CatalogEntry, Extent, Id, Name};
+use super::format::{self, CatalogEntry, Extent, Id, Name, TABLE_ROW_BYTES};
 use super::reader::Handle;
 use crate::sled::manifest::invalid_data;
 
@@ -33,9 +33,9 @@ pub(super) struct ValueFile {
 }
 
 impl ValueFile {
-    fn new(name: Name, [file, table]: [File; 2], entry: CatalogEntry) -> ValueFile {
+    fn new(name: Name, file: File, entry: CatalogEntry) -> ValueFile {
         ValueFile {
-            handle: Arc::new(Handle { name, file, table, is_damaged: false.into() }),
+            handle: Arc::new(Handle { name, file, is_damaged: false.into() }),
             entry,
             is_changed: false,
             bytes: 0,
@@ -49,9 +49,8 @@ impl ValueFile {
     /// Creates an empty file in `dir`.
     pub(super) fn create(dir: &Path) -> io::Result<ValueFile> {
         let name = Name::random();
-        let files =
-            [File::create_new(name.values_path(dir))?, File::create_new(name.table_path(dir))?];
-        Ok(ValueFile::new(name, files, CatalogEntry::default()))
+        File::create_new(name.table_path(dir))?;
+        Ok(ValueFile::new(name, File::create_new(name.values_path(dir))?, CatalogEntry::default()))
     }
 
     /// Opens a file of the catalog, and returns it with its live frames. Reads only its table.
@@ -61,9 +60,8 @@ impl ValueFile {
         entry: CatalogEntry,
     ) -> io::Result<(ValueFile, Vec<(Id, Extent)>)> {
         let path = name.values_path(dir);
-        let open =
-            |path: &Path| File::options().read(true).write(true).open(path).map_err(at(path));
-        let mut opened = ValueFile::new(name, [open(&path)?, open(&name.table_path(dir))?], entry);
+        let file = File::options().read(true).write(true).open(&path).map_err(at(&path))?;
+        let mut opened = ValueFile::new(name, file, entry);
         let table = opened.read_table(dir)?;
         opened.bytes = format::rows(&table).last().map_or(0, |(_, extent)| extent.end());
         let len = opened.handle.file.metadata()?.len();
@@ -82,7 +80,7 @@ impl ValueFile {
 
     /// Reads and verifies the table, including the rows that are not written yet.
     pub(super) fn read_table(&self, dir: &Path) -> io::Result<Vec<u8>> {
-        read_table(dir, &self.handle, &self.entry, &self.unwritten_rows)
+        read_table(dir, self.handle.name, &self.entry, &self.unwritten_rows)
     }
 
     pub(super) fn is_damaged(&self) -> bool {
@@ -91,6 +89,11 @@ impl ValueFile {
 
     pub(super) fn dead_bytes(&self) -> u64 {
         self.bytes - self.live_bytes
+    }
+
+    /// The disk space that a copy of the live values takes.
+    pub(super) fn rewrite_bytes(&self) -> u64 {
+        self.live_bytes + u64::from(self.live_frames) * TABLE_ROW_BYTES as u64
     }
 
     /// The disk space that the next flush needs for this file: for its table, and for its catalog entry.
@@ -141,13 +144,13 @@ impl ValueFile {
     }
 
     /// Makes the values and the table durable.
-    pub(super) fn sync(&mut self) -> io::Result<()> {
+    pub(super) fn sync(&mut self, dir: &Path) -> io::Result<()> {
         self.sync_values()?;
         let rows = std::mem::take(&mut self.unwritten_rows);
         if rows.is_empty() {
             return Ok(());
         }
-        let table = &self.handle.table;
+        let table = File::options().write(true).open(self.handle.name.table_path(dir))?;
         table.write_all_at(&rows, (self.entry.table_bytes() - rows.len()) as u64)?;
         fail::fail_point!("values_after_table");
         table.sync_data()
@@ -157,13 +160,13 @@ impl ValueFile {
 /// Reads the table that `entry` describes, except for its last rows `unwritten`, and verifies it.
 pub(super) fn read_table(
     dir: &Path,
-    handle: &Handle,
+    name: Name,
     entry: &CatalogEntry,
     unwritten: &[u8],
 ) -> io::Result<Vec<u8>> {
     let mut table = vec![0; entry.table_bytes() - unwritten.len()];
-    let path = handle.name.table_path(dir);
-    handle.table.read_exact_at(&mut table, 0).map_err(at(&path))?;
+    let path = name.table_path(dir);
+    File::open(&path).and_then(|file| file.read_exact_at(&mut table, 0)).map_err(at(&path))?;
     table.extend_from_slice(unwritten);
     if crc32c::crc32c(&table) != entry.table_checksum {
         return Err(invalid_data(format!("{} has a wrong checksum", path.display())));

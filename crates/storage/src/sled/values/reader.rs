@@ -19,11 +19,10 @@ use crate::sled::segments::{Visit, log_damage};
 /// The number of ids that a scan copies from the index at a time.
 const SCAN_IDS: usize = 64;
 
-/// An open value file and its table. They stay readable after they were deleted.
+/// An open value file. It stays readable after it was deleted.
 pub(super) struct Handle {
     pub(super) name: Name,
     pub(super) file: File,
-    pub(super) table: File,
     /// Whether a value of this file could not be read.
     pub(super) is_damaged: AtomicBool,
 }
@@ -127,11 +126,14 @@ impl Values {
         };
         let path = handle.name.values_path(&self.dir);
         let text = format!("the value at offset {} of {} {problem}", extent.offset, path.display());
-        Err(self.report_damage(handle, invalid_data(text)))
+        Err(self.report_if_damage(handle, invalid_data(text)))
     }
 
-    /// Records that a file is damaged, and returns `error`. The first error is logged.
-    pub(super) fn report_damage(&self, handle: &Handle, error: io::Error) -> io::Error {
+    /// Returns `error`, after recording that the file is damaged if the error says so. The first damage is logged.
+    pub(super) fn report_if_damage(&self, handle: &Handle, error: io::Error) -> io::Error {
+        if error.kind() != io::ErrorKind::InvalidData {
+            return error;
+        }
         if !handle.is_damaged.swap(true, Ordering::Relaxed) {
             // Make the next start verify this file, because a start reads no values otherwise. If the marker is lost,
             // the damage is found again later.

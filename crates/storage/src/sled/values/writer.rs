@@ -18,16 +18,15 @@ use crate::sled::database::Database;
 use crate::sled::manifest::invalid_data;
 use crate::sled::segments::Urgency;
 
-/// A file is closed at 1/`FILES_TARGET` of the size of all values, so that the disk's reserve suffices to rewrite it,
-/// but at [`FILE_BYTES_MAX`] at the latest.
+/// A file is closed at 1/`FILES_TARGET` of the size of all values, but at [`FILE_BYTES_MAX`] at the latest.
 const FILES_TARGET: u64 = 64;
 const FILE_BYTES_MAX: u64 = 128 << 20;
 
 /// Frames are written, and the index is updated, in batches of this size.
 const BATCH_BYTES: usize = 256 * 1024;
 
-/// The bytes that one step of a rewrite moves. That is twice the size of a group of commits, so one step per group keeps
-/// up with any load.
+/// The bytes that one step of a rewrite moves. That is twice the size of a group of commits, so one step per group
+/// keeps up with any load.
 const STEP_BYTES: u64 = 4 << 20;
 
 /// New values and moved values go to different files, because values that have lived long tend to live on.
@@ -80,6 +79,8 @@ pub(crate) struct ValueWriter {
     has_new_names: bool,
     /// Files whose removal from the catalog becomes durable with the next flush.
     deletable: Vec<Name>,
+    /// Each running export has a clone.
+    exports: Arc<()>,
 }
 
 impl ValueWriter {
@@ -118,6 +119,7 @@ impl ValueWriter {
             is_tidying: false,
             has_new_names: false,
             deletable: Vec::new(),
+            exports: Arc::default(),
         };
         writer.delete_unknown_files()?;
         writer.publish_size();
@@ -156,7 +158,17 @@ impl ValueWriter {
 
     /// Whether the next flush deletes files.
     pub(crate) fn has_empty_files(&self) -> bool {
-        self.files.values().any(|file| file.live_frames == 0)
+        let is_empty = |file: &ValueFile| file.live_frames == 0;
+        !self.is_exporting() && (!self.deletable.is_empty() || self.files.values().any(is_empty))
+    }
+
+    /// The disk space that the costliest rewrite of a single file needs.
+    pub(crate) fn rewrite_bytes_max(&self) -> u64 {
+        self.files.values().map(ValueFile::rewrite_bytes).max().unwrap_or(0)
+    }
+
+    fn is_exporting(&self) -> bool {
+        Arc::strong_count(&self.exports) > 1
     }
 
     fn publish_size(&self) {
@@ -260,16 +272,18 @@ impl ValueWriter {
         self.is_tidying = true;
     }
 
-    /// Does one step of the rewrite that is due, if `claim` grants the space for the rest of its file. Returns the number
-    /// of written bytes; `None` if nothing can be done now.
+    /// Does one step of the rewrite that is due, if `claim` grants the space for the rest of its file. Returns the
+    /// number of written bytes; `None` if nothing can be done now.
     pub(crate) fn rewrite_step(
         &mut self,
         urgency: Urgency,
         mut claim: impl FnMut(u64) -> bool,
     ) -> io::Result<Option<usize>> {
-        let mut fits = |file: &ValueFile| {
-            claim(file.live_bytes + u64::from(file.live_frames) * TABLE_ROW_BYTES as u64)
-        };
+        // An export keeps its files on the disk, so a rewrite would only take more space.
+        if self.is_exporting() {
+            return Ok(None);
+        }
+        let mut fits = |file: &ValueFile| claim(file.rewrite_bytes());
         let current = self.rewrite.take().filter(|rewrite| fits(&self.files[&rewrite.number]));
         let Some(mut rewrite) = current.or_else(|| self.begin_rewrite(urgency, fits)) else {
             self.is_tidying = false;
@@ -313,7 +327,8 @@ impl ValueWriter {
         let due = rewrite::due(files.collect(), self.file_bytes(), urgency);
         let Candidate { number, file, .. } = due.into_iter().find(|it| fits(it.file))?;
         let table = file.read_table(&self.values.dir);
-        let table = table.map_err(|error| self.values.report_damage(&file.handle, error)).ok()?;
+        let table =
+            table.map_err(|error| self.values.report_if_damage(&file.handle, error)).ok()?;
         let left = file::live_rows(&file.entry, &table).into();
         self.close(number);
         Some(Rewrite { number, left })
@@ -355,7 +370,7 @@ impl ValueWriter {
             self.deletable.push(file.handle.name);
         }
         fail::fail_point!("values_before_sync");
-        self.files.values_mut().try_for_each(ValueFile::sync)?;
+        self.files.values_mut().try_for_each(|file| file.sync(&self.values.dir))?;
         if mem::take(&mut self.has_new_names) {
             for dir in self.values.dir.ancestors().take(2).filter(|dir| dir.exists()) {
                 File::open(dir)?.sync_all()?;
@@ -370,8 +385,12 @@ impl ValueWriter {
         Ok(())
     }
 
-    /// Deletes the files that are no longer in the catalog. Called after `database` was flushed.
+    /// Deletes the files that are no longer in the catalog, unless an export may need them. Called after `database` was
+    /// flushed.
     pub(crate) fn after_flush(&mut self) -> io::Result<()> {
+        if self.is_exporting() {
+            return Ok(());
+        }
         self.deletable.drain(..).try_for_each(|name| {
             fail::fail_point!("values_before_removal");
             file::delete(&self.values.dir, name)
@@ -380,7 +399,7 @@ impl ValueWriter {
 
     /// Starts a copy of the files. Nothing must have changed since the last flush.
     pub(crate) fn export(&self) -> ValueExport {
-        ValueExport::new(&self.values, self.files.values())
+        ValueExport::new(&self.values, Arc::clone(&self.exports), self.files.values())
     }
 }
 

@@ -19,7 +19,7 @@ use crate::sled::segments::Urgency;
 const FLUSH_PART: u64 = 4;
 
 /// The volume's reserve of free space is increased by 1/`UPKEEP_PART` of the store's size. That is enough to rewrite
-/// one segment, one value file or sled's metadata.
+/// one segment or sled's metadata.
 const UPKEEP_PART: u64 = 64;
 
 /// Files are rewritten more eagerly if the free space beyond the reserve is less than this. The largest command
@@ -50,7 +50,9 @@ impl Writer {
     pub(super) fn reserve_for_upkeep(&self) {
         let bytes =
             self.usage.used_bytes() + self.segments.segments().bytes() + self.values.bytes();
-        self.shared.volume.set_upkeep_bytes(bytes / UPKEEP_PART);
+        // A value file keeps its size when the store shrinks. The fixed part of the reserve covers one of minimal size.
+        let file_bytes = self.values.rewrite_bytes_max().saturating_sub(self.options.segment_bytes);
+        self.shared.volume.set_upkeep_bytes(file_bytes.max(bytes / UPKEEP_PART));
     }
 
     /// Claims the space for a prefix of `commits` and returns its length; `None` if not even the first commit fits.
