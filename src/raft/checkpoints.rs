@@ -3,9 +3,9 @@
 //! The log is purged up to the last checkpoint, but the newest entries are retained so that slightly slower followers
 //! can catch up from them. openraft does not purge entries that it is currently sending, so a slow follower that keeps
 //! acknowledging could pin the log forever. To prevent that, the stream to such a follower is closed once the log is
-//! twice as long as intended, and the follower gets a snapshot. A snapshot of a large state takes minutes, so the leader
-//! of such a state retains more of the entries that a member lacks. On a nearly full disk, checkpoints are frequent, and
-//! no more log is retained than necessary.
+//! twice as long as intended, and the follower gets a snapshot. A snapshot of a large state takes minutes, so the
+//! leader of such a state retains more of the entries that a member lacks. On a nearly full disk, checkpoints are
+//! frequent, and no more log is retained than necessary.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,16 +33,24 @@ impl Node {
         let mut applied = self.replica.applied();
         // Whether a purge is due or was not completed.
         let mut is_purge_due = false;
+        // The smallest size of the log since the last checkpoint.
+        let mut bytes_min = 0;
         loop {
             tokio::time::sleep(limits::CHECKPOINT_POLL).await;
             let index = *applied.borrow_and_update();
             let entries = index.saturating_sub(checkpointed);
+            let bytes = self.replica.log.retained_bytes();
+            let retained_max = self.options.log_retained_bytes_max;
+            bytes_min = bytes.min(bytes_min);
+            // A log that is retained for a member stays long, so it must also have grown.
+            let is_long = bytes >= retained_max && bytes - bytes_min >= retained_max / 2;
             let due = entries >= self.options.snapshot_count
                 || self.replica.space_low()
-                || self.replica.log.retained_bytes() >= self.options.log_retained_bytes_max
+                || is_long
                 || clock::now().saturating_duration_since(last) >= CHECKPOINT_INTERVAL;
             if entries > 0 && due {
                 checkpointed = index;
+                bytes_min = bytes;
                 last = clock::now();
                 if self.raft.trigger().snapshot().await.is_err() {
                     return;
@@ -74,11 +82,23 @@ impl Node {
     /// The last entry that all members have acknowledged. Only the leader knows this index; followers return
     /// `u64::MAX`.
     fn acknowledged_by_all(&self) -> u64 {
+        self.acknowledged().into_iter().min().unwrap_or(u64::MAX)
+    }
+
+    /// The last entry that each member has acknowledged. Empty on a follower.
+    fn acknowledged(&self) -> Vec<u64> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         let replication = metrics.replication.iter().flatten();
-        let matched = replication.map(|(_, matched)| matched.as_ref().map_or(0, |at| at.index));
-        matched.min().unwrap_or(u64::MAX)
+        replication.map(|(_, matched)| matched.as_ref().map_or(0, |at| at.index)).collect()
+    }
+
+    /// The size to which a log may grow for the sake of other members: `wanted_bytes`, but at most a quarter of the
+    /// space that it could take.
+    fn affordable_bytes(&self, wanted_bytes: u64) -> u64 {
+        wanted_bytes.min(
+            self.replica.log_room_bytes().saturating_add(self.replica.log.retained_bytes()) / 4,
+        )
     }
 
     /// Purges the log down to the retention limits. Returns false if some of the excess must be kept for now.
@@ -104,12 +124,15 @@ impl Node {
 
     /// The index up to which the log of a large state can be purged, so that members that are behind need no snapshot.
     fn unlacked_index(&self) -> u64 {
-        let bytes_max = self.replica.state.size_bytes() / LACKED_LOG_PART;
+        let bytes_max = self.affordable_bytes(self.replica.state.size_bytes() / LACKED_LOG_PART);
         if bytes_max <= limits::LOG_RETAINED_BYTES_MAX || self.replica.space_low() {
             return u64::MAX;
         }
         let too_old = self.replica.log.purge_index_keeping(u64::MAX, bytes_max).unwrap_or(0);
-        self.acknowledged_by_all().max(too_old)
+        // Ignore members that need a snapshot anyway.
+        let purged = self.raft.metrics().borrow_watched().purged.map_or(0, |at| at.index);
+        let reachable = self.acknowledged().into_iter().filter(|at| *at >= purged.max(too_old));
+        reachable.min().unwrap_or(u64::MAX)
     }
 
     /// The index up to which the log can be purged, at most `upto`. `bytes` is the size of the log. Entries are kept if
@@ -119,7 +142,8 @@ impl Node {
         let pins = &self.replica.log_pins;
         let held_max = limits::LOG_PINNED_TIMES_MAX * self.options.log_retained_bytes_max;
         // A large state takes long to send, and the log is cheaper than another snapshot as long as it is smaller.
-        let is_too_long = bytes > held_max && bytes > self.replica.state.size_bytes();
+        let is_too_long =
+            bytes > held_max && bytes > self.affordable_bytes(self.replica.state.size_bytes());
         if is_too_long || self.replica.space_low() {
             if pins.release_all() {
                 tracing::warn!(

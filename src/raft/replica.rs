@@ -239,6 +239,11 @@ impl Replica {
         self.disk.room_bytes()
     }
 
+    /// The free space on the disk of the log. Makes no system call.
+    pub(crate) fn log_room_bytes(&self) -> u64 {
+        self.disk.log.available_bytes()
+    }
+
     /// Whether the storage is waiting for disk space. Once the storage's backlog is full, applying entries pauses too.
     pub fn is_storage_paused(&self) -> bool {
         self.disk.state.is_paused()

@@ -20,6 +20,7 @@ use super::recovery::rejoin::rejoin_reply;
 use super::snapshot::receive_snapshot;
 use super::{WriteError, appends, codec, offload};
 use crate::config::SkipEntry;
+use crate::limits;
 use crate::pb::quorate::command::Group;
 use crate::pb::quorate::peer::peer_server::Peer;
 use crate::pb::quorate::peer::{
@@ -34,7 +35,6 @@ use crate::pb::quorate::peer::{
     Subscriptions, SubscriptionsRequest, TransferLeaderReply, TransferLeaderRequest, VoteRequest,
     VoteResponse,
 };
-use crate::{limits, tasks};
 
 /// Handles the requests of other members that the raft layer cannot answer itself.
 pub trait PeerRequestHandler: Send + Sync + 'static {
@@ -196,10 +196,9 @@ impl Peer for PeerService {
         &self,
         request: Request<KeptFilesRequest>,
     ) -> Result<Response<KeptFilesReply>, Status> {
-        let (_, running) = self.check(&request)?;
-        let state_dir = Arc::clone(&running.node.replica().state_dir);
-        let kept = tasks::spawn_blocking(move || state_dir.kept_files()).await;
-        let kept = kept.map_err(|panic| Status::internal(panic.to_string()))?;
+        let (from, running) = self.check_leader(&request)?;
+        let replica = running.node.replica();
+        let kept = replica.kept_files_expiry.list(&replica.state_dir, from).await;
         let files = kept.into_iter().map(|(name, bytes)| KeptFile { name, bytes }).collect();
         Ok(Response::new(KeptFilesReply { files }))
     }

@@ -6,8 +6,8 @@
 //! cases the receiver writes to a new, staged storage. The receiver verifies the number of frames and their checksums,
 //! makes the staged storage durable, opens it, and then switches to it atomically. If the stream breaks or a process
 //! crashes before the switch, the old state is unchanged. The incomplete data is deleted at once, or at the next start
-//! after a crash. Only value files, which are most of a large state, are kept for a while after a broken stream, and the
-//! next transfer continues with them.
+//! after a crash. Only value files, which are most of a large state, are kept for a while after a broken stream, and
+//! the next transfer continues with them.
 //!
 //! - `send`: the leader's side
 //! - `receive`: the follower's side, up to a state that can be installed

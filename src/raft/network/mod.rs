@@ -3,8 +3,8 @@
 //! - `append`: one pipelined stream of log entries per follower
 //! - `vote`: requests for votes
 //! - `snapshot`: sending snapshots
+//! - `failed_transfers`: whether the next snapshot is sent as files or as records
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,8 +12,8 @@ use openraft::RaftNetworkFactory;
 use openraft::errors::{NetworkError, RPCError, Unreachable};
 use openraft::network::{Backoff, NetBackoff, NetTransferLeader, RPCOption};
 use openraft::raft::{TransferLeaderRequest, TransferLeaderResponse};
-use parking_lot::Mutex;
 
+use self::failed_transfers::FailedTransfers;
 use super::log::PurgePoint;
 use super::peers::{PeerChannel, Peers, wire};
 use super::recovery::regression::ConflictReporter;
@@ -23,6 +23,7 @@ use crate::metrics::PeerMetrics;
 use crate::pb::quorate::peer::peer_client::PeerClient;
 
 mod append;
+mod failed_transfers;
 mod snapshot;
 mod vote;
 
@@ -34,13 +35,8 @@ pub(crate) struct Network {
     peers: Arc<Peers>,
     purge_point: Arc<PurgePoint>,
     conflicts: ConflictReporter,
-    needs_records: NeedsRecords,
+    failed_transfers: Arc<FailedTransfers>,
 }
-
-/// The members that rejected their last snapshot, or whose last snapshot transfer stalled, each with the bytes of value
-/// files that it had before that transfer. Unless it has more now, its next snapshot is sent record by record, not as a
-/// copy of the storage's files.
-type NeedsRecords = Arc<Mutex<BTreeMap<u64, u64>>>;
 
 impl Network {
     pub(super) fn new(
@@ -48,7 +44,7 @@ impl Network {
         purge_point: Arc<PurgePoint>,
         conflicts: ConflictReporter,
     ) -> Self {
-        Network { peers, purge_point, conflicts, needs_records: Arc::default() }
+        Network { peers, purge_point, conflicts, failed_transfers: Arc::default() }
     }
 }
 
@@ -61,7 +57,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
             peers: Arc::clone(&self.peers),
             purge_point: Arc::clone(&self.purge_point),
             conflicts: self.conflicts.clone(),
-            needs_records: Arc::clone(&self.needs_records),
+            failed_transfers: Arc::clone(&self.failed_transfers),
             target,
             metrics: self.peers.metrics_of(target),
             channel: None,
@@ -76,7 +72,7 @@ pub(crate) struct NetworkClient {
     peers: Arc<Peers>,
     purge_point: Arc<PurgePoint>,
     conflicts: ConflictReporter,
-    needs_records: NeedsRecords,
+    failed_transfers: Arc<FailedTransfers>,
     target: u64,
     metrics: Arc<PeerMetrics>,
     channel: Option<PeerChannel>,

@@ -12,6 +12,7 @@ use openraft::raft::SnapshotResponse;
 use parking_lot::Mutex;
 use tonic::Status;
 
+use super::failed_transfers::Attempt;
 use super::{NetworkClient, transfer_time};
 use crate::clock;
 use crate::limits;
@@ -54,8 +55,8 @@ impl NetSnapshot<TypeConfig> for NetworkClient {
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         let mut client = self.client()?;
         let kept = self.kept_files(&snapshot).await?;
-        let kept_bytes = kept.values().sum();
-        let kept = self.accepts_files(kept_bytes).then_some(kept);
+        let attempt = self.failed_transfers.next(self.target, kept.values().sum());
+        let kept = attempt.has_files.then_some(kept);
         let (frames, transfer) = send_snapshot(self.target, vote, snapshot, kept)?;
         let deadline = Arc::new(Mutex::new(clock::now() + limits::SNAPSHOT_FRAME_TIMEOUT));
         let extended = Arc::clone(&deadline);
@@ -65,14 +66,14 @@ impl NetSnapshot<TypeConfig> for NetworkClient {
         let mut cancel = pin!(cancel);
         let end = tokio::select! {
             biased;
-            // Dropping the call closes the stream, and the receiver discards what it has staged.
+            // Dropping the call closes the stream, and the receiver discards all but the value files.
             closed = cancel.as_mut() => return Err(StreamingError::Closed(closed)),
             answer = client.install_snapshot(call) => match answer {
                 Ok(reply) => TransferEnd::Installed(reply.into_inner()),
                 Err(status) => TransferEnd::Failed(status),
             },
             () = deadline_passed(&deadline) => {
-                self.needs_records.lock().insert(self.target, kept_bytes);
+                self.failed_transfers.add(self.target, attempt);
                 TransferEnd::Canceled(no_progress())
             }
             () = transfer.canceled() => TransferEnd::Canceled(log_purged()),
@@ -81,7 +82,7 @@ impl NetSnapshot<TypeConfig> for NetworkClient {
             TransferEnd::Installed(reply) => match wire::vote_from_pb(reply.vote) {
                 Ok(vote) => {
                     transfer.installed();
-                    self.needs_records.lock().remove(&self.target);
+                    self.failed_transfers.clear(self.target);
                     Ok(SnapshotResponse::new(vote))
                 }
                 Err(error) => Err(NetworkError::new(&error).into()),
@@ -94,7 +95,7 @@ impl NetSnapshot<TypeConfig> for NetworkClient {
                     Err(_) => Err(Unreachable::new(&status).into()),
                 }
             }
-            TransferEnd::Failed(status) => Err(self.transfer_failed(&status, kept_bytes)),
+            TransferEnd::Failed(status) => Err(self.transfer_failed(&status, attempt)),
             TransferEnd::Canceled(status) => {
                 let member = format!("{:x}", self.target);
                 let reason = status.message();
@@ -127,15 +128,10 @@ impl NetworkClient {
         kept.map_err(|status| self.failed(&status).into())
     }
 
-    /// Whether the state may be sent as files: unless the last transfer has failed, and the receiver gained nothing by it.
-    fn accepts_files(&self, kept_bytes: u64) -> bool {
-        self.needs_records.lock().get(&self.target).is_none_or(|before| kept_bytes > *before)
-    }
-
-    /// Records what the failure of a transfer says about its receiver, which had `kept_bytes` before it.
-    fn transfer_failed(&mut self, status: &Status, kept_bytes: u64) -> StreamingError<TypeConfig> {
+    /// Records what the failure of a transfer says about its receiver.
+    fn transfer_failed(&mut self, status: &Status, attempt: Attempt) -> StreamingError<TypeConfig> {
         if is_rejected(status) {
-            self.needs_records.lock().insert(self.target, kept_bytes);
+            self.failed_transfers.add(self.target, attempt);
         }
         if status.metadata().contains_key(CONFLICTING_HISTORY) {
             self.peers.stale_disk().report_conflict(self.target);

@@ -1,24 +1,43 @@
 //! Deletes the value files of an interrupted snapshot if no transfer continues with them.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use crate::raft::StateDir;
+use crate::storage::sled::KeptFiles;
 use crate::tasks;
 
 /// How long the files are kept after a transfer has ended.
 const KEPT_FOR: Duration = Duration::from_secs(15 * 60);
 
-/// Counts the transfers of files.
+/// Decides how long the files are kept.
 #[derive(Default)]
 pub(crate) struct KeptFilesExpiry {
+    /// The member that has last asked for the files.
+    sender: AtomicU64,
+    /// The number of transfers of files.
     transfers: Arc<Mutex<u64>>,
 }
 
 impl KeptFilesExpiry {
+    /// Lists the files for `sender`, which is about to send a snapshot. The files of another sender are deleted
+    /// instead, because this one is unlikely to have them, and its own need the space.
+    pub(crate) async fn list(&self, state_dir: &Arc<dyn StateDir>, sender: u64) -> KeptFiles {
+        let is_same = self.sender.swap(sender, Ordering::Relaxed) == sender;
+        let state_dir = Arc::clone(state_dir);
+        let listed = tasks::spawn_blocking(move || {
+            if !is_same {
+                state_dir.discard_kept_files();
+            }
+            state_dir.kept_files()
+        });
+        listed.await.unwrap_or_default()
+    }
+
     /// Begins a transfer, which ends when the result is dropped.
     pub(super) fn begin(&self, state_dir: &Arc<dyn StateDir>) -> oneshot::Sender<()> {
         let transfers = Arc::clone(&self.transfers);

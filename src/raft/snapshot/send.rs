@@ -47,9 +47,9 @@ pub(crate) async fn is_resumable(snapshot: &Snapshot) -> bool {
         && outgoing.replica.state.read_async().await.level() >= V0_4
 }
 
-/// Streams the frames of `snapshot` as fast as the `receiver` reads them. The state is sent as files only if
-/// `kept` is given, without what the receiver has kept, and otherwise as records. Dropping the returned `SnapshotTransfer` ends the transfer, so
-/// keep it until the receiver has responded.
+/// Streams the frames of `snapshot` as fast as the `receiver` reads them. If `kept` is `Some`, the state may be sent as
+/// files, without the bytes that it lists. Otherwise it is sent as records. Dropping the returned `SnapshotTransfer`
+/// ends the transfer, so keep it until the receiver has responded.
 pub(crate) fn send_snapshot(
     receiver: u64,
     vote: Vote,

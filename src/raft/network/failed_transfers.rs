@@ -1,0 +1,70 @@
+//! Decides whether a snapshot is sent as files or as records, by the transfers to the same member that have failed.
+//!
+//! Files are faster and can resume, but fail if sled changes too much during the transfer. Records have no such limit.
+
+use std::collections::BTreeMap;
+
+use parking_lot::Mutex;
+
+/// Sending records makes the receiver delete the value files that it has kept. So if it has any, files are tried this
+/// many times without progress before that.
+const RESUMPTIONS_MAX: u32 = 3;
+
+/// A transfer of a snapshot.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Attempt {
+    /// Whether the state may be sent as files.
+    pub(super) has_files: bool,
+    /// The bytes of value files that the receiver had before.
+    kept_bytes: u64,
+    /// The number of transfers of files that have failed before this one without adding to these bytes.
+    failures: u32,
+}
+
+/// For each member, the last transfer if it has stalled or was rejected.
+#[derive(Default)]
+pub(super) struct FailedTransfers(Mutex<BTreeMap<u64, Attempt>>);
+
+impl FailedTransfers {
+    /// The next transfer to `member`, which has kept `kept_bytes` of value files.
+    pub(super) fn next(&self, member: u64, kept_bytes: u64) -> Attempt {
+        let failures = match self.0.lock().get(&member) {
+            Some(last) if last.has_files && kept_bytes <= last.kept_bytes => last.failures + 1,
+            _ => 0,
+        };
+        let failures_max = if kept_bytes > 0 { RESUMPTIONS_MAX } else { 1 };
+        Attempt { has_files: failures < failures_max, kept_bytes, failures }
+    }
+
+    /// Records that `attempt` has failed.
+    pub(super) fn add(&self, member: u64, attempt: Attempt) {
+        self.0.lock().insert(member, attempt);
+    }
+
+    /// Records that a transfer has succeeded.
+    pub(super) fn clear(&self, member: u64) {
+        self.0.lock().remove(&member);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Whether each of a series of failing transfers has files, given what the receiver has kept before it.
+    fn series<const N: usize>(kept_bytes: [u64; N]) -> [bool; N] {
+        let failed = FailedTransfers::default();
+        kept_bytes.map(|kept_bytes| {
+            let attempt = failed.next(1, kept_bytes);
+            failed.add(1, attempt);
+            attempt.has_files
+        })
+    }
+
+    #[test]
+    fn records_follow_files_that_make_no_progress() {
+        assert_eq!(series([0, 0, 0, 0]), [true, false, true, false]);
+        assert_eq!(series([0, 1, 2, 3, 4]), [true; 5]);
+        assert_eq!(series([0, 5, 5, 5, 5, 0]), [true, true, true, true, false, true]);
+    }
+}
