@@ -160,7 +160,8 @@ impl Compactor {
         drop(finished.wait_for(|at| *at >= revision).await);
     }
 
-    /// Runs until the process exits. Between compactions, the same thread migrates old records. `failed` receives a storage error.
+    /// Runs until the process exits. Between compactions, the same thread migrates old records. `failed` receives a
+    /// storage error.
     pub(crate) fn start(
         self: Arc<Self>,
         mut woken: UnboundedReceiver<()>,

@@ -12,8 +12,11 @@ const PAUSE: Duration = Duration::from_millis(20);
 /// A step waits while the storage has more than this many bytes of any work queued.
 const QUEUED_BYTES_MAX: usize = 4 << 20;
 
-/// Migrates until nothing is left, there is too little room, or `is_interrupted` returns true. Must not run concurrently
-/// with a compaction.
+/// The migration stops unless the disk has room for this many more bytes.
+const ROOM_BYTES_MIN: u64 = 1 << 30;
+
+/// Migrates until nothing is left, there is too little room, or `is_interrupted` returns true. Must not run
+/// concurrently with a compaction.
 pub(super) async fn run(
     replica: &Replica,
     quota_bytes: u64,
@@ -22,8 +25,9 @@ pub(super) async fn run(
     loop {
         let Some(mut step) = replica.state.read().begin_migration() else { return Ok(()) };
         let backend = replica.state.backend();
-        // Stay well below the quota: values can grow when they move, because they are then compressed one by one.
-        if replica.space_low() || quota_bytes > 0 && backend.size_bytes() > quota_bytes / 4 * 3 {
+        // Leave room for clients: values can grow when they move, because they are then compressed one by one.
+        let is_near_quota = quota_bytes > 0 && backend.size_bytes() > quota_bytes / 4 * 3;
+        if is_near_quota || replica.disk_room_bytes() < ROOM_BYTES_MIN {
             return Ok(());
         }
         step.read()?;

@@ -54,8 +54,8 @@ fn dependencies_that_applications_must_not_get_are_found() {
     assert_eq!(count("[dev-dependencies]\nquorate-state.workspace = true\n"), 0);
 }
 
-/// If the tests enabled more features of a dependency, `cargo test` would compile it again after `cargo run`, and with it
-/// everything that depends on it.
+/// If the tests enabled more features of a dependency, `cargo test` would compile it again after `cargo run`, and with
+/// it everything that depends on it.
 #[test]
 fn tests_reuse_the_dependencies_of_the_programs() {
     let builds = |edges: &str| -> BTreeSet<String> {

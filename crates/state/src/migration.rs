@@ -3,8 +3,8 @@
 //! Each member migrates at its own pace, in revision order, and no result depends on its progress. After a restart, the
 //! migration continues with the first record that is left.
 //!
-//! **Invariant:** records are moved only while no reader holds a pin. A reader that works without the state's lock could
-//! otherwise see the head of a record in one layout, and the rest in the other.
+//! **Invariant:** records are moved only while no reader holds a pin. A reader that works without the state's lock
+//! could otherwise see the head of a record in one layout, and the rest in the other.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -68,8 +68,8 @@ impl<B: Backend> State<B> {
         })
     }
 
-    /// Stores what `step` has read. Returns false if that has to wait for a reader. A step of a state that a snapshot has
-    /// replaced is ignored.
+    /// Stores what `step` has read. Returns false if that has to wait for a reader. A step of a state that a snapshot
+    /// has replaced is ignored.
     pub fn finish_migration(&mut self, step: &mut Migration<B>) -> Result<bool, StorageError> {
         if !Arc::ptr_eq(&step.backend, self.backend()) {
             return Ok(true);

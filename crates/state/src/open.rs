@@ -1,8 +1,8 @@
 //! Opening a state: the index is rebuilt from the records.
 //!
 //! A single scan finds the versions of every key and the keys of every lease, and caches pairs until the memory limit
-//! is reached. It reads no value file. After a crash, the only recovery needed is to undo a partly stored log entry. Everything else is derived
-//! from the committed data.
+//! is reached. It reads no value file. After a crash, the only recovery needed is to undo a partly stored log entry.
+//! Everything else is derived from the committed data.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;

@@ -13,9 +13,9 @@
 //! r <main> <sub>             →  <kind | 0x80> <length: 4 bytes BE> <chunk 0>               chunked
 //! r <main> <sub> <n: 4 BE>   →  <chunk n>, from 1 on
 //! ```
-//! The first storage entry of a long record is its *head*. It is always written and removed in the same batch as the rest
-//! of the record. Records with long values are separate from feature level 3 on; see [`Layout`]. Chunks remain for the
-//! records of lower levels until `migration` has moved them, for very long keys, and for the other data models.
+//! The first storage entry of a long record is its *head*. It is always written and removed in the same batch as the
+//! rest of the record. Records with long values are separate from feature level 3 on; see [`Layout`]. Chunks remain for
+//! the records of lower levels until `migration` has moved them, for very long keys, and for the other data models.
 
 use std::ops::ControlFlow;
 
@@ -129,7 +129,8 @@ pub(super) fn is_short(len: u32) -> bool {
     len as usize <= CHUNK_BYTES
 }
 
-/// Removes the record at `revision`, whose pair has `len` bytes. Returns the size of its entries in the storage's leaves.
+/// Removes the record at `revision`, whose pair has `len` bytes. Returns the size of its entries in the storage's
+/// leaves.
 pub(super) fn remove<B: Backend>(
     backend: &B,
     batch: &mut Batch,
