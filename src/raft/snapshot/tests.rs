@@ -188,16 +188,23 @@ fn check_transfers(state: &Store, files: Option<FileExport>) {
     let receive =
         || frames.iter().fold(begin(has_files), |it, frame| it.take(frame.clone()).unwrap());
     let nothing = ["CURRENT", "state-1"];
+    // A broken transfer of files leaves one directory for its value files, however often it is repeated.
+    let kept: &[&str] = if has_files { &["state-3"] } else { &[] };
 
     for _ in 0..2 {
         // Simulate a broken stream: drop the receiver on a thread that must not block.
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
         let receiver = DropInBackground::new(receive());
-        assert_eq!(names(), ["CURRENT", "state-1", "state-2"]);
+        assert_eq!(names(), [&nothing[..], &["state-2"], kept].concat());
         runtime.block_on(async { drop(receiver) });
         drop(runtime);
-        assert_eq!(names(), nothing);
+        assert_eq!(names(), [&nothing[..], kept].concat());
     }
+    // `receive_snapshot` discards that directory after an error, and at the end.
+    let names = || {
+        state_dir.discard_kept_files();
+        names()
+    };
     let mut damaged = frames[0].clone();
     match &mut damaged {
         Body::Records(records) => records.checksum ^= 1,
