@@ -111,8 +111,8 @@ pub const SNAPSHOT_FRAME_TIMEOUT: Duration = Duration::from_secs(20);
 pub const SNAPSHOT_CATCHUP_TIME: Duration = Duration::from_secs(30);
 
 /// The log that is retained for receivers of snapshots may grow to this multiple of [`LOG_RETAINED_BYTES_MAX`], or
-/// to the size of the state, if there is enough disk space. A receiver that falls further behind needs another
-/// snapshot.
+/// to a quarter of the state's size, if there is enough disk space. A receiver that falls further behind needs another
+/// snapshot, which reuses the value files of the first.
 pub const LOG_PINNED_TIMES_MAX: u64 = 16;
 
 /// The interval at which a member checks whether it needs a checkpoint.

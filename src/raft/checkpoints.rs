@@ -25,6 +25,10 @@ const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(30);
 /// The log that a member lacks is retained up to 1/`LACKED_LOG_PART` of the state's size.
 const LACKED_LOG_PART: u64 = 8;
 
+/// The log for the receiver of a snapshot is retained up to 1/`PINNED_LOG_PART` of the state's size. The whole size
+/// would be no limit, because writes can grow the state as fast as the log.
+const PINNED_LOG_PART: u64 = 4;
+
 impl Node {
     /// Creates checkpoints and purges the log, until openraft stops.
     pub(super) async fn checkpoint_and_purge(self: Arc<Self>) {
@@ -141,10 +145,9 @@ impl Node {
     fn purgeable_index(&self, upto: u64, bytes: u64) -> u64 {
         let pins = &self.replica.log_pins;
         let held_max = limits::LOG_PINNED_TIMES_MAX * self.options.log_retained_bytes_max;
-        // A large state takes long to send, and the log is cheaper than another snapshot as long as it is smaller.
-        let is_too_long =
-            bytes > held_max && bytes > self.affordable_bytes(self.replica.state.size_bytes());
-        if is_too_long || self.replica.space_low() {
+        // Raise the limit for a large state, which takes longer to send.
+        let scaled_max = self.affordable_bytes(self.replica.state.size_bytes() / PINNED_LOG_PART);
+        if bytes > held_max.max(scaled_max) || self.replica.space_low() {
             if pins.release_all() {
                 tracing::warn!(
                     bytes,
