@@ -9,7 +9,7 @@
 use std::fmt::Write as _;
 use std::ops::Range;
 use std::panic;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
@@ -24,7 +24,7 @@ use crate::support::skip::skip;
 const SEEDS_MAX: u64 = 200;
 
 /// The number of seeds that are tried on a mutant before the scenarios are tried.
-const SEEDS_FIRST: u64 = 10;
+const SEEDS_FIRST: u64 = 30;
 
 /// Seeds per scenario.
 const SCENARIO_SEEDS_MAX: u64 = 5;
@@ -126,7 +126,7 @@ fn mutants_are_all_caught() {
     let first = number("QUORATE_SEED", 1);
     let mut table =
         "| mutant | what is broken | caught by | seeds |\n|---|---|---|---|\n".to_owned();
-    let false_alarm = catch_by_scenarios().map(|caught| (caught.seeds, caught.by));
+    let false_alarm = catch_by_scenarios(|_| true).map(|caught| (caught.seeds, caught.by));
     assert_eq!(
         false_alarm, None,
         "a scenario fails without a mutant, and would seem to catch each"
@@ -137,7 +137,7 @@ fn mutants_are_all_caught() {
             continue;
         }
         fail::cfg(*name, "return").unwrap();
-        let caught = catch(first);
+        let caught = catch(name, first);
         fail::remove(*name);
         fail::remove("mutant_apply_twice_now");
         match caught {
@@ -157,12 +157,18 @@ fn mutants_are_all_caught() {
     }
 }
 
-/// Runs some seeds, then the scenarios and the model test, then more seeds. Stops at the first violation.
-fn catch(first: u64) -> Option<Caught> {
+/// Runs some seeds, then the model test and the scenarios, then more seeds. Stops at the first violation.
+///
+/// Running all scenarios takes minutes, so it starts with the one that the table names for `mutant`.
+fn catch(mutant: &str, first: u64) -> Option<Caught> {
+    let page = std::fs::read_to_string(page_path()).unwrap();
+    let row = page.lines().find(|row| row.starts_with(&format!("| `{mutant}` |")));
+    let is_named = |name: &str| row.is_some_and(|row| row.contains(&format!("scenario `{name}`")));
     let seeds = |seeds: Range<u64>| catch_by_seeds(first, seeds);
-    seeds(0..SEEDS_FIRST)
-        .or_else(catch_by_scenarios)
+    catch_by_scenarios(is_named)
+        .or_else(|| seeds(0..SEEDS_FIRST))
         .or_else(catch_by_model)
+        .or_else(|| catch_by_scenarios(|name| !is_named(name)))
         .or_else(|| seeds(SEEDS_FIRST..SEEDS_MAX))
 }
 
@@ -172,10 +178,10 @@ fn catch_by_model() -> Option<Caught> {
     test.is_err().then_some(Caught { seeds: 1, by })
 }
 
-fn catch_by_scenarios() -> Option<Caught> {
+fn catch_by_scenarios(is_chosen: impl Fn(&str) -> bool) -> Option<Caught> {
     let runs = (1..=SCENARIO_SEEDS_MAX)
         .flat_map(|seed| SCENARIOS.map(|(name, scenario)| (seed, name, scenario)));
-    runs.into_iter().find_map(|(seeds, name, scenario)| {
+    runs.filter(|(_, name, _)| is_chosen(name)).find_map(|(seeds, name, scenario)| {
         let violations = panic::catch_unwind(|| scenario(seeds));
         let first = match &violations {
             Ok(violations) => rule(violations.first()?),
@@ -222,8 +228,12 @@ fn rule(violation: &str) -> String {
     parts.join(": ")
 }
 
+fn page_path() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/testing.md")
+}
+
 fn write_table(table: &str) {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/testing.md");
+    let path = page_path();
     let text = std::fs::read_to_string(&path).unwrap();
     let (before, rest) = text.split_once(MARKS[0]).expect("the table has its place");
     let (_, after) = rest.split_once(MARKS[1]).expect("the place of the table ends");
