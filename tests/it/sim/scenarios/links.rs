@@ -6,12 +6,14 @@ use std::time::Duration;
 use quorate::clock;
 use quorate::member::{Member, Subscription};
 use quorate::pb::etcdserverpb::{PutRequest, RangeRequest};
+use quorate::pb::quorate::peer::AddMember;
+use quorate::pb::quorate::peer::change_request::Change;
 use quorate_redis::reply::Data;
 use quorate_zookeeper::{Command, Outcome as ZooKeeperOutcome, PASSWORD_BYTES};
 use tokio::time::sleep;
 
 use crate::sim::machines::host::{Crash, member_id};
-use crate::sim::machines::net::Link;
+use crate::sim::machines::net::{Link, peer_urls};
 use crate::sim::plan::Plan;
 use crate::sim::run::connection;
 use crate::sim::scenarios::{SimCluster, run_scenario, run_scenario_in};
@@ -81,6 +83,43 @@ pub(crate) fn silent_voters_delay_one_read(seed: u64) -> Vec<String> {
             if took > Duration::from_millis(30) {
                 let rule = "a read waits for no silent voter while a majority responds";
                 cluster.violated(rule, format!("{took:?}"));
+            }
+        }
+    })
+}
+
+/// A read replica that is 100 ms away delays no request at the voters, and its own reads see every earlier write.
+pub(crate) fn distant_replica_delays_no_write(seed: u64) -> Vec<String> {
+    const DELAY: Duration = Duration::from_millis(50);
+    run_scenario_in(Plan { spares: 1, ..Plan::without_faults(seed) }, async |cluster| {
+        let leader = cluster.leader(0..3).await;
+        // Wait for the feature level that replicas need.
+        sleep(Duration::from_secs(10)).await;
+        for (from, to) in (0..3).flat_map(|voter| [(voter, 3), (3, voter)]) {
+            cluster.world.net.change(from, to, |link| {
+                (link.delay_min, link.delay_max) = (DELAY, DELAY);
+            });
+        }
+        let add =
+            AddMember { peer_urls: peer_urls(3), is_learner: true, replaces: 0, is_replica: true };
+        let added = cluster.hosts[leader].change_members(Change::Add(add)).await;
+        added.expect("it is up").expect("there is room for a replica");
+        cluster.hosts[3].replace_machine();
+        cluster.hosts[3].start().await;
+        cluster.put(3, 1, 10).await;
+        for voter in (0..3).cycle().take(60) {
+            let get = Op::Range(RangeRequest { key: "k".into(), ..RangeRequest::default() });
+            let began = clock::now();
+            cluster.put(voter, 1, 10).await;
+            let written = cluster.call_until_ok(voter, get.clone()).await;
+            let took = clock::now() - began;
+            if took >= 2 * DELAY {
+                cluster.violated("voters wait for no replica", format!("{took:?} at m{voter}"));
+            }
+            let read = cluster.call_until_ok(3, get).await;
+            if read < written {
+                let what = format!("revision {read} after {written}");
+                cluster.violated("reads at a replica are linearizable", what);
             }
         }
     })

@@ -648,7 +648,7 @@ fn suspended_leader_answers_for_no_lease(seed: u64) -> Vec<String> {
 type Scenario = fn(u64) -> Vec<String>;
 
 /// All scenarios.
-pub(crate) const SCENARIOS: [(&str, Scenario); 53] = [
+pub(crate) const SCENARIOS: [(&str, Scenario); 54] = [
     ("disk_of_the_leader_hangs", disk_of_the_leader_hangs),
     ("watcher_does_not_read", watcher_does_not_read),
     ("snapshot_comes_below_a_watcher", snapshot_comes_below_a_watcher),
@@ -719,6 +719,7 @@ pub(crate) const SCENARIOS: [(&str, Scenario); 53] = [
     ),
     ("round_trips_outlast_heartbeat_intervals", links::round_trips_outlast_heartbeat_intervals),
     ("silent_voters_delay_one_read", links::silent_voters_delay_one_read),
+    ("distant_replica_delays_no_write", links::distant_replica_delays_no_write),
     ("messages_reach_a_member_that_is_back", links::messages_reach_a_member_that_is_back),
     (
         "zookeeper_sessions_outlast_a_lost_majority",
