@@ -4,7 +4,8 @@
 #   tests/machines/runbook.sh DIST [CHAPTER...]
 #
 #   DIST      the directory that deploy/package.sh has written
-#   CHAPTER   titles such as "Replace a machine"; all chapters without them
+#   CHAPTER   titles such as "Replace a machine"; all chapters without them. With the suffix " (TLS and users)", the
+#             chapter runs on a cluster that has both
 #
 # A block of code with machine names after `sh` is run on these machines, one after the other, and any other block on
 # the operator's machine. Comments that begin with `test:` name an event to simulate first, such as `m3 dies`. Before
@@ -33,12 +34,20 @@ dpkg-deb --fsys-tarfile "$dist"/quorate_*.deb | tar -x --to-stdout ./usr/bin/quo
 cat >"$work/bin/scp" <<END
 #!/usr/bin/env bash
 set -euo pipefail
-target=\${!#} host=\${target%%:*}
-host=\${host#*@}
+[ "\$1" != -r ] || shift
+remote=\${!#}
+[[ \$remote = *:* ]] || remote=\$1
+host=\${remote%%:*} path=\${remote#*:}
 machine=m\${host##*[.m]}
-# The spare machine boots in place of a dead one.
+# The spare machine boots only for the chapters that use it.
 [[ " \$("$lab" list | xargs) " = *" \$machine "* ]] || exit 0
-for file in "\${@:1:\$#-1}"; do "$lab" copy "\$file" "\$machine:\${target#*:}"; done
+if [ "\$remote" = "\$1" ]; then
+    "$lab" on "\$machine" tar -c -C "\${path%/*}" "\${path##*/}" | tar -x --no-same-owner -C "\$2"
+elif [ -d "\$1" ]; then
+    tar -c "\$1" | "$lab" on "\$machine" tar -x -C "\$path"
+else
+    for file in "\${@:1:\$#-1}"; do "$lab" copy "\$file" "\$machine:\$path"; done
+fi
 END
 chmod +x "$work"/bin/*
 
@@ -47,7 +56,7 @@ names() { "$lab" list | xargs; }
 titles() { sed -n 's/^## //p' "$page"; }
 chapter() { awk -v title="## $1" '/^## /{ inside = $0 == title } inside' "$page"; }
 
-# Simulates the event $1 of a `test:` comment. $2 is the text of the chapter.
+# Simulates the event $1 of a `test:` comment.
 happened() {
     case $1 in
         "only m1")
@@ -57,13 +66,7 @@ happened() {
                 /var/lib/dpkg/info/quorate.postinst configure; systemctl start quorate
                 $keys"
             ;;
-        *" dies")
-            "$lab" kill "${1% dies}"
-            if [[ $2 = *'```sh m4'* ]]; then
-                "$lab" up 4
-                chapter Install | run
-            fi
-            ;;
+        *" dies") "$lab" kill "${1% dies}" ;;
     esac
 }
 
@@ -75,11 +78,11 @@ operator() {
         declare -p \$(compgen -v | grep -E '^(ETCDCTL_.*|FILE|HOME|OLD|PASSWORD|REVISION)\$') >variables")
 }
 
-# Runs the blocks of the chapter on standard input. $1 is the text of the same chapter, for `happened`.
+# Runs the blocks of the chapter on standard input.
 run() {
     local line code machines machine
     while IFS= read -r line; do
-        if [[ $line =~ ^'<!-- test: '(.*)' -->'$ ]]; then happened "${BASH_REMATCH[1]}" "${1:-}"; fi
+        if [[ $line =~ ^'<!-- test: '(.*)' -->'$ ]]; then happened "${BASH_REMATCH[1]}"; fi
         [[ $line = '```sh'* ]] || continue
         machines=${line#'```sh'} code=
         while IFS= read -r line && [ "$line" != '```' ]; do code+=$line$'\n'; done
@@ -110,17 +113,20 @@ check='for n in $(seq 300); do
 done
 quoratectl get --prefix check/; exit 1'
 
+secured=' (TLS and users)'
+
 try() {
-    local title=$1 text set_up
+    local title=${1%"$secured"} text set_up
     text=$(chapter "$title")
     [ -n "$text" ] || { echo "$page has no such chapter"; return 1; }
     "$lab" reset
-    "$lab" up 3
+    if [[ $text = *'```sh m4'* ]]; then "$lab" up 4; else "$lab" up 3; fi
     rm -rf "$work"/{variables,certs,backup,*.env,*.db}
     ln -sfn "$dist" "$work/dist"
     chapter Install | run
     [ "$title" != Install ] || return 0
     set_up=$(chapter 'Set up three members')
+    [ "$title" = "$1" ] || set_up=$(chapter 'Set up three members with TLS' && chapter 'Users and roles')
     case $text in
         *'<!-- test: no cluster -->'*) set_up= ;;
         *'<!-- test: etcd -->'*) install_etcd; set_up=${set_up//quorate/etcd} set_up=${set_up//etcdctl --/quoratectl --} ;;
@@ -130,7 +136,7 @@ try() {
         run <<<"$set_up"
         operator "$keys"
     fi
-    [ "$title" = 'Set up three members' ] || run "$text" <<<"$text"
+    [ "$title" = 'Set up three members' ] || run <<<"$text"
     [ -n "$set_up" ] || operator "$keys"
     operator "$check"
     for machine in $(names); do "$lab" reboot "$machine"; done
@@ -139,7 +145,7 @@ try() {
 
 if [ $# -eq 0 ]; then
     mapfile -t all < <(titles)
-    set -- "${all[@]}"
+    set -- "${all[@]}" "Back up, and restore$secured"
 fi
 failed=0 passed=0
 for title in "$@"; do

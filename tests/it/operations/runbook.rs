@@ -33,6 +33,13 @@ const MACHINES: [&str; 4] = ["m1", "m2", "m3", "m4"];
 /// Users of the services, with IDs that no other process uses.
 const USERS: [(&str, &str); 2] = [("quorate", "64101"), ("etcd", "64102")];
 
+/// The services, and their units.
+const UNITS: [(&str, &str); 3] = [
+    ("quorate", include_str!("../../../deploy/quorate.service")),
+    ("quorate-backup", include_str!("../../../deploy/quorate-backup.service")),
+    ("etcd", include_str!("../../support/runbook/etcd.service")),
+];
+
 /// Commands that the machines and the operator use.
 const SCRIPTS: [(&str, &str); 5] = [
     ("systemctl", include_str!("../../support/runbook/systemctl")),
@@ -43,8 +50,9 @@ const SCRIPTS: [(&str, &str); 5] = [
     ("apt-get", "#!/bin/bash\nls \"${!#}\" >/dev/null\n"),
     (
         "scp",
-        "#!/bin/bash\nset -eu\ntarget=${!#} host=${target%%:*}\n\
-         cp \"${@:1:$#-1}\" \"$LAB/m${host##*.}/${target#*:}\"\n",
+        "#!/bin/bash\nwords=()\nfor word in \"$@\"; do\n\
+         if [[ $word = *:* ]]; then host=${word%%:*}; word=$LAB/m${host##*.}/${word#*:}; fi\n\
+         words+=(\"$word\")\ndone\nexec cp \"${words[@]}\"\n",
     ),
     (
         "chown",
@@ -91,10 +99,9 @@ impl Lab {
         for (user, id) in USERS {
             fs::write(dir.path().join("users").join(user), id).unwrap();
         }
-        let unit = include_str!("../../../deploy/quorate.service");
-        fs::write(dir.path().join("units/quorate.service"), unit).unwrap();
-        let unit = include_str!("../../support/runbook/etcd.service");
-        fs::write(dir.path().join("units/etcd.service"), unit).unwrap();
+        for (service, unit) in UNITS {
+            fs::write(dir.path().join(format!("units/{service}.service")), unit).unwrap();
+        }
         let bin = dir.path().join("bin");
         for (name, text) in SCRIPTS {
             fs::write(bin.join(name), text).unwrap();
@@ -149,7 +156,7 @@ fn lend(program: &Path, path: &Path) {
 
 impl Drop for Lab {
     fn drop(&mut self) {
-        for (machine, service) in MACHINES.iter().flat_map(|it| [(it, "quorate"), (it, "etcd")]) {
+        for (machine, service) in MACHINES.iter().flat_map(|it| UNITS.map(|(name, _)| (it, name))) {
             let pid = self.dir.path().join(machine).join("run").join(service).join("pid");
             let pid = fs::read_to_string(pid)
                 .ok()
@@ -324,6 +331,18 @@ fn replacing_a_machine() {
 
 #[test]
 #[ignore = "slow: .ci/run runs it"]
+fn turning_on_self_repair() {
+    run("Turn on self-repair");
+}
+
+#[test]
+#[ignore = "slow: .ci/run runs it"]
+fn adding_a_read_replica() {
+    run("Add a read replica");
+}
+
+#[test]
+#[ignore = "slow: .ci/run runs it"]
 fn growing() {
     run("Grow from one to three");
 }
@@ -350,6 +369,12 @@ fn restoring_twice_with_tls_and_users() {
     let set_up = [part("Set up three members with TLS"), part("Users and roles"), KEYS.to_owned()];
     let copies = "[ \"$(ls -d \"$LAB\"/m1/var/lib/quorate/data.old-*/member | wc -l)\" = 2 ]\n";
     lab.run(&(set_up.concat() + &part("Back up, and restore").repeat(2) + copies + CHECK));
+}
+
+#[test]
+#[ignore = "slow: .ci/run runs it"]
+fn backing_up_continuously() {
+    run("Back up continuously");
 }
 
 #[test]
