@@ -5,12 +5,12 @@
     benches/compare.py run --members 3 --etcd PATH      the same on three members
     benches/compare.py offered --etcd PATH              latency at a rate that both can sustain
     benches/compare.py rates --etcd PATH                puts on three members at fixed rates
-    benches/compare.py kubernetes --etcd PATH           pods, node leases, watches and lists
+    benches/compare.py kubernetes --etcd PATH           pods and node leases: updates, watches, restart, list, join
     benches/compare.py restart --etcd PATH              a million keys: memory, restart time
     benches/compare.py plateau --minutes 10 --etcd PATH memory and disk under overwrites
     benches/compare.py history --etcd PATH              put latency with history, and during compaction
     benches/compare.py idle --etcd PATH                 memory and CPU of idle members
-    benches/compare.py coordination --etcd PATH         watches, leases, locks, elections
+    benches/compare.py coordination --etcd PATH         watches and leases
     benches/compare.py operate --etcd PATH --etcdutl PATH   backup, restore, join, migration
 
 Prints a Markdown table, then one line of JSON (or writes it to --json FILE). --write puts the table
@@ -20,11 +20,9 @@ and are stopped at the end, also on Ctrl-C. Needs only Python's standard library
 
 import argparse
 import contextlib
-import json
 import os
 import signal
 import statistics
-import subprocess
 import sys
 import threading
 import time
@@ -34,12 +32,13 @@ from harness import coordination as contests
 from harness import operate as upkeep
 from harness import table
 from harness.grpc import CallFailed, Client
-from harness.load import Kvload, Load, Quoratectl, Unsupported
+from harness.kubernetes import measure as measure_kubernetes
+from harness.load import Load, Quoratectl
 from harness.picture import draw
 from harness.server import Cluster, steal_and_total_ticks
 
-WORKLOADS = ["put", "get", "get-serializable", "mixed", "txn-cas", "range"]
-CLIENTS = [1, 64, 256, 1000]
+WORKLOADS = ["put", "get", "get-serializable", "range"]
+CLIENTS = [1, 64]
 PHASES = ["empty", "with history", "compacting"]
 # Space for history in both servers; etcd's default quota of 2 GiB would end the long modes early.
 QUOTA = ["--quota-backend-bytes", str(8 << 30)]
@@ -56,12 +55,13 @@ class Bench:
     def __init__(self, options):
         self.options = options
         self.deadline = time.monotonic() + options.time_limit
-        self.generator = Kvload(options.kvload) if options.kvload else Quoratectl(options.ctl)
+        self.generator = Quoratectl(options.ctl)
 
     def cluster(self, side, members=1, flags=()):
         """Creates a cluster of A or B without starting it."""
         name, binary = ("quorate", self.options.quorate) if side == "A" \
             else ("etcd", self.options.etcd)
+        flags = [flag for flag in flags if side == "A" or not flag.startswith("--quorate-")]
         return Cluster(name, binary, members, flags)
 
     def sides(self):
@@ -75,8 +75,7 @@ class Bench:
 
     def caption(self, text):
         """Describes the settings of a table in one line."""
-        generator = "kvload" if self.options.kvload else "quoratectl bench"
-        return f"{text}; load by {generator}; {table.machine()}."
+        return f"{text}; {table.machine()}."
 
 
 # --- run -----------------------------------------------------------------------------------------
@@ -133,16 +132,9 @@ def rates(bench: Bench) -> None:
 
 
 def run_cells(bench, share=0.0):
-    """All cells that the load generator supports."""
-    options, cells = bench.options, []
-    for workload in options.workloads:
-        for clients in options.clients:
-            try:
-                cells.append(run_cell(bench, workload, clients, share))
-            except Unsupported as reason:
-                say(f"left out: {reason}")
-                break
-    return cells
+    """Measures each workload with each number of clients."""
+    options = bench.options
+    return [run_cell(bench, workload, clients, share) for workload in options.workloads for clients in options.clients]
 
 
 def run_cell(bench, workload, clients, share, rate=0):
@@ -151,7 +143,6 @@ def run_cell(bench, workload, clients, share, rate=0):
     conns = options.conns or min(clients, 16 if options.members == 1 else 15)
     load = Load(workload, clients, conns, options.seconds, keys=options.keys,
                 value_bytes=options.value_bytes, rate=rate)
-    bench.generator.command(["127.0.0.1:1"], load)  # Fails early if the load is unsupported.
     runs = {"A": [], "B": []}
     with contextlib.ExitStack() as stack:
         clusters = {side: stack.enter_context(bench.cluster(side, options.members, options.flag))
@@ -414,7 +405,7 @@ def idle(bench):
 # --- coordination --------------------------------------------------------------------------------
 
 def coordination(bench):
-    """Measures watches and leases; with kvload also locks and elections."""
+    """Measures watches and leases."""
     results = {side: [] for side in bench.sides()}
     for pair in range(bench.options.pairs):
         for side in bench.sides() if pair % 2 == 0 else reversed(bench.sides()):
@@ -435,39 +426,19 @@ def kubernetes(bench: Bench) -> None:
     for pair in range(options.pairs):
         for side in bench.sides() if pair % 2 == 0 else reversed(bench.sides()):
             bench.check_time()
-            with bench.cluster(side, options.members, QUOTA + options.flag) as cluster:
-                runs[side].append(kubernetes_once(bench, cluster, pair + 1))
+            flags = [f"--quota-backend-bytes={100 << 30}", *options.flag]
+            with bench.cluster(side, options.members, flags) as cluster:
+                runs[side].append({})
+                for label, value in measure_kubernetes(options, cluster, pair + 1):
+                    say(f"{cluster.name}: {label}: {table.cell(value)}")
+                    runs[side][-1][label] = value
     names = (runs["A"] or runs["B"])[0]
     rows = [[name, *(median(runs, side, name) for side in "AB")] for name in names]
     caption = (
         f"{options.members} member(s), {options.pods} pods ({options.values}), {options.pod_rate} updates of pods "
-        f"and {options.lease_rate} of node leases a second for {options.seconds} s, three watchers, a list every "
-        f"10 s, a compaction every {options.compact_every} s; medians of {options.pairs} pairs; {table.machine()}.")
+        f"and {options.lease_rate} of node leases a second for {options.seconds} s, three watchers, "
+        f"a compaction every {options.compact_every} s; medians of {options.pairs} pairs; {table.machine()}.")
     table.publish("kubernetes", caption, table.markdown(["", "Quorate", "etcd"], rows), runs, options)
-
-
-def kubernetes_once(bench: Bench, cluster: Cluster, seed: int) -> dict[str, float]:
-    """Creates the objects in an empty cluster, runs the load, and returns the figures by name."""
-    options = bench.options
-    flags = {"pods": options.pods, "values": options.values, "pod-rate": options.pod_rate,
-             "lease-rate": options.lease_rate, "duration": f"{options.seconds}s",
-             "compact-interval": f"{options.compact_every}s", "seed": seed, "command-timeout": "60s"}
-    command = [options.ctl, "--endpoints", ",".join(cluster.endpoints), "-w", "json", "bench", "kubernetes",
-               "--keep", *(f"--{name}={value}" for name, value in flags.items())]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=options.time_limit, check=False)
-    if done.returncode != 0:
-        raise RuntimeError(f"{cluster.name} failed: {done.stderr.strip()}\n{done.stdout}")
-    report = json.loads(done.stdout)
-    return {
-        "creating the objects, s": report["creation_seconds"],
-        "updates a second": report["updates_per_second"],
-        "update of a pod, p50 ms": report["pod_updates"]["p50_us"] / 1e3,
-        "update of a pod, p99 ms": report["pod_updates"]["p99_us"] / 1e3,
-        "delay of events, p99 ms": report["events"]["p99_us"] / 1e3,
-        "list of all pods, p50 s": report["lists"]["p50_us"] / 1e6,
-        "CPU of the whole run, s": cluster.cpu_seconds(),
-        "RSS at the end, MiB": cluster.rss_mib(),
-    }
 
 
 # --- operate -------------------------------------------------------------------------------------
@@ -485,9 +456,9 @@ def add_common(parser):
     parser.add_argument("--quorate", default="target/release/quorate", help="server A")
     parser.add_argument("--etcd", default="etcd", help="server B")
     parser.add_argument("--ctl", default="target/release/quoratectl", help="load generator")
-    parser.add_argument("--kvload", help="use this load generator instead")
     parser.add_argument("--only", default="AB", choices=["A", "B", "AB"], help="sides to run")
-    parser.add_argument("--flag", action="append", default=[], help="further flag for all servers")
+    parser.add_argument("--flag", action="append", default=[],
+                        help="further flag for all servers; etcd does not get --quorate-NAME=VALUE")
     parser.add_argument("--time-limit", type=float, default=3 * 3600, help="seconds for all of it")
     parser.add_argument("--json", help="write the JSON to this file")
     parser.add_argument("--write", action="store_true", help="put the table into docs/benchmarks.md")
@@ -521,7 +492,7 @@ def parse():
     mode(rates, members=3, pairs=3, seconds=3.0, rates=[100, 500, 2000, 4000, 0], clients=64, conns=12,
          keys=10_000, value_bytes=256, warmup=1.0, settle=1.0)
     mode(kubernetes, members=1, pairs=3, seconds=30, pods=175_000, values="text", pod_rate=1000,
-         lease_rate=500, compact_every=10)
+         lease_rate=500, compact_every=10, join_mib=0)
     mode(restart, keys=1_000_000, value_bytes=100, rounds=3, rest=5.0)
     mode(plateau, minutes=10.0, clients=64, keys=200_000, value_bytes=256, compact_every=10.0,
          sample_seconds=60.0)
@@ -542,7 +513,7 @@ def main():
     if options.mode == "picture":
         draw()
         return
-    for program in filter(None, [options.kvload or options.ctl,
+    for program in filter(None, [options.ctl,
                                  "A" in options.only and options.quorate,
                                  "B" in options.only and options.etcd]):
         if not os.path.exists(program):

@@ -1,4 +1,4 @@
-"""Compares watches, leases, locks and elections on two newly started servers."""
+"""Compares watches and leases on two newly started servers."""
 
 import json
 import statistics
@@ -13,7 +13,6 @@ WATCHED_KEYS, WRITTEN_KEYS, PUTS, PUTS_A_SECOND = 100, 200, 5_000, 500
 # LEASES leases stay alive during the later measurements.
 LEASES, KEEP_ALIVES, KEEP_ALIVES_A_SECOND = 100_000, 200_000, 20_000
 SHORT_LEASES = 20_000
-IN_LINE, LINE_SECONDS = 10, 5
 COMMAND_SECONDS = 120
 # Time for the deferred work after a measurement, which counts towards the server's CPU time.
 SETTLE_SECONDS = 1.0
@@ -54,17 +53,6 @@ def contests(bench, cluster):
         # Subtracts the CPU time of granting these leases, which was measured above.
         micros = cpu.micros(keep_alives) - a_grant * leases / keep_alives
         yield name, _rate(report, "keep_alives"), micros, *_latencies(report["keep_alives"])
-
-    if bench.options.kvload:
-        for workload, kind in [("lock", "lock"), ("election", "campaign")]:
-            cpu = _Cpu(cluster)
-            report = _kvload(bench, cluster, workload)
-            turns = next(op for op in report["ops"] if op["op"] == kind)
-            rate = turns["count"] / report["elapsed_s"]
-            # Divides by the queue length to get the time per hand-over: a client's latency includes all clients ahead
-            # of it.
-            yield (f"{workload}, {IN_LINE} in line, a hand-over", rate, cpu.micros(turns["count"]),
-                   turns["p50_ms"] / IN_LINE, turns["p99_ms"] / IN_LINE)
 
 
 def publish(bench, results):
@@ -114,12 +102,6 @@ def _latencies(histogram):
 def _quoratectl(bench, cluster, *args):
     return _json([bench.options.ctl, "--endpoints", ",".join(cluster.endpoints), "-w", "json",
                   "bench", *args])
-
-
-def _kvload(bench, cluster, workload):
-    return _json([bench.options.kvload, "--endpoints", ",".join(cluster.endpoints), "--workload",
-                  workload, "--clients", str(IN_LINE), "--conns", "5", "--locks", "1", "--warmup",
-                  "0", "--duration", str(LINE_SECONDS), "--json"])
 
 
 def _json(command):

@@ -8,8 +8,11 @@ without compression, and the headers of responses are not decoded.
 import socket
 import struct
 
-DATA, HEADERS, RST_STREAM, SETTINGS, PING, GOAWAY = 0, 1, 3, 4, 6, 7
+DATA, HEADERS, RST_STREAM, SETTINGS, PING, GOAWAY, WINDOW_UPDATE = 0, 1, 3, 4, 6, 7, 8
 END_STREAM, END_HEADERS, ACK = 1, 4, 1
+INITIAL_WINDOW_SIZE = 4
+# A connection can receive this much in all, because its flow-control window is never replenished.
+WINDOW_BYTES = 1 << 30
 
 
 class CallFailed(Exception):
@@ -70,7 +73,9 @@ class Client:
             self.socket = socket.create_connection((host, int(port)), timeout)
             self.socket.settimeout(timeout)
             self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            self.socket.sendall(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + _frame(SETTINGS, 0, 0, b""))
+            self.socket.sendall(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
+                                + _frame(SETTINGS, 0, 0, struct.pack(">HI", INITIAL_WINDOW_SIZE, WINDOW_BYTES))
+                                + _frame(WINDOW_UPDATE, 0, 0, struct.pack(">I", WINDOW_BYTES)))
         except OSError as error:
             raise CallFailed(str(error)) from error
 
@@ -98,7 +103,7 @@ class Client:
         return decode(answer[5:])
 
     def _answer(self):
-        answer = b""
+        answer = bytearray()
         while True:
             kind, flags, stream, payload = self._read_frame()
             if kind == SETTINGS and not flags & ACK:
@@ -134,6 +139,10 @@ class Client:
         """The number of keys, and the revision."""
         request = field(1, b"\0") + field(2, b"\0") + field(9, True)
         return _count_and_revision(self.call("/etcdserverpb.KV/Range", request, timeout))
+
+    def range(self, key: bytes, end: bytes) -> int:
+        """Reads a range with its values, and returns the number of its keys."""
+        return _count_and_revision(self.call("/etcdserverpb.KV/Range", field(1, key) + field(2, end)))[0]
 
     def compact(self, revision, physical=True, timeout=600.0):
         """Compacts at `revision`. With `physical` it returns once the space is free."""

@@ -1,14 +1,10 @@
-"""A common interface for load generators: `quoratectl bench`, or kvload if it is installed."""
+"""Runs the load generator, `quoratectl bench`."""
 
 import json
 import os
 import subprocess
 import time
 from dataclasses import dataclass
-
-
-class Unsupported(Exception):
-    """The generator does not support this workload."""
 
 
 @dataclass
@@ -47,8 +43,20 @@ class Outcome:
 KIND_SHARE_MIN = 0.02
 
 
-class Generator:
-    """Starts one process per run and reads the JSON that it prints."""
+class Quoratectl:
+    """Starts one `quoratectl bench` per run and reads the JSON that it prints."""
+
+    WORKLOADS = {
+        "put": ["put"],
+        "get": ["get"],
+        "get-serializable": ["get", "--consistency", "s"],
+        "mixed": ["mixed", "--read-percent", "90"],
+        "txn-cas": ["txn"],
+        "range": ["range", "--range-keys", "100"],
+    }
+
+    def __init__(self, binary):
+        self.binary = binary
 
     def run(self, endpoints, load):
         """Runs `load` on `endpoints`."""
@@ -67,24 +75,7 @@ class Generator:
         outcome.client_busy = used / (time.monotonic() - began)
         return outcome
 
-
-class Quoratectl(Generator):
-    """`quoratectl bench` of this repository."""
-
-    WORKLOADS = {
-        "put": ["put"],
-        "get": ["get"],
-        "get-serializable": ["get", "--consistency", "s"],
-        "mixed": ["mixed", "--read-percent", "90"],
-        "txn-cas": ["txn"],
-    }
-
-    def __init__(self, binary):
-        self.binary = binary
-
     def command(self, endpoints, load):
-        if load.workload not in self.WORKLOADS:
-            raise Unsupported(f"quoratectl bench has no {load.workload}; use --kvload")
         length = (["--total", str(load.requests)] if load.requests
                   else ["--duration", f"{int(load.seconds * 1000)}ms"])
         order = ["--sequential-keys"] if load.sequential else []
@@ -107,37 +98,6 @@ class Quoratectl(Generator):
     def fill(self, endpoints, keys, value_bytes):
         """Writes every key once."""
         load = Load("put", 256, 16, 1800, keys, keys, value_bytes, sequential=True)
-        return self.run(endpoints, load)
-
-
-class Kvload(Generator):
-    """kvload, which needs less CPU per request."""
-
-    def __init__(self, binary):
-        self.binary = binary
-
-    def command(self, endpoints, load):
-        length = ["--ops", str(load.requests)] if load.requests else []
-        return [
-            self.binary, "--endpoints", ",".join(endpoints), "--workload", load.workload,
-            "--clients", str(load.clients), "--conns", str(load.conns), "--warmup", "0",
-            "--duration", str(load.seconds), *length, "--key-size", "8",
-            "--val-size", str(load.value_bytes), "--keyspace", str(load.keys),
-            "--key-order", "seq" if load.sequential else "random", "--rate", str(load.rate),
-            "--seed", str(load.seed), "--json",
-            # The compare-and-set workload learns the revisions of the keys by writing them.
-            *([] if load.workload == "txn-cas" else ["--no-prefill"]),
-        ]
-
-    def outcome(self, report):
-        kinds = [kind for kind in report["ops"] if kind["count"]]
-        kinds = [{"count": kind["count"], "p50": kind["p50_ms"], "p99": kind["p99_ms"],
-                  "max": kind["max_ms"]} for kind in kinds]
-        return _outcome(kinds, report["elapsed_s"], report["errors_total"])
-
-    def fill(self, endpoints, keys, value_bytes):
-        """Writes every key once, in transactions of 100 puts."""
-        load = Load("fill", 4, 4, 1800, 0, keys, value_bytes)
         return self.run(endpoints, load)
 
 

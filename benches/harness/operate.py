@@ -6,6 +6,7 @@ import subprocess
 import tempfile
 import threading
 import time
+from contextlib import ExitStack, contextmanager
 
 from . import table
 from .server import Cluster
@@ -49,7 +50,8 @@ def measure(bench, side, say):
             with other:
                 timed("migrate", lambda: ctl(options, other, "migrate", "--once", "--from",
                                              cluster.endpoints[0]))
-            timed("join", lambda: join(options, cluster))
+            with ExitStack() as stack:
+                timed("join", lambda: stack.enter_context(join(options, cluster)))
         with_restored(bench, side, flags, path, timed)
     finally:
         shutil.rmtree(scratch, ignore_errors=True)
@@ -62,17 +64,21 @@ def ctl(options, cluster, *words):
     subprocess.run(command, check=True, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
 
 
+@contextmanager
 def join(options, cluster):
-    """Adds a second member and waits until it has caught up."""
+    """Adds a member and waits until it has caught up. It runs until the end of the block."""
     new = Cluster(cluster.name, cluster.binary, 1, cluster.flags)
     url = f"http://127.0.0.1:{new.peers[0]}"
     ctl(options, cluster, "member", "add", "new", f"--peer-urls={url}")
-    first = f"m1=http://127.0.0.1:{cluster.peers[0]}"
+    first = ",".join(f"m{number}=http://127.0.0.1:{port}" for number, port in enumerate(cluster.peers, 1))
     # If a flag is repeated, the last value applies.
     new.flags += ["--name", "new", "--initial-cluster", f"{first},new={url}",
                   "--initial-cluster-state", "existing"]
-    with new:
-        pass
+    try:
+        new.start(seconds=1800)
+        yield
+    finally:
+        new.__exit__()
 
 
 def with_restored(bench, side, flags, path, timed):

@@ -9,11 +9,11 @@ PICTURE = os.path.join(REPOSITORY, "benches", "picture.svg")
 
 # The bars: title, table, row, and the columns of Quorate and etcd.
 BARS = [
-    ("put", "one-member", "put, 256", 4, 5, "µs"),
-    ("get", "one-member", "get, 256", 4, 5, "µs"),
-    ("range of 100 keys", "one-member", "range, 256", 4, 5, "µs"),
-    ("put, p99", "offered-one", "put, 256", 4, 5, "ms"),
-    ("get, p99", "offered-one", "get, 256", 4, 5, "ms"),
+    ("put", "one-member", "put, 64", 4, 5, "µs"),
+    ("get", "one-member", "get, 64", 4, 5, "µs"),
+    ("range of 100 keys", "one-member", "range, 64", 4, 5, "µs"),
+    ("put, p99", "offered-one", "put, 64", 4, 5, "ms"),
+    ("get, p99", "offered-one", "get, 64", 4, 5, "ms"),
 ]
 
 WIDTH, LEFT, BAR, ROW = 640, 150, 13, 38

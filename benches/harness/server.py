@@ -45,7 +45,7 @@ class Cluster:
         """The processes of all members."""
         return [process.pid for process in self.processes if process]
 
-    def start(self, wait=True):
+    def start(self, wait=True, seconds=60.0):
         """Starts all members. With `wait` it returns once each responds to a linearizable read."""
         names = [f"m{number + 1}" for number in range(len(self.clients))]
         peers = [f"http://127.0.0.1:{port}" for port in self.peers]
@@ -67,17 +67,18 @@ class Cluster:
                     command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, env=clean)
         if wait:
             for endpoint in self.endpoints:
-                self.await_read(endpoint)
+                self.await_read(endpoint, seconds)
 
     def await_read(self, endpoint=None, seconds=60.0):
         """Waits for the first linearizable read that succeeds."""
-        deadline = time.monotonic() + seconds
-        while time.monotonic() < deadline:
+        began = time.monotonic()
+        while time.monotonic() < began + seconds:
             try:
                 with Client(endpoint or self.endpoints[0], 1.0) as client:
                     return client.get()
             except CallFailed:
-                time.sleep(0.002)
+                # Poll less often during a long wait, which would otherwise take CPU from the server.
+                time.sleep(max(0.002, (time.monotonic() - began) / 100))
             if any(process and process.poll() is not None for process in self.processes):
                 break
         raise RuntimeError(f"{self.name} does not answer; its log ends with:\n{self.log_end()}")
@@ -109,7 +110,11 @@ class Cluster:
 
     def rss_mib(self, kind="VmRSS"):
         """The resident memory of all members. `kind` is a line of /proc/PID/status."""
-        return sum(_status_kib(pid, kind) for pid in self.pids) / 1024
+        return sum(_proc_number(pid, "status", kind) for pid in self.pids) / 1024
+
+    def io_bytes(self, kind: str) -> int:
+        """The bytes that all members have read or written so far. `kind` is a line of /proc/PID/io."""
+        return sum(_proc_number(pid, "io", kind) for pid in self.pids)
 
     def disk_mib(self):
         """The disk space allocated below the data directories, without text logs."""
@@ -140,9 +145,9 @@ def _cpu_ticks(pid):
     return int(fields[11]) + int(fields[12])
 
 
-def _status_kib(pid, kind):
-    with open(f"/proc/{pid}/status", encoding="utf-8") as status:
-        for line in status:
+def _proc_number(pid: int, file: str, kind: str) -> int:
+    with open(f"/proc/{pid}/{file}", encoding="utf-8") as lines:
+        for line in lines:
             if line.startswith(kind + ":"):
                 return int(line.split()[1])
     return 0
