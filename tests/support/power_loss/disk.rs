@@ -180,15 +180,28 @@ impl Disk {
             }
             Record::Synced { number } => self.synced(*number),
             Record::MakeDir(path) => self.name(Name::Set(path.clone(), Node::Dir)),
+            Record::Rename(from, to) if self.seen[from] == Node::Dir => self.move_dir(from, to),
             Record::Rename(from, to) => {
                 assert_eq!(from.parent(), to.parent(), "no file moves to another directory");
-                let node = self.seen[from];
-                assert_ne!(node, Node::Dir, "no directory is renamed");
-                self.name(Name::Rename(from.clone(), to.clone(), node));
+                self.name(Name::Rename(from.clone(), to.clone(), self.seen[from]));
             }
             Record::Unlink(path) | Record::RemoveDir(path) => self.name(Name::Remove(path.clone())),
             Record::Failed { .. } => {}
         }
+    }
+
+    /// Moves a directory. Its contents can be lost until the new parent is synced.
+    fn move_dir(&mut self, from: &Path, to: &Path) {
+        let is_synced = self.pending.iter().all(|(_, name)| !name.dir().starts_with(from));
+        assert!(is_synced, "{from:?} is moved before it is synced");
+        for names in [&mut self.seen, &mut self.durable] {
+            let inside = names.extract_if(.., |path, _| path != from && path.starts_with(from));
+            let moved = |path: &Path| to.join(path.strip_prefix(from).expect("it is inside"));
+            let mut inside: Names = inside.map(|(path, node)| (moved(&path), node)).collect();
+            names.append(&mut inside);
+        }
+        self.name(Name::Set(to.to_owned(), Node::Dir));
+        self.name(Name::Remove(from.to_owned()));
     }
 
     fn file(&self, inode: u64) -> FileId {
@@ -269,7 +282,7 @@ impl Disk {
             _ => None,
         };
         let is_last = |path: &Path| match last {
-            Some(Record::Rename(from, to)) => path == from || path == to,
+            Some(Record::Rename(from, to)) => path.starts_with(from) || path.starts_with(to),
             Some(Record::Unlink(name) | Record::RemoveDir(name) | Record::MakeDir(name)) => {
                 path == name
             }
