@@ -12,8 +12,8 @@ use crate::local;
 /// Interval at which the command looks for the directory of a member that is starting.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Leaves the permission in `data_dir`. Waits up to `timeout` for the member to create that directory, so that the
-/// directory has the right owner, and a mistyped path is noticed.
+/// Creates the permission file in `data_dir`. Waits up to `timeout` for the member to create that directory, so that
+/// the directory has the right owner, and a mistyped path is noticed.
 pub(super) async fn run(
     data_dir: &Path,
     timeout: Duration,

@@ -26,7 +26,7 @@ const STANZA: &str = "-> X25519 ";
 const CHUNK_BYTES: usize = 64 * 1024;
 const TAG_BYTES: usize = 16;
 
-/// Longer headers and files of keys are refused.
+/// The maximum number of bytes that are read of a header or a key file.
 const TEXT_BYTES_MAX: u64 = 1 << 20;
 
 /// A public key, `age1…`.
@@ -126,7 +126,8 @@ fn random<const N: usize>() -> io::Result<[u8; N]> {
 pub(super) struct Encryptor {
     key: LessSafeKey,
     chunks: u64,
-    /// The current chunk. A full one is held back, because it may be the last.
+    /// The current chunk. A full chunk is held back, because it may be the last, which is encrypted with a different
+    /// nonce.
     chunk: Vec<u8>,
 }
 

@@ -6,8 +6,9 @@
 //!     base-<index>-<revision>-<time>.gz                         the state after a log entry
 //!     log-<after>-<index>-<revision>-<time>-<term>-<crc>.gz     a segment: the entries after `after`, up to `index`
 //! ```
-//! The names say everything that is needed to continue, list and prune a backup, so none of that needs the private key.
-//! Segments of one chain may overlap, as they do if two uploaders run: committed entries are the same for everyone.
+//! The names contain everything needed to continue, list and prune a backup, so these operations need no private key.
+//! Segments of one chain may overlap, for example if two uploaders run. That is harmless, because committed entries
+//! never differ.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, UNIX_EPOCH};
@@ -25,7 +26,7 @@ pub(super) const CHAINS: &str = "continuous";
 /// A moment in the history of a cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Point {
-    /// The last log entry.
+    /// The index of the last applied log entry.
     pub(super) index: u64,
     pub(super) revision: i64,
     pub(super) unix_ms: u64,
@@ -56,7 +57,8 @@ pub(super) struct Base {
 #[derive(Debug)]
 pub(super) struct Segment {
     pub(super) name: String,
-    /// The entry before the first one. A segment without entries only shows that the cluster was idle.
+    /// The index of the entry before the segment's first entry. A segment without entries only shows that the cluster
+    /// was idle.
     after: u64,
     /// The revision and the time are lower bounds if the uploader was behind.
     pub(super) end: Point,
@@ -76,7 +78,7 @@ pub(super) struct Span<'c> {
     /// Empty if the base is missing or was not completed. Nothing can be restored then.
     pub(super) bases: Vec<&'c Base>,
     pub(super) segments: Vec<&'c Segment>,
-    /// The entry before the first segment.
+    /// The index of the entry before the first segment.
     pub(super) after: u64,
     pub(super) end: Point,
 }
@@ -97,7 +99,7 @@ pub(super) struct Catalog {
     chains: BTreeMap<String, Chain>,
 }
 
-/// The time in names. It has no separators, because some file systems do not allow colons.
+/// Formats a time for object names. It has no separators, because some file systems do not allow colons.
 fn compact_time(unix_ms: u64) -> String {
     calendar::format(UNIX_EPOCH + Duration::from_millis(unix_ms)).replace(['-', ':'], "")
 }
@@ -213,8 +215,8 @@ impl Catalog {
         all
     }
 
-    /// The objects that are not needed to restore the moments from `cutoff_ms` on, nor the last moment before it. Bases
-    /// come first, so that a deletion that is interrupted leaves no base without its log.
+    /// The objects that can be deleted. Every moment from `cutoff_ms` on stays restorable, and so does the last moment
+    /// before it. Bases come first, so that an interrupted deletion leaves no base without its log.
     pub(super) fn expired(&self, cutoff_ms: u64) -> Vec<String> {
         let spans = self.spans();
         // If the cutoff is in a gap, keep the span before it. The cluster may have lost its data during the gap.

@@ -53,16 +53,16 @@ const IDLE_INTERVAL_MS: u64 = 10_000;
 /// The delay after a failure doubles up to this limit.
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(60);
 
-/// The time for the last upload after a signal.
+/// The timeout for the final upload after a signal.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A segment ends with the page that reaches this size.
 const SEGMENT_BYTES: usize = 8 << 20;
 
-/// Reading pauses once this much log waits for the bucket.
+/// Reading pauses while this many bytes of the log are queued for upload.
 const QUEUE_BYTES_MAX: usize = 64 << 20;
 
-/// A place in a chain.
+/// A position in a chain.
 #[derive(Clone)]
 struct Place {
     chain: Rc<str>,
@@ -148,7 +148,7 @@ pub(super) async fn run(
         () = signals.next() => {}
     }
     let last_upload = async {
-        // Upload what was read, even if the cluster has stopped, too.
+        // Limit the final read, so that the queue is uploaded even if the cluster is down.
         let read = async { while uploader.read_page().await.is_ok_and(|has_more| has_more) {} };
         timeout(UPLOAD_INTERVAL, read).await.ok();
         uploader.upload_queue(0).await
@@ -180,7 +180,7 @@ impl Failures {
 }
 
 impl Uploader<'_> {
-    /// Counts a failure. Prints the first one, and then fewer and fewer.
+    /// Counts a failure. Prints it only if the count is a power of two.
     fn report(&self, failures: &mut Failures, error: &Error) {
         failures.count += 1;
         if failures.count.is_power_of_two() {
@@ -196,7 +196,7 @@ impl Uploader<'_> {
         let mut metrics = self.metrics.get();
         update(&mut metrics);
         self.metrics.set(metrics);
-        // Continue after an error: the backup matters more, and the outdated file raises the alert.
+        // Ignore errors: the backup must continue, and a stale metrics file triggers the alert anyway.
         metrics.write(self.metrics_dir).ok();
     }
 
@@ -387,7 +387,7 @@ impl Uploader<'_> {
         (pages, end.clone())
     }
 
-    /// Gives each new chain a base, and adds one at every interval. Returns only if `out` fails.
+    /// Uploads a base for each new chain, and another after every `--every`. Returns only if writing to `out` fails.
     async fn maintain_bases(&self, out: &mut dyn Write) -> io::Error {
         let mut failures = Failures::of("upload a base");
         let every_ms = millis(self.args.every);
@@ -474,8 +474,8 @@ impl Uploader<'_> {
         let first = parts.message().await?.unwrap_or_default();
         let at = first.digest.as_ref().map(Point::of);
         let at = at.ok_or_else(|| Error::General("the member has sent no state".to_owned()))?;
-        // Keep the times in order if the clock was set back. Otherwise the base would be due again at once, and the
-        // retention would take it for an old one.
+        // Keep the times in order if the clock was set back. Otherwise the base would be due again at once, and pruning
+        // would mistake it for an old base.
         let at = Point { unix_ms: at.unix_ms.max(after.point.unix_ms), ..at };
         let (store, name) = (self.store.clone(), catalog::base_name(chain, at));
         let (sender, received) = mpsc::channel(2);
@@ -488,7 +488,7 @@ impl Uploader<'_> {
             while let Some(part) = next {
                 bytes += part.encoded_len() as u64;
                 progress.report(|| format!("Saving a base: {}", go::format_bytes(bytes)));
-                // If sending fails, the writer has failed and reports why.
+                // Ignore the send error: it means that the writer has failed, and `written` returns the cause.
                 if sender.send(Some(part)).await.is_err() {
                     break;
                 }

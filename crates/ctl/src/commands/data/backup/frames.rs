@@ -1,10 +1,10 @@
-//! The format of bases and log segments: gzip around a sequence of protobuf messages, each after its length.
+//! The format of bases and log segments: a gzipped sequence of length-prefixed protobuf messages.
 //!
 //! ```text
 //! <length: 4 bytes BE> "quorate backup 1 <name of the object>"
 //! <length> <message> ...        StatePart in a base, LogPage in a segment
 //! ```
-//! gzip's checksum and length reveal damage and truncation. The first frame reveals an object under a wrong name.
+//! gzip's checksum and length reveal damage and truncation. The first frame reveals a renamed object.
 
 use std::io::{self, BufRead, Read, Write};
 
@@ -18,7 +18,7 @@ use super::store::{ENCRYPTED, Store, Upload};
 
 const FORMAT: &str = "quorate backup 1";
 
-/// A longer frame is damaged. The longest real one holds a single log entry.
+/// A longer frame is treated as damage. The longest valid frame holds a single log entry.
 const FRAME_BYTES_MAX: u32 = 1 << 30;
 
 fn title(name: &str) -> String {

@@ -42,7 +42,7 @@ impl HttpConnector for Connector {
 struct Service {
     allows_http: bool,
     tls: OnceLock<Result<Arc<ClientConfig>, String>>,
-    /// Open connections by origin. One is ready again once its last response has been read.
+    /// Open connections by origin. A connection can be reused once its last response has been read.
     connections: Mutex<Vec<(String, SendRequest<HttpRequestBody>)>>,
 }
 
@@ -64,7 +64,7 @@ impl HttpService for Service {
             Ok(response) => response.map_err(|error| HttpError::new(HttpErrorKind::Request, error)),
             Err(elapsed) => Err(HttpError::new(HttpErrorKind::Timeout, elapsed)),
         };
-        // After a failure, the other connections are probably broken, too.
+        // After a failure, drop the other connections, because they are probably broken, too.
         let response = response.inspect_err(|_| self.connections.lock().clear())?;
         self.connections.lock().push((origin, connection));
         let interrupted = |error| HttpError::new(HttpErrorKind::Interrupted, error);

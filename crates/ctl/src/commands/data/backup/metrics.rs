@@ -18,7 +18,8 @@ const FILE: &str = "quorate_backup.prom";
 const LAST_SUCCESS: &str = "quorate_backup_last_success_timestamp_seconds";
 const FAILURES: &str = "quorate_backup_failures";
 
-/// Further connections wait, so that clients cannot use up the file descriptors of the backup.
+/// The maximum number of open connections. Further ones wait, so that clients cannot use up the file descriptors of the
+/// backup.
 const CONNECTIONS_MAX: usize = 32;
 const REQUEST_BYTES_MAX: u64 = 16 * 1024;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -31,14 +32,14 @@ pub(super) struct Metrics {
     pub(super) last_success: u64,
     /// Attempts that failed since the last success.
     pub(super) failures: u64,
-    /// How often a continuous backup has lost the log; `None` for snapshots.
+    /// The number of gaps: how often a continuous backup could not continue the log; `None` for snapshots.
     pub(super) gaps: Option<u64>,
-    /// When it last did, in seconds of Unix time; 0 if it has not.
+    /// When the last gap occurred, in seconds of Unix time; 0 if there was none.
     pub(super) last_gap: u64,
 }
 
 impl Metrics {
-    /// What an earlier process has written to `dir`, except for the gaps.
+    /// Reads the metrics that an earlier process has written to `dir`, except for the gaps.
     pub(super) fn read(dir: Option<&Path>) -> Metrics {
         let text = dir.and_then(|dir| fs::read_to_string(dir.join(FILE)).ok()).unwrap_or_default();
         let value = |name| {
@@ -74,7 +75,7 @@ impl Metrics {
     /// Replaces the file atomically, as the collector requires. Does nothing without a directory.
     pub(super) fn write(&self, dir: Option<&Path>) -> Result<(), Error> {
         let Some(dir) = dir else { return Ok(()) };
-        // Two processes may share the directory.
+        // Include the pid in the name, because two processes may share the directory.
         let part = dir.join(format!("{FILE}.{}.part", std::process::id()));
         fs::write(&part, self.text()).map_err(at(&part))?;
         Ok(fs::rename(part, dir.join(FILE))?)

@@ -75,7 +75,7 @@ fn replay<'c>(span: &Span<'c>, target: Target) -> Option<Replay<'c>> {
         Target::Time(time) => (base.at.unix_ms..=span.end.unix_ms).contains(&time.unix_ms),
         Target::Revision(revision) => (base.at.revision..=span.end.revision).contains(&revision),
     })?;
-    // Leave out the segments after the target, so that their damage does not matter.
+    // Leave out the segments after the target, so that damage in them cannot fail the restore.
     let last = span.segments.iter().position(|segment| match target {
         Target::Newest => false,
         Target::Time(time) => segment.end.unix_ms >= time.unix_ms,

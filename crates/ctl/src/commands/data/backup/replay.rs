@@ -54,7 +54,7 @@ enum Stop {
 /// A state in a scratch directory.
 pub(super) struct Rebuilt {
     pub(super) state: State<SledBackend>,
-    /// The time of the last entry that was replayed; `None` if the base is the whole state.
+    /// The time of the last entry that was replayed; `None` if no write was replayed on top of the base.
     pub(super) last_write_ms: Option<u64>,
 }
 
@@ -68,7 +68,8 @@ pub(super) fn rebuild(
     let mut rebuilt = Rebuilt::load(store, plan.base, dir)?;
     let stopped = rebuilt.replay(store, &plan.segments, Stop::At(target))?;
     if let Some(stop @ Stop::Within { .. }) = stopped {
-        // Which command follows a revision is known only after it was applied. So start again, and stop before it.
+        // The first command beyond the target revision is known only once it has been applied. So replay again from the
+        // base, and stop before that command.
         drop(rebuilt);
         fs::remove_dir_all(dir)?;
         rebuilt = Rebuilt::load(store, plan.base, dir)?;
@@ -115,7 +116,7 @@ impl Rebuilt {
             digest = digest.or(part.digest);
             let pairs = part.pairs.into_iter().map(|pair| (pair.key, pair.value));
             if let Err(error) = writer.write_chunk(pairs.collect()) {
-                // If the object is damaged, report that instead. Its checksum is at the end.
+                // Read on to the checksum at the end, so that a damaged object is reported instead of this error.
                 while parts.next::<StatePart>().map_err(failed)?.is_some() {}
                 return Err(error.into());
             }
@@ -181,8 +182,8 @@ impl Rebuilt {
         Ok(None)
     }
 
-    /// Applies as much of `entry` as comes before `stop`. For a revision, it applies the whole entry, and returns the
-    /// command at which it should have stopped.
+    /// Applies as much of `entry` as comes before `stop`. If the target is a revision, applies the whole entry, and
+    /// returns the position of the first command beyond that revision, if any.
     fn apply(&mut self, entry: LogEntry, stop: Stop) -> Result<Option<Stop>, Error> {
         let LogEntry { index, term, leader, proposal } = entry;
         if index != self.index() + 1 {
@@ -207,7 +208,7 @@ impl Rebuilt {
         let commands = commands.take(limit.unwrap_or(usize::MAX)).map(|command| (command, false));
         self.state.set_time_of_day(proposal.time_of_day_ms);
         let applied = self.state.apply_awaited(at, proposal.time_unix_ms, commands)?;
-        // No client waits for the notices, which would pile up.
+        // Discard the notices, or they would pile up: there are no clients to deliver them to.
         drop((self.state.take_redis_notices(), self.state.take_zookeeper_notices()));
         limit_backlog(self.state.backend())?;
         if proposal.time_of_day_ms > 0 && !applied.is_empty() {

@@ -22,7 +22,7 @@ use crate::terminal::signals::Signals;
 /// The highest rate at which a cluster is assumed to create revisions: a million a second.
 const REVISIONS_PER_MS: u64 = 1000;
 
-/// If this machine's clock is further behind the backup, no revision is derived from it.
+/// The maximum lag of this machine's clock behind the backup. With more, deriving a revision from the clock fails.
 const CLOCK_SKEW_MS_MAX: u64 = 5000;
 
 /// Arguments of `backup verify`: a backup, and a moment in it.
@@ -83,7 +83,7 @@ impl MomentArgs {
             let name = format!("{}/{name}", store.location);
             Error::General(error.to_string().replace(&file.display().to_string(), &name))
         };
-        // `read_status` accepts a file without a checksum, which is what a truncation at a page boundary leaves.
+        // Require a checksum. `read_status` does not, so it would accept a file that is truncated at a page boundary.
         if file.metadata()?.len() % 512 == 0 {
             return Err(store.failure(&name, &frames::damaged("it has no checksum")));
         }
@@ -120,7 +120,7 @@ fn write_file(
         Plan::Snapshot(snapshot) => {
             let name = &snapshot.name;
             download(store, name, file).map_err(|error| store.failure(name, &error))?;
-            // The name has whole seconds.
+            // Add a second, because the time in the name is rounded down to whole seconds.
             return Ok((
                 LastWrite::Before(Time { unix_ms: snapshot.unix_ms + 1000 }),
                 name.clone(),

@@ -63,7 +63,7 @@ pub(super) async fn run(
     }
 }
 
-/// The directory, if snapshots are saved there as they are.
+/// The backup's directory; `None` for a bucket, or if snapshots are encrypted.
 fn plain_directory(store: &Store) -> Option<&Path> {
     store.location.directory().filter(|_| store.recipients.is_empty())
 }
@@ -75,7 +75,7 @@ async fn newest(store: &Store) -> Option<SystemTime> {
     }
     let store = store.clone();
     let catalog = blocking(move || Catalog::read(&store)).await.ok()?;
-    // Ignore times in the future, which a wrong clock has left. They would keep the metric from ageing.
+    // Ignore snapshots that a wrong clock has dated in the future, or the metric would always report a fresh backup.
     let now = Time::now();
     let newest = catalog.snapshots.iter().rfind(|it| it.unix_ms <= now.unix_ms)?;
     Some(UNIX_EPOCH + Duration::from_millis(newest.unix_ms))

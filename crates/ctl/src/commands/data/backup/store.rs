@@ -1,4 +1,4 @@
-//! The place of a backup, which is a directory or a prefix in an S3 bucket, and the encryption of its objects.
+//! The location of a backup, which is a directory or a prefix in an S3 bucket, and the encryption of its objects.
 //!
 //! All methods block. Call them through [`blocking`], because they run their own runtime.
 //!
@@ -24,16 +24,16 @@ use super::age::{Decryptor, Encryptor, Identity, Recipient};
 use super::http::Connector;
 use crate::error::{Error, at};
 
-/// The end of the names of encrypted objects.
+/// The suffix of the names of encrypted objects.
 pub(super) const ENCRYPTED: &str = ".age";
 
-/// Larger objects are uploaded in parts of this size. S3 allows 10,000 parts, which makes 156 GiB.
+/// Larger objects are uploaded in parts of this size. S3 allows 10,000 parts, which limits an object to 156 GiB.
 const PART_BYTES: usize = 16 << 20;
 
-/// An operation fails if it makes no progress for this long, with all its retries.
+/// An operation fails if it makes no progress for this long, including its retries.
 const OPERATION_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// A file that has not been written to for this long belongs to a process that was killed.
+/// A file that has not been written to for this long is assumed to be left over from a killed process.
 pub(super) const ABANDONED_AGE: Duration = Duration::from_secs(60 * 60);
 
 static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| {
@@ -209,7 +209,7 @@ impl Store {
         Ok((object.meta.size, Download { rest: object.into_stream(), piece: Bytes::new() }))
     }
 
-    /// Downloads small objects at the same time.
+    /// Downloads small objects concurrently.
     pub(super) fn download_all(&self, names: &[&str]) -> io::Result<Vec<io::Result<Bytes>>> {
         let get = async |name: &&str| self.objects.get(&(*name).into()).await?.bytes().await;
         let all = wait(async { Ok(future::join_all(names.iter().map(get)).await) })?;
@@ -244,7 +244,7 @@ fn bucket_settings() -> Result<AmazonS3Builder, Error> {
         Setting::ContainerCredentialsFullUri,
     ];
     let has_credentials = sources.iter().any(|key| settings.get_config_value(key).is_some());
-    // object_store does not know this variable, which all SDKs of AWS respect.
+    // Check this variable here: all AWS SDKs respect it, but object_store does not.
     let disabled = env::var("AWS_EC2_METADATA_DISABLED").unwrap_or_default();
     if !has_credentials && disabled.eq_ignore_ascii_case("true") {
         let text = "no credentials for S3: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY";
@@ -298,7 +298,7 @@ impl Write for Upload {
             Some(encryptor) => encryptor.update(data, &mut self.buffer),
             None => self.buffer.extend_from_slice(data),
         }
-        // Some servers require that all parts but the last have the same size.
+        // Upload exactly `PART_BYTES`, because some servers require all parts but the last to have the same size.
         while self.buffer.len() > PART_BYTES {
             let parts = match &mut self.parts {
                 Some(parts) => parts,

@@ -9,8 +9,8 @@ use crate::error::Error;
 pub(super) struct FieldTtls(Vec<i64>);
 
 impl FieldTtls {
-    /// Reads the times to live for each of `pieces`, which is a key and its reply to `HSCAN`. Clears `is_supported` if
-    /// the source does not know `HPTTL`, and asks nothing once it is cleared.
+    /// Reads the times to live for `pieces`, each of which is a key and its reply to `HSCAN`. Clears `is_supported` if
+    /// the source does not know `HPTTL`, and sends no requests once the flag is cleared.
     pub(super) async fn read(
         source: &mut Connection,
         pieces: &[(&[u8], &Reply)],

@@ -14,7 +14,7 @@
 //! - [`redis`]: copies Redis servers
 //! - [`redis_files`]: loads RDB files
 //! - [`fields`]: the times to live of the fields of Redis hashes
-//! - [`rdb`]: the format of those files
+//! - [`rdb`]: the format of RDB files
 //! - [`resp`]: a pipelining Redis connection
 //! - [`shards`]: finds the masters of a Redis Cluster
 //! - [`streams`]: copies Redis streams

@@ -147,8 +147,8 @@ impl<R: Read> Reader<R> {
 
     /// Reads a value of the type `kind`; see [`Key::value`].
     fn value(&mut self, kind: u8) -> io::Result<Result<Vec<u8>, &'static str>> {
-        // RESTORE does not know type 22, which differs between Valkey and the release candidates of Redis 7.4. Both
-        // become type 24, whose expiries are relative to a given time, plus 1. With the time 1, they are absolute.
+        // RESTORE does not know type 22, which differs between Valkey and the release candidates of Redis 7.4. Convert
+        // both to type 24, which stores each expiry as `expiry - base + 1`. A base of 1 keeps the expiries absolute.
         let head = if kind == 22 { [&[24][..], &1_u64.to_le_bytes()].concat() } else { vec![kind] };
         self.value = Some(head);
         self.skip_value(kind)?;
@@ -195,7 +195,7 @@ impl<R: Read> Reader<R> {
 
     /// Reads a field of a hash of Valkey, and moves its expiry from behind the value to the front, where Redis has it.
     fn convert_valkey_field(&mut self) -> io::Result<()> {
-        /// Starts a length that takes eight bytes.
+        /// The marker byte that precedes a 64-bit length.
         const LONG_LENGTH: u8 = 0x81;
         let start = self.value.as_ref().map_or(0, Vec::len);
         self.skip_strings(2)?;

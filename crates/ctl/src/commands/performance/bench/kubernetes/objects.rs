@@ -17,8 +17,8 @@ const LEASE_BYTES: usize = 870;
 /// The number of different templates of text objects, as if the pods belonged to as many deployments.
 const TEMPLATES: usize = 16;
 
-/// Of each line of a text object, this many bytes are those of its template. The remaining ones are its own, like ids
-/// and times. Text objects then compress about four times, as real pods do.
+/// Each line of a text object takes this many bytes from the template. The rest is random, like ids and timestamps.
+/// Text objects then compress by a factor of about four, as real pods do.
 const LINE_SHARED_BYTES: usize = 40;
 const LINE_OWN_BYTES: usize = 16;
 

@@ -25,7 +25,7 @@ impl Run<'_> {
         let next = || order.borrow_mut().pop();
         let client = async |session: &Session| {
             while let Some(number) = next() {
-                // An object that an earlier run has kept conflicts once.
+                // Retry on a conflict, which occurs once if an earlier run has left the object behind.
                 while !self.write(session, number as usize).await? {}
             }
             Ok::<(), Error>(())
@@ -57,7 +57,7 @@ impl Run<'_> {
         join_all(self.client_sessions().map(client)).await;
     }
 
-    /// Compacts periodically to the revision of the previous turn, as kube-apiserver does.
+    /// Compacts periodically to the revision that was current one interval earlier, as kube-apiserver does.
     pub(super) async fn compact(&self, start: Instant) {
         let interval = self.args.compact_interval;
         let (mut offset, mut compacted, mut revision) = (interval, 0, self.revision.get());
