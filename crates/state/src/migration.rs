@@ -1,7 +1,7 @@
 //! Moves long values from chunks to value files, once the cluster has reached feature level 3.
 //!
 //! Each member migrates at its own pace, in revision order, and no result depends on its progress. After a restart, the
-//! migration continues with the first record that is left.
+//! migration continues with the first record that has not been moved.
 //!
 //! **Invariant:** records are moved only while no reader holds a pin. A reader that works without the state's lock
 //! could otherwise see the head of a record in one layout, and the rest in the other.
@@ -68,8 +68,8 @@ impl<B: Backend> State<B> {
         })
     }
 
-    /// Stores what `step` has read. Returns false if that has to wait for a reader. A step of a state that a snapshot
-    /// has replaced is ignored.
+    /// Stores what `step` has read. Returns false if a reader holds a pin, in which case the caller must retry. The
+    /// step is ignored if a snapshot has replaced the state since the step began.
     pub fn finish_migration(&mut self, step: &mut Migration<B>) -> Result<bool, StorageError> {
         if !Arc::ptr_eq(&step.backend, self.backend()) {
             return Ok(true);

@@ -49,7 +49,7 @@ impl<B: Backend> State<B> {
         let mut leases = Leases::read(&*backend)?;
         let mut stamps = StampLoader::read(&*backend)?;
         let cluster = read_cluster(&*backend)?;
-        // Below level 3, any record that is written from now on may have to be migrated, too.
+        // Below level 3, start the migration at the first revision, because new records are still written in chunks.
         let mut unmigrated =
             (Layout::at(Level(cluster.level)) == Layout::Chunked).then(Revision::default);
         let mut note_record = |record: &LoadedRecord| {
@@ -135,9 +135,9 @@ const SORTED_BYTES: usize = 4 << 20;
 struct LoadedRecord {
     key: Box<[u8]>,
     version: KeyVersion,
-    /// The encoded pair; `None` for a tombstone, and if it is in a value file.
+    /// The encoded pair; `None` for a tombstone, or if the pair is in a value file.
     kv: Option<Box<[u8]>>,
-    /// Whether it is stored in chunks, but belongs into a value file.
+    /// Whether the record is stored in chunks, but belongs in a value file.
     is_unmigrated: bool,
     /// The lease of the pair; 0 for none.
     lease: i64,

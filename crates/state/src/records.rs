@@ -14,8 +14,9 @@
 //! r <main> <sub> <n: 4 BE>   →  <chunk n>, from 1 on
 //! ```
 //! The first storage entry of a long record is its *head*. It is always written and removed in the same batch as the
-//! rest of the record. Records with long values are separate from feature level 3 on; see [`Layout`]. Chunks remain for
-//! the records of lower levels until `migration` has moved them, for very long keys, and for the other data models.
+//! rest of the record. From feature level 3 on, records with long values use the *separate* layout; see [`Layout`].
+//! Chunks are still used for records from lower levels until `migration` has moved them, for very long keys, and for
+//! the other data models.
 
 use std::ops::ControlFlow;
 
@@ -54,7 +55,7 @@ fn chunk_key(record: &[u8], number: usize) -> Bytes {
     Bytes::from([record, &number.to_be_bytes()].concat())
 }
 
-/// How the records of etcd's keys are stored if they are long. It does not affect any result.
+/// The storage layout for long records of etcd's keys. It does not affect any result.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Layout {
     Chunked,
@@ -91,7 +92,7 @@ impl Layout {
     }
 }
 
-/// The head with which `record` is stored separately; `None` if its value is too short or its key too long for that.
+/// The head of `record` in the separate layout; `None` if the value is too short or the key too long for that layout.
 pub(super) fn separate_head(record: &[u8]) -> Option<Vec<u8>> {
     let (kind, kv) = record.split_first().filter(|_| !is_short_value(record))?;
     let pair = Pair::decode(kv).filter(|pair| pair.value.len() > CHUNK_BYTES)?;
@@ -148,7 +149,7 @@ pub(super) fn remove<B: Backend>(
     Ok(LeafUse { bytes: SEPARATE_HEAD_BYTES, entry_bytes: SEPARATE_HEAD_BYTES })
 }
 
-/// What a record takes in the storage's leaves.
+/// The space that a record takes in the storage's leaves.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct LeafUse {
     pub(super) bytes: usize,
@@ -267,7 +268,7 @@ pub(super) fn scan<B: Backend>(
     failure.map_or(Ok(()), Err)
 }
 
-/// What the storage's leaves have of a record.
+/// The part of a record that is stored in the leaves.
 pub(super) enum Stored<'r> {
     /// The kind and the encoded pair.
     Whole(&'r [u8]),
@@ -365,7 +366,7 @@ pub(super) fn get<B: Backend>(
     Ok((is_sound && long.is_whole()).then(|| long.value.freeze()))
 }
 
-/// The error for the head of a separate record that is in no value file.
+/// The error for a separate record whose head exists, but whose value is in no value file.
 pub(super) fn missing_value(revision: Revision) -> StorageError {
     damaged(format!("the value of the record at revision {} is missing", revision.main))
 }

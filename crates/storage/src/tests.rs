@@ -200,7 +200,7 @@ fn random_append_only_pairs_match_the_model() {
         }
         assert_eq!(all(&store), all(&memory));
     }
-    // A store that closes does not wait for the merges that are due.
+    // Reopen the store and reclaim, because closing it does not wait for the merges that are due.
     SledBackend::open(dir.path(), options).unwrap().reclaim().unwrap();
     let live_bytes: usize = all(&memory).iter().map(|(key, value)| key.len() + value.len()).sum();
     let files = std::fs::read_dir(dir.path().join("rows")).unwrap();

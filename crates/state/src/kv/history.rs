@@ -69,7 +69,8 @@ impl History {
         self.next
     }
 
-    /// Replaces [`History::next_events`] for a caller that has the events below revision `next` in memory.
+    /// Skips to revision `next`. A caller that has the earlier events in memory uses this instead of
+    /// [`History::next_events`].
     pub fn skip_to(&mut self, next: i64) {
         self.next = next;
     }

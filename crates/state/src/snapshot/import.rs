@@ -107,7 +107,7 @@ impl<'a, B: Backend> Import<'a, B> {
     }
 
     /// Imports a pair of etcd's bucket `key`. The pairs must come in order. Import them last, because the other
-    /// buckets determine the feature level, and with it how long values are stored.
+    /// buckets determine the feature level, and with it the layout of long values.
     ///
     /// # Errors
     /// If the pair is malformed, or the storage fails.

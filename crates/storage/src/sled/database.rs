@@ -9,7 +9,7 @@ use ::sled::Db;
 pub(super) const LEAF_FANOUT: usize = 128;
 
 /// The key that stores the sequence number of the last commit. All keys that begin with the same byte (`!`) are
-/// internal and hidden from callers; this is the last of them.
+/// internal and hidden from callers; this key sorts last among them.
 pub(super) const SEQ_KEY: &[u8] = b"!seq";
 
 /// The only type of sled database in use.

@@ -11,7 +11,7 @@
 //! - sled flushes an unknown number of times when it is closed. So closing or reopening sled aborts all exports.
 //!
 //! Segments and value files are only appended to, and stay readable until the export ends.
-//! They are read last, so a large store depends on sled's files only at the start of its export.
+//! They are read last, so the export of a large store depends on sled's files only during its first part.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::fs::{self, File};

@@ -36,7 +36,8 @@ impl FileImport {
     /// Starts a store in the empty directory `dir`.
     ///
     /// Value files are collected in `partial_dir`, which must be on the same file system. They stay there if the import
-    /// is dropped; see [`kept_files`](super::kept_files). That directory, too, has to be deleted after a crash.
+    /// is dropped; see [`kept_files`](super::kept_files). After a crash, the caller must delete `partial_dir` as well
+    /// as `dir`.
     ///
     /// # Errors
     /// If the disk fails.
@@ -101,7 +102,7 @@ impl FileImport {
         self.make_durable().map_err(|error| failed(&self.dir, error))?;
         let FileImport { dir, options, files, values, .. } = self;
         drop(files);
-        // Opening the store syncs its directory.
+        // No sync is needed after this move, because opening the store syncs its directory.
         values.finish(&dir).map_err(|error| failed(&dir, error))?;
         SledBackend::open_synced(&dir, options)
     }

@@ -62,7 +62,7 @@ const REOPEN_FACTOR_EXPORTING: usize = 6;
 const RECLAIM_FLUSHES: usize = 3;
 const RECLAIM_FLUSHES_MAX: usize = 20;
 
-/// `reclaim` waits for this many steps of the rewriting of value files, at most. Commits wait meanwhile.
+/// The maximum number of steps of value file rewrites that `reclaim` waits for. No commit is applied meanwhile.
 const RECLAIM_REWRITE_STEPS: usize = 8;
 
 /// After this many removals, holes are punched even if there is enough disk space.

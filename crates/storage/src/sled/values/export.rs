@@ -17,9 +17,9 @@ use crate::sled::layout::VALUES;
 /// The parts of the value files that an export has not read yet.
 pub(crate) struct ValueExport {
     values: Arc<Values>,
-    /// Tells the writer to neither rewrite nor delete files.
+    /// While this exists, the writer neither rewrites nor deletes files.
     _hold: Arc<()>,
-    /// The last file is being read.
+    /// A stack of the unread files. The last element is the file that is being read.
     files: Vec<UnreadFile>,
     /// The unread frames of the last file; `None` until its table was read.
     frames: Option<VecDeque<(Id, Extent)>>,
@@ -96,7 +96,8 @@ fn read_frames(
     for (id, extent) in frames.drain(..count) {
         let at = (u64::from(extent.offset) - start) as usize;
         let frame = &mut data[at..at + extent.len as usize];
-        // Read a doubtful frame again by itself, which reports the damage. A dead frame may have any content.
+        // If a live frame fails the check, read it again with `read_frame`, which reports the damage. A dead frame may
+        // have any content.
         let is_intact = is_read && format::is_intact(id, frame);
         if !is_intact && !unread.entry.is_dead(extent.ordinal) {
             frame.copy_from_slice(&values.read_frame(&unread.handle, id, extent)?);

@@ -27,7 +27,7 @@ pub(super) struct ValueFile {
     pub(super) bytes: u64,
     pub(super) live_bytes: u64,
     pub(super) live_frames: u32,
-    /// The end of the table, which the next flush writes.
+    /// The last rows of the table, which the next flush writes.
     unwritten_rows: Vec<u8>,
     unsynced_bytes: usize,
 }
@@ -101,7 +101,7 @@ impl ValueFile {
         self.unwritten_rows.len() as u64 + u64::from(self.entry.frames) / 8 + 64
     }
 
-    /// Appends `frames`, whose ids and lengths are `rows`, and returns their places. After an error, the file's valid
+    /// Appends `frames`, whose ids and lengths are `rows`, and returns their extents. After an error, the file's valid
     /// content is unchanged.
     pub(super) fn append(&mut self, frames: &[u8], rows: &[(Id, u32)]) -> io::Result<Vec<Extent>> {
         fail::fail_point!("values_before_write");
@@ -157,7 +157,8 @@ impl ValueFile {
     }
 }
 
-/// Reads the table that `entry` describes, except for its last rows `unwritten`, and verifies it.
+/// Reads and verifies the table that `entry` describes. Its last rows are not on disk yet, and are passed as
+/// `unwritten`.
 pub(super) fn read_table(
     dir: &Path,
     name: Name,

@@ -53,7 +53,7 @@ impl Id {
         key.strip_prefix(FIRST)?.try_into().ok().map(Id::from_bytes)
     }
 
-    /// An id at or before the first one whose key is at least `key`.
+    /// A lower bound for the ids of all keys at or after `key`, so that a scan can start there.
     pub(super) fn floor(key: &[u8]) -> Id {
         let rest = key.strip_prefix(FIRST).unwrap_or_default();
         Id::from_bytes(std::array::from_fn(|at| rest.get(at).copied().unwrap_or(0)))
@@ -81,7 +81,8 @@ pub(super) struct Name(u64);
 
 impl Name {
     pub(super) fn random() -> Name {
-        // The standard library seeds its hashers from the operating system, and gives each of them other keys.
+        // Use `RandomState` as the random source: it is seeded by the operating system, and each instance has different
+        // keys.
         Name(RandomState::new().hash_one(()))
     }
 
@@ -169,7 +170,7 @@ pub(super) fn decode(frame: Vec<u8>) -> io::Result<Bytes> {
     DECOMPRESSOR.with_borrow_mut(|it| it.decompress(payload, len)).map(Bytes::from)
 }
 
-/// The place of a frame in its file.
+/// The position of a frame in its file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Extent {
     /// The number of frames before it.
@@ -206,7 +207,7 @@ pub(super) fn rows(table: &[u8]) -> impl Iterator<Item = (Id, Extent)> + '_ {
 pub(super) struct CatalogEntry {
     pub(super) frames: u32,
     pub(super) table_checksum: u32,
-    /// Ends after the last byte that is not zero.
+    /// A bitmap of the dead frames, without trailing zero bytes.
     dead: Vec<u8>,
 }
 

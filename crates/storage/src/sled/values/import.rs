@@ -1,5 +1,5 @@
 //! Receives the value files of an export. They are collected in a directory that outlives a failed import, so that the
-//! next import can continue with them.
+//! next import can resume.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};

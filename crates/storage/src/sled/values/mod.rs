@@ -16,7 +16,8 @@
 //! changes only the catalog and the index in memory, and none of the caller's pairs in sled.
 //!
 //! **Invariant:** bytes that the catalog covers never change, and a name is never used again. So two files of the same
-//! name, on any members, agree as far as both reach. That is what lets an interrupted copy resume.
+//! name, on any members, are identical up to the length of the shorter one. That is what lets an interrupted copy
+//! resume.
 //!
 //! - `format`: the names and the bytes of the files and of the catalog
 //! - `reader`: the index of all values, and reads

@@ -99,7 +99,7 @@ impl Values {
         Ok(ControlFlow::Continue(()))
     }
 
-    /// The next few ids.
+    /// Up to `SCAN_IDS` ids, starting at `from`.
     pub(super) fn ids_from(&self, from: Bound<Id>) -> Vec<Id> {
         let index = self.index.read();
         index.locations.range((from, Bound::Unbounded)).take(SCAN_IDS).map(|(id, _)| *id).collect()
@@ -129,7 +129,7 @@ impl Values {
         Err(self.report_if_damage(handle, invalid_data(text)))
     }
 
-    /// Returns `error`, after recording that the file is damaged if the error says so. The first damage is logged.
+    /// Marks the file as damaged if `error` is `InvalidData`, and returns `error`. Only the first damage is logged.
     pub(super) fn report_if_damage(&self, handle: &Handle, error: io::Error) -> io::Error {
         if error.kind() != io::ErrorKind::InvalidData {
             return error;

@@ -1,8 +1,8 @@
 //! Decides which value files are rewritten.
 //!
-//! Normally, nothing is rewritten until a third of all bytes are dead, and then the file with the largest dead part. So
-//! the files take at most 1.5 times the space of their live values, and at most two bytes are moved for each byte that
-//! is freed. If disk space is short, files with fewer dead values are rewritten as well.
+//! Normally, nothing is rewritten until a third of all bytes are dead. Then the file with the largest share of dead
+//! bytes is rewritten. So the files take at most 1.5 times the space of their live values, and at most two bytes are
+//! moved for each byte that is freed. If disk space is short, files with fewer dead values are rewritten as well.
 
 use std::cmp::Reverse;
 
@@ -12,8 +12,8 @@ use crate::sled::segments::Urgency;
 /// A file is rewritten only if that frees at least this many bytes, or if it is small.
 const RETURNED_BYTES_MIN: u64 = 128 * 1024;
 
-/// A file is small if it is filled to less than 1/`SMALL_PART`. Such files remain from each start, and from the time
-/// when the store was smaller. Those beyond `SMALL_FILES_MAX` are combined, because each takes file descriptors.
+/// A file is small if it is filled to less than 1/`SMALL_PART`. Small files are left by each restart, and from when the
+/// store was smaller. If there are more than `SMALL_FILES_MAX`, they are merged to save file descriptors.
 const SMALL_PART: u32 = 16;
 const SMALL_FILES_MAX: usize = 8;
 

@@ -49,14 +49,14 @@ fn sleep(stopped: &Receiver<()>, time: Duration) -> bool {
 
 /// Verifies the values that exist now. Returns false if the scrubber was stopped.
 fn pass(values: &Values, stopped: &Receiver<()>) -> bool {
-    // End at the last id of now, because clients may write faster than a pass reads.
+    // Stop at the id that is currently the last, because clients may write faster than a pass reads.
     let Some(end) = values.index.read().locations.keys().next_back().copied() else { return true };
     let mut ids = values.ids_from(Bound::Unbounded);
     let mut bytes = 0;
     while let Some(&last) = ids.last().filter(|_| ids[0] <= end) {
         for id in ids {
             let Some((handle, extent)) = values.locate(id) else { continue };
-            // The read itself reports a failure.
+            // Ignore the error: `read_frame` has already recorded the damage.
             values.read_frame(&handle, id, extent).ok();
             bytes += u64::from(extent.len);
             if bytes >= STEP_BYTES {

@@ -18,7 +18,7 @@ use crate::sled::database::Database;
 use crate::sled::manifest::invalid_data;
 use crate::sled::segments::Urgency;
 
-/// A file is closed at 1/`FILES_TARGET` of the size of all values, but at [`FILE_BYTES_MAX`] at the latest.
+/// A file is closed once it reaches 1/`FILES_TARGET` of the size of all live values, or [`FILE_BYTES_MAX`].
 const FILES_TARGET: u64 = 64;
 const FILE_BYTES_MAX: u64 = 128 << 20;
 
@@ -29,7 +29,8 @@ const BATCH_BYTES: usize = 256 * 1024;
 /// keeps up with any load.
 const STEP_BYTES: u64 = 4 << 20;
 
-/// New values and moved values go to different files, because values that have lived long tend to live on.
+/// New values and moved values go to different files, because values that have survived a rewrite tend to be
+/// long-lived.
 #[derive(Clone, Copy)]
 enum Age {
     New,
@@ -267,19 +268,19 @@ impl ValueWriter {
         self.open = self.open.map(|open| open.filter(|open| *open != number));
     }
 
-    /// Rewrites files as eagerly as if disk space were short, until no such file is left.
+    /// Makes rewrites as eager as if disk space were short, until no file is due for a rewrite.
     pub(crate) fn request_tidying(&mut self) {
         self.is_tidying = true;
     }
 
-    /// Does one step of the rewrite that is due, if `claim` grants the space for the rest of its file. Returns the
-    /// number of written bytes; `None` if nothing can be done now.
+    /// Does one step of the rewrite that is due, if `claim` grants the disk space for the file's remaining live values.
+    /// Returns the number of written bytes; `None` if nothing can be done now.
     pub(crate) fn rewrite_step(
         &mut self,
         urgency: Urgency,
         mut claim: impl FnMut(u64) -> bool,
     ) -> io::Result<Option<usize>> {
-        // An export keeps its files on the disk, so a rewrite would only take more space.
+        // Do not rewrite during an export: the old file could not be deleted, so a rewrite would only take more space.
         if self.is_exporting() {
             return Ok(None);
         }
@@ -397,7 +398,7 @@ impl ValueWriter {
         })
     }
 
-    /// Starts a copy of the files. Nothing must have changed since the last flush.
+    /// Starts a copy of the files. The files must be unchanged since the last flush.
     pub(crate) fn export(&self) -> ValueExport {
         ValueExport::new(&self.values, Arc::clone(&self.exports), self.files.values())
     }

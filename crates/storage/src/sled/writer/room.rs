@@ -50,7 +50,8 @@ impl Writer {
     pub(super) fn reserve_for_upkeep(&self) {
         let bytes =
             self.usage.used_bytes() + self.segments.segments().bytes() + self.values.bytes();
-        // A value file keeps its size when the store shrinks. The fixed part of the reserve covers one of minimal size.
+        // Reserve enough to rewrite the largest value file, because a file keeps its size when the store shrinks.
+        // Subtract the minimum file size, which the fixed part of the reserve already covers.
         let file_bytes = self.values.rewrite_bytes_max().saturating_sub(self.options.segment_bytes);
         self.shared.volume.set_upkeep_bytes(file_bytes.max(bytes / UPKEEP_PART));
     }
