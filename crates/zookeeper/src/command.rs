@@ -87,7 +87,7 @@ pub enum Command<'a> {
         unix_ms: i64,
     },
     /// Like [`Command::StartTerm`], but keeps zxids below 2^53, so that a double represents them exactly. If the tree
-    /// has already issued larger zxids, it continues with those. Requires feature level 3.
+    /// has already issued larger zxids, the command acts exactly like `StartTerm`. Requires feature level 3.
     StartCompactTerm {
         /// The leader's wall clock in Unix milliseconds.
         unix_ms: i64,

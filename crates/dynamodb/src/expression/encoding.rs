@@ -9,8 +9,8 @@ use crate::value::{Kind, Value, ValueRef};
 /// The maximum nesting depth of parentheses and functions. An expression has at most 300 operators. A level of nesting
 /// such as `a = :a AND (…)` uses two operators, so at most 150 such levels are possible.
 pub(crate) const DEPTH_MAX: usize = 150;
-/// The maximum depth of a decoded condition. Each level of a condition uses at least one of the 300 operators, so no
-/// valid condition reaches this limit.
+/// The maximum depth of a decoded condition: enough for an OR, an AND and a NOT at each level of parentheses. Each
+/// level of a condition uses at least one of the 300 operators, so no valid condition reaches this limit.
 const CONDITION_DEPTH_MAX: usize = 3 * (DEPTH_MAX + 1);
 
 // The first byte of each part. Logs contain these numbers, so they must not change.

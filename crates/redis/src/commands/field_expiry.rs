@@ -41,7 +41,7 @@ const NO_EXPIRY: Reply = Reply::Integer(-1);
 const BAD_COUNT: &str = "ERR Number of fields must be a positive integer";
 const BAD_COUNT_OF_HEXPIRE: &str = "ERR Parameter `numFields` should be greater than 0";
 
-/// How an argument gives an expiry.
+/// The unit of an expiry argument, and whether it is relative or a Unix time.
 #[derive(Clone, Copy)]
 struct TimeFormat {
     unit_ms: i64,

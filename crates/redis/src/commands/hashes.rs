@@ -226,7 +226,7 @@ pub(super) fn chosen<T: Clone + PartialEq>(
 }
 
 /// Chooses random fields of a hash that still contains expired fields. They are chosen from a sample, because drawing
-/// from all fields might take arbitrarily many attempts.
+/// from all fields might hit expired ones arbitrarily often.
 fn unexpired<'a>(
     view: &View<'_>,
     fields: Fields<'_, 'a>,

@@ -165,7 +165,7 @@ pub(super) fn field_nanos(args: Args<'_>, each: u64) -> u64 {
     if count <= FEW_ELEMENTS { 0 } else { count * each }
 }
 
-/// The number of elements that a key counts as. The deadline of a field counts as another element.
+/// The size of a key in elements. Each deadline of a field counts as an additional element.
 fn size(entry: &Entry) -> u64 {
     let deadlines = entry.value().and_then(Hash::of).map_or(0, Hash::expiring_len);
     ((entry.len() + deadlines) as u64).max(entry.bytes() as u64 / ELEMENT_BYTES)

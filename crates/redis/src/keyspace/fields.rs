@@ -1,8 +1,8 @@
 //! Hides and removes the expired fields of hashes.
 //!
-//! Fields expire by the same clock as keys. Reads skip expired fields, and a write first removes those that it names.
-//! All others are removed in batches, at the start of log entries. A hash whose fields have all expired counts as an
-//! expired key; see [`Entry::end_ms`].
+//! Fields expire by the same clock as keys. Reads skip expired fields, and a write first removes the expired fields
+//! that it accesses. Other expired fields are removed in batches, at the start of log entries. A hash whose fields have
+//! all expired counts as an expired key; see [`Entry::end_ms`].
 //!
 //! **Invariant:** no reply contains or counts an expired field, whether or not the field has been removed.
 
@@ -114,7 +114,7 @@ impl<'a> Fields<'_, 'a> {
 }
 
 impl Work<'_> {
-    /// As [`Work::change`], for a hash of which `change` accesses only `fields`. Those that have expired are removed
+    /// As [`Work::change`], for a hash. `change` must access only `fields`; any of these that have expired are removed
     /// first.
     pub(crate) fn change_fields<'f, R>(
         &mut self,

@@ -1,7 +1,7 @@
 //! Hashes: fields with values, and the deadlines of the fields that expire.
 //!
 //! The deadlines are a sorted set with records of its own. So a hash without deadlines has the same records as before
-//! feature level 3, and the first deadline of a large hash does not rewrite its values.
+//! feature level 3, and setting the first deadline in a large hash does not rewrite the hash's values.
 //!
 //! This type has no clock, and contains expired fields until they are removed. Commands hide them; see `fields`.
 //!
@@ -146,7 +146,7 @@ impl Hash {
         self.expiring().map_or(0, |it| it.ranks().count_before(|score, _| (score as u64) < now_ms))
     }
 
-    /// A copy without records.
+    /// A copy that has no records in the storage yet.
     pub(crate) fn copied(&self, seed: u64) -> Hash {
         let mut copy = Hash::new(seed);
         for (field, value) in self.values.iter() {

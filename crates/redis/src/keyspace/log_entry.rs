@@ -10,7 +10,8 @@ use super::table::Named as _;
 use super::{FIRST_SLOT, Keyspace, Steps};
 use crate::Rules;
 
-/// The maximum number of expired keys that [`Keyspace::expire`] removes. It removes as many fields of hashes.
+/// The maximum number of expired keys that [`Keyspace::expire`] removes. The same limit applies separately to expired
+/// fields of hashes.
 const EXPIRED_AT_ONCE: usize = 200;
 
 /// The maximum number of expired keys that are removed at the start of a log entry. It is lower than `EXPIRED_AT_ONCE`,

@@ -26,8 +26,8 @@ pub struct View<'a> {
     /// The current time as the reading member estimates it, on the same scale as `now_ms`. It is at least `now_ms`.
     pub(crate) clock_ms: u64,
     pub(crate) random: Cell<u64>,
-    /// Whether the reader found a key or field that has expired according to `clock_ms`, but not yet according to `now_ms`.
-    /// Other members may still return such a key.
+    /// Whether the reader found a key or field that has expired according to `clock_ms`, but not yet according to
+    /// `now_ms`. Other members may still return such a key or field.
     pub(crate) is_late: Cell<bool>,
     /// Whether every member executes the command, as part of a log entry, and must return the same reply.
     pub(crate) is_replicated: bool,
@@ -211,8 +211,8 @@ impl<'a> View<'a> {
     /// The version of the key `name`, which is different after every change; 0 if the key does not exist.
     pub fn version(&self, name: &[u8]) -> u64 {
         let Some(entry) = self.entry(name) else { return 0 };
-        // A field that has expired is a change, even before it is removed. The count goes into the highest bits, which
-        // slots do not reach.
+        // The expiry of a field counts as a change, even before the field is removed. So mix the number of expired
+        // fields into the version's highest bits, which slot numbers never reach.
         let hash = entry.value().and_then(Hash::of);
         let expired = hash.map_or(0, |hash| self.fields_of(hash).expired_len());
         self.space.version_of(entry) ^ (expired as u64).reverse_bits()

@@ -20,8 +20,8 @@ use super::view::{View, next_random};
 use crate::Rules;
 use crate::reply::Error;
 
-/// FLUSHDB, FLUSHALL and SWAPDB record their removals for WATCH (see `removals`). If they affect at most this many keys,
-/// each key is recorded separately. Otherwise, a single removal that covers all keys is recorded.
+/// FLUSHDB, FLUSHALL and SWAPDB record their removals for WATCH (see `removals`). If they affect at most this many
+/// keys, each key is recorded separately. Otherwise, a single removal that covers all keys is recorded.
 const NOTED_AT_ONCE: usize = 1000;
 
 /// Whether a string is written as chunks at feature level 2. Stored scripts are never chunked, because they are read as
@@ -455,14 +455,14 @@ impl Work<'_> {
         self.space.notices.push(Notice::Swapped);
     }
 
-    /// Makes WATCH notice a swap, which changes the keys of both databases without giving them new versions. As in Redis,
-    /// a name does not count as changed if it is missing or has expired in both.
+    /// Makes WATCH notice a swap, which changes the keys of both databases without giving them new versions. As in
+    /// Redis, a name does not count as changed if it is missing or has expired in both.
     fn note_swap(&mut self, one: usize, other: usize) {
         /// The time to record one key.
         const KEY_NANOS: usize = 50;
         let version = self.space.journal.reserve();
         let keys = self.space.keys(one).0 + self.space.keys(other).0;
-        // Below level 3, the time for the keys cannot be charged to a script.
+        // Below level 3, record a single removal, because the time per key cannot be charged to a script.
         if keys > NOTED_AT_ONCE || self.space.rules < Rules::Level3 {
             return self.space.removals.note_all(version);
         }

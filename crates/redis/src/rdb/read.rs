@@ -193,7 +193,7 @@ impl<'a> Reader<'a, '_> {
             // There are two strings per listpack, because each listpack is preceded by the id of its first entry.
             kind::STREAM | kind::STREAM_2 | kind::STREAM_3 => self.number()?.checked_mul(2)?,
             kind::EXPIRING_HASH if self.knows_field_expiry() => 0,
-            // The listpack follows the earliest expiry.
+            // Skip the earliest expiry, which precedes the listpack.
             kind::EXPIRING_HASH_LISTPACK if self.knows_field_expiry() => {
                 take_array::<8>(&mut self.rest).map(|_| 1)?
             }
@@ -302,7 +302,7 @@ impl<'a> Reader<'a, '_> {
             });
         }
         for _ in 0..self.number()? {
-            // The expiry is relative to the earliest one, plus 1.
+            // The stored number is `expiry - earliest + 1`.
             let unix_ms = match self.number()? {
                 0 => 0,
                 relative_ms => earliest_ms.checked_add(relative_ms - 1)?,

@@ -70,7 +70,7 @@ fn put_hash(out: &mut Vec<u8>, space: &Keyspace, fields: Fields<'_, '_>) -> u16 
     }
     for (field, value) in fields.iter() {
         if let Some(earliest_ms) = earliest_ms {
-            // The expiry is relative to the earliest one, plus 1. That leaves 0 for a field that does not expire.
+            // Store `expiry - earliest + 1`. That leaves 0 for a field that does not expire.
             put_number(out, (fields.hash().deadline_ms(field) + 1).saturating_sub(earliest_ms));
         }
         put_text(out, field);

@@ -1,7 +1,7 @@
 //! Every command publishes the same keyspace notifications as a real Redis, in the same order.
 //!
-//! `events.txt` contains commands with the events that Redis publishes for them: Redis 8.8 for the expiry of fields, and
-//! otherwise Redis 7.2. To record the events again from a Redis server, run the following. It **deletes all data on
+//! `events.txt` contains commands with the events that Redis publishes for them: Redis 8.8 for the expiry of fields,
+//! and otherwise Redis 7.2. To record the events again from a Redis server, run the following. It **deletes all data on
 //! that server**:
 //!
 //! ```text

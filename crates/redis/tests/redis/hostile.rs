@@ -328,9 +328,7 @@ fn scripts_are_charged_for_long_arguments() {
     }
 }
 
-/// Regression: Lua's hash function skips the first bytes of these strings, so their hashes collided, and creating them
-/// took minutes.
-/// C leaves these results to the processor and the compiler. Members have to agree on them.
+/// In C, these results depend on the processor and the compiler, but all members must compute the same ones.
 #[test]
 fn numbers_are_converted_and_rounded_as_on_x86_64() {
     let script = "assert(string.format('%x %x', -1, 2^64) == 'ffffffffffffffff 0')
@@ -342,6 +340,8 @@ fn numbers_are_converted_and_rounded_as_on_x86_64() {
     assert_eq!(error_of(&mut space, &["eval", script, "0"]), "");
 }
 
+/// Regression: Lua's hash function skips the first bytes of these strings, so their hashes collided, and creating them
+/// took minutes.
 #[test]
 fn similar_strings_are_created_in_linear_time() {
     let script =

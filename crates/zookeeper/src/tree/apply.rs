@@ -21,8 +21,8 @@ const DATA_READ_MAX: usize = 1024 * 1024;
 /// The memory that an ACL entry takes besides its strings. A fixed number is used, so that all members apply the same
 /// limit.
 const ACL_ENTRY_BYTES: usize = 100;
-/// A term's first zxid is the Unix time in milliseconds, shifted left by this many bits. As long as there are fewer than
-/// 1,024 changes per millisecond on average, it exceeds all earlier zxids, even those that a restored backup lacks.
+/// A term's first zxid is the Unix time in milliseconds, shifted left by this many bits. With fewer than 1,024 changes
+/// per millisecond on average, that zxid exceeds all earlier zxids, even those that a restored backup lacks.
 const COMPACT_ZXID_SHIFT: u32 = 10;
 /// The shift of release 0.3.0. A tree that has used it must keep it, because zxids never decrease.
 const WIDE_ZXID_SHIFT: u32 = 20;

@@ -21,7 +21,7 @@ impl Tree {
     /// The contents of `/zookeeper/config`.
     pub fn config(&self) -> Config<'_> {
         let node = self.node(CONFIG);
-        // The user `super` can write arbitrary data to the node.
+        // Tolerate any content, because the user `super` can write arbitrary data to the node.
         let text = node.data.and_then(|data| str::from_utf8(data).ok()).unwrap_or_default();
         let servers = text.rsplit_once("\nversion=").map_or(text, |(servers, _)| servers);
         Config { servers, version: node.version }
