@@ -60,7 +60,7 @@ pub trait MemberFiles: Send + Sync {
     /// The cluster version that the files require.
     fn cluster_version(&self) -> ClusterVersion;
 
-    /// Whether the operator has allowed this member to form a cluster, which it needs with self-repair.
+    /// Whether the operator has allowed this member to form a cluster. Only self-repair requires this permission.
     fn may_form_cluster(&self) -> bool;
 
     /// Withdraws that permission.
@@ -200,7 +200,8 @@ pub struct Boot<P> {
     pub workers: usize,
     /// `--force-new-cluster`: the majority is lost, and the member continues alone.
     pub forces_new_cluster: bool,
-    /// `--quorate-self-repair`: a member without data replaces its former self, and forms no cluster unless allowed to.
+    /// `--quorate-self-repair`: a member without data replaces its old member id, and forms no cluster unless allowed
+    /// to.
     pub repairs_itself: bool,
     /// Called on errors that the member cannot recover from. Must exit the process.
     pub on_fatal: Arc<dyn Fn(&str) + Send + Sync>,

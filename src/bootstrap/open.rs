@@ -110,8 +110,8 @@ pub enum OpenError {
 }
 
 impl OpenError {
-    /// Whether files of the member are damaged or lost, so that only new data can help. Wrong flags, missing
-    /// permissions, a full disk and data of a newer release are no damage.
+    /// Whether files of the member are damaged or lost, so that its data must be replaced. Wrong flags, missing
+    /// permissions, a full disk and data of a newer release do not count as damage.
     pub(crate) fn is_damage(&self) -> bool {
         use wal::WalError::{Damaged, MarkerMissing, Missing, NewestMissing};
         match self {

@@ -143,7 +143,7 @@ pub struct Config {
     pub strict_reconfig_check: bool,
     /// `--quorate-preferred-leaders`: names of members.
     pub preferred_leaders: Vec<String>,
-    /// `--quorate-self-repair`: whether a member without usable data replaces its former self.
+    /// `--quorate-self-repair`: whether a member without usable data replaces its old member id.
     pub self_repair: bool,
     /// `--max-learners`.
     pub max_learners: usize,

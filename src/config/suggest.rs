@@ -24,7 +24,7 @@ pub(super) fn flag_of_variable(key: &str) -> Option<&'static str> {
     (typos <= (name.len() / 8).min(2) && known != "version").then_some(known)
 }
 
-/// The flag most similar to `name`, and its edit distance. Leaving out [`OWN_PREFIX`] does not count.
+/// The flag most similar to `name`, and its edit distance. A missing [`OWN_PREFIX`] adds nothing to the distance.
 fn nearest(name: &str) -> Option<(usize, &'static str)> {
     let typos = |known: &str| {
         let short = known.strip_prefix(OWN_PREFIX).unwrap_or(known);

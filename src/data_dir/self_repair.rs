@@ -34,7 +34,8 @@ impl DataDir {
 /// Moves the files of a member into a new subdirectory, so that its next start finds no data. Returns the subdirectory
 /// of `data_dir`.
 ///
-/// The files of `data_dir` move last. So after a crash, the member is still damaged, and this is repeated.
+/// The files of `data_dir` move last. So after a crash partway through, the next start still finds damage, and calls
+/// this function again.
 pub(crate) fn set_aside(data_dir: &Path, wal_dir: Option<&Path>) -> Result<PathBuf, DataDirError> {
     let name = format!("damaged-{}", clock::unix_ms());
     let _member_lock = lock(&data_dir.join("member"))?;

@@ -267,8 +267,8 @@ fn log_of(folder: &Path, name: &str) -> PathBuf {
     folder.join(format!("{name}.log"))
 }
 
-/// Commands that show the sample data on the member with these ports. They name only ports that differ from the
-/// defaults.
+/// Commands that show the sample data on the member with these ports. A command names a port only if it differs from
+/// the default.
 fn suggestions(Ports { client, redis, zookeeper, .. }: Ports) -> Vec<String> {
     let default = ports::DEFAULTS[0];
     let flag = |port: u16, default: u16, flag: &str| {

@@ -9,8 +9,8 @@
 //! - Clients that got their responses together usually send their next requests together. The next entry therefore
 //!   waits for these *returning* clients, until it has as many commands as the previous entry had. The maximum wait
 //!   depends on how long the previous entry took.
-//! - Clients that send independently of their responses do not return, so waiting for them would only add latency.
-//!   After such a futile wait, the following entries do not wait.
+//! - Open-loop clients send independently of their responses, so waiting for them would only add latency. After such a
+//!   futile wait, a number of entries are proposed without waiting.
 //! - A single-member cluster waits only if its disk is slow. The number of commands that it waits for then includes
 //!   both the returning clients and the commands that arrived during the previous entry. Otherwise the clients would
 //!   split into two groups that alternate, and every client would wait for two flushes.
@@ -146,7 +146,7 @@ mod tests {
     use crate::clock;
 
     const TOOK: Duration = Duration::from_millis(2);
-    /// An attempt duration after which the wait reaches its maximum.
+    /// An attempt that takes this long makes the next wait reach its maximum.
     const SLOW: Duration = PROPOSAL_WAIT_MAX;
 
     fn attempt(commands: usize, waiting: usize, took: Duration) -> FinishedAttempt {

@@ -245,7 +245,7 @@ impl Observer for MemberObserver {
     }
 
     fn applied(&self, group: GroupId, outcomes: Vec<Applied>) {
-        // A higher feature level may start a migration.
+        // Also wake the compactor for a cluster command, because a higher feature level may start a migration.
         if outcomes.iter().any(|it| matches!(it.outcome, Ok(Response::Compact | Response::Cluster)))
         {
             self.compactor.wake();

@@ -4,7 +4,8 @@
 //! or fill the disk. A reader that has fallen behind the log starts again with a copy of the state.
 //!
 //! **Invariant:** a reader gets entries only if its cursor is in this member's history. An index and a term are not
-//! enough to tell: two clusters that were restored from one file use the same ones for different entries.
+//! enough to check that: two clusters that were restored from one file can have different entries with the same index
+//! and term.
 
 use std::io;
 use std::sync::Arc;
@@ -23,7 +24,7 @@ const PART_BYTES: usize = 1024 * 1024;
 /// Why the log or the state was not read.
 #[derive(Debug, thiserror::Error)]
 pub enum ContinuousError {
-    /// The entries have no time of day yet.
+    /// The feature level is below 3, so entries carry no time of day.
     #[error("continuous backups need feature level 3: upgrade all members to 0.4.0")]
     Level,
     /// The entries after the cursor are gone.
@@ -127,8 +128,8 @@ impl Member {
         if version.level < V0_4 {
             return Err(ContinuousError::Level);
         }
-        // Right after a snapshot has replaced the state, the log may still have entries that were never committed. If
-        // it has the applied entry, then all earlier ones are right, too.
+        // Right after a snapshot has replaced the state, the log may still have entries that were never committed. So
+        // check that it has the last applied entry. By log matching, all earlier entries are then correct, too.
         let applied = self.cursor_at(at.index, version.incarnation).await?;
         let applied = applied.filter(|it| it.term == at.term).ok_or(Error::LeaderChanged)?;
         let Some(after) = after else { return Ok((applied, digest)) };

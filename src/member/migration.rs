@@ -9,7 +9,7 @@ use crate::tasks;
 /// The pause between two steps, which limits the migration to about 12 MiB per second.
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// A step waits while the storage has more than this many bytes of any work queued.
+/// A step waits while the storage has more than this many bytes queued, counting both its backlog and background work.
 const QUEUED_BYTES_MAX: usize = 4 << 20;
 
 /// The migration stops unless the disk has room for this many more bytes.

@@ -1,10 +1,11 @@
 //! Returns leadership to the members that `--quorate-preferred-leaders` names.
 //!
 //! Elections ignore the preference, so it never delays a failover. Instead, a leader that is not preferred asks the
-//! preferred voters every second whether they can lead. It transfers leadership to one that has agreed for a while.
+//! preferred voters every second whether they can lead. It transfers leadership to a voter that has agreed for a while
+//! without interruption.
 //!
-//! **Invariant:** a member agrees only if its own flag prefers it, and such a member never gives up leadership here.
-//! So members whose flags contradict each other do not pass leadership back and forth.
+//! **Invariant:** a member agrees only if its own flag names it, and this module never transfers leadership away from
+//! such a member. So members whose flags contradict each other do not pass leadership back and forth.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -29,8 +30,8 @@ const POLL: Duration = Duration::from_secs(1);
 /// How long a candidate must have agreed without interruption.
 const STABLE_MIN: Duration = Duration::from_secs(5);
 
-/// Each transfer doubles the required time, up to this limit. So a preferred member that keeps failing soon after it
-/// becomes the leader causes few elections.
+/// Each transfer doubles the time for which a candidate must agree, up to this limit. So a preferred member that keeps
+/// failing soon after it becomes the leader causes few elections.
 const STABLE_MAX: Duration = Duration::from_secs(320);
 
 /// The required time returns to [`STABLE_MIN`] if this member has not transferred leadership for this long.
@@ -41,7 +42,7 @@ const BACKOFF_RESET: Duration = Duration::from_secs(900);
 struct Candidates {
     /// Since when each candidate has agreed, by member id.
     since: BTreeMap<u64, Instant>,
-    /// When this member last began a transfer, and the time that it required then.
+    /// When this member last began a transfer, and how long the candidate had to agree before that transfer.
     last_transfer: Option<(Instant, Duration)>,
 }
 

@@ -198,7 +198,8 @@ impl Listeners {
             dynamodb: bind_all(&config.dynamodb.listen_urls, clients.as_ref(), options)?,
         };
         let Listeners { redis, sentinel, zookeeper, zookeeper_admin, dynamodb, .. } = &listeners;
-        // A member that repairs itself may wait for a long time, and the others must not wait for its responses.
+        // With self-repair, pause the peer ports too. The member may wait for a long time before it starts, and calls
+        // from other members must fail instead of hanging.
         let peers = Some(&listeners.peers).filter(|_| config.self_repair);
         let paused = [redis, sentinel, zookeeper, zookeeper_admin, dynamodb];
         for listener in paused.into_iter().chain(peers).flatten() {

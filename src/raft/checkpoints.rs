@@ -3,9 +3,9 @@
 //! The log is purged up to the last checkpoint, but the newest entries are retained so that slightly slower followers
 //! can catch up from them. openraft does not purge entries that it is currently sending, so a slow follower that keeps
 //! acknowledging could pin the log forever. To prevent that, the stream to such a follower is closed once the log is
-//! twice as long as intended, and the follower gets a snapshot. A snapshot of a large state takes minutes, so the
-//! leader of such a state retains more of the entries that a member lacks. On a nearly full disk, checkpoints are
-//! frequent, and no more log is retained than necessary.
+//! twice as long as intended, and the follower gets a snapshot. A snapshot of a large state takes minutes, so with such
+//! a state the leader retains more entries for lagging members. On a nearly full disk, checkpoints are frequent, and no
+//! more log is retained than necessary.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,11 +22,11 @@ use crate::limits;
 /// The maximum time between checkpoints while the state is changing.
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(30);
 
-/// The log that a member lacks is retained up to 1/`LACKED_LOG_PART` of the state's size.
+/// Entries that a lagging member lacks are retained up to 1/`LACKED_LOG_PART` of the state's size.
 const LACKED_LOG_PART: u64 = 8;
 
-/// The log for the receiver of a snapshot is retained up to 1/`PINNED_LOG_PART` of the state's size. The whole size
-/// would be no limit, because writes can grow the state as fast as the log.
+/// The log for the receiver of a snapshot is retained up to 1/`PINNED_LOG_PART` of the state's size. A limit of the
+/// whole size might never be reached, because writes can grow the state as fast as the log.
 const PINNED_LOG_PART: u64 = 4;
 
 impl Node {
@@ -46,7 +46,8 @@ impl Node {
             let bytes = self.replica.log.retained_bytes();
             let retained_max = self.options.log_retained_bytes_max;
             bytes_min = bytes.min(bytes_min);
-            // A log that is retained for a member stays long, so it must also have grown.
+            // Also require growth. A log that is retained for a lagging member stays long, and would otherwise trigger
+            // a checkpoint at every poll.
             let is_long = bytes >= retained_max && bytes - bytes_min >= retained_max / 2;
             let due = entries >= self.options.snapshot_count
                 || self.replica.space_low()
@@ -97,8 +98,8 @@ impl Node {
         replication.map(|(_, matched)| matched.as_ref().map_or(0, |at| at.index)).collect()
     }
 
-    /// The size to which a log may grow for the sake of other members: `wanted_bytes`, but at most a quarter of the
-    /// space that it could take.
+    /// The size to which a log may grow for the sake of other members: `wanted_bytes`, but at most a quarter of the sum
+    /// of the log's size and the free space on its disk.
     fn affordable_bytes(&self, wanted_bytes: u64) -> u64 {
         wanted_bytes.min(
             self.replica.log_room_bytes().saturating_add(self.replica.log.retained_bytes()) / 4,

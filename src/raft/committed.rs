@@ -14,7 +14,7 @@ use crate::state::Position;
 impl Node {
     /// Reads the entries from `first` to `last`, which must be committed, or as many as fit into one read of the log.
     /// Returns nothing if `first` was purged. An entry whose commands were skipped counts as purged, because applying
-    /// it to a backup would give another state, or crash.
+    /// it to a backup would give a different state, or crash.
     ///
     /// # Errors
     /// If the log cannot be read.

@@ -29,8 +29,8 @@ pub trait StateDir: Send + Sync + 'static {
         Err(StorageError::new("receiving files", io::ErrorKind::Unsupported.into()))
     }
 
-    /// The value files that were received by an interrupted [`StateDir::stage_files`]. The next one continues with
-    /// them.
+    /// The value files that were received by an interrupted [`StateDir::stage_files`]. The next call resumes with these
+    /// files.
     fn kept_files(&self) -> KeptFiles {
         KeptFiles::new()
     }

@@ -1,7 +1,7 @@
 //! Self-repair of a member whose files are damaged: it sets them aside, and starts again as a member without data.
 //!
-//! The files move only once the other members have shown that they have a majority. Until then, they may be the best
-//! copy of the data that is left.
+//! The files move only once the other members have shown that they have a majority. Until then, the files may be the
+//! best copy of the data that is left.
 
 use std::sync::Arc;
 

@@ -96,7 +96,7 @@ impl ReadPlan {
         let Recent { batches, next } = self.recent.as_ref()?;
         let events = batches.iter().flat_map(|batch| batch.events()).map(SharedEvent::event);
         let events = events.filter(|event| (self.from..*next).contains(&event.revision.main));
-        // Forget where missing pairs are stored, so that the source reads only those that a watcher wants.
+        // Clear `prev` where the previous pair is missing, so that the source reads only those that a watcher wants.
         let copy = |event: &Event| Event {
             prev: event.prev.filter(|_| event.prev_kv.is_some()),
             ..event.clone()

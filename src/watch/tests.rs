@@ -215,7 +215,7 @@ fn only_missing_previous_pairs_are_read() {
     let member = Member::new(1 << 20, 0);
     let stream = WatchStream::open(&member.hub, 1 << 20);
     member.watch(&stream, "a", "", 0);
-    // More than one read can return, because of the limit on bytes.
+    // These values exceed the byte limit of one read, so catching up takes several reads.
     let value = |number: usize| format!("{number:0300}");
     (0..20).for_each(|number| _ = member.put("a", &value(number)));
     assert_eq!(member.feed.totals().slow_watchers, 1);

@@ -29,7 +29,7 @@ impl Api {
         memory: &mut Charge,
     ) -> Result<Bytes, Status> {
         let ReadLogRequest { after } = grpc::decode(message)?;
-        // Reserve for the entries and for their encoded copy.
+        // Reserve memory for the entries and for their encoded copy.
         memory.reserve(2 * limits::LOG_READ_BYTES_MAX).await.map_err(Error::from)?;
         Ok(grpc::encode(&self.member.read_log(self.worker(), after).await?))
     }

@@ -12,8 +12,8 @@ use super::jaas;
 use super::server::ZooKeeperApi;
 
 impl ZooKeeperApi {
-    /// The caller for a client at `address` with a user name and a password, which count for the schemes `digest` and
-    /// `sasl`. Returns `None` if the settings require a login that the client lacks.
+    /// The caller for a client at `address` with a user name and a password, which are used for the schemes `digest`
+    /// and `sasl`. Returns `None` if the settings require a login that the client lacks.
     pub(crate) fn caller(&self, address: IpAddr, login: Option<(&str, &str)>) -> Option<Caller> {
         let settings = &self.config.settings;
         let mut ids = vec![Id::new("ip", &address.to_string())];
@@ -35,7 +35,7 @@ impl ZooKeeperApi {
         let file = self.config.settings.login_config.as_ref();
         let text = file.and_then(|file| std::fs::read_to_string(file).ok());
         let users = text.and_then(|text| jaas::users(&text).ok()).unwrap_or_default();
-        // Compare hashes, so that the time of the comparison reveals nothing about the password.
+        // Compare hashes, so that timing reveals nothing about the password.
         let hash = |text: &str| digest(&SHA256, text.as_bytes());
         users.get(user).is_some_and(|known| hash(known).as_ref() == hash(password).as_ref())
     }

@@ -65,7 +65,7 @@ pub(crate) fn find(config: &Config) -> Result<Option<DataImport>, DataImportErro
         let reason = format!("the member {} is not in the initial cluster", options.name);
         return Err(DataImportError::new(&path, reason));
     };
-    // A member without peers works with any peer URL.
+    // Skip the check for a member without peers, which works with any peer URL.
     if membership.members.len() > 1 && !config.force_new_cluster {
         let restored = cluster.peer_urls(&options.name).unwrap_or_default();
         check_schemes(restored, config).map_err(|reason| DataImportError::new(&path, reason))?;
@@ -89,11 +89,12 @@ pub(crate) fn find(config: &Config) -> Result<Option<DataImport>, DataImportErro
     }))
 }
 
-/// Refuses `restored` peer URLs at which the other members could never reach this one, because only one side would use
-/// TLS. The members would wait for each other forever.
+/// Refuses the `restored` peer URLs if they and this member's listeners disagree on TLS, so that no peer could connect.
+/// Otherwise the members would wait for each other forever.
 fn check_schemes(restored: &[Url], config: &Config) -> Result<(), String> {
     let (listened, advertised) = (&config.listen_peer_urls, &config.initial_advertise_peer_urls);
-    // A proxy may add TLS in front of the member. So `https://` is wrong only if the same address is advertised without.
+    // A proxy may add TLS in front of the member. So `https://` is wrong only if the member advertises the same address
+    // without TLS.
     let is_wrong = |url: &Url| {
         let mut own = advertised.iter().filter(|it| it.host_port() == url.host_port()).peekable();
         listened.iter().all(|it| it.is_secure() != url.is_secure())

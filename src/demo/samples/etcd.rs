@@ -10,7 +10,7 @@ use super::super::http;
 use super::super::ports::Ports;
 use super::sample::Sample;
 
-/// Keys that are written only once, so that the user's own changes of them stay.
+/// Keys that are written only once, so that the user's changes to them are not overwritten.
 const KEYS: [(&str, &str); 4] = [
     ("demo/greeting", "Hello from Quorate"),
     ("demo/config/color", "blue"),
@@ -96,7 +96,7 @@ fn put_limits(port: u16, version: u64) -> io::Result<()> {
     put(port, "demo/config/limits", &format!("{limits:#}"), 0)
 }
 
-/// The lease 0 means none.
+/// Puts a key. A `lease` of 0 means no lease.
 fn put(port: u16, key: &str, value: &str, lease: i64) -> io::Result<()> {
     let [key, value] = [key, value].map(|text| STANDARD.encode(text));
     call(port, "kv/put", &json!({"key": key, "value": value, "lease": lease.to_string()})).map(drop)

@@ -153,8 +153,8 @@ impl TrackingTable {
         });
     }
 
-    /// Records that the client `id` has read `keys`. The caller must still hold the state's lock. The work is subtracted
-    /// from `steps_left`. Once that reaches 0, the client's whole cache is invalidated instead.
+    /// Records that the client `id` has read `keys`. The caller must still hold the state's lock. The work is
+    /// subtracted from `steps_left`. Once that reaches 0, the client's whole cache is invalidated instead.
     pub(super) fn register(&self, id: u64, keys: &[&Bytes], steps_left: &mut usize) {
         let mut inner = self.inner.lock();
         for (at, key) in keys.iter().enumerate() {
@@ -338,8 +338,8 @@ fn yield_lock(inner: &mut MutexGuard<'_, Inner>, at: usize) {
     }
 }
 
-/// Runs `work`, which handles `keys` keys. It runs on a blocking thread if there are many, unless the process is exiting
-/// and has no runtime.
+/// Runs `work`, which handles `keys` keys. It runs on a blocking thread if there are many, unless the process is
+/// exiting and has no runtime.
 fn run_aside(keys: usize, work: impl FnOnce() + Send + 'static) {
     if keys > KEYS_AT_ONCE && tokio::runtime::Handle::try_current().is_ok() {
         tasks::spawn_blocking(work);

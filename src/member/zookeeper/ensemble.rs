@@ -5,11 +5,11 @@
 //! ```
 //!
 //! Curator replaces its connection string with the client addresses, which follow the semicolon. A member cannot tell
-//! at which address clients reach it through NAT or a proxy, so it is listed with one only if the operator has
-//! configured it. A list without client addresses leaves Curator's connection string alone.
+//! at which address clients reach it through NAT or a proxy, so a member's client address is listed only if the
+//! operator has configured it. A list without client addresses leaves Curator's connection string alone.
 //!
 //! Each member knows only its own client address. It takes the others from the current list, and proposes a new list if
-//! the result differs. So all members arrive at the same list, and that list keeps the address of a member that is down.
+//! the result differs. So all members arrive at the same list, which keeps the address of a member that is down.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -23,8 +23,8 @@ use crate::pb::etcdserverpb;
 use crate::raft::{Store, list_members};
 use crate::tasks;
 
-/// The number of attempts of one update. An attempt has no effect if another member's update comes first. After the
-/// last attempt, the next periodic check continues.
+/// The maximum number of attempts for one update. An attempt has no effect if another member's update comes first.
+/// After the last attempt, the next periodic check tries again.
 const ATTEMPTS_MAX: usize = 8;
 
 /// The arguments of [`Command::SetConfig`].
@@ -94,7 +94,7 @@ fn servers(
 ) -> Option<String> {
     let own_peer = peer_address(members.iter().find(|member| member.id == own_id)?)?;
     if members.len() == 1 && own_address.is_none() {
-        // A standalone ZooKeeper server lists no servers either.
+        // List no servers, like a standalone ZooKeeper server.
         return Some(String::new());
     }
     let line = |(number, member): (u64, &etcdserverpb::Member)| {
@@ -102,7 +102,8 @@ fn servers(
         let role = if member.is_learner { "observer" } else { "participant" };
         let address = if peer == own_peer { own_address } else { client_address(current, &peer) };
         let address = address.map(|address| format!(";{address}")).unwrap_or_default();
-        // Members have no election port. ZooKeeper's parser requires one that differs from the peer port.
+        // Write 0 as the election port. Members have none, but ZooKeeper's parser requires one that differs from the
+        // peer port.
         Some(format!("server.{number}={peer}:0:{role}{address}"))
     };
     Some((1..).zip(members).map(line).collect::<Option<Vec<_>>>()?.join("\n"))

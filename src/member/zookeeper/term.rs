@@ -46,8 +46,8 @@ fn is_for_zookeeper(group: &Group) -> bool {
     group.commands.iter().any(|command| matches!(command.body, Some(Body::Zookeeper(_))))
 }
 
-/// Whether the cluster began with imported data that has no zxids. If that was a backup, its cluster may have issued
-/// wide zxids afterwards, which clients still remember.
+/// Whether the cluster began with imported data that has no zxids. If that was a backup, the original cluster may later
+/// have issued the larger zxids of `StartTerm`, which clients still remember.
 fn may_lack_wide_zxids(node: &Node) -> bool {
     node.replica().state.summarize(
         |known| known.is_imported && known.zookeeper.last_zxid == 0,

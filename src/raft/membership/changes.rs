@@ -89,8 +89,8 @@ impl MembershipView {
         started > (voters.len() + others) / 2
     }
 
-    /// Runs etcd's quorum safety checks, in etcd's order. Without `is_strict`, it only checks whether a learner may be
-    /// promoted or replaced.
+    /// Runs etcd's quorum safety checks, in etcd's order. Without `is_strict`, it only checks that a learner is ready
+    /// for promotion, and that a read replica is neither promoted nor replaced by another kind of member.
     fn check(&self, change: &Change, me: u64, is_strict: bool) -> Result<(), ChangeRefusal> {
         if let Change::Promote(id) | Change::Add(AddMember { replaces: id, is_replica: false, .. }) =
             change

@@ -3,7 +3,7 @@
 //! - `empty_disk`: whether a member without data is new or has lost its data. `bootstrap_plan`: how a new cluster
 //!   starts.
 //! - `join`: finds the running cluster that a new member belongs to.
-//! - `self_repair`: a member that has lost its data replaces its former self.
+//! - `self_repair`: a member that has lost its data replaces its old member id.
 //! - `changes`: adds, promotes, replaces, updates and removes members. `announce`: describes changes in log messages.
 //! - `member_list`: the members as clients see them.
 //! - `removal_check`: how a member without a leader finds out that it was removed.

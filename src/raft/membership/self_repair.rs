@@ -1,6 +1,6 @@
-//! Self-repair: a member that has lost its data asks the running cluster to replace its former self.
+//! Self-repair: a member that has lost its data asks the running cluster to replace its old member id.
 //!
-//! The member finds its former self by its peer URLs, and requests the same change as `quoratectl member replace`. It
+//! The member looks up its old id by its peer URLs, and requests the same change as `quoratectl member replace`. It
 //! then joins under a new id, as any added member does. It keeps no record of this on its disk: after a crash it finds
 //! the member that it has added, and joins as that one.
 //!
@@ -68,8 +68,8 @@ struct Listing {
 }
 
 impl SelfRepair {
-    /// Waits until the running cluster has a new member with this member's URLs, and has it added if necessary. Returns
-    /// `None` if no cluster is running and `may_form` returns true.
+    /// Waits until the running cluster lists a member that has this member's URLs and has never run. Requests a
+    /// replacement if the listed member has run. Returns `None` if no cluster is running and `may_form` returns true.
     pub async fn join(&self, may_form: impl Fn() -> bool) -> Option<FoundCluster> {
         let mut log = WaitLog::new("this member has no data, and waits");
         loop {
@@ -126,7 +126,7 @@ impl SelfRepair {
     async fn take_place(&self, listing: Listing) -> Result<Option<FoundCluster>, Obstacle> {
         let Listing { cluster, replacement } = listing;
         let FoundCluster { identity, members } = &cluster;
-        // Call in the name of the listed member, because members accept calls only from ids of their cluster.
+        // Send requests under the id of the listed member, because members accept calls only from ids of their cluster.
         let connector = Arc::clone(&self.connector);
         let peers = Peers::new(self.known_level, *identity, connector, Arc::default());
         peers.update(members.iter().map(|(id, node)| (*id, node.peer_urls.as_slice())));
@@ -140,7 +140,7 @@ impl SelfRepair {
                 Err(Obstacle::NoMajority)
             };
         }
-        // A second machine with a copy of a member's settings must not push that member out.
+        // Check that the listed member is not running, or a second machine with a copy of its settings would evict it.
         for url in &replacement.peer_urls {
             if has_leader(&*self.connector, url, identity.cluster_id.0).await {
                 return Err(Obstacle::UrlServed(url.clone()));
@@ -154,7 +154,7 @@ impl SelfRepair {
     }
 }
 
-/// Sends `change` to all other members, of which only the leader makes it. Returns the id of the added member.
+/// Sends `change` to all other members; only the leader executes it. Returns the id of the added member.
 async fn request_change(peers: &Peers, change: Change) -> Result<u64, ChangeRefusal> {
     let request = |other| peers.change_members(other, change.clone(), limits::JOIN_REQUEST_TIMEOUT);
     let mut refusal = ChangeRefusal::NotLeader;

@@ -1,13 +1,14 @@
-//! Decides whether a snapshot is sent as files or as records, by the transfers to the same member that have failed.
+//! Decides whether a snapshot is sent as files or as records, based on earlier failed transfers to the same member.
 //!
-//! Files are faster and can resume, but fail if sled changes too much during the transfer. Records have no such limit.
+//! A transfer of files is faster and can resume, but fails if sled changes too much meanwhile. Records have no such
+//! limit.
 
 use std::collections::BTreeMap;
 
 use parking_lot::Mutex;
 
-/// Sending records makes the receiver delete the value files that it has kept. So if it has any, files are tried this
-/// many times without progress before that.
+/// Sending records makes the receiver delete the value files that it has kept. So if it has kept any, the sender falls
+/// back to records only after this many transfers of files have failed without progress.
 const RESUMPTIONS_MAX: u32 = 3;
 
 /// A transfer of a snapshot.
@@ -15,9 +16,9 @@ const RESUMPTIONS_MAX: u32 = 3;
 pub(super) struct Attempt {
     /// Whether the state may be sent as files.
     pub(super) has_files: bool,
-    /// The bytes of value files that the receiver had before.
+    /// The size of the value files that the receiver had before this transfer.
     kept_bytes: u64,
-    /// The number of transfers of files that have failed before this one without adding to these bytes.
+    /// The number of transfers of files that have failed before this one without increasing `kept_bytes`.
     failures: u32,
 }
 
@@ -51,7 +52,8 @@ impl FailedTransfers {
 mod tests {
     use super::*;
 
-    /// Whether each of a series of failing transfers has files, given what the receiver has kept before it.
+    /// For a series of failing transfers: whether each is sent as files, given the bytes that the receiver has kept so
+    /// far.
     fn series<const N: usize>(kept_bytes: [u64; N]) -> [bool; N] {
         let failed = FailedTransfers::default();
         kept_bytes.map(|kept_bytes| {

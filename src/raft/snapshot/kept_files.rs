@@ -1,4 +1,4 @@
-//! Deletes the value files of an interrupted snapshot if no transfer continues with them.
+//! Deletes the value files of an interrupted snapshot if no later transfer resumes it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -24,8 +24,8 @@ pub(crate) struct KeptFilesExpiry {
 }
 
 impl KeptFilesExpiry {
-    /// Lists the files for `sender`, which is about to send a snapshot. The files of another sender are deleted
-    /// instead, because this one is unlikely to have them, and its own need the space.
+    /// Lists the files for `sender`, which is about to send a snapshot. If the files came from a different member,
+    /// deletes them instead: `sender` is unlikely to have the same files, and its snapshot needs the disk space.
     pub(crate) async fn list(&self, state_dir: &Arc<dyn StateDir>, sender: u64) -> KeptFiles {
         let is_same = self.sender.swap(sender, Ordering::Relaxed) == sender;
         let state_dir = Arc::clone(state_dir);
@@ -51,7 +51,8 @@ impl KeptFilesExpiry {
         tasks::spawn("expire-kept-files", async move {
             ended.await.ok();
             tokio::time::sleep(KEPT_FOR).await;
-            // If a transfer begins right after this check, it fails, and the next one starts from the beginning.
+            // This check races with a new transfer, which is harmless: that transfer fails, and the next one starts
+            // over.
             if let Some(state_dir) = state_dir.upgrade().filter(|_| *transfers.lock() == number) {
                 drop(tasks::spawn_blocking(move || state_dir.discard_kept_files()));
             }

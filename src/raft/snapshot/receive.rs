@@ -114,8 +114,8 @@ pub(super) fn read_header(
     Ok((vote, SnapshotMeta { last_log_id, last_membership }))
 }
 
-/// Runs `work` on a thread that may block. An error ends the transfer, and the leader then starts a new transfer
-/// from the beginning.
+/// Runs `work` on a thread that may block. An error ends the transfer and deletes the kept value files, so the leader
+/// then starts a new transfer from the beginning.
 async fn blocking<T: Send + 'static>(
     replica: &Replica,
     work: impl FnOnce() -> Result<T, StorageError> + Send + 'static,

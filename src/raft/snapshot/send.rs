@@ -48,8 +48,8 @@ pub(crate) async fn is_resumable(snapshot: &Snapshot) -> bool {
 }
 
 /// Streams the frames of `snapshot` as fast as the `receiver` reads them. If `kept` is `Some`, the state may be sent as
-/// files, without the bytes that it lists. Otherwise it is sent as records. Dropping the returned `SnapshotTransfer`
-/// ends the transfer, so keep it until the receiver has responded.
+/// files, without the bytes that `kept` lists. Otherwise it is sent as records. Dropping the returned
+/// `SnapshotTransfer` ends the transfer, so keep it until the receiver has responded.
 pub(crate) fn send_snapshot(
     receiver: u64,
     vote: Vote,

@@ -131,7 +131,7 @@ async fn damaged_files_are_kept_and_replaced() {
     assert_repairs(m3, wipe).await;
     assert!(kept(&logs.path().join("m3")).iter().any(|dir| dir.join("IDENTITY").exists()));
 
-    // A crash while the files are set aside leaves one or both entries of the log's directory moved.
+    // Simulate a crash while the files are set aside: one or both entries of the log's directory have been moved.
     for entries in [&["IDENTITY"][..], &["IDENTITY", "wal"]] {
         let home = logs.path().join("m3");
         let aside = home.join(format!("damaged-{}", entries.len()));

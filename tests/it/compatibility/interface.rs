@@ -243,7 +243,7 @@ fn fields(value: &Value, path: &str, found: &mut Names) {
 fn files(folder: &Path, path: &str, found: &mut Names) {
     for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
         let name = entry.file_name().to_string_lossy().into_owned();
-        // The files in this directory depend on whether the storage has flushed yet.
+        // Skip this directory, because its files depend on whether the storage has flushed yet.
         if name == "rows" {
             continue;
         }

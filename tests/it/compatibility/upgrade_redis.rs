@@ -139,7 +139,7 @@ async fn users_and_redis_keys_of_release_0_2_0_are_preserved() {
         "value\n"
     );
 
-    // The expiry of fields is refused with the reason until the level has risen.
+    // Until the feature level has risen, HEXPIRE is refused with an error that names the level.
     let deadline = clock::now() + TIMEOUT;
     loop {
         let reply = client.call("hexpire hash 4000000000 fields 1 a").await;

@@ -212,7 +212,7 @@ async fn long_names_of_other_apis_are_listed_and_opened() {
     let server = Server::start_alone_with(&program_under_test(), &ALL_APIS);
     let mut client = ZooKeeper::open(&zookeeper::address(&server).await).await;
     client.call(create("/long", 0)).await.unwrap();
-    // JSON doubles each quote.
+    // Use quotes, which JSON's escaping doubles in size.
     let paths = ["a", "b", "c"].map(|name| format!("/long/{name}{}", "\"".repeat(600_000)));
     for path in &paths {
         client.call(create(path, 0)).await.unwrap();

@@ -359,8 +359,8 @@ fn restoring() {
     run("Back up, and restore");
 }
 
-/// Regression: the restore used `http://` for members with TLS, and a second restore moved the data into the copy of
-/// the first.
+/// Regression: the restore used `http://` for members with TLS, and a second restore moved the data into the directory
+/// that the first had set aside.
 #[test]
 #[ignore = "slow: .ci/run runs it"]
 fn restoring_twice_with_tls_and_users() {

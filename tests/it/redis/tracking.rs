@@ -181,7 +181,8 @@ async fn observe(clients: &mut [Redis; 2], commands: &str, is_own: bool) -> (Vec
             replies.push(other.call(command).await);
         }
     }
-    // Redis sends the messages for BCAST before it waits for more commands, so they may follow the next reply.
+    // Collect twice: Redis sends BCAST messages only before it waits for more commands, so they may follow the next
+    // reply.
     let mut pushed = messages(tracking).await;
     pushed.extend(messages(tracking).await);
     pushed.extend(replies.extract_if(.., |reply| reply.starts_with("invalidate ")));

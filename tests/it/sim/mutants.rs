@@ -159,7 +159,7 @@ fn mutants_are_all_caught() {
 
 /// Runs some seeds, then the model test and the scenarios, then more seeds. Stops at the first violation.
 ///
-/// Running all scenarios takes minutes, so it starts with the one that the table names for `mutant`.
+/// Running all scenarios takes minutes, so the scenario that the table of mutants names for `mutant` runs first.
 fn catch(mutant: &str, first: u64) -> Option<Caught> {
     let page = std::fs::read_to_string(page_path()).unwrap();
     let row = page.lines().find(|row| row.starts_with(&format!("| `{mutant}` |")));

@@ -220,8 +220,8 @@ impl<'w> Operators<'w> {
         }
     }
 
-    /// After all faults have ended: starts the members that were added but never ran, promotes all learners, and removes
-    /// all replicas.
+    /// After all faults have ended: starts the members that were added but never ran, promotes all learners, and
+    /// removes all replicas.
     pub(crate) async fn settle(&self) {
         if !self.world.plan.faults.operators {
             return;

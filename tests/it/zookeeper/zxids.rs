@@ -47,7 +47,7 @@ async fn zxids_fit_into_a_double_after_restarts_and_restores() {
     assert!(third < DOUBLE_END, "{third}");
 }
 
-/// After such a backup was made, its cluster may have issued the zxids of release 0.3.0.
+/// After a backup without zxids was made, the original cluster may have issued the larger zxids of release 0.3.0.
 #[tokio::test]
 async fn backup_without_zxids_continues_above_those_of_earlier_releases() {
     let server = Server::start_alone(&program_under_test());

@@ -2,8 +2,9 @@
 //!
 //! They are POST requests with JSON, so that names and passwords stay out of URLs.
 //!
-//! **Invariant:** no request changes anything, and each does a bounded amount of work. A list that continues returns a
-//! cursor, possibly with an empty page. Every name and cursor that a response has in full fits into a request.
+//! **Invariant:** no request changes anything, and each does a bounded amount of work. An incomplete listing returns a
+//! cursor, possibly with an empty page. Every cursor and every untruncated name in a response is short enough to be
+//! sent back in a request.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
@@ -43,7 +44,7 @@ pub(crate) struct Console {
     pub(crate) rules: PortRules,
 }
 
-/// Whether the path `name` below the console's API belongs to this file.
+/// Whether this module handles the path `name`, which is relative to the console's API.
 pub(super) fn serves(name: &str) -> bool {
     ["etcd/", "redis/", "zookeeper/", "dynamodb/"].iter().any(|api| name.starts_with(api))
 }

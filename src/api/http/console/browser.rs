@@ -1,4 +1,4 @@
-//! Who has sent a request for the data of an API.
+//! The sender of a request for the data of an API.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ pub(super) struct Browser<'a> {
     pub(super) member: &'a Arc<Member>,
     pub(super) rules: &'a PortRules,
     pub(super) client: Client,
-    /// Unspecified if the browser's real address is not known.
+    /// `0.0.0.0` if the browser's real address is not known.
     pub(super) address: IpAddr,
     pub(super) origin: Origin,
 }

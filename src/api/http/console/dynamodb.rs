@@ -17,7 +17,7 @@ const OPERATIONS: [&str; 5] =
 impl From<Error> for Refusal {
     fn from(error: Error) -> Refusal {
         match error.kind {
-            // The API's message names an access key, which a session does not have.
+            // Replace the API's message, because it names an access key, which a session does not have.
             ErrorKind::AccessDenied => Refusal::denied("None of your roles permits the request."),
             ErrorKind::ResourceNotFound => Refusal::missing("The table does not exist."),
             _ => Refusal::invalid(error.message),

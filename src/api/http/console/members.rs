@@ -44,7 +44,8 @@ struct MemberOverview {
     error: Option<String>,
 }
 
-/// What the login form shows. It needs no session, so it names other members only if a login is impossible.
+/// What the login form shows. This is served without a session, so it names other members only while there is no
+/// leader, when a login is impossible.
 #[derive(Serialize)]
 pub(super) struct Status {
     cluster_id: String,
@@ -77,7 +78,7 @@ pub(super) async fn status(pages: &Pages) -> Status {
 
 async fn voter(pages: &Pages, member: etcdserverpb::Member) -> Voter {
     let own = &pages.member;
-    // Ask for the timeline, because the report takes a second while there is no leader.
+    // Probe the member by requesting its timeline. Its report would take a second while there is no leader.
     let responds = member.id == own.identity().member_id.0
         || own.node().peers().page(member.id, timeline::PATH, report::READ_TIMEOUT).await.is_ok();
     Voter { name: member.name, responds }

@@ -2,7 +2,8 @@
 //!
 //! The console runs on the client port, which may be open to more clients than the ports of those APIs.
 //!
-//! **Invariant:** a browser is refused if the settings of an API's port would refuse a client in its place.
+//! **Invariant:** a browser is refused if the settings of an API's port would refuse a client with the same address and
+//! credentials.
 
 use std::net::IpAddr;
 
@@ -11,12 +12,12 @@ use quorate_zookeeper::Caller;
 use super::refusal::Refusal;
 use crate::config::{Config, Scheme, Url};
 
-/// Names of this length are accepted whatever the flags say. That covers the Redis keys that are listed in full, and
-/// the attribute names in a search of DynamoDB.
+/// Names up to this length are accepted regardless of the flags. That covers the Redis keys that are listed in full,
+/// and the attribute names in a search of DynamoDB.
 const NAME_BYTES_MIN: usize = 1 << 20;
 
-/// Returns the identities of a ZooKeeper client at an address that has logged in with a user name and a password;
-/// `None` if that client would be refused.
+/// Returns the identities of a ZooKeeper client, given its address and an optional user name and password; `None` if
+/// that client would be refused.
 type ZooKeeperCaller = dyn Fn(IpAddr, Option<(&str, &str)>) -> Option<Caller> + Send + Sync;
 
 /// The rules of the ports of all APIs besides etcd's.
@@ -99,7 +100,7 @@ impl ApiPort {
         if self.needs_tls && !origin.is_secure {
             return Some("requires a client certificate. Open the console over HTTPS");
         }
-        // The roles of a user are an explicit permission, which holds on any port.
+        // Admit a logged-in user from anywhere: roles are an explicit permission, which applies on any port.
         if origin.is_local || (origin.has_user && self.has_users) {
             return None;
         }

@@ -16,11 +16,11 @@ use super::search::{
 use crate::memory::Charge;
 use crate::pb::quorate::command::RedisCommand;
 
-/// The number of bytes that are sent of the fields of one stream entry. Further fields are omitted.
+/// The maximum number of bytes sent for the fields of one stream entry. Further fields are omitted.
 const ENTRY_BYTES_MAX: usize = 16 * 1024;
 
-/// The page can open a key only if it has its whole name. Long names are sent in full up to this total for a response,
-/// and truncated beyond it.
+/// The page can open a key only if it has its whole name. So long names are sent in full, up to this many bytes per
+/// response. Further long names are truncated.
 const LONG_NAMES_BYTES_MAX: usize = 512 * 1024;
 
 /// The approximate size of an [`Excerpt`] in JSON, without its bytes.
@@ -115,7 +115,7 @@ impl<'a> Database<'a> {
 
     /// The type, time to live and length of each of `names` that still exists.
     async fn describe(&self, names: &[Bytes]) -> Result<Vec<Key>, Refusal> {
-        // The commands share the names, which can be long.
+        // The commands share each name's buffer instead of copying it, because names can be long.
         let command = |word: &'static [u8], name: &Bytes| RedisCommand {
             database: self.number,
             arguments: vec![Bytes::from_static(word), name.clone()],
@@ -270,7 +270,7 @@ fn scanned(reply: Reply) -> (Option<String>, Vec<Reply>) {
     (cursor, parts.next().map(elements).unwrap_or_default())
 }
 
-/// The elements of a collection. Any other reply is its own only element.
+/// The elements of a collection. Any other reply is returned as a single element.
 fn elements(reply: Reply) -> Vec<Reply> {
     match reply {
         Reply::Array(all) | Reply::Map(all) | Reply::Set(all) | Reply::Pairs(all) => all,

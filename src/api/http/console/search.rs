@@ -11,16 +11,16 @@ pub(super) const PAGE_ENTRIES: usize = 100;
 /// One request examines about this many names. Then it returns what it has found, and a cursor.
 const EXAMINED_MAX: usize = 10_000;
 
-/// One request examines about this many bytes of names, too.
+/// A request also returns once it has examined about this many bytes of names.
 const EXAMINED_BYTES_MAX: usize = 1 << 20;
 
-/// The number of bytes that are sent of a value that is shown by itself.
+/// A value that is shown by itself is truncated to this many bytes.
 pub(super) const VALUE_BYTES_MAX: usize = 64 * 1024;
 
 /// The longest text of a search. Each `*` in it costs a [`Finder`].
 const TEXT_BYTES_MAX: usize = 64 * 1024;
 
-/// The number of bytes that are sent of an element in a list, and of a name that is not sent in full.
+/// An element in a list, or a name that is not sent in full, is truncated to this many bytes.
 pub(super) const ELEMENT_BYTES_MAX: usize = 4096;
 
 /// A search for names that contain a text, ignoring the case of ASCII letters. `*` stands for any bytes.
@@ -66,11 +66,11 @@ impl Search {
     }
 }
 
-/// The beginning of some bytes.
+/// A prefix of a name or value that may be long.
 #[derive(Serialize)]
 pub(super) struct Excerpt {
     base64: String,
-    /// The length of all the bytes.
+    /// The length before truncation.
     length: usize,
 }
 
@@ -81,7 +81,7 @@ impl Excerpt {
         Excerpt { base64, length: bytes.len() }
     }
 
-    /// For an excerpt that was made from only the beginning of `length` bytes.
+    /// Sets the full length, for an excerpt that was made from an already truncated value.
     pub(super) fn with_length(self, length: usize) -> Excerpt {
         Excerpt { length, ..self }
     }

@@ -1,5 +1,5 @@
-//! The last hour of the cluster, for charts that are filled when the page opens. Each member samples its own counters,
-//! and the member that serves the page collects the samples of the others on their peer ports.
+//! The cluster's load in the last hour, so that the charts have data as soon as the page opens. Each member samples its
+//! own counters, and the member that serves the page collects the samples of the others on their peer ports.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -103,7 +103,7 @@ pub(super) fn own(member: &Member) -> Vec<u8> {
 #[derive(Serialize)]
 pub(super) struct MemberTimeline {
     id: String,
-    /// The JSON of the samples; `None` if the member did not respond, or if its release keeps none.
+    /// The JSON of the samples; `None` if the member did not respond, or if its release keeps no samples.
     samples: Option<String>,
 }
 

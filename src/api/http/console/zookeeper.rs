@@ -14,10 +14,11 @@ use crate::state::Access;
 /// A search descends this many levels at most, because each request opens all levels above its cursor again.
 const LEVELS_MAX: usize = 64;
 
-/// The number of znodes that are examined before other clients of the thread get their turn.
+/// A request yields to the other tasks of its thread after examining this many znodes.
 const ZNODES_PER_TURN: usize = 100;
 
-/// Listing children copies one pointer per page of names, which costs as much as examining one name in this many.
+/// Listing this many children counts as examining one name, because a listing copies only one pointer per page of
+/// names.
 const CHILDREN_PER_NAME: usize = 1000;
 
 /// Identities in an ACL are truncated to this length.
@@ -131,7 +132,7 @@ impl From<Code> for Refusal {
     }
 }
 
-/// The ZooKeeper client that the browser would be.
+/// The identities that the browser would have as a ZooKeeper client.
 fn caller(browser: &Browser<'_>, login: Option<&Login>) -> Result<Caller, Refusal> {
     browser.rules.zookeeper.check(browser.origin)?;
     let login = login.map(|login| (&*login.user, &*login.password));

@@ -51,7 +51,7 @@ async fn all_apis_are_restored_after_a_failover_a_restart_and_a_disaster() {
     assert!(operator.error("verify URL --identity=other-key").contains("not encrypted to any key"));
 }
 
-/// Each member derives another revision from the clock, so they must agree on the data of one.
+/// Each restore derives a different revision from the clock, so all members must adopt the data of one of them.
 #[tokio::test]
 async fn members_that_are_restored_one_after_another_agree() {
     let operator = Operator::new("backup");

@@ -1,7 +1,7 @@
 //! `quoratectl backup`: continuous backups, encryption and buckets, and what is restored from them.
 //!
 //! - `directory`: disasters, earlier moments, damage, gaps and retention. These tests need no other program.
-//! - `programs`: the same commands with MinIO, and our files with age.
+//! - `programs`: the same commands with MinIO, and decrypting our files with the program age.
 
 mod directory;
 mod programs;
@@ -42,7 +42,7 @@ const OTHER_SECRET: &str =
 struct Process(Child);
 
 impl Process {
-    /// Sends SIGTERM, at which an uploader saves the rest of the log.
+    /// Sends SIGTERM, which makes an uploader save the rest of the log.
     fn stop(mut self) {
         kill_process(Pid::from_child(&self.0), Signal::TERM).unwrap();
         assert!(self.0.wait().unwrap().success());
@@ -135,7 +135,7 @@ impl Operator {
         now
     }
 
-    /// Restores a member of its own cluster with `flags`, and starts it. Also returns the command's output.
+    /// Restores a single-member cluster with `flags`, and starts it. Also returns the command's output.
     async fn restore(&self, flags: &str) -> (Server, String) {
         let name = format!("data-{}", fastrand::u64(..));
         let launch = Launch::alone(&program_under_test(), &self.path(&name), &APIS);

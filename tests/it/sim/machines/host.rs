@@ -630,7 +630,7 @@ impl bootstrap::MemberFiles for MemberFiles {
         self.state_dir.cluster_version().unwrap_or_default()
     }
 
-    /// Simulated clusters turn on self-repair after they have formed.
+    /// Always false, because simulated clusters turn on self-repair only after they have formed.
     fn may_form_cluster(&self) -> bool {
         false
     }

@@ -88,7 +88,8 @@ impl SimCluster {
     }
 }
 
-/// All three disks are wiped, each once the member before it votes again. Some are wiped again while they catch up.
+/// All three disks are wiped in turn, each after the previous member is a voter again. Some are wiped again while they
+/// catch up.
 pub(crate) fn three_disks_are_repaired_in_turn(seed: u64) -> Vec<String> {
     run_scenario(seed, async |cluster| {
         let mut rng = Rng::with_seed(seed);
