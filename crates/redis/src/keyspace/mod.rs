@@ -11,8 +11,8 @@
 //! This file has the state of the [`Keyspace`]. These files contain its parts:
 //!
 //! - `database`: the keys of a database. `table`: names in the order of their hashes. `entry`: a key with its value.
-//! - `value`: the types. `chunked`: long strings. `dict`, `hash`, `list`, `row`, `sorted`, `ranks`, `stream`,
-//!   `stream_id`, `group`: values with several elements.
+//! - `value`: the types. `chunked`: long strings. `dict`, `hash`, `list`, `row`, `sorted`, `ranks`,
+//!   `row_lengths`, `stream`, `stream_id`, `group`: values with several elements.
 //! - `journal`: changes of records. `metadata`: clocks, settings and the order of databases.
 //! - `policy`: eviction policies. `events`: events for other connections.
 //! - `trace`: commands for INFO, MONITOR and SLOWLOG. `accesses`: reads and changes, for CLIENT TRACKING.
@@ -48,6 +48,7 @@ pub(crate) mod ranks;
 mod recording;
 mod removals;
 mod row;
+mod row_lengths;
 pub(crate) mod sorted;
 pub(crate) mod steps;
 pub(crate) mod stream;

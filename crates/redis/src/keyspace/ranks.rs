@@ -1,10 +1,11 @@
 //! The members of a sorted set in the order of their scores, indexed by score and by rank.
 //!
-//! The members are stored in rows of a few hundred each. A rank is found by adding up the lengths of the preceding
-//! rows, which is fast because there are few rows.
+//! The members are stored in rows of a few hundred each. A Fenwick tree of the rows' lengths converts between
+//! ranks and rows in logarithmic time.
 
 use std::cmp::Ordering;
 
+use super::row_lengths::RowLengths;
 use crate::reply::Data;
 
 /// A row is split when it has more members than this.
@@ -14,6 +15,8 @@ const ROW_MEMBERS: usize = 256;
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Ranks {
     rows: Vec<Vec<(f64, Data)>>,
+    /// The lengths of all rows but the last, so that a set with one row needs no allocation for them.
+    lengths: RowLengths,
     len: usize,
 }
 
@@ -27,7 +30,17 @@ impl Ranks {
     pub(crate) fn new(mut members: Vec<(f64, Data)>) -> Ranks {
         members.sort_unstable_by(|one, other| compare((one.0, &one.1), (other.0, &other.1)));
         let len = members.len();
-        Ranks { rows: members.chunks(ROW_MEMBERS / 2).map(<[_]>::to_vec).collect(), len }
+        let rows = members.chunks(ROW_MEMBERS / 2).map(<[_]>::to_vec).collect();
+        let mut ranks = Ranks { rows, lengths: RowLengths::default(), len };
+        ranks.index_rows_from(0);
+        ranks
+    }
+
+    /// Updates `lengths` after the rows from `first` on have moved.
+    fn index_rows_from(&mut self, first: usize) {
+        let indexed = &self.rows[..self.rows.len().saturating_sub(1)];
+        let first = first.min(indexed.len());
+        self.lengths.replace_from(first, indexed[first..].iter().map(Vec::len));
     }
 
     /// The row that contains this member, or would contain it.
@@ -51,6 +64,9 @@ impl Ranks {
         if row.len() > ROW_MEMBERS {
             let half = row.split_off(row.len() / 2);
             self.rows.insert(at + 1, half);
+            self.index_rows_from(at);
+        } else {
+            self.lengths.add(at, 1);
         }
     }
 
@@ -63,6 +79,9 @@ impl Ranks {
             self.len -= 1;
             if row.is_empty() {
                 self.rows.remove(at);
+                self.index_rows_from(at);
+            } else {
+                self.lengths.add(at, -1);
             }
         }
     }
@@ -73,9 +92,8 @@ impl Ranks {
         let is_whole =
             |row: &Vec<(f64, Data)>| row.last().is_none_or(|(at, it)| is_before(*at, it));
         let whole = self.rows.partition_point(is_whole);
-        let before: usize = self.rows[..whole].iter().map(Vec::len).sum();
-        let rest = self.rows.get(whole);
-        before + rest.map_or(0, |row| row.partition_point(|(at, it)| is_before(*at, it)))
+        let Some(row) = self.rows.get(whole) else { return self.len };
+        self.lengths.sum_before(whole) + row.partition_point(|(at, it)| is_before(*at, it))
     }
 
     /// Like [`Ranks::count_before`], but compares only names. Members are ordered by name only if their scores are
@@ -105,25 +123,17 @@ impl Ranks {
     }
 
     /// The members from rank `start` on.
-    pub(crate) fn from(&self, mut start: usize) -> impl Iterator<Item = (f64, &Data)> {
-        let mut row = 0;
-        while row < self.rows.len() && start >= self.rows[row].len() {
-            start -= self.rows[row].len();
-            row += 1;
-        }
-        self.rows[row..].iter().flatten().skip(start).map(|(score, member)| (*score, member))
+    pub(crate) fn from(&self, start: usize) -> impl Iterator<Item = (f64, &Data)> {
+        let (row, at) = self.lengths.find(start);
+        self.rows[row..].iter().flatten().skip(at).map(|(score, member)| (*score, member))
     }
 
     /// The members from rank `start` on, in descending order.
     pub(crate) fn down_from(&self, start: usize) -> impl Iterator<Item = (f64, &Data)> {
-        let mut behind = self.len.saturating_sub(start + 1);
-        let mut rows = self.rows.len();
-        while rows > 0 && behind >= self.rows[rows - 1].len() {
-            behind -= self.rows[rows - 1].len();
-            rows -= 1;
-        }
-        let all = self.rows[..rows].iter().rev().flat_map(|row| row.iter().rev());
-        all.skip(behind).map(|(score, member)| (*score, member))
+        let (row, end) = self.lengths.find(self.len.min(start + 1));
+        let first = self.rows.get(row).map_or(&[][..], |row| &row[..end]);
+        let all = self.rows[..row].iter().flatten().chain(first).rev();
+        all.map(|(score, member)| (*score, member))
     }
 }
 
@@ -167,5 +177,38 @@ mod tests {
         }
         let members = row.iter().rev().map(|(score, it)| (f64::from(*score), it.clone())).collect();
         assert!(Ranks::new(members).from(0).eq(ranks.from(0)));
+    }
+
+    #[test]
+    fn ranks_stay_right_while_rows_are_split_and_removed() {
+        let seed = fastrand::u64(..);
+        eprintln!("seed {seed}");
+        let mut random = fastrand::Rng::with_seed(seed);
+        let mut ranks = Ranks::default();
+        let mut model = Vec::<u32>::new();
+        for round in 0..80 {
+            let start = random.u32(..6000);
+            let scores = if round == 60 { 0..8000 } else { start..start + random.u32(..2000) };
+            let is_removal = round % 3 == 0;
+            for score in scores {
+                match model.binary_search(&score) {
+                    Ok(at) if is_removal => ranks.remove(model.remove(at).into(), b""),
+                    Err(at) if !is_removal => {
+                        model.insert(at, score);
+                        ranks.insert(score.into(), Data::from([]));
+                    }
+                    _ => {}
+                }
+            }
+            let score_of = |found: Option<(f64, &Data)>| found.map(|(score, _)| score as u32);
+            for (rank, score) in model.iter().enumerate() {
+                assert_eq!(ranks.rank((*score).into(), b""), rank);
+                assert_eq!(score_of(ranks.from(rank).next()), Some(*score));
+                assert_eq!(score_of(ranks.down_from(rank).next()), Some(*score));
+            }
+            assert_eq!(ranks.rank(f64::MAX, b""), model.len());
+            assert_eq!(score_of(ranks.from(model.len() + 1).next()), None);
+            assert_eq!(score_of(ranks.down_from(model.len()).next()), model.last().copied());
+        }
     }
 }
