@@ -89,20 +89,18 @@ impl Trim {
 
     /// The number of entries to delete at the start.
     fn count(&self, stream: &Stream, rules: Rules) -> usize {
-        let count = match self.kept {
-            Kept::Newest(len) => stream.count().saturating_sub(len),
-            Kept::From(id) => stream.count_before(id),
-        };
-        if !self.is_approximate {
-            return count;
-        }
         let limit = match self.limit {
+            _ if !self.is_approximate => usize::MAX,
             // The same default as in Redis. It bounds the time of a command.
             None if rules >= Rules::Level2 => 100 * BLOCK_ENTRIES,
             None | Some(0) => usize::MAX,
             Some(limit) => limit,
         };
-        if count == stream.count() && count <= limit {
+        let count = match self.kept {
+            Kept::Newest(len) => stream.count().saturating_sub(len),
+            Kept::From(id) => stream.count_before(id, limit.saturating_add(1)),
+        };
+        if !self.is_approximate || count == stream.count() && count <= limit {
             return count;
         }
         let count = count.min(limit);

@@ -176,23 +176,31 @@ pub(crate) fn read_max(args: Args<'_>) -> u64 {
 pub(crate) fn read(view: &View<'_>, args: Args<'_>) -> usize {
     let Ok(read) = ReadArgs::read(args) else { return 0 };
     let all = read.keys.iter().zip(&args[read.ids_at..]);
-    all.map(|(key, text)| unread(view, &read, key, text).min(read.count)).sum()
+    all.map(|(key, text)| unread(view, &read, key, text, read.count)).sum()
 }
 
-/// The number of entries of the stream at `key` after the id `text`.
-pub(super) fn unread(view: &View<'_>, read: &ReadArgs<'_>, key: &[u8], text: &[u8]) -> usize {
+/// The number of entries of the stream at `key` after the id `text`, up to `count_max`.
+pub(super) fn unread(
+    view: &View<'_>,
+    read: &ReadArgs<'_>,
+    key: &[u8],
+    text: &[u8],
+    count_max: usize,
+) -> usize {
     let Some(stream) = view.get::<Stream>(key).ok().flatten() else { return 0 };
     let group = read.group.and_then(|(name, consumer)| Some((stream.groups.get(name)?, consumer)));
     let known = match (text, group) {
         (b">", Some((group, _))) => group.last,
         // Only the consumer's own pending entries are read again.
         (_, Some((group, consumer))) => {
-            return group.consumer(consumer).map_or(0, |consumer| consumer.pending());
+            return group
+                .consumer(consumer)
+                .map_or(0, |consumer| consumer.pending().min(count_max));
         }
         (b"$" | b"+" | b">", None) => return 0,
         (text, None) => id(view.space.rules, text, 0).unwrap_or(Id::MAX),
     };
-    known.next().map_or(0, |next| stream.count() - stream.count_before(next))
+    known.next().map_or(0, |next| stream.count_from(next, count_max))
 }
 
 /// Adds a COUNT option to an XREADGROUP that reads new entries. Returns:
@@ -211,7 +219,7 @@ pub(crate) fn counted_read(
     // Partial replies are merged by stream name, so the names must be distinct.
     let is_repeated = |(at, key)| read.keys[..at].contains(key);
     (!read.keys.iter().enumerate().any(is_repeated)).then_some(())?;
-    let unread = read.keys.iter().map(|key| unread(view, &read, key, b">")).max()?;
+    let unread = read.keys.iter().map(|key| unread(view, &read, key, b">", usize::MAX)).max()?;
     // Append COUNT after the other options, so that it overrides any earlier COUNT.
     let (options, streams) = args.split_at(read.ids_at - read.keys.len() - 1);
     let count = [Bytes::from_static(b"COUNT"), Bytes::new()];

@@ -247,9 +247,16 @@ impl List {
         Position { row, at }
     }
 
-    /// The number of elements before a position.
-    pub(crate) fn index_of(&self, position: Position) -> usize {
-        self.rows.range(..position.row).map(|row| row.elements.len()).sum::<usize>() + position.at
+    /// The number of elements before a position, up to `count_max`. The time is proportional to the result.
+    pub(crate) fn count_before(&self, position: Position, count_max: usize) -> usize {
+        let rows = self.rows.range(..position.row).map(|row| row.elements.len());
+        sum_up_to(rows.chain([position.at]), count_max)
+    }
+
+    /// As [`List::count_before`], for the elements from a position on.
+    pub(crate) fn count_from(&self, position: Position, count_max: usize) -> usize {
+        let rows = self.rows.range(position.row..).map(|row| row.elements.len());
+        sum_up_to(rows, count_max.saturating_add(position.at)) - position.at
     }
 
     /// The elements from a position on.
@@ -521,6 +528,13 @@ impl List {
         self.bytes += row.bytes;
         self.rows.push_back(row);
     }
+}
+
+/// The sum of `counts`, up to `sum_max`. Stops reading `counts` at that limit.
+fn sum_up_to(mut counts: impl Iterator<Item = usize>, sum_max: usize) -> usize {
+    counts
+        .try_fold(0, |sum, count| Some(sum + count).filter(|sum| *sum < sum_max))
+        .unwrap_or(sum_max)
 }
 
 #[cfg(test)]

@@ -105,9 +105,14 @@ impl Stream {
         self.entries.partition(|entry| Entry(entry).id() < id)
     }
 
-    /// The number of entries with lower ids.
-    pub(crate) fn count_before(&self, id: Id) -> usize {
-        self.entries.index_of(self.position(id))
+    /// The number of entries with lower ids, up to `count_max`.
+    pub(crate) fn count_before(&self, id: Id, count_max: usize) -> usize {
+        self.entries.count_before(self.position(id), count_max)
+    }
+
+    /// The number of entries from the id `from` on, up to `count_max`.
+    pub(crate) fn count_from(&self, from: Id, count_max: usize) -> usize {
+        self.entries.count_from(self.position(from), count_max)
     }
 
     /// The entries from the id `from` on.
