@@ -44,7 +44,7 @@ impl Work<'_> {
     /// Executes a command. If a script reaches a limit, its changes are rolled back.
     pub fn call(&mut self, args: Args<'_>) -> Reply {
         let answer = self.checked(args).and_then(|spec| {
-            self.space.count_command(self.number, spec, args);
+            self.space.count_command(self.number, spec, args)?;
             if !spec.name.starts_with("eval") || self.space.rules < Rules::Level2 {
                 let answer = self.run_with_room(spec, args);
                 // Charge the work of building the reply to the log entry's budget. The size limit on replies does not

@@ -31,6 +31,10 @@ impl Error {
     /// The keys exceed the memory limit.
     pub const OUT_OF_MEMORY: Error =
         Error::new("OOM command not allowed when used memory > 'maxmemory'.");
+    /// A command or a transaction would take too long.
+    pub const TOO_EXPENSIVE: Error = Error::new(
+        "ERR too expensive: the command would block all members; use smaller keys or fewer commands",
+    );
     /// An argument is not a number.
     pub const NOT_A_FLOAT: Error = Error::new("ERR value is not a valid float");
     /// The key has another type.

@@ -117,10 +117,7 @@ impl Member {
         if costs.iter().sum::<u64>() <= micros_max {
             return None;
         }
-        let refusal = Refusal::new(
-            "ERR too expensive: the command would block all members; use smaller keys or fewer commands",
-        );
-        Some(vec![Reply::Error(refusal); commands.len()])
+        Some(vec![Reply::Error(Refusal::TOO_EXPENSIVE); commands.len()])
     }
 }
 

@@ -198,8 +198,8 @@ fn is_short(state: &Store, commands: &[RedisCommand]) -> bool {
         nanos += arguments.len() as u64 * ARGUMENT_NANOS;
         // Skip the estimate if there are too many arguments, because computing it visits every argument.
         if nanos <= INLINE_NANOS_MAX {
-            nanos =
-                nanos.saturating_add(state.redis(*database as usize, 0, 0).nanos_max(arguments));
+            nanos = nanos
+                .saturating_add(state.redis(*database as usize, 0, 0).read_nanos_max(arguments));
         }
         nanos <= INLINE_NANOS_MAX
     })

@@ -15,6 +15,10 @@ pub(crate) const TABLE: &[Spec] = table! {
     "restore", -4, Write(restore), [DENYOOM], (1 1 1), "Creates a key from what DUMP returned.";
 };
 
+/// The time to restore the deadline of a field. The estimate does not cover it, because it adds only a byte or two to
+/// the payload.
+const DEADLINE_NANOS: usize = 1000;
+
 fn dump(view: &View<'_>, args: Args<'_>) -> Answer {
     let dump = |entry| Reply::text(rdb::dump(view, entry));
     Ok(view.entry(&args[1]).map_or(Reply::Null, dump))
@@ -53,6 +57,9 @@ fn restore(work: &mut Work<'_>, args: Args<'_>) -> Answer {
     let value = value.ok_or(Error::new("ERR Bad data format"))?;
     if let Loaded::Collection(Value::Stream(stream)) = &value {
         stream.it.groups.check_size(None, work.space.rules)?;
+    }
+    if let Loaded::Collection(Value::Hash(hash)) = &value {
+        work.space.count_unestimated(hash.it.expiring_len() * DEADLINE_NANOS);
     }
     let now_ms = work.now_ms().cast_signed();
     let deadline_ms = match ttl_ms {

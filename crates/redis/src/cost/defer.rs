@@ -4,12 +4,14 @@
 use bytes::Bytes;
 
 use super::estimate::STEP_NANOS;
-use super::{Cost, Meter};
+use super::{Cost, Meter, skips_expired_fields};
 use crate::Rules;
 use crate::command::checked;
 use crate::keyspace::steps::ENTRY_STEPS;
 use crate::keyspace::stream::Stream;
 use crate::keyspace::{Keyspace, View};
+use crate::reply::Error;
+use crate::script::Limits;
 use crate::spec::{Args, Spec};
 
 /// Whether this command may be deferred to a later log entry. If so, the proposing member has to keep a copy in order
@@ -17,6 +19,7 @@ use crate::spec::{Args, Spec};
 pub fn is_deferrable(args: &[Bytes]) -> bool {
     let Some(name) = args.first() else { return false };
     name.eq_ignore_ascii_case(b"script")
+        || name.eq_ignore_ascii_case(b"hrandfield")
         || is_of_streams(name)
         || Cost::fixed(args) != Some(Cost::default())
 }
@@ -41,8 +44,17 @@ fn uses_large_stream(view: &View<'_>, spec: &Spec, args: Args<'_>) -> bool {
     let bytes = |stream: &Stream| {
         if copies_entries(spec) { stream.bytes() } else { stream.groups.record_bytes() }
     };
-    let is_large = |key| view.get(key).ok().flatten().is_some_and(|it| bytes(it) > LARGE_BYTES);
-    is_of_streams(&args[0]) && spec.keys_of(args).into_iter().any(|key| is_large(&key[..]))
+    let streams = || spec.keys_of(args).into_iter().filter_map(|key| view.get(key).ok().flatten());
+    is_of_streams(&args[0]) && streams().map(bytes).sum::<usize>() > LARGE_BYTES
+}
+
+/// Whether a command may take long with the current keys. `estimated_steps` is its estimate.
+fn may_take_long(view: &View<'_>, spec: &Spec, args: Args<'_>, estimated_steps: u64) -> bool {
+    let has_expired_fields =
+        || view.fields(&args[1]).ok().flatten().is_some_and(|it| it.check_nanos_max() > 0);
+    estimated_steps > 0 && Cost::fixed(args) != Some(Cost::default())
+        || uses_large_stream(view, spec, args)
+        || skips_expired_fields(spec) && has_expired_fields()
 }
 
 impl Keyspace {
@@ -53,17 +65,19 @@ impl Keyspace {
             return false;
         }
         let mut steps = self.command_steps();
-        commands.into_iter().filter(|(_, args)| is_deferrable(args)).any(|(number, args)| {
+        let commands = commands.into_iter().enumerate();
+        commands.filter(|(_, (_, args))| is_deferrable(args)).any(|(position, (number, args))| {
             let Ok(spec) = checked(args) else { return false };
             let view = self.view_at_entry(number);
             let more = view.entry_steps(spec, args);
-            let is_estimated = more > 0 && Cost::fixed(args) != Some(Cost::default());
             steps = steps.saturating_add(more);
+            // Earlier commands of a transaction may change the keys, so their current sizes prove nothing.
+            let is_long = || position > 0 || may_take_long(&view, spec, args, more);
             // The entry's budget is used up, so scripts are deferred. Short commands still run. If they were deferred,
             // they might end up behind another long script in the next entry.
             spec.name == "script"
                 || spec.name.starts_with("eval")
-                || steps > ENTRY_STEPS && (is_estimated || uses_large_stream(&view, spec, args))
+                || steps > ENTRY_STEPS && is_long()
         })
     }
 
@@ -94,17 +108,34 @@ impl Keyspace {
     }
 
     /// Charges the estimated cost of a command before it is executed in database `number`.
-    pub(crate) fn count_command(&mut self, number: usize, spec: &Spec, args: Args<'_>) {
+    ///
+    /// # Errors
+    /// If the command would take longer than a script may run. The proposing member checks its own limit first, but the
+    /// keys may have grown since.
+    pub(crate) fn count_command(
+        &mut self,
+        number: usize,
+        spec: &Spec,
+        args: Args<'_>,
+    ) -> Result<(), Error> {
         if self.rules < Rules::Level3 {
-            return;
+            return Ok(());
         }
         let view = self.view_at_entry(number);
         let steps = view.entry_steps(spec, args);
-        if steps > 0 {
-            // Charge the transaction's budget with the likely cost rather than the worst case, so that the transaction
-            // is not refused merely because a key is large.
-            let likely = self.transaction.as_ref().map_or(0, |_| view.cost(number, args).micros);
-            self.count_steps(steps, likely.saturating_mul(1000 / STEP_NANOS));
+        if steps == 0 {
+            return Ok(());
         }
+        // Use the likely cost rather than the worst case, so that nothing is refused merely because a key is large.
+        let steps_max = Limits::of(self.rules).steps;
+        let is_needed = self.transaction.is_some() || steps > steps_max;
+        let likely_micros = if is_needed { view.cost(number, args).micros } else { 0 };
+        let likely = likely_micros.saturating_mul(1000 / STEP_NANOS);
+        if likely > steps_max {
+            self.refuse_transaction(Error::TOO_EXPENSIVE);
+            return Err(Error::TOO_EXPENSIVE);
+        }
+        self.count_steps(steps, likely);
+        Ok(())
     }
 }

@@ -21,6 +21,7 @@ use crate::command::find;
 use crate::commands::{self, args::is};
 use crate::glob;
 use crate::keyspace::View;
+use crate::keyspace::fields::Fields;
 use crate::number::integer;
 use crate::spec::{Args, Spec};
 use estimate::{FEW_ELEMENTS, Unit, field_nanos, popped_max, unit};
@@ -32,6 +33,13 @@ const SOME_ELEMENTS_NANOS_MAX: u64 = 10_000_000;
 
 /// The time that a command may spend, beyond its estimate, on work that a `Meter` measures.
 const METERED_NANOS_MAX: u64 = 150_000_000;
+
+/// A log entry with a higher estimate is not applied on the raft thread.
+const SHORT_ENTRY_NANOS_MAX: u64 = 10_000_000;
+
+/// The surcharge for each key of a command whose time depends on the sizes of its keys. A short entry then has at most
+/// 100 such keys, and its own arguments can add at most 20,000 elements to them.
+const GROWN_KEY_NANOS: u64 = 100_000;
 
 /// The estimated cost of a command.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -95,10 +103,7 @@ fn returns_few_bytes(args: Args<'_>) -> bool {
 impl View<'_> {
     /// Estimates the cost of a command with the current keys.
     pub fn cost(&self, number: usize, args: &[Bytes]) -> Cost {
-        let found = args.first().and_then(|name| find(name));
-        let Some((spec, _)) = found.filter(|(spec, _)| spec.takes(args.len())) else {
-            return Cost::default();
-        };
+        let Some(spec) = spec_of(args) else { return Cost::default() };
         let unit = unit(spec);
         let nanos = self.of(number).nanos(unit, spec, args);
         let nanos = match unit {
@@ -111,30 +116,66 @@ impl View<'_> {
         Cost { micros: nanos / 1000, is_script: false }
     }
 
-    /// The maximum time that a command may take, in nanoseconds. The member uses it to choose the thread that applies
-    /// the log entry.
-    pub fn nanos_max(&self, args: &[Bytes]) -> u64 {
-        let found = args.first().and_then(|name| find(name));
-        let Some((spec, _)) = found.filter(|(spec, _)| spec.takes(args.len())) else { return 0 };
-        match unit(spec) {
-            Unit::Script => u64::MAX,
-            unit @ (Unit::Key(_) | Unit::Page(_) | Unit::Sorted(_))
-                if has_slow_pattern(spec, args) =>
-            {
-                self.nanos(unit, spec, args).saturating_add(METERED_NANOS_MAX)
-            }
-            // HRANDFIELD may have to skip many expired fields.
-            unit @ Unit::Chosen(_) if self.has_many_expired_fields(&args[1]) => {
-                self.nanos(unit, spec, args).saturating_add(METERED_NANOS_MAX)
-            }
-            unit => self.nanos(unit, spec, args),
-        }
+    /// The maximum time that a command may take with the current keys, in nanoseconds. The member uses it to choose the
+    /// thread that executes a read.
+    pub fn read_nanos_max(&self, args: &[Bytes]) -> u64 {
+        spec_of(args).map_or(0, |spec| self.current_nanos_max(spec, args))
     }
 
-    fn has_many_expired_fields(&self, key: &[u8]) -> bool {
-        let fields = self.fields(key).ok().flatten();
-        fields.is_some_and(|fields| fields.expired_len() as u64 > FEW_ELEMENTS)
+    /// As [`View::read_nanos_max`], for a command in a log entry. The member uses the sum to fill entries, and to choose
+    /// the thread that applies them. `u64::MAX` means that the time is unknown, and only `apply` limits it.
+    ///
+    /// Earlier commands of the entry may change the keys that a command will find. So the result has a surcharge, which
+    /// makes the sum large for every entry that could take long because of such changes.
+    pub fn nanos_max(&self, args: &[Bytes]) -> u64 {
+        let Some(spec) = spec_of(args) else { return 0 };
+        let nanos = self.current_nanos_max(spec, args);
+        let surcharge = match (spec.name, unit(spec)) {
+            _ if nanos > SHORT_ENTRY_NANOS_MAX => 0,
+            // Later commands find the value under another name. Assume that they process all of it.
+            ("rename" | "renamenx" | "move", _) => self.nanos(Unit::Element(600), spec, args),
+            ("swapdb", _) => u64::MAX,
+            _ if Cost::fixed(args).is_some() => 0,
+            // A short SETBIT or SETRANGE may have created a very long string.
+            (
+                _,
+                Unit::KibiByte(_)
+                | Unit::StoredKibiByte { .. }
+                | Unit::ReturnedKibiByte(_)
+                | Unit::Comparison(_),
+            ) => u64::MAX,
+            (_, Unit::Sorted(_)) => args.len() as u64 * GROWN_KEY_NANOS,
+            _ => spec.keys_of(args).len().max(1) as u64 * GROWN_KEY_NANOS,
+        };
+        nanos.saturating_add(surcharge)
     }
+
+    fn current_nanos_max(&self, spec: &Spec, args: Args<'_>) -> u64 {
+        let unit = unit(spec);
+        let metered = match unit {
+            Unit::Script => return u64::MAX,
+            Unit::Key(_) | Unit::Page(_) | Unit::Sorted(_) if has_slow_pattern(spec, args) => {
+                METERED_NANOS_MAX
+            }
+            _ if skips_expired_fields(spec) => {
+                let fields = self.fields(&args[1]).ok().flatten();
+                fields.map_or(0, Fields::check_nanos_max).min(METERED_NANOS_MAX)
+            }
+            _ => 0,
+        };
+        self.nanos(unit, spec, args).saturating_add(metered)
+    }
+}
+
+/// The command that `args` call, unless it is unknown or has the wrong number of arguments.
+fn spec_of(args: Args<'_>) -> Option<&'static Spec> {
+    let (spec, _) = find(args.first()?)?;
+    spec.takes(args.len()).then_some(spec)
+}
+
+/// Whether a command may pass over expired fields that neither its estimate nor its reply accounts for.
+fn skips_expired_fields(spec: &Spec) -> bool {
+    matches!(spec.name, "hrandfield" | "hscan")
 }
 
 #[cfg(test)]

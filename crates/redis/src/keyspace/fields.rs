@@ -19,7 +19,7 @@ use crate::reply::{Data, Error};
 /// Rewriting this many bytes counts as one additional field towards the limit of a batch of removals.
 const REWRITTEN_BYTES: usize = 4096;
 
-/// The time to look up the deadline of a field.
+/// The time to look up the deadline of a field, besides a nanosecond for each byte of its name.
 const LOOKUP_NANOS: usize = 200;
 
 /// The fields of a hash that have not expired.
@@ -52,7 +52,16 @@ impl<'a> Fields<'_, 'a> {
 
     /// Whether `field` is stored, but has expired.
     pub(crate) fn has_expired(self, field: &[u8]) -> bool {
-        self.has_due && self.view.has_passed(self.hash.deadline_ms(field))
+        if !self.has_due {
+            return false;
+        }
+        self.view.count_nanos(LOOKUP_NANOS + field.len());
+        self.view.has_passed(self.hash.deadline_ms(field))
+    }
+
+    /// An upper bound of the time to check every field with [`Fields::has_expired`].
+    pub(crate) fn check_nanos_max(self) -> u64 {
+        if self.has_due { (self.hash.len() * LOOKUP_NANOS + self.hash.bytes()) as u64 } else { 0 }
     }
 
     pub(crate) fn get(self, field: &[u8]) -> Option<&'a Data> {
@@ -82,9 +91,6 @@ impl<'a> Fields<'_, 'a> {
 
     /// All fields with their values.
     pub(crate) fn iter(self) -> impl Iterator<Item = (&'a Data, &'a Data)> {
-        if self.has_due {
-            self.view.count_nanos(self.hash.len() * LOOKUP_NANOS);
-        }
         self.hash.stored().iter().filter(move |(field, _)| !self.has_expired(field))
     }
 
@@ -108,7 +114,6 @@ impl<'a> Fields<'_, 'a> {
                 found.push((field, value));
             }
         }
-        self.view.count_nanos(found.len() * LOOKUP_NANOS);
         Ok(found)
     }
 }

@@ -300,6 +300,116 @@ fn work_on_large_streams_is_deferred_once_the_entry_is_full() {
     }
 }
 
+/// Splits a command into its words.
+fn words_of(line: &str) -> Vec<Bytes> {
+    line.split(' ').map(|word| word.to_owned().into()).collect()
+}
+
+/// A keyspace in a new log entry. Its hash `h` has the field `kept`, and `fields`, which have expired.
+fn with_expired_fields(fields: &[&str]) -> Keyspace {
+    let mut space = space(Rules::Level3);
+    let pairs: Vec<_> = fields.iter().flat_map(|field| [field, "v"]).collect();
+    let count = fields.len().to_string();
+    assert_eq!(error_of(&mut space, &[&["hset", "h", "kept", "v"], &pairs[..]].concat()), "");
+    assert_eq!(
+        error_of(&mut space, &[&["hpexpire", "h", "1", "fields", &count], fields].concat()),
+        ""
+    );
+    drop(space.finish());
+    space.begin(2000, 7, false);
+    space
+}
+
+/// Regression: HSCAN hashed the names of expired fields for free, and a loop of it ran for hours.
+#[test]
+fn skipping_expired_fields_with_long_names_is_charged() {
+    let names: Vec<_> = (0..5).map(|number| number.to_string().repeat(1 << 20)).collect();
+    let mut space = with_expired_fields(&names.iter().map(String::as_str).collect::<Vec<_>>());
+    let script = "for i = 1, 100 do redis.call('hscan', 'h', 0) end";
+    assert!(space.view(0, 2000, 2000, 0).read_nanos_max(&words_of("hscan h 0")) > 2_000_000);
+    assert!(error_of(&mut space, &["eval", script, "0"]).contains("takes too many steps"));
+}
+
+/// Regression: each HRANDFIELD of a pipeline could skip expired fields for 150 ms, all in one log entry.
+#[test]
+fn skipping_expired_fields_is_deferred_once_the_entry_is_full() {
+    let names: Vec<_> = (0..20_000).map(|number| number.to_string()).collect();
+    let mut space = with_expired_fields(&names.iter().map(String::as_str).collect::<Vec<_>>());
+    let [slow, fast] = ["hrandfield h", "hrandfield other"].map(words_of);
+    let is_deferred = (0..30).any(|_| {
+        assert_eq!(space.work(0).call(&slow), Reply::text("kept"));
+        space.defers([(0, &slow[..])])
+    });
+    assert!(is_deferred && !space.defers([(0, &fast[..])]));
+}
+
+/// Regression: transactions that first renamed a large key were never deferred.
+#[test]
+fn transactions_are_deferred_whatever_their_keys_hold_before() {
+    let mut space = space(Rules::Level3);
+    assert_eq!(error_of(&mut space, &["xadd", "big", "1-0", "f", &"e".repeat(16 << 20)]), "");
+    let defers = |space: &Keyspace, lines: [&str; 2]| {
+        space.defers(lines.map(words_of).iter().map(|words| (0, &words[..])))
+    };
+    let reads = ["xread count 1 streams new 0", "sunionstore to new"];
+    assert!(!reads.iter().any(|read| defers(&space, ["rename big new", read])));
+    for _ in 0..20 {
+        assert_eq!(error_of(&mut space, &["xrange", "big", "-", "+"]), "");
+    }
+    assert!(reads.iter().all(|read| defers(&space, ["rename big new", read])));
+    assert!(!defers(&space, ["rename big new", "get lock"]));
+}
+
+/// Regression: a command whose key was created after its estimate had no time limit.
+#[test]
+fn a_command_that_has_become_too_expensive_is_refused_unexecuted() {
+    let members: String = (0..10_000).map(|number| format!(" {number}")).collect();
+    let [add, union] =
+        [format!("sadd s{members}"), format!("sunionstore to{}", " s".repeat(100_000))];
+    for is_transaction in [false, true] {
+        let mut space = space(Rules::Level3);
+        if is_transaction {
+            assert_eq!(space.begin_transaction([]), Ok(()));
+        }
+        assert_eq!(space.work(0).call(&words_of(&add)), Reply::Integer(10_000));
+        assert_eq!(space.work(0).call(&words_of(&union)), Reply::Error(Error::TOO_EXPENSIVE));
+        if is_transaction {
+            assert_eq!(space.end_transaction(), Err(Error::TOO_EXPENSIVE));
+        }
+    }
+}
+
+/// Regression: commands on keys that earlier commands of their entry had filled ran for seconds on the raft thread.
+#[test]
+fn entries_that_fill_their_own_keys_count_as_long() {
+    const SHORT_NANOS_MAX: u64 = 10_000_000;
+    let mut space = space(Rules::Level3);
+    let members: String = (0..20_000).map(|number| format!(" {number}")).collect();
+    assert_eq!(
+        space.work(0).call(&words_of(&format!("sadd big{members}"))),
+        Reply::Integer(20_000)
+    );
+    let view = space.view(0, 1000, 1000, 0);
+    let nanos = |lines: &str| {
+        lines.split("; ").map(|it| view.nanos_max(&words_of(it))).fold(0, u64::saturating_add)
+    };
+    for lines in [
+        "rename big new; sunionstore to new",
+        "swapdb 0 1; smembers new",
+        "setbit text 4000000000 1; bitop not to text",
+        &format!("sadd new a b; sunion{}", " new".repeat(120)),
+        &format!("sadd new a b; sort new{}", " get *".repeat(120)),
+        &format!("sadd new a b{}", "; smembers new".repeat(120)),
+    ] {
+        assert!(nanos(lines) > SHORT_NANOS_MAX, "{lines}");
+    }
+    for lines in
+        ["rename small new; smembers new", "zremrangebyscore z 0 1; zadd z 1 a; zrange z 0 -1"]
+    {
+        assert!(nanos(lines) < SHORT_NANOS_MAX / 10, "{lines}");
+    }
+}
+
 /// Regression: LSET could fill one row of a list with gigabytes, and each later change of that row rewrote all of it.
 #[test]
 fn rows_of_large_elements_are_split() {
