@@ -270,6 +270,13 @@ groups:
         annotations:
           summary: "The continuous backup on {{ $labels.instance }} lacks the writes of {{ $value | humanizeDuration }}."
           action: "Check the bucket and the output of quoratectl backup run, in the journal or the log of its pod."
+      - alert: QuorateBackupBaseFails
+        expr: quorate_backup_base_failures > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "The continuous backup on {{ $labels.instance }} cannot save a base, so its log keeps growing."
+          action: "Check the free space and the output of quoratectl backup run."
       - alert: QuorateBackupGap
         # Not the increase of a counter: most gaps are found at a start, before the first scrape.
         expr: time() - max_over_time(quorate_backup_last_gap_timestamp_seconds[1h]) < 3600

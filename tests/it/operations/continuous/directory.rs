@@ -1,6 +1,7 @@
 //! Continuous backups in a directory.
 
 use std::fs;
+use std::process::Stdio;
 
 use futures_util::future::join_all;
 use quorate::pb::etcdserverpb::lease_client::LeaseClient;
@@ -205,20 +206,59 @@ async fn a_base_may_take_longer_than_the_command_timeout() {
     operator.until("base", async || operator.log().contains("Saved ")).await;
 }
 
-/// Regression: the uploader saved one base after another until the clock had caught up.
-#[tokio::test]
-async fn a_clock_that_was_set_back_causes_only_one_base() {
-    let operator = Operator::new("backup");
-    let (member, endpoints) = start_alone(&[]).await;
-    let uploader = operator.upload(&endpoints, "");
-    operator.until_covered(&member).await;
+/// Backs up the present, and moves the time in the name of the newest segment two hours ahead.
+async fn back_up_with_a_fast_clock(operator: &Operator, member: &Server) {
+    let uploader = operator.upload(&[member.endpoint().to_owned()], "");
+    operator.until_covered(member).await;
     uploader.stop();
-    // Move the time in the name of the newest segment two hours ahead.
     let newest = operator.objects("log-").pop().unwrap();
     let name = newest.file_name().unwrap().to_str().unwrap();
     let unix_ms: u64 = name.split('-').nth(4).unwrap().parse().unwrap();
     let later = name.replace(&format!("-{unix_ms}-"), &format!("-{}-", unix_ms + 7_200_000));
     fs::rename(&newest, newest.with_file_name(later)).unwrap();
+}
+
+/// Regression: the new chain counted as the older one, so a restore omitted everything after the gap.
+#[tokio::test]
+async fn a_chain_that_begins_after_the_clock_was_set_back_is_the_newest() {
+    let operator = Operator::new("backup");
+    back_up_with_a_fast_clock(&operator, &start_alone(&[]).await.0).await;
+    let (member, endpoints) = start_alone(&[]).await;
+    write_round(&member, 1).await;
+    let _uploader = operator.upload(&endpoints, "");
+    operator.until("second base", async || operator.log().matches("Saved ").count() > 1).await;
+    assert!(operator.log().contains("is before the end of the backup"), "{}", operator.log());
+    assert_round(&operator.restore("--keep-revision").await.0, 1).await;
+}
+
+/// Regression: only a successful base was followed by a deletion, so a full volume stayed full.
+#[tokio::test]
+async fn expired_objects_are_deleted_while_uploads_fail() {
+    let operator = Operator::new("backup");
+    let (member, endpoints) = start_alone(&[]).await;
+    let uploader = operator.upload(&endpoints, "--every=1s");
+    operator.until("three bases", async || operator.objects("base-").len() >= 3).await;
+    uploader.stop();
+    write_round(&member, 1).await;
+    // The uploader may create files, but not write to them.
+    let line =
+        format!("run --continuous --dir=URL --endpoints={} --every=1s --retain=1s", endpoints[0]);
+    let backup = operator.command(&line);
+    let mut limited = Command::new("sh");
+    limited.args(["-c", "trap '' XFSZ && ulimit -f 0 && exec \"$0\" \"$@\""]);
+    limited.arg(backup.get_program()).args(backup.get_args()).current_dir(&operator.dir);
+    let oldest = operator.objects("base-").remove(0);
+    let _uploader = Process(limited.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap());
+    operator.until("deletion", async || !oldest.exists()).await;
+    operator.run("verify URL");
+}
+
+/// Regression: the uploader saved one base after another until the clock had caught up.
+#[tokio::test]
+async fn a_clock_that_was_set_back_causes_only_one_base() {
+    let operator = Operator::new("backup");
+    let (member, endpoints) = start_alone(&[]).await;
+    back_up_with_a_fast_clock(&operator, &member).await;
     write_round(&member, 1).await;
     let _uploader = operator.upload(&endpoints, "");
     let bases = || operator.log().matches("Saved ").count();

@@ -126,6 +126,25 @@ impl Catalog {
         Ok(Catalog::of(store.list(CHAINS)?))
     }
 
+    /// Reads only the bases of each chain, and the segments after its second newest base, which include the segment
+    /// that contains the newest base. A restarted uploader must find its position before the members purge their logs,
+    /// and listing all segments of two days takes 173 requests.
+    pub(super) fn read_newest(store: &Store) -> Result<Catalog, Error> {
+        let mut names = Vec::new();
+        for chain in store.list_folders(CHAINS)? {
+            let bases = store.list_after(&chain, "base-", "base-")?;
+            let catalog = Catalog::of(bases.clone());
+            let base = catalog.chains.get(&chain).and_then(|chain| chain.bases.iter().nth_back(1));
+            let offset = format!("log-{:020}", base.map_or(0, |base| base.at.index));
+            let mut segments = store.list_after(&chain, "log-", &offset)?;
+            if segments.is_empty() {
+                segments = store.list_after(&chain, "log-", "log-")?;
+            }
+            names.extend(bases.into_iter().chain(segments));
+        }
+        Ok(Catalog::of(names))
+    }
+
     /// Reads the catalog, and fails if it is empty.
     pub(super) fn read_existing(store: &Store) -> Result<Catalog, Error> {
         let catalog = Catalog::read(store)?;
@@ -244,6 +263,7 @@ impl Catalog {
 
 #[cfg(test)]
 pub(super) mod tests {
+    use super::super::store::Location;
     use super::*;
 
     /// Names from a short form: `a:b5` is a base of the chain `a` at entry 5, and `a:5-9` is a segment. The revision is
@@ -273,6 +293,19 @@ pub(super) mod tests {
         let spans: Vec<_> =
             spans.iter().map(|it| (it.after, it.end.index, it.bases.len())).collect();
         assert_eq!(spans, [(1, 7, 1), (8, 9, 0), (12, 12, 1), (20, 21, 1)]);
+    }
+
+    #[test]
+    fn the_newest_objects_include_the_last_segment_of_each_chain() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = Store::open(Location::Directory(dir.path().to_owned())).unwrap();
+        assert_eq!(Catalog::read_newest(&store).unwrap().chains().count(), 0);
+        let newest = "a:b1 a:b4 a:b8 a:5-7 a:7-9 a:9-10 b:20-21 c:b31 c:b32 c:30-33";
+        for name in names(&format!("{newest} a:1-3 a:3-5")) {
+            store.create(&name).unwrap().finish().unwrap();
+        }
+        let found = Catalog::read_newest(&store).unwrap();
+        assert_eq!(format!("{found:?}"), format!("{:?}", Catalog::of(names(newest))));
     }
 
     #[test]

@@ -32,6 +32,8 @@ pub(super) struct Metrics {
     pub(super) last_success: u64,
     /// Attempts that failed since the last success.
     pub(super) failures: u64,
+    /// Consecutive attempts to upload a base that have failed.
+    pub(super) base_failures: u64,
     /// The number of gaps: how often a continuous backup could not continue the log; `None` for snapshots.
     pub(super) gaps: Option<u64>,
     /// When the last gap occurred, in seconds of Unix time; 0 if there was none.
@@ -68,6 +70,8 @@ impl Metrics {
             add("quorate_backup_gaps_total", "counter", help, gaps);
             let help = "When that last happened in this process.";
             add("quorate_backup_last_gap_timestamp_seconds", "gauge", help, self.last_gap);
+            let help = "Attempts to upload a base that failed since the last one succeeded.";
+            add("quorate_backup_base_failures", "gauge", help, self.base_failures);
         }
         text
     }

@@ -55,7 +55,19 @@ pub(super) fn select(catalog: &Catalog, target: Target) -> Result<Plan<'_>, Erro
         Target::Time(time) => replay.map(|(_, replay)| Plan::Replay(replay)).or_else(|| {
             catalog.snapshots.iter().find(|it| it.unix_ms == time.unix_ms).map(Plan::Snapshot)
         }),
-        Target::Revision(_) => replay.map(|(_, replay)| Plan::Replay(replay)),
+        Target::Revision(revision) => {
+            // If entries are missing after the span, the other APIs may have been written to at the same revision.
+            if let Some((span, _)) = replay.as_ref().filter(|(it, _)| it.end.revision == revision)
+                && let Some(next) = spans.iter().find(|it| follows(it, span))
+            {
+                let text =
+                    format!("the end of revision {revision} cannot be restored: {}", cause(next));
+                let hint =
+                    format!("To restore an earlier moment of it, use --time={}", span.end.time());
+                return Err(Error::Hinted { text, hint });
+            }
+            replay.map(|(_, replay)| Plan::Replay(replay))
+        }
     };
     found.ok_or_else(|| {
         let what = match target {
@@ -76,14 +88,33 @@ fn replay<'c>(span: &Span<'c>, target: Target) -> Option<Replay<'c>> {
         Target::Revision(revision) => (base.at.revision..=span.end.revision).contains(&revision),
     })?;
     // Leave out the segments after the target, so that damage in them cannot fail the restore.
-    let last = span.segments.iter().position(|segment| match target {
-        Target::Newest => false,
-        Target::Time(time) => segment.end.unix_ms >= time.unix_ms,
-        Target::Revision(revision) => segment.end.revision > revision,
-    });
+    let last = match target {
+        Target::Newest => None,
+        Target::Time(time) => last_segment(&span.segments, time),
+        Target::Revision(revision) => {
+            span.segments.iter().position(|it| it.end.revision > revision)
+        }
+    };
     let segments = span.segments[..last.map_or(span.segments.len(), |last| last + 1)].to_vec();
     let previous = number.checked_sub(1).map(|number| span.bases[number]);
     Some(Replay { base: span.bases[number], previous, segments })
+}
+
+/// The position of the last segment that may have a write up to `time`; `None` if all segments are needed.
+fn last_segment(segments: &[&Segment], time: Time) -> Option<usize> {
+    let first = segments.iter().position(|it| it.end.unix_ms >= time.unix_ms)?;
+    let unix_ms = segments[first].end.unix_ms;
+    // Segments that share a time do not show when their writes happened: a clock was set back, or the uploader was
+    // behind. The segment after them may have earlier writes, too.
+    match segments[first + 1..].iter().position(|it| it.end.unix_ms != unix_ms)? {
+        0 => Some(first),
+        shared => Some(first + shared + 1),
+    }
+}
+
+/// Whether `later` has log entries of the same chain as `span`, after missing ones.
+fn follows(later: &Span<'_>, span: &Span<'_>) -> bool {
+    later.chain == span.chain && later.after > span.end.index && !later.segments.is_empty()
 }
 
 fn incomplete(broken: &Span<'_>, restorable: Option<Time>) -> Error {
@@ -169,6 +200,29 @@ mod tests {
         objects[2] = objects[2].replace("-9000-", "-4000-");
         let error = select(&Catalog::of(objects), Target::Newest).unwrap_err().to_string();
         assert!(error.contains("up to entry 6"), "{error}");
+    }
+
+    /// Regression: after one segment with a time in the future, every later `--time` restored only up to that segment.
+    #[test]
+    fn all_segments_that_share_a_time_are_replayed() {
+        let mut objects = names("a:b1 a:1-2 a:2-3 a:3-4 a:4-50 a:50-60 a:60-70");
+        objects[2] = objects[2].replace("-3000-", "-50000-");
+        objects[3] = objects[3].replace("-4000-", "-50000-");
+        let catalog = Catalog::of(objects);
+        let Ok(Plan::Replay(replay)) = select(&catalog, Target::Time(Time { unix_ms: 4000 }))
+        else {
+            panic!("the time is covered");
+        };
+        assert_eq!(replay.segments.last().unwrap().end.index, 60);
+    }
+
+    /// Regression: the writes of the other APIs in and after the missing segment were left out without an error.
+    #[test]
+    fn a_revision_that_may_last_into_a_missing_segment_is_an_error() {
+        let error = selected("a:b1 a:1-4 a:6-9", Target::Revision(4)).unwrap_err();
+        assert!(error.contains("up to entry 6") && error.ends_with(":04.000Z"), "{error}");
+        assert_eq!(selected("a:b1 a:1-4 a:6-9", Target::Revision(3)), Ok((1, 4)));
+        assert_eq!(selected("a:b1 a:1-4 b:6-9", Target::Revision(4)), Ok((1, 4)));
     }
 
     #[test]

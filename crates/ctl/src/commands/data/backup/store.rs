@@ -154,7 +154,7 @@ impl Store {
 
     /// The names of the objects at the top, and of all objects below `folder`.
     pub(super) fn list(&self, folder: &str) -> Result<Vec<String>, Error> {
-        let failed = |error| Error::General(format!("cannot list {}: {error}", self.location));
+        let failed = |error| self.listing_failure(&error);
         let top = wait(self.objects.list_with_delimiter(None)).map_err(failed)?;
         let mut names: Vec<String> = top.objects.into_iter().map(|it| it.location.into()).collect();
         let mut below = self.objects.list(Some(&folder.into()));
@@ -162,6 +162,42 @@ impl Store {
             names.push(object.location.into());
         }
         Ok(names)
+    }
+
+    /// The names of the folders in `folder`.
+    pub(super) fn list_folders(&self, folder: &str) -> Result<Vec<String>, Error> {
+        let listed = wait(self.objects.list_with_delimiter(Some(&folder.into())));
+        let folders = listed.map_err(|error| self.listing_failure(&error))?.common_prefixes;
+        Ok(folders.into_iter().map(String::from).collect())
+    }
+
+    /// The names of the objects in `folder` that sort after `offset` and begin with `prefix`. Both are relative to
+    /// `folder`.
+    pub(super) fn list_after(
+        &self,
+        folder: &str,
+        prefix: &str,
+        offset: &str,
+    ) -> Result<Vec<String>, Error> {
+        let [prefix, offset] = [prefix, offset].map(|name| format!("{folder}/{name}"));
+        let mut listed = self.objects.list_with_offset(Some(&folder.into()), &offset.into());
+        let mut names = Vec::new();
+        while let Some(object) =
+            wait(listed.try_next()).map_err(|error| self.listing_failure(&error))?
+        {
+            let name = String::from(object.location);
+            if name.starts_with(&prefix) {
+                names.push(name);
+            } else if self.location.directory().is_none() && name > prefix {
+                // A bucket lists names in order, so its further pages have no match.
+                break;
+            }
+        }
+        Ok(names)
+    }
+
+    fn listing_failure(&self, error: &io::Error) -> Error {
+        Error::General(format!("cannot list {}: {error}", self.location))
     }
 
     /// Deletes objects. Another process may have deleted them already.

@@ -11,9 +11,10 @@ use tokio::time::sleep;
 
 use super::super::catalog::{self, Catalog, Point};
 use super::super::frames::Writer;
+use super::super::metrics::Metrics;
 use super::super::store::{Store, blocking};
-use super::{Failures, POLL_INTERVAL, Place, Uploader};
-use crate::client::Repeat;
+use super::{Failures, POLL_INTERVAL, Place, RETRY_DELAY_MAX, Uploader};
+use crate::client::{Repeat, now};
 use crate::error::Error;
 use crate::go;
 use crate::terminal::progress::StatusLine;
@@ -26,8 +27,17 @@ impl Uploader<'_> {
         let resumed_at = self.read.borrow().as_ref().map(|place| place.point);
         // All times are those of the cluster, so the clock of this machine does not matter.
         let mut base_ms: u64 = 0;
+        let mut deleted_at = None;
         loop {
             sleep(POLL_INTERVAL).await;
+            // Uploads may be failing for lack of space, so do not wait for the next base.
+            let Metrics { failures: failed, base_failures, .. } = self.metrics.get();
+            if failed + base_failures > 0
+                && deleted_at.is_none_or(|at| now() >= at + RETRY_DELAY_MAX)
+            {
+                self.delete_expired().await;
+                deleted_at = Some(now());
+            }
             // Wait until the cluster has confirmed the chain that was resumed.
             let place = self.read.borrow().clone().filter(|it| Some(it.point) != resumed_at);
             let Some(place) = place else { continue };
@@ -43,9 +53,12 @@ impl Uploader<'_> {
                 Ok(unix_ms) => {
                     base_ms = unix_ms;
                     failures.end();
+                    self.update_metrics(|metrics| metrics.base_failures = 0);
+                    self.delete_expired().await;
                 }
                 Err(error) => {
                     self.report(&mut failures, &error);
+                    self.update_metrics(|metrics| metrics.base_failures += 1);
                     sleep(failures.delay()).await;
                 }
             }
@@ -55,9 +68,9 @@ impl Uploader<'_> {
         }
     }
 
-    /// Uploads a base unless the chain has a recent one, and deletes expired objects. Returns the time of the base.
+    /// Uploads a base unless the chain has a recent one. Returns the time of the base.
     async fn renew_base(&self, place: &Place, out: &mut dyn Write) -> Result<u64, Error> {
-        let catalog = self.catalog().await?;
+        let catalog = self.newest_objects().await?;
         let spans = catalog.spans();
         let newest = spans.iter().rfind(|span| span.chain == &*place.chain);
         let base_ms = newest.and_then(|span| span.bases.last()).map(|base| base.at.unix_ms);
@@ -78,17 +91,27 @@ impl Uploader<'_> {
         };
         self.restorable.replace(Some(Rc::clone(&place.chain)));
         self.publish_progress();
-        let cutoff_ms = place.point.unix_ms.saturating_sub(millis(self.args.retain));
-        let store = self.store.clone();
-        let deleted = blocking(move || {
-            store.delete(catalog.expired(cutoff_ms))?;
-            catalog.chains().for_each(|chain| store.remove_abandoned(chain));
-            Ok(())
-        });
-        if let Err(error) = deleted.await {
+        Ok(base_ms)
+    }
+
+    /// Deletes what is not needed for the last `--retain`. A failure is only a warning.
+    async fn delete_expired(&self) {
+        let deleted = async {
+            // Ask the cluster for the time, because the queue does not advance while the bucket is full.
+            let now_ms = self.request_page(None).await?.digest.unwrap_or_default().time_unix_ms;
+            let cutoff_ms = now_ms.saturating_sub(millis(self.args.retain));
+            let store = self.store.clone();
+            blocking(move || {
+                let catalog = Catalog::read(&store)?;
+                store.delete(catalog.expired(cutoff_ms))?;
+                catalog.chains().for_each(|chain| store.remove_abandoned(chain));
+                Ok(())
+            })
+            .await
+        };
+        if let Err(error) = Box::pin(deleted).await {
             eprintln!("Warning: old objects are kept: {error}");
         }
-        Ok(base_ms)
     }
 
     /// Streams the state of a member into a new base of `chain`.

@@ -23,7 +23,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_proto::quorate::operate::operate_client::OperateClient;
-use quorate_proto::quorate::operate::{LogCursor, LogEntry, LogPage, ReadLogRequest};
+use quorate_proto::quorate::operate::{LogCursor, LogEntry, LogPage, ReadLogRequest, StateDigest};
 use tokio::net::TcpListener;
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 use tonic::Code;
@@ -45,6 +45,9 @@ const UPLOAD_INTERVAL: Duration = Duration::from_secs(1);
 
 /// While the cluster is idle, an empty segment is uploaded at this interval, to show that nothing is missing.
 const IDLE_INTERVAL_MS: u64 = 10_000;
+
+/// A clock that is further behind the backup than this causes a warning.
+const CLOCK_SKEW_MS_MAX: u64 = 10_000;
 
 /// The delay after a failure doubles up to this limit.
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(60);
@@ -93,6 +96,10 @@ struct Uploader<'a> {
     client: Client,
     /// The end of what was read from the cluster; `None` if the next page starts a chain.
     read: RefCell<Option<Place>>,
+    /// The lowest time for the next page. It keeps the backup in order if a clock is set back.
+    earliest_ms: Cell<u64>,
+    /// Whether the user has been warned that the cluster's time is behind `earliest_ms`.
+    is_clock_reported: Cell<bool>,
     /// The end of what is in the backup.
     uploaded: RefCell<Option<Place>>,
     queue: RefCell<VecDeque<Queued>>,
@@ -113,12 +120,18 @@ pub(super) async fn run(
     let location = store.location.clone();
     let metrics_dir = args.metrics_dir.as_deref().or(location.directory());
     let metrics = Metrics { gaps: Some(0), ..Metrics::read(metrics_dir) };
-    metrics.write(metrics_dir)?;
+    match metrics.write(metrics_dir) {
+        // The backup's own directory may be full, and only a running uploader deletes what has expired.
+        Err(error) if args.metrics_dir.is_none() => eprintln!("Warning: {error}"),
+        written => written?,
+    }
     let uploader = Uploader {
         args,
         store,
         client: Client::new(flags)?,
         read: RefCell::default(),
+        earliest_ms: Cell::default(),
+        is_clock_reported: Cell::default(),
         uploaded: RefCell::default(),
         queue: RefCell::default(),
         restorable: RefCell::default(),
@@ -205,26 +218,28 @@ impl Uploader<'_> {
         }
     }
 
-    async fn catalog(&self) -> Result<Catalog, Error> {
+    async fn newest_objects(&self) -> Result<Catalog, Error> {
         let store = self.store.clone();
-        blocking(move || Catalog::read(&store)).await
+        blocking(move || Catalog::read_newest(&store)).await
     }
 
     /// Finds the newest segment, after which the backup continues.
     async fn resume(&self) {
         let mut failures = Failures::of("read the backup");
         let catalog = loop {
-            match self.catalog().await {
+            match self.newest_objects().await {
                 Ok(catalog) => break catalog,
                 Err(error) => self.report(&mut failures, &error),
             }
             sleep(failures.delay()).await;
         };
         failures.end();
-        let newest = catalog.spans().iter().rev().find_map(|span| {
+        let spans = catalog.spans();
+        let newest = spans.iter().rev().find_map(|span| {
             let segment = span.segments.iter().max_by_key(|segment| segment.end)?;
             Some(Place { chain: span.chain.into(), cursor: segment.cursor, point: segment.end })
         });
+        self.earliest_ms.set(spans.last().map_or(0, |span| span.end.unix_ms));
         self.read.replace(newest.clone());
         self.uploaded.replace(newest);
     }
@@ -274,6 +289,8 @@ impl Uploader<'_> {
                     metrics.last_gap = Time::now().unix_ms / 1000;
                 });
                 self.read.replace(None);
+                // The new chain must count as the newer one.
+                self.earliest_ms.update(|unix_ms| unix_ms + 1);
                 return Ok(true);
             }
             page => page?,
@@ -281,8 +298,7 @@ impl Uploader<'_> {
         let (cursor, has_more) = (page.end.unwrap_or_default(), page.digest.is_none());
         let known = before.as_ref().map(|place| place.point).unwrap_or_default();
         let point = page.digest.as_ref().map_or(Point { index: cursor.index, ..known }, Point::of);
-        // Keep the times in order, even if the clocks of two members differ.
-        let point = Point { unix_ms: point.unix_ms.max(known.unix_ms), ..point };
+        let point = Point { unix_ms: self.advance_time(page.digest.as_ref()), ..point };
         let new_chain = || catalog::new_chain_name(point.unix_ms, cursor.incarnation).into();
         let end = Place { chain: before.map_or_else(new_chain, |it| it.chain), cursor, point };
         self.read.replace(Some(end.clone()));
@@ -295,6 +311,22 @@ impl Uploader<'_> {
             _ => queue.push_back(Queued::new(page, end)),
         }
         Ok(has_more)
+    }
+
+    /// The time for the end of a page: that of its digest, unless the backup already has a later one.
+    fn advance_time(&self, digest: Option<&StateDigest>) -> u64 {
+        let earliest_ms = self.earliest_ms.get();
+        let Some(unix_ms) = digest.map(|digest| digest.time_unix_ms) else { return earliest_ms };
+        let is_behind = unix_ms + CLOCK_SKEW_MS_MAX < earliest_ms;
+        if !self.is_clock_reported.replace(is_behind) && is_behind {
+            let [now, end] = [unix_ms, earliest_ms].map(|unix_ms| Time { unix_ms });
+            eprintln!(
+                "Warning: the cluster's time, {now}, is before the end of the backup, {end}. Until then, --time and \
+                 the alerts are unreliable; move the uploader to a new directory or prefix"
+            );
+        }
+        self.earliest_ms.set(unix_ms.max(earliest_ms));
+        self.earliest_ms.get()
     }
 
     /// Reads a page from the current member, or from any other if that member no longer has the entries.
