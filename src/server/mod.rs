@@ -152,8 +152,10 @@ impl Server {
         let listeners = listen::Listeners::bind(&config, &tls)?;
         let staging = data_import.as_ref().and_then(DataImport::staging);
         let (data_dir, wal_dir) = staging.unwrap_or((&config.data_dir, config.wal_dir.as_deref()));
+        // Data that is about to be imported is no damaged member. After a restore, no majority exists that could help.
+        let is_repairable = config.self_repair && data_import.is_none();
         let data_dir = match DataDir::open(data_dir, wal_dir) {
-            Err(error) if config.self_repair && error.is_damage() => Err(error),
+            Err(error) if is_repairable && error.is_damage() => Err(error),
             opened => Ok(opened.map_err(OpenError::from)?),
         };
         open::check_permissions(&config.data_dir);
@@ -189,7 +191,9 @@ impl Server {
         let starting = starting::serve(&listeners.metrics, tls_acceptor.as_ref());
         let data_dir = match data_dir {
             Ok(data_dir) => data_dir,
-            Err(error) => return restart_after(BootError::Files(error.into()), repair).await,
+            Err(error) => {
+                return restart_after(BootError::Files(error.into()), repair, signals).await;
+            }
         };
         let files =
             DiskFiles { config: &config, data_dir, data_import, metrics: Arc::clone(&metrics) };
@@ -205,7 +209,7 @@ impl Server {
         let prepared = match prepared {
             Ok(prepared) => prepared,
             Err(BootError::Removed) => return Ok(ExitReason::Code(removed().await)),
-            Err(error) => return restart_after(error, repair).await,
+            Err(error) => return restart_after(error, repair, signals).await,
         };
         let is_new = prepared.is_new();
         let (member, worker_threads) = Box::pin(prepared.start()).await?;
@@ -246,9 +250,12 @@ impl Server {
 async fn restart_after(
     error: BootError<OpenError>,
     repair: Repair<'_>,
+    mut signals: Option<Signals>,
 ) -> Result<ExitReason, ServerError> {
-    repair.set_aside(error).await?;
-    Ok(ExitReason::Restart)
+    tokio::select! {
+        result = repair.set_aside(error) => Ok(result.map(|()| ExitReason::Restart)?),
+        signal = Signals::first_of(&mut signals) => Ok(ExitReason::Signal(signal)),
+    }
 }
 
 /// Collects what is needed to start the member that has `files`.

@@ -206,3 +206,27 @@ async fn replica_waits_until_it_is_added_and_stays_a_replica() {
     let learners: Vec<bool> = listed.lines().map(|line| line.ends_with("true")).collect();
     assert!(learners == [true, false] || learners == [false, true], "{listed}");
 }
+
+/// Regression: the member waited for a majority that no longer existed, and ignored SIGTERM.
+#[tokio::test]
+async fn a_restored_member_refuses_its_former_log_instead_of_repairing_itself() {
+    let scratch = tempfile::tempdir().unwrap();
+    let wal_dir = format!("--wal-dir={}/log", scratch.path().display());
+    let mut member = Server::start_alone_with(&program_under_test(), &[&wal_dir]);
+    let snapshot = format!("{}/snapshot.db", scratch.path().display());
+    ctl(&["--endpoints", member.endpoint(), "snapshot", "save", &snapshot]);
+    member.kill().await;
+
+    let restored = scratch.path().join("restored");
+    let launch = Launch::alone(&program_under_test(), &restored, &[&wal_dir, FLAG]);
+    let peer = &launch.addresses.peer_url;
+    let line = format!(
+        "snapshot restore {snapshot} --data-dir={} --name=alone --initial-cluster=alone={peer} \
+         --initial-advertise-peer-urls={peer}",
+        restored.display()
+    );
+    ctl(&line.split(' ').collect::<Vec<_>>());
+    let mut member = Server::launch(launch);
+    assert!(!member.until_exit(TIMEOUT).await.success());
+    member.until_line(&wal_dir["--wal-dir=".len()..], TIMEOUT).await;
+}
