@@ -243,7 +243,8 @@ fn initial_cluster_is_checked_at_bootstrap_only() {
     let text = "--initial-advertise-peer-urls has http://127.0.0.1:2 but missing from \
                 --initial-cluster=n1=http://127.0.0.1:1,n1=http://127.0.0.1:2";
     assert_eq!(bootstrap(&two), Err(text.to_owned()));
-    // Regression: two advertised URLs that resolve to the same address were accepted for two different listed URLs.
+    // Regression: the check passed if both advertised URLs resolved to one address, although `--initial-cluster` had
+    // two different addresses for the member.
     let same = format!(
         "{me},http://one.example:1 --initial-cluster=n1=http://127.0.0.1:1,n1=http://127.0.0.1:2"
     );

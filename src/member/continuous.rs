@@ -33,7 +33,7 @@ pub enum ContinuousError {
     /// The cursor is from another cluster, or from before a restore.
     #[error("the history of the cluster does not contain entry {0} of the backup")]
     OtherHistory(u64),
-    /// The attempt has failed.
+    /// Any other error of the member, such as a lost majority or a storage failure.
     #[error(transparent)]
     Attempt(#[from] Error),
 }
@@ -113,8 +113,8 @@ impl Member {
         Ok(copy.await?)
     }
 
-    /// Waits until the state is current, and checks that it descends from `after`. Returns the last applied entry, and
-    /// the digest of the state without a time.
+    /// Waits until the state is current, and checks that it descends from `after`. Returns the cursor of the last
+    /// applied entry, and the state's digest with `time_unix_ms` left at 0.
     async fn applied_after(
         &self,
         worker: &Worker,

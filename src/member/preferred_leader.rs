@@ -18,10 +18,10 @@ use crate::clock;
 use crate::pb::etcdserverpb::AlarmType;
 use crate::raft::Health;
 
-/// The page of the peer port on which a member reports whether it can lead.
+/// The HTTP path on the peer port at which a member reports whether it can lead.
 pub(crate) const CANDIDACY_PATH: &str = "/candidacy";
 
-/// The body of that page if the member can lead. Earlier releases respond with an empty body.
+/// The response body if the member can lead. Earlier releases respond with an empty body.
 pub(crate) const CAN_LEAD: &str = "ready\n";
 
 /// The interval at which the leader asks. Also the time within which a candidate must have caught up.

@@ -77,7 +77,7 @@ const SORTED_PER_LOCK: usize = 1000;
 /// receives this TTL retries the keep-alive.
 const TTL_EXPIRING: i64 = -1;
 
-/// The epoch that marks the lessor's groups of commands. No proposer uses it, so proposers ignore their outcomes.
+/// The epoch that marks the lessor's groups of commands. Proposers ignore these groups: their epoch is never 0.
 const EPOCH: u64 = 0;
 
 /// An accepted keep-alive.

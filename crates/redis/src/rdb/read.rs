@@ -27,7 +27,7 @@ pub(crate) enum Loaded<'a> {
 }
 
 /// Decodes the value in `from` for `space`. The value is `None` if it is damaged, empty, or of an unknown type. A
-/// collection is stored under the number `owner`. The second result is the size of the decompressed strings, plus the
+/// collection gets `owner` as its id in storage. The second result is the size of the decompressed strings, plus the
 /// decoded size if the value is a stream.
 pub(crate) fn value<'a>(
     from: &'a [u8],

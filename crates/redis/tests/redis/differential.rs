@@ -173,7 +173,7 @@ fn settled(name: &str, tree: Tree) -> Tree {
             }
             Tree::Many(kind, parts)
         }
-        // Treat the errors for strings that are too long as equal. Redis and Quorate have different limits for LCS, but
+        // Map all errors about oversized strings to the same text. Redis and Quorate have different limits for LCS, but
         // the longest strings in this test are far above both limits.
         Tree::Line('-', text) if name == "lcs" && text.contains("LCS") => {
             Tree::Line('-', "the strings are too long".to_owned())
@@ -186,7 +186,7 @@ fn settled(name: &str, tree: Tree) -> Tree {
         Tree::Many(kind, parts) if name == "zrange" => {
             Tree::Many(kind, parts.into_iter().map(|part| settled(name, part)).collect())
         }
-        // In Redis, the scores of a large sorted set have 17 digits here, and come in a different order.
+        // For a large sorted set, Redis's ZSCAN prints scores with 17 digits, and has another order.
         Tree::Many(kind, mut parts) if name == "zscan" => {
             if let Some(Tree::Many(_, members)) = parts.get_mut(1) {
                 let pairs = members.chunks(2).map(|pair| match pair {

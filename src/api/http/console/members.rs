@@ -44,8 +44,8 @@ struct MemberOverview {
     error: Option<String>,
 }
 
-/// What the login form shows. This is served without a session, so it names other members only while there is no
-/// leader, when a login is impossible.
+/// What the login form shows. It can be read without a login, so it normally omits the other members. It lists them
+/// only while there is no leader, because logins fail then.
 #[derive(Serialize)]
 pub(super) struct Status {
     cluster_id: String,

@@ -1,7 +1,8 @@
 //! Znodes: their children page by page, the search in a subtree, and a znode's data, Stat and ACL.
 //!
-//! **Invariant:** everything is read with ZooKeeper's requests, as a client at the browser's address that has sent the
-//! given credentials. As on the ZooKeeper port, the roles of the console's user do not apply to znodes.
+//! **Invariant:** znodes are read with ordinary ZooKeeper requests. ACLs are checked as if a client had connected from
+//! the browser's address and sent the given credentials. As on the ZooKeeper port, the roles of the console's user do
+//! not apply to znodes.
 
 use quorate_zookeeper::{Caller, Children, Code, Read, Response, Stat, Tree};
 use serde::{Deserialize, Serialize};
@@ -17,8 +18,8 @@ const LEVELS_MAX: usize = 64;
 /// A request yields to the other tasks of its thread after examining this many znodes.
 const ZNODES_PER_TURN: usize = 100;
 
-/// Listing this many children counts as examining one name, because a listing copies only one pointer per page of
-/// names.
+/// A request may examine a limited number of names. Fetching a znode's children counts as one name per this many
+/// children, because it copies only one pointer per block of names.
 const CHILDREN_PER_NAME: usize = 1000;
 
 /// Identities in an ACL are truncated to this length.
@@ -34,7 +35,7 @@ struct Login {
 pub(super) struct ChildrenRequest {
     login: Option<Login>,
     path: String,
-    /// Without a search, the children are listed. Otherwise, all descendants whose paths below `path` match.
+    /// Without a search, the children are listed. A search lists each descendant whose relative path matches.
     #[serde(deserialize_with = "search_text")]
     search: String,
     /// The cursor: the last path that was examined, relative to `path`.

@@ -362,8 +362,8 @@ impl Copy {
         FieldTtls::read(&mut self.shards[self.current], pieces, &mut self.has_field_expiry).await
     }
 
-    /// Writes the `first` piece of a key, and then reads and writes the remaining pieces. `ttls` belongs to the first
-    /// piece of a hash.
+    /// Writes the `first` piece of a key, and then reads and writes the remaining pieces. For a hash, `ttls` has the
+    /// times to live of the fields in `first`.
     async fn pieces(
         &mut self,
         key: &[u8],
