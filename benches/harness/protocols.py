@@ -1,0 +1,147 @@
+"""The requests of the Redis, ZooKeeper and DynamoDB protocols that the load in `apis` sends, and their framing."""
+
+import json
+import re
+import struct
+from typing import Protocol
+
+
+class Api(Protocol):
+    """Encodes the requests for numbered entries, and finds the ends of responses."""
+
+    NAME: str
+    # The scheme of the API's URLs in a member's flags.
+    SCHEME: str
+
+    def handshake(self) -> list[bytes]:
+        """The requests that each connection begins with."""
+
+    def setup(self) -> list[bytes]:
+        """The requests that prepare an empty server."""
+
+    def create(self, number: int, value: bytes) -> bytes:
+        """Writes a new entry."""
+
+    def update(self, number: int, value: bytes) -> bytes:
+        """Overwrites an entry."""
+
+    def read(self, number: int) -> bytes:
+        """Reads an entry."""
+
+    def response_end(self, data: bytes, start: int) -> int | None:
+        """Where the response at `start` ends, or None if it is incomplete. Raises RuntimeError if it is an error."""
+
+
+class Redis:
+    """SET and GET."""
+
+    NAME, SCHEME = "Redis", "redis"
+
+    def handshake(self) -> list[bytes]:
+        return []
+
+    def setup(self) -> list[bytes]:
+        return []
+
+    def create(self, number: int, value: bytes) -> bytes:
+        return b"*3\r\n$3\r\nSET\r\n$8\r\n%08d\r\n$%d\r\n%b\r\n" % (number, len(value), value)
+
+    update = create
+
+    def read(self, number: int) -> bytes:
+        return b"*2\r\n$3\r\nGET\r\n$8\r\n%08d\r\n" % number
+
+    def response_end(self, data: bytes, start: int) -> int | None:
+        end = data.find(b"\r\n", start) + 2
+        if end < 2:
+            return None
+        if data.startswith((b"-", b"$-1"), start):
+            raise RuntimeError(f"a Redis command got {data[start:end]!r}")
+        if data.startswith(b"$", start):
+            end += int(data[start + 1:end]) + 2
+        return end if end <= len(data) else None
+
+
+def _sized(data: bytes) -> bytes:
+    return struct.pack(">i", len(data)) + data
+
+
+class ZooKeeper:
+    """create, setData and getData, on children of the root."""
+
+    NAME, SCHEME = "ZooKeeper", "zookeeper"
+    CREATE, GET_DATA, SET_DATA = 1, 4, 5
+    XID = 1
+    SESSION_TIMEOUT_MS = 30_000
+    ANY_VERSION = struct.pack(">i", -1)
+    PERSISTENT = struct.pack(">i", 0)
+    # One entry, which gives all five permissions to everyone.
+    OPEN_ACL = struct.pack(">ii", 1, 31) + _sized(b"world") + _sized(b"anyone")
+
+    def handshake(self) -> list[bytes]:
+        return [_sized(struct.pack(">iqiq", 0, 0, self.SESSION_TIMEOUT_MS, 0) + _sized(bytes(16)) + b"\0")]
+
+    def setup(self) -> list[bytes]:
+        return []
+
+    def _request(self, operation: int, number: int, rest: bytes) -> bytes:
+        return _sized(struct.pack(">ii", self.XID, operation) + _sized(b"/%08d" % number) + rest)
+
+    def create(self, number: int, value: bytes) -> bytes:
+        return self._request(self.CREATE, number, _sized(value) + self.OPEN_ACL + self.PERSISTENT)
+
+    def update(self, number: int, value: bytes) -> bytes:
+        return self._request(self.SET_DATA, number, _sized(value) + self.ANY_VERSION)
+
+    def read(self, number: int) -> bytes:
+        return self._request(self.GET_DATA, number, b"\0")
+
+    def response_end(self, data: bytes, start: int) -> int | None:
+        header = struct.Struct(">iiqi")
+        if len(data) < start + header.size:
+            return None
+        length, xid, _, error = header.unpack_from(data, start)
+        # The response to the handshake has no header; its protocol version, 0, is in the place of the xid.
+        if xid == self.XID and error:
+            raise RuntimeError(f"a ZooKeeper request got the error {error}")
+        end = start + 4 + length
+        return end if end <= len(data) else None
+
+
+class DynamoDb:
+    """Unsigned PutItem and consistent GetItem, on a table without indexes."""
+
+    NAME, SCHEME = "DynamoDB", "http"
+    HEAD = re.compile(rb"HTTP/1.1 (\d+).*?content-length: (\d+).*?\r\n\r\n", re.DOTALL)
+
+    def _request(self, operation: bytes, body: bytes) -> bytes:
+        return (b"POST / HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/x-amz-json-1.0\r\n"
+                b"X-Amz-Target: DynamoDB_20120810.%b\r\nContent-Length: %d\r\n\r\n%b" % (operation, len(body), body))
+
+    def handshake(self) -> list[bytes]:
+        return []
+
+    def setup(self) -> list[bytes]:
+        table = {"TableName": "bench", "BillingMode": "PAY_PER_REQUEST",
+                 "AttributeDefinitions": [{"AttributeName": "id", "AttributeType": "S"}],
+                 "KeySchema": [{"AttributeName": "id", "KeyType": "HASH"}]}
+        return [self._request(b"CreateTable", json.dumps(table).encode())]
+
+    def create(self, number: int, value: bytes) -> bytes:
+        body = b'{"TableName":"bench","Item":{"id":{"S":"%08d"},"value":{"S":"%b"}}}' % (number, value)
+        return self._request(b"PutItem", body)
+
+    update = create
+
+    def read(self, number: int) -> bytes:
+        body = b'{"TableName":"bench","ConsistentRead":true,"Key":{"id":{"S":"%08d"}}}' % number
+        return self._request(b"GetItem", body)
+
+    def response_end(self, data: bytes, start: int) -> int | None:
+        head = self.HEAD.match(data, start)
+        if not head or len(data) < head.end() + int(head[2]):
+            return None
+        end = head.end() + int(head[2])
+        if head[1] != b"200":
+            raise RuntimeError(f"a DynamoDB request got {data[head.end():end]!r}")
+        return end
