@@ -13,7 +13,7 @@ if [ $# -lt 1 ] || [ $# -gt 2 ]; then
 fi
 programs=$(cd "$1" && pwd)
 here=$(cd "$(dirname "$0")" && pwd)
-member_pids=() endpoints=''
+endpoints=''
 # shellcheck source=/dev/null
 . "$here/members.sh"
 # shellcheck source=tests/tools.sh
