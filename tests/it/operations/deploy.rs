@@ -83,6 +83,7 @@ async fn rules_and_dashboards_use_existing_metrics() {
         "quorate_backup_last_success_timestamp_seconds",
         "quorate_backup_continuous_timestamp_seconds",
         "quorate_backup_last_gap_timestamp_seconds",
+        "quorate_backup_base_failures",
     ] {
         assert!(asked.remove(name), "{name}");
     }
