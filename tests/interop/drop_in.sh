@@ -97,6 +97,8 @@ normalise() {
         s/("key": ?")[A-Za-z0-9+\/=]{20,}/$1KEY/g;
         s/─+/─/g; s/(?<=│) +| +(?=│)/ /g;
         s/(│ (?:true|false) │ (?:true|false)) │ \d+ │ \d+ │ \d+ │/$1 │ TERM │ INDEX │ INDEX │/g;
+        # The verdicts of `check perf` depend on the load of the machine. Its errors are still compared.
+        s/^(?:PASS: |FAIL: )?(Throughput|Slowest request|Stddev) .*/$1/gm; s/^(?:PASS|FAIL)\nexit [01]$/VERDICT/gm;
         # Members are sorted by ID, which differs between runs.
         s/^((?: ID, .*\n)+)/join "", sort split m{(?<=\n)}, $1/gme;
         s/^(ETCD_INITIAL_CLUSTER=")(.*)"$/$1 . join(",", sort split ",", $2) . "\""/gme;'
