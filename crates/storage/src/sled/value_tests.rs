@@ -147,7 +147,10 @@ fn files_are_neither_rewritten_nor_deleted_during_an_export() {
 fn restarts_do_not_accumulate_small_files() {
     let dir = tempfile::tempdir().unwrap();
     for number in 0..14 {
-        put_all(&SledBackend::open(dir.path(), lazy()).unwrap(), number..number + 1);
+        let store = SledBackend::open(dir.path(), lazy()).unwrap();
+        put_all(&store, number..number + 1);
+        // Files are merged in the background, so closing the store at once could leave them as they are.
+        store.reclaim().unwrap();
     }
     assert!(value_files(dir.path()).len() <= 10);
     assert_eq!(all(&SledBackend::open(dir.path(), lazy()).unwrap()).len(), 14);
