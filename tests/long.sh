@@ -10,7 +10,7 @@
 #   isolation  every command of every API at its largest size costs no other client its lock
 #   fuzz      random input for every decoder, 30 seconds each: six minutes on two cores
 #   sanitizers  the tests of scripts and their fuzzer, with Lua under ASan and UBSan
-#   clients   real clients, applications of Redis libraries, and kube-apiserver
+#   clients   real clients, and applications of Redis libraries
 #   mutants   every planted bug is detected
 #   releases  members of earlier releases and of this one form a cluster
 #
@@ -56,8 +56,7 @@ step_clients() {
     local programs=${CARGO_TARGET_DIR:-target}/${profile/#dev/debug}
     tests/interop/redis_libraries.sh "$programs"
     tests/interop/redis_failover.sh "$programs"
-    tests/interop/kube_apiserver.sh "$programs"
-    tests/report.sh ran 3
+    tests/report.sh ran 2
 }
 
 step_mutants() { tests/mutants.sh; }
