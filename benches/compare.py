@@ -3,6 +3,7 @@
 
     benches/compare.py run --etcd PATH                  workloads x clients, one member
     benches/compare.py run --members 3 --etcd PATH      the same on three members
+    benches/compare.py offered --etcd PATH              latency at a rate that both can sustain
     benches/compare.py rates --etcd PATH                puts on three members at fixed rates
     benches/compare.py kubernetes --etcd PATH           pods and node leases: updates, watches, restart, list, join
     benches/compare.py restart --etcd PATH              a million keys: memory, restart time
@@ -38,9 +39,8 @@ from harness.load import Load, Quoratectl
 from harness.picture import draw
 from harness.server import Cluster, steal_and_total_ticks
 
-WORKLOADS = ["put", "get", "range"]
+WORKLOADS = ["put", "get", "get-serializable", "range"]
 CLIENTS = [1, 64]
-FIGURES = {"per_second": "op/s", "cpu_us": "CPU µs/op", "p50": "p50 ms", "p99": "p99 ms", "rss_mib": "RSS MiB"}
 PHASES = ["empty", "with history", "compacting"]
 # Space for history in both servers; etcd's default quota of 2 GiB would end the long modes early.
 QUOTA = ["--quota-backend-bytes", str(8 << 30)]
@@ -83,38 +83,64 @@ class Bench:
 # --- run -----------------------------------------------------------------------------------------
 
 def run(bench):
-    """Measures each workload with each number of clients, in a closed loop."""
-    options = bench.options
-    cells = {f"{workload}, {clients}": run_cell(bench, workload, clients)
-             for workload in options.workloads for clients in options.clients}
+    """Measures the grid. Each cell uses a new pair of clusters, measured alternately."""
+    options, cells = bench.options, run_cells(bench)
+    columns = ["workload, clients", "A op/s", "B op/s", "A/B", "A CPU µs/op", "B CPU µs/op",
+               "B/A", "A p99 ms", "B p99 ms", "A RSS MiB", "B RSS MiB"]
+    rows = [cell_row(cell) for cell in cells]
     name = "one-member" if options.members == 1 else "three-members"
-    publish_cells(bench, name, "workload, clients", cells)
+    steal = max((run["steal"] for cell in cells for run in cell["A"] + cell["B"]), default=0)
+    caption = bench.caption(
+        f"A is Quorate, B is etcd; {options.members} member(s), medians of {options.pairs} pairs "
+        f"of {options.seconds:g} s, 8-byte keys out of {options.keys}, values of "
+        f"{options.value_bytes} bytes; at most {steal:.1%} of the CPU withheld from the machine")
+    table.publish(name, caption, table.markdown(columns, rows), {"cells": cells}, options)
+
+
+def offered(bench):
+    """Measures the grid at equal rates: in each cell both servers get a fraction of etcd's maximum rate."""
+    if "B" not in bench.options.only:
+        raise RuntimeError("the rate depends on etcd, so --only=A is not possible")
+    options, cells = bench.options, run_cells(bench, bench.options.share)
+    columns = ["workload, clients", "offered op/s", "A p50 ms", "B p50 ms", "A p99 ms", "B p99 ms",
+               "B/A", "A CPU µs/op", "B CPU µs/op", "B/A"]
+    rows = []
+    for cell in cells:
+        p50, p99, cpu = ([median(cell, side, name) for side in "AB"]
+                         for name in ("p50", "p99", "cpu_us"))
+        rows.append([f"{cell['workload']}, {cell['clients']}", cell["rate"], *p50, *p99,
+                     table.ratio(p99[1], p99[0]), *cpu, table.ratio(cpu[1], cpu[0])])
+    name = "offered-one" if options.members == 1 else "offered-three"
+    caption = bench.caption(
+        f"A is Quorate, B is etcd; {options.members} member(s), both offered {options.share:.0%} of "
+        f"what etcd reaches in a closed loop; medians of {options.pairs} pairs of "
+        f"{options.seconds:g} s, 8-byte keys out of {options.keys}, values of "
+        f"{options.value_bytes} bytes")
+    table.publish(name, caption, table.markdown(columns, rows), {"cells": cells}, options)
 
 
 def rates(bench: Bench) -> None:
     """Measures puts at fixed rates. The rate 0 is a closed loop."""
-    cells = {str(rate or "closed loop"): run_cell(bench, "put", bench.options.clients, rate)
-             for rate in bench.options.rates}
-    publish_cells(bench, "rates", f"puts/s offered by {bench.options.clients} clients", cells)
-
-
-def publish_cells(bench: Bench, name: str, heading: str, cells: dict[str, dict]) -> None:
-    """Publishes the medians of each cell as a row."""
     options = bench.options
-    rows = []
-    for label, cell in cells.items():
-        pairs = [" / ".join(table.cell(median(cell, side, figure)) for side in "AB") for figure in FIGURES]
-        rows.append([label, *pairs, table.ratio(*(median(cell, side, "cpu_us") for side in "AB"))])
-    steal = max(run["steal"] for cell in cells.values() for run in cell["A"] + cell["B"])
+    cells = [run_cell(bench, "put", options.clients, 0.0, rate) for rate in options.rates]
+    figures = {"per_second": "op/s", "cpu_us": "CPU µs/op", "p50": "p50 ms", "p99": "p99 ms"}
+    columns = ["offered op/s"] + [f"{side} {title}" for title in figures.values() for side in "AB"]
+    rows = [[cell["rate"] or "closed loop"] + [median(cell, side, name) for name in figures for side in "AB"]
+            for cell in cells]
     caption = bench.caption(
-        f"Quorate / etcd; {options.members} member(s), medians of {options.pairs} pairs of {options.seconds:g} s, "
-        f"{options.keys} keys with values of {options.value_bytes} bytes; steal at most {steal:.1%}")
-    text = table.markdown([heading, *FIGURES.values(), "CPU ratio"], rows)
-    table.publish(name, caption, text, {"cells": list(cells.values())}, options)
+        f"A is Quorate, B is etcd; {options.members} member(s), puts by {options.clients} clients, medians of "
+        f"{options.pairs} pairs of {options.seconds:g} s, {options.keys} keys, values of {options.value_bytes} bytes")
+    table.publish("rates", caption, table.markdown(columns, rows), {"cells": cells}, options)
 
 
-def run_cell(bench, workload, clients, rate=0):
-    """Runs N pairs on new clusters, in a closed loop or at `rate`. A and B alternate in going first."""
+def run_cells(bench, share=0.0):
+    """Measures each workload with each number of clients."""
+    options = bench.options
+    return [run_cell(bench, workload, clients, share) for workload in options.workloads for clients in options.clients]
+
+
+def run_cell(bench, workload, clients, share, rate=0):
+    """Runs N pairs: in a closed loop, at a share of B's maximum rate, or at `rate`. A and B alternate in going first."""
     options = bench.options
     conns = options.conns or min(clients, 16 if options.members == 1 else 15)
     load = Load(workload, clients, conns, options.seconds, keys=options.keys,
@@ -127,14 +153,18 @@ def run_cell(bench, workload, clients, rate=0):
             bench.generator.fill(clusters[side].endpoints, options.keys, options.value_bytes)
             bench.generator.run(clusters[side].endpoints, replace(load, seconds=options.warmup))
             time.sleep(options.settle)
+        if share:
+            reached = bench.generator.run(clusters["B"].endpoints, load).per_second
+            load = replace(load, rate=int(reached * share))
         for pair in range(options.pairs):
             for side in bench.sides() if pair % 2 == 0 else reversed(bench.sides()):
                 bench.check_time()
                 seeded = replace(load, seed=pair + 1)
                 runs[side].append(run_once(bench, clusters[side], seeded))
-    cpu = " / ".join(table.cell(median(runs, side, "cpu_us")) for side in "AB")
-    say(f"{workload}, {clients} clients, rate {rate}: CPU µs/op {cpu}")
-    return {"workload": workload, "clients": clients, "conns": conns, "rate": rate, **runs}
+    cell = {"workload": workload, "clients": clients, "conns": conns, "rate": load.rate, **runs}
+    row = cell_row(cell)
+    say(f"{row[0]}: op/s A/B {table.cell(row[3])}, CPU B/A {table.cell(row[6])}")
+    return cell
 
 
 def run_once(bench, cluster, load):
@@ -157,6 +187,14 @@ def median(cell, side, name):
     """The median of one figure over all runs of one server."""
     values = [run[name] for run in cell[side]]
     return statistics.median(values) if values else None
+
+
+def cell_row(cell):
+    """The medians and their ratios."""
+    rate, cpu, p99, rss = ([median(cell, side, name) for side in "AB"]
+                           for name in ("per_second", "cpu_us", "p99", "rss_mib"))
+    return [f"{cell['workload']}, {cell['clients']}", *rate, table.ratio(*rate), *cpu,
+            table.ratio(cpu[1], cpu[0]), *p99, *rss]
 
 
 # --- restart -------------------------------------------------------------------------------------
@@ -438,7 +476,6 @@ def add_common(parser):
     parser.add_argument("--time-limit", type=float, default=3 * 3600, help="seconds for all of it")
     parser.add_argument("--json", help="write the JSON to this file")
     parser.add_argument("--write", action="store_true", help="put the table into docs/benchmarks.md")
-    parser.add_argument("--table", help="the table that --write replaces, if it is not that of the mode")
 
 
 def words(kind):
@@ -462,8 +499,10 @@ def parse():
                              help=f"(default {default})")
         sub.set_defaults(work=work)
 
-    mode(run, members=1, pairs=3, seconds=2.0, workloads=WORKLOADS, clients=CLIENTS, conns=0,
-         keys=10_000, value_bytes=256, warmup=0.5, settle=1.0)
+    mode(run, members=1, pairs=5, seconds=3.0, workloads=WORKLOADS, clients=CLIENTS, conns=0,
+         keys=10_000, value_bytes=256, warmup=1.0, settle=1.5)
+    mode(offered, members=1, pairs=5, seconds=3.0, workloads=WORKLOADS, clients=CLIENTS, conns=0,
+         keys=10_000, value_bytes=256, warmup=1.0, settle=1.5, share=0.7)
     mode(rates, members=3, pairs=3, seconds=3.0, rates=[100, 500, 2000, 4000, 0], clients=64, conns=12,
          keys=10_000, value_bytes=256, warmup=1.0, settle=1.0)
     mode(kubernetes, members=1, pairs=3, seconds=30, pods=175_000, values="text", pod_rate=1000,

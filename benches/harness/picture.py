@@ -7,13 +7,13 @@ from .table import PAGE, REPOSITORY
 
 PICTURE = os.path.join(REPOSITORY, "benches", "picture.svg")
 
-# The bars: title, table, row, column, unit.
+# The bars: title, table, row, and the columns of Quorate and etcd.
 BARS = [
-    ("CPU of a put", "three-members", "put, 64", 2, "µs"),
-    ("CPU of a get", "three-members", "get, 64", 2, "µs"),
-    ("CPU of a range", "three-members", "range, 64", 2, "µs"),
-    ("p50 at 500 puts/s", "rates", "500", 3, "ms"),
-    ("p50 at 2,000 puts/s", "rates", "2000", 3, "ms"),
+    ("put", "one-member", "put, 64", 4, 5, "µs"),
+    ("get", "one-member", "get, 64", 4, 5, "µs"),
+    ("range of 100 keys", "one-member", "range, 64", 4, 5, "µs"),
+    ("put, p99", "offered-one", "put, 64", 4, 5, "ms"),
+    ("get, p99", "offered-one", "get, 64", 4, 5, "ms"),
 ]
 
 WIDTH, LEFT, BAR, ROW = 640, 150, 13, 38
@@ -44,8 +44,9 @@ def bar(y, value, longest, unit, kind):
 def draw():
     """Writes the chart."""
     parts, y = [], 52
-    for title, table, row, column, unit in BARS:
-        ours, theirs = map(number, rows(table)[row][column].split("/"))
+    for title, table, row, own, other, unit in BARS:
+        found = rows(table)[row]
+        ours, theirs = number(found[own]), number(found[other])
         longest = max(ours, theirs)
         parts.append(f'<text x="{LEFT - 10}" y="{y + 17}" text-anchor="end">{title}</text>')
         parts.append(bar(y, ours, longest, unit, "ours"))
@@ -57,7 +58,7 @@ def draw():
     legend = (f'<rect class="ours" x="{LEFT}" y="16" width="12" height="12" rx="2"/>'
               f'<text x="{LEFT + 18}" y="27">Quorate</text>'
               f'<rect class="theirs" x="{LEFT + 90}" y="16" width="12" height="12" rx="2"/>'
-              f'<text x="{LEFT + 108}" y="27">etcd 3.7.1; three members, 64 clients</text>')
+              f'<text x="{LEFT + 108}" y="27">etcd 3.7.1: CPU per operation, latency at equal rates</text>')
     svg = (f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {WIDTH} {y}" role="img" '
            f'aria-label="CPU and latency of Quorate and etcd"><style>{style}</style>{legend}'
            + "".join(parts) + "</svg>\n")

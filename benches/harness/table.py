@@ -52,7 +52,7 @@ def publish(name, caption, text, data, options):
     else:
         print(line, flush=True)
     if options.write:
-        write(options.table or name, block)
+        write(name, block)
 
 
 def write(name, block, path=PAGE):
