@@ -18,6 +18,7 @@
 //!
 //! | file | contents |
 //! |---|---|
+//! | `batches` | taking keep-alives from the queue, and answering them |
 //! | `expiry` | proposing the expiry of leases |
 //! | `keep_alives` | queued keep-alives, and their results |
 //! | `renewal` | writing renewals to the log, and when they may be answered |
@@ -44,28 +45,19 @@ use crate::raft::{GroupId, Leadership, Node, WriteError};
 use crate::state::{Applied, LeaseExpireResult, LeaseInfo, Response};
 use crate::{clock, limits, tasks};
 
+mod batches;
 mod expiry;
 mod keep_alives;
 mod renewal;
 mod renewers;
 mod table;
 
-use keep_alives::{KeepAliveResults, QueuedKeepAlive};
+use keep_alives::QueuedKeepAlive;
 use renewers::Renewers;
 use table::{KeepAliveOutcome, LeaseTable};
 
-/// Under high load, lease renewals are collected for this long and then written as a single entry.
-const LEASE_RENEW_DELAY: Duration = Duration::from_millis(4);
-
-/// The load is high if an entry has at least this many renewals. At lower load, renewals are written as soon as the
-/// previous entry is complete.
-const LEASE_RENEW_HIGH_LOAD: usize = 4;
-
 /// With this many renewals, an entry is written immediately.
 const LEASE_RENEW_FULL: usize = 64;
-
-/// The maximum number of leases in an entry of renewals, and in a request to the leader.
-const LEASE_RENEWALS_MAX: usize = 10_000;
 
 /// The maximum number of queued keep-alives. Further keep-alives are refused with `too many requests`.
 const LEASE_RENEWALS_WAITING_MAX: usize = 200_000;
@@ -444,79 +436,6 @@ impl Lessor {
         self.keep_alives_queued.notify_one();
     }
 
-    /// Renews queued keep-alives, one batch after the other.
-    async fn renew_queued(self: Arc<Self>, node: Arc<Node>) {
-        loop {
-            let woken = self.keep_alives_queued.notified();
-            let wake_at = {
-                let inner = self.inner.lock();
-                let poll_at = clock::now() + limits::LEASE_ENDING_POLL;
-                if inner.waiting.is_empty() { inner.deferred.retry_at } else { Some(poll_at) }
-            };
-            match wake_at {
-                None => woken.await,
-                // The queue is checked after a wakeup and after a timeout alike.
-                Some(at) => drop(tokio::time::timeout_at(at.into(), woken).await),
-            }
-            loop {
-                let started_at = clock::now();
-                self.fail_timed_out(&node, started_at);
-                let batch = self.take_batch(started_at, node.clock_ms());
-                if batch.is_empty() {
-                    break;
-                }
-                let is_large = batch.len() >= LEASE_RENEW_HIGH_LOAD;
-                let renewed = self.renew_batch(&node, &batch).await;
-                let is_done = renewed.is_some();
-                self.complete_batch(batch, renewed);
-                if !is_done {
-                    node.wait_leader_change(limits::LEASE_ENDING_POLL).await;
-                    break;
-                }
-                if is_large {
-                    self.wait_for_batch(started_at).await;
-                }
-            }
-        }
-    }
-
-    /// Called after a large batch. Waits until enough keep-alives are queued, but no longer than `LEASE_RENEW_DELAY`
-    /// after `started_at`.
-    async fn wait_for_batch(&self, started_at: Instant) {
-        let end = (started_at + LEASE_RENEW_DELAY).into();
-        while self.inner.lock().waiting.len() < LEASE_RENEW_FULL {
-            // Check the length again after a notification, because the notification may predate the last batch.
-            if tokio::time::timeout_at(end, self.batch_full.notified()).await.is_err() {
-                return;
-            }
-        }
-    }
-
-    /// Takes the keep-alives that can be renewed now, and defers the keep-alives of expiring leases.
-    fn take_batch(&self, now: Instant, now_ms: u64) -> Vec<QueuedKeepAlive> {
-        let mut inner = self.inner.lock();
-        inner.requeue_deferred(now);
-        let waiting = std::mem::take(&mut inner.waiting);
-        let mut expired = Vec::new();
-        let mut batch = Vec::with_capacity(waiting.len().min(LEASE_RENEWALS_MAX));
-        for keep_alive in waiting {
-            let is_expired =
-                inner.table.as_ref().is_some_and(|table| table.is_expired(keep_alive.id, now_ms));
-            if is_expired && keep_alive.worker.is_none() {
-                // The receiver is gone if the other member gave up.
-                keep_alive.sender.send(Ok(TTL_EXPIRING)).ok();
-            } else if is_expired {
-                expired.push(keep_alive);
-            } else if batch.len() == LEASE_RENEWALS_MAX {
-                inner.waiting.push(keep_alive);
-            } else {
-                batch.push(keep_alive);
-            }
-        }
-        inner.defer(expired, now);
-        batch
-    }
-
     /// Writes an entry with the lessor's commands to the local log. The entry is never forwarded to another member.
     async fn write(&self, node: &Node, commands: Vec<Command>) -> Result<(), WriteError> {
         self.propose(node, vec![self.group(commands)]).await
@@ -535,56 +454,6 @@ impl Lessor {
         let written = node.write(leader, &proposal);
         let written = tokio::time::timeout(self.request_timeout, written).await;
         written.unwrap_or(Err(WriteError::Unknown))
-    }
-
-    /// Answers a batch. Keep-alives without a result are queued again. Keep-alives of expiring leases are deferred.
-    fn complete_batch(&self, batch: Vec<QueuedKeepAlive>, renewed: Option<Vec<(i64, i64)>>) {
-        let mut answers = KeepAliveResults::new(self.workers.len());
-        let mut again = Vec::new();
-        let mut expired = Vec::new();
-        let ttl_of = |renewed: &[(i64, i64)], id| {
-            renewed.binary_search_by_key(&id, |&(id, _)| id).map_or(0, |at| renewed[at].1)
-        };
-        for keep_alive in batch {
-            match &renewed {
-                Some(renewed) => match ttl_of(renewed, keep_alive.id) {
-                    TTL_EXPIRING => expired.push(keep_alive),
-                    ttl_seconds => answers.add(keep_alive, Ok(ttl_seconds)),
-                },
-                // Fail a keep-alive that another member has forwarded. That member has to find the new leader itself.
-                None if keep_alive.worker.is_none() => {
-                    answers.add(keep_alive, Err(Error::LeaderChanged))
-                }
-                None => again.push(keep_alive),
-            }
-        }
-        let mut inner = self.inner.lock();
-        inner.waiting.append(&mut again);
-        inner.defer(expired, clock::now());
-        drop(inner);
-        answers.deliver(&self.workers);
-    }
-
-    /// Fails keep-alives that have reached their deadline.
-    fn fail_timed_out(&self, node: &Node, now: Instant) {
-        let timed_out: Vec<QueuedKeepAlive> = {
-            let mut inner = self.inner.lock();
-            let Inner { waiting, deferred, .. } = &mut *inner;
-            let is_timed_out = |keep_alive: &mut QueuedKeepAlive| keep_alive.deadline <= now;
-            waiting
-                .extract_if(.., is_timed_out)
-                .chain(deferred.keep_alives.extract_if(.., is_timed_out))
-                .collect()
-        };
-        if timed_out.is_empty() {
-            return;
-        }
-        let has_leader = node.leader().is_some();
-        let mut answers = KeepAliveResults::new(self.workers.len());
-        for keep_alive in timed_out {
-            answers.add(keep_alive, Err(if has_leader { Error::Timeout } else { Error::NoLeader }));
-        }
-        answers.deliver(&self.workers);
     }
 }
 
