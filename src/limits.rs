@@ -40,6 +40,9 @@ pub const LEASE_SLACK: Duration = Duration::from_secs(1);
 /// bounds how far that clock can lag.
 pub const LEASE_STAMP_INTERVAL: Duration = Duration::from_secs(1);
 
+/// While there are leases, a new leader's clock resumes at most this long after the last timestamp in the log.
+pub const LEASE_STAMP_AGE_MAX: Duration = LEASE_STAMP_INTERVAL.saturating_mul(2);
+
 /// If a keep-alive cannot be answered because its lease is about to expire, it is checked again after this delay.
 pub const LEASE_ENDING_POLL: Duration = Duration::from_millis(50);
 

@@ -298,7 +298,7 @@ impl Observer for MemberObserver {
 
     fn state_replaced(&self) {
         self.zookeeper.reset();
-        self.lessor.renewers().clear();
+        self.lessor.state_replaced();
     }
 
     fn snapshot_installed(&self, revision: i64) {

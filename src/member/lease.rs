@@ -160,7 +160,7 @@ impl Member {
 
     /// Renews leases on behalf of another member; `None` if this member is not the leader.
     pub(super) async fn renew_for_peer(&self, ids: Vec<i64>) -> Option<Vec<i64>> {
-        if !self.lessor.is_primary() {
+        if !self.node.is_leader() {
             return None;
         }
         let taken = self.lessor.keep_alive(&ids, None, &self.node);

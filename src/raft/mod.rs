@@ -38,6 +38,7 @@
 //! - `checkpoints`: makes the state durable and purges the log
 //! - `snapshot`: sends, receives and installs snapshots
 //! - `committed`: reads committed entries for continuous backups
+//! - `unapplied`: looks ahead at commands that are not applied yet
 //! - `read_index`: the index that must be applied before a linearizable read
 //! - `sole_member`: when a member may read its state without a read round
 //! - `cluster_clock`: the clock that all members share, for leases and expiry
@@ -98,6 +99,7 @@ mod state_lock;
 mod state_machine;
 mod time_of_day;
 pub mod types;
+mod unapplied;
 
 pub use cluster_clock::ClusterClock;
 pub use lost_writes::{LeaderTerm, SentWrite};

@@ -1,8 +1,7 @@
 //! Encodes and decodes large groups on another thread.
 //!
 //! Encoding and decoding a command with millions of arguments takes about a second. On the raft thread, that would
-//! delay heartbeats and cause an election. The new leader would then be unable to renew leases until it had applied the
-//! command.
+//! delay heartbeats and cause an election.
 
 use bytes::Bytes;
 use prost::Message;

@@ -140,7 +140,7 @@ impl StateMachine {
         // that time. While leases exist, a leader writes timestamps regularly. So if the last timestamp is older than
         // expected, the cluster has had no leader since about then.
         if at.leader == self.replica.peers.member_id() && state.leases().next().is_some() {
-            let age_ms_max = 2 * limits::LEASE_STAMP_INTERVAL.as_millis() as u64;
+            let age_ms_max = limits::LEASE_STAMP_AGE_MAX.as_millis() as u64;
             self.replica.clock.limit(state.time_unix_ms() + age_ms_max, clock::now());
         }
         state.apply_blank(at).map_err(to_io_error)
@@ -216,7 +216,10 @@ fn apply_commands(
     replica.set_auth_revision(auth_revision);
     replica.publish_version(cluster_version);
     let now = clock::now();
-    replica.clock.applied(at, state_ms, now);
+    // An entry without a timestamp neither sets nor confirms the clock.
+    if proposal.time_unix_ms > 0 {
+        replica.clock.applied(at, state_ms, now);
+    }
     let took = now.saturating_duration_since(began);
     replica.observer.took(proposal, &applied, took);
     let mut events: Vec<Event> = Vec::new();

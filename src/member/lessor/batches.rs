@@ -104,7 +104,9 @@ impl Lessor {
         for keep_alive in batch {
             match &renewed {
                 Some(renewed) => match ttl_of(renewed, keep_alive.id) {
-                    TTL_EXPIRING => expired.push(keep_alive),
+                    // Another member defers the keep-alive itself. Deferring it here would hold up the keep-alives of
+                    // other clients in the same request.
+                    TTL_EXPIRING if keep_alive.worker.is_some() => expired.push(keep_alive),
                     ttl_seconds => answers.add(keep_alive, Ok(ttl_seconds)),
                 },
                 // Fail a keep-alive that another member has forwarded. That member has to find the new leader itself.

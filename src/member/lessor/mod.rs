@@ -20,6 +20,7 @@
 //! |---|---|
 //! | `batches` | taking keep-alives from the queue, and answering them |
 //! | `expiry` | proposing the expiry of leases |
+//! | `interim` | renewals by a new leader that is still applying an expensive entry |
 //! | `keep_alives` | queued keep-alives, and their results |
 //! | `renewal` | writing renewals to the log, and when they may be answered |
 //! | `renewers` | who has renewed which lease, for permission checks while the state is busy |
@@ -47,11 +48,13 @@ use crate::{clock, limits, tasks};
 
 mod batches;
 mod expiry;
+mod interim;
 mod keep_alives;
 mod renewal;
 mod renewers;
 mod table;
 
+use interim::KnownLeases;
 use keep_alives::QueuedKeepAlive;
 use renewers::Renewers;
 use table::{KeepAliveOutcome, LeaseTable};
@@ -123,6 +126,7 @@ struct Inner {
     deferred: Deferred,
     last_sequence: u64,
     last_renewal: LastRenewal,
+    known: KnownLeases,
 }
 
 /// Keep-alives that are put on hold because their leases are expiring.
@@ -223,6 +227,12 @@ impl Lessor {
         &self.renewers
     }
 
+    /// Forgets what was learned from applied entries, because a snapshot does not show which leases were removed.
+    pub(crate) fn state_replaced(&self) {
+        self.renewers.clear();
+        self.inner.lock().known = KnownLeases::default();
+    }
+
     /// Accepts keep-alives from a client on worker thread `worker`, or from another member.
     pub(crate) fn keep_alive(
         &self,
@@ -292,6 +302,9 @@ impl Lessor {
     pub(crate) fn observe(&self, group: GroupId, outcomes: &[Applied]) {
         let mut inner = self.inner.lock();
         for applied in outcomes {
+            if let Ok(response) = &applied.outcome {
+                inner.known.observe(response);
+            }
             match &applied.outcome {
                 Ok(Response::LeaseGrant(lease)) => {
                     self.counts.granted.fetch_add(1, Ordering::Relaxed);

@@ -13,9 +13,10 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use super::{Lessor, QueuedKeepAlive, TTL_EXPIRING};
+use crate::clock;
 use crate::pb::quorate::command::command::Body;
 use crate::pb::quorate::command::{Command, LeaseRenew, Proposal};
-use crate::raft::Node;
+use crate::raft::{LeaderTerm, Node};
 
 /// How long to wait for a renewal to be applied. After that, its keep-alives are answered as soon as it is committed.
 const APPLY_WAIT: Duration = Duration::from_millis(50);
@@ -26,7 +27,7 @@ const DISK_WAIT_MIN: Duration = Duration::from_millis(500);
 
 /// The progress of an entry of renewals.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Stage {
+pub(super) enum Stage {
     Appended,
     Committed,
     Applied,
@@ -43,18 +44,27 @@ impl Lessor {
         let mut ids: Vec<i64> = batch.iter().map(|keep_alive| keep_alive.id).collect();
         ids.sort_unstable();
         ids.dedup();
-        if !self.is_primary() {
+        let renewed = if self.is_primary() {
+            self.renew_with_table(node, ids).await?
+        } else if node.is_leader() && node.replica().state.is_held_up() {
+            self.renew_without_table(node, ids).await?
+        } else {
             let ttls = node.forward_renewals(ids.clone(), self.request_timeout).await?;
             return (ttls.len() == ids.len()).then(|| ids.into_iter().zip(ttls).collect());
-        }
+        };
+        let answered = renewed.iter().filter(|(_, ttl)| *ttl != TTL_EXPIRING).count();
+        self.counts.renewed.fetch_add(answered as u64, Relaxed);
+        Some(renewed)
+    }
+
+    async fn renew_with_table(&self, node: &Node, ids: Vec<i64>) -> Option<Vec<(i64, i64)>> {
         let term = self.inner.lock().term;
         let renew = Body::LeaseRenew(LeaseRenew { ids: ids.clone() });
         let group = self.group(vec![Command::from(renew)]);
         let sequence = group.sequence;
         let proposal =
             Proposal { time_unix_ms: node.timestamp_ms()?, groups: vec![group], time_of_day_ms: 0 };
-        let written = self.write_renewals(node, &proposal);
-        let stage = tokio::time::timeout(self.request_timeout, written).await.ok()??;
+        let stage = self.write_renewals(node, node.leader_term()?, &proposal).await?;
 
         let mut inner = self.inner.lock();
         let renewed: Vec<(i64, i64)> = if inner.last_renewal.sequence == sequence {
@@ -71,14 +81,19 @@ impl Lessor {
             };
             ids.into_iter().map(|id| (id, ttl_of(id).unwrap_or(TTL_EXPIRING))).collect()
         };
-        let answered = renewed.iter().filter(|(_, ttl)| *ttl != TTL_EXPIRING).count();
-        self.counts.renewed.fetch_add(answered as u64, Relaxed);
         Some(renewed)
     }
 
-    /// Writes `proposal`, and waits until its keep-alives may be answered. `None` if the write failed.
-    async fn write_renewals(&self, node: &Node, proposal: &Proposal) -> Option<Stage> {
-        let entry = node.append(node.leader_term()?, proposal).await.ok()?;
+    /// Writes `proposal`, and waits until its keep-alives may be answered. `None` if the write failed or timed out.
+    pub(super) async fn write_renewals(
+        &self,
+        node: &Node,
+        leader: LeaderTerm,
+        proposal: &Proposal,
+    ) -> Option<Stage> {
+        let deadline = (clock::now() + self.request_timeout).into();
+        let appended = tokio::time::timeout_at(deadline, node.append(leader, proposal));
+        let entry = appended.await.ok()?.ok()?;
         let (committed, applied) = entry.into_stages();
         let disk_wait = (self.election_timeout / 2).max(DISK_WAIT_MIN);
         let unapplied = async {
@@ -95,6 +110,7 @@ impl Lessor {
             biased;
             applied = applied => applied.ok().map(|()| Stage::Applied),
             stage = unapplied => Some(stage),
+            () = tokio::time::sleep_until(deadline) => None,
         }
     }
 }

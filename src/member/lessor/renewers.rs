@@ -39,8 +39,8 @@ impl Renewers {
         self.0.lock().remove(&id);
     }
 
-    /// Forgets all leases, because a snapshot does not show which ones were removed.
-    pub(crate) fn clear(&self) {
+    /// Forgets all leases.
+    pub(super) fn clear(&self) {
         self.0.lock().clear();
     }
 }

@@ -100,6 +100,7 @@ const MUTANTS: &[(&str, &str)] = &[
         "A member repeats a DynamoDB update of unknown outcome like a new one.",
     ),
     ("mutant_renew_after_apply", "Keep-alives wait until their renewal is applied."),
+    ("mutant_ignore_unapplied", "A new leader renews a lease whose revocation it has not applied."),
     ("mutant_count_outages", "A leader's clock runs on while it cannot commit."),
     ("mutant_healthy_by_contact", "A member is healthy as long as it hears the leader."),
     ("mutant_forget_request_ids", "Snapshots omit the ids and responses of recent requests."),

@@ -39,7 +39,7 @@ impl Default for Tolerance {
 /// The observations of one lease.
 #[derive(Debug, Default)]
 struct Lease<'h> {
-    /// The acknowledged grant and renewals, each with the time of its request.
+    /// The acknowledged grant and renewals, each with the TTL that it promised.
     renewals: Vec<(Duration, &'h Call)>,
     /// The latest time at which the lease may have been renewed.
     last: Duration,
@@ -56,8 +56,8 @@ impl Lease<'_> {
     /// Returns the time until which the lease must live, and the call that promised this time. Only renewals that were
     /// requested before `time` count.
     fn deadline(&self, time: Duration) -> Option<(Duration, &Call)> {
-        let earlier = self.renewals.iter().filter(|(at, _)| *at < time);
-        earlier.max_by_key(|(at, _)| *at).map(|(at, call)| (*at + self.ttl, *call))
+        let earlier = self.renewals.iter().filter(|(_, call)| call.called_at < time);
+        earlier.map(|(ttl, call)| (call.called_at + *ttl, *call)).max_by_key(|(end, _)| *end)
     }
 }
 
@@ -97,14 +97,15 @@ fn leases(history: &History) -> BTreeMap<i64, Lease<'_>> {
             (Op::Grant(_), Outcome::Ok(Reply::Grant(reply))) => {
                 let lease = leases.entry(reply.id).or_default();
                 lease.ttl = Duration::from_secs(reply.ttl.max(0) as u64);
-                lease.renewals.push((call.called_at, call));
+                lease.renewals.push((lease.ttl, call));
                 lease.last = lease.last.max(call.returned_at);
             }
             (Op::KeepAlive(request), Outcome::Ok(Reply::KeepAlive(reply))) => {
                 let lease = leases.entry(request.id).or_default();
                 if reply.ttl > 0 {
-                    lease.ttl = lease.ttl.max(Duration::from_secs(reply.ttl as u64));
-                    lease.renewals.push((call.called_at, call));
+                    let promised = Duration::from_secs(reply.ttl as u64);
+                    lease.ttl = lease.ttl.max(promised);
+                    lease.renewals.push((promised, call));
                     lease.last = lease.last.max(call.returned_at);
                 } else {
                     lease.gone.push(call);
@@ -161,8 +162,8 @@ fn check_early(
 fn check_revival(id: i64, lease: &Lease<'_>, seen: &Seen, verdict: &mut Verdict) {
     let Some(revision) = lease.expired_at else { return };
     let Some(gone_at) = seen.first(revision) else { return };
-    for (called_at, call) in &lease.renewals {
-        if *called_at > gone_at {
+    for (_, call) in &lease.renewals {
+        if call.called_at > gone_at {
             let text = format!("lease {id} ended at revision {revision}, known at {gone_at:?}");
             let rule = "lease: what ended is not renewed";
             verdict.violations.push(Violation::new(rule, SOURCE, text).of([*call]));

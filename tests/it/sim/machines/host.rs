@@ -155,6 +155,7 @@ impl Host {
             repairs_itself: AtomicBool::new(false),
             suspended: Mutex::default(),
             stalled_until: Mutex::new(None),
+            blocking_time: Mutex::new(None),
             allowed_errors: Mutex::default(),
         };
         let inner = Inner {
@@ -492,6 +493,11 @@ impl Host {
         self.inner.lock().state_dir.hang(is_hung);
     }
 
+    /// Sets how long work on a blocking thread takes, such as a script. With `None`, the time is random.
+    pub(crate) fn set_blocking_time(&self, time: Option<Duration>) {
+        *self.machine.blocking_time.lock() = time;
+    }
+
     /// Stalls the disk for `time`. A flush that begins during the stall completes only after the stall has ended.
     pub(crate) fn stall(&self, time: Duration) {
         *self.machine.stalled_until.lock() = Some(now() + time);
@@ -515,6 +521,7 @@ pub(crate) struct Machine {
     repairs_itself: AtomicBool,
     suspended: Mutex<Duration>,
     stalled_until: Mutex<Option<Instant>>,
+    blocking_time: Mutex<Option<Duration>>,
     /// Error texts that injected faults may cause.
     allowed_errors: Mutex<Vec<&'static str>>,
 }
@@ -562,7 +569,7 @@ impl Environment for Machine {
     }
 
     fn blocking_time(&self) -> Duration {
-        self.draw(self.world.plan.blocking_max)
+        self.blocking_time.lock().unwrap_or_else(|| self.draw(self.world.plan.blocking_max))
     }
 
     fn exited(&self, reason: &str) {

@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use quorate::level::{LATEST, Level, V0_2};
-use quorate::pb::etcdserverpb::RangeRequest;
-use tokio::time::sleep;
+use quorate::pb::etcdserverpb::{PutRequest, RangeRequest};
+use tokio::time::{sleep, timeout};
 
 use crate::sim::machines::host::{Crash, DAMAGED, EMPTY, TOO_OLD, member_id};
 use crate::sim::plan::Plan;
@@ -226,6 +226,33 @@ pub(crate) fn releases_change_one_by_one(seed: u64) -> Vec<String> {
         cluster.hosts[0].start().await;
         if cluster.hosts[0].is_up() {
             cluster.violated("newer files are refused (src/data_dir.rs)", "m0 starts".to_owned());
+        }
+    })
+}
+
+/// Only the leader flushes an entry. It then fails, and both followers lose power before their flushes complete.
+pub(crate) fn followers_lose_power_before_a_flush(seed: u64) -> Vec<String> {
+    run_scenario(seed, async |cluster| {
+        let first = cluster.leader(0..3).await;
+        cluster.settle().await;
+        let followers = (0..3).filter(|at| *at != first);
+        followers.clone().for_each(|at| cluster.hosts[at].stall(Duration::from_secs(60)));
+        // The value spans many sectors, so the power loss is unlikely to leave all of them.
+        let value = vec![b'v'; 16 << 10].into();
+        let put = Op::Put(PutRequest { key: "k".into(), value, ..PutRequest::default() });
+        let client = connection(&cluster.world, &cluster.hosts, first);
+        let outcome = timeout(Duration::from_millis(200), client.call(put)).await;
+        for host in cluster.hosts.iter() {
+            host.crash(Crash::PowerLoss).await;
+            host.stall(Duration::ZERO);
+        }
+        for at in followers.clone() {
+            cluster.hosts[at].start().await;
+        }
+        let leader = cluster.leader(followers).await;
+        let keys = cluster.keys(leader, false).await;
+        if matches!(outcome, Ok(Outcome::Ok(_))) && keys != Some(1) {
+            cluster.violated("no acknowledged write is lost", format!("{keys:?} keys"));
         }
     })
 }

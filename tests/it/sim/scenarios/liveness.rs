@@ -12,11 +12,11 @@ use bytes::Bytes;
 use futures_util::future::{join, join_all};
 use quorate::clock;
 use quorate::member::{ConnectionStatus, Member, Registration};
-use quorate::pb::etcdserverpb::{LeaseGrantRequest, LeaseKeepAliveRequest};
+use quorate::pb::etcdserverpb::{LeaseGrantRequest, LeaseKeepAliveRequest, LeaseRevokeRequest};
 use quorate::pb::quorate::command::{RedisCommand, RedisCommands};
 use quorate_redis::reply::Reply as RedisReply;
 use quorate_zookeeper::{Command, Grant, PASSWORD_BYTES};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use crate::sim::machines::host::{Crash, Host, NO_ROOM};
 use crate::sim::plan::Plan;
@@ -30,6 +30,7 @@ const EXPIRES: &str = "a lease expires within its TTL plus the stall (docs/limit
 const LEARNS: &str = "a connected client learns of a change within a bound (src/raft/health.rs)";
 
 const LEASE: i64 = 5;
+const OTHER_LEASE: i64 = 6;
 const TTL: Duration = Duration::from_secs(5);
 
 /// How long a [`Trouble`] lasts: much longer than the TTL.
@@ -95,6 +96,17 @@ impl SimCluster {
         }
     }
 
+    /// Sends a script to the member `at`. The `slow` members take [`TROUBLE_TIME`] to apply it.
+    async fn begin_long_script(&self, at: usize, slow: impl Iterator<Item = usize> + Clone) {
+        slow.clone().for_each(|at| self.hosts[at].set_blocking_time(Some(TROUBLE_TIME)));
+        drop(timeout(SECOND / 4, redis(&self.hosts[at], &["eval", "return 1", "0"])).await);
+        sleep(SECOND / 4).await;
+        for host in slow.map(|at| &self.hosts[at]) {
+            assert_eq!(host.with(|member, _| member.node().replica().state.is_busy()), Some(true));
+            host.set_blocking_time(None);
+        }
+    }
+
     fn has_lease(&self, at: usize) -> bool {
         self.hosts[at].with(|member, _| member.state().lease(LEASE).is_some()) != Some(false)
     }
@@ -120,14 +132,7 @@ async fn redis(host: &Host, words: &[&'static str]) -> Option<RedisReply> {
 pub(crate) fn leases_outlast_expensive_entries(seed: u64) -> Vec<String> {
     // A script takes up to this long.
     let script_time = TTL;
-    let plan = Plan {
-        blocking_max: script_time,
-        // Keep the whole log in memory. In this plan a read from disk would take as long as a script, which would look
-        // like a hung disk.
-        ring_bytes: 1 << 20,
-        snapshot_count: 10_000,
-        ..Plan::without_faults(seed)
-    };
+    let plan = Plan { blocking_max: script_time, ..with_log_in_memory(seed) };
     run_scenario_in(plan, async |cluster| {
         let leader = cluster.leader(0..3).await;
         // Wait until the feature level has risen, because applying that change may take as long as running a script.
@@ -148,6 +153,51 @@ pub(crate) fn leases_outlast_expensive_entries(seed: u64) -> Vec<String> {
         };
         join(scripts, holder).await;
     })
+}
+
+/// Regression: a leader that was elected during an expensive entry answered no keep-alives until it had applied it.
+pub(crate) fn leases_outlast_an_election_during_a_script(seed: u64) -> Vec<String> {
+    run_scenario_in(with_log_in_memory(seed), async |cluster| {
+        let first = cluster.leader(0..3).await;
+        let survivor = (first + 1 + seed as usize % 2) % 3;
+        cluster.settle().await;
+        cluster.grant(first).await;
+        let grant = LeaseGrantRequest { id: OTHER_LEASE, ttl: 600 };
+        cluster.call_until_ok(first, Op::Grant(grant)).await;
+        // Only the first leader finishes the script, and with it the revocation that follows.
+        let others = (0..3).filter(|at| *at != first);
+        cluster.begin_long_script(first, others.clone()).await;
+        cluster.call_until_ok(first, Op::Revoke(LeaseRevokeRequest { id: OTHER_LEASE })).await;
+        cluster.hosts[first].crash(Crash::Kill).await;
+        cluster.leader(others).await;
+        let revoked = Op::KeepAlive(LeaseKeepAliveRequest { id: OTHER_LEASE });
+        let renewals = cluster.renew_for(survivor, TROUBLE_TIME + TTL);
+        let (answer, ()) = join(cluster.call(survivor, revoked), renewals).await;
+        if matches!(&answer, Outcome::Ok(Reply::KeepAlive(reply)) if reply.ttl > 0) {
+            cluster.violated("a revoked lease is not renewed", format!("{answer:?}"));
+        }
+        cluster.check_expiry(survivor, TTL + 2 * SECOND).await;
+    })
+}
+
+/// Regression: during an expensive entry, the keep-alive of a lease that did not exist held up all other keep-alives at
+/// the same follower.
+pub(crate) fn unknown_lease_delays_no_keep_alive(seed: u64) -> Vec<String> {
+    run_scenario_in(with_log_in_memory(seed), async |cluster| {
+        let leader = cluster.leader(0..3).await;
+        let follower = (leader + 1) % 3;
+        cluster.settle().await;
+        cluster.grant(leader).await;
+        cluster.begin_long_script(leader, 0..3).await;
+        let unknown = Op::KeepAlive(LeaseKeepAliveRequest { id: OTHER_LEASE });
+        join(cluster.call(follower, unknown), cluster.renew_for(follower, TROUBLE_TIME)).await;
+    })
+}
+
+/// A plan that keeps the whole log in memory. A read from disk would take as long as a script, which would look like a
+/// hung disk.
+fn with_log_in_memory(seed: u64) -> Plan {
+    Plan { ring_bytes: 1 << 20, snapshot_count: 10_000, ..Plan::without_faults(seed) }
 }
 
 /// Regression: all leases expired at once when a majority came back, before their clients could renew them.

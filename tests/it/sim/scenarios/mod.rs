@@ -648,7 +648,7 @@ fn suspended_leader_answers_for_no_lease(seed: u64) -> Vec<String> {
 type Scenario = fn(u64) -> Vec<String>;
 
 /// All scenarios.
-pub(crate) const SCENARIOS: [(&str, Scenario); 54] = [
+pub(crate) const SCENARIOS: [(&str, Scenario); 57] = [
     ("disk_of_the_leader_hangs", disk_of_the_leader_hangs),
     ("watcher_does_not_read", watcher_does_not_read),
     ("snapshot_comes_below_a_watcher", snapshot_comes_below_a_watcher),
@@ -662,6 +662,7 @@ pub(crate) const SCENARIOS: [(&str, Scenario); 54] = [
     ("two_disks_are_lost_beside_a_silent_member", disks::two_disks_are_lost_beside_a_silent_member),
     ("a_restored_disk_beside_a_member_that_lags", disks::a_restored_disk_beside_a_member_that_lags),
     ("the_newest_segment_is_lost", disks::the_newest_segment_is_lost),
+    ("followers_lose_power_before_a_flush", disks::followers_lose_power_before_a_flush),
     ("an_empty_disk_is_refused", disks::an_empty_disk_is_refused),
     (
         "a_restored_disk_without_contact_to_the_leader",
@@ -707,6 +708,11 @@ pub(crate) const SCENARIOS: [(&str, Scenario); 54] = [
     ("large_values_starve_no_follower", overload::large_values_starve_no_follower),
     ("long_scripts_cost_no_leadership", overload::long_scripts_cost_no_leadership),
     ("leases_outlast_expensive_entries", liveness::leases_outlast_expensive_entries),
+    (
+        "leases_outlast_an_election_during_a_script",
+        liveness::leases_outlast_an_election_during_a_script,
+    ),
+    ("unknown_lease_delays_no_keep_alive", liveness::unknown_lease_delays_no_keep_alive),
     ("outages_do_not_count_against_leases", liveness::outages_do_not_count_against_leases),
     ("new_leader_does_not_count_an_outage", liveness::new_leader_does_not_count_an_outage),
     (

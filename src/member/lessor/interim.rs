@@ -1,0 +1,106 @@
+//! Renews leases on a new leader that is still applying an expensive entry, and so has no lease table yet.
+//!
+//! Such a leader answers a keep-alive once its renewal is committed, provided that the lease certainly exists at that
+//! position of the log: it existed after the last applied entry, and no entry in between may remove it. Keep-alives of
+//! other leases wait for the table.
+//!
+//! Until the leader has applied the entries of earlier terms, it cannot read the cluster clock. Its renewals then have
+//! no timestamp, and count from the last one in the log. Any leader's clock resumes at most
+//! [`LEASE_STAMP_AGE_MAX`] after that timestamp, and a new leader extends all leases by [`LEASE_SLACK`]. The TTL in the
+//! response is reduced by the difference.
+
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+
+use super::renewal::Stage;
+use super::{Lessor, TTL_EXPIRING};
+use crate::limits::{LEASE_SLACK, LEASE_STAMP_AGE_MAX};
+use crate::pb::quorate::command::command::Body;
+use crate::pb::quorate::command::{Command, LeaseRenew, Proposal};
+use crate::raft::Node;
+use crate::state::{LeaseInfo, Response};
+
+/// The part of the TTL that a renewal without a timestamp cannot promise.
+const UNCERTAIN_SECONDS: i64 =
+    (LEASE_STAMP_AGE_MAX.as_secs() - LEASE_SLACK.as_secs()).cast_signed();
+
+/// What every member knows about leases without reading the state.
+#[derive(Default)]
+pub(super) struct KnownLeases {
+    /// The TTLs of the existing leases that were granted or renewed since the state was opened.
+    ttl_seconds: HashMap<i64, i64>,
+    removals: Option<Removals>,
+}
+
+/// The leases that may be removed by the entries that the leader of `term` has found unapplied.
+struct Removals {
+    term: u64,
+    ids: Arc<HashSet<i64>>,
+}
+
+impl KnownLeases {
+    /// Records the effect of an applied command.
+    pub(super) fn observe(&mut self, response: &Response) {
+        let ttl_of = |lease: &LeaseInfo| (lease.id, lease.ttl_seconds);
+        match response {
+            Response::LeaseGrant(lease) => self.ttl_seconds.extend([ttl_of(lease)]),
+            Response::LeaseRenew(leases) => self.ttl_seconds.extend(leases.iter().map(ttl_of)),
+            Response::LeaseRevoke(id) => _ = self.ttl_seconds.remove(id),
+            Response::LeaseExpire(expiry) if expiry.is_expired => {
+                self.ttl_seconds.remove(&expiry.id);
+            }
+            _ => {}
+        }
+    }
+}
+
+impl Lessor {
+    /// Like [`Lessor::renew_batch`], for a leader without a table. `ids` are sorted.
+    pub(super) async fn renew_without_table(
+        &self,
+        node: &Node,
+        ids: Vec<i64>,
+    ) -> Option<Vec<(i64, i64)>> {
+        let leader = node.leader_term()?;
+        let removals = self.unapplied_removals(node, leader.term).await?;
+        let ttl_of = |id: i64| {
+            // Check the revocations first. One that ends in between has already updated the known leases.
+            let is_doubtful = removals.contains(&id) || self.revocations.contains(id);
+            self.inner.lock().known.ttl_seconds.get(&id).copied().filter(|_| !is_doubtful)
+        };
+        if ids.iter().all(|id| ttl_of(*id).is_none()) {
+            return None;
+        }
+        let timestamp_ms = node.timestamp_ms();
+        let renew = Body::LeaseRenew(LeaseRenew { ids: ids.clone() });
+        let groups = vec![self.group(vec![Command::from(renew)])];
+        let proposal =
+            Proposal { time_unix_ms: timestamp_ms.unwrap_or(0), groups, time_of_day_ms: 0 };
+        let stage = self.write_renewals(node, leader, &proposal).await?;
+        // Retry if the table exists by now, because it may have proposed expiries.
+        if stage == Stage::Appended || self.is_primary() || node.leader_term() != Some(leader) {
+            return None;
+        }
+        let uncertain_seconds = if timestamp_ms.is_some() { 0 } else { UNCERTAIN_SECONDS };
+        let promised = |id| ttl_of(id).map(|ttl| ttl - uncertain_seconds).filter(|ttl| *ttl > 0);
+        Some(ids.into_iter().map(|id| (id, promised(id).unwrap_or(TTL_EXPIRING))).collect())
+    }
+
+    /// The leases that unapplied entries may remove. Reads the log once per term, because the proposer tracks the
+    /// revocations in later entries.
+    async fn unapplied_removals(&self, node: &Node, term: u64) -> Option<Arc<HashSet<i64>>> {
+        if let Some(removals) = &self.inner.lock().known.removals
+            && removals.term == term
+        {
+            return Some(Arc::clone(&removals.ids));
+        }
+        let removed_lease = |command: &Command| match command.body.as_ref()? {
+            Body::LeaseRevoke(request) => Some(request.id),
+            Body::LeaseExpire(request) => Some(request.id),
+            _ => None,
+        };
+        let ids = Arc::new(HashSet::from_iter(node.find_unapplied(removed_lease).await?));
+        self.inner.lock().known.removals = Some(Removals { term, ids: Arc::clone(&ids) });
+        Some(ids)
+    }
+}
