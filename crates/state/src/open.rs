@@ -14,7 +14,8 @@ use super::auth::Auth;
 use super::compact::{COMPACT_REVISION_NONE, Compaction};
 use super::lease::Leases;
 use super::mvcc::entry::KeyVersion;
-use super::mvcc::index::{Index, IndexWrite};
+use super::mvcc::index::Index;
+use super::mvcc::loader::IndexLoader;
 use super::mvcc::record::{self, Pair};
 use super::records::{self, Layout, Stored};
 use super::revision::Revision;
@@ -52,11 +53,11 @@ impl<B: Backend> State<B> {
         // Below level 3, start the migration at the first revision, because new records are still written in chunks.
         let mut unmigrated =
             (Layout::at(Level(cluster.level)) == Layout::Chunked).then(Revision::default);
-        let mut note_record = |record: &LoadedRecord| {
+        let mut note_record = |record: &LoadedRecord<'_>| {
             if record.is_unmigrated {
                 unmigrated.get_or_insert(record.version.revision());
             }
-            leases.note_record(&record.key, record.lease);
+            leases.note_record(record.key, record.lease);
             stamps.note_record(record.version.main);
         };
         let index = load_index(&*backend, options, revision, requested, &mut note_record)?;
@@ -124,19 +125,12 @@ fn read_members<B: Backend>(backend: &B) -> Result<BTreeMap<u64, PublishMember>,
     if is_malformed { Err(damaged("a published member is malformed")) } else { Ok(members) }
 }
 
-/// The number of records that are sorted by key and then added to the index together. Adding them in key order is
-/// faster, because neighboring keys are in the same leaf.
-const SORTED_RECORDS: usize = 1 << 16;
-/// The maximum total size of the records that are sorted together. Without this limit, large pairs could take much more
-/// memory than the cache.
-const SORTED_BYTES: usize = 4 << 20;
-
 /// A loaded record that is not yet in the index.
-struct LoadedRecord {
-    key: Box<[u8]>,
+struct LoadedRecord<'s> {
+    key: &'s [u8],
     version: KeyVersion,
     /// The encoded pair; `None` for a tombstone, or if the pair is in a value file.
-    kv: Option<Box<[u8]>>,
+    kv: Option<&'s [u8]>,
     /// Whether the record is stored in chunks, but belongs in a value file.
     is_unmigrated: bool,
     /// The lease of the pair; 0 for none.
@@ -148,14 +142,11 @@ fn load_index<B: Backend>(
     options: Options,
     revision: i64,
     compact_revision: i64,
-    note_record: &mut dyn FnMut(&LoadedRecord),
+    note_record: &mut dyn FnMut(&LoadedRecord<'_>),
 ) -> Result<Index, StorageError> {
-    // Give the cache only half of its limit for now, because loading needs memory as well.
-    let mut index = Index::new(options.value_cache_bytes / 2);
+    let mut loader = IndexLoader::new(options.value_cache_bytes);
     let mut error = None;
     let mut newest = REVISION_FRESH;
-    let mut loaded = Vec::new();
-    let mut loaded_bytes = 0;
     let bounds = (schema::record_key(Revision::default()), schema::RECORDS_END);
     records::scan_leaves(backend, &bounds.0, bounds.1, &mut |at, stored| {
         newest = at.main;
@@ -167,16 +158,9 @@ fn load_index<B: Backend>(
             }
         };
         note_record(&record);
-        loaded_bytes += record.key.len() + record.kv.as_ref().map_or(0, |kv| kv.len());
-        loaded.push(record);
-        if loaded.len() == SORTED_RECORDS || loaded_bytes >= SORTED_BYTES {
-            add_records(&mut index, &mut loaded);
-            loaded_bytes = 0;
-        }
+        loader.add(record.key, record.version, record.kv);
         ControlFlow::Continue(())
     })?;
-    add_records(&mut index, &mut loaded);
-    index.set_cached_bytes_max(options.value_cache_bytes);
     if error.is_none() && newest != revision && compact_revision < revision {
         // The record of the newest change must exist, because a compaction retains it even if it is a tombstone. The
         // record may be missing only in an imported store that was compacted at its current revision.
@@ -184,16 +168,16 @@ fn load_index<B: Backend>(
             "the last record has revision {newest}, but the state has revision {revision}"
         )));
     }
-    error.map_or(Ok(index), Err)
+    error.map_or_else(|| Ok(loader.finish()), Err)
 }
 
 /// Checks the record at `at` in a state at `revision`.
-fn load_record<B: Backend>(
+fn load_record<'s, B: Backend>(
     backend: &B,
     at: Revision,
-    stored: &Stored<'_>,
+    stored: &Stored<'s>,
     revision: i64,
-) -> Result<LoadedRecord, StorageError> {
+) -> Result<LoadedRecord<'s>, StorageError> {
     if matches!(stored, Stored::Head { .. })
         && !backend.contains(&schema::value_key(&schema::record_key(at)))?
     {
@@ -203,7 +187,7 @@ fn load_record<B: Backend>(
     record.ok_or_else(|| damaged(format!("the record at revision {} is malformed", at.main)))
 }
 
-fn read_record(at: Revision, stored: &Stored<'_>) -> Option<LoadedRecord> {
+fn read_record<'s>(at: Revision, stored: &Stored<'s>) -> Option<LoadedRecord<'s>> {
     let (kind, kv, len, whole) = match *stored {
         Stored::Head { kv_len, kv } => (EventKind::Put, kv, kv_len, None),
         Stored::Whole(value) => {
@@ -223,19 +207,8 @@ fn read_record(at: Revision, stored: &Stored<'_>) -> Option<LoadedRecord> {
         version: pair.version,
         len,
     };
-    let key = pair.key.into();
-    let lease = pair.lease;
+    let Pair { key, lease, .. } = pair;
     let is_unmigrated = whole.and_then(records::separate_head).is_some();
-    let kv = (is_put && whole.is_some()).then(|| kv.into());
+    let kv = (is_put && whole.is_some()).then_some(kv);
     Some(LoadedRecord { key, version, kv, is_unmigrated, lease })
-}
-
-/// Moves `loaded` into the index, and evicts pairs beyond the memory limit.
-fn add_records(index: &mut Index, loaded: &mut Vec<LoadedRecord>) {
-    // A stable sort, so that the versions of a key stay in revision order.
-    loaded.sort_by(|a, b| a.key.cmp(&b.key));
-    for LoadedRecord { key, version, kv, .. } in loaded.drain(..) {
-        index.write(&key, |_| IndexWrite { version, cached: kv, output: () });
-    }
-    index.evict();
 }

@@ -16,10 +16,12 @@
 //! - [`tree`]: the B+-tree of entries, which counts live keys.
 //! - [`creation_bounds`]: lets searches by create revision skip subtrees.
 //! - [`index`]: the tree, the cache of pairs, and compaction.
+//! - [`loader`]: rebuilds the index.
 
 pub(crate) mod creation_bounds;
 pub(crate) mod entry;
 pub(crate) mod index;
 mod leaf;
+pub(crate) mod loader;
 pub(crate) mod record;
 pub(crate) mod tree;
