@@ -9,6 +9,7 @@
 
 use std::cell::RefCell;
 use std::hash::{BuildHasher as _, RandomState};
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::{fmt, io};
 
@@ -135,19 +136,39 @@ impl Encoder {
 
     /// Appends the frame of `value` to `out`.
     pub(super) fn encode(&mut self, id: Id, value: &[u8], out: &mut Vec<u8>) {
-        self.compressed.resize(value.len() - value.len() / SAVED_PART, 0);
-        // Compressing fails if the result does not fit into the buffer.
         let (kind, payload) =
-            match self.compressor.compress_to_buffer(value, &mut self.compressed[..]) {
-                Ok(len) => (COMPRESSED, &self.compressed[..len]),
-                Err(_) => (PLAIN, value),
-            };
+            self.compress(value).map_or((PLAIN, value), |short| (COMPRESSED, short));
         let start = out.len();
         out.extend_from_slice(&[0, 0, 0, 0, kind]);
         out.extend_from_slice(payload);
         let checksum = id.checksum(&out[start + 4..]);
         out[start..start + 4].copy_from_slice(&checksum);
     }
+
+    /// Compresses `value`; `None` if that saves too little.
+    fn compress(&mut self, value: &[u8]) -> Option<&[u8]> {
+        if looks_random(value) {
+            return None;
+        }
+        self.compressed.resize(value.len() - value.len() / SAVED_PART, 0);
+        // Compressing fails if the result does not fit into the buffer.
+        let len = self.compressor.compress_to_buffer(value, &mut self.compressed[..]).ok()?;
+        Some(&self.compressed[..len])
+    }
+}
+
+/// Whether `value` seems to be encrypted or compressed already, judging by a sample of its bytes. An attempt to compress
+/// such a value would take a third of the writer's time.
+fn looks_random(value: &[u8]) -> bool {
+    const SAMPLES: usize = 256;
+    /// That many random bytes have 162 distinct values, with a standard deviation of 5. Text has fewer than 100.
+    const RANDOM_DISTINCT: RangeInclusive<usize> = 150..=180;
+    let mut is_seen = [false; 256];
+    for at in (0..SAMPLES).map(|sample| sample * value.len() / SAMPLES) {
+        let Some(&byte) = value.get(at) else { return false };
+        is_seen[usize::from(byte)] = true;
+    }
+    RANDOM_DISTINCT.contains(&is_seen.iter().filter(|is_seen| **is_seen).count())
 }
 
 /// Whether `frame` is an undamaged frame of `id`.
@@ -259,6 +280,23 @@ mod tests {
             assert!(is_intact(ID, &frame) && bytes.contains(&frame.len()), "{}", frame.len());
             assert_eq!(decode(frame).unwrap(), value);
         }
+    }
+
+    #[test]
+    fn only_random_values_skip_compression() {
+        let mut rng = fastrand::Rng::with_seed(1);
+        let mut skipped = 0;
+        for len in (1..=100).map(|number| number * 513) {
+            let mut value = vec![0; len];
+            rng.fill(&mut value);
+            skipped += usize::from(looks_random(&value));
+            value[len / 2..].fill(b' ');
+            assert_eq!(frame(&value)[4], COMPRESSED, "half of {len} bytes are random");
+            value.fill_with(|| rng.alphanumeric() as u8);
+            assert!(!looks_random(&value), "{len} bytes of text");
+        }
+        assert!(skipped >= 95, "{skipped} of 100");
+        assert!(!looks_random(b""));
     }
 
     #[test]
