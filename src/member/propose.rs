@@ -56,8 +56,8 @@ pub(crate) use revocations::Revocations;
 use separate::Waiting;
 use share::Share;
 
-/// The interval at which a write attempt checks whether an expensive entry is holding it up.
-const BUSY_POLL: Duration = Duration::from_millis(25);
+/// A write attempt counts as held up if the state is still busy after this time.
+const BUSY_GRACE: Duration = Duration::from_millis(25);
 
 /// A write attempt up to this size stops counting as in flight if it has to wait for an expensive entry. Otherwise it
 /// would hold back further writes in the queue, and those writes would end up behind the next expensive entry.
@@ -496,10 +496,12 @@ impl Proposer {
     }
 }
 
-/// Polls until an expensive entry is being applied.
+/// Waits until an expensive entry holds up writes. Sets no timer while the state is idle, because a short timer costs
+/// the raft thread two system calls.
 async fn wait_busy(node: &Node) {
     loop {
-        tokio::time::sleep(BUSY_POLL).await;
+        node.replica().state.wait_busy().await;
+        tokio::time::sleep(BUSY_GRACE).await;
         if node.replica().state.is_busy() {
             return;
         }

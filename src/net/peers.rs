@@ -21,7 +21,7 @@ use crate::api::http as plain;
 use crate::api::http::console::report;
 use crate::member::{CANDIDACY_PATH, Member};
 use crate::pb::quorate::peer::peer_server::PeerServer;
-use crate::raft::peers::Peers;
+use crate::raft::peers::{CoalescingStream, Peers};
 use crate::raft::{MeteredService, PeerService};
 use crate::tls::{DetachedSocket, Socket};
 use crate::{limits, tasks};
@@ -103,7 +103,8 @@ async fn serve_peer(
         .initial_connection_window_size(limits::PEER_CONNECTION_WINDOW_BYTES)
         .keep_alive_interval(limits::PEER_KEEPALIVE_INTERVAL)
         .keep_alive_timeout(limits::PEER_KEEPALIVE_TIMEOUT);
-    if let Err(error) = builder.serve_connection(TokioIo::new(socket), service).await {
+    let socket = TokioIo::new(CoalescingStream::new(socket));
+    if let Err(error) = builder.serve_connection(socket, service).await {
         tracing::debug!(error, "a peer connection ended");
     }
 }

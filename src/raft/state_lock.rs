@@ -52,6 +52,8 @@ pub struct StateLock {
     long_reads: AtomicUsize,
     /// Notified when the state is no longer busy, and when a starved writer has the lock.
     idle: Notify,
+    /// Notified when the state becomes busy.
+    busy: Notify,
     summary: Mutex<Option<Arc<StateSummary>>>,
 }
 
@@ -157,6 +159,7 @@ impl StateLock {
             starved_writers: AtomicUsize::new(0),
             long_reads: AtomicUsize::new(0),
             idle: Notify::new(),
+            busy: Notify::new(),
             summary: Mutex::default(),
         }
     }
@@ -262,6 +265,14 @@ impl StateLock {
         }
     }
 
+    /// Waits until the state is busy. It may be idle again when the caller runs.
+    pub async fn wait_busy(&self) {
+        let busy = self.busy.notified();
+        if !self.is_busy() {
+            busy.await;
+        }
+    }
+
     /// Whether a client can take the read lock without starving a writer.
     pub fn is_readable(&self) -> bool {
         !self.is_busy() && self.starved_writers.load(Ordering::Acquire) == 0
@@ -325,6 +336,7 @@ impl StateLock {
         *self.summary.lock() = Some(Arc::new(StateSummary::of(state)));
         self.raft_thread.get_or_init(|| thread::current().id());
         self.is_busy.store(true, Ordering::Release);
+        self.busy.notify_waiters();
         LongApply(self)
     }
 

@@ -14,7 +14,7 @@ const PEER_COALESCED_BYTES_MAX: usize = 16 * 1024;
 
 /// A stream that buffers small writes. It sends them as soon as one poll of the connection adds no new data.
 #[derive(Debug)]
-pub(super) struct CoalescingStream<S> {
+pub(crate) struct CoalescingStream<S> {
     stream: S,
     held: Vec<u8>,
     /// How much of `held` was written to the stream.
@@ -24,7 +24,7 @@ pub(super) struct CoalescingStream<S> {
 }
 
 impl<S> CoalescingStream<S> {
-    pub(super) fn new(stream: S) -> Self {
+    pub(crate) fn new(stream: S) -> Self {
         CoalescingStream { stream, held: Vec::new(), taken: 0, has_grown: false }
     }
 }

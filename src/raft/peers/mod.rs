@@ -44,6 +44,7 @@ use crate::raft::types::MemberRole;
 use channel::LastCall;
 pub use channel::MeteredBody;
 pub(crate) use channel::PeerChannel;
+pub(crate) use coalesce::CoalescingStream;
 pub(crate) use confirmations::{Confirmations, ConfirmedRound};
 pub use connection::{
     Connector, PeerConnection, PeerError, TcpConnector, Transport, TransportError,
