@@ -99,6 +99,9 @@ pub trait Backend: Send + Sync + 'static {
         Ok(self.get(key)?.is_some())
     }
 
+    /// Hints that the value of `key` will be read soon. Does not wait for the data.
+    fn prefetch(&self, _key: &[u8]) {}
+
     /// Calls `visit` for each pair with `start <= key < end`, in key order, until it breaks.
     ///
     /// The scan sees every commit that returned before the call. It may see some later commits, possibly only in part.
@@ -185,6 +188,10 @@ impl Backend for Box<dyn Backend> {
 
     fn contains(&self, key: &[u8]) -> Result<bool, StorageError> {
         (**self).contains(key)
+    }
+
+    fn prefetch(&self, key: &[u8]) {
+        (**self).prefetch(key);
     }
 
     fn scan(

@@ -112,6 +112,11 @@ impl EncodedKvs {
         }
     }
 
+    /// The revisions that [`EncodedKvs::fill`] will fetch, in order.
+    pub(crate) fn uncached(&self) -> impl Iterator<Item = Revision> {
+        self.placeholders.iter().map(|placeholder| placeholder.revision)
+    }
+
     /// Fills all placeholders. `fetch` reads the value of a record. Returns the pairs it read.
     pub(crate) fn fill(
         &mut self,

@@ -10,6 +10,7 @@ use bytes::Bytes;
 
 use super::encoded_kvs::put_pair;
 use super::event::Event;
+use super::prefetch::Prefetcher;
 use crate::State;
 use crate::compact::pins::Pin;
 use crate::error::RequestError;
@@ -129,6 +130,8 @@ impl History {
         events: &mut Vec<Event>,
         bytes_max: usize,
     ) -> Result<(), StorageError> {
+        let missing_prev = |event: &Event| event.prev.filter(|_| event.prev_kv.is_none());
+        let mut prefetcher = Prefetcher::start(backend, events.iter().filter_map(missing_prev));
         let mut bytes = 0;
         let mut last = None;
         for at in 0..events.len() {
@@ -140,7 +143,8 @@ impl History {
                 return Ok(());
             }
             last = Some(main);
-            if let (Some(prev), None) = (event.prev, &event.prev_kv) {
+            if let Some(prev) = missing_prev(event) {
+                prefetcher.advance();
                 // As in etcd, a pair that has been compacted in the meantime is omitted.
                 event.prev_kv = pair_at(backend, prev)?;
                 event.prev = event.prev.filter(|_| event.prev_kv.is_some());

@@ -6,6 +6,7 @@
 //! - `txn`: the compares and branches of a Txn. `txn_read`: Txns that only read.
 //! - `partial`: large deletions, whose records are committed in several batches.
 //! - `range`, `encoded_kvs`: reads in bounded steps.
+//! - `prefetch`: announces reads of uncached values.
 //! - `creation`: the first and the last created key of a range.
 //! - `history`: events of past revisions, for watchers.
 //! - `change_list`: lists the changes of a range with their authors. `rollback`: undoes changes. Both use `key_scan`.
@@ -21,6 +22,7 @@ pub mod history;
 pub mod key_range;
 mod key_scan;
 pub(crate) mod partial;
+mod prefetch;
 pub mod range;
 pub(crate) mod rollback;
 pub mod txn;

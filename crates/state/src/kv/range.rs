@@ -19,6 +19,7 @@ use bytes::Bytes;
 use super::check;
 use super::encoded_kvs::{EncodedKvs, FetchedPair, put_pair};
 use super::key_range::KeyRange;
+use super::prefetch::Prefetcher;
 use crate::compact::pins::Pin;
 use crate::error::RequestError;
 use crate::mvcc::entry::{Entry, KeyVersion};
@@ -243,7 +244,11 @@ impl RangePlan {
         self,
         backend: &B,
     ) -> Result<(RangeResult, Vec<FetchedPair>), StorageError> {
-        self.finish_with(|revision| records::read(backend, revision))
+        let mut prefetcher = Prefetcher::start(backend, self.kvs.uncached());
+        self.finish_with(|revision| {
+            prefetcher.advance();
+            records::read(backend, revision)
+        })
     }
 
     /// Completes the response. `fetch` reads the value of a record.

@@ -399,6 +399,10 @@ impl Backend for SledBackend {
         Ok(pending.map_or_else(|| self.values.contains(key), |value| value.is_some()))
     }
 
+    fn prefetch(&self, key: &[u8]) {
+        self.values.prefetch(key);
+    }
+
     fn scan(
         &self,
         start: &[u8],

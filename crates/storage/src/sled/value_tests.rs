@@ -72,6 +72,7 @@ fn random_values_match_the_model() {
             let mut batch = Batch::default();
             for _ in 0..random.usize(0..20) {
                 let key = value_key(random.u64(0..500));
+                store.prefetch(&key);
                 match random.u8(0..3) {
                     0 => batch.remove(key),
                     1 => batch.put(key, vec![random.u8(..); random.usize(0..9000)]),

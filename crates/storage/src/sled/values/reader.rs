@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
+use std::num::NonZeroU64;
 use std::ops::{Bound, ControlFlow};
 use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
@@ -11,6 +12,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::Bytes;
 use parking_lot::RwLock;
+use rustix::fs::Advice;
 
 use super::format::{self, Extent, Id, Name};
 use crate::sled::manifest::invalid_data;
@@ -18,6 +20,9 @@ use crate::sled::segments::{Visit, log_damage};
 
 /// The number of ids that a scan copies from the index at a time.
 const SCAN_IDS: usize = 64;
+
+/// A prefetch reads at most this much of a value, because the caller may not get to it.
+const PREFETCH_BYTES_MAX: u32 = 128 * 1024;
 
 /// An open value file. It stays readable after it was deleted.
 pub(super) struct Handle {
@@ -68,6 +73,14 @@ impl Values {
     /// Whether `key` has a value. Reads no file.
     pub(crate) fn contains(&self, key: &[u8]) -> bool {
         Id::of(key).is_some_and(|id| self.index.read().locations.contains_key(&id))
+    }
+
+    /// Asks the kernel to read the value of `key` into the page cache, if it is in a file.
+    pub(crate) fn prefetch(&self, key: &[u8]) {
+        let Some((handle, extent)) = Id::of(key).and_then(|id| self.locate(id)) else { return };
+        let len = NonZeroU64::new(extent.len.min(PREFETCH_BYTES_MAX).into());
+        // Ignore the error: this is only a hint.
+        rustix::fs::fadvise(&handle.file, extent.offset.into(), len, Advice::WillNeed).ok();
     }
 
     /// Reads and verifies the value of `key`.
