@@ -26,6 +26,10 @@ use crate::raft::{MeteredService, PeerService};
 use crate::tls::{DetachedSocket, Socket};
 use crate::{limits, tasks};
 
+/// The maximum size of the HTTP/2 frames that other members send. Each frame takes a system call, so the default of
+/// 16 KiB is too small for snapshots and large entries. A larger frame would delay pings on a slow link.
+const FRAME_BYTES_MAX: u32 = 64 * 1024;
+
 /// The member, set once it has started.
 pub(crate) type MemberCell = Arc<OnceLock<Arc<Member>>>;
 
@@ -99,6 +103,7 @@ async fn serve_peer(
     builder
         .http2()
         .timer(TokioTimer::new())
+        .max_frame_size(FRAME_BYTES_MAX)
         .initial_stream_window_size(limits::PEER_STREAM_WINDOW_BYTES)
         .initial_connection_window_size(limits::PEER_CONNECTION_WINDOW_BYTES)
         .keep_alive_interval(limits::PEER_KEEPALIVE_INTERVAL)

@@ -31,7 +31,7 @@ const PEER_CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// HTTP/2 pings are queued behind this data. With the kernel's default limit, sending a snapshot over a link slower
 /// than 450 KiB/s would delay the pings beyond [`limits::PEER_KEEPALIVE_TIMEOUT`], and the transfer would never
 /// complete.
-const UNSENT_BYTES_MAX: u32 = 128 * 1024;
+const UNSENT_BYTES_MAX: u32 = 80 * 1024;
 
 /// Why there is no connection to a member.
 #[derive(Debug, thiserror::Error)]
