@@ -3,7 +3,6 @@
 
     benches/compare.py run --etcd PATH                  workloads x clients, one member
     benches/compare.py run --members 3 --etcd PATH      the same on three members
-    benches/compare.py offered --etcd PATH              latency at a rate that both can sustain
     benches/compare.py rates --etcd PATH                puts on three members at fixed rates
     benches/compare.py kubernetes --etcd PATH           pods and node leases: updates, watches, restart, list, join
     benches/compare.py restart --etcd PATH              a million keys: memory, restart time
@@ -82,67 +81,42 @@ class Bench:
 
 # --- run -----------------------------------------------------------------------------------------
 
-def run(bench):
-    """Measures the grid. Each cell uses a new pair of clusters, measured alternately."""
-    options, cells = bench.options, run_cells(bench)
-    columns = ["workload, clients", "A op/s", "B op/s", "A/B", "A CPU µs/op", "B CPU µs/op",
-               "B/A", "A p99 ms", "B p99 ms", "A RSS MiB", "B RSS MiB"]
-    rows = [cell_row(cell) for cell in cells]
-    name = "one-member" if options.members == 1 else "three-members"
-    steal = max((run["steal"] for cell in cells for run in cell["A"] + cell["B"]), default=0)
-    caption = bench.caption(
-        f"A is Quorate, B is etcd; {options.members} member(s), medians of {options.pairs} pairs "
-        f"of {options.seconds:g} s, 8-byte keys out of {options.keys}, values of "
-        f"{options.value_bytes} bytes; at most {steal:.1%} of the CPU withheld from the machine")
-    table.publish(name, caption, table.markdown(columns, rows), {"cells": cells}, options)
+# The figures of a cell, and the titles of their columns.
+FIGURES = {"per_second": "op/s", "cpu_us": "CPU µs/op", "p50": "p50 ms", "p99": "p99 ms", "rss_mib": "RSS MiB"}
 
 
-def offered(bench):
-    """Measures the grid at equal rates: in each cell both servers get a fraction of etcd's maximum rate."""
-    if "B" not in bench.options.only:
-        raise RuntimeError("the rate depends on etcd, so --only=A is not possible")
-    options, cells = bench.options, run_cells(bench, bench.options.share)
-    columns = ["workload, clients", "offered op/s", "A p50 ms", "B p50 ms", "A p99 ms", "B p99 ms",
-               "B/A", "A CPU µs/op", "B CPU µs/op", "B/A"]
-    rows = []
-    for cell in cells:
-        p50, p99, cpu = ([median(cell, side, name) for side in "AB"]
-                         for name in ("p50", "p99", "cpu_us"))
-        rows.append([f"{cell['workload']}, {cell['clients']}", cell["rate"], *p50, *p99,
-                     table.ratio(p99[1], p99[0]), *cpu, table.ratio(cpu[1], cpu[0])])
-    name = "offered-one" if options.members == 1 else "offered-three"
-    caption = bench.caption(
-        f"A is Quorate, B is etcd; {options.members} member(s), both offered {options.share:.0%} of "
-        f"what etcd reaches in a closed loop; medians of {options.pairs} pairs of "
-        f"{options.seconds:g} s, 8-byte keys out of {options.keys}, values of "
-        f"{options.value_bytes} bytes")
-    table.publish(name, caption, table.markdown(columns, rows), {"cells": cells}, options)
+def run(bench: Bench) -> None:
+    """Measures each workload with each number of clients, in a closed loop."""
+    options = bench.options
+    cells = {f"{workload}, {clients}": run_cell(bench, workload, clients)
+             for workload in options.workloads for clients in options.clients}
+    publish_cells(bench, "one-member" if options.members == 1 else "three-members", "workload, clients", cells)
 
 
 def rates(bench: Bench) -> None:
-    """Measures puts at fixed rates. The rate 0 is a closed loop."""
+    """Measures puts at fixed rates."""
     options = bench.options
-    cells = [run_cell(bench, "put", options.clients, 0.0, rate) for rate in options.rates]
-    figures = {"per_second": "op/s", "cpu_us": "CPU µs/op", "p50": "p50 ms", "p99": "p99 ms"}
-    columns = ["offered op/s"] + [f"{side} {title}" for title in figures.values() for side in "AB"]
-    rows = [[cell["rate"] or "closed loop"] + [median(cell, side, name) for name in figures for side in "AB"]
-            for cell in cells]
+    cells = {str(rate): run_cell(bench, "put", options.clients, rate) for rate in options.rates}
+    publish_cells(bench, "rates", f"puts/s by {options.clients} clients", cells)
+
+
+def publish_cells(bench: Bench, name: str, title: str, cells: dict[str, dict]) -> None:
+    """Publishes a table with the medians of each cell."""
+    options = bench.options
+    rows = [[label, *(table.pair(median(cell, "A", figure), median(cell, "B", figure)) for figure in FIGURES)]
+            for label, cell in cells.items()]
+    steal = max(run["steal"] for cell in cells.values() for run in cell["A"] + cell["B"])
     caption = bench.caption(
-        f"A is Quorate, B is etcd; {options.members} member(s), puts by {options.clients} clients, medians of "
-        f"{options.pairs} pairs of {options.seconds:g} s, {options.keys} keys, values of {options.value_bytes} bytes")
-    table.publish("rates", caption, table.markdown(columns, rows), {"cells": cells}, options)
+        f"{options.members} member(s), {options.keys} keys, values of {options.value_bytes} bytes; medians of "
+        f"{options.pairs} pairs of {options.seconds:g} s; steal at most {steal:.1%}")
+    text = table.markdown([title, *FIGURES.values()], rows)
+    table.publish(name, caption, text, {"cells": list(cells.values())}, options)
 
 
-def run_cells(bench, share=0.0):
-    """Measures each workload with each number of clients."""
+def run_cell(bench, workload, clients, rate=0):
+    """Runs N pairs on new clusters, in a closed loop or at `rate`. A and B alternate in going first."""
     options = bench.options
-    return [run_cell(bench, workload, clients, share) for workload in options.workloads for clients in options.clients]
-
-
-def run_cell(bench, workload, clients, share, rate=0):
-    """Runs N pairs: in a closed loop, at a share of B's maximum rate, or at `rate`. A and B alternate in going first."""
-    options = bench.options
-    conns = options.conns or min(clients, 16 if options.members == 1 else 15)
+    conns = options.conns or min(clients, 12)
     load = Load(workload, clients, conns, options.seconds, keys=options.keys,
                 value_bytes=options.value_bytes, rate=rate)
     runs = {"A": [], "B": []}
@@ -153,25 +127,21 @@ def run_cell(bench, workload, clients, share, rate=0):
             bench.generator.fill(clusters[side].endpoints, options.keys, options.value_bytes)
             bench.generator.run(clusters[side].endpoints, replace(load, seconds=options.warmup))
             time.sleep(options.settle)
-        if share:
-            reached = bench.generator.run(clusters["B"].endpoints, load).per_second
-            load = replace(load, rate=int(reached * share))
         for pair in range(options.pairs):
             for side in bench.sides() if pair % 2 == 0 else reversed(bench.sides()):
                 bench.check_time()
                 seeded = replace(load, seed=pair + 1)
                 runs[side].append(run_once(bench, clusters[side], seeded))
-    cell = {"workload": workload, "clients": clients, "conns": conns, "rate": load.rate, **runs}
-    row = cell_row(cell)
-    say(f"{row[0]}: op/s A/B {table.cell(row[3])}, CPU B/A {table.cell(row[6])}")
-    return cell
+    say(f"{workload}, {clients}: CPU µs/op {table.pair(median(runs, 'A', 'cpu_us'), median(runs, 'B', 'cpu_us'))}")
+    return {"workload": workload, "clients": clients, "conns": conns, "rate": load.rate, **runs}
 
 
 def run_once(bench, cluster, load):
     """Runs `load` once. CPU time that a server spends on deferred work right afterwards is included."""
+    endpoints = cluster.followers_first()
     steal, total = steal_and_total_ticks()
     cpu = cluster.cpu_seconds()
-    outcome = bench.generator.run(cluster.endpoints, load)
+    outcome = bench.generator.run(endpoints, load)
     rss = cluster.rss_mib()
     time.sleep(bench.options.settle)
     cpu = cluster.cpu_seconds() - cpu
@@ -187,14 +157,6 @@ def median(cell, side, name):
     """The median of one figure over all runs of one server."""
     values = [run[name] for run in cell[side]]
     return statistics.median(values) if values else None
-
-
-def cell_row(cell):
-    """The medians and their ratios."""
-    rate, cpu, p99, rss = ([median(cell, side, name) for side in "AB"]
-                           for name in ("per_second", "cpu_us", "p99", "rss_mib"))
-    return [f"{cell['workload']}, {cell['clients']}", *rate, table.ratio(*rate), *cpu,
-            table.ratio(cpu[1], cpu[0]), *p99, *rss]
 
 
 # --- restart -------------------------------------------------------------------------------------
@@ -435,12 +397,13 @@ def kubernetes(bench: Bench) -> None:
                     say(f"{cluster.name}: {label}: {table.cell(value)}")
                     runs[side][-1][label] = value
     names = (runs["A"] or runs["B"])[0]
-    rows = [[name, *(median(runs, side, name) for side in "AB")] for name in names]
+    rows = [[name, *(median(runs, side, name) for side in bench.sides())] for name in names]
+    columns = ["", *("Quorate" if side == "A" else "etcd" for side in bench.sides())]
     caption = (
         f"{options.members} member(s), {options.pods} pods ({options.values}), {options.pod_rate} updates of pods "
         f"and {options.lease_rate} of node leases a second for {options.seconds} s, three watchers, "
-        f"a compaction every {options.compact_every} s; medians of {options.pairs} pairs; {table.machine()}.")
-    table.publish("kubernetes", caption, table.markdown(["", "Quorate", "etcd"], rows), runs, options)
+        f"a compaction every {options.compact_every} s; {options.pairs} run(s); {table.machine()}.")
+    table.publish("kubernetes", caption, table.markdown(columns, rows), runs, options)
 
 
 # --- operate -------------------------------------------------------------------------------------
@@ -476,6 +439,7 @@ def add_common(parser):
     parser.add_argument("--time-limit", type=float, default=3 * 3600, help="seconds for all of it")
     parser.add_argument("--json", help="write the JSON to this file")
     parser.add_argument("--write", action="store_true", help="put the table into docs/benchmarks.md")
+    parser.add_argument("--table", help="the name of that table, if it is not the mode's usual one")
 
 
 def words(kind):
@@ -499,12 +463,9 @@ def parse():
                              help=f"(default {default})")
         sub.set_defaults(work=work)
 
-    mode(run, members=1, pairs=5, seconds=3.0, workloads=WORKLOADS, clients=CLIENTS, conns=0,
-         keys=10_000, value_bytes=256, warmup=1.0, settle=1.5)
-    mode(offered, members=1, pairs=5, seconds=3.0, workloads=WORKLOADS, clients=CLIENTS, conns=0,
-         keys=10_000, value_bytes=256, warmup=1.0, settle=1.5, share=0.7)
-    mode(rates, members=3, pairs=3, seconds=3.0, rates=[100, 500, 2000, 4000, 0], clients=64, conns=12,
-         keys=10_000, value_bytes=256, warmup=1.0, settle=1.0)
+    cell = {"pairs": 3, "seconds": 2.0, "conns": 0, "keys": 10_000, "value_bytes": 256, "warmup": 0.5, "settle": 0.5}
+    mode(run, members=1, workloads=WORKLOADS, clients=CLIENTS, **cell)
+    mode(rates, members=3, rates=[100, 500, 2000, 4000], clients=64, **cell)
     mode(kubernetes, members=1, pairs=3, seconds=30, pods=175_000, values="text", pod_rate=1000,
          lease_rate=500, compact_every=10, join_mib=0)
     mode(restart, keys=1_000_000, value_bytes=100, rounds=3, rest=5.0)

@@ -57,18 +57,13 @@ def contests(bench, cluster):
 
 def publish(bench, results):
     """Formats the medians of all pairs. `results` has a list of runs per server."""
-    columns = ["", "A /s", "B /s", "A CPU µs", "B CPU µs", "B/A", "A p50 ms", "B p50 ms",
-               "A p99 ms", "B p99 ms"]
+    columns = ["", "per second", "CPU µs", "p50 ms", "p99 ms"]
     medians = {side: [_median(runs) for runs in zip(*lists)] for side, lists in results.items()}
     # With --only, one side has no figures.
     missing = [(run[0], None, None, None, None) for run in next(iter(medians.values()))]
-    rows = []
-    for a, b in zip(medians.get("A", missing), medians.get("B", missing)):
-        (name, rate_a, cpu_a, p50_a, p99_a), (_, rate_b, cpu_b, p50_b, p99_b) = a, b
-        rows.append([name, rate_a, rate_b, cpu_a, cpu_b, table.ratio(cpu_b, cpu_a), p50_a, p50_b,
-                     p99_a, p99_b])
-    caption = (f"A is Quorate, B is etcd; one member, medians of {bench.options.pairs} pairs; "
-               f"{table.machine()}.")
+    rows = [[a[0], *map(table.pair, a[1:], b[1:])]
+            for a, b in zip(medians.get("A", missing), medians.get("B", missing))]
+    caption = bench.caption(f"One member, {bench.options.pairs} pair(s)")
     table.publish("coordination", caption, table.markdown(columns, rows), {"sides": results},
                   bench.options)
 

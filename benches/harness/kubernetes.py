@@ -1,7 +1,9 @@
 """Measures a store under the load of Kubernetes' API servers, then its restart, a list and a joining member."""
 
 import json
+import os
 import subprocess
+import tempfile
 import time
 from argparse import Namespace
 from collections.abc import Iterator
@@ -31,6 +33,7 @@ def measure(options: Namespace, cluster: Cluster, seed: int) -> Iterator[Figure]
     yield "start after `kill -9`, s", time.monotonic() - began
     yield from _list(cluster, min(options.pods, LISTED_PODS_MAX))
     if options.join_mib:
+        yield "`cp -r` of a member's files with a flush, s", _copy_seconds(cluster)
         yield from _join(options, cluster)
 
 
@@ -90,6 +93,15 @@ def _list(cluster: Cluster, pods: int) -> Iterator[Figure]:
             raise RuntimeError(f"{cluster.name} lists {count} of {end - first} pods")
     yield "list, CPU µs a pod", (cluster.cpu_seconds() - cpu) * 1e6 / pods
     yield "list, KiB of read calls a pod", (cluster.io_bytes("rchar") - read) / 1024 / pods
+
+
+def _copy_seconds(cluster: Cluster) -> float:
+    with tempfile.TemporaryDirectory(prefix="compare-copy-") as copy:
+        began = time.monotonic()
+        # Ignore the exit code, because the member may delete a file meanwhile.
+        subprocess.run(["cp", "-r", "--reflink=never", os.path.join(cluster.directory, "m1"), copy], check=False)
+        os.sync()
+        return time.monotonic() - began
 
 
 def _join(options: Namespace, cluster: Cluster) -> Iterator[Figure]:

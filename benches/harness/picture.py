@@ -7,13 +7,13 @@ from .table import PAGE, REPOSITORY
 
 PICTURE = os.path.join(REPOSITORY, "benches", "picture.svg")
 
-# The bars: title, table, row, and the columns of Quorate and etcd.
+# The bars: title, table, row, column and unit.
 BARS = [
-    ("put", "one-member", "put, 64", 4, 5, "µs"),
-    ("get", "one-member", "get, 64", 4, 5, "µs"),
-    ("range of 100 keys", "one-member", "range, 64", 4, 5, "µs"),
-    ("put, p99", "offered-one", "put, 64", 4, 5, "ms"),
-    ("get, p99", "offered-one", "get, 64", 4, 5, "ms"),
+    ("put, CPU", "three-members", "put, 64", 2, "µs"),
+    ("get, CPU", "three-members", "get, 64", 2, "µs"),
+    ("100 puts/s, p50", "rates", "100", 3, "ms"),
+    ("500 puts/s, p50", "rates", "500", 3, "ms"),
+    ("2,000 puts/s, p50", "rates", "2000", 3, "ms"),
 ]
 
 WIDTH, LEFT, BAR, ROW = 640, 150, 13, 38
@@ -29,9 +29,9 @@ def rows(name):
     return {row[0]: row for row in cells}
 
 
-def number(cell):
-    """Parses a cell as a number."""
-    return float(cell.replace(" ", ""))
+def numbers(cell: str) -> list[float]:
+    """Parses the figures of Quorate and etcd in a cell."""
+    return [float(text.replace(" ", "")) for text in cell.partition("(")[0].split("/")]
 
 
 def bar(y, value, longest, unit, kind):
@@ -44,9 +44,8 @@ def bar(y, value, longest, unit, kind):
 def draw():
     """Writes the chart."""
     parts, y = [], 52
-    for title, table, row, own, other, unit in BARS:
-        found = rows(table)[row]
-        ours, theirs = number(found[own]), number(found[other])
+    for title, table, row, column, unit in BARS:
+        ours, theirs = numbers(rows(table)[row][column])
         longest = max(ours, theirs)
         parts.append(f'<text x="{LEFT - 10}" y="{y + 17}" text-anchor="end">{title}</text>')
         parts.append(bar(y, ours, longest, unit, "ours"))
@@ -58,7 +57,7 @@ def draw():
     legend = (f'<rect class="ours" x="{LEFT}" y="16" width="12" height="12" rx="2"/>'
               f'<text x="{LEFT + 18}" y="27">Quorate</text>'
               f'<rect class="theirs" x="{LEFT + 90}" y="16" width="12" height="12" rx="2"/>'
-              f'<text x="{LEFT + 108}" y="27">etcd 3.7.1: CPU per operation, latency at equal rates</text>')
+              f'<text x="{LEFT + 108}" y="27">etcd 3.7.1; three members, 64 clients</text>')
     svg = (f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {WIDTH} {y}" role="img" '
            f'aria-label="CPU and latency of Quorate and etcd"><style>{style}</style>{legend}'
            + "".join(parts) + "</svg>\n")

@@ -7,6 +7,8 @@ import socket
 import subprocess
 import tempfile
 import time
+from contextlib import closing
+from http.client import HTTPConnection
 
 from .grpc import CallFailed, Client
 
@@ -39,6 +41,10 @@ class Cluster:
     def endpoints(self):
         """The host:port of every member."""
         return [f"127.0.0.1:{port}" for port in self.clients]
+
+    def followers_first(self) -> list[str]:
+        """The endpoints with the leader last, so that a single client takes the same path in every cluster."""
+        return sorted(self.endpoints, key=_is_leader)
 
     @property
     def pids(self):
@@ -136,6 +142,12 @@ class Cluster:
             began = time.monotonic()
             client.compact(revision, physical)
             return time.monotonic() - began
+
+
+def _is_leader(endpoint: str) -> bool:
+    with closing(HTTPConnection(endpoint, timeout=10)) as connection:
+        connection.request("GET", "/metrics")
+        return b"\netcd_server_is_leader 1" in connection.getresponse().read()
 
 
 def _cpu_ticks(pid):

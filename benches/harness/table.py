@@ -29,9 +29,10 @@ def cell(value):
         else f"{value:.2f}"
 
 
-def ratio(a, b):
-    """The ratio a / b, or nothing if it is meaningless."""
-    return a / b if a is not None and b else None
+def pair(ours: float | None, theirs: float | None) -> str:
+    """Formats a figure of both servers, and their ratio."""
+    both = f"{cell(ours)} / {cell(theirs)}"
+    return f"{both} ({ours / theirs:.2f})" if ours is not None and theirs else both
 
 
 def machine():
@@ -52,7 +53,7 @@ def publish(name, caption, text, data, options):
     else:
         print(line, flush=True)
     if options.write:
-        write(name, block)
+        write(options.table or name, block)
 
 
 def write(name, block, path=PAGE):
