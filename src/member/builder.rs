@@ -303,6 +303,7 @@ impl Observer for MemberObserver {
 
     fn snapshot_installed(&self, revision: i64) {
         self.resync_watchers(revision);
+        self.lessor.load_known_leases();
         // Make all blocked clients recheck their keys, because a snapshot does not say which keys have changed.
         self.pubsub.wake_all();
         self.tracking.invalidate_all();

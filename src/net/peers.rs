@@ -100,6 +100,8 @@ async fn serve_peer(
     });
     let mut builder = auto::Builder::new(TokioExecutor::new());
     builder.http1().timer(HeaderTimer::default()).header_read_timeout(limits::HTTP_IDLE_TIMEOUT);
+    // Responses are flushed one poll later, so they must survive the end of the request stream.
+    builder.http1().half_close(true);
     builder
         .http2()
         .timer(TokioTimer::new())

@@ -17,7 +17,7 @@
 //! clock would jump forward. That could break a promise that the current leader has made to a client, for example that
 //! a lease is still alive.
 //!
-//! A leader can safely make such promises once it has applied an entry with its own timestamp. Its clock is then called
+//! A leader can make such promises from memory once it has applied an entry with its own timestamp. Its clock is then
 //! *confirmed* ([`ClusterClock::is_confirmed`]). Every later leader applies that entry too, and no sooner than this
 //! leader did, so no later leader's clock can be ahead.
 //!
@@ -221,8 +221,7 @@ impl ClusterClock {
             *self.confirmed_at.lock() = Some(now);
         }
         let mut reading = self.reading.lock();
-        // Ignore a `state_ms` of 0: entries of earlier releases may have no timestamp, and only a timestamp starts the
-        // clock.
+        // Ignore a `state_ms` of 0, because only a timestamp starts the clock.
         let is_ahead = reading.is_some_and(|reading| is_own && reading.read(now) >= state_ms);
         if !is_ahead && state_ms > 0 {
             *reading = Some(Reading::new(state_ms, now));

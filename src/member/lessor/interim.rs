@@ -5,12 +5,12 @@
 //! other leases wait for the table.
 //!
 //! Until the leader has applied the entries of earlier terms, it cannot read the cluster clock. Its renewals then have
-//! no timestamp, and count from the last one in the log. Any leader's clock resumes at most
-//! [`LEASE_STAMP_AGE_MAX`] after that timestamp, and a new leader extends all leases by [`LEASE_SLACK`]. The TTL in the
-//! response is reduced by the difference.
+//! no timestamp, and count from the last one in the log. The clock resumes up to [`LEASE_STAMP_AGE_MAX`] after that
+//! timestamp, but a new leader extends leases only by [`LEASE_SLACK`], so the response promises a shorter TTL. Members
+//! of earlier releases keep this promise too, because such an entry sets their clocks back to the last timestamp.
 
 use std::collections::{HashMap, HashSet};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use super::renewal::Stage;
 use super::{Lessor, TTL_EXPIRING};
@@ -18,7 +18,8 @@ use crate::limits::{LEASE_SLACK, LEASE_STAMP_AGE_MAX};
 use crate::pb::quorate::command::command::Body;
 use crate::pb::quorate::command::{Command, LeaseRenew, Proposal};
 use crate::raft::Node;
-use crate::state::{LeaseInfo, Response};
+use crate::state::Response;
+use crate::tasks;
 
 /// The part of the TTL that a renewal without a timestamp cannot promise.
 const UNCERTAIN_SECONDS: i64 =
@@ -27,7 +28,7 @@ const UNCERTAIN_SECONDS: i64 =
 /// What every member knows about leases without reading the state.
 #[derive(Default)]
 pub(super) struct KnownLeases {
-    /// The TTLs of the existing leases that were granted or renewed since the state was opened.
+    /// The TTLs of the leases in the state. Incomplete until [`Lessor::load_known_leases`] has read it.
     ttl_seconds: HashMap<i64, i64>,
     removals: Option<Removals>,
 }
@@ -41,10 +42,8 @@ struct Removals {
 impl KnownLeases {
     /// Records the effect of an applied command.
     pub(super) fn observe(&mut self, response: &Response) {
-        let ttl_of = |lease: &LeaseInfo| (lease.id, lease.ttl_seconds);
         match response {
-            Response::LeaseGrant(lease) => self.ttl_seconds.extend([ttl_of(lease)]),
-            Response::LeaseRenew(leases) => self.ttl_seconds.extend(leases.iter().map(ttl_of)),
+            Response::LeaseGrant(lease) => _ = self.ttl_seconds.insert(lease.id, lease.ttl_seconds),
             Response::LeaseRevoke(id) => _ = self.ttl_seconds.remove(id),
             Response::LeaseExpire(expiry) if expiry.is_expired => {
                 self.ttl_seconds.remove(&expiry.id);
@@ -55,6 +54,18 @@ impl KnownLeases {
 }
 
 impl Lessor {
+    /// Starts to read the leases of a state that was just opened or installed.
+    pub(crate) fn load_known_leases(self: &Arc<Self>) {
+        let Some(node) = self.node.get().and_then(Weak::upgrade) else { return };
+        let lessor = Arc::clone(self);
+        tasks::spawn("known-leases", async move {
+            let state = node.replica().state.read_async().await;
+            let ttl_seconds = state.leases().map(|lease| (lease.id, lease.ttl_seconds)).collect();
+            // The state is still locked, so no change is missed.
+            lessor.inner.lock().known.ttl_seconds = ttl_seconds;
+        });
+    }
+
     /// Like [`Lessor::renew_batch`], for a leader without a table. `ids` are sorted.
     pub(super) async fn renew_without_table(
         &self,
@@ -63,15 +74,17 @@ impl Lessor {
     ) -> Option<Vec<(i64, i64)>> {
         let leader = node.leader_term()?;
         let removals = self.unapplied_removals(node, leader.term).await?;
-        let ttl_of = |id: i64| {
-            // Check the revocations first. One that ends in between has already updated the known leases.
-            let is_doubtful = removals.contains(&id) || self.revocations.contains(id);
-            self.inner.lock().known.ttl_seconds.get(&id).copied().filter(|_| !is_doubtful)
-        };
-        if ids.iter().all(|id| ttl_of(*id).is_none()) {
-            return None;
-        }
         let timestamp_ms = node.timestamp_ms();
+        let uncertain_seconds = if timestamp_ms.is_some() { 0 } else { UNCERTAIN_SECONDS };
+        let answer = |&id: &i64| {
+            let is_doubtful = removals.contains(&id) || self.revocations.contains(id);
+            let ttl =
+                self.inner.lock().known.ttl_seconds.get(&id).map(|ttl| ttl - uncertain_seconds);
+            (id, ttl.filter(|ttl| *ttl > 0 && !is_doubtful).unwrap_or(TTL_EXPIRING))
+        };
+        if ids.iter().map(answer).all(|(_, ttl)| ttl == TTL_EXPIRING) {
+            return Some(ids.iter().map(|id| (*id, TTL_EXPIRING)).collect());
+        }
         let renew = Body::LeaseRenew(LeaseRenew { ids: ids.clone() });
         let groups = vec![self.group(vec![Command::from(renew)])];
         let proposal =
@@ -81,9 +94,7 @@ impl Lessor {
         if stage == Stage::Appended || self.is_primary() || node.leader_term() != Some(leader) {
             return None;
         }
-        let uncertain_seconds = if timestamp_ms.is_some() { 0 } else { UNCERTAIN_SECONDS };
-        let promised = |id| ttl_of(id).map(|ttl| ttl - uncertain_seconds).filter(|ttl| *ttl > 0);
-        Some(ids.into_iter().map(|id| (id, promised(id).unwrap_or(TTL_EXPIRING))).collect())
+        Some(ids.iter().map(answer).collect())
     }
 
     /// The leases that unapplied entries may remove. Reads the log once per term, because the proposer tracks the

@@ -68,8 +68,8 @@ const LEASE_RENEWALS_WAITING_MAX: usize = 200_000;
 /// The number of leases that are looked up under one lock, so that keep-alives and the raft thread wait only briefly.
 const SORTED_PER_LOCK: usize = 1000;
 
-/// A special TTL, which means that the lease may be about to be removed. A member that has forwarded a keep-alive and
-/// receives this TTL retries the keep-alive.
+/// A special TTL, which means that the lease is about to be removed, or is not known to exist. A member that has
+/// forwarded a keep-alive and receives this TTL retries the keep-alive.
 const TTL_EXPIRING: i64 = -1;
 
 /// The epoch that marks the lessor's groups of commands. Proposers ignore these groups: their epoch is never 0.
@@ -214,6 +214,7 @@ impl Lessor {
     /// Starts the lessor's tasks on the current (raft) runtime.
     pub(crate) fn start(self: &Arc<Self>, node: &Arc<Node>) {
         self.node.get_or_init(|| Arc::downgrade(node));
+        self.load_known_leases();
         tasks::spawn("lessor-leads", Arc::clone(self).follow_leadership(Arc::clone(node)));
         tasks::spawn("lessor-renews", Arc::clone(self).renew_queued(Arc::clone(node)));
         tasks::spawn("lessor-expires", Arc::clone(self).expire_leases(Arc::clone(node)));
@@ -298,7 +299,7 @@ impl Lessor {
         self.inner.lock().table.is_some()
     }
 
-    /// Updates the table with the changes that a group made to leases.
+    /// Records the changes that a group made to leases.
     pub(crate) fn observe(&self, group: GroupId, outcomes: &[Applied]) {
         let mut inner = self.inner.lock();
         for applied in outcomes {

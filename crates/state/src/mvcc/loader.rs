@@ -14,7 +14,7 @@ use super::index::{Index, IndexWrite};
 /// The size at which a run is sorted. Tests use short runs, so that they merge many.
 const RUN_BYTES: usize = if cfg!(test) { 1 << 10 } else { 2 << 20 };
 
-/// The runs may take this much memory for each record so far, which is the least that a record takes in the index.
+/// Runs are merged once they take this many bytes per record loaded so far. The index itself takes at least as much.
 const RUN_BYTES_PER_RECORD: usize = size_of::<KeyVersion>();
 
 /// An index, and the records that are not in it yet.

@@ -3,9 +3,10 @@
 
 use std::time::Duration;
 
+use quorate::clock;
 use quorate::level::{LATEST, Level, V0_2};
-use quorate::pb::etcdserverpb::{PutRequest, RangeRequest};
-use tokio::time::{sleep, timeout};
+use quorate::pb::etcdserverpb::RangeRequest;
+use tokio::time::sleep;
 
 use crate::sim::machines::host::{Crash, DAMAGED, EMPTY, TOO_OLD, member_id};
 use crate::sim::plan::Plan;
@@ -230,29 +231,21 @@ pub(crate) fn releases_change_one_by_one(seed: u64) -> Vec<String> {
     })
 }
 
-/// Only the leader flushes an entry. It then fails, and both followers lose power before their flushes complete.
-pub(crate) fn followers_lose_power_before_a_flush(seed: u64) -> Vec<String> {
+/// Both followers receive an entry, but their disks do not flush it.
+pub(crate) fn a_write_waits_for_a_majority_of_disks(seed: u64) -> Vec<String> {
+    const STALL: Duration = Duration::from_millis(400);
     run_scenario(seed, async |cluster| {
-        let first = cluster.leader(0..3).await;
+        let leader = cluster.leader(0..3).await;
         cluster.settle().await;
-        let followers = (0..3).filter(|at| *at != first);
-        followers.clone().for_each(|at| cluster.hosts[at].stall(Duration::from_secs(60)));
-        // The value spans many sectors, so the power loss is unlikely to leave all of them.
-        let value = vec![b'v'; 16 << 10].into();
-        let put = Op::Put(PutRequest { key: "k".into(), value, ..PutRequest::default() });
-        let client = connection(&cluster.world, &cluster.hosts, first);
-        let outcome = timeout(Duration::from_millis(200), client.call(put)).await;
-        for host in cluster.hosts.iter() {
-            host.crash(Crash::PowerLoss).await;
-            host.stall(Duration::ZERO);
-        }
-        for at in followers.clone() {
-            cluster.hosts[at].start().await;
-        }
-        let leader = cluster.leader(followers).await;
-        let keys = cluster.keys(leader, false).await;
-        if matches!(outcome, Ok(Outcome::Ok(_))) && keys != Some(1) {
-            cluster.violated("no acknowledged write is lost", format!("{keys:?} keys"));
+        let began = clock::now();
+        (0..3).filter(|at| *at != leader).for_each(|at| cluster.hosts[at].stall(STALL));
+        cluster.put(leader, 1, 10).await;
+        let took = clock::now() - began;
+        if took < STALL {
+            cluster.violated(
+                "an acknowledged write is on a majority of disks",
+                format!("after {took:?}"),
+            );
         }
     })
 }

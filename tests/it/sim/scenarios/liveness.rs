@@ -107,6 +107,13 @@ impl SimCluster {
         }
     }
 
+    async fn check_other_lease_is_not_renewed(&self, at: usize) {
+        let answer = self.call(at, Op::KeepAlive(LeaseKeepAliveRequest { id: OTHER_LEASE })).await;
+        if matches!(&answer, Outcome::Ok(Reply::KeepAlive(reply)) if reply.ttl > 0) {
+            self.violated("only a lease that exists is renewed", format!("{answer:?}"));
+        }
+    }
+
     fn has_lease(&self, at: usize) -> bool {
         self.hosts[at].with(|member, _| member.state().lease(LEASE).is_some()) != Some(false)
     }
@@ -170,11 +177,19 @@ pub(crate) fn leases_outlast_an_election_during_a_script(seed: u64) -> Vec<Strin
         cluster.call_until_ok(first, Op::Revoke(LeaseRevokeRequest { id: OTHER_LEASE })).await;
         cluster.hosts[first].crash(Crash::Kill).await;
         cluster.leader(others).await;
-        let revoked = Op::KeepAlive(LeaseKeepAliveRequest { id: OTHER_LEASE });
-        let renewals = cluster.renew_for(survivor, TROUBLE_TIME + TTL);
-        let (answer, ()) = join(cluster.call(survivor, revoked), renewals).await;
-        if matches!(&answer, Outcome::Ok(Reply::KeepAlive(reply)) if reply.ttl > 0) {
-            cluster.violated("a revoked lease is not renewed", format!("{answer:?}"));
+        let renewals = cluster.renew_for(survivor, TROUBLE_TIME / 2);
+        join(cluster.check_other_lease_is_not_renewed(survivor), renewals).await;
+        // The last promise during the script must hold without another keep-alive.
+        let is_busy =
+            || cluster.hosts[survivor].with(|member, _| member.node().replica().state.is_busy());
+        let mut promised_until = clock::now();
+        while is_busy() == Some(true) {
+            promised_until = clock::now() + cluster.keep_alive(survivor).await.unwrap_or_default();
+            sleep(SECOND / 4).await;
+        }
+        sleep(promised_until.saturating_duration_since(clock::now())).await;
+        if !cluster.has_lease(survivor) {
+            cluster.violated(SURVIVES, "it ended within the promised TTL".to_owned());
         }
         cluster.check_expiry(survivor, TTL + 2 * SECOND).await;
     })
@@ -189,8 +204,8 @@ pub(crate) fn unknown_lease_delays_no_keep_alive(seed: u64) -> Vec<String> {
         cluster.settle().await;
         cluster.grant(leader).await;
         cluster.begin_long_script(leader, 0..3).await;
-        let unknown = Op::KeepAlive(LeaseKeepAliveRequest { id: OTHER_LEASE });
-        join(cluster.call(follower, unknown), cluster.renew_for(follower, TROUBLE_TIME)).await;
+        let renewals = cluster.renew_for(follower, TROUBLE_TIME);
+        join(cluster.check_other_lease_is_not_renewed(follower), renewals).await;
     })
 }
 

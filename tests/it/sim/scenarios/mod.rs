@@ -662,7 +662,7 @@ pub(crate) const SCENARIOS: [(&str, Scenario); 57] = [
     ("two_disks_are_lost_beside_a_silent_member", disks::two_disks_are_lost_beside_a_silent_member),
     ("a_restored_disk_beside_a_member_that_lags", disks::a_restored_disk_beside_a_member_that_lags),
     ("the_newest_segment_is_lost", disks::the_newest_segment_is_lost),
-    ("followers_lose_power_before_a_flush", disks::followers_lose_power_before_a_flush),
+    ("a_write_waits_for_a_majority_of_disks", disks::a_write_waits_for_a_majority_of_disks),
     ("an_empty_disk_is_refused", disks::an_empty_disk_is_refused),
     (
         "a_restored_disk_without_contact_to_the_leader",
