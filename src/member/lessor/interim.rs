@@ -9,49 +9,21 @@
 //! timestamp, but a new leader extends leases only by [`LEASE_SLACK`], so the response promises a shorter TTL. Members
 //! of earlier releases keep this promise too, because such an entry sets their clocks back to the last timestamp.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashSet;
 use std::sync::{Arc, Weak};
 
+use super::known::Removals;
 use super::renewal::Stage;
 use super::{Lessor, TTL_EXPIRING};
 use crate::limits::{LEASE_SLACK, LEASE_STAMP_AGE_MAX};
 use crate::pb::quorate::command::command::Body;
 use crate::pb::quorate::command::{Command, LeaseRenew, Proposal};
 use crate::raft::Node;
-use crate::state::Response;
 use crate::tasks;
 
 /// The part of the TTL that a renewal without a timestamp cannot promise.
 const UNCERTAIN_SECONDS: i64 =
     (LEASE_STAMP_AGE_MAX.as_secs() - LEASE_SLACK.as_secs()).cast_signed();
-
-/// What every member knows about leases without reading the state.
-#[derive(Default)]
-pub(super) struct KnownLeases {
-    /// The TTLs of the leases in the state. Incomplete until [`Lessor::load_known_leases`] has read it.
-    ttl_seconds: HashMap<i64, i64>,
-    removals: Option<Removals>,
-}
-
-/// The leases that may be removed by the entries that the leader of `term` has found unapplied.
-struct Removals {
-    term: u64,
-    ids: Arc<HashSet<i64>>,
-}
-
-impl KnownLeases {
-    /// Records the effect of an applied command.
-    pub(super) fn observe(&mut self, response: &Response) {
-        match response {
-            Response::LeaseGrant(lease) => _ = self.ttl_seconds.insert(lease.id, lease.ttl_seconds),
-            Response::LeaseRevoke(id) => _ = self.ttl_seconds.remove(id),
-            Response::LeaseExpire(expiry) if expiry.is_expired => {
-                self.ttl_seconds.remove(&expiry.id);
-            }
-            _ => {}
-        }
-    }
-}
 
 impl Lessor {
     /// Starts to read the leases of a state that was just opened or installed.

@@ -22,6 +22,7 @@
 //! | `expiry` | proposing the expiry of leases |
 //! | `interim` | renewals by a new leader that is still applying an expensive entry |
 //! | `keep_alives` | queued keep-alives, and their results |
+//! | `known` | which leases exist, on every member |
 //! | `renewal` | writing renewals to the log, and when they may be answered |
 //! | `renewers` | who has renewed which lease, for permission checks while the state is busy |
 //! | `table` | when each lease expires |
@@ -50,12 +51,13 @@ mod batches;
 mod expiry;
 mod interim;
 mod keep_alives;
+mod known;
 mod renewal;
 mod renewers;
 mod table;
 
-use interim::KnownLeases;
 use keep_alives::QueuedKeepAlive;
+use known::KnownLeases;
 use renewers::Renewers;
 use table::{KeepAliveOutcome, LeaseTable};
 
