@@ -55,7 +55,7 @@ pub(super) struct Script {
     key_space_size: usize,
     sequential: bool,
     serializable: bool,
-    /// Values are slices of this random block, so they are cheap to create and do not compress.
+    /// Random letters and digits. Values are slices of this block, so they are cheap to create.
     block: Bytes,
     value_size: usize,
 }
