@@ -51,8 +51,13 @@ impl Member {
             && models::counts_for_quota(Api::of_body(&command))
             && properties(&command).adds_data;
         let may_take_long = has_many_scans(&command);
+        let lease_to_check = match &command {
+            Body::LeaseRevoke(request) if self.is_auth_enabled() => Some(request.id),
+            _ => None,
+        };
         if !may_exceed_quota
             && !may_take_long
+            && lease_to_check.is_none()
             && let Some(space) = self.try_space(&command)
         {
             let admitted = self.admit_with_space(client, command, space);
@@ -61,6 +66,9 @@ impl Member {
         let admitted = async move {
             if may_exceed_quota {
                 self.check_quota().await?;
+            }
+            if let Some(id) = lease_to_check {
+                self.check_revocation(client, id).await?;
             }
             let space = {
                 let state = self.read_state().await;

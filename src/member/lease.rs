@@ -77,6 +77,21 @@ impl Member {
         None
     }
 
+    /// Checks that `client` may revoke the lease `id`.
+    ///
+    /// `apply` checks this again. But a revocation in the log holds up the lease's keep-alives until it is applied,
+    /// which takes seconds behind an expensive entry, so a client without the permission must not get one in.
+    pub(super) async fn check_revocation(&self, client: &Client, id: i64) -> Result<(), Error> {
+        let access = Access::Lease(id);
+        if self.read_state().await.permits(client.caller(), access).is_ok() {
+            return Ok(());
+        }
+        // This member may not have applied the entry that grants the permission.
+        self.log_barrier(client.worker()).await?;
+        let permitted = self.read_state().await.permits(client.caller(), access);
+        permitted.map_err(|refusal| RequestError::from(refusal).into())
+    }
+
     /// The remaining time to live of a lease according to the leader; `None` if the lease does not exist.
     ///
     /// # Errors

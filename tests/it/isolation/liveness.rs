@@ -7,9 +7,14 @@ use std::time::Duration;
 use futures_util::stream;
 use quorate::pb::etcdserverpb::auth_client::AuthClient;
 use quorate::pb::etcdserverpb::lease_client::LeaseClient;
-use quorate::pb::etcdserverpb::{AuthenticateRequest, LeaseGrantRequest, LeaseKeepAliveRequest};
+use quorate::pb::etcdserverpb::{
+    AuthenticateRequest, LeaseGrantRequest, LeaseKeepAliveRequest, LeaseRevokeRequest,
+};
 use rustix::process::Signal;
 use tonic::Request;
+use tonic::service::Interceptor;
+use tonic::service::interceptor::InterceptedService;
+use tonic::transport::Channel;
 
 use crate::support::client::{channel, http_get};
 use crate::support::cluster::Cluster;
@@ -40,25 +45,57 @@ async fn until_busy(member: &Server) {
     }
 }
 
-/// Regression: keep-alives and pings waited for the script, so clients gave up their locks.
-#[tokio::test]
-async fn keep_alives_and_pings_are_answered_during_a_script() {
-    let member = Server::start_alone_with(&program_under_test(), &FLAGS);
-    for line in ["user add root:secret", "user grant-role root root", "auth enable"] {
+/// Runs quoratectl with each of `lines`.
+fn configure(member: &Server, lines: &[&str]) {
+    for line in lines {
         output(
             Command::new(quoratectl())
                 .args(["--endpoints", member.endpoint()])
                 .args(line.split(' ')),
         );
     }
+}
+
+/// Enables authentication, and returns a client of `user`, whose password must be `secret`.
+async fn enable_auth(
+    member: &Server,
+    user: &str,
+) -> LeaseClient<InterceptedService<Channel, impl Interceptor>> {
+    configure(member, &["user add root:secret", "user grant-role root root", "auth enable"]);
     let channel = channel(member.endpoint(), DEADLINE);
-    let login = AuthenticateRequest { name: "root".to_owned(), password: "secret".to_owned() };
+    let login = AuthenticateRequest { name: user.to_owned(), password: "secret".to_owned() };
     let token =
         AuthClient::new(channel.clone()).authenticate(login).await.unwrap().into_inner().token;
-    let mut leases = LeaseClient::with_interceptor(channel, move |mut request: Request<()>| {
+    LeaseClient::with_interceptor(channel, move |mut request: Request<()>| {
         request.metadata_mut().insert("token", token.parse().unwrap());
         Ok(request)
-    });
+    })
+}
+
+/// Regression: during a script, a revocation that was going to be refused held up the keep-alives of its lease.
+#[tokio::test]
+async fn revocations_without_permission_stay_out_of_the_log() {
+    const REVOCATIONS: u64 = 100;
+    let member = Server::start_alone_with(&program_under_test(), &FLAGS);
+    let mut owner = LeaseClient::new(channel(member.endpoint(), DEADLINE));
+    owner.lease_grant(LeaseGrantRequest { id: 7, ttl: 600 }).await.unwrap();
+    configure(&member, &["put lock held --lease=7", "user add other:secret"]);
+    let mut other = enable_auth(&member, "other").await;
+    for _ in 0..REVOCATIONS {
+        let refusal = other.lease_revoke(LeaseRevokeRequest { id: 7 }).await.unwrap_err();
+        assert_eq!(refusal.message(), "etcdserver: permission denied");
+    }
+    let page = http_get(member.endpoint(), "/metrics").await;
+    let entries =
+        page.lines().find_map(|line| line.strip_prefix("etcd_server_proposals_committed_total "));
+    assert!(entries.unwrap().parse::<u64>().unwrap() < REVOCATIONS, "{entries:?}");
+}
+
+/// Regression: keep-alives and pings waited for the script, so clients gave up their locks.
+#[tokio::test]
+async fn keep_alives_and_pings_are_answered_during_a_script() {
+    let member = Server::start_alone_with(&program_under_test(), &FLAGS);
+    let mut leases = enable_auth(&member, "root").await;
     leases.lease_grant(LeaseGrantRequest { id: 7, ttl: 600 }).await.unwrap();
     let mut keep_alive = async || {
         let answers =
