@@ -18,6 +18,7 @@ use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 
+use super::print::show_remaining;
 use super::scope::{Scope, show_bytes};
 
 /// Timeout for the next line of a response.
@@ -202,13 +203,18 @@ fn show(json: &str, scope: &Scope) -> String {
     let mut out = String::new();
     let mut name = String::new();
     let parts = parts(json);
+    let granted_ttl = parts.windows(3).find(|field| field[0] == "\"grantedTTL\"");
+    let granted_ttl = granted_ttl.and_then(|field| field[2].trim_matches('"').parse().ok());
     for (at, part) in parts.iter().enumerate() {
         let is_name = parts.get(at + 1).is_some_and(|next| next.starts_with(':'));
         match part.strip_prefix('"').and_then(|part| part.strip_suffix('"')) {
             Some(text) if is_name => name = text.to_owned(),
             Some(text) => {
-                write!(out, "\"{}\"", show_value(&name, text, scope))
-                    .expect("writing to a String cannot fail");
+                let value = match (name.as_str(), text.parse(), granted_ttl) {
+                    ("TTL", Ok(remaining), Some(granted)) => show_remaining(remaining, granted),
+                    _ => show_value(&name, text, scope),
+                };
+                write!(out, "\"{value}\"").expect("writing to a String cannot fail");
                 continue;
             }
             // A hash is a 32-bit number, so it is not quoted.

@@ -16,6 +16,12 @@ use super::{Printer, decode};
 /// granted or renewed.
 const PASSED_SECONDS_MAX: i64 = 20;
 
+/// Formats the `remaining` seconds of a lease whose TTL is `granted`.
+pub(crate) fn show_remaining(remaining: i64, granted: i64) -> String {
+    let is_full = remaining > 0 && (granted - PASSED_SECONDS_MAX..=granted).contains(&remaining);
+    if is_full { "full".to_owned() } else { remaining.to_string() }
+}
+
 impl Printer<'_> {
     /// Prints a response of the lease, lock or election service.
     pub(super) fn coordination(&mut self, shape: Shape, message: &Bytes) {
@@ -66,11 +72,7 @@ impl Printer<'_> {
         let head = self.header(0, response.header.as_ref());
         let id = self.scope.show_lease(response.id);
         let granted = response.granted_ttl;
-        let full = granted - PASSED_SECONDS_MAX..=granted;
-        let remaining = match response.ttl {
-            ttl if ttl > 0 && full.contains(&ttl) => "full".to_owned(),
-            ttl => ttl.to_string(),
-        };
+        let remaining = show_remaining(response.ttl, granted);
         self.line(0, format!("ttl {head} ID={id} TTL={remaining} grantedTTL={granted}"));
         let mut keys: Vec<&Bytes> = response.keys.iter().collect();
         keys.sort();

@@ -19,6 +19,7 @@ pub(crate) mod watch;
 use super::client::HttpAnswer;
 use super::request::{Shape, Step};
 use super::scope::{Scope, show_bytes, show_text};
+pub(super) use coordination::show_remaining;
 
 /// The cluster id, member id and term in the latest response header. All responses of a run come from the same member.
 #[derive(Clone, Copy, Debug, Default)]
