@@ -23,7 +23,7 @@ use crate::raft::{Adopt, StagedFiles, StagedStore, StateDir, codec};
 use crate::state::{Options, SnapshotWriter, State};
 use crate::storage::sled::{FileBlock, FileImport};
 use crate::storage::{Backend, StorageError};
-use crate::{limits, tasks};
+use crate::{clock, limits, tasks};
 
 /// The receiver stops reading frames while more than this many bytes of records are waiting to be written.
 const SNAPSHOT_BACKLOG_BYTES_MAX: usize = 8 * 1024 * 1024;
@@ -41,7 +41,7 @@ pub(crate) async fn receive_snapshot(
         _ => return Err(Status::invalid_argument("a snapshot must start with a header")),
     };
     let space = Arc::clone(&replica.snapshot_space);
-    if !space.begin() {
+    if !space.begin(clock::now()) {
         return Err(Status::resource_exhausted("the receiver has too little disk space"));
     }
     tracing::info!(revision = header.revision, "receiving database snapshot");
@@ -66,7 +66,7 @@ pub(crate) async fn receive_snapshot(
             Some(body) => {
                 let space = Arc::clone(&space);
                 let take = move || {
-                    let _claim = space.claim_frame()?;
+                    let _claim = space.claim_frame(clock::now())?;
                     receiver.into_inner().take(body).map(DropInBackground::new)
                 };
                 receiver = blocking(replica, take).await?;
