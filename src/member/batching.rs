@@ -7,13 +7,12 @@
 //! - While an entry is in flight, new commands wait until that entry completes, or until enough commands are queued to
 //!   justify another entry.
 //! - Clients that got their responses together usually send their next requests together. The next entry therefore
-//!   waits for these *returning* clients, until it has as many commands as the previous entry had. The maximum wait
-//!   depends on how long the previous entry took.
-//! - Open-loop clients send independently of their responses, so waiting for them would only add latency. After such a
-//!   futile wait, a number of entries are proposed without waiting.
-//! - A single-member cluster waits only if its disk is slow. The number of commands that it waits for then includes
-//!   both the returning clients and the commands that arrived during the previous entry. Otherwise the clients would
-//!   split into two groups that alternate, and every client would wait for two flushes.
+//!   waits for these *returning* clients, even if other commands are already queued. Otherwise the clients would split
+//!   into two groups that alternate, and every client would wait for two entries. The maximum wait depends on how long
+//!   the previous entry took, so a single-member cluster waits only if its disk is slow.
+//! - Open-loop clients send independently of their responses, so waiting for them would only add latency. A wait was
+//!   *futile* if too few commands arrived during it, or if commands kept arriving after it. After a futile wait, a
+//!   number of entries are proposed without waiting.
 
 use std::time::{Duration, Instant};
 
@@ -30,21 +29,27 @@ const CLIENT_THINK_TIME: Duration = Duration::from_millis(2);
 /// The minimum wait, which is the resolution of timers. Shorter waits are skipped.
 const PROPOSAL_WAIT_MIN: Duration = Duration::from_millis(1);
 
-/// The maximum backoff. After waits that gather too few commands, the next 2, 4, 8, … proposals do not wait.
+/// The maximum backoff. After futile waits, the next 2, 4, 8, … proposals do not wait.
 const BACKOFF_MAX: u32 = 64;
+
+/// Clients count as closed-loop if an entry has at least this many commands for each one that arrives while the entry
+/// is in flight.
+const COMMANDS_PER_LATE_ARRIVAL: usize = 16;
 
 /// Decides when to propose the queued commands. Each try to write a log entry is called an attempt.
 #[derive(Debug, Default)]
 pub(super) struct Batching {
     /// The number of commands in the attempts that are in flight.
     in_flight: usize,
-    /// The number of commands in the last completed attempt, and the number still queued when that attempt ended.
+    /// The number of commands in the last completed attempt, and the number queued before its responses.
     last_commands: usize,
     queued_before: usize,
     /// Number of commands to wait for.
     expected: usize,
     /// When to stop waiting for the expected commands.
     wait_until: Option<Instant>,
+    /// Whether the wait before the attempt in flight gathered enough commands.
+    has_gathered: bool,
     /// The number of upcoming attempts that start without waiting, because of the backoff.
     waits_to_skip: u32,
     /// Length of the current backoff.
@@ -82,7 +87,7 @@ impl Role {
 pub(super) struct FinishedAttempt {
     /// Number of commands in the entry.
     pub(super) commands: usize,
-    /// Number of commands that are queued when the attempt ends.
+    /// Number of commands that were queued before the attempt's clients got their responses.
     pub(super) waiting: usize,
     pub(super) took: Duration,
 }
@@ -111,16 +116,33 @@ impl Batching {
     pub(super) fn started(&mut self, commands: usize) {
         self.in_flight += commands;
         // A wait was futile if fewer than three quarters of the previous attempt's clients have sent another command.
-        // Commands that were already queued when that attempt ended do not count.
+        // Commands that were queued before these clients got their responses do not count.
         let returned = commands.saturating_sub(self.queued_before);
         let is_futile = returned * 4 < self.last_commands * 3;
         match self.wait_until {
             None => self.waits_to_skip = self.waits_to_skip.saturating_sub(1),
-            Some(_) if !is_futile => self.backoff = 0,
-            Some(_) => {
-                self.backoff = (self.backoff * 2).clamp(2, BACKOFF_MAX);
-                self.waits_to_skip = self.backoff;
-            }
+            Some(_) if !is_futile => self.has_gathered = true,
+            Some(_) => self.back_off(),
+        }
+    }
+
+    fn back_off(&mut self) {
+        self.backoff = (self.backoff * 2).clamp(2, BACKOFF_MAX);
+        self.waits_to_skip = self.backoff;
+    }
+
+    /// Adjusts the backoff after an attempt whose wait gathered enough commands. Open-loop clients also send that many
+    /// if the wait is long enough, but only they keep sending while the entry is in flight.
+    fn review_wait(&mut self, attempt: FinishedAttempt, role: Role) {
+        let is_full = attempt.commands >= PROPOSAL_COMMANDS_ENOUGH;
+        if role == Role::SoleMember {
+            // Its wait is too short for open-loop clients to fill the entry.
+            self.backoff = 0;
+        } else if is_full || attempt.waiting * COMMANDS_PER_LATE_ARRIVAL <= attempt.commands {
+            // Only halve the backoff, because a small entry may pass by chance.
+            self.backoff /= 2;
+        } else {
+            self.back_off();
         }
     }
 
@@ -128,13 +150,15 @@ impl Batching {
     pub(super) fn finished(&mut self, attempt: FinishedAttempt, role: Role, now: Instant) {
         let FinishedAttempt { commands, waiting, took } = attempt;
         self.in_flight -= commands;
+        if std::mem::take(&mut self.has_gathered) {
+            self.review_wait(attempt, role);
+        }
         self.last_commands = commands;
         self.queued_before = waiting;
         let max_wait = role.max_wait(took);
         let all = commands + waiting;
-        // A sole member adds the commands that are already queued to the expected number. Expecting only `commands`
-        // would split the clients into two groups that alternate.
-        self.expected = if role == Role::SoleMember { all - all / 8 } else { commands };
+        // A sole member does not wait for the slowest clients, because its entries are cheap.
+        self.expected = if role == Role::SoleMember { all - all / 8 } else { all };
         let is_worth_waiting = commands > 1 && max_wait >= PROPOSAL_WAIT_MIN;
         self.wait_until = (is_worth_waiting && self.waits_to_skip == 0).then(|| now + max_wait);
     }
@@ -259,6 +283,39 @@ mod tests {
         for per_second in [100, 500, 2_000, 4_000] {
             let held = share_held(|| rng.u32(..10_000) < per_second);
             assert!(held < 0.05, "{per_second} commands a second are held {held} of the time");
+        }
+    }
+
+    /// Returns the size of the 200th entry. Each client sends its next command soon after its response. The first entry
+    /// has `first` commands, and the other clients send theirs while it is in flight.
+    fn closed_loop_entry(clients: usize, first: usize, role: Role) -> usize {
+        let now = clock::now();
+        let mut batching = Batching::default();
+        let mut commands = first;
+        for _ in 1..200 {
+            let others = clients - commands;
+            batching.started(commands);
+            batching.finished(attempt(commands, others, TOOK), role, now);
+            commands = (others..=clients)
+                .find(|&queued| batching.is_due(queued, queued, now))
+                .expect("no entry waits for more clients than there are");
+        }
+        commands
+    }
+
+    /// Regression: two groups of clients alternated indefinitely, which doubled the number of entries.
+    #[test]
+    fn alternating_groups_of_clients_merge() {
+        for role in [Role::Leader, Role::Follower] {
+            for clients in 3..=PROPOSAL_COMMANDS_ENOUGH {
+                for first in 1..=clients {
+                    assert_eq!(
+                        closed_loop_entry(clients, first, role),
+                        clients,
+                        "{role:?}, {first}"
+                    );
+                }
+            }
         }
     }
 

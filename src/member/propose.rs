@@ -274,6 +274,7 @@ impl Proposer {
 
     async fn write_ordinary(&self, node: &Node, attempt: Attempt, permit: OwnedSemaphorePermit) {
         let commands = attempt.commands();
+        let local_sequence = attempt.local_sequence;
         let is_small = attempt.bytes <= SMALL_ATTEMPT_BYTES;
         let started_at = clock::now();
         let mut written = pin!(self.write_attempt(node, attempt));
@@ -283,8 +284,8 @@ impl Proposer {
             () = wait_busy(node), if is_small => None,
         };
         let role = role(node);
-        let now = clock::now();
-        self.queue.lock().finished(commands, now - started_at, role, now);
+        let took = clock::now() - started_at;
+        self.queue.lock().finished(commands, local_sequence, took, role);
         drop(permit);
         self.queued.notify_one();
         let unsettled = match finished {
@@ -424,6 +425,7 @@ impl Proposer {
         }
         let Some(pending) = self.pending.lock().remove(&group.sequence) else { return };
         assert_eq!(pending.slots.len(), applied.len(), "one outcome for each command");
+        self.queue.lock().answering(group.sequence);
         pending.applied.notify_one();
         let outcomes = applied.into_iter().map(Ok);
         self.deliver(pending.slots.into_iter().zip(outcomes));

@@ -8,6 +8,7 @@ use super::entry::{EntryBuilder, ForwardedGroup, QueuedCommand};
 use super::separate::{SeparateQueue, Waiting};
 use super::share::{Lane, Share};
 use super::turns::Turns;
+use crate::clock;
 use crate::limits;
 use crate::pb::quorate::command::Command;
 use crate::state::requests_in;
@@ -36,6 +37,8 @@ pub(super) struct Queue {
     /// The total cost of the commands in `local` and `forwarded`, as computed by the function `weight`.
     pub(super) weight: usize,
     pub(super) batching: Batching,
+    /// The sequence number of the group that was last answered, and the number of commands queued at that time.
+    answered: Option<(u64, usize)>,
     pub(super) separate: SeparateQueue,
     pub(super) last_sequence: u64,
     pub(super) closed: bool,
@@ -64,10 +67,27 @@ impl Queue {
         self.local.len() + self.forwarded_commands
     }
 
-    /// Records the end of a write attempt with `commands` commands.
-    pub(super) fn finished(&mut self, commands: usize, took: Duration, role: Role, now: Instant) {
-        let attempt = FinishedAttempt { commands, waiting: self.waiting(), took };
-        self.batching.finished(attempt, role, now);
+    /// Records that the clients of this member's group `sequence` are about to get their responses.
+    pub(super) fn answering(&mut self, sequence: u64) {
+        self.answered = Some((sequence, self.waiting()));
+    }
+
+    /// Records the end of a write attempt with `commands` commands. `local_sequence` identifies this member's group in
+    /// it. That group's clients may have queued their next commands already, and must not be counted twice.
+    pub(super) fn finished(
+        &mut self,
+        commands: usize,
+        local_sequence: Option<u64>,
+        took: Duration,
+        role: Role,
+    ) {
+        let waiting = match self.answered {
+            Some((sequence, queued)) if local_sequence == Some(sequence) => {
+                queued.min(self.waiting())
+            }
+            _ => self.waiting(),
+        };
+        self.batching.finished(FinishedAttempt { commands, waiting, took }, role, clock::now());
     }
 
     /// Whether there is room for a command of `share` whose size is `bytes`.

@@ -114,24 +114,27 @@ fn outcome_of_a_long_script_is_awaited() {
 /// complete. The member mistook that command for a second client's, and waited for more commands. This delayed each
 /// write by 2 ms at the follower, and again at the leader.
 #[test]
-fn single_client_does_not_wait_for_others() {
+fn clients_that_return_quickly_are_not_counted_twice() {
     const TOOK: Duration = Duration::from_millis(2);
-    let proposer = proposer();
-    let mut receiver = proposer.submit(0, put(1)).expect("the queue has space");
-    for _ in 0..20 {
-        let attempt = proposer.next_attempt(TERM, None).expect("the command is due");
-        let Group { origin, epoch, sequence, .. } = attempt.proposal.groups[0];
-        let applied = Applied {
-            outcome: Err(RequestError::LeaseNotFound),
-            revision: 1,
-            events: Vec::new(),
-            events_omitted: false,
-        };
-        proposer.complete(GroupId { origin, epoch, sequence }, vec![applied]);
-        receiver = proposer.submit(0, put(1)).expect("the queue has space");
-        proposer.queue.lock().finished(1, TOOK, Role::Follower, clock::now());
+    let applied = |_| Applied {
+        outcome: Err(RequestError::LeaseNotFound),
+        revision: 1,
+        events: Vec::new(),
+        events_omitted: false,
+    };
+    for clients in [1, 8] {
+        let proposer = proposer();
+        let submit = |_| proposer.submit(0, put(1)).expect("the queue has space");
+        let mut receivers: Vec<_> = (0..clients).map(submit).collect();
+        for _ in 0..20 {
+            let Group { origin, epoch, sequence, commands } = next_group(&proposer);
+            assert_eq!(commands.len(), clients);
+            proposer
+                .complete(GroupId { origin, epoch, sequence }, (0..clients).map(applied).collect());
+            receivers.extend((0..clients).map(submit));
+            proposer.queue.lock().finished(clients, Some(sequence), TOOK, Role::Follower);
+        }
     }
-    assert!(receiver.try_recv().is_err(), "the last command is queued");
 }
 
 /// Submits a write that fills an entry and times out after `seconds`. Returns its group.
