@@ -49,6 +49,8 @@ struct Run {
     load: Load,
     churn: Churn,
     models: ModelChurn,
+    /// For each member, whether it has ever been ready.
+    has_joined: Vec<bool>,
     starting: usize,
     refused: usize,
     acknowledged: usize,
@@ -63,7 +65,16 @@ impl Run {
         let load = Load::new(cluster.endpoints(), Clients { putters: 4, counters: 2 }, rng.u64(..));
         let churn = Churn::new(cluster.endpoints());
         let models = ModelChurn::default();
-        Run { cluster, load, churn, models, starting: 0, refused: 0, acknowledged: 0 }
+        let has_joined = vec![false; count];
+        Run { cluster, load, churn, models, has_joined, starting: 0, refused: 0, acknowledged: 0 }
+    }
+
+    /// Whether the other members are certain to form a quorum without `late`. Once the cluster exists, a member without
+    /// data joins only after a majority has confirmed that it is new, so it cannot be part of that majority.
+    fn can_start_without(&self, late: usize) -> bool {
+        let is_first_start = self.starting == 0 && !self.has_joined.contains(&true);
+        is_first_start
+            || self.has_joined.iter().enumerate().all(|(at, joined)| *joined || at == late)
     }
 
     /// Starts the members, checks their data, writes, and cuts the power at a random moment.
@@ -71,6 +82,7 @@ impl Run {
         let all: Vec<usize> = (0..self.cluster.members.len()).collect();
         // The late member must catch up, perhaps by a snapshot.
         let late = (all.len() > 1 && rng.bool()).then(|| rng.usize(..all.len()));
+        let late = late.filter(|late| self.can_start_without(*late));
         let first: Vec<usize> = all.iter().copied().filter(|at| Some(*at) != late).collect();
         self.cluster.start(&first, rng);
         if rng.u8(..5) < 2 {
@@ -82,6 +94,9 @@ impl Run {
             return format!("{wait:?} after the start, lost {lost:?}");
         }
         let ready = self.cluster.ready(&first).await;
+        for &at in &first {
+            self.has_joined[at] = true;
+        }
         self.check(&ready).await;
         let wait = [Duration::from_millis(rng.u64(..1500)), Duration::from_millis(rng.u64(..1500))];
         self.write_until_killed(late, wait, rng.u64(..)).await;
