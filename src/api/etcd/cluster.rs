@@ -17,7 +17,7 @@ use crate::pb::quorate::operate::{
     ReplaceRequest,
 };
 use crate::pb::quorate::peer::change_request::Change;
-use crate::pb::quorate::peer::{AddMember, ChangeRefusal, MoveMember};
+use crate::pb::quorate::peer::{AddMember, ChangeRefusal, ChangeReply, MoveMember};
 
 impl Api {
     /// As in etcd: headers of this service have no revision.
@@ -89,10 +89,23 @@ impl Api {
         Ok(grpc::encode(&FlagsResponse { header: Some(self.member.latest_header()), flags }))
     }
 
+    /// Makes `change` through the leader, then waits until this member has applied it, so that the client's next request
+    /// sees it. A removed member does not wait, because it receives no further entries.
+    async fn change_members(&self, change: Change) -> Result<ChangeReply, Error> {
+        let is_own_removal = change == Change::Remove(self.member.identity().member_id.0);
+        let reply = self.member.change_members_as(&self.client, change).await?;
+        if !is_own_removal && !self.member.node().is_leader() {
+            let applied = self.member.read_barrier(self.client.worker());
+            // The change is committed, so it is reported as a success even if the wait fails.
+            drop(tokio::time::timeout(self.member.options().election_timeout, applied).await);
+        }
+        Ok(reply)
+    }
+
     async fn add(&self, add: AddMember) -> Result<Bytes, Status> {
         let peer_ur_ls = add.peer_urls.clone();
         let is_learner = add.is_learner;
-        let reply = self.member.change_members_as(&self.client, Change::Add(add)).await?;
+        let reply = self.change_members(Change::Add(add)).await?;
         let member = Some(Member { id: reply.added, peer_ur_ls, is_learner, ..Member::default() });
         let header = self.cluster_header();
         let members = reply.members;
@@ -102,8 +115,7 @@ impl Api {
     /// Removes a member. The removed member exits by itself.
     pub(super) async fn member_remove(&self, message: Bytes) -> Result<Bytes, Status> {
         let MemberRemoveRequest { id } = grpc::decode(message)?;
-        let members =
-            self.member.change_members_as(&self.client, Change::Remove(id)).await?.members;
+        let members = self.change_members(Change::Remove(id)).await?.members;
         Ok(grpc::encode(&MemberRemoveResponse { header: self.cluster_header(), members }))
     }
 
@@ -112,20 +124,23 @@ impl Api {
         let MemberUpdateRequest { id, peer_ur_ls } = grpc::decode(message)?;
         // As in etcd, check that the member exists before validating the URLs. For an existing member, an invalid URL
         // can crash etcd, whereas Quorate refuses it.
-        if !self.member.members().iter().any(|member| member.id == id) {
-            return Err(Error::Members(ChangeRefusal::NotFound).into());
+        let is_known = || self.member.members().iter().any(|member| member.id == id);
+        if !is_known() {
+            // It may just have been added through another member.
+            self.member.log_barrier(self.client.worker()).await?;
+            if !is_known() {
+                return Err(Error::Members(ChangeRefusal::NotFound).into());
+            }
         }
         let moved = MoveMember { id, peer_urls: peer_urls(&peer_ur_ls)? };
-        let members =
-            self.member.change_members_as(&self.client, Change::Move(moved)).await?.members;
+        let members = self.change_members(Change::Move(moved)).await?.members;
         Ok(grpc::encode(&MemberUpdateResponse { header: self.cluster_header(), members }))
     }
 
     /// Promotes a learner to a voter.
     pub(super) async fn member_promote(&self, message: Bytes) -> Result<Bytes, Status> {
         let MemberPromoteRequest { id } = grpc::decode(message)?;
-        let members =
-            self.member.change_members_as(&self.client, Change::Promote(id)).await?.members;
+        let members = self.change_members(Change::Promote(id)).await?.members;
         Ok(grpc::encode(&MemberPromoteResponse { header: self.cluster_header(), members }))
     }
 }
