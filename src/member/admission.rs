@@ -113,6 +113,7 @@ impl Member {
             true => Some(self.reserve_with_request_id(&command, space)?),
         };
         let outcome = self.proposer.submit(client.worker().id, client.command(command))?;
+        self.quota.record_admitted(space.stored_bytes, self.options.quota_bytes.cast_unsigned());
         Ok(Admitted { outcome, _reservation: reservation })
     }
 

@@ -18,7 +18,7 @@ use crate::state::RequestError;
 /// The interval at which the quota is checked.
 const QUOTA_POLL: Duration = Duration::from_millis(500);
 
-/// An upper bound for the rate at which clients can fill the disk.
+/// The rate at which clients are expected to fill the disk. Faster writes request further checks as they are admitted.
 const DISK_BYTES_PER_MICROSECOND: u64 = 100;
 
 /// Defines a margin of `quota / MARGIN_PART` bytes. Compacted space is reclaimed once the free part of the quota falls
@@ -72,7 +72,9 @@ impl Member {
         loop {
             let size = state.size_bytes();
             let left = quota.saturating_sub(size);
-            tokio::time::sleep(quota_check_interval(left, size > before)).await;
+            let interval = quota_check_interval(left, size > before);
+            // The timer covers writes through other members.
+            drop(tokio::time::timeout(interval, self.quota.check_due.notified()).await);
             before = size;
             let (compact_revision, is_raised) = {
                 let state = state.read_async().await;
@@ -113,7 +115,7 @@ impl Member {
 }
 
 /// The delay until the next quota check, given that `left` bytes of the quota remain. The delay is so short that
-/// clients cannot overshoot the quota by much, even if they write at disk speed.
+/// clients cannot overshoot the quota by much at the expected rate.
 fn quota_check_interval(left: u64, is_growing: bool) -> Duration {
     let shortest = if is_growing { QUOTA_POLL / 50 } else { QUOTA_POLL / 5 };
     Duration::from_micros(left / DISK_BYTES_PER_MICROSECOND).clamp(shortest, QUOTA_POLL)
