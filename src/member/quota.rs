@@ -22,7 +22,7 @@ pub(super) struct Quota {
 
 impl Quota {
     /// Counts an admitted command that stores `bytes`, and requests a check if one is due. With a timer alone, a fast
-    /// client could write several times a small quota between two checks.
+    /// client could write far beyond a small quota between two checks.
     pub(super) fn record_admitted(&self, bytes: u64, quota: u64) {
         let admitted = self.admitted_bytes.fetch_add(bytes, Relaxed).saturating_add(bytes);
         if quota > 0 && admitted > quota / CHECKS_PER_QUOTA {
