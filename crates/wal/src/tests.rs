@@ -103,10 +103,12 @@ pub(super) fn entry(index: u64, bytes: usize) -> Op {
     Op::entry(index, head, Bytes::from(vec![b'x'; bytes]))
 }
 
+/// Prints and returns the test's seed. It also determines the salts of the logs that this thread opens.
 pub(super) fn seed() -> u64 {
     let seed = std::env::var("QUORATE_SEED").ok().and_then(|seed| seed.parse().ok());
     let seed = seed.unwrap_or_else(|| fastrand::u64(..));
     eprintln!("QUORATE_SEED={seed}");
+    fastrand::seed(seed);
     seed
 }
 
@@ -262,14 +264,20 @@ fn ten_groups(format: u32) -> (SimDisk, String) {
     (disk, Segment::name(1))
 }
 
+/// The offset after the last record of `segment`. It is rounded up, because a checksum can end in zero bytes.
+fn records_end(segment: &[u8]) -> usize {
+    (segment.iter().rposition(|byte| *byte != 0).unwrap() + 1).next_multiple_of(record::ALIGN)
+}
+
 /// Flips one bit in each byte of the log in turn. If the bit precedes the last flushed batch, the log is refused, and
 /// the error names the file and an offset before the damage. Within the last batch, the damage looks like a torn write.
 #[test]
 fn flipped_bit_is_refused() {
+    seed();
     for format in [1, 2] {
         let (disk, name) = ten_groups(format);
         let record_bytes = record::record_bytes("entry 10 ".len() + 50);
-        let end = disk.files()[&name].iter().rposition(|byte| *byte != 0).unwrap() + 1;
+        let end = records_end(&disk.files()[&name]);
         let last_batch = end - 2 * record_bytes;
         for at in 0..end {
             let bad = disk.after_crash(Loss::Nothing, &mut fastrand::Rng::with_seed(0));
@@ -310,12 +318,10 @@ fn damage_in_older_segment_is_refused() {
 /// A file that ends within the last batch has a torn tail.
 #[test]
 fn truncated_tail_is_recovered() {
+    seed();
     let (disk, name) = ten_groups(2);
     let record_bytes = record::record_bytes("entry 10 ".len() + 50);
-    disk.tamper(&name, |bytes| {
-        let end = bytes.iter().rposition(|byte| *byte != 0).unwrap();
-        bytes.truncate(end - record_bytes / 2);
-    });
+    disk.tamper(&name, |bytes| bytes.truncate(records_end(bytes) - record_bytes / 2));
     let (wal, found, _) = open(&disk).unwrap();
     assert_eq!(found.next, 19);
     commit(&wal, vec![entry(19, 100), entry(20, 3000)]).unwrap();
