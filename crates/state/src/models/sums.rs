@@ -2,8 +2,8 @@
 //!
 //! Members are compared while they keep applying log entries, so each member is at a different log position. To get
 //! comparable values, every member saves its checksum at the same times on the cluster's clock. The checksum is a
-//! running checksum of all written records, so it needs no scan. Covering only the writes is sufficient: if the
-//! members' data differs after an entry, they must have written different records.
+//! running checksum of all written records, so it needs no scan. It does not cover loading: a member that has loaded
+//! its records wrongly is detected only once it writes a different record.
 
 use std::collections::VecDeque;
 
