@@ -16,6 +16,7 @@ pub(crate) mod history;
 pub(crate) mod load;
 pub(crate) mod power_loss;
 pub(crate) mod program;
+pub(crate) mod purge;
 pub(crate) mod redis;
 pub(crate) mod script;
 pub(crate) mod server;

@@ -20,6 +20,7 @@ use rustix::process::Signal;
 use crate::support::client::{assert_same_data, channel, kv, put};
 use crate::support::cluster::Cluster;
 use crate::support::load::{Clients, Load};
+use crate::support::purge::write_until_purged;
 use crate::support::server::{Server, program_under_test};
 use crate::support::{BUSY, number, seed};
 
@@ -119,15 +120,10 @@ impl Scene<'_> {
         ((leader + 1) % self.cluster.members.len(), leader)
     }
 
-    /// Writes until the log no longer has the entries that the stopped member needs.
-    async fn leave_behind(&self) {
-        // The leader retains the log for a while after it has sent a snapshot. Wait until that time has passed.
-        tokio::time::sleep(limits::SNAPSHOT_CATCHUP_TIME).await;
-        self.load.until_more(400, time_limit()).await;
-        // Purging takes several rounds, each of which needs some entries and half a second.
-        for _ in 0..4 {
-            tokio::time::sleep(Duration::from_millis(600)).await;
-            self.load.until_more(60, time_limit()).await;
+    /// Writes until no log has the entries that the stopped member `away` needs.
+    async fn leave_behind(&self, away: usize) {
+        for other in [(away + 1) % 3, (away + 2) % 3] {
+            write_until_purged(self.cluster.members[other].endpoint()).await;
         }
     }
 
@@ -176,7 +172,7 @@ impl Scene<'_> {
     async fn receiver_killed(&mut self) {
         let (away, _) = self.follower_and_leader().await;
         self.cluster.members[away].kill().await;
-        self.leave_behind().await;
+        self.leave_behind(away).await;
         self.cluster.members[away].restart();
         let receiver = &self.cluster.members[away];
         receiver.until_line("receiving database snapshot", time_limit()).await;
@@ -193,7 +189,7 @@ impl Scene<'_> {
     async fn sender_killed(&mut self) {
         let (away, leader) = self.follower_and_leader().await;
         self.cluster.members[away].kill().await;
-        self.leave_behind().await;
+        self.leave_behind(away).await;
         self.cluster.members[away].restart();
         self.cluster.members[away].until_line("receiving database snapshot", time_limit()).await;
         self.some_of_the_transfer().await;
@@ -250,17 +246,7 @@ async fn member_that_starts_with_a_snapshot_serves_soon() {
     let leader = cluster.leader().await;
     let away = (leader + 1) % 3;
     cluster.members[away].kill().await;
-    let endpoint = cluster.members[leader].endpoint().to_owned();
-    let writer = |writer| {
-        let mut kv = kv(channel(&endpoint, Duration::from_secs(30)));
-        async move {
-            for number in 0..400 {
-                let put = put(format!("away/{writer}/{number}"), "x");
-                kv.put(put).await.expect("two members take writes");
-            }
-        }
-    };
-    join_all((0..WRITERS).map(writer)).await;
+    write_until_purged(cluster.members[leader].endpoint()).await;
     let begin = clock::now();
     cluster.members[away].restart();
     cluster.members[away].until_ready().await;

@@ -21,6 +21,7 @@ use crate::support::client::{
     assert_same_data, channel, get, http_get, kv, maintenance, put, revision,
 };
 use crate::support::cluster::Cluster;
+use crate::support::purge::write_until_purged;
 use crate::support::server::{Server, program_under_test};
 use crate::support::watch::{Watch, create};
 use crate::support::watch_history::{History, Recorder};
@@ -272,10 +273,8 @@ async fn watchers_of_a_member_that_installs_a_snapshot_miss_nothing() {
     for number in 0..1500 {
         let answer = client.put(put(format!("k{}", number % 20), value.clone())).await.unwrap();
         last = revision(&answer.into_inner().header);
-        if number % 10 == 0 {
-            tokio::time::sleep(Duration::from_millis(15)).await;
-        }
     }
+    write_until_purged(other.endpoint()).await;
     left.signal(Signal::CONT);
     let revisions = watch.revisions((last - first + 1) as usize).await;
     assert_eq!(revisions, (first..=last).collect::<Vec<i64>>());

@@ -1,0 +1,34 @@
+//! Makes a member purge its log, so that a member that is behind needs a snapshot.
+
+use std::time::Duration;
+
+use quorate::clock;
+use quorate::pb::quorate::operate::ReadLogRequest;
+use quorate::pb::quorate::operate::operate_client::OperateClient;
+use tonic::Code;
+
+use super::client::{channel, kv, put};
+
+const TIME_LIMIT: Duration = Duration::from_secs(120);
+
+/// Writes the key `purge` until the member at `endpoint` has purged all entries that its log has now. A fixed number of
+/// writes would not do, because a purge runs on a timer and waits for a checkpoint.
+///
+/// The member needs a low `--snapshot-count` and `--snapshot-catchup-entries`.
+pub(crate) async fn write_until_purged(endpoint: &str) {
+    let channel = channel(endpoint, TIME_LIMIT);
+    let mut operate = OperateClient::new(channel.clone()).max_decoding_message_size(usize::MAX);
+    let mut kv = kv(channel);
+    let deadline = clock::now() + TIME_LIMIT;
+    let end = operate.read_log(ReadLogRequest::default()).await.expect("read the end of the log");
+    let after = end.into_inner().end;
+    loop {
+        for _ in 0..50 {
+            kv.put(put("purge", "")).await.expect("the cluster takes writes");
+        }
+        match operate.read_log(ReadLogRequest { after }).await {
+            Ok(_) => assert!(clock::now() < deadline, "the log still has the entry {after:?}"),
+            Err(status) => return assert_eq!(status.code(), Code::OutOfRange, "{status}"),
+        }
+    }
+}
