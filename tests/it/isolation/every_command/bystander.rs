@@ -72,9 +72,13 @@ impl Bystander {
         Bystander { record, stop, thread }
     }
 
+    /// Whether the bystander has lost a lock or a connection.
+    pub(super) fn is_harmed(&self) -> bool {
+        self.thread.is_finished()
+    }
+
     /// Returns the longest wait since the last call.
     pub(super) fn end_case(&self, name: &str) -> Duration {
-        assert!(!self.thread.is_finished(), "the bystander was harmed in {name}");
         let mut record = self.record.lock();
         let longest = std::mem::take(&mut record.longest);
         record.cases.push((name.to_owned(), longest));

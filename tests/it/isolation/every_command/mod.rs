@@ -114,6 +114,8 @@ impl Load<'_> {
             let outcomes = outcomes.unwrap_or_else(|_| panic!("{name} gets no response"));
             alone = alone.or(outcomes.into_iter().next());
         }
+        let logs = || Vec::from_iter(self.members.iter().map(Server::recent_log)).join("\n\n");
+        assert!(!self.bystander.is_harmed(), "the bystander was harmed in {name}:\n{}", logs());
         let waited = self.bystander.end_case(name);
         let peaks = self.members.iter().map(|member| {
             let peak = member.memory_bytes("VmHWM");
