@@ -80,7 +80,7 @@ struct Mark {
 struct Sample {
     applied: u64,
     committed: u64,
-    /// Whether an expensive entry is being applied, or an entry waits for a long read.
+    /// Whether an expensive entry is being decoded, applied or stored, or an entry waits for a long read.
     is_busy: bool,
 }
 
@@ -223,7 +223,7 @@ impl Node {
         Sample {
             applied: self.applied_index(),
             committed: committed.map_or(0, |id| id.index()),
-            is_busy: self.replica.state.is_held_up(),
+            is_busy: self.replica.has_expensive_work(),
         }
     }
 

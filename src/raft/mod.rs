@@ -35,6 +35,7 @@
 //! - `state_lock`: the lock around the state, which never blocks the raft thread for long
 //! - `state_dir`: where the state is stored
 //! - `backlog_limit`: waits while the storage has too much to write
+//! - `large_entry`: whether a large entry is being decoded or stored
 //! - `checkpoints`: makes the state durable and purges the log
 //! - `snapshot`: sends, receives and installs snapshots
 //! - `committed`: reads committed entries for continuous backups
@@ -76,6 +77,7 @@ mod deferred;
 mod feature_level;
 mod health;
 mod heartbeats;
+mod large_entry;
 mod leader_contact;
 mod leadership;
 pub mod log;

@@ -9,6 +9,7 @@ use quorate_space::{DiskAccount, DiskReservation, SMALL_COMMAND_BYTES};
 
 use super::backlog_limit::BacklogLimit;
 use super::cluster_clock::ClusterClock;
+use super::large_entry::LargeEntryWork;
 use super::log::{LogPins, LogStore};
 use super::lost_writes::AppliedLeaders;
 use super::peers::Peers;
@@ -24,6 +25,10 @@ use crate::limits;
 use crate::state::{Options, Position};
 use crate::storage::{Backend, StorageError};
 use crate::tasks::{self, watch};
+
+/// A write queue above this size holds the changes of a large entry. Ordinary entries exceed the limit by much less.
+const LARGE_BACKLOG_BYTES: usize =
+    limits::STORAGE_BACKLOG_BYTES_MAX + 8 * limits::PROPOSAL_BYTES_MAX;
 
 /// The replicated state and everything around it.
 pub struct Replica {
@@ -46,6 +51,7 @@ pub struct Replica {
     /// The storage that a snapshot replaced, until its files are removed.
     pub(crate) replaced_backend: Mutex<Option<Weak<Box<dyn Backend>>>>,
     backlog_limit: BacklogLimit,
+    pub(super) large_entry_work: LargeEntryWork,
     /// Keeps log entries from being purged while members that are receiving a snapshot still need them.
     pub(crate) log_pins: Arc<LogPins>,
     applied: watch::Sender<u64>,
@@ -92,6 +98,7 @@ impl Replica {
             snapshot_lock: tokio::sync::Mutex::new(()),
             replaced_backend: Mutex::new(None),
             backlog_limit: BacklogLimit::new(limits::STORAGE_BACKLOG_BYTES_MAX),
+            large_entry_work: LargeEntryWork::default(),
             log_pins: Arc::default(),
             applied: watch::Sender::new(index),
             applied_leaders,
@@ -113,7 +120,15 @@ impl Replica {
 
     /// Waits while the storage's write queue is too long.
     pub(crate) async fn wait_backlog(&self) {
+        let is_large = self.state.backlog_bytes() > LARGE_BACKLOG_BYTES;
+        let _storing = is_large.then(|| self.large_entry_work.begin());
         self.backlog_limit.wait(|| self.state.backlog_bytes()).await;
+    }
+
+    /// Whether expensive work delays entries: the state [is held up](StateLock::is_held_up), or a large entry is being
+    /// decoded or stored. Storing never ends if the disk hangs, so callers must limit how long they wait.
+    pub(crate) fn has_expensive_work(&self) -> bool {
+        self.state.is_held_up() || self.large_entry_work.is_running()
     }
 
     /// Records `cluster_version` in the data directory, and switches the log to the format of that version. Must be

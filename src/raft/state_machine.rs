@@ -99,6 +99,7 @@ impl StateMachine {
         if encoded.len() <= offload::INLINE_BYTES_MAX {
             return decode(&self.replica, at, encoded);
         }
+        let _decoding = self.replica.large_entry_work.begin();
         let replica = Arc::clone(&self.replica);
         let decoded = tasks::spawn_blocking(move || decode(&replica, at, encoded));
         decoded.await.map_err(io::Error::other)?

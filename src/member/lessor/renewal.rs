@@ -46,7 +46,7 @@ impl Lessor {
         ids.dedup();
         let renewed = if self.is_primary() {
             self.renew_with_table(node, ids).await?
-        } else if node.is_leader() && node.replica().state.is_held_up() {
+        } else if node.is_leader() && node.replica().has_expensive_work() {
             self.renew_without_table(node, ids).await?
         } else {
             let ttls = node.forward_renewals(ids.clone(), self.request_timeout).await?;

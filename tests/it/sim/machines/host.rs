@@ -490,7 +490,13 @@ impl Host {
 
     /// Hangs or resumes the disk that holds the state. The log is on another disk.
     pub(crate) fn hang_state(&self, is_hung: bool) {
-        self.inner.lock().state_dir.hang(is_hung);
+        let full = limits::STORAGE_BACKLOG_BYTES_MAX + 1;
+        self.set_backlog(if is_hung { full } else { 0 });
+    }
+
+    /// Makes the storage of the state report `bytes` of unwritten changes.
+    pub(crate) fn set_backlog(&self, bytes: usize) {
+        self.inner.lock().state_dir.set_backlog(bytes);
     }
 
     /// Sets how long work on a blocking thread takes, such as a script. With `None`, the time is random.

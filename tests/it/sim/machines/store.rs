@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use fastrand::Rng;
@@ -27,8 +27,8 @@ pub(crate) struct Volume {
     /// True for the member's current state, false for a snapshot that is being received.
     counts: AtomicBool,
     disk: Mutex<Written>,
-    /// Whether the disk hangs. If so, the storage reports so large a backlog that the member makes no further commits.
-    is_hung: AtomicBool,
+    /// The backlog that the storage reports. Above the member's limit, the member makes no further commits.
+    backlog_bytes: AtomicUsize,
     on_drain: Mutex<Option<Box<dyn Fn() + Send + Sync>>>,
 }
 
@@ -133,11 +133,11 @@ impl SimStateDir {
         }
     }
 
-    /// Hangs or resumes the disk of the current state. A restart also resumes it.
-    pub(crate) fn hang(&self, is_hung: bool) {
+    /// Sets the backlog of the current state. A restart clears it.
+    pub(crate) fn set_backlog(&self, bytes: usize) {
         let volume = self.current.lock();
-        volume.is_hung.store(is_hung, Ordering::Relaxed);
-        if let Some(wake) = volume.on_drain.lock().as_ref().filter(|_| !is_hung) {
+        volume.backlog_bytes.store(bytes, Ordering::Relaxed);
+        if let Some(wake) = volume.on_drain.lock().as_ref().filter(|_| bytes == 0) {
             wake();
         }
     }
@@ -242,7 +242,7 @@ impl Backend for SimBackend {
     }
 
     fn backlog_bytes(&self) -> usize {
-        if self.volume.is_hung.load(Ordering::Relaxed) { usize::MAX } else { 0 }
+        self.volume.backlog_bytes.load(Ordering::Relaxed)
     }
 
     fn on_drain(&self, _: usize, wake: Box<dyn Fn() + Send + Sync>) {

@@ -28,6 +28,7 @@ use crate::support::workload::ClusterClient;
 const SURVIVES: &str = "a lease that is renewed on time survives (docs/limits.md)";
 const EXPIRES: &str = "a lease expires within its TTL plus the stall (docs/limits.md)";
 const LEARNS: &str = "a connected client learns of a change within a bound (src/raft/health.rs)";
+const STALLS: &str = "a large entry delays a stall by up to 30 s (docs/limits.md)";
 
 const LEASE: i64 = 5;
 const OTHER_LEASE: i64 = 6;
@@ -114,6 +115,13 @@ impl SimCluster {
         }
     }
 
+    fn check_stalled(&self, at: usize, expected: bool) {
+        let health = self.hosts[at].with(|member, _| member.node().health());
+        if health.map(|health| health.is_stalled) != Some(expected) {
+            self.violated(STALLS, format!("m{at}: {health:?}"));
+        }
+    }
+
     fn has_lease(&self, at: usize) -> bool {
         self.hosts[at].with(|member, _| member.state().lease(LEASE).is_some()) != Some(false)
     }
@@ -126,8 +134,8 @@ impl SimCluster {
     }
 }
 
-async fn redis(host: &Host, words: &[&'static str]) -> Option<RedisReply> {
-    let arguments = words.iter().map(|word| Bytes::from_static(word.as_bytes())).collect();
+async fn redis(host: &Host, words: &[&str]) -> Option<RedisReply> {
+    let arguments = words.iter().map(|word| Bytes::copy_from_slice(word.as_bytes())).collect();
     let commands = vec![RedisCommand { database: 0, arguments }];
     let commands = RedisCommands { commands, ..RedisCommands::default() };
     host.call(|member, client| async move { member.redis_write(&client, commands).await })
@@ -206,6 +214,47 @@ pub(crate) fn unknown_lease_delays_no_keep_alive(seed: u64) -> Vec<String> {
         cluster.begin_long_script(leader, 0..3).await;
         let renewals = cluster.renew_for(follower, TROUBLE_TIME);
         join(cluster.check_other_lease_is_not_renewed(follower), renewals).await;
+    })
+}
+
+/// Regression: the time to decode a command with millions of arguments counted towards a stall.
+pub(crate) fn decoding_a_large_entry_is_no_stall(seed: u64) -> Vec<String> {
+    run_scenario_in(Plan { ring_bytes: 16 << 20, ..with_log_in_memory(seed) }, async |cluster| {
+        let leader = cluster.leader(0..3).await;
+        let slow = (leader + 1) % 3;
+        cluster.settle().await;
+        cluster.hosts[slow].set_blocking_time(Some(TROUBLE_TIME));
+        redis(&cluster.hosts[leader], &["del", &"k".repeat(5 << 20)]).await;
+        sleep(TROUBLE_TIME / 2).await;
+        let applied = |at: usize| cluster.hosts[at].with(|member, _| member.node().applied_index());
+        assert!(applied(slow) < applied(leader), "the entry is still being decoded");
+        cluster.check_stalled(slow, false);
+        cluster.hosts[slow].set_blocking_time(None);
+        sleep(TROUBLE_TIME).await;
+    })
+}
+
+/// Regression: all members disconnected their clients while they stored a long string that was quick to apply.
+pub(crate) fn storing_a_large_entry_is_no_stall(seed: u64) -> Vec<String> {
+    run_scenario_in(with_log_in_memory(seed), async |cluster| {
+        let first = cluster.leader(0..3).await;
+        let survivor = (first + 1 + seed as usize % 2) % 3;
+        cluster.settle().await;
+        cluster.grant(first).await;
+        sleep(SECOND).await;
+        cluster.hosts.iter().for_each(|host| host.set_backlog(64 << 20));
+        cluster.renew_for(survivor, TTL).await;
+        (0..3).for_each(|at| cluster.check_stalled(at, false));
+
+        // A new leader renews leases although it cannot apply its first entry.
+        cluster.hosts[first].crash(Crash::Kill).await;
+        cluster.leader((0..3).filter(|at| *at != first)).await;
+        cluster.renew_for(survivor, TTL).await;
+
+        // A disk that never finishes is still detected.
+        sleep(30 * SECOND).await;
+        cluster.check_stalled(survivor, true);
+        cluster.hosts.iter().for_each(|host| host.set_backlog(0));
     })
 }
 

@@ -648,7 +648,7 @@ fn suspended_leader_answers_for_no_lease(seed: u64) -> Vec<String> {
 type Scenario = fn(u64) -> Vec<String>;
 
 /// All scenarios.
-pub(crate) const SCENARIOS: [(&str, Scenario); 57] = [
+pub(crate) const SCENARIOS: [(&str, Scenario); 59] = [
     ("disk_of_the_leader_hangs", disk_of_the_leader_hangs),
     ("watcher_does_not_read", watcher_does_not_read),
     ("snapshot_comes_below_a_watcher", snapshot_comes_below_a_watcher),
@@ -714,6 +714,8 @@ pub(crate) const SCENARIOS: [(&str, Scenario); 57] = [
     ),
     ("unknown_lease_delays_no_keep_alive", liveness::unknown_lease_delays_no_keep_alive),
     ("outages_do_not_count_against_leases", liveness::outages_do_not_count_against_leases),
+    ("decoding_a_large_entry_is_no_stall", liveness::decoding_a_large_entry_is_no_stall),
+    ("storing_a_large_entry_is_no_stall", liveness::storing_a_large_entry_is_no_stall),
     ("new_leader_does_not_count_an_outage", liveness::new_leader_does_not_count_an_outage),
     (
         "only_member_renews_leases_without_its_disk",
