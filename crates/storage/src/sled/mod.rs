@@ -29,6 +29,7 @@
 //! **Invariant:** when the store is opened, it contains every commit up to some sequence number. That number is at
 //! least as high as the sequence number in the manifest.
 
+mod backlog;
 mod block;
 mod database;
 mod error;
@@ -67,6 +68,7 @@ use ::sled::InlineArray;
 use bytes::Bytes;
 use quorate_space::{Claim, Volume};
 
+use self::backlog::Backlog;
 use self::database::{Database, SEQ_KEY};
 use self::error::storage_error;
 use self::handles::{HandlePool, close_database, open_database};
@@ -139,14 +141,23 @@ impl SledBackend {
         fail::fail_point!("open_before_database");
         let database = open_database(&database_dir, &options)?;
         fail::fail_point!("open_after_database");
+        let backlog = Backlog::default();
         let recover = || {
             // Check the sequence number before opening the segments and the value files, which truncates them to the
             // lengths in their catalogs. With an outdated catalog, that would cut off valid data.
             let seq = check_seq(stored_seq(&database)?, manifest.as_ref())?;
-            let segment_writer =
-                SegmentWriter::open(dir.join(SEGMENTS), options.segment_bytes, &database)?;
-            let value_writer =
-                ValueWriter::open(dir.join(VALUES), options.segment_bytes, &database)?;
+            let segment_writer = SegmentWriter::open(
+                dir.join(SEGMENTS),
+                options.segment_bytes,
+                &database,
+                backlog.clone(),
+            )?;
+            let value_writer = ValueWriter::open(
+                dir.join(VALUES),
+                options.segment_bytes,
+                &database,
+                backlog.clone(),
+            )?;
             write_manifest(dir, &database_dir, seq)?;
             Ok((segment_writer, value_writer, seq))
         };
@@ -165,7 +176,7 @@ impl SledBackend {
         let values = value_writer.values();
         let scrubber = Scrubber::start(Arc::clone(&values), options.scrub_delay).map_err(failed)?;
         let shared = Arc::new(Shared {
-            queue: Queue::new(seq, Arc::clone(&volume)),
+            queue: Queue::new(seq, Arc::clone(&volume), backlog),
             volume,
             handles: HandlePool::new(&database),
             size_bytes: AtomicU64::new(usage.used_bytes()),

@@ -6,16 +6,17 @@
 //! while `backlog_bytes` is too high; see `limits::STORAGE_BACKLOG_BYTES_MAX`.
 
 use std::collections::VecDeque;
+use std::io;
 use std::iter::Sum;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
-use std::{io, thread};
 
 use bytes::Bytes;
 use parking_lot::{Condvar, Mutex, RwLock};
 use quorate_space::{Promise, Volume, stored_bytes};
 
+use super::backlog::Backlog;
 use super::export::ExportRequest;
 use super::overlay::Overlay;
 use super::segments;
@@ -152,7 +153,7 @@ pub(super) struct Queue {
     work: Condvar,
     done: Condvar,
     overlay: RwLock<Overlay>,
-    backlog_bytes: AtomicUsize,
+    pub(super) backlog: Backlog,
     database_bytes: AtomicUsize,
     put_bytes: AtomicUsize,
     background_bytes: AtomicUsize,
@@ -165,7 +166,7 @@ pub(super) struct Queue {
 
 impl Queue {
     /// Creates an empty queue. Commits up to `seq` are durable.
-    pub(super) fn new(seq: u64, volume: Arc<Volume>) -> Self {
+    pub(super) fn new(seq: u64, volume: Arc<Volume>, backlog: Backlog) -> Self {
         Queue {
             state: Mutex::new(State {
                 last_seq: seq,
@@ -177,7 +178,7 @@ impl Queue {
             work: Condvar::new(),
             done: Condvar::new(),
             overlay: RwLock::default(),
-            backlog_bytes: AtomicUsize::new(0),
+            backlog,
             database_bytes: AtomicUsize::new(0),
             put_bytes: AtomicUsize::new(0),
             background_bytes: AtomicUsize::new(0),
@@ -200,7 +201,7 @@ impl Queue {
             return 0;
         }
         match self.blocked_bytes.load(Ordering::Acquire) {
-            NOT_BLOCKED => self.backlog_bytes.load(Ordering::Relaxed),
+            NOT_BLOCKED => self.backlog.bytes(),
             blocked => self.put_bytes.load(Ordering::Relaxed).saturating_sub(blocked),
         }
     }
@@ -270,7 +271,7 @@ impl Queue {
         let seq = state.last_seq;
         // Update the overlay while the queue is locked, so that both see the commits in the same order.
         self.overlay.write().commit(seq, &batch);
-        self.backlog_bytes.fetch_add(size.bytes, Ordering::Relaxed);
+        self.backlog.add(size.bytes);
         self.database_bytes.fetch_add(size.database_bytes, Ordering::Relaxed);
         self.put_bytes.fetch_add(size.put_bytes, Ordering::Relaxed);
         self.background_bytes.fetch_add(size.background_bytes, Ordering::Relaxed);
@@ -408,12 +409,12 @@ impl Queue {
         }
         for chunk in applied.chunks(PRUNE_CHUNK) {
             self.overlay.write().prune(chunk);
-            thread::yield_now();
+            self.backlog.yield_if_short();
         }
         self.database_bytes.fetch_sub(size.database_bytes, Ordering::Relaxed);
         self.put_bytes.fetch_sub(size.put_bytes, Ordering::Relaxed);
         self.background_bytes.fetch_sub(size.background_bytes, Ordering::Relaxed);
-        let before = self.backlog_bytes.fetch_sub(size.bytes, Ordering::Relaxed);
+        let before = self.backlog.subtract(size.bytes);
         for drain in self.drains.lock().iter() {
             if before >= drain.below_bytes && before - size.bytes < drain.below_bytes {
                 (drain.wake)();
@@ -504,7 +505,7 @@ mod tests {
     /// answered no writes.
     #[test]
     fn failed_writer_has_no_backlog() {
-        let queue = Queue::new(0, Volume::unlimited());
+        let queue = Queue::new(0, Volume::unlimited(), Backlog::default());
         let mut batch = Batch::default();
         batch.put("pair", vec![0; 20_000]);
         queue.push(batch).unwrap();
@@ -518,7 +519,7 @@ mod tests {
     /// the difference. That doubled the time for which commands were delayed.
     #[test]
     fn group_is_a_small_part_of_the_backlog() {
-        let queue = Queue::new(0, Volume::unlimited());
+        let queue = Queue::new(0, Volume::unlimited(), Backlog::default());
         for _ in 0..8 {
             let mut batch = Batch::default();
             batch.put("pair", vec![0; GROUP_BYTES_MAX / 3]);
@@ -532,7 +533,7 @@ mod tests {
     /// member stops applying entries.
     #[test]
     fn background_work_is_not_part_of_the_backlog() {
-        let queue = Queue::new(0, Volume::unlimited());
+        let queue = Queue::new(0, Volume::unlimited(), Backlog::default());
         for _ in 0..8 {
             let mut batch = Batch { background_bytes: GROUP_BYTES_MAX / 2, ..Batch::default() };
             batch.remove("pair");
@@ -544,10 +545,26 @@ mod tests {
         assert_eq!(queue.background_bytes(), 3 * GROUP_BYTES_MAX);
     }
 
+    /// Regression: the writer kept yielding while all clients waited for it, and got 2% of a busy machine's processor.
+    #[test]
+    fn backlog_is_long_until_a_large_commit_is_applied() {
+        let backlog = Backlog::default();
+        let queue = Queue::new(0, Volume::unlimited(), backlog.clone());
+        for (seq, bytes, is_short) in [(1, GROUP_BYTES_MAX, true), (2, 8 << 20, false)] {
+            let mut batch = Batch::default();
+            batch.put("pair", vec![0; bytes]);
+            queue.push(batch).unwrap();
+            let Work::Apply(group) = queue.next(None, false) else { panic!("a commit is queued") };
+            assert_eq!(backlog.is_short(), is_short, "{bytes} bytes");
+            queue.mark_applied(seq, &[], group[0].size);
+            assert!(backlog.is_short());
+        }
+    }
+
     /// Regression: after a slow flush, a checkpoint had to wait until the pause between flushes was over.
     #[test]
     fn checkpoint_is_pending_once_its_commits_are_applied() {
-        let queue = Queue::new(0, Volume::unlimited());
+        let queue = Queue::new(0, Volume::unlimited(), Backlog::default());
         queue.push(Batch::default()).unwrap();
         assert!(!queue.is_checkpoint_pending(1));
         queue.state.lock().checkpoint_seq = 1;

@@ -18,7 +18,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
-use std::{io, mem, thread};
+use std::{io, mem};
 
 use bytes::Bytes;
 use quorate_space::{Claim, Volume};
@@ -68,8 +68,7 @@ const RECLAIM_REWRITE_STEPS: usize = 8;
 /// After this many removals, holes are punched even if there is enough disk space.
 const REMOVALS_PER_PUNCH: usize = 100_000;
 
-/// The thread yields the processor after this many writes, which take about 0.1 ms. Otherwise it would occupy the
-/// processor for several milliseconds, which clients would notice as latency.
+/// The thread yields the processor after this many writes, which take about 0.1 ms; see `backlog`.
 const WRITES_PER_YIELD: usize = 64;
 
 /// Data that the writer shares with readers and committers.
@@ -244,7 +243,7 @@ impl Writer {
                     merged.insert(key, (commit.seq, value));
                 }
                 if should_yield(taken) {
-                    thread::yield_now();
+                    self.shared.queue.backlog.yield_if_short();
                 }
                 taken += 1;
             }
@@ -265,7 +264,7 @@ impl Writer {
             puts.insert(key.as_ref(), value.as_ref());
             if should_yield(nth) {
                 database.apply_batch(mem::take(&mut puts))?;
-                thread::yield_now();
+                self.shared.queue.backlog.yield_if_short();
             }
         }
         database.apply_batch(puts)?;
@@ -300,7 +299,7 @@ impl Writer {
             bytes += key.len() + value_bytes + LEAF_ENTRY_OVERHEAD_BYTES;
             fail::fail_point!("state_after_removal");
             if should_yield(count) {
-                thread::yield_now();
+                self.shared.queue.backlog.yield_if_short();
             }
             count += 1;
         }
@@ -325,7 +324,7 @@ impl Writer {
             self.estimate = self.estimate.with_leaves(bytes as u64);
             self.unflushed.add(records, bytes);
             self.since_open_bytes += bytes;
-            thread::yield_now();
+            self.shared.queue.backlog.yield_if_short();
         }
         Ok(())
     }

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
+use std::io;
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::{io, thread};
 
 use bytes::Bytes;
 
@@ -15,6 +15,7 @@ use super::id::{FIRST, Id, is_append_only};
 use super::merge::{self, Merge, Urgency};
 use super::reader::Segments;
 use super::segment::{Block, BlockBuilder, Segment, file_name};
+use crate::sled::backlog::Backlog;
 use crate::sled::database::Database;
 
 /// A file is synced after this many bytes. A larger sync would stall the write-ahead log on the same disk.
@@ -36,6 +37,7 @@ const UNFINISHED: &str = "tmp";
 /// The only writer of the segments.
 pub(crate) struct SegmentWriter {
     segments: Arc<Segments>,
+    backlog: Backlog,
     dir: PathBuf,
     /// A segment stops growing at this size, or at a larger one if there are many segments.
     segment_bytes: u64,
@@ -55,6 +57,7 @@ impl SegmentWriter {
         dir: PathBuf,
         segment_bytes: u64,
         database: &Database,
+        backlog: Backlog,
     ) -> io::Result<SegmentWriter> {
         fs::create_dir_all(&dir)?;
         let mut segments = Vec::new();
@@ -80,6 +83,7 @@ impl SegmentWriter {
         let mut writer = SegmentWriter {
             next_number: segments.iter().map(|segment| segment.number + 1).max().unwrap_or(0),
             segments: Arc::new(Segments { list: segments.into(), ..Segments::default() }),
+            backlog,
             dir,
             segment_bytes,
             builder: BlockBuilder::default(),
@@ -141,7 +145,7 @@ impl SegmentWriter {
                 }
             }
             drop(segments);
-            thread::yield_now();
+            self.backlog.yield_if_short();
         }
         Ok(written)
     }
@@ -165,7 +169,7 @@ impl SegmentWriter {
             self.builder.add(*id, value)?;
             if self.builder.is_full() {
                 written += self.append(prefix)?;
-                thread::yield_now();
+                self.backlog.yield_if_short();
             }
         }
         Ok(written + self.append(prefix)?)
@@ -321,7 +325,7 @@ impl SegmentWriter {
                 };
                 written += self.append_to(segment)?;
             }
-            thread::yield_now();
+            self.backlog.yield_if_short();
         }
         Ok(Some(written))
     }

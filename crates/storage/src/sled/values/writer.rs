@@ -5,7 +5,7 @@ use std::fs::{self, File};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::{io, mem, thread};
+use std::{io, mem};
 
 use bytes::Bytes;
 
@@ -14,6 +14,7 @@ use super::file::{self, FRAMES_MAX, ValueFile};
 use super::format::{CATALOG, CatalogEntry, Encoder, Extent, Id, Name, TABLE_ROW_BYTES};
 use super::reader::{Index, Location, Values};
 use super::rewrite::{self, Candidate};
+use crate::sled::backlog::Backlog;
 use crate::sled::database::Database;
 use crate::sled::manifest::invalid_data;
 use crate::sled::segments::Urgency;
@@ -66,6 +67,7 @@ struct Rewrite {
 /// The only writer of the value files.
 pub(crate) struct ValueWriter {
     values: Arc<Values>,
+    backlog: Backlog,
     /// The keys are those of [`Index::files`].
     files: BTreeMap<u32, ValueFile>,
     next_number: u32,
@@ -90,6 +92,7 @@ impl ValueWriter {
         dir: PathBuf,
         file_bytes_min: u64,
         database: &Database,
+        backlog: Backlog,
     ) -> io::Result<ValueWriter> {
         let values = Values::new(dir);
         let mut files = BTreeMap::new();
@@ -111,6 +114,7 @@ impl ValueWriter {
         *values.index.write() = index;
         let writer = ValueWriter {
             values: Arc::new(values),
+            backlog,
             next_number: files.len() as u32,
             files,
             open: [None; 2],
@@ -236,7 +240,7 @@ impl ValueWriter {
         replaced.into_iter().for_each(|location| self.mark_dead(location));
         let written = frames.bytes.len();
         frames.bytes.clear();
-        thread::yield_now();
+        self.backlog.yield_if_short();
         Ok(written)
     }
 
