@@ -146,18 +146,11 @@ impl SledBackend {
             // Check the sequence number before opening the segments and the value files, which truncates them to the
             // lengths in their catalogs. With an outdated catalog, that would cut off valid data.
             let seq = check_seq(stored_seq(&database)?, manifest.as_ref())?;
-            let segment_writer = SegmentWriter::open(
-                dir.join(SEGMENTS),
-                options.segment_bytes,
-                &database,
-                backlog.clone(),
-            )?;
-            let value_writer = ValueWriter::open(
-                dir.join(VALUES),
-                options.segment_bytes,
-                &database,
-                backlog.clone(),
-            )?;
+            let file_bytes = options.segment_bytes;
+            let segment_writer =
+                SegmentWriter::open(dir.join(SEGMENTS), file_bytes, &database, backlog.clone())?;
+            let value_writer =
+                ValueWriter::open(dir.join(VALUES), file_bytes, &database, backlog.clone())?;
             write_manifest(dir, &database_dir, seq)?;
             Ok((segment_writer, value_writer, seq))
         };
