@@ -25,6 +25,16 @@ pub(super) enum Plan<'c> {
     Replay(Replay<'c>),
 }
 
+impl Plan<'_> {
+    /// The name of the object that the retention deletes before the others that are read.
+    pub(super) fn first_to_expire(&self) -> &str {
+        match self {
+            Plan::Snapshot(snapshot) => &snapshot.name,
+            Plan::Replay(replay) => &replay.previous.unwrap_or(replay.base).name,
+        }
+    }
+}
+
 #[derive(Debug)]
 pub(super) struct Replay<'c> {
     pub(super) base: &'c Base,

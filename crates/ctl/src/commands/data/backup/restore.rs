@@ -1,12 +1,13 @@
 //! `backup restore` and `backup verify`. Both turn the chosen moment into a verified snapshot file.
 
+use std::fs;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
 
 use super::age::Identity;
-use super::catalog::Catalog;
+use super::catalog::{CHAINS, Catalog};
 use super::plan::{self, Plan, Target};
 use super::store::{Location, Store, blocking};
 use super::{export, frames, replay};
@@ -24,6 +25,9 @@ const REVISIONS_PER_MS: u64 = 1000;
 
 /// The maximum lag of this machine's clock behind the backup. With more, deriving a revision from the clock fails.
 const CLOCK_SKEW_MS_MAX: u64 = 5000;
+
+/// How often a restore starts again because its objects have expired. The retention may be shorter than a restore.
+const RESTARTS_MAX: usize = 3;
 
 /// Arguments of `backup verify`: a backup, and a moment in it.
 #[derive(Args, Clone, Debug)]
@@ -73,12 +77,18 @@ impl MomentArgs {
     /// Creates the snapshot file in `scratch`, and describes it in `out`. With `compares`, also computes hashes.
     fn fetch(&self, scratch: &Path, compares: bool, out: &mut Vec<u8>) -> Result<Fetched, Error> {
         let store = self.open()?;
-        let catalog = Catalog::read_existing(&store)?;
         let target = self.time.map(Target::Time).or(self.revision.map(Target::Revision));
         let file = scratch.join("snapshot.db");
         let target = target.unwrap_or(Target::Newest);
-        let (time, name) =
-            write_file(&store, &catalog, target, &file, compares.then_some(&mut *out))?;
+        let (time, name) = with_current_plan(&store, target, |plan| {
+            // Discard what a failed attempt has left. If that fails, so does creating it again.
+            fs::remove_file(&file).ok();
+            fs::remove_dir_all(state_dir(&file)).ok();
+            let mut report = Vec::new();
+            let written = write_file(&store, plan, target, &file, compares.then_some(&mut report))?;
+            out.append(&mut report);
+            Ok(written)
+        })?;
         let in_backup = |error: Error| {
             let name = format!("{}/{name}", store.location);
             Error::General(error.to_string().replace(&file.display().to_string(), &name))
@@ -106,16 +116,45 @@ enum LastWrite {
     Before(Time),
 }
 
+/// Calls `read` with the plan for `target`, and again with a new plan if objects were deleted meanwhile. An uploader
+/// deletes expired objects regardless of readers.
+fn with_current_plan<T>(
+    store: &Store,
+    target: Target,
+    mut read: impl FnMut(&Plan<'_>) -> Result<T, Error>,
+) -> Result<T, Error> {
+    let mut catalog = Catalog::read_existing(store)?;
+    for _ in 0..RESTARTS_MAX {
+        let plan = plan::select(&catalog, target)?;
+        let error = match read(&plan) {
+            Ok(result) => return Ok(result),
+            Err(error) => error,
+        };
+        match store.list(CHAINS) {
+            Ok(names) if !names.iter().any(|name| name == plan.first_to_expire()) => {
+                catalog = Catalog::of(names);
+            }
+            _ => return Err(error),
+        }
+    }
+    read(&plan::select(&catalog, target)?)
+}
+
+/// The scratch directory in which the state for the snapshot `file` is rebuilt.
+fn state_dir(file: &Path) -> PathBuf {
+    file.with_file_name("state")
+}
+
 /// Writes the snapshot `file` for `target`. Also returns the name of the snapshot or base that it came from. If there
 /// is a `report`, compares hashes and describes them there.
 fn write_file(
     store: &Store,
-    catalog: &Catalog,
+    plan: &Plan<'_>,
     target: Target,
     file: &Path,
     mut report: Option<&mut Vec<u8>>,
 ) -> Result<(LastWrite, String), Error> {
-    let plan = match plan::select(catalog, target)? {
+    let plan = match plan {
         Plan::Replay(plan) => plan,
         Plan::Snapshot(snapshot) => {
             let name = &snapshot.name;
@@ -127,13 +166,13 @@ fn write_file(
             ));
         }
     };
-    let dir = file.with_file_name("state");
+    let dir = state_dir(file);
     if let (Some(report), Some(previous)) = (&mut report, plan.previous) {
-        replay::compare_bases(store, &plan, previous, &dir)?;
+        replay::compare_bases(store, plan, previous, &dir)?;
         let (from, to) = (previous.at.time(), plan.base.at.time());
         writeln!(report, "The base of {from} and its log give the hashes of the base of {to}")?;
     }
-    let rebuilt = replay::rebuild(store, &plan, target, &dir)?;
+    let rebuilt = replay::rebuild(store, plan, target, &dir)?;
     if let Some(report) = report {
         let (keys, _) = rebuilt.hashes()?;
         writeln!(
@@ -145,7 +184,7 @@ fn write_file(
     export::write(&rebuilt.state, file)?;
     let time = rebuilt.last_write_ms.map(|unix_ms| LastWrite::At(Time { unix_ms }));
     drop(rebuilt);
-    std::fs::remove_dir_all(dir)?;
+    fs::remove_dir_all(dir)?;
     Ok((time.unwrap_or(LastWrite::Before(plan.base.at.time())), plan.base.name.clone()))
 }
 
@@ -218,7 +257,61 @@ fn revisions_to_skip(revision: u64, then: Time, now: Time) -> Result<u64, Error>
 
 #[cfg(test)]
 mod tests {
+    use super::super::catalog::{Point, base_name, new_chain_name, snapshot_name};
     use super::*;
+
+    fn store_with(names: &[String]) -> (tempfile::TempDir, Store) {
+        let dir = tempfile::tempdir().unwrap();
+        let store = Store::open(Location::Directory(dir.path().to_owned())).unwrap();
+        for name in names {
+            store.create(name).unwrap().finish().unwrap();
+        }
+        (dir, store)
+    }
+
+    fn open_oldest(store: &Store, plan: &Plan<'_>) -> Result<String, Error> {
+        store.download(plan.first_to_expire())?;
+        Ok(plan.first_to_expire().to_owned())
+    }
+
+    #[test]
+    fn a_base_that_expires_after_the_listing_is_left_out() {
+        let chain = new_chain_name(0, 1);
+        let bases =
+            [1000, 2000].map(|unix_ms| base_name(&chain, Point { index: 4, revision: 1, unix_ms }));
+        let read = |target| {
+            let (_dir, store) = store_with(&bases);
+            with_current_plan(&store, target, |plan| {
+                store.delete(Catalog::read(&store)?.expired(3000))?;
+                open_oldest(&store, plan)
+            })
+        };
+        assert_eq!(read(Target::Newest).unwrap(), bases[1]);
+        let error = read(Target::Time(Time { unix_ms: 1500 })).unwrap_err().to_string();
+        assert!(error.contains("does not cover"), "{error}");
+    }
+
+    #[test]
+    fn restarts_are_limited() {
+        let (_dir, store) = store_with(&[snapshot_name(0)]);
+        let mut attempts = 0;
+        let result = with_current_plan(&store, Target::Newest, |plan| {
+            attempts += 1;
+            store.create(&snapshot_name(attempts * 1000))?.finish()?;
+            store.delete(vec![plan.first_to_expire().to_owned()])?;
+            open_oldest(&store, plan)
+        });
+        assert!(result.unwrap_err().to_string().contains("not found"));
+        assert_eq!(attempts, RESTARTS_MAX as u64 + 1);
+    }
+
+    #[test]
+    fn damage_causes_no_restart() {
+        let (_dir, store) = store_with(&[snapshot_name(0)]);
+        let mut results = vec![Ok(()), Err(Error::General("damaged".to_owned()))];
+        let result = with_current_plan(&store, Target::Newest, |_| results.pop().unwrap());
+        assert_eq!(result.unwrap_err().to_string(), "damaged");
+    }
 
     #[test]
     fn revisions_follow_the_clock() {
