@@ -90,11 +90,21 @@ async fn poll(node: &Node, members: Vec<MemberRole>) -> Vec<i64> {
     let ahead_ms = others.into_iter().map(|id| async move {
         let began = clock::now();
         let unix_ms = node.peers().redis_status(id, PEER_TIMEOUT).await.ok()?.unix_ms;
-        let latency = (clock::now() - began) / 2;
-        let latency_ms = i64::try_from(latency.as_millis()).unwrap_or(0);
-        Some(unix_ms.wrapping_sub(clock::unix_ms()).cast_signed() + latency_ms)
+        let on_arrival_ms = unix_ms.wrapping_sub(clock::unix_ms()).cast_signed();
+        Some(estimate_ahead_ms(on_arrival_ms, clock::now() - began))
     });
     join_all(ahead_ms).await.into_iter().flatten().collect()
+}
+
+/// How far another clock is ahead, given how far its reading was ahead on arrival.
+///
+/// It may have been read at any moment of the `round_trip`, so a difference that the delay can explain counts as none.
+/// Otherwise slow peers would shift the time of synchronized clocks, and date a write after its acknowledgement.
+fn estimate_ahead_ms(on_arrival_ms: i64, round_trip: Duration) -> i64 {
+    let round_trip_ms = i64::try_from(round_trip.as_millis()).unwrap_or(0);
+    // Allow one more millisecond, because all times are rounded down.
+    let is_explained = (-round_trip_ms - 1..=0).contains(&on_arrival_ms);
+    if is_explained { 0 } else { on_arrival_ms.saturating_add(round_trip_ms / 2) }
 }
 
 /// The offset of the median clock, given the offsets of the other members. If the number of clocks is even, the
@@ -131,6 +141,13 @@ pub(super) fn unix_ms_in(state: &Store, node: &Node) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_slow_response_is_not_mistaken_for_an_offset() {
+        let estimate = |on_arrival_ms| estimate_ahead_ms(on_arrival_ms, Duration::from_millis(200));
+        assert_eq!([0, -100, -201].map(estimate), [0; 3]);
+        assert_eq!([900, -1100].map(estimate), [1000, -1000]);
+    }
 
     #[test]
     fn one_wrong_clock_of_three_is_ignored() {

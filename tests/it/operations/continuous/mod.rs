@@ -185,7 +185,7 @@ async fn write_round(member: &Server, round: u32) -> i64 {
     let item = json!({"TableName": "rounds", "Item": {"id": {"S": text}}});
     tables.call("PutItem", &item).await.unwrap();
     tree.call(zookeeper::create(&format!("/{round}"), 0)).await.unwrap();
-    Redis::to(member).await.call(&format!("SET round {round}")).await;
+    assert_eq!(Redis::to(member).await.call(&format!("SET round {round}")).await, "+OK");
     let written = kv(channel(member.endpoint(), DEADLINE)).put(put("round", text)).await;
     revision(&written.unwrap().into_inner().header)
 }
