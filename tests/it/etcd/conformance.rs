@@ -106,6 +106,14 @@ async fn assert_is_etcd(endpoint: &str) {
     );
 }
 
+/// Gives all timeouts of etcd's gateway the same message. The gateway and the gRPC server behind it have the same
+/// deadline, and the message depends on which of them notices it first.
+fn unify_timeouts(output: &[String]) -> Vec<String> {
+    let reset = r#""code":4,"message":"stream terminated by RST_STREAM with error code: CANCEL""#;
+    let usual = r#""code":4,"message":"context deadline exceeded""#;
+    output.iter().map(|line| line.replace(reset, usual)).collect()
+}
+
 /// Runs every topic against `endpoint` and panics with all differences from the recorded responses.
 ///
 /// If the server is a real etcd, it must always give etcd's recorded responses, even in the cases where Quorate differs
@@ -127,7 +135,8 @@ async fn compare_with_recorded(endpoint: &str, is_etcd: bool) {
         };
         for (case, outcome) in topic.cases.iter().zip(outcomes) {
             cases += 1;
-            let difference = difference(&topic, case, &outcome.output);
+            let output = if is_etcd { unify_timeouts(&outcome.output) } else { outcome.output };
+            let difference = difference(&topic, case, &output);
             if !difference.is_empty() {
                 differences.push(difference);
             }
@@ -174,7 +183,7 @@ async fn recorded_responses_are_those_of_etcd() {
     for mut topic in topics() {
         let outcomes = target.run(&topic).await.expect("recording begins with a fresh store");
         for (case, outcome) in topic.cases.iter_mut().zip(outcomes) {
-            case.recorded = outcome.output;
+            case.recorded = unify_timeouts(&outcome.output);
         }
         topic.save();
     }
