@@ -283,13 +283,14 @@ impl<'w> Operators<'w> {
                     return Some(format!("{:x} has never run", member.id));
                 }
             }
-            if member.is_learner {
-                let outcome = self.change(leader, &Change::Promote(member.id)).await;
-                if matches!(outcome, Some(Err(Error::Members(ChangeRefusal::IsReplica)))) {
-                    self.change(leader, &Change::Remove(member.id)).await;
-                }
-                return Some(format!("{:x} is a learner", member.id));
+        }
+        // Promote last: a promotion is refused while too many pending voters have never run.
+        if let Some(member) = listed.iter().find(|member| member.is_learner) {
+            let outcome = self.change(leader, &Change::Promote(member.id)).await;
+            if matches!(outcome, Some(Err(Error::Members(ChangeRefusal::IsReplica)))) {
+                self.change(leader, &Change::Remove(member.id)).await;
             }
+            return Some(format!("{:x} is a learner", member.id));
         }
         let voters = leader.with(|member, log| {
             // Read the membership from the state, because the log may have been purged since the last change.
