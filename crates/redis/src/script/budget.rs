@@ -97,6 +97,8 @@ pub(super) struct Budget {
     created: Cell<usize>,
     /// The bytes that pattern matches have captured since Lua's memory was last checked.
     captured: Cell<usize>,
+    /// The total size of the partial results of `gsub` calls that are waiting for a callback.
+    retained: Cell<usize>,
 }
 
 impl Budget {
@@ -114,6 +116,7 @@ impl Budget {
             keys: Cell::default(),
             created: Cell::default(),
             captured: Cell::default(),
+            retained: Cell::default(),
         }
     }
 
@@ -123,6 +126,7 @@ impl Budget {
         self.used.set(0);
         self.reached.set(None);
         self.answered.set(0);
+        self.retained.set(0);
         self.created.set(0);
         self.captured.set(0);
     }
@@ -190,6 +194,17 @@ impl Budget {
         let earlier = if self.rules >= Rules::Level3 { self.captured.get() } else { 0 };
         self.captured.set(earlier.saturating_add(bytes));
         self.builds(self.captured.get())
+    }
+
+    /// Like [`Budget::builds`], for bytes that count until [`Budget::releases`] is called. Calls of `gsub` can be nested
+    /// through their callbacks, so a limit for each call is not enough.
+    pub(super) fn retains(&self, bytes: usize) -> mlua::Result<()> {
+        self.retained.set(self.retained.get() + bytes);
+        self.builds(self.retained.get())
+    }
+
+    pub(super) fn releases(&self, bytes: usize) {
+        self.retained.set(self.retained.get() - bytes);
     }
 
     /// As [`Budget::has_room`], for a reply that grows by `bytes`.

@@ -219,6 +219,8 @@ fn count_work(lua: &Lua, budget: &Rc<Budget>, control: Function) -> mlua::Result
             Ok(_) => {}
             Err(_) => budget.end(Reached::Memory),
         }
+        // Skip the script's error handlers, each of which could use more time and memory.
+        control.call::<()>("abort")?;
         Err(mlua::Error::runtime(BUDGET_EXHAUSTED))
     })
 }

@@ -4,6 +4,7 @@ use memchr::memmem;
 use mlua::{Error, Function, Lua, LuaString, MultiValue, Result, Table, Value, Variadic};
 
 use super::budget::{BUDGET_EXHAUSTED, Budget};
+use super::errors::message;
 use super::pattern::{self, Capture, Failure, Steps};
 
 /// Calls `look` with the remaining steps, and charges for the steps that it uses.
@@ -176,12 +177,12 @@ impl Replacement {
             }
             Replacement::Table(table) => {
                 let key = values(lua, budget, subject, found)?.into_iter().next();
-                table.get(key.unwrap_or(Value::Nil))?
+                call_back(budget, out, || table.get(key.unwrap_or(Value::Nil)))?
             }
             Replacement::Function(function) => {
                 let arguments: Variadic<Value> =
                     values(lua, budget, subject, found)?.into_iter().collect();
-                function.call::<Value>(arguments)?
+                call_back(budget, out, || function.call(arguments))?
             }
         };
         match new {
@@ -196,6 +197,17 @@ impl Replacement {
         }
         Ok(())
     }
+}
+
+/// Runs code of the script while `gsub` holds its partial result `out`.
+fn call_back(budget: &Budget, out: &[u8], call: impl FnOnce() -> Result<Value>) -> Result<Value> {
+    let result = budget.retains(out.len()).and_then(|()| call());
+    budget.releases(out.len());
+    if let Err(error) = &result {
+        // Charge for the message, because each enclosing `gsub` copies it.
+        budget.scans(message(error).len())?;
+    }
+    result
 }
 
 fn put_text(

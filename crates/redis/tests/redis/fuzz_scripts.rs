@@ -4,6 +4,7 @@
 //!
 //! `QUORATE_FUZZ_SECONDS` sets the duration (default: two seconds), `QUORATE_SEED` the seed of the first script.
 
+use std::io::{self, Write};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -79,12 +80,16 @@ impl Generator {
 
     fn statement(&mut self, depth: u32) -> String {
         let inner = depth.saturating_sub(1);
-        let statement = match self.0.u8(..if depth == 0 { 6 } else { 9 }) {
+        let statement = match self.0.u8(..if depth == 0 { 6 } else { 10 }) {
             0..4 => format!("{} = {}", self.word("a b c a,b"), self.call(depth)),
             4 => format!("{} = {}", self.word("a b c"), self.value(depth)),
             5 => format!("t[{}] = {}", self.value(inner), self.value(depth)),
             6 => format!("for i = 1, {} do {} end", self.word("3 50 1e9"), self.block(inner)),
             7 => format!("coroutine.wrap(function(...) {} end)(a)", self.block(inner)),
+            8 => {
+                let body = if self.0.u8(..4) == 0 { "while true do end" } else { "error(a)" };
+                format!("xpcall(function(...) {body} end, {})", self.word(FUNCTIONS))
+            }
             _ => format!("xpcall(function(...) {} end, {})", self.block(inner), self.value(depth)),
         };
         format!("pcall(function(...) {statement} end, b, c)")
@@ -132,6 +137,8 @@ fn fuzz_scripts() {
 fn fuzz() {
     let first = variable("QUORATE_SEED").unwrap_or_else(|| fastrand::u64(..1 << 62));
     let duration = Duration::from_secs(variable("QUORATE_FUZZ_SECONDS").unwrap_or(2));
+    // Bypass the test harness, whose captured output is lost if the process is killed.
+    writeln!(io::stderr(), "fuzz_scripts: QUORATE_SEED={first}").expect("stderr is open");
     let began = Instant::now();
     for seed in first.. {
         // Print the seed of each script in advance, because a crash leaves no other trace.

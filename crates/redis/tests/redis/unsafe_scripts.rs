@@ -111,6 +111,49 @@ fn error_handlers_cannot_outlast_the_budget() {
     }
 }
 
+/// Regression: a handler could still run 100,000 instructions of any cost after the script had reached a limit.
+#[test]
+fn error_handlers_do_no_work_beyond_a_limit() {
+    const FUNCTIONS: &str = "
+        local function spin() while true do end end
+        local function slow() while true do table.insert({1}, -2147483647, 1) end end
+        local function nest(n, f) if n == 0 then f() end table.sort({1, 2}, function() nest(n - 1, f) end) end";
+    for call in [
+        // Each error quotes the previous one, and escaping doubles its length.
+        "xpcall(spin, cjson.encode_sparse_array)",
+        "xpcall(spin, slow)",
+        "xpcall(function() pcall(spin) end, slow)",
+        "xpcall(coroutine.wrap(spin), slow)",
+        // At one of these depths, the hook itself overflows the C stack.
+        "for n = 200, 1, -1 do
+           local is_deep = false
+           xpcall(function() nest(n, function() is_deep = true spin() end) end, function() return is_deep and slow() end)
+         end",
+    ] {
+        for rules in [Rules::Level2, Rules::default()] {
+            let reply = eval(rules, 1_000_000, format!("{FUNCTIONS} {call}").as_bytes());
+            assert!(reply.contains("too many steps"), "{call} at {rules:?}: {reply}");
+        }
+    }
+}
+
+#[test]
+fn errors_that_pass_through_gsub_cost_steps_from_level_3_on() {
+    let script = b"
+        local s, n = ('x'):rep(1e5), 100
+        local function f() n = n - 1 if n == 0 then error(s, 0) end string.gsub('a', '.', f) end
+        pcall(f) return 'done'";
+    assert_eq!(eval(Rules::Level2, 1_000_000, script), "done");
+    assert!(eval(Rules::Level3, 1_000_000, script).contains("too many steps"));
+}
+
+#[test]
+fn long_options_are_quoted_in_part_from_level_3_on() {
+    let script = b"return select(2, pcall(cjson.encode_keep_buffer, ('#'):rep(5000)))";
+    let quoted = |rules| eval(rules, 100_000, script).matches("##").count() * 2;
+    assert_eq!([Rules::Level2, Rules::Level3].map(quoted), [5000, 1024]);
+}
+
 #[test]
 fn bytecode_is_refused() {
     let cases = [
@@ -138,6 +181,8 @@ fn single_calls_cannot_take_all_memory() {
         "s:gsub('.+', ('%0'):rep(n))",
         "(s .. s .. s):match(('(.'):rep(32) .. '*' .. (')'):rep(32))",
         "local function f(...) return 1 + f(...) end f(unpack(t))",
+        "local keyed = {[s] = 1} for i = 1, n do t[i] = keyed end cjson.encode(t)",
+        "local function f(c) return c == 'a' and s or string.gsub('ab', '.', f) end f()",
     ] {
         for rules in [Rules::Level1, Rules::default()] {
             let reply = eval(rules, 500_000_000, format!("{VARIABLES}; {call}").as_bytes());

@@ -84,6 +84,8 @@ impl Encoder<'_> {
         self.out.push(b'"');
         for piece in text.chunks(PIECE_BYTES) {
             let before = self.out.len();
+            // Level 1 has no other limit for the text of keys.
+            self.budget.builds(before)?;
             put_escaped(piece, &mut self.out);
             if !self.budget.reads(self.out.len() - before) || !self.budget.has_room(before) {
                 return Err(Error::runtime(BUDGET_EXHAUSTED));

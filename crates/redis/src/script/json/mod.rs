@@ -15,6 +15,7 @@ use mlua::{Error, Function, Lua, LuaString, MultiValue, Result, Table, Value};
 
 use super::budget::{BUDGET_EXHAUSTED, Budget, read};
 use super::errors::placed;
+use crate::Rules;
 use config::{DIGITS, Invalid};
 
 pub(super) use config::Config;
@@ -22,6 +23,9 @@ pub(super) use config::Config;
 /// The cost of `cjson.new` in steps. This cost limits how many instances of the library a script can create. Lua's
 /// memory limit cannot do that, because it does not cover the Rust closures of an instance.
 const LIBRARY_STEPS: u64 = 10_000;
+
+/// From level 3 on, an error message quotes at most this many bytes of an argument.
+const QUOTED_BYTES_MAX: usize = 1024;
 
 /// Creates the `cjson` table with the settings `config`. From feature level 2 on, the table also has `new` and the
 /// functions that change settings.
@@ -38,7 +42,7 @@ pub(super) fn library(lua: &Lua, budget: &Rc<Budget>, config: &Rc<Cell<Config>>)
     json.raw_set("decode", decoder(lua, budget, config)?)?;
     json.raw_set("null", Value::NULL)?;
     if budget.is_exact {
-        add_choices(lua, &json, config)?;
+        add_choices(lua, &json, budget, config)?;
         json.raw_set("_NAME", "cjson")?;
         json.raw_set("_VERSION", "2.1.0")?;
         let budget = Rc::clone(budget);
@@ -87,7 +91,12 @@ fn decoder(lua: &Lua, budget: &Rc<Budget>, config: &Rc<Cell<Config>>) -> Result<
 type Choose = fn(&mut Config, &Arguments<'_>) -> Result<MultiValue>;
 
 /// Adds the functions that change settings to the table `json`.
-fn add_choices(lua: &Lua, json: &Table, config: &Rc<Cell<Config>>) -> Result<()> {
+fn add_choices(
+    lua: &Lua,
+    json: &Table,
+    budget: &Rc<Budget>,
+    config: &Rc<Cell<Config>>,
+) -> Result<()> {
     let choices: [(&'static str, usize, Choose); 7] = [
         ("encode_sparse_array", 3, |config, args| {
             args.switch(0, &mut config.sparse_convert)?;
@@ -126,10 +135,11 @@ fn add_choices(lua: &Lua, json: &Table, config: &Rc<Cell<Config>>) -> Result<()>
         }),
     ];
     for (name, most, choose) in choices {
+        let budget = Rc::clone(budget);
         let config = Rc::clone(config);
         let function = lua.create_function(move |lua, all: MultiValue| {
             let mut chosen = config.get();
-            let args = Arguments { lua, name, all: &all };
+            let args = Arguments { lua, budget: &budget, name, all: &all };
             let result = if all.len() > most {
                 Err(args.refusal(most, "found too many arguments"))
             } else {
@@ -151,6 +161,7 @@ fn one(value: Value) -> MultiValue {
 /// The arguments of a function that changes settings. A missing or nil argument leaves its setting unchanged.
 struct Arguments<'a> {
     lua: &'a Lua,
+    budget: &'a Budget,
     name: &'static str,
     all: &'a MultiValue,
 }
@@ -187,9 +198,14 @@ impl Arguments<'_> {
         let text = self.lua.coerce_string(value.clone())?;
         let expected = || self.refusal(at, &format!("string expected, got {kind}"));
         let text = text.ok_or_else(expected)?;
-        let found = words.iter().position(|word| *text.as_bytes() == *word.as_bytes());
-        let shown = text.as_bytes().escape_ascii().to_string();
-        found.ok_or_else(|| self.refusal(at, &format!("invalid option '{shown}'")))
+        let text = text.as_bytes();
+        if let Some(found) = words.iter().position(|word| *text == *word.as_bytes()) {
+            return Ok(found);
+        }
+        let prefix = text.get(..QUOTED_BYTES_MAX).filter(|_| self.budget.rules >= Rules::Level3);
+        let quoted = prefix.unwrap_or(&text).escape_ascii();
+        self.budget.builds(quoted.clone().count())?;
+        Err(self.refusal(at, &format!("invalid option '{quoted}'")))
     }
 
     fn switch(&self, at: usize, to: &mut bool) -> Result<()> {
