@@ -83,6 +83,9 @@ pub const PEER_NAMES_TIMEOUT: Duration = Duration::from_secs(30);
 /// The delay before a joining member repeats a request.
 pub const JOIN_RETRY: Duration = Duration::from_millis(100);
 
+/// How often a joining member that is still waiting for an answer checks whether members were added.
+pub const JOIN_REFRESH_INTERVAL: Duration = Duration::from_secs(5);
+
 /// The interval of a joining member's log messages.
 pub const JOIN_LOG_INTERVAL: Duration = Duration::from_secs(5);
 

@@ -18,12 +18,12 @@ use crate::raft::log::LogStore;
 use crate::raft::peers::Peers;
 use crate::raft::types::{MemberNode, StoredMembership};
 use crate::raft::{
-    BaseSnapshot, Connector, ForceNewClusterError, FoundCluster, InitialData, MemberNotAdded, Node,
-    NodeOptions, NodeParts, PeerService, SelfRepair, StartError, StateDir, Store, bootstrap_plan,
-    check_others_stopped, find_cluster, find_members, find_replacement, force_new_cluster,
-    record_force_flag, rejoin_check,
+    BaseSnapshot, BootstrapPlan, Connector, ForceNewClusterError, FoundCluster, InitialData,
+    MemberNotAdded, Node, NodeOptions, NodeParts, PeerService, SelfRepair, StartError, StateDir,
+    Store, bootstrap_plan, check_others_stopped, find_cluster, find_members, find_replacement,
+    force_new_cluster, record_force_flag, rejoin_check,
 };
-use crate::tasks;
+use crate::{limits, tasks};
 
 /// A restarted member waits this many election timeouts for the other members to report which entries it must have. It
 /// may not vote without those entries; see `raft/recovery/rejoin.rs`.
@@ -371,6 +371,47 @@ impl<P: MemberFiles> Boot<P> {
         Ok(replacement.ok().flatten().unwrap_or(initial))
     }
 
+    /// Asks the other `members` how this member starts; see [`bootstrap_plan`]. In a running cluster, members that are
+    /// added in the meantime are asked too, because they may have replaced all of `members`.
+    async fn plan(
+        &self,
+        identity: Identity,
+        mut members: BTreeMap<u64, MemberNode>,
+        peers: &Peers,
+        service: &PeerService,
+    ) -> Option<BootstrapPlan> {
+        let joins = self.membership.joins || identity != self.membership.identity;
+        let election_timeout = self.options.election_timeout;
+        let data =
+            InitialData { base: self.files.initial_data(), is_forced: self.forces_new_cluster };
+        loop {
+            peers.update(members.iter().map(|(id, node)| (*id, node.peer_urls.as_slice())));
+            let others: Vec<u64> =
+                members.keys().copied().filter(|id| *id != identity.member_id.0).collect();
+            let current = tokio::select! {
+                biased;
+                plan = bootstrap_plan(peers, service.bootstrap_status(), data, &others, election_timeout) => return plan,
+                current = self.wait_for_new_members(&members), if joins => current,
+            };
+            members.extend(current);
+        }
+    }
+
+    /// Returns the members of the running cluster once one of them is not in `known`.
+    async fn wait_for_new_members(
+        &self,
+        known: &BTreeMap<u64, MemberNode>,
+    ) -> BTreeMap<u64, MemberNode> {
+        let listed = self.membership.peer_urls_by_name();
+        loop {
+            tokio::time::sleep(limits::JOIN_REFRESH_INTERVAL).await;
+            let current = find_members(&*self.connector, &self.options.name, &listed).await;
+            if current.keys().any(|id| !known.contains_key(id)) {
+                return current;
+            }
+        }
+    }
+
     /// Creates the files of a member that has no files yet. Fails if the member has run before. Also fails if the
     /// member has data to import, but its cluster is already running with other data. A new cluster starts with the
     /// newest data that any of its members has imported.
@@ -381,16 +422,11 @@ impl<P: MemberFiles> Boot<P> {
         peers: &Peers,
         service: &PeerService,
     ) -> Result<(), BootError<P::Error>> {
-        peers.update(members.iter().map(|(id, node)| (*id, node.peer_urls.as_slice())));
-        let others: Vec<u64> =
-            members.keys().copied().filter(|id| *id != identity.member_id.0).collect();
         let own = self.files.initial_data();
-        let election_timeout = self.options.election_timeout;
-        let data = InitialData { base: own, is_forced: self.forces_new_cluster };
         let plan = tokio::select! {
             biased;
             () = peers.removed_members().wait_removed() => return Err(BootError::Removed),
-            plan = bootstrap_plan(peers, service.bootstrap_status(), data, &others, election_timeout) => plan,
+            plan = self.plan(identity, members.clone(), peers, service) => plan,
         };
         // The permission is used up even if the member turns out not to be new.
         self.files.forbid_forming().map_err(BootError::Files)?;

@@ -132,3 +132,40 @@ pub(crate) fn the_only_member_is_replaced(seed: u64) -> Vec<String> {
         }
     })
 }
+
+/// Regression: a joining member had read the membership, and then all members in it were replaced. It kept asking them
+/// whether it was new, and never started.
+pub(crate) fn members_are_replaced_during_a_join(seed: u64) -> Vec<String> {
+    run_scenario_in(Plan { members: 1, spares: 2, ..Plan::without_faults(seed) }, async |cluster| {
+        let old = cluster.leader(0..1).await;
+        cluster.put(old, 1, 10).await;
+        let join = async |at: usize, is_learner, replaces| {
+            let add =
+                AddMember { peer_urls: peer_urls(at), is_learner, replaces, is_replica: false };
+            let added = cluster.hosts[old].change_members(Change::Add(add)).await;
+            added.expect("it is up").expect("the only voter is healthy");
+            cluster.hosts[at].replace_machine();
+            cluster.hosts[at].start().await;
+        };
+        // The learner gets the membership from the old member at once, but then waits for the unreachable machine.
+        cluster.block(1, 2, true);
+        let replace = async {
+            sleep(Duration::from_millis(100)).await;
+            cluster.block(1, old, true);
+            cluster.hosts[old].allow_error(&[REMOVED]);
+            join(2, false, member_id(old)).await;
+            sleep(Duration::from_secs(30)).await;
+            assert!(!cluster.hosts[old].is_up(), "the old member was not replaced");
+            assert!(cluster.hosts[1].is_starting(), "the learner is not waiting");
+            cluster.world.net.heal();
+        };
+        tokio::join!(biased; join(1, true, 0), replace);
+        let written = cluster.put(2, 1, 10).await.pop_last();
+        sleep(Duration::from_secs(5)).await;
+        let applied = cluster.hosts[1].with(|member, _| member.revision());
+        if applied != written {
+            let text = format!("it has revision {applied:?} instead of {written:?}");
+            cluster.violated("a joining member catches up (src/bootstrap/boot.rs)", text);
+        }
+    })
+}

@@ -648,7 +648,7 @@ fn suspended_leader_answers_for_no_lease(seed: u64) -> Vec<String> {
 type Scenario = fn(u64) -> Vec<String>;
 
 /// All scenarios.
-pub(crate) const SCENARIOS: [(&str, Scenario); 59] = [
+pub(crate) const SCENARIOS: [(&str, Scenario); 60] = [
     ("disk_of_the_leader_hangs", disk_of_the_leader_hangs),
     ("watcher_does_not_read", watcher_does_not_read),
     ("snapshot_comes_below_a_watcher", snapshot_comes_below_a_watcher),
@@ -690,6 +690,7 @@ pub(crate) const SCENARIOS: [(&str, Scenario); 59] = [
     ),
     ("an_interrupted_change_is_completed", membership::an_interrupted_change_is_completed),
     ("a_removed_learner_is_notified", membership::a_removed_learner_is_notified),
+    ("members_are_replaced_during_a_join", membership::members_are_replaced_during_a_join),
     ("the_only_member_is_replaced", membership::the_only_member_is_replaced),
     ("three_disks_are_repaired_in_turn", self_repair::three_disks_are_repaired_in_turn),
     ("two_of_five_disks_are_repaired_at_once", self_repair::two_of_five_disks_are_repaired_at_once),
