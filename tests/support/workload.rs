@@ -2,6 +2,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -22,6 +23,9 @@ use watchers::Watcher;
 
 /// Pause of a client after a failure.
 const FAILURE_PAUSE: Duration = Duration::from_millis(50);
+
+/// The interval between compactions, in multiples of [`Mix::pause_max`].
+const COMPACTION_PAUSES: Range<u32> = 50..500;
 
 /// One client's connection to the cluster, over a simulated or a real network.
 ///
@@ -127,6 +131,13 @@ pub(crate) struct Mix {
     pub(crate) ttl_seconds_min: i64,
     /// The size of the occasional large values.
     pub(crate) value_bytes_max: usize,
+}
+
+impl Mix {
+    /// The longest interval between compactions. The compacting client notices a stop only after its interval.
+    pub(crate) fn compaction_interval_max(&self) -> Duration {
+        self.pause_max * COMPACTION_PAUSES.end
+    }
 }
 
 impl Default for Mix {

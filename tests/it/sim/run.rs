@@ -34,6 +34,9 @@ use crate::support::workload::{Client, Workload};
 /// Limit for bootstrapping a new cluster.
 const BOOTSTRAP_TIME_MAX: Duration = Duration::from_secs(120);
 
+/// Limit for the recovery after the faults and for the last calls of the clients, not counting their pauses.
+const END_TIME_MAX: Duration = Duration::from_secs(200);
+
 /// Interval at which the monitor samples the members.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -146,12 +149,13 @@ async fn simulate(world: &Arc<World>, hosts: &Rc<[Arc<Host>]>) -> Report {
     let all = async {
         tokio::join!(biased; clients, redis_clients.run(), dynamodb_clients.run(), zookeeper_clients.run(), schedule)
     };
+    let limit = world.plan.fault_duration + END_TIME_MAX + world.plan.mix.compaction_interval_max();
     tokio::select! {
         biased;
         _ = all => {}
         () = supervisor => {}
         () = monitor(world, hosts) => {}
-        () = sleep(world.plan.fault_duration + Duration::from_secs(200)) => {
+        () = sleep(limit) => {
             world.checks.violated("clients end (liveness)", "they are still running");
         }
     }

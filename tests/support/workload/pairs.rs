@@ -10,7 +10,7 @@ use quorate::pb::etcdserverpb::{
 use super::request::{
     all, below, delete, end, get, if_changed_at, if_created_at, if_value, put, txn,
 };
-use super::{Client, ClusterClient, Workload};
+use super::{COMPACTION_PAUSES, Client, ClusterClient, Workload};
 use crate::support::history::{Op, Reply};
 
 /// The number of hot keys.
@@ -145,7 +145,7 @@ impl Workload {
     /// compacted.
     pub(super) async fn compacts<D: ClusterClient>(&self, client: Client<'_, D>, mut rng: Rng) {
         while !self.stopped.get() {
-            client.connection.sleep(self.mix.pause_max * rng.u32(50..500)).await;
+            client.connection.sleep(self.mix.pause_max * rng.u32(COMPACTION_PAUSES)).await;
             let seen = self.floors.borrow().values().min().copied().unwrap_or(0);
             let revision = seen - rng.i64(0..300);
             if revision > self.compacted.get() {
