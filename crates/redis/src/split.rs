@@ -20,6 +20,10 @@ use crate::spec::{Args, Spec};
 /// The number of elements that one part removes or returns. Such a part takes a few milliseconds.
 const PART_ELEMENTS: usize = 5000;
 
+/// Every part repeats the arguments of the command in the log. A part has at least one element for this many bytes of
+/// them, or a key or consumer name of 64 MiB would turn one command into gigabytes of log entries.
+const ARGUMENT_BYTES_PER_ELEMENT: usize = 512;
+
 /// What a command does with its elements.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Effect {
@@ -78,6 +82,7 @@ impl View<'_> {
     /// Splits a long command; `None` if it is short, or has to be executed as a whole.
     pub fn split(&self, args: Args<'_>) -> Option<Split> {
         let (spec, effect) = long_effect(args)?;
+        let part_len = part_elements(args);
         let parts = match (effect, spec.name) {
             // Do not split at level 1, where each SPOP visits the whole set.
             (_, "spop") if self.space.rules < Rules::Level2 => return None,
@@ -85,9 +90,9 @@ impl View<'_> {
                 let (args, count_at, counts) = commands::counted_read(self, args)?;
                 counted_parts(&args, count_at, counts[0], counts[1])
             }
-            (_, "xtrim") => commands::stream_trims(self, args, PART_ELEMENTS)?,
-            (_, "ltrim") => commands::list_trims(self, args, PART_ELEMENTS)?,
-            (Effect::Removes, name) => commands::removals(self, name, args, PART_ELEMENTS)?,
+            (_, "xtrim") => commands::stream_trims(self, args, part_len)?,
+            (_, "ltrim") => commands::list_trims(self, args, part_len)?,
+            (Effect::Removes, name) => commands::removals(self, name, args, part_len)?,
             (_, name) => {
                 let keys = spec.keys_of(args);
                 let (key, entry) = keys.iter().find_map(|key| Some((*key, self.entry(key)?)))?;
@@ -118,6 +123,12 @@ impl View<'_> {
     }
 }
 
+/// The number of elements in a part that has the arguments `args`.
+fn part_elements(args: Args<'_>) -> usize {
+    let bytes: usize = args.iter().map(Bytes::len).sum();
+    PART_ELEMENTS.max(bytes / ARGUMENT_BYTES_PER_ELEMENT)
+}
+
 /// Splits a command whose argument at `count_at` requests `count` elements. `existing` is the number of elements that
 /// exist when the command is split. The last part requests all that is left of `count`, even if fewer elements exist
 /// now, because more may have been added by the time it runs.
@@ -129,14 +140,14 @@ fn counted_parts(
 ) -> Vec<Vec<Bytes>> {
     let sign = if args[count_at].starts_with(b"-") { "-" } else { "" };
     let existing = existing.min(count);
+    let part_len = part_elements(args);
     let part = |done: usize| {
-        let is_last = done + PART_ELEMENTS >= existing;
+        let is_last = done + part_len >= existing;
         let mut part = args.to_vec();
-        part[count_at] =
-            format!("{sign}{}", if is_last { count - done } else { PART_ELEMENTS }).into();
+        part[count_at] = format!("{sign}{}", if is_last { count - done } else { part_len }).into();
         part
     };
-    (0..existing).step_by(PART_ELEMENTS).map(part).collect()
+    (0..existing).step_by(part_len).map(part).collect()
 }
 
 impl Split {

@@ -107,6 +107,35 @@ fn parts_have_the_reply_and_the_effect_of_the_whole_command() {
     }
 }
 
+/// Regression: each part repeated a name of 64 MiB, so that one command filled the members' disks with log entries.
+#[test]
+fn commands_with_long_names_have_fewer_parts() {
+    let mut space = filled();
+    let with_name = |line: &str, mebibytes: usize| {
+        let name = Bytes::from(vec![b'x'; mebibytes << 20]);
+        let replace = |word: Bytes| if word == "NAME" { name.clone() } else { word };
+        words(line).into_iter().map(replace).collect::<Vec<_>>()
+    };
+    for (key, line) in [
+        ("stream", "xreadgroup group group NAME streams stream >"),
+        ("stream", "xtrim NAME maxlen 10"),
+        ("list", "lpop NAME 11000"),
+        ("list", "lmpop 1 NAME left count 11000"),
+        ("list", "ltrim NAME 0 99"),
+        ("sorted", "zremrangebyrank NAME 100 11000"),
+    ] {
+        call(&mut space, &with_name(&format!("copy {key} NAME replace"), 8));
+        let whole = space.view(0, 1000, 1000, 0).split(&with_name(line, 8));
+        assert!(whole.is_none(), "{line} is split");
+        for number in [1, 2] {
+            call(&mut space, &words(&format!("copy {key} {key} db {number} replace")));
+            call(&mut space, &with_name(&format!("copy {key} NAME db {number} replace"), 4));
+        }
+        let expected = call_in(&mut space, 1, &with_name(line, 4));
+        assert!(in_parts(&mut space, 2, &with_name(line, 4)) == (2, expected), "{line}");
+    }
+}
+
 /// The value of a key, and the pending entries of its consumer group.
 fn contents(space: &mut Keyspace, number: usize, key: &str) -> Vec<Reply> {
     let lines = ["lrange KEY 0 -1", "zrange KEY 0 -1 withscores", "xinfo stream KEY full count 0"];
