@@ -26,7 +26,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: restore
-          image: quorate:0.4.0
+          image: quorate:0.5.0
           # The flags are those of quorate-0 in quorate.yaml.
           # If clients remember revisions, as Kubernetes does, add --bump-revision=1000000000 and --mark-compacted.
           command:

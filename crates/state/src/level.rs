@@ -57,6 +57,7 @@ pub const LEVELS: &[(&str, &str)] = &[
         "limits that keep the clients of one API from harming the others; times and authors of revisions; \
          rollbacks; request ids",
     ),
+    ("0.5.0", "corrected results of commands"),
 ];
 
 /// The latest feature level, which this release supports.
@@ -72,6 +73,10 @@ pub const V0_3: Level = Level(2);
 /// The feature level of release 0.4.0. Wherever `apply` computes or stores something differently from release 0.3.0, it
 /// checks this level.
 pub const V0_4: Level = Level(3);
+
+/// The feature level of release 0.5.0. Wherever `apply` computes or stores something differently from release 0.4.0, it
+/// checks this level.
+pub const V0_5: Level = Level(4);
 
 /// The release that introduced `level`; empty if this release does not know the level.
 pub fn release_of(level: Level) -> &'static str {
