@@ -8,6 +8,7 @@
 //! | variable | meaning |
 //! |---|---|
 //! | `QUORATE_OLD_SERVER` | the binary of an earlier release |
+//! | `QUORATE_OLD_CTL` | the `quoratectl` of that release, for the test of uploaders |
 //! | `QUORATE_NEXT_SERVER` | the binary of the next release |
 //! | `QUORATE_SEED` | the seed that a failed run printed |
 //! | `QUORATE_STRICT=1` | enforce the limit [`UNAVAILABLE_MAX`] |
@@ -27,10 +28,12 @@ use tonic::{Code, Status};
 
 use super::upgrade_apis::{API_FLAGS, Clients as ApiClients};
 use crate::operations::backup::restore;
+use crate::operations::continuous::{ENCRYPT, Operator};
 use crate::support::client::{assert_same_data, channel, kv, maintenance, put, save};
 use crate::support::cluster::Cluster;
 use crate::support::files::prints;
 use crate::support::load::{Clients, Load};
+use crate::support::program::quoratectl;
 use crate::support::server::{Launch, MemberAddresses, Server, ended_well, program_under_test};
 use crate::support::{BUSY, is_strict, seed};
 
@@ -201,6 +204,73 @@ async fn members_of_two_releases_exchange_snapshots() {
         // Wait for the log line as well, because the member may serve clients before it has received the snapshot.
         assert_same_data(&cluster.endpoints()).await;
         cluster.members[away].until_line("applied snapshot", TIMEOUT).await;
+        assert_eq!(cluster.leader().await, leader, "the other release has sent the snapshot");
+    }
+}
+
+/// After the leader has crashed, a member of either release wins the vote of the other one, and commits with it alone.
+#[tokio::test]
+#[ignore = "it needs another release: tests/releases.sh runs it"]
+async fn members_of_two_releases_elect_each_other() {
+    let (old, new) = releases("old", "QUORATE_OLD_SERVER");
+    let _busy = BUSY.lock().await;
+    let mut cluster = Cluster::start(&old.program, 3);
+    let put_at = async |member: &Server| {
+        kv(channel(member.endpoint(), TIMEOUT)).put(put("key", "x")).await.unwrap();
+    };
+    for (winner, voter, release) in [(0, 1, &new), (1, 0, &old)] {
+        cluster.make_leader(2).await;
+        assert_same_data(&cluster.endpoints()).await;
+        // The voter misses a write, so it cannot win.
+        stop(&mut cluster.members[voter]).await;
+        put_at(&cluster.members[2]).await;
+        cluster.members[2].kill().await;
+        start_as(&mut cluster.members[voter], release).await;
+        assert_eq!(cluster.leader().await, winner);
+        put_at(&cluster.members[voter]).await;
+        start_as(&mut cluster.members[2], &old).await;
+    }
+    assert_same_data(&cluster.endpoints()).await;
+}
+
+/// Uploaders of both releases back a cluster up without a gap while it is upgraded, and the older one can also begin a
+/// backup afterwards. Only restoring needs the newer release.
+#[tokio::test]
+#[ignore = "it needs another release: tests/releases.sh runs it"]
+async fn uploaders_of_two_releases_survive_an_upgrade() {
+    let (old, new) = releases("old", "QUORATE_OLD_SERVER");
+    let (old_ctl, _) = releases("old", "QUORATE_OLD_CTL");
+    let _busy = BUSY.lock().await;
+    let mut cluster = Cluster::start_with(&old.program, 3, &API_FLAGS);
+    until_level(&cluster, level::V0_4).await;
+    ApiClients::new(&cluster.members[0]).await.fill().await;
+    let [mut early, mut late, current] = ["backup"; 3].map(Operator::new);
+    early.program.clone_from(&old_ctl.program);
+    late.program = old_ctl.program;
+    let mut uploaders = Vec::new();
+    for operator in [&early, &current] {
+        uploaders.push(operator.upload(&cluster.endpoints(), ENCRYPT));
+        operator.until_covered(&cluster.members[0]).await;
+    }
+    for member in &mut cluster.members {
+        stop(member).await;
+        start_as(member, &new).await;
+        ApiClients::new(member).await.change().await;
+    }
+    until_level(&cluster, level::LATEST).await;
+    uploaders.push(late.upload(&cluster.endpoints(), ENCRYPT));
+    let data = change_and_compare(&cluster).await;
+    for (mut operator, uploader) in [early, current, late].into_iter().zip(uploaders) {
+        operator.until_covered(&cluster.members[0]).await;
+        uploader.stop();
+        assert!(!operator.run("list URL").contains("gap"));
+        if operator.program != quoratectl() {
+            let error = operator.error("verify URL --identity=key");
+            assert!(error.contains(&format!("is of level {}", level::LATEST)), "{error}");
+            operator.program = quoratectl().to_owned();
+        }
+        let (member, _) = operator.restore("--identity=key --keep-revision").await;
+        assert_eq!(ApiClients::new(&member).await.describe().await, data);
     }
 }
 
@@ -281,10 +351,10 @@ async fn absent_member_holds_back_a_restored_cluster() {
     }
     let leader = &cluster.members[cluster.leader().await];
     leader.until_line("holds back the feature level: it is unreachable", TIMEOUT).await;
-    assert_eq!(level_of(leader), level::V0_2);
+    assert!(level_of(leader) < level::LATEST);
 }
 
-/// Writes at least several hundred entries through the member at `endpoint`.
+/// Writes at least several hundred entries through the member at `endpoint`. Some values are long enough for value files.
 async fn write(endpoint: &str, prefix: &str) {
     let writer = |writer| {
         let mut kv = kv(channel(endpoint, TIMEOUT));
@@ -293,7 +363,8 @@ async fn write(endpoint: &str, prefix: &str) {
             // while it is trying to reach the stopped member, and retries the purge later.
             let end = clock::now() + 8 * limits::CHECKPOINT_POLL;
             for number in (0..).take_while(|number| *number < 400 || clock::now() < end) {
-                let put = put(format!("{prefix}/{writer}/{number}"), "x");
+                let value = "x".repeat(if number % 16 == 0 { 2000 } else { 1 });
+                let put = put(format!("{prefix}/{writer}/{number}"), value);
                 kv.put(put).await.expect("two members take writes");
             }
         }

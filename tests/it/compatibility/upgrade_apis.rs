@@ -1,31 +1,38 @@
-//! A data directory and a backup of release 0.3.0, with data of all four APIs. This release must serve all the data,
-//! both before and after raising the feature level. It must also accept changes to the data, and still have everything
-//! after a restart.
+//! Data directories and backups of releases 0.3.0 and 0.4.0, with data of all four APIs. This release must serve all the
+//! data, both before and after raising the feature level. It must also accept changes to the data, and still have
+//! everything after a restart. From 0.4.0 on, there are also value files, stamps, request ids and an encrypted
+//! continuous backup.
 //!
-//! To write `fixtures/release-0.3.0` again, delete it and run the following command, where `PROGRAM` is the server of
-//! that release: `QUORATE_TEST_SERVER=PROGRAM cargo test --test it write_the_fixtures_of_a_release -- --ignored`.
+//! To write the fixtures of another release, run the following command, where `DIR` contains both of its programs:
+//! `QUORATE_TEST_SERVER=DIR/quorate cargo test --test it write_the_fixtures_of_a_release -- --ignored`.
 
 use std::fmt::Write as _;
 use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Duration;
 
+use bytes::Bytes;
 use flate2::Compression;
 use flate2::read::GzDecoder;
 use flate2::write::GzEncoder;
 use quorate::clock;
+use quorate::pb::etcdserverpb::PutRequest;
 use quorate_zookeeper::{Acl, Code, ConnectRequest, Id, Read, Request, Response, flag, permission};
 use serde_json::{Value, json};
 
 use super::upgrade::{folder, pack, unpack};
 use super::upgrade_redis::{ctl, launch, until_raised};
+use crate::operations::continuous::{ENCRYPT, Operator};
+use crate::support::client::{channel, kv, put};
 use crate::support::dynamodb::{DynamoDb, table};
 use crate::support::faults::machine::compile;
 use crate::support::faults::page::Page;
+use crate::support::files::files_below;
 use crate::support::program::{output, quoratectl};
 use crate::support::redis::Redis;
-use crate::support::server::{Launch, Server};
+use crate::support::server::{Launch, MemberAddresses, Server, program_under_test};
 use crate::support::zookeeper::{
     self, ZooKeeper, create, create_with, get_children, get_data, set_data,
 };
@@ -39,6 +46,10 @@ pub(crate) const API_FLAGS: [&str; 5] = [
     "--quorate-zookeeper-settings=maxSessionTimeout=3600000",
     "--bcrypt-cost=4",
 ];
+
+const ROOT: &str = "--user=root:secret";
+
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 const SESSION_TIMEOUT_MS: i32 = 3_600_000;
 
@@ -89,7 +100,7 @@ impl<'m> Clients<'m> {
         assert_eq!(clients.redis.call("auth root secret").await, "+OK");
         let part = |name: &str| secrets["key"][name].as_str().unwrap().to_owned();
         clients.tables.key = Some((part("AccessKeyId"), part("SecretAccessKey")));
-        Clients { login: Some("--user=root:secret"), ..clients }
+        Clients { login: Some(ROOT), ..clients }
     }
 
     fn ctl(&self, line: &str) -> String {
@@ -249,8 +260,28 @@ impl<'m> Clients<'m> {
     }
 }
 
-fn fixture(name: &str) -> PathBuf {
-    folder().join("release-0.3.0").join(name)
+fn fixture(release: &str, name: &str) -> PathBuf {
+    folder().join(format!("release-{release}")).join(name)
+}
+
+/// A value that is long enough for a value file.
+fn long_value(word: &str) -> String {
+    (0..80).map(|number| format!("{word}{number}")).collect()
+}
+
+/// Writes a long value with the request id `id`, and returns the previous value.
+async fn put_long(member: &Server, id: &str) -> Option<Bytes> {
+    let mut request =
+        tonic::Request::new(PutRequest { prev_kv: true, ..put("long", long_value(id)) });
+    request.metadata_mut().insert("quorate-request-id", id.parse().unwrap());
+    let response = kv(channel(member.endpoint(), TIMEOUT)).put(request).await.unwrap();
+    response.into_inner().prev_kv.map(|pair| pair.value)
+}
+
+/// The revisions of the long value, newest first.
+fn history(member: &Server) -> Value {
+    let text = ctl(member, &[ROOT, "history", "long", "-w", "json"]);
+    serde_json::from_str::<Value>(&text).unwrap()["revisions"].take()
 }
 
 /// The command line of the fixtures' member, with its data in `dir`.
@@ -263,48 +294,69 @@ fn launch_with_apis(dir: &Path) -> Launch {
 #[tokio::test]
 #[ignore = "it writes fixtures, and checks nothing"]
 async fn write_the_fixtures_of_a_release() {
-    fs::create_dir(fixture("")).expect("the fixtures do not exist");
+    let mut operator = Operator::new("backup");
+    operator.program = program_under_test().with_file_name("quoratectl");
+    let version = output(Command::new(&operator.program).arg("version")).stdout;
+    let release = str::from_utf8(&version).unwrap().split_whitespace().nth(2).unwrap();
+    fs::create_dir(fixture(release, "")).expect("the fixtures do not exist");
     let scratch = tempfile::tempdir().unwrap();
     let source = include_str!("../../support/faults/interpose.c");
     let library = compile(scratch.path(), "interpose.so", source, &["-shared", "-fPIC"]);
     let page = Page::new(scratch.path());
     page.shift_clock(WRITTEN_AT_UNIX_MS - clock::unix_ms().cast_signed());
     let dir = scratch.path().join("data");
-    let mut member =
-        Server::launch(Launch { within: page.within(&library), ..launch_with_apis(&dir) });
+    let mut launch = Launch { within: page.within(&library), ..launch_with_apis(&dir) };
+    launch
+        .extra
+        .extend(["--snapshot-count=200", "--snapshot-catchup-entries=50"].map(str::to_owned));
+    let mut member = Server::launch(launch);
     member.until_ready().await;
     let mut clients = Clients::new(&member).await;
     clients.fill().await;
+    put_long(&member, "stored").await;
     // Waits for a checkpoint, so that the earlier data is in the storage and the later data only in the log.
     let checkpoint = dir.join("member/state/state-1/CHECKPOINT");
     let before = fs::read(&checkpoint).ok();
     while fs::read(&checkpoint).ok() == before {
         clients.redis.call("set text hello").await;
     }
+    // Likewise, the earlier data is in the base of the continuous backup, and the later data in its log.
+    let uploader = operator.upload(&[member.endpoint().to_owned()], &format!("{ENCRYPT} {ROOT}"));
+    operator.until_covered(&member).await;
+    put_long(&member, "logged").await;
     clients.change().await;
-    fs::write(fixture("contents.txt"), clients.describe().await).unwrap();
+    fs::write(fixture(release, "contents.txt"), clients.describe().await).unwrap();
     let key: Value =
         serde_json::from_str(&clients.ctl("dynamodb create-access-key root -w json")).unwrap();
     let session = &clients.zookeeper.session;
     let secrets = json!({"key": key, "session": session.session, "password": session.password});
-    fs::write(fixture("secrets.json"), format!("{secrets}\n")).unwrap();
-    let mut backup =
-        GzEncoder::new(File::create(fixture("backup.db.gz")).unwrap(), Compression::best());
+    fs::write(fixture(release, "secrets.json"), format!("{secrets}\n")).unwrap();
+    let mut backup = GzEncoder::new(
+        File::create(fixture(release, "backup.db.gz")).unwrap(),
+        Compression::best(),
+    );
     clients.ctl("auth enable");
+    ctl(&member, &[ROOT, "put", "long", &long_value("signed")]);
+    let history = history(&member);
+    fs::write(fixture(release, "history.json"), format!("{history}\n")).unwrap();
+    let end = format!(" to {}", history[0]["revision"]);
+    operator.until("last revision", async || operator.run("list URL").contains(&end)).await;
+    uploader.stop();
+    fs::write(fixture(release, "continuous.gz"), pack(&operator.path("backup"))).unwrap();
     let file = scratch.path().join("backup.db");
-    ctl(&member, &["--user=root:secret", "snapshot", "save", file.to_str().unwrap()]);
+    ctl(&member, &[ROOT, "snapshot", "save", file.to_str().unwrap()]);
     backup.write_all(&fs::read(file).unwrap()).unwrap();
     backup.finish().unwrap();
     drop(clients);
     member.kill().await;
-    fs::write(fixture("data.gz"), pack(&dir)).unwrap();
+    fs::write(fixture(release, "data.gz"), pack(&dir)).unwrap();
 }
 
-/// Starts a member on the data of the fixtures in `dir`, and checks all of it.
-async fn check(dir: &Path) {
-    let expected = fs::read_to_string(fixture("contents.txt")).unwrap();
+/// Starts a member on the data of `release` in `dir`, and checks what the fixtures of all releases have.
+async fn check(release: &str, dir: &Path) -> Server {
+    let expected = fs::read_to_string(fixture(release, "contents.txt")).unwrap();
     let secrets: Value =
-        serde_json::from_slice(&fs::read(fixture("secrets.json")).unwrap()).unwrap();
+        serde_json::from_slice(&fs::read(fixture(release, "secrets.json")).unwrap()).unwrap();
     let mut member = Server::launch(launch_with_apis(dir));
     member.until_ready().await;
     let mut clients = Clients::logged_in(&member, &secrets).await;
@@ -336,27 +388,81 @@ async fn check(dir: &Path) {
     member.restart();
     member.until_ready().await;
     assert_eq!(Clients::logged_in(&member, &secrets).await.describe().await, changed);
+    member
+}
+
+/// Checks the long values, and the times and authors of their revisions.
+fn check_history(release: &str, member: &Server) {
+    let expected = fs::read(fixture(release, "history.json")).unwrap();
+    assert_eq!(history(member), serde_json::from_slice::<Value>(&expected).unwrap());
+}
+
+/// The flags that restore the fixtures' member to `dir`.
+fn restore_flags(dir: &Path) -> [String; 4] {
+    let MemberAddresses { name, peer_url, .. } = launch(dir).addresses;
+    [
+        format!("--data-dir={}", dir.display()),
+        format!("--name={name}"),
+        format!("--initial-advertise-peer-urls={peer_url}"),
+        format!("--initial-cluster={name}={peer_url}"),
+    ]
+}
+
+/// Restores the snapshot of `release` below `scratch`, and returns the data directory.
+fn restore_snapshot(release: &str, scratch: &Path) -> PathBuf {
+    let (file, dir) = (scratch.join("backup.db"), scratch.join("data"));
+    let mut packed = GzDecoder::new(File::open(fixture(release, "backup.db.gz")).unwrap());
+    io::copy(&mut packed, &mut File::create(&file).unwrap()).unwrap();
+    output(
+        Command::new(quoratectl())
+            .args(["snapshot", "restore"])
+            .arg(file)
+            .args(restore_flags(&dir)),
+    );
+    dir
 }
 
 #[tokio::test]
 async fn data_directory_of_release_0_3_0_is_preserved() {
     let scratch = tempfile::tempdir().unwrap();
     let dir = scratch.path().join("data");
-    unpack(&fixture("data.gz"), &dir);
-    check(&dir).await;
+    unpack(&fixture("0.3.0", "data.gz"), &dir);
+    check("0.3.0", &dir).await;
 }
 
 #[tokio::test]
 async fn backup_of_release_0_3_0_is_restored() {
     let scratch = tempfile::tempdir().unwrap();
-    let file = scratch.path().join("backup.db");
-    let mut packed = GzDecoder::new(File::open(fixture("backup.db.gz")).unwrap());
-    io::copy(&mut packed, &mut File::create(&file).unwrap()).unwrap();
+    check("0.3.0", &restore_snapshot("0.3.0", scratch.path())).await;
+}
+
+#[tokio::test]
+async fn data_directory_of_release_0_4_0_is_preserved() {
+    let scratch = tempfile::tempdir().unwrap();
     let dir = scratch.path().join("data");
-    let addresses = launch(&dir).addresses;
-    let mut restore = Command::new(quoratectl());
-    restore.args(["snapshot", "restore"]).arg(&file).arg("--data-dir").arg(&dir);
-    restore.args(["--name", &addresses.name, "--initial-advertise-peer-urls", &addresses.peer_url]);
-    output(restore.arg(format!("--initial-cluster={}={}", addresses.name, addresses.peer_url)));
-    check(&dir).await;
+    unpack(&fixture("0.4.0", "data.gz"), &dir);
+    assert!(files_below(&dir).iter().any(|file| file.parent().unwrap().ends_with("values")));
+    let member = check("0.4.0", &dir).await;
+    // Request ids belong to a user, and these were sent without one. The repetitions must not add to the history.
+    ctl(&member, &[ROOT, "auth", "disable"]);
+    assert_eq!(put_long(&member, "stored").await, None);
+    assert_eq!(put_long(&member, "logged").await.unwrap(), long_value("stored"));
+    check_history("0.4.0", &member);
+}
+
+#[tokio::test]
+async fn backup_of_release_0_4_0_is_restored() {
+    let scratch = tempfile::tempdir().unwrap();
+    let member = check("0.4.0", &restore_snapshot("0.4.0", scratch.path())).await;
+    check_history("0.4.0", &member);
+}
+
+#[tokio::test]
+async fn continuous_backup_of_release_0_4_0_is_restored() {
+    let operator = Operator::new("backup");
+    unpack(&fixture("0.4.0", "continuous.gz"), &operator.path("backup"));
+    let flags = restore_flags(Path::new("data")).join(" ");
+    operator.run(&format!("restore URL --identity=key --keep-revision {flags}"));
+    let member = check("0.4.0", &operator.path("data")).await;
+    check_history("0.4.0", &member);
 }

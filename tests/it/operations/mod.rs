@@ -4,7 +4,7 @@ mod audit;
 pub(crate) mod backup;
 mod console;
 mod console_data;
-mod continuous;
+pub(crate) mod continuous;
 mod ctl;
 mod debug;
 mod demo;

@@ -1,10 +1,12 @@
 //! `quoratectl backup`: continuous backups, encryption and buckets, and what is restored from them.
 //!
 //! - `directory`: disasters, earlier moments, damage, gaps and retention. These tests need no other program.
+//! - `retention`: clusters that share a directory, and wrong clocks.
 //! - `programs`: the same commands with MinIO, and decrypting our files with the program age.
 
 mod directory;
 mod programs;
+mod retention;
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -32,18 +34,18 @@ const APIS: [&str; 3] = [
     "--quorate-dynamodb-urls=http://127.0.0.1:0",
 ];
 
-/// A key pair for these tests, from `age-keygen`. The private key is in the file `key`.
-const ENCRYPT: &str = "--encrypt-to=age19uxlekrlfeuzjarkpsgvhsd86scvj6f35lcrhm8lnnv6fe3vca4q2d9qd6";
+/// A key pair for these tests, from `age-keygen`. The private key is in the file `key`. Fixtures are encrypted with it.
+pub(crate) const ENCRYPT: &str = "--encrypt-to=age19uxlekrlfeuzjarkpsgvhsd86scvj6f35lcrhm8lnnv6fe3vca4q2d9qd6";
 const SECRET: &str = "AGE-SECRET-KEY-1HCY9SA24NA5KMKM00MEUCNVY5QUELHA52AS9TAX46VMTMZDNNZ4Q2ZK303";
 const OTHER_SECRET: &str =
     "AGE-SECRET-KEY-1R6HPPDPYHG6WNPQEKFMUL6W9AFDHKUQFQQCAJYDQXKAJMM3K4M3QP79DY2";
 
 /// A process that is killed when the test ends.
-struct Process(Child);
+pub(crate) struct Process(Child);
 
 impl Process {
     /// Sends SIGTERM, which makes an uploader save the rest of the log.
-    fn stop(mut self) {
+    pub(crate) fn stop(mut self) {
         kill_process(Pid::from_child(&self.0), Signal::TERM).unwrap();
         assert!(self.0.wait().unwrap().success());
     }
@@ -57,7 +59,9 @@ impl Drop for Process {
 }
 
 /// Runs `quoratectl backup` in a scratch directory.
-struct Operator {
+pub(crate) struct Operator {
+    /// The `quoratectl` to run.
+    pub(crate) program: PathBuf,
     dir: TempDir,
     /// The location of the backup.
     url: &'static str,
@@ -65,21 +69,21 @@ struct Operator {
 }
 
 impl Operator {
-    fn new(url: &'static str) -> Operator {
+    pub(crate) fn new(url: &'static str) -> Operator {
         let dir = TempDir::new().unwrap();
         fs::write(dir.path().join("key"), format!("# created on Windows\r\n{SECRET}\r\n")).unwrap();
         fs::write(dir.path().join("other-key"), OTHER_SECRET).unwrap();
-        Operator { dir, url, environment: Vec::new() }
+        Operator { program: quoratectl().to_owned(), dir, url, environment: Vec::new() }
     }
 
-    fn path(&self, name: &str) -> PathBuf {
+    pub(crate) fn path(&self, name: &str) -> PathBuf {
         self.dir.path().join(name)
     }
 
     /// The command `backup LINE`. Its environment is empty, so it finds no credentials of this machine, and sled does
     /// not find the slow program `sync`.
     fn command(&self, line: &str) -> Command {
-        let mut command = Command::new(quoratectl());
+        let mut command = Command::new(&self.program);
         command.current_dir(&self.dir).env_clear().envs(self.environment.iter().cloned());
         command.env("PATH", "/nonexistent").env("AWS_EC2_METADATA_DISABLED", "true");
         command.env("TMPDIR", self.dir.path());
@@ -87,19 +91,19 @@ impl Operator {
         command
     }
 
-    fn run(&self, line: &str) -> String {
+    pub(crate) fn run(&self, line: &str) -> String {
         String::from_utf8(output(&mut self.command(line)).stdout).unwrap()
     }
 
     /// The error of a command that must fail.
-    fn error(&self, line: &str) -> String {
+    pub(crate) fn error(&self, line: &str) -> String {
         let output = self.command(line).output().unwrap();
         assert!(!output.status.success(), "{line}: {output:?}");
         String::from_utf8(output.stderr).unwrap()
     }
 
     /// Starts `backup run --continuous`. Its output is appended to the file `log`.
-    fn upload(&self, endpoints: &[String], flags: &str) -> Process {
+    pub(crate) fn upload(&self, endpoints: &[String], flags: &str) -> Process {
         let endpoints = endpoints.join(",");
         let log = File::options().create(true).append(true).open(self.path("log")).unwrap();
         let line = format!("run --continuous --dir=URL --endpoints={endpoints} {flags}");
@@ -110,7 +114,7 @@ impl Operator {
         fs::read_to_string(self.path("log")).unwrap_or_default()
     }
 
-    async fn until(&self, what: &str, mut is_done: impl AsyncFnMut() -> bool) {
+    pub(crate) async fn until(&self, what: &str, mut is_done: impl AsyncFnMut() -> bool) {
         let deadline = clock::now() + DEADLINE;
         while !is_done().await {
             assert!(clock::now() < deadline, "no {what}; the uploader wrote:\n{}", self.log());
@@ -120,7 +124,7 @@ impl Operator {
 
     /// Waits until the backup covers the present, and returns that time. Meanwhile it writes a Redis key, because the
     /// backup of an idle cluster advances slowly.
-    async fn until_covered(&self, member: &Server) -> String {
+    pub(crate) async fn until_covered(&self, member: &Server) -> String {
         let now = output(Command::new("date").args(["-u", "+%FT%T.%3NZ"])).stdout;
         let now = String::from_utf8(now).unwrap().trim().to_owned();
         let mut redis = Redis::to(member).await;
@@ -136,7 +140,7 @@ impl Operator {
     }
 
     /// Restores a single-member cluster with `flags`, and starts it. Also returns the command's output.
-    async fn restore(&self, flags: &str) -> (Server, String) {
+    pub(crate) async fn restore(&self, flags: &str) -> (Server, String) {
         let name = format!("data-{}", fastrand::u64(..));
         let launch = Launch::alone(&program_under_test(), &self.path(&name), &APIS);
         let peer = &launch.addresses.peer_url;
