@@ -1,5 +1,5 @@
 //! Names that users, their tools and other members depend on: flags, environment variables, commands, RPCs, metrics,
-//! JSON fields and files.
+//! JSON fields, files, the interface of the Rust client, and the values of the Helm chart.
 //!
 //! `tests/interface/` lists these names, one file per kind. A listed name may be removed only if `CHANGELOG.md` gives a
 //! reason. `QUORATE_BLESS=1 cargo test --test it interface` updates the lists.
@@ -11,8 +11,10 @@ use std::process::Command;
 use std::time::Duration;
 
 use quorate::clock;
+use saphyr_parser::{Event, Parser};
 use serde_json::Value;
 
+use super::rust_interface;
 use crate::support::client::http_get;
 use crate::support::cluster::Cluster;
 use crate::support::program::{output, quoratectl};
@@ -49,9 +51,9 @@ fn check(kind: &str, found: &Names) {
         return fs::write(path, format!("{header}\n{lines}")).expect("the repository is writable");
     }
     let missing: Vec<_> = listed.difference(found).collect();
-    assert!(missing.is_empty(), "{kind} that users may depend on are missing: {missing:#?}");
+    assert!(missing.is_empty(), "users may depend on these lines of {kind}.txt: {missing:#?}");
     let new: Vec<_> = found.difference(&listed).collect();
-    assert!(new.is_empty(), "new {kind}, which QUORATE_BLESS=1 adds to the list: {new:#?}");
+    assert!(new.is_empty(), "new lines, which QUORATE_BLESS=1 adds to {kind}.txt: {new:#?}");
 }
 
 /// Checks names that appear only after a cluster has run for a moment.
@@ -192,6 +194,75 @@ fn commands_of_quoratectl_remain() {
         }
     }
     check("commands", &found);
+}
+
+#[test]
+fn interface_of_the_rust_client_remains() {
+    check("client", &rust_interface::list(&root().join("crates/client/src")));
+}
+
+/// Adds the leaves of the next YAML value, which is at `path`. Returns false at the end of a list.
+fn defaults<'a>(
+    events: &mut impl Iterator<Item = Event<'a>>,
+    path: &str,
+    found: &mut Names,
+) -> bool {
+    let before = found.len();
+    let leaf = match events.next() {
+        Some(Event::Scalar(text, ..)) => format!("{text:?}"),
+        Some(Event::MappingStart(..)) => {
+            while let Some(Event::Scalar(key, ..)) = events.next() {
+                defaults(events, &format!("{path}.{key}"), found);
+            }
+            "{}".to_owned()
+        }
+        Some(Event::SequenceStart(..)) => {
+            while defaults(events, &format!("{path}[]"), found) {}
+            "[]".to_owned()
+        }
+        _ => return false,
+    };
+    if found.len() == before {
+        found.insert(format!("{path} = {leaf}"));
+    }
+    true
+}
+
+/// Adds the rules of `node`, the part of the JSON `schema` for the value at `path`. Each alternative gets its own line.
+fn rules(schema: &Value, node: &Value, path: &str, found: &mut Names) {
+    for (keyword, value) in node.as_object().expect("a schema is an object") {
+        match (keyword.as_str(), value) {
+            ("$schema" | "definitions" | "description", _) => {}
+            ("$ref", Value::String(target)) => {
+                rules(schema, schema.pointer(&target[1..]).expect("it is defined"), path, found);
+            }
+            ("properties", Value::Object(all)) => {
+                for (name, node) in all {
+                    rules(schema, node, &format!("{path}.{name}"), found);
+                }
+            }
+            ("items", _) => rules(schema, value, &format!("{path}[]"), found),
+            ("type" | "enum", Value::Array(all)) => {
+                found.extend(all.iter().map(|value| format!("{path}: {keyword} {value}")));
+            }
+            _ => {
+                found.insert(format!("{path}: {keyword} {value}"));
+            }
+        }
+    }
+}
+
+#[test]
+fn values_of_the_chart_remain() {
+    let read = |name| fs::read_to_string(root().join("deploy/helm/quorate").join(name)).unwrap();
+    let mut found = Names::new();
+    let values = read("values.yaml");
+    let events = Parser::new_from_str(&values).map(|event| event.expect("the values are YAML").0);
+    let mut events = events.skip_while(|event| !matches!(event, Event::MappingStart(..)));
+    defaults(&mut events, "", &mut found);
+    let schema: Value = serde_json::from_str(&read("values.schema.json")).unwrap();
+    rules(&schema, &schema, "", &mut found);
+    check("chart", &found);
 }
 
 /// The name, type and labels of each metric that has a value.

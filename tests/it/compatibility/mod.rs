@@ -2,6 +2,7 @@
 
 mod interface;
 mod releases;
+mod rust_interface;
 pub(crate) mod upgrade;
 mod upgrade_apis;
 pub(crate) mod upgrade_redis;
