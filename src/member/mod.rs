@@ -43,7 +43,8 @@
 //! | `zookeeper/` | commands, sessions and watches of ZooKeeper clients |
 //! | `worker` | returning results to worker threads |
 //!
-//! **Invariant:** APIs neither call raft nor change the state themselves.
+//! **Invariant:** APIs neither propose to raft nor change the state themselves. They use `Member::node` only to
+//! observe the cluster: its leader, members, health and feature level.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
