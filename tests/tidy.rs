@@ -9,6 +9,8 @@ mod cycles;
 mod dependencies;
 #[path = "tidy/layers.rs"]
 mod layers;
+#[path = "tidy/links.rs"]
+mod links;
 #[path = "tidy/purity.rs"]
 mod purity;
 #[path = "tidy/selections.rs"]
@@ -50,6 +52,7 @@ fn the_repository_follows_the_rules() {
         files.iter().flat_map(|(path, text)| check_file(path, text)).collect();
     findings.extend(selections::check(&files));
     findings.extend(dependencies::check(&files));
+    findings.extend(links::check(&files, |path| root().join(path).exists()));
     let mut report = String::new();
     for Finding { path, line, rule } in &findings {
         writeln!(report, "{path}:{line}: {rule}").expect("writing to a String cannot fail");
@@ -82,7 +85,7 @@ fn mentioned_files_exist() {
     assert!(missing.is_empty(), "there are no such files: {missing:#?}");
 }
 
-/// Scripts that run at night apply these patches to a copy of the tree.
+/// Steps of `tests/long.sh` apply these patches to a copy of the tree.
 #[test]
 fn patches_apply_to_the_tree() {
     for patch in ["tests/mutants.patch", "tests/next-level.patch"] {
@@ -171,7 +174,7 @@ fn collect(root: &Path, dir: &Path, files: &mut BTreeMap<String, String>) {
         if path.is_dir() {
             let is_output = ["target", "node_modules", "local-cluster"].contains(&name.as_str())
                 || name.ends_with(".etcd");
-            if !is_output && (!name.starts_with('.') || name == ".ci") {
+            if !is_output && (!name.starts_with('.') || [".ci", ".cargo", ".config"].contains(&&*name)) {
                 collect(root, &path, files);
             }
         } else if name == ".git" {
