@@ -104,7 +104,9 @@ impl Member {
         // These commands are exempt, so that a user over the rate limit can still release locks, and root can still
         // lift a limit on its own writes.
         let is_exempt = matches!(command, Body::LeaseRevoke(_) | Body::RateLimit(_));
-        if !is_exempt && !self.rate_limiter.take(client.caller(), requests_in(&command), clock::now)
+        if !is_exempt
+            && !client.is_admitted()
+            && !self.rate_limiter.take(client.caller(), requests_in(&command), clock::now)
         {
             return Err(Error::TooManyRequests);
         }

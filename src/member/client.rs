@@ -25,6 +25,8 @@ pub struct Client {
     request: Bytes,
     /// Identifies a Redis connection that uses CLIENT TRACKING. All other clients have the default value.
     tracker: Tracker,
+    /// Whether the current request has passed the rate limit already.
+    is_admitted: bool,
 }
 
 /// The part of an address that identifies a client for per-client limits. For IPv6 this is the /64 prefix, because a
@@ -39,8 +41,8 @@ pub fn client_network(address: IpAddr) -> IpAddr {
 impl Client {
     /// An unauthenticated client on the thread of `worker`.
     pub fn new(worker: Arc<Worker>) -> Client {
-        let (address, note, request, tracker) = Default::default();
-        Client { worker, caller: Caller::Anonymous, address, note, request, tracker }
+        let (address, note, request, tracker, is_admitted) = Default::default();
+        Client { worker, caller: Caller::Anonymous, address, note, request, tracker, is_admitted }
     }
 
     /// The member itself, for commands of its background tasks.
@@ -66,6 +68,15 @@ impl Client {
 
     pub(super) fn tracker(&self) -> Tracker {
         self.tracker
+    }
+
+    /// The same client, for further log entries of a request that was admitted. The rate limit does not apply to them.
+    pub fn admitted(&self) -> Client {
+        Client { is_admitted: true, ..self.clone() }
+    }
+
+    pub(super) fn is_admitted(&self) -> bool {
+        self.is_admitted
     }
 
     /// The same client, for a request that `note` describes.

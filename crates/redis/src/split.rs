@@ -3,6 +3,8 @@
 //! Members apply a log entry as a whole. Each part of a split command gets its own entry, so that other clients are
 //! served between the parts. Those clients may change the key in the meantime. Each part is therefore built to remove
 //! only elements that the original command would also remove if it ran at that moment.
+//!
+//! A split write is not atomic, so a write is split only if it does not [fit one entry](View::fits_entry).
 
 use std::collections::VecDeque;
 
@@ -11,10 +13,12 @@ use bytes::Bytes;
 use crate::command::find;
 use crate::commands;
 use crate::commands::args::count_of;
+use crate::cost::STEP_NANOS;
 use crate::keyspace::View;
 use crate::number::integer;
-use crate::reply::{Replies, Reply};
+use crate::reply::{Error, Replies, Reply};
 use crate::rules::Rules;
+use crate::script::Limits;
 use crate::spec::{Args, Spec};
 
 /// The number of elements that one part removes or returns. Such a part takes a few milliseconds.
@@ -41,6 +45,8 @@ enum Effect {
 #[derive(Debug)]
 pub struct Split {
     parts: VecDeque<Vec<Bytes>>,
+    /// The number of parts that have succeeded.
+    executed: usize,
     effect: Effect,
     reply: Option<Reply>,
     bytes: usize,
@@ -79,6 +85,28 @@ fn long_effect(args: Args<'_>) -> Option<(&'static Spec, Effect)> {
 }
 
 impl View<'_> {
+    /// Whether a write that [may be split](may_split) can run whole in a log entry that may take `micros_max`.
+    pub fn fits_entry(&self, args: Args<'_>, micros_max: u64) -> bool {
+        let Some((spec, effect)) = long_effect(args) else { return true };
+        // `apply` has a limit of its own, which matters if the election timeout is very long.
+        let nanos_max = (micros_max * 1000).min(Limits::of(Rules::Level3).steps * STEP_NANOS);
+        // An oversized reply is replaced by an error, and the popped elements would be lost. The size is only an
+        // estimate, so compare it with half of that limit.
+        self.read_nanos_max(args) <= nanos_max
+            && (effect == Effect::Removes
+                || self.popped_bytes(spec, args) <= Replies::REPLY_BYTES_MAX / 2)
+    }
+
+    /// Estimates the size of the elements that a command returns, from their average size.
+    fn popped_bytes(&self, spec: &Spec, args: Args<'_>) -> usize {
+        let (count, keys_max) = match spec.name {
+            "xreadgroup" => (commands::read(self, args), usize::MAX),
+            name => (count_of(name, args).map_or(0, |count| count.unsigned_abs() as usize), 1),
+        };
+        let entries = spec.keys_of(args).into_iter().filter_map(|key| self.entry(key));
+        entries.take(keys_max).map(|it| it.bytes() / it.len().max(1) * count.min(it.len())).sum()
+    }
+
     /// Splits a long command; `None` if it is short, or has to be executed as a whole.
     pub fn split(&self, args: Args<'_>) -> Option<Split> {
         let (spec, effect) = long_effect(args)?;
@@ -119,7 +147,7 @@ impl View<'_> {
             }
         };
         let parts = VecDeque::from(parts);
-        (parts.len() > 1).then_some(Split { parts, effect, reply: None, bytes: 0 })
+        (parts.len() > 1).then_some(Split { parts, executed: 0, effect, reply: None, bytes: 0 })
     }
 }
 
@@ -156,31 +184,49 @@ impl Split {
         self.parts.pop_front()
     }
 
-    /// Merges the reply of one part into the combined reply. After an error or null, the remaining parts are not
-    /// executed.
+    /// Merges the reply of one part into the combined reply. After an error, or once the key is gone, the remaining
+    /// parts are not executed.
     pub fn add(&mut self, mut reply: Reply) {
         // Drop the calls recorded for this part, because SLOWLOG records the whole command instead.
         reply.take_calls();
         self.bytes += reply.bytes();
-        let is_popping = matches!(self.effect, Effect::Pops | Effect::PopsFromFirst);
-        let is_end = matches!(reply, Reply::Error(_) | Reply::Null | Reply::NullArray);
-        if is_end || self.bytes > Replies::REPLY_BYTES_MAX {
-            self.parts.clear();
+        let is_read = self.effect == Effect::Reads;
+        let is_too_large = self.bytes > Replies::REPLY_BYTES_MAX;
+        match reply {
+            Reply::Error(cause) if self.has_begun() && !is_read => {
+                self.end_with(Reply::Error(self.interrupted(&cause.0, false)));
+            }
+            Reply::Error(_) => self.end_with(reply),
+            _ if is_read && is_too_large => self.end_with(Reply::too_large()),
+            // The key was deleted. A read returns either as many elements as were requested, or none.
+            Reply::Array(ref all) | Reply::Pairs(ref all) if is_read && all.is_empty() => {
+                self.end_with(reply);
+            }
+            // Other clients have taken the remaining elements.
+            Reply::Null | Reply::NullArray if self.has_begun() => self.parts.clear(),
+            Reply::Null | Reply::NullArray => self.end_with(reply),
+            _ => {
+                self.executed += 1;
+                match &mut self.reply {
+                    Some(all) => merge(self.effect, all, reply),
+                    None => self.reply = Some(reply),
+                }
+                // Leave the elements that the reply has no room for in the key.
+                if is_too_large {
+                    self.parts.clear();
+                }
+            }
         }
-        match &mut self.reply {
-            // Keep the reply so far, or the elements that were already popped would be lost.
-            Some(_) if is_end && is_popping => {}
-            Some(all) if !is_end => merge(self.effect, all, reply),
-            _ => self.reply = Some(reply),
-        }
-        if self.bytes > Replies::REPLY_BYTES_MAX && !is_popping {
-            self.reply = Some(Reply::too_large());
-        }
+    }
+
+    fn end_with(&mut self, reply: Reply) {
+        self.parts.clear();
+        self.reply = Some(reply);
     }
 
     /// Whether a part was executed.
     pub fn has_begun(&self) -> bool {
-        self.reply.is_some()
+        self.executed > 0
     }
 
     /// The combined reply.
@@ -188,11 +234,17 @@ impl Split {
         self.reply
     }
 
-    /// The reply to send if a part has failed. It contains the elements that were already popped, which would otherwise
-    /// be lost.
-    pub fn into_popped(self) -> Option<Reply> {
-        let is_popping = matches!(self.effect, Effect::Pops | Effect::PopsFromFirst);
-        self.reply.filter(|_| is_popping)
+    /// The error of a write whose current part has failed because of `cause`. `is_unknown` means that the part may
+    /// still take effect. The code is always ERR, because clients repeat a command after codes such as TRYAGAIN.
+    pub fn interrupted(&self, cause: &str, is_unknown: bool) -> Error {
+        let executed = self.executed;
+        let total = executed + 1 + self.parts.len();
+        let was = if executed == 0 { "may have been" } else { "was" };
+        let next =
+            if is_unknown { "the outcome of the next is unknown" } else { "the next failed" };
+        Error::from(format!(
+            "ERR the command {was} partially executed: {executed} of {total} steps took effect, and {next}: {cause}"
+        ))
     }
 }
 

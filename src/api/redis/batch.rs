@@ -103,6 +103,35 @@ impl PipelineReplies {
     }
 }
 
+/// Why a write has failed.
+pub(super) enum WriteFailure {
+    /// The write was executed entirely or not at all.
+    Whole(Error),
+    /// A split write has stopped between its parts.
+    Partial(Refusal),
+}
+
+impl From<Error> for WriteFailure {
+    fn from(error: Error) -> WriteFailure {
+        WriteFailure::Whole(error)
+    }
+}
+
+impl WriteFailure {
+    /// The replies to the failed write and to the rest of its pipeline, `count` in all.
+    pub(super) fn into_replies(self, count: usize) -> Vec<Reply> {
+        match self {
+            WriteFailure::Whole(error) => vec![Reply::Error(to_redis_error(&error)); count],
+            WriteFailure::Partial(error) => {
+                let rest = "ERR an earlier command has failed; the command was not executed";
+                let mut replies = vec![Reply::Error(error)];
+                replies.resize(count, Reply::Error(Refusal::new(rest)));
+                replies
+            }
+        }
+    }
+}
+
 /// Approximate size of `call` in the log.
 fn bytes(call: &Call) -> usize {
     call.arguments.iter().map(|argument| argument.len() + 8).sum()
@@ -111,7 +140,19 @@ fn bytes(call: &Call) -> usize {
 /// Converts an error of the member to a Redis error. The first word tells client libraries whether they can safely
 /// retry: CLUSTERDOWN and TRYAGAIN mean that the command was certainly not executed.
 pub(super) fn to_redis_error(error: &Error) -> Refusal {
-    match error {
+    refusal_of(error).unwrap_or_else(|| {
+        Refusal(format!("ERR {error}; it is unknown whether the command was executed").into())
+    })
+}
+
+/// Whether a write that has failed with `error` may still take effect.
+pub(super) fn is_unknown(error: &Error) -> bool {
+    refusal_of(error).is_none()
+}
+
+/// The Redis error for `error`, if the command was certainly not executed.
+fn refusal_of(error: &Error) -> Option<Refusal> {
+    Some(match error {
         Error::NoLeader | Error::TimeoutNoLeader | Error::NotCapable => {
             Refusal(format!("CLUSTERDOWN {error}; the command was not executed").into())
         }
@@ -123,8 +164,8 @@ pub(super) fn to_redis_error(error: &Error) -> Refusal {
         }
         Error::NoMemory | Error::OutOfMemory(_) => Refusal(format!("OOM {error}").into()),
         Error::Request(refusal) => Refusal(format!("ERR {refusal}").into()),
-        _ => Refusal(format!("ERR {error}; it is unknown whether the command was executed").into()),
-    }
+        _ => return None,
+    })
 }
 
 /// Whether a command can increase memory usage. True for scripts.
@@ -336,7 +377,7 @@ impl Session {
             let written = match self.write_part(part).await {
                 Ok(written) => written,
                 // Fail the remaining commands too: executing them would break the order.
-                Err(error) => return replies.extend(results_or_errors(Err(error), left)),
+                Err(failure) => return replies.extend(failure.into_replies(left)),
             };
             left -= written.replies.len();
             replies.extend(written.replies);
@@ -345,19 +386,19 @@ impl Session {
     }
 
     /// Executes as many commands of a part as fit into one entry.
-    async fn write_part(&self, part: Vec<RedisCommand>) -> Result<WrittenPart, Error> {
+    async fn write_part(&self, part: Vec<RedisCommand>) -> Result<WrittenPart, WriteFailure> {
         if part.len() > 1 {
-            return self.api.member.redis_write_part(&self.client, part).await;
+            return Ok(self.api.member.redis_write_part(&self.client, part).await?);
         }
         let replies = self.write(part).await?.unwrap_or_default();
         Ok(WrittenPart { replies, ..WrittenPart::default() })
     }
 
-    /// Executes commands through the log. If there is only one command and it is long-running, it is executed in steps.
+    /// Executes commands through the log. A single command that is too long for one entry is executed in steps.
     pub(super) async fn write(
         &self,
         commands: Vec<RedisCommand>,
-    ) -> Result<Option<Vec<Reply>>, Error> {
+    ) -> Result<Option<Vec<Reply>>, WriteFailure> {
         let began = clock::now();
         if let [command] = &commands[..]
             && let Some(split) = self.split(command, true).await?
@@ -366,7 +407,7 @@ impl Session {
             return Ok(Some(vec![recorded(command, reply, began)]));
         }
         let commands = RedisCommands { commands, ..RedisCommands::default() };
-        self.api.member.redis_write(&self.client, commands).await
+        Ok(self.api.member.redis_write(&self.client, commands).await?)
     }
 
     /// Executes read-only commands. Returns `None` if `reserve` refuses the memory for some of their replies.

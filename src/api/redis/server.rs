@@ -11,7 +11,6 @@ use quorate_redis::resp::command_bytes;
 use quorate_redis::{DATABASES, find_subcommand, subcommands_of};
 use ring::rand::{SecureRandom, SystemRandom};
 
-use super::batch::to_redis_error;
 use super::catalog;
 use super::connection::Connection;
 use super::registry::one_word;
@@ -166,7 +165,7 @@ impl Session {
                         reply.take_calls();
                         reply
                     }
-                    Err(error) => Reply::Error(to_redis_error(&error)),
+                    Err(failure) => failure.into_replies(1).remove(0),
                 }
             }
             "help" => Reply::Array(vec![Reply::Status("GET, SET, RESETSTAT, REWRITE".into())]),

@@ -1,12 +1,22 @@
 //! Splits a command that removes or returns many elements into parts, so that other clients are served in between.
+//!
+//! **Invariant:** a write is split only if it is too long for one log entry. If one of its parts fails or has an unknown
+//! outcome, the client gets an error that says so.
+
+use std::time::Duration;
 
 use quorate_redis::reply::Reply;
 use quorate_redis::split::{Split, may_split};
 
-use super::batch::touches_keys;
+use super::batch::{WriteFailure, is_unknown, touches_keys};
 use super::session::Session;
+use crate::clock;
 use crate::member::Error;
 use crate::pb::quorate::command::{RedisCommand, RedisCommands};
+
+/// How long a part of a write that has begun waits for room in the member's queue. After that, the write fails.
+const QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
+const QUEUE_POLL: Duration = Duration::from_millis(10);
 
 impl Session {
     /// Splits a long-running command into parts. Returns `None` if the command is short, or has to be executed as a
@@ -21,7 +31,12 @@ impl Session {
         }
         let number = command.database as usize;
         let member = &self.api.member;
-        let look = |view: &quorate_redis::View<'_>| view.split(&command.arguments);
+        let look = |view: &quorate_redis::View<'_>| {
+            if is_write && view.fits_entry(&command.arguments, member.redis_micros_max()) {
+                return None;
+            }
+            view.split(&command.arguments)
+        };
         // A possibly stale read is enough to tell whether the command is long.
         let split = member.redis_read(&self.client, number, true, look).await?;
         if split.is_none() || !is_write {
@@ -43,22 +58,39 @@ impl Session {
         &self,
         database: u32,
         mut split: Split,
-    ) -> Result<Option<Reply>, Error> {
+    ) -> Result<Option<Reply>, WriteFailure> {
         while let Some(arguments) = split.next_part() {
             let commands = vec![RedisCommand { database, arguments }];
             let part = RedisCommands { commands, ..RedisCommands::default() };
-            match self.api.member.redis_write(&self.client, part).await {
+            let written = match split.has_begun() {
+                false => self.api.member.redis_write(&self.client, part).await,
+                true => self.write_later_part(part).await,
+            };
+            match written {
                 Ok(replies) => replies.into_iter().flatten().for_each(|reply| split.add(reply)),
-                // An earlier part has already run. Return the elements popped so far or, if there are none, a timeout
-                // error. Returning the actual error might wrongly tell the client that the command was not executed and
-                // is safe to retry.
-                Err(_) if split.has_begun() => {
-                    return split.into_popped().map(Some).ok_or(Error::Timeout);
+                Err(error) if split.has_begun() || is_unknown(&error) => {
+                    let error = split.interrupted(&error.to_string(), is_unknown(&error));
+                    return Err(WriteFailure::Partial(error));
                 }
-                Err(error) => return Err(error),
+                Err(error) => return Err(error.into()),
             }
         }
         Ok(split.into_reply().filter(|reply| !matches!(reply, Reply::Null | Reply::NullArray)))
+    }
+
+    /// Executes a part of a command that was admitted with its first part. Neither the rate limit nor a full queue
+    /// refuses it. Nor does a lack of memory or disk space, because the commands that are split reserve none.
+    async fn write_later_part(&self, part: RedisCommands) -> Result<Option<Vec<Reply>>, Error> {
+        let client = self.client.admitted();
+        let deadline = clock::now() + QUEUE_TIMEOUT;
+        loop {
+            match self.api.member.redis_write(&client, part.clone()).await {
+                Err(Error::TooManyRequests) if clock::now() < deadline => {
+                    tokio::time::sleep(QUEUE_POLL).await;
+                }
+                written => return written,
+            }
+        }
     }
 
     /// Executes each part of a read-only command. Returns `None` if `reserve` refuses the memory for the reply to a

@@ -58,7 +58,9 @@ impl Member {
             let replies = self.propose_redis(client, commands).await?;
             return Ok(replies.map(|replies| WrittenPart { replies, deferred: VecDeque::new() }));
         }
-        for _ in 0..ATTEMPTS_MAX {
+        for attempt in 0..ATTEMPTS_MAX {
+            let admitted = (attempt > 0).then(|| client.admitted());
+            let client = admitted.as_ref().unwrap_or(client);
             let Some(replies) = self.propose_redis(client, commands.clone()).await? else {
                 return Ok(None);
             };
@@ -103,6 +105,11 @@ impl Member {
         parts
     }
 
+    /// The longest estimated duration of a command or transaction in one log entry, in microseconds.
+    pub fn redis_micros_max(&self) -> u64 {
+        self.options.election_timeout.as_micros() as u64 / 2
+    }
+
     /// Refuses `commands` if they would block every member for so long that followers could start an election. In that
     /// case, returns one error reply per command.
     pub(super) async fn refuse_expensive(&self, commands: &[RedisCommand]) -> Option<Vec<Reply>> {
@@ -113,8 +120,7 @@ impl Member {
                 commands.iter().filter_map(|it| cost_of(it, Some(&state), 0)).collect()
             }
         };
-        let micros_max = self.options.election_timeout.as_micros() as u64 / 2;
-        if costs.iter().sum::<u64>() <= micros_max {
+        if costs.iter().sum::<u64>() <= self.redis_micros_max() {
             return None;
         }
         Some(vec![Reply::Error(Refusal::TOO_EXPENSIVE); commands.len()])

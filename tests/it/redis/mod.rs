@@ -5,6 +5,7 @@ mod discovery;
 mod fields;
 mod keys;
 mod limits;
+mod long_writes;
 mod rdb_files;
 mod sessions;
 mod tracking;

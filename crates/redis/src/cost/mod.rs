@@ -24,6 +24,7 @@ use crate::keyspace::View;
 use crate::keyspace::fields::Fields;
 use crate::number::integer;
 use crate::spec::{Args, Spec};
+pub(crate) use estimate::STEP_NANOS;
 use estimate::{FEW_ELEMENTS, Unit, field_nanos, popped_max, unit};
 pub use meter::Meter;
 

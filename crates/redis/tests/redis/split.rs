@@ -205,17 +205,67 @@ fn elements_that_are_added_meanwhile_are_kept() {
     assert_eq!(call(&mut space, &words("llen list")), Reply::Integer(1000));
 }
 
-/// Other clients may pop elements between the parts.
+/// The reply to `line` if another client executes `between` after the first part.
+fn disturbed(space: &mut Keyspace, line: &str, between: &str) -> Reply {
+    let mut split = space.view(0, 1000, 1000, 0).split(&words(line)).unwrap();
+    let first = split.next_part().unwrap();
+    split.add(call(space, &first));
+    call(space, &words(between));
+    while let Some(part) = split.next_part() {
+        split.add(call(space, &part));
+    }
+    split.into_reply().unwrap()
+}
+
 #[test]
-fn popped_elements_are_returned_if_a_part_fails() {
+fn deleted_key_ends_a_pop_and_empties_a_read() {
     let mut space = filled();
-    let mut split = space.view(0, 1000, 1000, 0).split(&words("lpop list 11000")).unwrap();
-    let part = split.next_part().unwrap();
-    split.add(call(&mut space, &part));
-    call(&mut space, &words("del list"));
-    let part = split.next_part().unwrap();
-    split.add(call(&mut space, &part));
-    assert_eq!(split.next_part(), None);
-    let Some(Reply::Array(popped)) = split.into_popped() else { panic!("nothing was popped") };
-    assert_eq!(popped.len(), 5000);
+    for (line, between, len) in [
+        ("lpop list 11000", "del list", 5000),
+        ("srandmember set -11000", "del set", 0),
+        ("zrandmember sorted -11000 withscores", "del sorted", 0),
+    ] {
+        let reply = disturbed(&mut space, line, between);
+        assert!(
+            matches!(reply, Reply::Array(all) | Reply::Pairs(all) if all.len() == len),
+            "{line}"
+        );
+    }
+}
+
+/// Regression: a pop reported the earlier parts as a success, and a trim reported an error as if nothing had changed.
+#[test]
+fn failed_part_is_an_error_that_reports_the_earlier_parts() {
+    let mut space = filled();
+    for (line, between) in [
+        ("lpop list 11000", "set list text"),
+        ("zmpop 1 names min count 11000", "set names text"),
+        ("zremrangebyrank sorted 0 11000", "set sorted text"),
+        ("xreadgroup group group one streams stream >", "xgroup destroy stream group"),
+    ] {
+        let Reply::Error(error) = disturbed(&mut space, line, between) else { panic!("{line}") };
+        let expected = "ERR the command was partially executed: 1 of 3 steps took effect";
+        assert!(error.0.starts_with(expected), "{line}: {error:?}");
+    }
+}
+
+#[test]
+fn write_fits_an_entry_according_to_the_elements_that_it_finds() {
+    let space = filled();
+    let view = space.view(0, 1000, 1000, 0);
+    for line in [
+        "lpop list 999999999",
+        "blmpop 0 2 none list left count 999999999",
+        "spop set 999999999",
+        "zpopmax sorted 999999999",
+        "ltrim list 1 0",
+        "zremrangebyscore sorted -inf inf",
+        "zremrangebylex names - +",
+        "xtrim stream maxlen 0",
+        "xtrim stream minid 99999",
+        "xreadgroup group group one streams stream >",
+    ] {
+        let fits = [3_000, 20_000].map(|micros_max| view.fits_entry(&words(line), micros_max));
+        assert_eq!(fits, [false, true], "{line}");
+    }
 }
