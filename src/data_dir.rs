@@ -6,6 +6,7 @@
 //!                   DISCOVERED    the initial cluster, if the member found it by discovery
 //!                   INIT          from `quoratectl member init`: allows forming a cluster with self-repair
 //!                   REPLAYING     the command that is being replayed, or in which the last replay crashed
+//!                   APPLIED       the last entry that was ever applied
 //!                   wal/          the log, unless --wal-dir is set
 //!                   state/CURRENT names the current state directory, e.g. `state-3`
 //!                   state/state-<n>/    the current state, which can be rebuilt
@@ -46,6 +47,7 @@ const LOCK: &str = "LOCK";
 const IDENTITY: &str = "IDENTITY";
 const DISCOVERED: &str = "DISCOVERED";
 const REPLAYING: &str = "REPLAYING";
+const APPLIED: &str = "APPLIED";
 const CURRENT: &str = "CURRENT";
 const STATE_PREFIX: &str = "state-";
 
@@ -210,9 +212,9 @@ impl DataDir {
         if self.wal_home.is_some() { LogLocation::Outside } else { LogLocation::Inside }
     }
 
-    /// The file that names the command that is being replayed.
-    pub fn replay_marker(&self) -> PathBuf {
-        self.member.join(REPLAYING)
+    /// The files that name the command that is being replayed, and the last entry that was ever applied.
+    pub fn markers(&self) -> [PathBuf; 2] {
+        [REPLAYING, APPLIED].map(|name| self.member.join(name))
     }
 
     /// The directory of the log.

@@ -49,7 +49,7 @@
 //! - `appends`: serves a leader's stream of log entries
 //! - `deferred`: sends responses that no member waits for together with later ones
 //! - `peers/`: connections to other members, and the identity that every call carries
-//! - `heartbeats`: sends a leader's heartbeats
+//! - `heartbeats`: when a leader sends heartbeats
 //! - `leader_contact`: whether this member has a leader that is alive
 //! - `health`: whether this member makes progress, and what follows if it does not
 //! - `lost_writes`: when a write of unknown outcome is certainly lost
@@ -125,7 +125,7 @@ pub use peers::{
 pub use quorate_space::{DiskReservation, SMALL_COMMAND_BYTES};
 pub use recovery::crashing_entry::EntryStatus;
 pub use recovery::rejoin::rejoin_check;
-pub use recovery::replay_marker::ReplayMarker;
+pub use recovery::replay_marker::Markers;
 pub use replica::Replica;
 pub use service::{PeerRequestHandler, PeerService};
 pub use snapshot::{OutgoingSnapshot, ReceivedSnapshot, SnapshotData};

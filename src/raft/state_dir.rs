@@ -7,7 +7,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use quorate_space::{DiskAccount, Volume};
 
-use super::recovery::replay_marker::ReplayMarker;
+use super::recovery::replay_marker::Markers;
 use crate::data_dir::{DataDir, DataDirError, StagingDir};
 use crate::level::ClusterVersion;
 use crate::storage::sled::{FileImport, KeptFiles, SledBackend, SledOptions, kept_files};
@@ -43,8 +43,9 @@ pub trait StateDir: Send + Sync + 'static {
         DiskAccount::on(Volume::unlimited()) // The default is for storages without a disk.
     }
 
-    /// Opens the file that names the command that is being replayed; `None` if that is not possible.
-    fn replay_marker(&self) -> Option<ReplayMarker> {
+    /// Opens the files that record the progress of applying; `None` if that is not possible. `last_index` is the last
+    /// entry that the member has.
+    fn markers(&self, _last_index: u64) -> Option<Markers> {
         None
     }
 
@@ -154,8 +155,9 @@ impl StateDir for SledStateDir {
         self.account.clone()
     }
 
-    fn replay_marker(&self) -> Option<ReplayMarker> {
-        ReplayMarker::open(&self.data_dir.lock().replay_marker()).ok()
+    fn markers(&self, last_index: u64) -> Option<Markers> {
+        let [replay, applied] = self.data_dir.lock().markers();
+        Markers::open(&replay, &applied, last_index)
     }
 
     fn record_version(&self, cluster_version: ClusterVersion) -> Result<(), StorageError> {

@@ -6,11 +6,12 @@
 //! - The raft thread continues while an entry takes long to apply; see [`state_lock`](super::state_lock).
 
 use std::io;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::{Stream, StreamExt};
+use futures_util::{Stream, TryStreamExt};
 use openraft::entry::RaftEntry;
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend};
@@ -20,7 +21,7 @@ use super::codec::{log_id_of, position};
 use super::membership::announce;
 use super::options::StartError;
 use super::recovery::crashing_entry::{self, EntryStatus};
-use super::recovery::replay_marker::ReplayMarker;
+use super::recovery::replay_marker::{Crash, Markers};
 use super::replica::{Replica, to_io_error};
 use super::snapshot::{self, Snapshot, SnapshotData};
 use super::types::{LogId, SnapshotMeta, StoredMembership, TypeConfig};
@@ -36,11 +37,22 @@ const WORKERS_TIMEOUT: Duration = Duration::from_millis(50);
 /// openraft's state machine.
 pub(crate) struct StateMachine {
     replica: Arc<Replica>,
-    marker: Option<Arc<ReplayMarker>>,
+    markers: Option<Arc<Markers>>,
     /// The last entry that was in the log at startup.
     last_replayed: Option<u64>,
     /// The commands that all members have agreed to skip.
     skipped: Option<SkipEntry>,
+    /// The entry that `--quorate-skip-entry` names, whether or not it is skipped.
+    flagged: Option<u64>,
+}
+
+/// How far the application of an entry has got.
+#[derive(Clone, Copy)]
+enum Progress {
+    /// The command at this position is next; see [`Store::apply_observed`].
+    Before(usize),
+    /// The entry is applied, and clients are about to see it.
+    Applied,
 }
 
 impl StateMachine {
@@ -51,45 +63,47 @@ impl StateMachine {
         status: &EntryStatus,
         skip: Option<&SkipEntry>,
     ) -> Result<StateMachine, StartError> {
-        let marker = replica.state_dir.replay_marker().map(Arc::new);
-        let crash = marker.as_ref().and_then(|marker| marker.last_crash());
-        let crash = crash.filter(|crash| crash.entry.index > replica.applied_index());
-        if let Some(crash) = crash {
-            crashing_entry::report_crash(crash, skip);
-        }
-        let skipped = match skip {
-            Some(skip) if crashing_entry::agree(&replica, status, skip, crash).await? => Some(skip),
-            _ => None,
-        };
         let last_replayed = replica.log.last_index();
-        Ok(StateMachine { replica, marker, last_replayed, skipped: skipped.cloned() })
+        let last_index = last_replayed.unwrap_or(0).max(replica.applied_index());
+        let markers = replica.state_dir.markers(last_index).map(Arc::new);
+        let is_skipped =
+            crashing_entry::recover(&replica, status, skip, markers.as_deref()).await?;
+        let skipped = skip.filter(|_| is_skipped).cloned();
+        let flagged = skip.map(|skip| skip.index);
+        Ok(StateMachine { replica, markers, last_replayed, skipped, flagged })
     }
 
     /// Applies an entry with a proposal, without the commands that are skipped.
     async fn apply_normal(&self, at: Position, encoded: Bytes) -> io::Result<()> {
-        let marker = self.marker.as_ref().filter(|_| Some(at.index) <= self.last_replayed);
+        let replayed = self.markers.as_ref().filter(|_| Some(at.index) <= self.last_replayed);
         let skipped = self.skipped.as_ref().filter(|skipped| skipped.index == at.index);
-        if marker.is_none() && skipped.is_none() {
-            return self.apply_proposal(at, self.decode(at, encoded).await?, |_| {}).await;
-        }
-        if let Some(marker) = marker {
-            marker.set(at, 0);
+        let (is_replayed, is_skipped) = (replayed.is_some(), skipped.is_some());
+        let crash = Crash { entry: at, command: 0, is_flagged: self.flagged == Some(at.index) };
+        if let Some(markers) = replayed {
+            markers.replay.set(crash);
         }
         let mut proposal = self.decode(at, encoded).await?;
-        let numbers = remove_skipped(&mut proposal, skipped);
-        let own_marker = marker.cloned();
-        let before = move |position: usize| {
-            if let Some(marker) = &own_marker {
-                marker.set(at, numbers.get(position).copied().unwrap_or(0));
-            }
+        let numbers = match is_replayed || is_skipped {
+            true => remove_skipped(&mut proposal, skipped),
+            false => Vec::new(),
         };
-        let applied = self.apply_proposal(at, proposal, before).await;
+        let markers = self.markers.clone();
+        let report = move |progress: Progress| match (&markers, progress) {
+            (Some(markers), Progress::Before(position)) if is_replayed => {
+                let command = numbers.get(position).copied().unwrap_or(0);
+                markers.replay.set(Crash { command, ..crash });
+            }
+            // A skipped entry is not recorded: it has to be skipped again if the member exits before its checkpoint.
+            (Some(markers), Progress::Applied) if !is_skipped => markers.record_applied(at.index),
+            _ => {}
+        };
+        let applied = self.apply_proposal(at, proposal, report).await;
         // Clear the marker even after an error: errors are reported separately, and are not crashes.
-        if let Some(marker) = marker {
-            marker.clear();
+        if let Some(markers) = replayed {
+            markers.replay.clear();
         }
         applied?;
-        if skipped.is_some() {
+        if is_skipped {
             snapshot::checkpoint(&self.replica).await?;
         }
         Ok(())
@@ -105,12 +119,12 @@ impl StateMachine {
         decoded.await.map_err(io::Error::other)?
     }
 
-    /// Applies one proposal and reports the results of each group. For `before`, see [`Store::apply_observed`].
+    /// Applies one proposal and reports the results of each group.
     async fn apply_proposal(
         &self,
         at: Position,
         proposal: Proposal,
-        before: impl Fn(usize) + Send + Sync + 'static,
+        report: impl Fn(Progress) + Send + Sync + 'static,
     ) -> io::Result<()> {
         if let Some(raise) = proposal::find_raise_level(&proposal) {
             self.prepare_version(raise).await?;
@@ -118,7 +132,7 @@ impl StateMachine {
         let long_apply = {
             let state = self.replica.state.write_async().await;
             if !state.is_expensive(commands_of(&self.replica, &proposal)) {
-                return apply_commands(&self.replica, state, at, &proposal, &before);
+                return apply_commands(&self.replica, state, at, &proposal, &report);
             }
             self.replica.state.begin_long_apply(&state)
         };
@@ -127,7 +141,7 @@ impl StateMachine {
         drop(tokio::time::timeout(WORKERS_TIMEOUT, self.replica.observer.workers_yielded()).await);
         let replica = Arc::clone(&self.replica);
         let applied = tasks::spawn_blocking(move || {
-            apply_commands(&replica, replica.state.write(), at, &proposal, &before)
+            apply_commands(&replica, replica.state.write(), at, &proposal, &report)
         });
         let applied = applied.await.map_err(io::Error::other)?;
         drop(long_apply);
@@ -192,18 +206,19 @@ fn apply_commands(
     mut state: RwLockWriteGuard<'_, Store>,
     at: Position,
     proposal: &Proposal,
-    before: &dyn Fn(usize),
+    report: &dyn Fn(Progress),
 ) -> io::Result<()> {
     let began = clock::now();
     state.limit_results(replica.observer.outcome_bytes_max());
     state.set_time_of_day(proposal.time_of_day_ms);
     let commands = commands_of(replica, proposal);
     let before = |position| {
-        before(position);
+        report(Progress::Before(position));
         fail::fail_point!("apply_put_of_key", |key| crash_in_put(proposal, position, key));
     };
     let applied = state.apply_observed(at, proposal.time_unix_ms, commands, &before);
     let mut applied = applied.map_err(to_io_error)?;
+    report(Progress::Applied);
     let zookeeper_notices = state.take_zookeeper_notices();
     if !zookeeper_notices.is_empty() {
         replica.observer.zookeeper_notices(zookeeper_notices);
@@ -314,13 +329,21 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         Ok((applied, membership.map_err(io::Error::other)?))
     }
 
-    async fn apply<S>(&mut self, mut entries: S) -> Result<(), io::Error>
+    async fn apply<S>(&mut self, batch: S) -> Result<(), io::Error>
     where
         S: Stream<Item = Result<EntryResponder<TypeConfig>, io::Error>> + Unpin + OptionalSend,
     {
-        while let Some(item) = entries.next().await {
-            let (entry, responder) = item?;
-            let log_id = entry.log_id();
+        let batch: Vec<_> =
+            batch.map_ok(|(entry, responder)| (entry.log_id(), responder)).try_collect().await?;
+        // Read the entries from the log, because those of the batch lack their proposals; see `entries_stream`.
+        let first = batch.first().map_or(0, |(log_id, _)| log_id.index);
+        let mut entries =
+            pin!(self.replica.log.clone().into_entries(first..first + batch.len() as u64));
+        for (log_id, responder) in batch {
+            let Some(entry) = entries.try_next().await?.filter(|entry| entry.log_id == log_id)
+            else {
+                return Err(io::Error::other(format!("log: entry {} is missing", log_id.index)));
+            };
             let at = position(&log_id);
             self.replica.log.wait_durable(at.index).await.map_err(io::Error::other)?;
             self.replica.wait_backlog().await;

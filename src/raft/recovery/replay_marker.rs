@@ -5,15 +5,59 @@
 //! applied without this overhead. The file is not flushed, because it only has to survive a crash of the process, not
 //! of the machine.
 
-use std::fs::{File, OpenOptions};
+use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
 
+use super::applied_marker::{AppliedMarker, Past};
 use crate::state::Position;
 
 /// The size of the file. It is overwritten in place, which also works on a full disk.
 const FILE_BYTES: usize = 96;
+
+/// Ends every line, to show that the process has also maintained the [`AppliedMarker`]. Release 0.4.0 ignores the words
+/// after the numbers, and overwrites them.
+const TRACKED: &str = "tracked";
+/// See [`Crash::is_flagged`].
+const FLAGGED: &str = "flagged";
+
+/// The files that tell the next start how far this process got.
+#[derive(Debug)]
+pub struct Markers {
+    pub(crate) replay: ReplayMarker,
+    applied: Option<AppliedMarker>,
+}
+
+impl Markers {
+    /// Opens or creates both files. `last_index` is the last entry that the member has.
+    pub(crate) fn open(replay: &Path, applied: &Path, last_index: u64) -> Option<Markers> {
+        let markers = ReplayMarker::open(replay).ok().map(|replay| {
+            let applied = AppliedMarker::open(applied, last_index, replay.is_tracked).ok();
+            Markers { replay, applied }
+        });
+        if markers.as_ref().is_none_or(|markers| markers.applied.is_none()) {
+            // The next start must not trust a file that this process does not maintain.
+            fs::remove_file(applied).ok();
+        }
+        markers.inspect(|Markers { replay, .. }| match replay.last_crash {
+            Some(crash) => replay.set(crash),
+            None => replay.clear(),
+        })
+    }
+
+    /// See [`AppliedMarker::past`].
+    pub(crate) fn past(&self, index: u64) -> Past {
+        self.applied.as_ref().map_or(Past::Unknown, |applied| applied.past(index))
+    }
+
+    /// See [`AppliedMarker::record`].
+    pub(crate) fn record_applied(&self, index: u64) {
+        if let Some(applied) = &self.applied {
+            applied.record(index);
+        }
+    }
+}
 
 /// Where a process has crashed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -21,27 +65,28 @@ pub(crate) struct Crash {
     pub(crate) entry: Position,
     /// The number of the command in the entry, from 1; 0 if the crash was outside of all commands.
     pub(crate) command: u32,
+    /// Whether the process was started with `--quorate-skip-entry` for this entry.
+    pub(crate) is_flagged: bool,
 }
 
 /// The open file.
 #[derive(Debug)]
-pub struct ReplayMarker {
+pub(crate) struct ReplayMarker {
     file: File,
     last_crash: Option<Crash>,
+    is_tracked: bool,
 }
 
 impl ReplayMarker {
     /// Opens or creates the file at `path`.
-    pub(crate) fn open(path: &Path) -> io::Result<ReplayMarker> {
+    fn open(path: &Path) -> io::Result<ReplayMarker> {
         let mut options = OpenOptions::new();
         let file = options.read(true).write(true).create(true).mode(0o600).open(path)?;
         let mut content = [0; FILE_BYTES];
-        let last_crash = file.read_exact_at(&mut content, 0).ok().and_then(|()| parse(&content));
-        let marker = ReplayMarker { file, last_crash };
-        if last_crash.is_none() {
-            marker.clear();
-        }
-        Ok(marker)
+        let text =
+            file.read_exact_at(&mut content, 0).ok().and_then(|()| str::from_utf8(&content).ok());
+        let text = text.unwrap_or_default();
+        Ok(ReplayMarker { file, last_crash: parse(text), is_tracked: text.contains(TRACKED) })
     }
 
     /// The command that was being replayed when an earlier process exited, if any.
@@ -49,10 +94,11 @@ impl ReplayMarker {
         self.last_crash
     }
 
-    /// Records that `command` of `entry` is being applied; see [`Crash::command`].
-    pub(crate) fn set(&self, entry: Position, command: u32) {
-        let Position { index, term, leader } = entry;
-        self.write(&format!("{index} {term} {leader} {command}"));
+    /// Records what is being applied, as the `crash` that the next start finds if this process exits now.
+    pub(crate) fn set(&self, crash: Crash) {
+        let Crash { entry: Position { index, term, leader }, command, is_flagged } = crash;
+        let flagged = if is_flagged { FLAGGED } else { "" };
+        self.write(&format!("{index} {term} {leader} {command} {flagged}"));
     }
 
     /// Records that no entry is being replayed.
@@ -61,17 +107,17 @@ impl ReplayMarker {
     }
 
     fn write(&self, text: &str) {
-        let line = format!("{text:width$}\n", width = FILE_BYTES - 1);
+        let line = format!("{text:width$}{TRACKED}\n", width = FILE_BYTES - TRACKED.len() - 1);
         // Ignore errors: without the record, a crash merely goes unexplained.
         self.file.write_all_at(line.as_bytes(), 0).ok();
     }
 }
 
-fn parse(content: &[u8]) -> Option<Crash> {
-    let mut numbers = str::from_utf8(content).ok()?.split_whitespace();
+fn parse(text: &str) -> Option<Crash> {
+    let mut numbers = text.split_whitespace();
     let mut next = || numbers.next()?.parse::<u64>().ok();
     let entry = Position { index: next()?, term: next()?, leader: next()? };
-    Some(Crash { entry, command: next()?.try_into().ok()? })
+    Some(Crash { entry, command: next()?.try_into().ok()?, is_flagged: text.contains(FLAGGED) })
 }
 
 #[cfg(test)]
@@ -82,15 +128,32 @@ mod tests {
     fn only_an_unfinished_command_is_reported() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("marker");
-        let open = || ReplayMarker::open(&path).unwrap();
+        let open = || Markers::open(&path, &dir.path().join("applied"), 0).unwrap().replay;
         assert_eq!(open().last_crash(), None);
         let entry = Position { index: u64::MAX, term: u64::MAX, leader: u64::MAX };
-        open().set(entry, u32::MAX);
-        assert_eq!(open().last_crash(), Some(Crash { entry, command: u32::MAX }));
+        let crash = Crash { entry, command: u32::MAX, is_flagged: true };
+        open().set(crash);
+        assert_eq!(open().last_crash(), Some(crash));
         assert!(open().last_crash().is_some(), "a start that replays nothing keeps the record");
         open().clear();
         assert_eq!(open().last_crash(), None);
-        std::fs::write(&path, [0xff; 200]).unwrap();
+        fs::write(&path, [0xff; 200]).unwrap();
         assert_eq!(open().last_crash(), None);
+    }
+
+    #[test]
+    fn crash_of_release_0_4_has_an_unknown_past() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("marker");
+        let open = |last| Markers::open(&path, &dir.path().join("applied"), last).unwrap();
+        open(0).record_applied(5);
+        assert_eq!(open(6).past(6), Past::NeverApplied);
+        fs::write(&path, format!("{:95}\n", "6 2 1 3")).unwrap();
+        let entry = Position { index: 6, term: 2, leader: 1 };
+        assert_eq!(
+            open(6).replay.last_crash(),
+            Some(Crash { entry, command: 3, is_flagged: false })
+        );
+        assert_eq!(open(6).past(6), Past::Unknown);
     }
 }

@@ -24,6 +24,9 @@ pub struct EntryFateReply {
     /// The entry at that index in the member's log.
     #[prost(message, optional, tag = "2")]
     pub entry: ::core::option::Option<LogId>,
+    /// Whether the member knows that it has never applied the entry. Never set by 0.4.0.
+    #[prost(bool, tag = "3")]
+    pub is_never_applied: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FetchSnapshotRequest {
@@ -618,6 +621,10 @@ pub enum EntryFate {
     Missing = 4,
     /// It has the entry, and has yet to try it.
     Untried = 5,
+    /// It has applied the entry before a restart, and has yet to replay it.
+    AppliedEarlier = 6,
+    /// It has crashed in the entry, may have applied it before, and will try it once more.
+    Retrying = 7,
 }
 impl EntryFate {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -632,6 +639,8 @@ impl EntryFate {
             Self::Crashed => "ENTRY_FATE_CRASHED",
             Self::Missing => "ENTRY_FATE_MISSING",
             Self::Untried => "ENTRY_FATE_UNTRIED",
+            Self::AppliedEarlier => "ENTRY_FATE_APPLIED_EARLIER",
+            Self::Retrying => "ENTRY_FATE_RETRYING",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -643,6 +652,8 @@ impl EntryFate {
             "ENTRY_FATE_CRASHED" => Some(Self::Crashed),
             "ENTRY_FATE_MISSING" => Some(Self::Missing),
             "ENTRY_FATE_UNTRIED" => Some(Self::Untried),
+            "ENTRY_FATE_APPLIED_EARLIER" => Some(Self::AppliedEarlier),
+            "ENTRY_FATE_RETRYING" => Some(Self::Retrying),
             _ => None,
         }
     }
@@ -930,7 +941,7 @@ pub mod peer_client {
             let path = http::uri::PathAndQuery::from_static("/quorate.peer.Peer/Vote");
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("quorate.peer.Peer", "Vote"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         pub async fn pre_vote(
             &mut self,
@@ -950,7 +961,7 @@ pub mod peer_client {
             );
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("quorate.peer.Peer", "PreVote"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// Sends the state to a member whose next log entry has been purged.
         pub async fn install_snapshot(
@@ -996,7 +1007,7 @@ pub mod peer_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("quorate.peer.Peer", "TransferLeader"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// Returns the index that a follower must have applied before it may respond to a linearizable read.
         pub async fn read_index(
@@ -1018,7 +1029,7 @@ pub mod peer_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("quorate.peer.Peer", "ReadIndex"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// Confirms for linearizable reads that the receiver holds a vote. Responses are sent in order.
         pub async fn confirm(
@@ -1063,7 +1074,7 @@ pub mod peer_client {
             );
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("quorate.peer.Peer", "Propose"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// Like Propose, for many groups. Replies are sent in any order, and those for applied groups with a delay. Missing
         /// before 0.3.0.
@@ -1113,7 +1124,7 @@ pub mod peer_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("quorate.peer.Peer", "LeaseRenew"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// Returns the remaining time of a lease, which only the leader knows.
         pub async fn lease_time_to_live(
@@ -1138,7 +1149,7 @@ pub mod peer_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("quorate.peer.Peer", "LeaseTimeToLive"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// Called by a member without data, to find out whether it had any. The receiver responds even before it has data
         /// itself.
@@ -1161,7 +1172,7 @@ pub mod peer_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("quorate.peer.Peer", "Standing"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// Called by a member that starts with data, to find out which entries it must have before it may vote.
         pub async fn recall(
@@ -1180,7 +1191,7 @@ pub mod peer_client {
             let path = http::uri::PathAndQuery::from_static("/quorate.peer.Peer/Recall");
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("quorate.peer.Peer", "Recall"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// Returns what became of a log entry that crashes members. Missing before 0.4.0, as is the next one.
         pub async fn fate_of_entry(
@@ -1202,7 +1213,7 @@ pub mod peer_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("quorate.peer.Peer", "FateOfEntry"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// Returns the state of a member that has applied such an entry.
         pub async fn fetch_snapshot(
@@ -1248,7 +1259,7 @@ pub mod peer_client {
             );
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("quorate.peer.Peer", "Members"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// Forwards a membership change to the leader.
         pub async fn change(
@@ -1267,7 +1278,7 @@ pub mod peer_client {
             let path = http::uri::PathAndQuery::from_static("/quorate.peer.Peer/Change");
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("quorate.peer.Peer", "Change"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// Returns a hash of the receiver's data, to compare all members.
         pub async fn hash(
@@ -1286,7 +1297,7 @@ pub mod peer_client {
             let path = http::uri::PathAndQuery::from_static("/quorate.peer.Peer/Hash");
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("quorate.peer.Peer", "Hash"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// Delivers a message to the receiver's Redis clients that are subscribed to its channel.
         pub async fn tell(
@@ -1305,7 +1316,7 @@ pub mod peer_client {
             let path = http::uri::PathAndQuery::from_static("/quorate.peer.Peer/Tell");
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("quorate.peer.Peer", "Tell"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// Returns the subscriptions of the receiver's Redis clients.
         pub async fn listened_to(
@@ -1327,7 +1338,7 @@ pub mod peer_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("quorate.peer.Peer", "ListenedTo"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// Reports to the leader which Redis keys were read on the sender.
         pub async fn used(
@@ -1349,7 +1360,7 @@ pub mod peer_client {
             let path = http::uri::PathAndQuery::from_static("/quorate.peer.Peer/Used");
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("quorate.peer.Peer", "Used"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// Returns the receiver's wall clock and its endpoints for Redis clients.
         pub async fn redis_status(
@@ -1374,7 +1385,7 @@ pub mod peer_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("quorate.peer.Peer", "RedisStatus"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// Returns once the receiver has applied an entry, or has stalled. Releases before 0.4.0 lack this call.
         pub async fn await_applied(
@@ -1399,7 +1410,7 @@ pub mod peer_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("quorate.peer.Peer", "AwaitApplied"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// Returns the value files that the receiver has kept from an interrupted snapshot. Called from feature level 3 on.
         pub async fn kept_files(
@@ -1421,7 +1432,7 @@ pub mod peer_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("quorate.peer.Peer", "KeptFiles"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
     }
 }
