@@ -14,6 +14,7 @@
 
 pub mod describe;
 pub mod descriptors;
+mod unary;
 
 /// Stored key-value pairs and watch events.
 pub mod mvccpb {

@@ -226,6 +226,12 @@ fn add_types(
     }
 }
 
+/// Makes the clients in a generated file use `src/unary.rs`. tonic's generator has no option for that.
+fn with_shared_calls(file: Vec<u8>) -> Vec<u8> {
+    let Ok(text) = str::from_utf8(&file) else { return file };
+    text.replace("self.inner.unary(", "crate::unary::call(&mut self.inner, ").into_bytes()
+}
+
 #[test]
 fn generated_types_are_fresh() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
@@ -239,7 +245,8 @@ fn generated_types_are_fresh() {
     let kept = root.join("src/generated");
     for file in fs::read_dir(fresh.path()).expect("it can be listed") {
         let name = file.expect("a listed file").file_name();
-        let made = fs::read(fresh.path().join(&name)).expect("it was just written");
+        let made =
+            with_shared_calls(fs::read(fresh.path().join(&name)).expect("it was just written"));
         let kept = kept.join(&name);
         if std::env::var_os("QUORATE_BLESS").is_some() {
             fs::write(&kept, &made).expect("the repository can be written");

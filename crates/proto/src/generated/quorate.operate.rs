@@ -441,7 +441,7 @@ pub mod operate_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("quorate.operate.Operate", "Features"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// Adds a member that replaces another one. The old member is removed in the step in which the new one becomes a
         /// voter, so the cluster always tolerates as many failures as before.
@@ -467,7 +467,7 @@ pub mod operate_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("quorate.operate.Operate", "Replace"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// Adds a read replica: a member that serves all requests, but never votes or leads. etcd's API lists it as a learner.
         pub async fn add_replica(
@@ -492,7 +492,7 @@ pub mod operate_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("quorate.operate.Operate", "AddReplica"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// How many more members may fail, and which ones are behind. Only the leader knows both.
         pub async fn outlook(
@@ -517,7 +517,7 @@ pub mod operate_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("quorate.operate.Operate", "Outlook"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// The flags that are set for this member, by its command line, environment or configuration file. Secrets are masked.
         pub async fn flags(
@@ -539,7 +539,7 @@ pub mod operate_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("quorate.operate.Operate", "Flags"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// Limits the writes of a user through each member.
         pub async fn set_rate_limit(
@@ -564,7 +564,7 @@ pub mod operate_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("quorate.operate.Operate", "SetRateLimit"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// Lists the users that have a limit.
         pub async fn list_rate_limits(
@@ -589,7 +589,7 @@ pub mod operate_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("quorate.operate.Operate", "ListRateLimits"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// Creates an access key, with which clients of DynamoDB's API sign requests as a user.
         pub async fn create_access_key(
@@ -614,7 +614,7 @@ pub mod operate_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("quorate.operate.Operate", "CreateAccessKey"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// Lists the access keys of all users, without their secrets.
         pub async fn list_access_keys(
@@ -639,7 +639,7 @@ pub mod operate_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("quorate.operate.Operate", "ListAccessKeys"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// Deletes an access key. Requests that are signed with it are refused from then on.
         pub async fn delete_access_key(
@@ -664,7 +664,7 @@ pub mod operate_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("quorate.operate.Operate", "DeleteAccessKey"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// Executes a request of DynamoDB's API without a signature, with the permissions of the caller.
         pub async fn call_tables(
@@ -689,7 +689,7 @@ pub mod operate_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("quorate.operate.Operate", "CallTables"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// Reads committed log entries, for a continuous backup. Requires feature level 3 and a majority. Fails with
         /// OUT_OF_RANGE if this member cannot continue after the cursor: it has purged the entries, or has another history.
@@ -712,7 +712,7 @@ pub mod operate_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("quorate.operate.Operate", "ReadLog"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// Sends the member's state as it is stored, so that log entries can be applied to the copy. Fails as ReadLog does.
         pub async fn read_state(
@@ -1653,7 +1653,7 @@ pub mod history_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("quorate.operate.History", "List"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// Finds the revision that the store had at a time. Fails with OUT_OF_RANGE if that is no longer known.
         pub async fn revision_at(
@@ -1678,7 +1678,7 @@ pub mod history_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("quorate.operate.History", "RevisionAt"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// Restores a key or a range to what it was at an earlier revision, as one new revision. Requires the permissions to
         /// read the range, and to write each key that changes. Keys that have a lease, or had one then, are left alone.
@@ -1704,7 +1704,7 @@ pub mod history_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("quorate.operate.History", "Rollback"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
     }
 }

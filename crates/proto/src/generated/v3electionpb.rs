@@ -170,7 +170,7 @@ pub mod election_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("v3electionpb.Election", "Campaign"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// Changes the leader's value. Fails if the caller no longer leads.
         pub async fn proclaim(
@@ -195,7 +195,7 @@ pub mod election_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("v3electionpb.Election", "Proclaim"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// Returns the current leader's key and value. Fails if there is none.
         pub async fn leader(
@@ -217,7 +217,7 @@ pub mod election_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("v3electionpb.Election", "Leader"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// Streams the current leader, and then each new leader or value.
         pub async fn observe(
@@ -264,7 +264,7 @@ pub mod election_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("v3electionpb.Election", "Resign"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
     }
 }
