@@ -5,12 +5,14 @@
 //! the write as safe to retry as a read.
 
 use std::fmt;
-use std::pin::pin;
+use std::future::pending;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures_util::future::{BoxFuture, Either, select};
 use prost::Message;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Sleep, sleep, timeout};
 use tonic::{Request, Response, Status};
 
 use crate::clock::now;
@@ -89,15 +91,22 @@ impl Client {
         Q: Message + Clone,
         F: Future<Output = Result<Response<R>, Status>>,
     {
-        self.check_size(message)?;
-        let mut unanswered = None;
-        let attempts = Box::pin(self.attempts(repeat, message, send, &mut unanswered));
-        let result = self.within_timeout_since(begun, attempts).await;
-        let Some(session) = unanswered else { return result };
-        self.current.fail(&session);
-        match repeat {
-            Repeat::Safe => result,
-            Repeat::Never => result.map_err(|error| Error::OutcomeUnknown(Box::new(error))),
+        self.check_size(message.encoded_len())?;
+        let mut call = Call::new(self, begun, repeat);
+        loop {
+            let session = call.next_session().await?;
+            let request = self.request(&session).map(|()| message.clone());
+            let response = Box::pin(send(session.clone(), request));
+            let status = match select(response, call.supervise(&session)).await {
+                Either::Left((Ok(response), _)) => {
+                    session.confirm();
+                    return Ok(response.into_inner());
+                }
+                Either::Left((Err(status), _)) => status,
+                Either::Right((Ok(()), _)) => continue,
+                Either::Right((Err(error), _)) => return Err(error),
+            };
+            call.prepare_retry(&session, status).await?;
         }
     }
 
@@ -150,100 +159,20 @@ impl Client {
         &self,
         operation: impl Future<Output = Result<R, Error>>,
     ) -> Result<R, Error> {
-        self.within_timeout_since(now(), operation).await
-    }
-
-    async fn within_timeout_since<R>(
-        &self,
-        begun: Instant,
-        operation: impl Future<Output = Result<R, Error>>,
-    ) -> Result<R, Error> {
-        let left = self.settings().timeout.saturating_sub(begun.elapsed());
-        let result = timeout(left, operation).await;
+        let begun = now();
+        let result = timeout(self.settings().timeout, operation).await;
         result.unwrap_or_else(|_| Err(Error::Timeout(self.failures_since(begun))))
     }
 
-    /// Sends the request, with retries. While a request is in flight, its session is stored in `unanswered`, so that
-    /// after a timeout the caller knows which member did not respond.
-    async fn attempts<Q, R, F>(
-        &self,
-        repeat: Repeat,
-        message: &Q,
-        send: impl Fn(Session, Request<Q>) -> F,
-        unanswered: &mut Option<Session>,
-    ) -> Result<R, Error>
-    where
-        Q: Message + Clone,
-        F: Future<Output = Result<Response<R>, Status>>,
-    {
-        let mut patience = self.settings().probe_timeout;
-        let mut attempts = 0;
-        loop {
-            let session = match self.current.get_checked().await {
-                // Retry the login. Concurrent calls share one login, whose timeout counts from the call that started
-                // it. A call that joined later may still have time left.
-                Err(error) if self.current.connector.is_login_temporary(&error) => continue,
-                session => session?,
-            };
-            *unanswered = Some(session.clone());
-            let response = send(session.clone(), self.request(&session, message.clone()));
-            let response = self.supervised(response, &session, repeat, patience).await;
-            *unanswered = None;
-            let status = match response {
-                Some(Ok(response)) => {
-                    session.confirm();
-                    return Ok(response.into_inner());
-                }
-                Some(Err(status)) => status,
-                None => {
-                    // Wait longer next time. The member that failed its probe may have been healthy: on a slow network,
-                    // a large response can delay the reply to the probe.
-                    patience = (patience * 2).min(self.settings().timeout);
-                    continue;
-                }
-            };
-            self.record_failure(&session, &status);
-            attempts += 1;
-            match self.after(&status, repeat) {
-                Next::LogInAgain if attempts < ATTEMPTS_MAX => self.current.expire(&session),
-                Next::FailOver if attempts < ATTEMPTS_MAX => self.current.fail(&session),
-                _ => return Err(self.give_up(&session, status, repeat)),
-            }
-            sleep(RETRY_PAUSE).await;
-        }
-    }
-
-    fn request<Q>(&self, session: &Session, message: Q) -> Request<Q> {
-        let mut request = session.request(message);
+    /// The metadata of an attempt.
+    fn request(&self, session: &Session) -> Request<()> {
+        let mut request = session.request(());
         // The timeout in the request only tells the server when it may give up. The client enforces the timeout itself.
         request.set_timeout(self.settings().timeout);
         if self.settings().waits_for_leader {
             require_leader(&mut request);
         }
         request
-    }
-
-    /// Waits for a response, and probes the member meanwhile. Returns `None` if the client has failed over and the
-    /// request should be sent again.
-    async fn supervised<R>(
-        &self,
-        response: impl Future<Output = R>,
-        session: &Session,
-        repeat: Repeat,
-        patience: Duration,
-    ) -> Option<R> {
-        let mut response = pin!(response);
-        let replaced = Arc::clone(&self.current).replaced(session.clone(), patience, patience);
-        tokio::select! {
-            biased;
-            response = &mut response => return Some(response),
-            () = replaced => {}
-        }
-        match repeat {
-            Repeat::Safe => None,
-            // Keep waiting: only this member can still report the outcome.
-            Repeat::Never => Some(response.await),
-        }
     }
 
     /// Decides whether a request is sent again.
@@ -277,13 +206,105 @@ impl Client {
         }
     }
 
-    fn check_size(&self, message: &impl Message) -> Result<(), Error> {
-        let (bytes, limit) = (message.encoded_len(), self.settings().request_bytes_max);
+    fn check_size(&self, bytes: usize) -> Result<(), Error> {
+        let limit = self.settings().request_bytes_max;
         if bytes <= limit {
             return Ok(());
         }
         let text = format!("trying to send message larger than max ({bytes} vs. {limit})");
         Err(Error::Rpc(Status::resource_exhausted(text)))
+    }
+}
+
+/// The timeout and the retries of one call.
+///
+/// It is not generic and its futures are type-erased, so it is compiled once instead of once per caller. It does not
+/// send the request itself: erasing the caller's future would either require `Send` or lose it.
+struct Call<'c> {
+    client: &'c Client,
+    repeat: Repeat,
+    begun: Instant,
+    deadline: Pin<Box<Sleep>>,
+    /// How long a member may be silent before it is probed, and how long the probe may take.
+    patience: Duration,
+    failed_attempts: usize,
+}
+
+impl<'c> Call<'c> {
+    fn new(client: &'c Client, begun: Instant, repeat: Repeat) -> Self {
+        let settings = client.settings();
+        let deadline = Box::pin(sleep(settings.timeout.saturating_sub(begun.elapsed())));
+        let patience = settings.probe_timeout;
+        Call { client, repeat, begun, deadline, patience, failed_attempts: 0 }
+    }
+
+    async fn before_deadline<R>(&mut self, step: impl Future<Output = R>) -> Result<R, Error> {
+        tokio::select! {
+            biased;
+            result = step => Ok(result),
+            () = &mut self.deadline => Err(Error::Timeout(self.client.failures_since(self.begun))),
+        }
+    }
+
+    /// The session for the next attempt.
+    fn next_session(&mut self) -> BoxFuture<'_, Result<Session, Error>> {
+        Box::pin(async move {
+            let current = &self.client.current;
+            loop {
+                match self.before_deadline(current.get_checked()).await? {
+                    // Retry the login. Concurrent calls share one login, whose timeout counts from the call that
+                    // started it. A call that joined later may still have time left.
+                    Err(error) if current.connector.is_login_temporary(&error) => {}
+                    session => return session,
+                }
+            }
+        })
+    }
+
+    /// Probes the member while a request is in flight. Returns `Ok` if the client has failed over and the request should
+    /// be sent again, and an error at the deadline.
+    fn supervise<'a>(&'a mut self, session: &'a Session) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            let Call { client, repeat, patience, .. } = *self;
+            let replaced = async {
+                Arc::clone(&client.current).replaced(session.clone(), patience, patience).await;
+                if repeat == Repeat::Never {
+                    // Keep waiting: only this member can still report the outcome.
+                    pending::<()>().await;
+                }
+            };
+            if let Err(error) = self.before_deadline(replaced).await {
+                client.current.fail(session);
+                return Err(match repeat {
+                    Repeat::Safe => error,
+                    Repeat::Never => Error::OutcomeUnknown(Box::new(error)),
+                });
+            }
+            // Wait longer next time. The member that failed its probe may have been healthy: on a slow network, a large
+            // response can delay the reply to the probe.
+            self.patience = (patience * 2).min(client.settings().timeout);
+            Ok(())
+        })
+    }
+
+    /// Handles a failed attempt, and pauses before the next one. Fails if the request is not to be sent again.
+    fn prepare_retry<'a>(
+        &'a mut self,
+        session: &'a Session,
+        status: Status,
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            let client = self.client;
+            client.record_failure(session, &status);
+            self.failed_attempts += 1;
+            let may_retry = self.failed_attempts < ATTEMPTS_MAX;
+            match client.after(&status, self.repeat) {
+                Next::LogInAgain if may_retry => client.current.expire(session),
+                Next::FailOver if may_retry => client.current.fail(session),
+                _ => return Err(client.give_up(session, status, self.repeat)),
+            }
+            self.before_deadline(sleep(RETRY_PAUSE)).await
+        })
     }
 }
 
