@@ -37,6 +37,7 @@ use std::io::{self, BufWriter, IsTerminal, Write};
 use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
+use futures_util::future::LocalBoxFuture;
 
 use crate::client::discovery;
 use crate::commands::access::{auth, cert, role, user};
@@ -299,61 +300,67 @@ fn run(cli: Cli, out: &mut dyn Write) -> Result<(), Error> {
         Verb::Cert(args) => return cert::run(args, out),
         _ => {}
     }
+    let flags = discovery::with_discovered(cli.flags)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let result = runtime.block_on(run_verb(cli, out));
+    let result = runtime.block_on(run_verb(&cli.verb, &flags, out));
     // Do not wait for blocking threads: one may still be reading standard input.
     runtime.shutdown_background();
     result
 }
 
-async fn run_verb(cli: Cli, out: &mut dyn Write) -> Result<(), Error> {
-    let flags = &discovery::with_discovered(cli.flags)?;
-    match cli.verb {
-        Verb::Get(args) => follow::get(&args, flags, out).await,
-        Verb::Put(args) => kv::put(&args, flags, out).await,
-        Verb::Del(args) => kv::del(&args, flags, out).await,
-        Verb::Txn(args) => txn::txn(&args, flags, out).await,
-        Verb::Ls(args) => browse::ls(&args, flags, out).await,
-        Verb::Tree(args) => browse::tree(&args, flags, out).await,
-        Verb::Edit(args) => edit::run(&args, flags, out).await,
-        Verb::Diff(args) => diff::run(&args, flags, out).await,
-        Verb::History(args) => history::list::run(&args, flags, out).await,
-        Verb::Rollback(args) => rollback::run(&args, flags, out).await,
-        Verb::Export(args) => transfer::export(&args, flags, out).await,
-        Verb::Import(args) => transfer::import(&args, flags, out).await,
-        Verb::Sync(args) => sync::run(&args, flags, out).await,
-        Verb::Watch(args) => watch::watch(&args, flags, out).await,
-        Verb::Lease(args) => lease::run(&args, flags, out).await,
-        Verb::Lock(args) => lock::lock(&args, flags, out).await,
-        Verb::Locks(args) => locks::run(&args, flags, out).await,
-        Verb::Elect(args) => elect::elect(&args, flags, out).await,
-        Verb::Compaction(args) => kv::compaction(&args, flags, out).await,
-        Verb::Endpoint(args) => endpoint::run(&args, flags, out).await,
-        Verb::Top(args) => top::run(&args, flags, out).await,
-        Verb::Debug(args) => debug::run(&args, flags, out).await,
-        Verb::Member(args) => member::run(&args, flags, out).await,
-        Verb::MoveLeader(args) => move_leader::move_leader(&args, flags, out).await,
-        Verb::Alarm(args) => alarm::run(&args, flags, out).await,
-        Verb::Auth(args) => auth::run(&args, flags, out).await,
-        Verb::User(args) => user::run(&args, flags, out).await,
-        Verb::Role(args) => role::run(&args, flags, out).await,
-        Verb::Dynamodb(args) => dynamodb::run(&args, flags, out).await,
-        Verb::Downgrade(args) => downgrade::run(&args, flags, out).await,
-        Verb::Snapshot(args) => snapshot::run(&args, flags, out).await,
-        Verb::Backup(args) => backup::run(&args, flags, out).await,
-        Verb::MakeMirror(args) => mirror::run(&args, flags, out).await,
-        Verb::Check(args) => check::run(&args, flags, out).await,
-        Verb::Migrate(args) => migrate::run(&args, flags, out).await,
-        Verb::ZooKeeper(args) => zookeeper::run(&args, flags, out).await,
-        Verb::Hashkv(args) => snapshot::hashkv(&args, flags, out),
-        Verb::Defrag(args) => snapshot::defrag(&args, flags, out).await,
-        Verb::Bench(args) => bench::run(&args, flags, out).await,
-        Verb::Complete { words } => completion::complete(command(), &words, flags, out).await,
+/// The future of a command. Its type is erased, because the compiler copies an async body, with all that it awaits, into
+/// every codegen unit that polls it.
+fn run_verb<'a>(
+    verb: &'a Verb,
+    flags: &'a GlobalFlags,
+    out: &'a mut dyn Write,
+) -> LocalBoxFuture<'a, Result<(), Error>> {
+    match verb {
+        Verb::Get(args) => Box::pin(follow::get(args, flags, out)),
+        Verb::Put(args) => Box::pin(kv::put(args, flags, out)),
+        Verb::Del(args) => Box::pin(kv::del(args, flags, out)),
+        Verb::Txn(args) => Box::pin(txn::txn(args, flags, out)),
+        Verb::Ls(args) => Box::pin(browse::ls(args, flags, out)),
+        Verb::Tree(args) => Box::pin(browse::tree(args, flags, out)),
+        Verb::Edit(args) => Box::pin(edit::run(args, flags, out)),
+        Verb::Diff(args) => Box::pin(diff::run(args, flags, out)),
+        Verb::History(args) => Box::pin(history::list::run(args, flags, out)),
+        Verb::Rollback(args) => Box::pin(rollback::run(args, flags, out)),
+        Verb::Export(args) => Box::pin(transfer::export(args, flags, out)),
+        Verb::Import(args) => Box::pin(transfer::import(args, flags, out)),
+        Verb::Sync(args) => Box::pin(sync::run(args, flags, out)),
+        Verb::Watch(args) => Box::pin(watch::watch(args, flags, out)),
+        Verb::Lease(args) => Box::pin(lease::run(args, flags, out)),
+        Verb::Lock(args) => Box::pin(lock::lock(args, flags, out)),
+        Verb::Locks(args) => Box::pin(locks::run(args, flags, out)),
+        Verb::Elect(args) => Box::pin(elect::elect(args, flags, out)),
+        Verb::Compaction(args) => Box::pin(kv::compaction(args, flags, out)),
+        Verb::Endpoint(args) => Box::pin(endpoint::run(args, flags, out)),
+        Verb::Top(args) => Box::pin(top::run(args, flags, out)),
+        Verb::Debug(args) => Box::pin(debug::run(args, flags, out)),
+        Verb::Member(args) => Box::pin(member::run(args, flags, out)),
+        Verb::MoveLeader(args) => Box::pin(move_leader::move_leader(args, flags, out)),
+        Verb::Alarm(args) => Box::pin(alarm::run(args, flags, out)),
+        Verb::Auth(args) => Box::pin(auth::run(args, flags, out)),
+        Verb::User(args) => Box::pin(user::run(args, flags, out)),
+        Verb::Role(args) => Box::pin(role::run(args, flags, out)),
+        Verb::Dynamodb(args) => Box::pin(dynamodb::run(args, flags, out)),
+        Verb::Downgrade(args) => Box::pin(downgrade::run(args, flags, out)),
+        Verb::Snapshot(args) => Box::pin(snapshot::run(args, flags, out)),
+        Verb::Backup(args) => Box::pin(backup::run(args, flags, out)),
+        Verb::MakeMirror(args) => Box::pin(mirror::run(args, flags, out)),
+        Verb::Check(args) => Box::pin(check::run(args, flags, out)),
+        Verb::Migrate(args) => Box::pin(migrate::run(args, flags, out)),
+        Verb::ZooKeeper(args) => Box::pin(zookeeper::run(args, flags, out)),
+        Verb::Hashkv(args) => Box::pin(async move { snapshot::hashkv(args, flags, out) }),
+        Verb::Defrag(args) => Box::pin(snapshot::defrag(args, flags, out)),
+        Verb::Bench(args) => Box::pin(bench::run(args, flags, out)),
+        Verb::Complete { words } => Box::pin(completion::complete(command(), words, flags, out)),
         // Unreachable: `run` handles these without a runtime.
         Verb::Cert(_)
         | Verb::Completion(_)
         | Verb::Help { .. }
         | Verb::Options { .. }
-        | Verb::Version { .. } => Ok(()),
+        | Verb::Version { .. } => Box::pin(async { Ok(()) }),
     }
 }

@@ -6,7 +6,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 use prost::Message;
 use quorate_client::raw::{Repeat, Session};
 use quorate_client::{Builder, Notice};
@@ -132,7 +132,12 @@ impl Client {
             Ok(result) => return Ok(result),
             Err(error) => error.into(),
         };
-        Err(Box::pin(self.explain(error, begun)).await)
+        Err(self.explain_boxed(error, begun).await)
+    }
+
+    /// Erases the type of the future, so that it is not compiled again with the callers.
+    fn explain_boxed(&self, error: Error, begun: Instant) -> BoxFuture<'_, Error> {
+        Box::pin(self.explain(error, begun))
     }
 
     async fn explain(&self, error: Error, begun: Instant) -> Error {
