@@ -81,7 +81,7 @@ impl TlsAcceptor {
             let (sender, pending) = mpsc::unbounded_channel();
             let metrics = Arc::clone(metrics);
             tasks::spawn_thread(format!("tls-{number}"), move || {
-                runtime.block_on(accept_all(pending, metrics));
+                tasks::block_on(&runtime, accept_all(pending, metrics));
             });
             sender
         };

@@ -56,7 +56,7 @@ fn start(
     }
     let runtime = Builder::new_current_thread().enable_all().build()?;
     tasks::spawn_thread("starting", move || {
-        runtime.block_on(async {
+        tasks::block_on(&runtime, async {
             let (sender, arrivals) = mpsc::unbounded_channel();
             let accept = |it| accept_all(it, tls_acceptor.clone(), sender.clone());
             let accepting = join_all(listeners.into_iter().map(accept));

@@ -143,7 +143,7 @@ impl Server {
         }
         signals::handle_signals_as_pid_1();
         raise_file_limit();
-        single_threaded()?.block_on(discovery::find_cluster(&mut config))?;
+        tasks::block_on(&single_threaded()?, discovery::find_cluster(&mut config))?;
         let metrics = Metrics::new(METHODS, config.extensive_metrics, config.features.clone());
         metrics.describe_member(&config.name, &config.data_dir, config.wal_dir.as_deref());
         let metrics = Arc::new(metrics);
@@ -176,7 +176,7 @@ impl Server {
     pub fn run(self) -> Result<ExitReason, ServerError> {
         let raft_runtime = single_threaded()?;
         let workers = self.config.worker_threads.unwrap_or_else(default_workers);
-        raft_runtime.block_on(self.run_on_raft_thread(workers))
+        tasks::block_on(&raft_runtime, self.run_on_raft_thread(workers))
     }
 
     async fn run_on_raft_thread(self, workers: usize) -> Result<ExitReason, ServerError> {
@@ -523,7 +523,7 @@ impl WorkerThreads<'_> {
             let ready = ready.take();
             let registry = Arc::clone(&registry);
             tasks::spawn_thread(format!("worker-{number}"), move || {
-                runtime.block_on(async move {
+                tasks::block_on(&runtime, async move {
                     let worker = Arc::clone(&worker_thread.worker);
                     tasks::spawn("deliver", worker_thread.deliver(Arc::clone(&member)));
                     if let Some(ready) = ready {

@@ -9,14 +9,17 @@
 
 use std::any::Any;
 use std::future::Future;
+use std::marker::PhantomData;
 use std::panic::{self, AssertUnwindSafe};
+use std::pin::Pin;
+use std::task::{Context, Poll};
 use std::thread;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use futures_util::future::BoxFuture;
-use tokio::runtime::Builder;
-use tokio::task::JoinHandle;
+use futures_util::future::{BoxFuture, LocalBoxFuture};
+use tokio::runtime::{Builder, Runtime};
+use tokio::task::{JoinError, JoinHandle};
 
 pub mod clock;
 mod scope;
@@ -46,11 +49,31 @@ fn spawn_boxed<T: Send + 'static>(
 }
 
 /// Runs `work`, which may block, on tokio's blocking threads.
-pub fn spawn_blocking<T: Send + 'static>(
-    work: impl FnOnce() -> T + Send + 'static,
-) -> JoinHandle<T> {
-    // Box the closure, so that tokio's task code is compiled only once per output type.
-    let work: Box<dyn FnOnce() -> T + Send> = Box::new(work);
+pub fn spawn_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Blocking<T> {
+    // Erase the types of the closure and of its output, so that tokio's task code is compiled only once.
+    let task = spawn_blocking_boxed(Box::new(move || Box::new(work())));
+    Blocking { task, output: PhantomData }
+}
+
+type AnyOutput = Box<dyn Any + Send>;
+
+/// The output of [`spawn_blocking`]. As with a [`JoinHandle`], the work continues if this is dropped.
+#[derive(Debug)]
+pub struct Blocking<T> {
+    task: JoinHandle<AnyOutput>,
+    output: PhantomData<fn() -> T>,
+}
+
+impl<T: 'static> Future for Blocking<T> {
+    type Output = Result<T, JoinError>;
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        let polled = self.task.poll_unpin(context);
+        polled.map_ok(|output| *output.downcast().expect("the work returns this type"))
+    }
+}
+
+fn spawn_blocking_boxed(work: Box<dyn FnOnce() -> AnyOutput + Send>) -> JoinHandle<AnyOutput> {
     match Scope::current() {
         Some(scope) => scope.spawn_blocking(work),
         #[expect(clippy::disallowed_methods, reason = "the only place that spawns blocking work")]
@@ -63,13 +86,23 @@ pub fn spawn_blocking<T: Send + 'static>(
 /// # Panics
 /// If the operating system cannot create a thread.
 pub fn spawn_dedicated(name: &'static str, future: impl Future<Output = ()> + Send + 'static) {
+    let future: BoxFuture<'static, ()> = Box::pin(future);
     if let Some(scope) = Scope::current() {
-        drop(scope.spawn(name, future));
+        drop(scope.spawn_boxed(name, future));
         return;
     }
     let runtime = Builder::new_current_thread().enable_time().build();
     let runtime = runtime.expect("a runtime without IO needs no system resources");
-    drop(spawn_thread(name, move || runtime.block_on(future)));
+    drop(spawn_thread(name, move || block_on(&runtime, future)));
+}
+
+/// Runs `future` on `runtime` until it completes.
+///
+/// This erases the future's type. The compiler copies an async body, with all that it awaits, into every codegen unit
+/// that polls it, and [`Runtime::block_on`] polls in several.
+pub fn block_on<T>(runtime: &Runtime, future: impl Future<Output = T>) -> T {
+    let future: LocalBoxFuture<'_, T> = Box::pin(future);
+    runtime.block_on(future)
 }
 
 /// Sleeps with microsecond precision. It blocks the thread, so use it only in futures that run with

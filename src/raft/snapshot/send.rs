@@ -13,7 +13,6 @@ use bytes::{BufMut, BytesMut};
 use futures_util::{Stream, StreamExt, stream};
 use openraft::errors::{NetworkError, StreamingError};
 use prost::encoding::encode_varint;
-use tokio::task::JoinHandle;
 
 use super::{OutgoingSnapshot, Snapshot, SnapshotData, block_checksum, meta_of};
 use crate::level::{V0_3, V0_4};
@@ -122,7 +121,7 @@ fn files_bytes_min() -> u64 {
 /// The stream of frames. The next chunk is read while the current one is being sent.
 struct FrameStream {
     ready: VecDeque<SnapshotFrame>,
-    next_chunk: Option<JoinHandle<Result<Chunk, StorageError>>>,
+    next_chunk: Option<tasks::Blocking<Result<Chunk, StorageError>>>,
 }
 
 /// Some frames of a snapshot.
@@ -162,7 +161,7 @@ pub(super) struct FrameReader {
 
 impl FrameReader {
     /// Runs [`FrameReader::next`] on a thread that may block.
-    fn read(self) -> JoinHandle<Result<Chunk, StorageError>> {
+    fn read(self) -> tasks::Blocking<Result<Chunk, StorageError>> {
         tasks::spawn_blocking(move || self.next())
     }
 
