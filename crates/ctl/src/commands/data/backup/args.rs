@@ -18,7 +18,7 @@ pub(super) struct RunArgs {
     /// Interval between snapshots, or between the bases of --continuous
     #[arg(long, default_value = "1h", value_parser = go::parse_duration)]
     pub(super) every: Duration,
-    /// Number of snapshots to keep
+    /// Number of this cluster's snapshots to keep
     #[arg(long, default_value = "48", conflicts_with = "continuous")]
     pub(super) keep: usize,
     /// Save one snapshot and exit, for use with another scheduler

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! snapshot-20261218T170000Z.db                                  a snapshot in etcd's format
-//! continuous/<start>-<incarnation>-<random>/                    a chain: a part of one history
+//! continuous/<start>-<incarnation>-<random>[-<branch>]/         a chain: a part of one history
 //!     base-<index>-<revision>-<time>.gz                         the state after a log entry
 //!     log-<after>-<index>-<revision>-<time>-<term>-<crc>.gz     a segment: the entries after `after`, up to `index`
 //! ```
@@ -104,12 +104,43 @@ fn compact_time(unix_ms: u64) -> String {
     calendar::format(UNIX_EPOCH + Duration::from_millis(unix_ms)).replace(['-', ':'], "")
 }
 
+fn parse_compact_time(time: &str) -> Option<u64> {
+    let (year, month, day_hour) = (time.get(..4)?, time.get(4..6)?, time.get(6..11)?);
+    let (minute, second) = (time.get(11..13)?, time.get(13..)?);
+    let time = calendar::parse(&format!("{year}-{month}-{day_hour}:{minute}:{second}"))?;
+    Some(time.duration_since(UNIX_EPOCH).ok()?.as_secs() * 1000)
+}
+
 pub(super) fn snapshot_name(unix_ms: u64) -> String {
     format!("snapshot-{}.db", compact_time(unix_ms))
 }
 
-pub(super) fn new_chain_name(unix_ms: u64, incarnation: u64) -> String {
-    format!("{CHAINS}/{}-{incarnation:016x}-{:08x}", compact_time(unix_ms), fastrand::u32(..))
+/// The cluster that a chain belongs to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Owner {
+    pub(super) incarnation: u64,
+    /// Chosen at random by a cluster that has diverged from a chain of the same incarnation, and kept across gaps.
+    pub(super) branch: Option<u32>,
+}
+
+impl Owner {
+    pub(super) fn of(chain: &str) -> Option<Owner> {
+        let mut parts = chain.split('-');
+        let incarnation = u64::from_str_radix(parts.nth(1)?, 16).ok()?;
+        let branch = parts.nth(1).and_then(|branch| u32::from_str_radix(branch, 16).ok());
+        Some(Owner { incarnation, branch })
+    }
+}
+
+pub(super) fn new_chain_name(unix_ms: u64, Owner { incarnation, branch }: Owner) -> String {
+    let branch = branch.map(|branch| format!("-{branch:08x}")).unwrap_or_default();
+    let (start, random) = (compact_time(unix_ms), fastrand::u32(..));
+    format!("{CHAINS}/{start}-{incarnation:016x}-{random:08x}{branch}")
+}
+
+/// When a chain began, in whole seconds.
+pub(super) fn chain_start_ms(chain: &str) -> Option<u64> {
+    parse_compact_time(chain.split(['/', '-']).nth(1)?)
 }
 
 pub(super) fn base_name(chain: &str, Point { index, revision, unix_ms }: Point) -> String {
@@ -124,6 +155,11 @@ pub(super) fn segment_name(chain: &str, after: u64, end: Point, cursor: LogCurso
 impl Catalog {
     pub(super) fn read(store: &Store) -> Result<Catalog, Error> {
         Ok(Catalog::of(store.list(CHAINS)?))
+    }
+
+    /// Reads only the snapshots, oldest first.
+    pub(super) fn read_snapshots(store: &Store) -> Result<Vec<Snapshot>, Error> {
+        Ok(Catalog::of(store.list_top()?).snapshots)
     }
 
     /// Reads only the bases of each chain, and the segments after its second newest base, which include the segment
@@ -170,16 +206,12 @@ impl Catalog {
     fn add(&mut self, name: &str) -> Option<()> {
         let (plain, name) = (name.trim_end_matches(ENCRYPTED), name.to_owned());
         if let Some(time) = plain.strip_prefix("snapshot-") {
-            let time = time.strip_suffix(".db")?;
-            let (year, month, day_hour) = (time.get(..4)?, time.get(4..6)?, time.get(6..11)?);
-            let (minute, second) = (time.get(11..13)?, time.get(13..)?);
-            let time = calendar::parse(&format!("{year}-{month}-{day_hour}:{minute}:{second}"))?;
-            let unix_ms = time.duration_since(UNIX_EPOCH).ok()?.as_secs() * 1000;
+            let unix_ms = parse_compact_time(time.strip_suffix(".db")?)?;
             self.snapshots.push(Snapshot { unix_ms, name });
             return Some(());
         }
         let (chain, file) = plain.strip_suffix(".gz")?.rsplit_once('/')?;
-        let incarnation = u64::from_str_radix(chain.split('-').nth(1)?, 16).ok()?;
+        let incarnation = Owner::of(chain)?.incarnation;
         let (kind, numbers) = file.split_once('-')?;
         let numbers = numbers.split('-').map(|it| it.parse::<i64>().ok().map(i64::cast_unsigned));
         let numbers: Vec<u64> = numbers.collect::<Option<_>>()?;
@@ -203,6 +235,22 @@ impl Catalog {
     /// The names of all chains.
     pub(super) fn chains(&self) -> impl Iterator<Item = &str> {
         self.chains.keys().map(String::as_str)
+    }
+
+    /// Removes a chain from the catalog, but not from the store.
+    pub(super) fn forget(&mut self, chain: &str) {
+        self.chains.remove(chain);
+    }
+
+    pub(super) fn last_segment(&self, chain: &str) -> Option<&Segment> {
+        self.chains.get(chain)?.segments.iter().max_by_key(|segment| segment.end)
+    }
+
+    /// The bases of all chains, in the order of the log.
+    pub(super) fn bases(&self) -> Vec<&Base> {
+        let mut bases: Vec<_> = self.chains.values().flat_map(|chain| &chain.bases).collect();
+        bases.sort_unstable_by_key(|base| base.at);
+        bases
     }
 
     /// The spans of all chains, in the order of the times at which they end.
@@ -234,26 +282,22 @@ impl Catalog {
         all
     }
 
-    /// The objects that can be deleted. Every moment from `cutoff_ms` on stays restorable, and so does the last moment
-    /// before it. Bases come first, so that an interrupted deletion leaves no base without its log.
-    pub(super) fn expired(&self, cutoff_ms: u64) -> Vec<String> {
-        let spans = self.spans();
-        // If the cutoff is in a gap, keep the span before it. The cluster may have lost its data during the gap.
-        let begins_before =
-            |span: &Span<'_>| span.bases.iter().any(|it| it.at.unix_ms <= cutoff_ms);
-        let Some(oldest_kept) = spans.iter().rposition(begins_before) else { return Vec::new() };
+    /// The objects that can be deleted, if all chains are of one history. Every moment from the last base up to `cutoff`
+    /// on stays restorable. Bases come first, so that an interrupted deletion leaves no base without its log.
+    pub(super) fn expired(&self, cutoff: Point) -> Vec<String> {
+        // If the cutoff is in a gap, this keeps the end of the span before it.
+        let Some(oldest_kept) = self.bases().into_iter().rfind(|it| it.at <= cutoff) else {
+            return Vec::new();
+        };
         let (mut bases, mut segments) = (Vec::new(), Vec::new());
-        for (number, span) in spans.iter().enumerate() {
-            if number < oldest_kept && span.end.unix_ms < cutoff_ms {
-                bases.extend(span.bases.iter().copied());
-                segments.extend(span.segments.iter().copied());
-            } else if let Some(kept) = span.bases.iter().rposition(|it| it.at.unix_ms <= cutoff_ms)
-            {
-                let at = span.bases[kept].at;
+        for span in self.spans() {
+            if span.end < oldest_kept.at {
+                bases.extend(span.bases);
+                segments.extend(span.segments);
+            } else if let Some(kept) = span.bases.iter().rposition(|it| it.at <= cutoff) {
                 bases.extend(span.bases[..kept].iter().copied());
-                let is_before =
-                    |it: &&Segment| it.end.index <= at.index && it.end.unix_ms < at.unix_ms;
-                segments.extend(span.segments.iter().copied().filter(is_before));
+                segments
+                    .extend(span.segments.into_iter().filter(|it| it.end < span.bases[kept].at));
             }
         }
         let bases = bases.into_iter().map(|base| base.name.clone());
@@ -266,16 +310,17 @@ pub(super) mod tests {
     use super::super::store::Location;
     use super::*;
 
+    fn at(index: u64) -> Point {
+        Point { index, revision: index.cast_signed(), unix_ms: index * 1000 }
+    }
+
     /// Names from a short form: `a:b5` is a base of the chain `a` at entry 5, and `a:5-9` is a segment. The revision is
     /// the index, and the time is the index in seconds.
     pub(in super::super) fn names(text: &str) -> Vec<String> {
         let name = |word: &str| {
             let (chain, object) = word.split_once(':').unwrap();
             let chain = format!("{CHAINS}/19700101T000000Z-{chain}-0");
-            let point = |index: &str| {
-                let index: u64 = index.parse().unwrap();
-                Point { index, revision: index.cast_signed(), unix_ms: index * 1000 }
-            };
+            let point = |index: &str| at(index.parse().unwrap());
             match object.split_once('-') {
                 None => base_name(&chain, point(&object[1..])),
                 Some((after, last)) => {
@@ -311,19 +356,19 @@ pub(super) mod tests {
     #[test]
     fn retention_keeps_the_base_before_the_cutoff_and_the_newest_span() {
         let catalog = Catalog::of(names("a:b1 a:1-3 b:b10 b:10-12 b:12-15 b:b14 b:15-20 c:30-31"));
-        assert_eq!(catalog.expired(3_000), names(""));
-        assert_eq!(catalog.expired(13_000), names("a:b1 a:1-3"));
-        assert_eq!(catalog.expired(14_000), names("a:b1 b:b10 a:1-3 b:10-12"));
-        assert_eq!(catalog.expired(u64::MAX), catalog.expired(14_000));
-        assert_eq!(Catalog::of(names("a:1-3")).expired(u64::MAX), names(""));
+        assert_eq!(catalog.expired(at(3)), names(""));
+        assert_eq!(catalog.expired(at(13)), names("a:b1 a:1-3"));
+        assert_eq!(catalog.expired(at(14)), names("a:b1 b:b10 a:1-3 b:10-12"));
+        assert_eq!(catalog.expired(at(999)), catalog.expired(at(14)));
+        assert_eq!(Catalog::of(names("a:1-3")).expired(at(999)), names(""));
     }
 
     /// Regression: after a pause longer than the retention, a base of an empty cluster replaced the only backup.
     #[test]
     fn retention_keeps_the_span_before_a_gap_that_contains_the_cutoff() {
         let catalog = Catalog::of(names("a:b1 a:1-3 b:b5 b:5-7 b:b8 b:7-9 c:b90 c:90-91"));
-        assert_eq!(catalog.expired(89_000), names("a:b1 b:b5 a:1-3 b:5-7"));
-        assert_eq!(catalog.expired(90_000), names("a:b1 b:b5 b:b8 a:1-3 b:5-7 b:7-9"));
+        assert_eq!(catalog.expired(at(89)), names("a:b1 b:b5 a:1-3 b:5-7"));
+        assert_eq!(catalog.expired(at(90)), names("a:b1 b:b5 b:b8 a:1-3 b:5-7 b:7-9"));
     }
 
     #[test]

@@ -12,6 +12,7 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{sleep, timeout};
 
+use crate::commands::keys::history::Time;
 use crate::error::{Error, at};
 
 const FILE: &str = "quorate_backup.prom";
@@ -49,7 +50,10 @@ impl Metrics {
             value.and_then(|value| value.trim().parse().ok()).unwrap_or(0)
         };
         Metrics {
-            last_success: value(LAST_SUCCESS),
+            // Discard a time in the future, which would silence the alerts.
+            last_success: Some(value(LAST_SUCCESS))
+                .filter(|it| *it <= Time::now().unix_ms / 1000)
+                .unwrap_or(0),
             failures: value(FAILURES),
             ..Metrics::default()
         }

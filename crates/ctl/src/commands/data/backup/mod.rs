@@ -4,7 +4,9 @@
 //! - [`schedule`]: `run`, which saves snapshots
 //! - [`continuous`]: `run --continuous`, which saves bases and the log
 //! - [`restore`]: `restore` and `verify`
-//! - [`catalog`]: the names of the objects, and their retention
+//! - [`catalog`]: the names of the objects, and which of them depend on each other
+//! - [`claims`]: the owners of snapshots, and their retention
+//! - [`history`]: tells a cluster's own backup from those of others
 //! - [`plan`]: which objects a restore needs; `list`
 //! - [`replay`]: rebuilds a state from a base and the log
 //! - [`export`]: writes that state as a snapshot file
@@ -17,9 +19,11 @@
 mod age;
 mod args;
 mod catalog;
+mod claims;
 mod continuous;
 mod export;
 mod frames;
+mod history;
 mod http;
 mod metrics;
 mod plan;

@@ -56,6 +56,8 @@ pub(super) struct Rebuilt {
     pub(super) state: State<SledBackend>,
     /// The time of the last entry that was replayed; `None` if no write was replayed on top of the base.
     pub(super) last_write_ms: Option<u64>,
+    /// When the base was copied. The time in its name is later if a clock had been set back.
+    pub(super) base_ms: u64,
 }
 
 /// Rebuilds the state at `target` in the new directory `dir`.
@@ -125,9 +127,10 @@ impl Rebuilt {
         writer.finish()?;
         progress.finish_and_clear();
         let options = Options { value_cache_bytes: VALUE_CACHE_BYTES };
-        let rebuilt =
-            Rebuilt { state: State::open(Arc::new(backend), options)?, last_write_ms: None };
-        rebuilt.check(&digest.unwrap_or_default())?;
+        let (state, digest) =
+            (State::open(Arc::new(backend), options)?, digest.unwrap_or_default());
+        let rebuilt = Rebuilt { state, last_write_ms: None, base_ms: digest.time_unix_ms };
+        rebuilt.check(&digest)?;
         Ok(rebuilt)
     }
 

@@ -183,9 +183,10 @@ fn write_file(
     }
     export::write(&rebuilt.state, file)?;
     let time = rebuilt.last_write_ms.map(|unix_ms| LastWrite::At(Time { unix_ms }));
+    let time = time.unwrap_or(LastWrite::Before(Time { unix_ms: rebuilt.base_ms }));
     drop(rebuilt);
     fs::remove_dir_all(dir)?;
-    Ok((time.unwrap_or(LastWrite::Before(plan.base.at.time())), plan.base.name.clone()))
+    Ok((time, plan.base.name.clone()))
 }
 
 fn download(store: &Store, name: &str, file: &Path) -> io::Result<()> {
@@ -257,12 +258,12 @@ fn revisions_to_skip(revision: u64, then: Time, now: Time) -> Result<u64, Error>
 
 #[cfg(test)]
 mod tests {
-    use super::super::catalog::{Point, base_name, new_chain_name, snapshot_name};
+    use super::super::catalog::{Owner, Point, base_name, new_chain_name, snapshot_name};
+    use super::super::store::tests::empty_store;
     use super::*;
 
     fn store_with(names: &[String]) -> (tempfile::TempDir, Store) {
-        let dir = tempfile::tempdir().unwrap();
-        let store = Store::open(Location::Directory(dir.path().to_owned())).unwrap();
+        let (dir, store) = empty_store();
         for name in names {
             store.create(name).unwrap().finish().unwrap();
         }
@@ -276,13 +277,15 @@ mod tests {
 
     #[test]
     fn a_base_that_expires_after_the_listing_is_left_out() {
-        let chain = new_chain_name(0, 1);
+        let chain = new_chain_name(0, Owner { incarnation: 1, branch: None });
         let bases =
             [1000, 2000].map(|unix_ms| base_name(&chain, Point { index: 4, revision: 1, unix_ms }));
         let read = |target| {
             let (_dir, store) = store_with(&bases);
             with_current_plan(&store, target, |plan| {
-                store.delete(Catalog::read(&store)?.expired(3000))?;
+                store.delete(
+                    Catalog::read(&store)?.expired(Point { index: 5, ..Point::default() }),
+                )?;
                 open_oldest(&store, plan)
             })
         };

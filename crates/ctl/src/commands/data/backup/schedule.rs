@@ -1,18 +1,20 @@
-//! `backup run`: saves snapshots on a schedule, verifies each by reading it back, and keeps only the newest snapshots.
+//! `backup run`: saves snapshots on a schedule, verifies each by reading it back, and keeps the cluster's newest ones.
 //!
 //! A snapshot for a bucket, or one that is to be encrypted, is first saved and verified in a scratch directory.
 //! Existing snapshots are never changed. After a restart, the schedule continues from the newest one.
 
 use std::io::Write;
 use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::path::Path;
+use std::time::Duration;
 use std::{fs, io};
 
 use super::args::RunArgs;
 use super::catalog::{self, Catalog};
+use super::claims::Claim;
 use super::metrics::Metrics;
-use super::store::{ABANDONED_AGE, Store, blocking};
+use super::store::{ENCRYPTED, Store, blocking};
+use crate::client::now;
 use crate::commands::data::snapshot;
 use crate::commands::keys::history::Time;
 use crate::error::{Error, at};
@@ -33,31 +35,38 @@ pub(super) async fn run(
     out: &mut dyn Write,
 ) -> Result<(), Error> {
     if let Some(dir) = store.location.directory() {
-        report_readable(dir)?;
+        report_readable(store, dir)?;
     }
     let mut signals = Signals::install()?;
     if args.once {
         return tokio::select! {
-            saved = attempt(args, store, flags, out) => saved,
+            outcome = attempt(args, store, flags, out) => outcome.result,
             () = signals.next() => Err(Error::Interrupted("interrupted".to_owned())),
         };
     }
-    let mut has_failed = false;
+    // Only the first wait depends on the time of day. A wrong clock must not cause a burst of snapshots, which would
+    // displace the older ones.
+    let newest_ms = tokio::select! {
+        newest_ms = newest_ms(store) => newest_ms,
+        () = signals.next() => return Ok(()),
+    };
+    let age = newest_ms.map(|it| Duration::from_millis(Time::now().unix_ms.saturating_sub(it)));
+    let mut wait = age.map_or(Duration::ZERO, |age| args.every.saturating_sub(age));
     loop {
         let next = async {
-            let age = newest(store).await.map(|saved| saved.elapsed().unwrap_or_default());
-            let wait = age.map_or(Duration::ZERO, |age| args.every.saturating_sub(age));
-            let wait = if has_failed { wait.max(RETRY.min(args.every)) } else { wait };
             tokio::time::sleep(wait).await;
-            attempt(args, store, flags, out).await
+            (now(), attempt(args, store, flags, out).await)
         };
-        let saved = tokio::select! {
-            saved = Box::pin(next) => saved,
+        let (begun, Outcome { is_stored, result: saved }) = tokio::select! {
+            attempted = Box::pin(next) => attempted,
             () = signals.next() => return Ok(()),
         };
-        has_failed = saved.is_err();
+        wait = args.every.saturating_sub(begun.elapsed());
         if let Err(error) = saved {
             eprintln!("The backup failed: {error}");
+            if !is_stored {
+                wait = RETRY.min(args.every);
+            }
         }
         out.flush()?;
     }
@@ -69,71 +78,81 @@ fn plain_directory(store: &Store) -> Option<&Path> {
 }
 
 /// When the newest snapshot was saved. Ignores errors: the next attempt then fails, and is retried.
-async fn newest(store: &Store) -> Option<SystemTime> {
-    if let Some(dir) = plain_directory(store) {
-        return Some(snapshots(dir).ok()?.pop()?.0);
-    }
+async fn newest_ms(store: &Store) -> Option<u64> {
     let store = store.clone();
-    let catalog = blocking(move || Catalog::read(&store)).await.ok()?;
-    // Ignore snapshots that a wrong clock has dated in the future, or the metric would always report a fresh backup.
-    let now = Time::now();
-    let newest = catalog.snapshots.iter().rfind(|it| it.unix_ms <= now.unix_ms)?;
-    Some(UNIX_EPOCH + Duration::from_millis(newest.unix_ms))
+    let snapshots = blocking(move || Catalog::read_snapshots(&store)).await.ok()?;
+    // Ignore snapshots that a wrong clock has dated in the future.
+    snapshots.iter().map(|it| it.unix_ms).rfind(|unix_ms| *unix_ms <= Time::now().unix_ms)
 }
 
-/// Saves one snapshot, and records the result in the metrics.
+/// How an attempt ended.
+struct Outcome {
+    /// Whether the snapshot is in the backup. If only a later step has failed, no other snapshot is due.
+    is_stored: bool,
+    result: Result<(), Error>,
+}
+
+/// Saves one snapshot, deletes old ones, and records the result in the metrics.
 async fn attempt(
     args: &RunArgs,
     store: &Store,
     flags: &GlobalFlags,
     out: &mut dyn Write,
-) -> Result<(), Error> {
-    let saved = Box::pin(save(args, store, flags, out)).await;
-    let Some(dir) = args.metrics_dir.as_deref().or(store.location.directory()) else {
-        return saved;
+) -> Outcome {
+    let (saved_ms, mut result) = match Box::pin(save(store, flags, out)).await {
+        Ok(claim) => {
+            let (store, keep) = (store.clone(), args.keep);
+            (Some(claim.unix_ms), blocking(move || claim.delete_earlier(&store, keep)).await)
+        }
+        Err(error) => (None, Err(error)),
     };
-    let mut metrics = Metrics::read(Some(dir));
-    metrics.failures = if saved.is_ok() { 0 } else { metrics.failures + 1 };
-    if let Some(newest) = newest(store).await {
-        metrics.last_success = newest.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+    if let Some(dir) = args.metrics_dir.as_deref().or(store.location.directory()) {
+        let mut metrics = Metrics::read(Some(dir));
+        metrics.failures = if result.is_ok() { 0 } else { metrics.failures + 1 };
+        metrics.last_success = match saved_ms {
+            Some(unix_ms) => unix_ms / 1000,
+            None if metrics.last_success == 0 => newest_ms(store).await.unwrap_or(0) / 1000,
+            None => metrics.last_success,
+        };
+        result = result.and(metrics.write(Some(dir)));
     }
-    saved.and(metrics.write(Some(dir)))
+    Outcome { is_stored: saved_ms.is_some(), result }
 }
 
-/// Saves one snapshot, reads it back, and deletes old ones.
-async fn save(
-    args: &RunArgs,
-    store: &Store,
-    flags: &GlobalFlags,
-    out: &mut dyn Write,
-) -> Result<(), Error> {
-    let name = catalog::snapshot_name(Time::now().unix_ms);
-    let mut report = |path: &dyn std::fmt::Display, status: snapshot::Status| {
-        let others = status.other_data().map(|data| format!(", {data}")).unwrap_or_default();
-        let keys = counted(status.keys, "key");
-        writeln!(out, "Saved {path}: revision {}, {keys}{others}", status.revision)
+/// Saves one snapshot, and reads it back.
+async fn save(store: &Store, flags: &GlobalFlags, out: &mut dyn Write) -> Result<Claim, Error> {
+    store.remove_abandoned("");
+    let scratch;
+    let dir = match plain_directory(store) {
+        Some(dir) => dir,
+        None => {
+            scratch = scratch_dir()?;
+            scratch.path()
+        }
     };
-    if let Some(dir) = plain_directory(store) {
-        let saved = dir.join(name);
-        report(&saved.display(), snapshot::save_verified(flags, &saved).await?)?;
-        return Ok(delete_old(dir, &saved, args.keep)?);
-    }
-    let scratch = scratch_dir()?;
-    let file = scratch.path().join(&name);
-    let status = snapshot::save_verified(flags, &file).await?;
-    let (target, keep) = (store.clone(), args.keep);
-    let uploaded = move || upload(&target, &file, &name).map_err(|it| target.failure(&name, &it));
-    let saved = blocking(uploaded).await?;
-    report(&format!("{}/{saved}", store.location), status)?;
-    let store = store.clone();
-    blocking(move || {
-        let all = Catalog::read(&store)?.snapshots.into_iter().map(|snapshot| snapshot.name);
-        let mut old: Vec<String> = all.filter(|name| *name != saved).collect();
-        old.truncate((old.len() + 1).saturating_sub(keep.max(1)));
-        store.remove_abandoned("");
-        store.delete(old)
-    })
-    .await
+    let begun = Time::now();
+    // Add a random number, because another process may begin in the same second.
+    let part =
+        catalog::snapshot_name(begun.unix_ms).replace('-', &format!("-{}-", fastrand::u32(..)));
+    let verified = snapshot::save_verified(flags, &dir.join(part + ".part")).await?;
+    let claim = Claim::make(store, &verified, begun).await?;
+    let (file, name) = (verified.file.0.clone(), catalog::snapshot_name(claim.unix_ms));
+    let saved = if plain_directory(store).is_some() {
+        let path = dir.join(name);
+        fs::rename(file, &path).map_err(at(&path))?;
+        fs::File::open(dir)?.sync_all()?;
+        path.display().to_string()
+    } else {
+        let target = store.clone();
+        let uploaded =
+            move || upload(&target, &file, &name).map_err(|it| target.failure(&name, &it));
+        format!("{}/{}", store.location, blocking(uploaded).await?)
+    };
+    let status = &verified.status;
+    let others = status.other_data().map(|data| format!(", {data}")).unwrap_or_default();
+    let keys = counted(status.keys, "key");
+    writeln!(out, "Saved {saved}: revision {}, {keys}{others}", status.revision)?;
+    Ok(claim)
 }
 
 /// Copies a file to the object `name`, and returns the object's full name.
@@ -147,41 +166,14 @@ fn upload(store: &Store, file: &Path, name: &str) -> io::Result<String> {
     upload.finish()
 }
 
-/// Deletes old snapshots until `keep` remain. The snapshot `saved` is always kept. Also deletes incomplete files that
-/// killed processes left behind.
-fn delete_old(dir: &Path, saved: &Path, keep: usize) -> io::Result<()> {
-    let mut old = snapshots(dir)?;
-    // Never delete `saved`, even if it looks older than the others because the clock was set back.
-    old.retain(|(_, path)| path != saved);
-    old.truncate((old.len() + 1).saturating_sub(keep.max(1)));
-    let mut incomplete = files(dir, "Z.db.part")?;
-    incomplete.retain(|(written, _)| written.elapsed().is_ok_and(|age| age > ABANDONED_AGE));
-    old.iter().chain(&incomplete).try_for_each(|(_, path)| fs::remove_file(path))
-}
-
-/// All snapshots with the times at which they were written, oldest first.
-fn snapshots(dir: &Path) -> io::Result<Vec<(SystemTime, PathBuf)>> {
-    files(dir, "Z.db")
-}
-
-fn files(dir: &Path, end: &str) -> io::Result<Vec<(SystemTime, PathBuf)>> {
-    let mut found = Vec::new();
-    for entry in fs::read_dir(dir).map_err(at(dir))? {
-        let path = entry?.path();
-        let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
-        if name.starts_with("snapshot-") && name.ends_with(end) {
-            found.push((fs::metadata(&path)?.modified()?, path));
-        }
-    }
-    found.sort();
-    Ok(found)
-}
-
 /// Warns of snapshots that other users can read. Release 0.2.0 created such files.
-fn report_readable(dir: &Path) -> io::Result<()> {
+fn report_readable(store: &Store, dir: &Path) -> Result<(), Error> {
     let mut readable = Vec::new();
-    for (_, path) in snapshots(dir)? {
-        if fs::metadata(&path)?.mode() & 0o004 != 0 {
+    for snapshot in
+        Catalog::read_snapshots(store)?.iter().filter(|it| !it.name.ends_with(ENCRYPTED))
+    {
+        let path = dir.join(&snapshot.name);
+        if fs::metadata(&path).is_ok_and(|file| file.mode() & 0o004 != 0) {
             readable.push(path);
         }
     }
@@ -203,38 +195,6 @@ mod tests {
     use super::*;
     use crate::flags::of_words;
 
-    /// Creates a file whose modification time is `minutes_ago`.
-    fn create(dir: &Path, name: &str, minutes_ago: u64) -> PathBuf {
-        let path = dir.join(name);
-        let file = fs::File::create(&path).unwrap();
-        let now = fs::metadata(&path).unwrap().modified().unwrap();
-        file.set_modified(now - Duration::from_secs(60 * minutes_ago)).unwrap();
-        path
-    }
-
-    /// Regression: files were deleted in the order of their names, which could delete the new snapshot. Incomplete
-    /// files were never deleted.
-    #[test]
-    fn the_new_snapshot_and_the_newest_others_are_kept() {
-        let dir = tempfile::tempdir().unwrap();
-        let dir = dir.path();
-        create(dir, "snapshot-20991231T000000Z.db", 300);
-        create(dir, "snapshot-20200101T000000Z.db", 200);
-        create(dir, "snapshot-20200101T000001Z.db.part", 100);
-        create(dir, "snapshot-20200101T000002Z.db.part", 1);
-        let saved = create(dir, "snapshot-20200102T000000Z.db", 0);
-        let names = || {
-            let names = fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().file_name());
-            let mut names: Vec<_> = names.map(|name| name.into_string().unwrap()).collect();
-            names.sort();
-            names.iter().map(|name| name[16..].to_owned()).collect::<Vec<_>>()
-        };
-        delete_old(dir, &saved, 2).unwrap();
-        assert_eq!(names(), ["1T000000Z.db", "1T000002Z.db.part", "2T000000Z.db"]);
-        delete_old(dir, &saved, 0).unwrap();
-        assert_eq!(names(), ["1T000002Z.db.part", "2T000000Z.db"]);
-    }
-
     /// Regression: `backup run --once` counted no failures.
     #[tokio::test]
     async fn failures_are_counted() {
@@ -254,9 +214,13 @@ mod tests {
         let store = Store::open(Location::Directory(path.clone())).unwrap();
         let endpoint = format!("--endpoints=unix://{}/missing", path.display());
         let flags = of_words(&[endpoint, "--command-timeout=10ms".to_owned()]).unwrap();
+        Metrics { last_success: u64::MAX, ..Metrics::default() }.write(Some(&path)).unwrap();
+        fs::write(path.join("snapshot-29991231T000000Z.db"), "").unwrap();
         for count in 1..3 {
-            attempt(&args, &store, &flags, &mut Vec::new()).await.unwrap_err();
+            attempt(&args, &store, &flags, &mut Vec::new()).await.result.unwrap_err();
             assert_eq!(Metrics::read(Some(&path)).failures, count);
+            let text = fs::read_to_string(path.join("quorate_backup.prom")).unwrap();
+            assert!(text.contains("timestamp_seconds 0\n"), "a future time is no success: {text}");
         }
     }
 }

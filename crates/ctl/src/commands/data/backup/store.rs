@@ -4,13 +4,15 @@
 //!
 //! **Invariant:** an object appears under its name only when it is complete and durable.
 
+use std::collections::BTreeMap;
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, LazyLock};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 use std::{env, fmt, fs};
 
 use bytes::{Buf, Bytes};
+use futures_util::future::LocalBoxFuture;
 use futures_util::stream::BoxStream;
 use futures_util::{StreamExt, TryStreamExt, future, stream};
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
@@ -22,6 +24,7 @@ use tokio::runtime::Runtime;
 
 use super::age::{Decryptor, Encryptor, Identity, Recipient};
 use super::http::Connector;
+use crate::calendar;
 use crate::error::{Error, at};
 
 /// The suffix of the names of encrypted objects.
@@ -34,7 +37,7 @@ const PART_BYTES: usize = 16 << 20;
 const OPERATION_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// A file that has not been written to for this long is assumed to be left over from a killed process.
-pub(super) const ABANDONED_AGE: Duration = Duration::from_secs(60 * 60);
+const ABANDONED_AGE: Duration = Duration::from_secs(60 * 60);
 
 static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
@@ -51,7 +54,9 @@ pub(super) async fn blocking<T: Send + 'static>(
 }
 
 fn wait<T>(operation: impl Future<Output = object_store::Result<T>>) -> io::Result<T> {
-    let limited = async { tokio::time::timeout(OPERATION_TIMEOUT, Box::pin(operation)).await };
+    // Erase the type, so that the runtime's code is compiled once per output type.
+    let limited: LocalBoxFuture<'_, _> =
+        Box::pin(async { tokio::time::timeout(OPERATION_TIMEOUT, Box::pin(operation)).await });
     RUNTIME.block_on(limited)?.map_err(io::Error::other)
 }
 
@@ -154,14 +159,34 @@ impl Store {
 
     /// The names of the objects at the top, and of all objects below `folder`.
     pub(super) fn list(&self, folder: &str) -> Result<Vec<String>, Error> {
+        Ok(self.list_top()?.into_iter().chain(self.list_dated(folder)?.into_keys()).collect())
+    }
+
+    /// The names of the objects at the top.
+    pub(super) fn list_top(&self) -> Result<Vec<String>, Error> {
         let failed = |error| self.listing_failure(&error);
-        let top = wait(self.objects.list_with_delimiter(None)).map_err(failed)?;
-        let mut names: Vec<String> = top.objects.into_iter().map(|it| it.location.into()).collect();
-        let mut below = self.objects.list(Some(&folder.into()));
-        while let Some(object) = wait(below.try_next()).map_err(failed)? {
-            names.push(object.location.into());
+        // Read a directory directly: it may contain unrelated files with names that object_store refuses.
+        if let Some(dir) = self.location.directory() {
+            let files: io::Result<Vec<_>> = fs::read_dir(dir).and_then(Iterator::collect);
+            return Ok(files
+                .map_err(failed)?
+                .iter()
+                .flat_map(|it| it.file_name().into_string())
+                .collect());
         }
-        Ok(names)
+        let top = wait(self.objects.list_with_delimiter(None)).map_err(failed)?;
+        Ok(top.objects.into_iter().map(|it| it.location.into()).collect())
+    }
+
+    /// The names of all objects below `folder`, and when they were stored, in milliseconds on the store's clock.
+    pub(super) fn list_dated(&self, folder: &str) -> Result<BTreeMap<String, u64>, Error> {
+        let failed = |error| self.listing_failure(&error);
+        let (mut listed, mut objects) = (self.objects.list(Some(&folder.into())), BTreeMap::new());
+        while let Some(object) = wait(listed.try_next()).map_err(failed)? {
+            let unix_ms = u64::try_from(object.last_modified.timestamp_millis()).unwrap_or(0);
+            objects.insert(object.location.into(), unix_ms);
+        }
+        Ok(objects)
     }
 
     /// The names of the folders in `folder`.
@@ -216,16 +241,24 @@ impl Store {
     pub(super) fn remove_abandoned(&self, folder: &str) {
         let Some(path) = self.location.directory().map(|dir| dir.join(folder)) else { return };
         for file in fs::read_dir(&path).into_iter().flatten().flatten() {
-            let name = file.file_name().to_string_lossy().into_owned();
-            let is_incomplete = [".gz#", ".age#"].iter().any(|mark| name.contains(mark));
-            let age = || file.metadata().ok()?.modified().ok()?.elapsed().ok();
-            if is_incomplete && age().is_some_and(|age| age > ABANDONED_AGE) {
+            let is_old = || {
+                let written = file.metadata().and_then(|it| it.modified());
+                written
+                    .is_ok_and(|written| is_abandoned(written, [calendar::now(), time_in(&path)]))
+            };
+            if file.file_name().to_str().is_some_and(is_incomplete) && is_old() {
                 fs::remove_file(file.path()).ok();
             }
         }
         if !folder.is_empty() {
             fs::remove_dir(path).ok();
         }
+    }
+
+    /// Creates an object that has only a name.
+    pub(super) fn create_empty(&self, name: &str) -> Result<(), Error> {
+        let created = wait(self.objects.put(&name.into(), Bytes::new().into()));
+        created.map(drop).map_err(|error| self.failure(name, &error))
     }
 
     /// Starts the object `name`. If it is encrypted, [`ENCRYPTED`] is appended to the name.
@@ -267,6 +300,27 @@ impl Store {
         }
         Ok(Box::new(BufReader::new(Decryptor::new(stored, &self.identities)?)))
     }
+}
+
+/// Whether `name` is that of a snapshot, a base or a segment while it is being written.
+fn is_incomplete(name: &str) -> bool {
+    match name.split_once('-') {
+        Some(("snapshot", rest)) => rest.ends_with("Z.db.part") || rest.contains("Z.db.age#"),
+        Some(("base" | "log", rest)) => rest.contains(".gz#") || rest.contains(".gz.age#"),
+        _ => false,
+    }
+}
+
+/// Whether a file's last write is far from the present on all `clocks`. A wrong clock may have dated it in the future.
+fn is_abandoned(written: SystemTime, clocks: [SystemTime; 2]) -> bool {
+    let distance = |now: SystemTime| now.duration_since(written).unwrap_or_else(|it| it.duration());
+    clocks.into_iter().all(|now| distance(now) > ABANDONED_AGE)
+}
+
+/// The time of the file system of `dir`, which may be on another machine; the local time if no file can be created.
+fn time_in(dir: &Path) -> SystemTime {
+    let created = tempfile::tempfile_in(dir).and_then(|file| file.metadata()?.modified());
+    created.unwrap_or_else(|_| calendar::now())
 }
 
 /// The settings from the variables `AWS_*`.
@@ -381,8 +435,35 @@ impl Read for Download {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::*;
+
+    pub(in super::super) fn empty_store() -> (tempfile::TempDir, Store) {
+        let dir = tempfile::tempdir().unwrap();
+        let store = Store::open(Location::Directory(dir.path().to_owned())).unwrap();
+        (dir, store)
+    }
+
+    #[test]
+    fn only_our_incomplete_files_are_removed_and_only_if_both_clocks_agree() {
+        let (dir, store) = empty_store();
+        let now = calendar::now();
+        let (past, future) = (now - 2 * ABANDONED_AGE, now + 2 * ABANDONED_AGE);
+        for (name, written, is_kept) in [
+            ("snapshot-20200101T000001Z.db.part", past, false),
+            ("snapshot-20200101T000002Z.db.part", now, true),
+            ("snapshot-20200101T000003Z.db.age#1", future, false),
+            ("snapshot-20200101T000004Z.db", past, true),
+            ("base-1-1-1.gz#1", past, false),
+            ("notes.gz#1", past, true),
+        ] {
+            let path = dir.path().join(name);
+            fs::File::create(&path).unwrap().set_modified(written).unwrap();
+            store.remove_abandoned("");
+            assert_eq!(path.exists(), is_kept, "{name}");
+        }
+        assert!(!is_abandoned(now, [future, now]) && !is_abandoned(now, [now, past]));
+    }
 
     #[test]
     fn locations_are_parsed() {

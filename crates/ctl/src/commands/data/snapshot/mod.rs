@@ -23,7 +23,7 @@ use clap::{Args, Subcommand};
 use quorate_proto::etcdserverpb::kv_client::KvClient;
 use quorate_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use quorate_proto::etcdserverpb::{
-    DefragmentRequest, RangeRequest, SnapshotRequest, StatusRequest,
+    DefragmentRequest, RangeRequest, ResponseHeader, SnapshotRequest, StatusRequest,
 };
 use sha2::{Digest, Sha256};
 
@@ -143,9 +143,18 @@ pub(crate) fn hashkv(
     file::hashkv(&path, args.rev, Format::parse(&flags.write_out)?, out)
 }
 
+/// A snapshot that was saved and read back.
+pub(crate) struct Verified {
+    pub(crate) file: Part,
+    pub(crate) status: Status,
+    pub(crate) cluster_id: u64,
+    /// A client of the member that sent it.
+    pub(crate) source: Client,
+}
+
 /// Saves a snapshot to `path`, and verifies it by reading it back. The snapshot contains every write that completed
 /// before this call. Tries the endpoints in turn. If all of them fail, no file is left.
-pub(crate) async fn save_verified(flags: &GlobalFlags, path: &Path) -> Result<Status, Error> {
+pub(crate) async fn save_verified(flags: &GlobalFlags, path: &Path) -> Result<Verified, Error> {
     let all = Client::new(flags)?;
     let mut endpoints = all.endpoints().peekable();
     while let Some(endpoint) = endpoints.next() {
@@ -153,7 +162,7 @@ pub(crate) async fn save_verified(flags: &GlobalFlags, path: &Path) -> Result<St
         let client = all.like(&one)?;
         let is_last = endpoints.peek().is_none();
         client.set_explains(is_last);
-        match save_current(&client, path).await {
+        match save_current(client, path).await {
             // Try the next endpoint, unless the failure is local, such as a full disk, and would recur.
             Err(error) if !is_last && !matches!(error, Error::Io(_)) => {
                 eprintln!("Warning: no backup from {endpoint}: {error}");
@@ -166,8 +175,8 @@ pub(crate) async fn save_verified(flags: &GlobalFlags, path: &Path) -> Result<St
 
 /// Saves a snapshot of one member; `client` must have only that member's endpoint. Fails if that member's state is
 /// stale.
-async fn save_current(client: &Client, path: &Path) -> Result<Status, Error> {
-    let part = Part(path.with_added_extension("part"));
+async fn save_current(client: Client, path: &Path) -> Result<Verified, Error> {
+    let part = Part(path.to_owned());
     let file = Arc::new(create_private(&part.0)?);
     // Use a linearizable read to get the revision that the snapshot must include. This detects a stale snapshot:
     // members serve `Snapshot` from their local state, even if they are partitioned or are learners.
@@ -175,8 +184,8 @@ async fn save_current(client: &Client, path: &Path) -> Result<Status, Error> {
     let read = client.call(Repeat::Safe, &read, |session, request| async move {
         KvClient::new(session.channel).range(request).await
     });
-    let revision = read.await?.header.map_or(0, |header| header.revision);
-    receive(client, &file).await?;
+    let ResponseHeader { revision, cluster_id, .. } = read.await?.header.unwrap_or_default();
+    receive(&client, &file).await?;
     file.sync_all()?;
     let saved = part.0.clone();
     // Verify on another thread, so that signals are handled meanwhile.
@@ -189,11 +198,7 @@ async fn save_current(client: &Client, path: &Path) -> Result<Status, Error> {
             status.store_revision
         )));
     }
-    fs::rename(&part.0, path).map_err(at(path))?;
-    // Use `.` for a bare file name: its parent is the empty path, which cannot be opened.
-    let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    File::open(dir)?.sync_all()?;
-    Ok(status)
+    Ok(Verified { file: part, status, cluster_id, source: client })
 }
 
 /// Saves a snapshot of the selected member to `file`, and returns the version of the server.
@@ -306,7 +311,8 @@ mod tests {
         for endpoint in [format!("http://{address}"), format!("https://{address}"), missing] {
             let words = [format!("--endpoints={endpoint}"), "--command-timeout=200ms".to_owned()];
             let flags = of_words(&words).unwrap();
-            let error = save_verified(&flags, &dir.path().join("s.db")).await.unwrap_err();
+            let error =
+                save_verified(&flags, &dir.path().join("s.db")).await.map(drop).unwrap_err();
             assert!(matches!(error, Error::Deadline), "{endpoint}: {error}");
             assert!(fs::read_dir(dir.path()).unwrap().next().is_none(), "{endpoint}");
         }

@@ -1,4 +1,4 @@
-//! Uploads the bases of a continuous backup, and deletes the objects that have expired.
+//! Uploads the bases of a continuous backup, and runs the retention after each.
 
 use std::io::{self, Write};
 use std::rc::Rc;
@@ -9,10 +9,11 @@ use quorate_proto::quorate::operate::{ReadStateRequest, StatePart};
 use tokio::sync::mpsc;
 use tokio::time::sleep;
 
-use super::super::catalog::{self, Catalog, Point};
+use super::super::catalog::{self, Point};
 use super::super::frames::Writer;
 use super::super::metrics::Metrics;
 use super::super::store::{Store, blocking};
+use super::retention::Retention;
 use super::{Failures, POLL_INTERVAL, Place, RETRY_DELAY_MAX, Uploader};
 use crate::client::{Repeat, now};
 use crate::error::Error;
@@ -23,38 +24,38 @@ impl Uploader<'_> {
     /// Uploads a base for each new chain, and another after every `--every`. Returns only if writing to `out` fails.
     pub(super) async fn maintain_bases(&self, out: &mut dyn Write) -> io::Error {
         let mut failures = Failures::of("upload a base");
-        let every_ms = millis(self.args.every);
-        let resumed_at = self.read.borrow().as_ref().map(|place| place.point);
-        // All times are those of the cluster, so the clock of this machine does not matter.
-        let mut base_ms: u64 = 0;
+        let mut retention = Retention::new(self.args.retain, self.args.every);
+        // Schedule by the monotonic clock, so that a jump of the cluster's time neither adds bases nor stops them.
+        let (mut base, mut due) = (None, now());
         let mut deleted_at = None;
         loop {
             sleep(POLL_INTERVAL).await;
+            // Wait until the cluster has confirmed the chain that was resumed.
+            let place = self.read.borrow().clone().filter(|_| self.has_read.get());
+            let Some(place) = place else { continue };
             // Uploads may be failing for lack of space, so do not wait for the next base.
             let Metrics { failures: failed, base_failures, .. } = self.metrics.get();
             if failed + base_failures > 0
-                && deleted_at.is_none_or(|at| now() >= at + RETRY_DELAY_MAX)
+                && deleted_at.is_none_or(|at| now() >= at + RETRY_DELAY_MAX.min(self.args.every))
             {
-                self.delete_expired().await;
+                self.delete_expired(&mut retention, &place).await;
                 deleted_at = Some(now());
             }
-            // Wait until the cluster has confirmed the chain that was resumed.
-            let place = self.read.borrow().clone().filter(|it| Some(it.point) != resumed_at);
-            let Some(place) = place else { continue };
             // Wait for the chain's first segment: a restarted uploader can continue only after a segment.
             if self.uploaded.borrow().as_ref().is_none_or(|it| it.chain != place.chain) {
                 continue;
             }
             let has_base = self.restorable.borrow().as_ref() == Some(&place.chain);
-            if has_base && place.point.unix_ms < base_ms.saturating_add(every_ms) {
+            if has_base && now() < due {
                 continue;
             }
-            match self.renew_base(&place, out).await {
-                Ok(unix_ms) => {
-                    base_ms = unix_ms;
+            let begun = now();
+            match self.renew_base(&place, base, out).await {
+                Ok(at) => {
+                    (base, due) = (Some(at), begun + self.time_left(at, &place));
                     failures.end();
                     self.update_metrics(|metrics| metrics.base_failures = 0);
-                    self.delete_expired().await;
+                    self.delete_expired(&mut retention, &place).await;
                 }
                 Err(error) => {
                     self.report(&mut failures, &error);
@@ -68,47 +69,46 @@ impl Uploader<'_> {
         }
     }
 
-    /// Uploads a base unless the chain has a recent one. Returns the time of the base.
-    async fn renew_base(&self, place: &Place, out: &mut dyn Write) -> Result<u64, Error> {
+    /// The time from `place` until the base after `base` is due.
+    fn time_left(&self, base: Point, place: &Place) -> Duration {
+        let age = Duration::from_millis(place.point.unix_ms.saturating_sub(base.unix_ms));
+        self.args.every.saturating_sub(age)
+    }
+
+    /// Uploads a base, unless the chain has a recent one other than `outdated`. Returns the position of the base.
+    async fn renew_base(
+        &self,
+        place: &Place,
+        outdated: Option<Point>,
+        out: &mut dyn Write,
+    ) -> Result<Point, Error> {
         let catalog = self.newest_objects().await?;
         let spans = catalog.spans();
         let newest = spans.iter().rfind(|span| span.chain == &*place.chain);
-        let base_ms = newest.and_then(|span| span.bases.last()).map(|base| base.at.unix_ms);
+        let base = newest.and_then(|span| span.bases.last()).map(|base| base.at);
         drop(spans);
-        let age_ms = |unix_ms: u64| place.point.unix_ms.saturating_sub(unix_ms);
-        let base_ms = match base_ms.filter(|unix_ms| age_ms(*unix_ms) < millis(self.args.every)) {
-            Some(unix_ms) => {
+        let is_recent = |at: &Point| Some(*at) != outdated && !self.time_left(*at, place).is_zero();
+        let base = match base.filter(is_recent) {
+            Some(at) => {
                 if self.restorable.borrow().is_none() {
                     writeln!(out, "Continuing {}/{}", self.store.location, place.chain)?;
                 }
-                unix_ms
+                at
             }
             None => {
                 let (name, at) = self.upload_base(&place.chain).await?;
                 writeln!(out, "Saved {}/{name}: revision {}", self.store.location, at.revision)?;
-                at.unix_ms
+                at
             }
         };
         self.restorable.replace(Some(Rc::clone(&place.chain)));
         self.publish_progress();
-        Ok(base_ms)
+        Ok(base)
     }
 
     /// Deletes what is not needed for the last `--retain`. A failure is only a warning.
-    async fn delete_expired(&self) {
-        let deleted = async {
-            // Ask the cluster for the time, because the queue does not advance while the bucket is full.
-            let now_ms = self.request_page(None).await?.digest.unwrap_or_default().time_unix_ms;
-            let cutoff_ms = now_ms.saturating_sub(millis(self.args.retain));
-            let store = self.store.clone();
-            blocking(move || {
-                let catalog = Catalog::read(&store)?;
-                store.delete(catalog.expired(cutoff_ms))?;
-                catalog.chains().for_each(|chain| store.remove_abandoned(chain));
-                Ok(())
-            })
-            .await
-        };
+    async fn delete_expired(&self, retention: &mut Retention, place: &Place) {
+        let deleted = retention.prune(&self.client, &self.store, &place.chain);
         if let Err(error) = Box::pin(deleted).await {
             eprintln!("Warning: old objects are kept: {error}");
         }
@@ -169,8 +169,4 @@ fn write_base(
         writer.write(&part)?;
     }
     writer.finish()
-}
-
-fn millis(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }

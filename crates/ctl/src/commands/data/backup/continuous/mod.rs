@@ -6,14 +6,19 @@
 //! members ── ReadLog ──► follow ──► queue ──► upload_log ──► segments
 //!         ── ReadState ───────────► maintain_bases ────────► bases; deletes what has expired
 //! ```
-//! The uploader keeps nothing on its own disk. After a restart, it continues after the newest segment. If no member can
-//! continue there, it starts a new chain, and the time until that chain's first base is a gap.
+//! The uploader keeps nothing on its own disk. After a restart, it continues after its cluster's newest segment. If no
+//! member can continue there, it starts a new chain, and the time until that chain's first base is a gap.
+//!
+//! - [`bases`]: when bases are uploaded, and how
+//! - [`retention`]: which objects have expired
 //!
 //! **Invariant:** segments are uploaded in order, and pages leave the queue only when their segment is durable.
 
 mod bases;
+mod retention;
 
 use std::cell::{Cell, RefCell};
+use std::cmp::Reverse;
 use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::io::{self, Write};
@@ -30,11 +35,12 @@ use tonic::Code;
 use tonic::transport::Channel;
 
 use super::args::RunArgs;
-use super::catalog::{self, Catalog, Point};
+use super::catalog::{self, Catalog, Owner, Point};
 use super::frames::Writer;
+use super::history::{self, Relation};
 use super::metrics::{self, Metrics};
 use super::store::{Store, blocking};
-use crate::client::{Client, Repeat, Session};
+use crate::client::{Client, Session};
 use crate::commands::keys::history::Time;
 use crate::error::Error;
 use crate::flags::GlobalFlags;
@@ -67,6 +73,9 @@ struct Place {
     chain: Rc<str>,
     cursor: LogCursor,
     point: Point,
+    /// When this was the end of the log, by the cluster's clock or this machine's, whichever was behind. Unlike the time
+    /// of `point`, it does not stay ahead after a clock has jumped. 0 if unknown.
+    current_ms: u64,
 }
 
 /// A page that has not been uploaded.
@@ -94,6 +103,12 @@ struct Uploader<'a> {
     args: &'a RunArgs,
     store: Store,
     client: Client,
+    /// The ends of the chains that existed at the start, newest first, until one of them is chosen.
+    candidates: RefCell<Vec<Place>>,
+    /// Whether the cluster has sent a page.
+    has_read: Cell<bool>,
+    /// The owner of the next chain, unless the incarnation has changed.
+    next_owner: Cell<Option<Owner>>,
     /// The end of what was read from the cluster; `None` if the next page starts a chain.
     read: RefCell<Option<Place>>,
     /// The lowest time for the next page. It keeps the backup in order if a clock is set back.
@@ -129,6 +144,9 @@ pub(super) async fn run(
         args,
         store,
         client: Client::new(flags)?,
+        candidates: RefCell::default(),
+        has_read: Cell::default(),
+        next_owner: Cell::default(),
         read: RefCell::default(),
         earliest_ms: Cell::default(),
         is_clock_reported: Cell::default(),
@@ -204,6 +222,8 @@ impl Uploader<'_> {
     fn update_metrics(&self, update: impl FnOnce(&mut Metrics)) {
         let mut metrics = self.metrics.get();
         update(&mut metrics);
+        // A time in the future would silence the alerts.
+        metrics.last_success = metrics.last_success.min(Time::now().unix_ms / 1000);
         self.metrics.set(metrics);
         // Ignore errors: the backup must continue, and a stale metrics file triggers the alert anyway.
         metrics.write(self.metrics_dir).ok();
@@ -213,7 +233,7 @@ impl Uploader<'_> {
     fn publish_progress(&self) {
         let Some(uploaded) = self.uploaded.borrow().clone() else { return };
         if self.restorable.borrow().as_ref() == Some(&uploaded.chain) {
-            let last_success = uploaded.point.unix_ms / 1000;
+            let last_success = uploaded.current_ms / 1000;
             self.update_metrics(|it| *it = Metrics { last_success, failures: 0, ..*it });
         }
     }
@@ -223,7 +243,7 @@ impl Uploader<'_> {
         blocking(move || Catalog::read_newest(&store)).await
     }
 
-    /// Finds the newest segment, after which the backup continues.
+    /// Finds the segments after which the backup may continue.
     async fn resume(&self) {
         let mut failures = Failures::of("read the backup");
         let catalog = loop {
@@ -234,32 +254,58 @@ impl Uploader<'_> {
             sleep(failures.delay()).await;
         };
         failures.end();
-        let spans = catalog.spans();
-        let newest = spans.iter().rev().find_map(|span| {
-            let segment = span.segments.iter().max_by_key(|segment| segment.end)?;
-            Some(Place { chain: span.chain.into(), cursor: segment.cursor, point: segment.end })
-        });
-        self.earliest_ms.set(spans.last().map_or(0, |span| span.end.unix_ms));
-        self.read.replace(newest.clone());
-        self.uploaded.replace(newest);
+        let end = |chain: &str| {
+            let last = catalog.last_segment(chain)?;
+            let current_ms =
+                if last.end.unix_ms <= Time::now().unix_ms { last.end.unix_ms } else { 0 };
+            Some(Place { chain: chain.into(), cursor: last.cursor, point: last.end, current_ms })
+        };
+        let mut ends: Vec<Place> = catalog.chains().filter_map(end).collect();
+        ends.sort_unstable_by_key(|end| Reverse((end.point.unix_ms, end.point.index)));
+        self.candidates.replace(ends);
+        self.earliest_ms.set(catalog.spans().last().map_or(0, |span| span.end.unix_ms));
+    }
+
+    /// Continues the chain that is most closely related to the cluster, because the newest may be another cluster's.
+    async fn choose_chain(&self) -> Result<(), Error> {
+        let candidates = self.candidates.borrow().clone();
+        let Some(mut chosen) = candidates.first() else { return Ok(()) };
+        let own = history::read_log(&self.client, None).await?.end.unwrap_or_default();
+        let (mut closest, mut foreign) = (None, Vec::new());
+        for end in candidates.iter().filter(|end| end.cursor.incarnation == own.incarnation) {
+            let relation = Relation::of(&self.client, end.cursor).await?;
+            match relation {
+                Relation::Foreign => foreign.push(Owner::of(&end.chain)),
+                Relation::Earlier if foreign.contains(&Owner::of(&end.chain)) => continue,
+                _ => {}
+            }
+            if Some(relation) > closest {
+                (closest, chosen) = (Some(relation), end);
+            }
+            if relation == Relation::Confirmed {
+                break;
+            }
+        }
+        self.read.replace(Some(chosen.clone()));
+        self.uploaded.replace(Some(chosen.clone()));
+        self.candidates.take();
+        Ok(())
     }
 
     /// Reads the log into the queue. Returns only with an error that the user has to correct.
     async fn follow(&self) -> Error {
         let mut failures = Failures::of("read the log");
-        let mut has_read = false;
         loop {
             let queued_bytes: usize = self.queue.borrow().iter().map(|it| it.bytes).sum();
             if queued_bytes < QUEUE_BYTES_MAX {
                 match self.read_page().await {
                     Ok(has_more) => {
-                        has_read = true;
                         failures.end();
                         if has_more {
                             continue;
                         }
                     }
-                    Err(error) => match (has_read, code_of(&error)) {
+                    Err(error) => match (self.has_read.get(), code_of(&error)) {
                         (false, Some(Code::Unimplemented)) => {
                             return Error::General(
                                 "--continuous needs Quorate 0.4.0 or later".to_owned(),
@@ -278,9 +324,15 @@ impl Uploader<'_> {
 
     /// Adds the next page to the queue. Returns whether more can be read at once.
     async fn read_page(&self) -> Result<bool, Error> {
+        self.choose_chain().await?;
         let before = self.read.borrow().clone();
         let page = match self.request_page(before.as_ref().map(|place| place.cursor)).await {
             Err(Error::Rpc(status)) if status.code() == Code::OutOfRange => {
+                let mut owner = before.as_ref().and_then(|place| Owner::of(&place.chain));
+                if Relation::of_refusal(&status) == Relation::Foreign {
+                    owner = owner.map(|owner| Owner { branch: Some(fastrand::u32(..)), ..owner });
+                }
+                self.next_owner.set(owner);
                 let time = before.map(|place| place.point).unwrap_or_default().time();
                 let cause = status.message();
                 eprintln!("Warning: the backup has a gap from {time} until the next base: {cause}");
@@ -299,8 +351,18 @@ impl Uploader<'_> {
         let known = before.as_ref().map(|place| place.point).unwrap_or_default();
         let point = page.digest.as_ref().map_or(Point { index: cursor.index, ..known }, Point::of);
         let point = Point { unix_ms: self.advance_time(page.digest.as_ref()), ..point };
-        let new_chain = || catalog::new_chain_name(point.unix_ms, cursor.incarnation).into();
-        let end = Place { chain: before.map_or_else(new_chain, |it| it.chain), cursor, point };
+        let current_ms = match &page.digest {
+            Some(digest) => digest.time_unix_ms.min(Time::now().unix_ms),
+            None => before.as_ref().map_or(0, |place| place.current_ms),
+        };
+        let new_chain = || {
+            let owner = self.next_owner.get().filter(|it| it.incarnation == cursor.incarnation);
+            let owner = owner.unwrap_or(Owner { incarnation: cursor.incarnation, branch: None });
+            catalog::new_chain_name(point.unix_ms, owner).into()
+        };
+        let chain = before.map_or_else(new_chain, |it| it.chain);
+        let end = Place { chain, cursor, point, current_ms };
+        self.has_read.set(true);
         self.read.replace(Some(end.clone()));
         let mut queue = self.queue.borrow_mut();
         match queue.back_mut() {
@@ -321,8 +383,8 @@ impl Uploader<'_> {
         if !self.is_clock_reported.replace(is_behind) && is_behind {
             let [now, end] = [unix_ms, earliest_ms].map(|unix_ms| Time { unix_ms });
             eprintln!(
-                "Warning: the cluster's time, {now}, is before the end of the backup, {end}. Until then, --time and \
-                 the alerts are unreliable; move the uploader to a new directory or prefix"
+                "Warning: the cluster's time, {now}, is before the end of the backup, {end}. Until then, --time is \
+                 unreliable; move the uploader to a new directory or prefix"
             );
         }
         self.earliest_ms.set(unix_ms.max(earliest_ms));
@@ -331,20 +393,15 @@ impl Uploader<'_> {
 
     /// Reads a page from the current member, or from any other if that member no longer has the entries.
     async fn request_page(&self, after: Option<LogCursor>) -> Result<LogPage, Error> {
-        let request = ReadLogRequest { after };
-        let send = |session: Session, request| {
-            let mut operate = self.operate(&session);
-            async move { operate.read_log(request).await }
-        };
-        let error = match self.client.call(Repeat::Safe, &request, send).await {
+        let error = match history::read_log(&self.client, after).await {
             Err(error) if code_of(&error) == Some(Code::OutOfRange) => error,
             page => return page,
         };
         for number in 0..self.client.endpoints().count() {
             let page = self.client.within_timeout(async {
                 let session = self.client.session_at(number).await?;
-                let request = session.request(request);
-                Ok::<_, Error>(send(session, request).await?.into_inner())
+                let request = session.request(ReadLogRequest { after });
+                Ok::<_, Error>(self.operate(&session).read_log(request).await?.into_inner())
             });
             if let Ok(page) = Box::pin(page).await {
                 return Ok(page);
@@ -379,7 +436,9 @@ impl Uploader<'_> {
             let (pages, end) = self.next_segment();
             let first = pages.iter().flat_map(|page| &page.entries).next();
             let is_recent = |uploaded: &Place| {
-                uploaded.chain == end.chain && end.point.unix_ms <= uploaded.point.unix_ms + idle_ms
+                uploaded.chain == end.chain
+                    && end.point.unix_ms <= uploaded.point.unix_ms + idle_ms
+                    && end.current_ms.abs_diff(uploaded.current_ms) <= idle_ms
             };
             let count = pages.len();
             if first.is_some() || !self.uploaded.borrow().as_ref().is_some_and(is_recent) {
@@ -440,8 +499,12 @@ mod tests {
         let buffer = Bytes::from(vec![0; 8192]);
         let entry = LogEntry { proposal: buffer.slice(..10), ..LogEntry::default() };
         let page = LogPage { entries: vec![entry], ..LogPage::default() };
-        let end =
-            Place { chain: "a".into(), cursor: LogCursor::default(), point: Point::default() };
+        let end = Place {
+            chain: "a".into(),
+            cursor: LogCursor::default(),
+            point: Point::default(),
+            current_ms: 0,
+        };
         let queued = Queued::new(page, end);
         assert!(buffer.is_unique());
         assert!(queued.bytes > size_of::<Queued>());

@@ -1,0 +1,260 @@
+//! Records whose the periodic snapshots are, and selects those that `--keep` deletes.
+//!
+//! A snapshot's name has only a time, which scripts and earlier releases rely on. So before a snapshot gets its name, an
+//! empty object claims that name for a *series*, the snapshots of one cluster, and gives it a number in the series.
+//!
+//! **Invariant:** a snapshot is deleted only for later ones of its own series, and no clock decides which are later.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use quorate_proto::quorate::operate::LogCursor;
+use tonic::Code;
+
+use super::catalog::{Catalog, Snapshot};
+use super::history::{self, Relation};
+use super::store::{Store, blocking};
+use crate::commands::data::snapshot::Verified;
+use crate::commands::keys::history::Time;
+use crate::error::Error;
+use crate::terminal::paint::counted;
+
+/// The folder of the claims.
+const CLAIMS: &str = "claims";
+
+/// Saving fails once this many names were taken.
+const ATTEMPTS_MAX: usize = 30;
+
+/// A claim without a snapshot is deleted after this many later claims. Until then, its upload may still be running.
+const PENDING_MAX: u64 = 8;
+
+/// The owner of a snapshot, and that cluster's position when it was saved.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub(super) struct Claim {
+    /// The time in the snapshot's name, in whole seconds.
+    pub(super) unix_ms: u64,
+    series: u64,
+    number: u64,
+    cluster_id: u64,
+    revision: u64,
+    /// All zeros if the cluster does not serve its log, as with etcd.
+    cursor: LogCursor,
+}
+
+impl Claim {
+    /// Claims a name for a snapshot that was begun at `begun`.
+    pub(super) async fn make(
+        store: &Store,
+        snapshot: &Verified,
+        begun: Time,
+    ) -> Result<Claim, Error> {
+        let mut claim = Claim::next_in_series(store, snapshot).await?;
+        let mut time = begun;
+        for _ in 0..ATTEMPTS_MAX {
+            claim.unix_ms = time.unix_ms / 1000 * 1000;
+            let store = store.clone();
+            if blocking(move || claim.reserve(&store)).await? {
+                return Ok(claim);
+            }
+            // Add jitter, because two processes that claim a name at once may both withdraw.
+            tokio::time::sleep(Duration::from_millis(fastrand::u64(200..1000))).await;
+            time = Time::now();
+        }
+        Err(Error::General(format!("{} already has a snapshot of {time}", store.location)))
+    }
+
+    /// Continues the series whose last snapshot is in the cluster's history, or else starts one.
+    async fn next_in_series(store: &Store, snapshot: &Verified) -> Result<Claim, Error> {
+        use Code::{FailedPrecondition, PermissionDenied, Unimplemented};
+        let store = store.clone();
+        let claims = blocking(move || Claim::read_all(&store)).await?;
+        let cursor = match history::read_log(&snapshot.source, None).await {
+            Err(Error::Rpc(it))
+                if matches!(it.code(), Unimplemented | FailedPrecondition | PermissionDenied) =>
+            {
+                None
+            }
+            page => page?.end,
+        };
+        let mut next = Claim {
+            series: fastrand::u32(..).into(),
+            cluster_id: snapshot.cluster_id,
+            revision: snapshot.status.store_revision.cast_unsigned(),
+            cursor: cursor.unwrap_or_default(),
+            ..Claim::default()
+        };
+        let mut ends = BTreeMap::new();
+        ends.extend(claims.iter().map(|claim| (claim.series, claim)));
+        let mut closest = None;
+        for end in ends.into_values() {
+            if (end.cluster_id, end.cursor.incarnation)
+                != (next.cluster_id, next.cursor.incarnation)
+            {
+                continue;
+            }
+            let relation = match cursor {
+                Some(_) => Relation::of(&snapshot.source, end.cursor).await?,
+                None => Relation::Earlier,
+            };
+            let is_own = match relation {
+                Relation::Foreign => false,
+                Relation::Earlier => {
+                    end.revision <= next.revision && end.cursor.term <= next.cursor.term
+                }
+                Relation::Confirmed => true,
+            };
+            let rank = Some((relation, end.cursor.index, end.revision, end.number));
+            if is_own && rank > closest {
+                (closest, next.series, next.number) = (rank, end.series, end.number + 1);
+            }
+        }
+        Ok(next)
+    }
+
+    /// Stores the claim, and withdraws it if the name is taken. Of two concurrent claims, at least one sees the other.
+    fn reserve(&self, store: &Store) -> Result<bool, Error> {
+        let rivals = || {
+            Ok::<_, Error>(
+                Claim::read_all(store)?.iter().filter(|it| it.unix_ms == self.unix_ms).count(),
+            )
+        };
+        if rivals()? > 0
+            || Catalog::read_snapshots(store)?.iter().any(|it| it.unix_ms == self.unix_ms)
+        {
+            return Ok(false);
+        }
+        store.create_empty(&self.name())?;
+        let is_alone = rivals()? <= 1;
+        if !is_alone {
+            store.delete(vec![self.name()])?;
+        }
+        Ok(is_alone)
+    }
+
+    /// Deletes the earlier snapshots of the series, so that `keep` remain with this one.
+    pub(super) fn delete_earlier(&self, store: &Store, keep: usize) -> Result<(), Error> {
+        let snapshots = Catalog::read_snapshots(store)?;
+        let (own, others): (Vec<_>, Vec<_>) =
+            Claim::read_all(store)?.into_iter().partition(|it| it.series == self.series);
+        let contested: BTreeSet<u64> = others.iter().map(|it| it.unix_ms).collect();
+        let mut unclaimed: Vec<&Snapshot> = snapshots.iter().collect();
+        let (mut kept, mut old_snapshots, mut old_claims) = (1, Vec::new(), Vec::new());
+        for claim in own.iter().rev().filter(|it| !contested.contains(&it.unix_ms)) {
+            let position = unclaimed.iter().rposition(|it| it.unix_ms == claim.unix_ms);
+            match position.map(|position| unclaimed.remove(position)) {
+                _ if claim.order() >= self.order() => {}
+                Some(_) if kept < keep => kept += 1,
+                None if self.number - claim.number < PENDING_MAX => {}
+                snapshot => {
+                    old_snapshots.extend(snapshot.map(|it| it.name.clone()));
+                    old_claims.push(claim.name());
+                }
+            }
+        }
+        if let Some(last) = unclaimed.last().filter(|_| snapshots.len() > keep) {
+            eprintln!(
+                "Warning: --keep does not apply to {} of another cluster or an earlier release, up to {}/{}. Delete \
+                 what you no longer need",
+                counted(unclaimed.len(), "snapshot"),
+                store.location,
+                last.name
+            );
+        }
+        // Delete the claims last, because a snapshot without one would stay forever.
+        store.delete(old_snapshots)?;
+        store.delete(old_claims)
+    }
+
+    fn order(&self) -> (u64, u64) {
+        (self.number, self.unix_ms)
+    }
+
+    /// All claims, with those of each series in order.
+    fn read_all(store: &Store) -> Result<Vec<Claim>, Error> {
+        let mut claims: Vec<_> =
+            store.list_dated(CLAIMS)?.keys().filter_map(|it| Claim::parse(it)).collect();
+        claims.sort_unstable_by_key(Claim::order);
+        Ok(claims)
+    }
+
+    fn name(&self) -> String {
+        let Claim { unix_ms, series, number, cluster_id, revision, cursor } = self;
+        let LogCursor { incarnation, index, term, checksum } = cursor;
+        format!(
+            "{CLAIMS}/{unix_ms}-{series}-{number}-{cluster_id}-{revision}-{incarnation}-{index}-{term}-{checksum}"
+        )
+    }
+
+    fn parse(name: &str) -> Option<Claim> {
+        let numbers = name.split_once('/')?.1.split('-').map(|it| it.parse().ok());
+        let numbers: [u64; 9] = numbers.collect::<Option<Vec<u64>>>()?.try_into().ok()?;
+        let [unix_ms, series, number, cluster_id, revision, incarnation, index, term, checksum] =
+            numbers;
+        let cursor = LogCursor { incarnation, index, term, checksum: checksum.try_into().ok()? };
+        Some(Claim { unix_ms, series, number, cluster_id, revision, cursor })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::catalog::snapshot_name;
+    use super::super::store::tests::empty_store;
+    use super::*;
+
+    fn claim(series: u64, number: u64, second: u64) -> Claim {
+        Claim { series, number, unix_ms: second * 1000, ..Claim::default() }
+    }
+
+    fn save(store: &Store, claim: Claim) -> Claim {
+        assert!(claim.reserve(store).unwrap());
+        store.create_empty(&snapshot_name(claim.unix_ms)).unwrap();
+        claim
+    }
+
+    fn seconds(store: &Store) -> Vec<u64> {
+        Catalog::read_snapshots(store).unwrap().iter().map(|it| it.unix_ms / 1000).collect()
+    }
+
+    /// Regression: snapshots were deleted in the order of their times, so those of a fast clock displaced newer ones.
+    #[test]
+    fn the_new_snapshot_and_the_newest_others_are_kept() {
+        let (_dir, store) = empty_store();
+        save(&store, claim(1, 0, 4_000_000_000));
+        let previous = save(&store, claim(1, 1, 20));
+        let saved = save(&store, claim(1, 2, 10));
+        saved.delete_earlier(&store, 2).unwrap();
+        assert_eq!(seconds(&store), [10, 20]);
+        previous.delete_earlier(&store, 1).unwrap();
+        assert_eq!(seconds(&store), [10, 20], "a slower process keeps the later snapshot");
+        saved.delete_earlier(&store, 0).unwrap();
+        assert_eq!(seconds(&store), [10]);
+        assert_eq!(Claim::read_all(&store).unwrap(), [saved]);
+    }
+
+    #[test]
+    fn snapshots_of_other_or_unknown_owners_are_neither_replaced_nor_deleted() {
+        let (_dir, store) = empty_store();
+        store.create_empty(&snapshot_name(1000)).unwrap();
+        save(&store, claim(2, 0, 2));
+        assert!(claim(2, 1, 3).reserve(&store).unwrap());
+        for second in 1..=3 {
+            assert!(!claim(1, 0, second).reserve(&store).unwrap());
+        }
+        // A process was killed before it could withdraw its claim.
+        store.create_empty(&claim(1, 0, 2).name()).unwrap();
+        save(&store, claim(1, 1, 4)).delete_earlier(&store, 1).unwrap();
+        assert_eq!(seconds(&store), [1, 2, 4]);
+    }
+
+    #[test]
+    fn failed_uploads_displace_no_snapshot_and_their_claims_expire() {
+        let (_dir, store) = empty_store();
+        save(&store, claim(1, 0, 0));
+        for number in 1..12 {
+            assert!(claim(1, number, number).reserve(&store).unwrap());
+        }
+        save(&store, claim(1, 12, 12)).delete_earlier(&store, 2).unwrap();
+        assert_eq!(seconds(&store), [0, 12]);
+        assert_eq!(Claim::read_all(&store).unwrap().len() as u64, 1 + PENDING_MAX);
+    }
+}
