@@ -152,6 +152,38 @@ fn exported_keys_are_edited_compared_and_imported() {
 }
 
 #[test]
+fn prefix_without_a_slash_spares_siblings_or_warns() {
+    let server = Server::start_alone(&program_under_test());
+    let run = |arguments: &[&str]| ctl(server.endpoint(), arguments);
+    for key in ["/app", "/app-staging/db", "/app/old", "/app2/x"] {
+        run(&["put", key, "x"]);
+    }
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let path = file.path().to_str().unwrap();
+    fs::write(path, "color: blue").unwrap();
+    assert_eq!(run(&["import", path, "--prefix=/app", "--prune=/app", "--yes"]).1, "");
+    let kept = "/app: x\n/app-staging/db: x\n/app/color: blue\n/app2/x: x\n";
+    assert_eq!(run(&["export", ""]).0, kept);
+    assert_eq!(run(&["rollback", "/app/", "--to=1", "--dry-run"]).1, "");
+
+    fs::write(path, "/app/color: blue").unwrap();
+    for command in [
+        &["import", path, "--prune=/app", "--dry-run"][..],
+        &["rollback", "/app", "--to=1", "--dry-run"],
+        &["rollback", "/app", "--to=1", "--dry-run", "-w", "json"],
+        &["export", "/app"],
+        &["del", "/app", "--prefix"],
+    ] {
+        let (_, warning) = run(command);
+        assert!(
+            warning.contains("2 keys outside /app/, such as /app-staging/db"),
+            "{command:?}: {warning}"
+        );
+    }
+    assert_eq!(run(&["export", ""]).0, "{}\n");
+}
+
+#[test]
 fn files_of_other_tools_are_imported_below_a_prefix() {
     let server = Server::start_alone(&program_under_test());
     let folder = tempfile::tempdir().unwrap();
@@ -164,8 +196,8 @@ fn files_of_other_tools_are_imported_below_a_prefix() {
     assert_eq!(import(".env", &utf16.collect::<Vec<u8>>()), "");
     assert_eq!(import("a.yaml", b"db:\n  hosts: [a]\n"), "");
     assert_eq!(import("kv", br#"[{"key": "color", "flags": 0, "value": "Ymx1ZQ=="}]"#), "");
-    let error = import("a.json", b"{\"valid\": 1,\n\"proxy\": null}");
-    assert!(error.contains("a.json: line 2: the value of proxy is null"), "{error}");
+    let error = import("a.json", b"{\"valid\": 1,\n\"proxy\": None}");
+    assert!(error.contains("a.json: line 2: invalid JSON"), "{error}");
     let (keys, _) = ctl(server.endpoint(), &["export", ""]);
     assert_eq!(keys, "/app/NAME: Zoë\n/app/color: blue\n/app/db/hosts/0: a\n");
 }

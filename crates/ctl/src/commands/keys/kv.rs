@@ -19,6 +19,7 @@ use quorate_proto::etcdserverpb::{
 use crate::client::range::{bytes_of, key_range, range};
 use crate::client::{Client, Repeat};
 use crate::commands::keys::history::{Time, revision_at};
+use crate::commands::keys::path::warn_of_deleted_siblings;
 use crate::commands::{client_and_format, printer};
 use crate::error::Error;
 use crate::flags::{GlobalFlags, parse_int};
@@ -198,6 +199,11 @@ pub(crate) async fn del(
             kv.delete_range(request).await
         })
         .await?;
+    if let Some(header) = &response.header
+        && response.deleted > 1
+    {
+        warn_of_deleted_siblings(&client, &request, header.revision).await;
+    }
     printer(format, flags, out).print(&Output::Delete(&response))
 }
 

@@ -1,8 +1,96 @@
-//! Keys as paths, for `import --prefix` and `sync`.
+//! Keys as paths: the keys below `/app`, and the siblings that the same prefix matches, such as `/app-staging/db`.
+
+use quorate_proto::etcdserverpb::{DeleteRangeRequest, RangeRequest};
+
+use crate::client::Client;
+use crate::client::range::{prefix_end, range};
+use crate::error::Error;
+use crate::terminal::paint::{counted, readable};
 
 /// The prefix of the keys below `path`: `/app` becomes `/app/`, so that it does not match `/apple`. A path that ends
 /// with any kind of separator, such as `app:` or `APP_`, is returned unchanged.
 pub(super) fn directory_prefix(path: &[u8]) -> Vec<u8> {
     let ends_with_name = path.last().is_some_and(|last| !last.is_ascii_punctuation());
     [path, if ends_with_name { b"/" } else { b"" }].concat()
+}
+
+/// Counts the keys that begin with a prefix, but are neither that key nor below it.
+pub(super) struct Siblings<'a> {
+    prefix: &'a [u8],
+    directory: Vec<u8>,
+    first: Option<Vec<u8>>,
+    total: u64,
+}
+
+impl<'a> Siblings<'a> {
+    pub(super) fn of(prefix: &'a [u8]) -> Self {
+        Self { prefix, directory: directory_prefix(prefix), first: None, total: 0 }
+    }
+
+    /// Counts the siblings among `keys`, which all begin with the prefix.
+    pub(super) fn count<'k>(&mut self, keys: impl Iterator<Item = &'k [u8]>) -> &Self {
+        for key in keys.filter(|key| *key != self.prefix && !key.starts_with(&self.directory)) {
+            self.first.get_or_insert_with(|| key.to_vec());
+            self.total += 1;
+        }
+        self
+    }
+
+    /// Counts the siblings in the store at `revision`. If no key is below the prefix, it is not meant as a path, and
+    /// has no siblings.
+    async fn count_stored(&mut self, client: &Client, revision: i64) -> Result<(), Error> {
+        let request = |key: &[u8], end: &[u8]| RangeRequest {
+            key: key.to_vec().into(),
+            range_end: end.to_vec().into(),
+            revision,
+            limit: 1,
+            keys_only: true,
+            ..RangeRequest::default()
+        };
+        let directory_end = prefix_end(&self.directory);
+        if range(client, &request(&self.directory, &directory_end), false).await?.count == 0 {
+            return Ok(());
+        }
+        let before = request(&[self.prefix, b"\0"].concat(), &self.directory);
+        let after = request(&directory_end, &prefix_end(self.prefix));
+        for request in [before, after] {
+            let response = range(client, &request, false).await?;
+            if let Some(kv) = response.kvs.first() {
+                self.first.get_or_insert_with(|| kv.key.to_vec());
+                self.total += response.count.unsigned_abs();
+            }
+        }
+        Ok(())
+    }
+
+    /// Prints a warning if there are siblings.
+    pub(super) fn warn(&self) {
+        let Some(first) = &self.first else { return };
+        eprintln!(
+            "Warning: the prefix {} also matches {} outside {}, such as {}. End it with / to leave such keys out.",
+            readable(self.prefix),
+            counted(self.total, "key"),
+            readable(&self.directory),
+            readable(first)
+        );
+    }
+}
+
+/// Warns if `request`, which has deleted keys in `revision`, is for a prefix that matched siblings. As in etcdctl,
+/// nothing is read before a deletion, and it needs no permission to read. So a failure of this check is ignored.
+pub(super) async fn warn_of_deleted_siblings(
+    client: &Client,
+    request: &DeleteRangeRequest,
+    revision: i64,
+) {
+    let mut siblings = Siblings::of(&request.key);
+    // The empty prefix is sent as the key `\0`, with another end.
+    if request.range_end != prefix_end(&request.key) || request.key == siblings.directory {
+        return;
+    }
+    let previous = revision - 1;
+    if siblings.count_stored(client, previous).await.is_ok() && siblings.total > 0 {
+        siblings.warn();
+        eprintln!("To restore deleted keys: quoratectl rollback PREFIX --to={previous}");
+    }
 }

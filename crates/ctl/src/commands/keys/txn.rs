@@ -13,10 +13,12 @@ use quorate_etcd_files::text::Lines;
 use quorate_proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use quorate_proto::etcdserverpb::kv_client::KvClient;
 use quorate_proto::etcdserverpb::request_op::Request as Operation;
+use quorate_proto::etcdserverpb::response_op::Response;
 use quorate_proto::etcdserverpb::{Compare, RequestOp, TxnRequest};
 
 use crate::client::Repeat;
 use crate::commands::keys::kv::{self, DelArgs, GetArgs, PutArgs};
+use crate::commands::keys::path::warn_of_deleted_siblings;
 use crate::commands::{client_and_format, printer};
 use crate::error::Error;
 use crate::flags::{GlobalFlags, with_pflag_syntax};
@@ -84,6 +86,16 @@ pub(crate) async fn txn(
             KvClient::new(session.channel).max_decoding_message_size(limit).txn(request).await
         })
         .await?;
+    let executed = if response.succeeded { &request.success } else { &request.failure };
+    for (operation, result) in executed.iter().zip(&response.responses) {
+        if let Some(Operation::RequestDeleteRange(deletion)) = &operation.request
+            && let Some(Response::ResponseDeleteRange(result)) = &result.response
+            && let Some(header) = &response.header
+            && result.deleted > 1
+        {
+            warn_of_deleted_siblings(&client, deletion, header.revision).await;
+        }
+    }
     printer(format, flags, out).print(&Output::Txn(&response))
 }
 

@@ -21,6 +21,7 @@ use crate::client::range::key_range;
 use crate::client::{Client, Repeat, Session};
 use crate::commands::client_and_format;
 use crate::commands::keys::diff::{self, Difference};
+use crate::commands::keys::path::Siblings;
 use crate::error::Error;
 use crate::flags::GlobalFlags;
 use crate::terminal::confirm_changes;
@@ -32,7 +33,7 @@ Restores the keys that begin with PREFIX to an earlier revision, after showing w
 
 The rollback is one new revision, so it is atomic and can be undone. If another client changes a key with the prefix \
 meanwhile, nothing is applied. Keys that have a lease, or had one then, are left alone. A rollback of more than 32 MiB \
-is refused.
+is refused. End PREFIX with /, because /app also matches /app2/x.
 
 --to names the last good state: a revision from `history`, a time, or a duration before now. A time without a zone is \
 UTC.
@@ -101,6 +102,8 @@ pub(crate) async fn run(
         rollback.show(&plan, out)?;
         out.flush()?;
     }
+    let keys = plan.changes.iter().filter_map(|event| event.kv.as_ref()).map(|kv| &kv.key[..]);
+    Siblings::of(args.prefix.as_bytes()).count(keys).warn();
     let mut written = None;
     if !args.dry_run && !plan.changes.is_empty() {
         if !args.yes {

@@ -12,12 +12,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 use std::fs;
 use std::io::{self, Read, Write};
-use std::os::unix::ffi::OsStrExt;
+use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use clap::Args;
-use quorate_etcd_files::text;
 use quorate_proto::etcdserverpb::RangeRequest;
 
 use self::parse::{Entries, FileFormat};
@@ -26,6 +25,7 @@ use crate::client::pages::Pages;
 use crate::client::range::key_range;
 use crate::commands::client_and_format;
 use crate::commands::keys::history::{Time, revision_at};
+use crate::commands::keys::path::{Siblings, directory_prefix};
 use crate::error::Error;
 use crate::flags::GlobalFlags;
 use crate::print::Format;
@@ -43,13 +43,14 @@ lease are left out, because they would never expire after an import. Use `snapsh
 pub(crate) const IMPORT_HELP: &str = "\
 Writes the keys of files, after showing what changes and asking for confirmation.
 
-It reads YAML, JSON, .env files and the output of `consul kv export`, and detects the format. Nested names are joined \
-with /, and the items of a list are numbered from 0. Numbers and booleans are stored as they are written; null is \
-refused.
+It reads YAML, JSON, TOML, .properties and .env files and the output of `consul kv export`. It detects the format from \
+the name and the content, and asks for --format if they leave doubt. Nested names are joined with /, and the items of a \
+list are numbered from 0. null yields no key.
 
-FILE may be - for standard input, or a directory, whose .yaml, .yml and .json files are read recursively, or its .env \
-files with --format=env. Keys that are not in the files are kept, unless --prune names a prefix. Up to 100 changes are \
-one transaction. If another client changes one of the keys meanwhile, nothing of that transaction is applied.
+FILE may be - for standard input, or a directory, whose .yaml, .yml and .json files are read recursively; with \
+--format=toml, properties or env, its files of that format are read instead. Keys that are not in the files are kept, \
+unless --prune names a prefix. Nothing outside --prefix is deleted. Up to 100 changes are one transaction. If another \
+client changes one of the keys meanwhile, nothing of that transaction is applied.
 
   quoratectl import config.yaml --prefix=/app/
   quoratectl export /app/ > app.yaml
@@ -78,7 +79,7 @@ pub(crate) struct ImportArgs {
     /// The format of the files; detected by default
     #[arg(long, ignore_case = true)]
     format: Option<FileFormat>,
-    /// Delete keys that begin with this and are not in the files
+    /// Delete keys that begin with this and are not in the files, but none outside --prefix
     #[arg(long, value_name = "PREFIX")]
     prune: Option<OsString>,
     /// Only show what would change
@@ -119,13 +120,16 @@ pub(crate) async fn export(
     let mut text = Vec::new();
     let mut writer = document::Writer::new(style, &mut text);
     let mut leased = 0_u64;
+    let mut siblings = Siblings::of(args.prefix.as_bytes());
     while let Some(page) = pages.next().await? {
+        siblings.count(page.iter().map(|kv| &kv.key[..]));
         for kv in &page {
             if kv.lease == 0 { writer.write(&kv.key, &kv.value)? } else { leased += 1 }
         }
     }
     writer.finish()?;
     out.write_all(&text)?;
+    siblings.warn();
     if leased > 0 {
         eprintln!("Left out {} with a lease.", counted(leased, "key"));
     }
@@ -140,16 +144,21 @@ pub(crate) async fn import(
 ) -> Result<(), Error> {
     args.files.iter().try_for_each(crate::local::check)?;
     let wanted = read_all(args)?;
-    if let Some(prefix) = &args.prune {
+    let prefix = args.prefix.as_deref().unwrap_or_default().as_bytes();
+    let prune = args.prune.as_ref().map(|prune| confine(prune.as_bytes(), prefix)).transpose()?;
+    if let Some(prefix) = &prune {
         check_prune(&wanted, prefix.as_bytes())?;
     }
     let (client, format) = client_and_format(flags)?;
     if format != Format::Simple {
         return Err(Error::BadFeature("import prints only the format simple".to_owned()));
     }
-    let plan = Plan::new(&client, &wanted, args.prune.as_ref()).await?;
+    let plan = Plan::new(&client, &wanted, prune.as_ref()).await?;
     plan.show(out)?;
     out.flush()?;
+    if let Some(prefix) = &prune {
+        Siblings::of(prefix.as_bytes()).count(plan.deleted_keys()).warn();
+    }
     if args.dry_run || plan.is_empty() {
         return Ok(());
     }
@@ -159,6 +168,26 @@ pub(crate) async fn import(
     let applied = plan.apply(&client).await?;
     writeln!(out, "Applied {}", counted(applied, "change"))?;
     Ok(())
+}
+
+/// The prefix of the keys that both begin with `prune` and are below `prefix`.
+fn confine(prune: &[u8], prefix: &[u8]) -> Result<OsString, Error> {
+    let directory = directory_prefix(prefix);
+    if prune.starts_with(&directory) {
+        return Ok(OsString::from_vec(prune.to_vec()));
+    }
+    let name = readable(&directory);
+    if !directory.starts_with(prune) {
+        return Err(Error::General(format!(
+            "--prune={} is outside --prefix={name}; nothing was changed. --prune takes the beginning of whole keys, \
+             as in --prune={name}",
+            readable(prune)
+        )));
+    }
+    if directory_prefix(prune) != directory {
+        eprintln!("Warning: --prune is wider than --prefix; only keys below {name} are pruned");
+    }
+    Ok(OsString::from_vec(directory))
 }
 
 /// Refuses a `--prune` that would delete all keys with the prefix. That happens if no key in the files has the prefix,
@@ -183,7 +212,13 @@ fn read_all(args: &ImportArgs) -> Result<BTreeMap<Bytes, Bytes>, Error> {
     let mut all = BTreeMap::new();
     for file in &files {
         let entries = read(file, args)?;
-        for warning in &entries.warnings {
+        if files.len() > 1 && is_spring_profile(file) {
+            eprintln!(
+                "Warning: {}: this Spring profile is merged with the other files",
+                file.display()
+            );
+        }
+        for warning in entries.warnings() {
             eprintln!("Warning: {}: {warning}", file.display());
         }
         for (key, entry) in entries.keys {
@@ -202,6 +237,14 @@ fn read_all(args: &ImportArgs) -> Result<BTreeMap<Bytes, Bytes>, Error> {
     Ok(all.into_iter().map(|(key, (_, entry))| (key, entry.value)).collect())
 }
 
+/// Whether the file is named like `application-prod.yml`, and is next to an `application.yml`.
+fn is_spring_profile(file: &Path) -> bool {
+    let defaults =
+        file.with_file_name("application").with_extension(file.extension().unwrap_or_default());
+    file.file_name().is_some_and(|name| name.as_bytes().starts_with(b"application-"))
+        && defaults.exists()
+}
+
 /// Returns `path` itself if it is a file. For a directory, returns the files to import from it and its subdirectories.
 fn files_of(path: &Path, format: Option<FileFormat>) -> Result<Vec<PathBuf>, Error> {
     if !path.is_dir() {
@@ -209,13 +252,10 @@ fn files_of(path: &Path, format: Option<FileFormat>) -> Result<Vec<PathBuf>, Err
     }
     let mut files = Vec::new();
     search(path, &mut BTreeSet::new(), &mut files)?;
-    // A .env file in a directory usually holds local secrets, so it is imported only if that format is requested.
-    let wants_env = format == Some(FileFormat::Env);
-    files.retain(|file| {
-        FileFormat::of_path(file).is_some_and(|named| (named == FileFormat::Env) == wants_env)
-    });
+    let format = format.unwrap_or(FileFormat::Yaml);
+    files.retain(|file| format.selects(file));
     if files.is_empty() {
-        let kinds = if wants_env { ".env" } else { ".yaml, .yml or .json" };
+        let kinds = format.extensions().join(" or ");
         return Err(Error::General(format!("{}: no {kinds} files", path.display())));
     }
     files.sort();
@@ -254,7 +294,9 @@ fn read(path: &Path, args: &ImportArgs) -> Result<Entries, Error> {
     };
     let failed =
         |reason: &dyn std::fmt::Display| Error::General(format!("{}: {reason}", path.display()));
-    let text = bytes.and_then(|bytes| text::read(&bytes)).map_err(|error| failed(&error))?;
+    let text = bytes
+        .and_then(|bytes| parse::decode(&bytes, path, args.format))
+        .map_err(|error| failed(&error))?;
     let prefix = args.prefix.as_deref().unwrap_or_default().as_bytes();
     parse::parse(&text, path, args.format, prefix).map_err(|problem| failed(&problem))
 }
@@ -287,14 +329,36 @@ mod tests {
         // A link to the directory itself.
         std::os::unix::fs::symlink(directory.path(), directory.path().join("team/all")).unwrap();
         write(".env", "E=1");
+        write(".env.local", "F=1");
+        write("Cargo.toml", "t = 1");
+        write("gradle.PROPERTIES", "p 1");
+        write("a.yaml.bak", "/old: 1");
+        write("tox.ini", "[tox]");
+        assert_eq!(keys(Some(FileFormat::Toml)).unwrap(), ["t"]);
+        assert_eq!(keys(Some(FileFormat::Properties)).unwrap(), ["p"]);
         assert_eq!(keys(None).unwrap(), ["/a", "/b", "/c"]);
-        assert_eq!(keys(Some(FileFormat::Env)).unwrap(), ["E"]);
+        assert_eq!(keys(Some(FileFormat::Env)).unwrap(), ["E", "F"]);
         write("b.yaml", "\n/a: 2");
         let error = keys(None).unwrap_err();
         assert!(
             error.contains("b.yaml: line 2: duplicate key /a, first defined on line 1 of "),
             "{error}"
         );
+    }
+
+    #[test]
+    fn prune_stays_below_the_prefix() {
+        for (prune, prefix, expected) in [
+            ("/app", "/app", "/app/"),
+            ("/app", "/app/", "/app/"),
+            ("/", "/app", "/app/"),
+            ("", "app:", "app:"),
+            ("/app/db", "/app", "/app/db"),
+            ("/app", "", "/app"),
+        ] {
+            assert_eq!(confine(prune.as_bytes(), prefix.as_bytes()).unwrap(), expected);
+        }
+        assert!(confine(b"/app-staging", b"/app").is_err());
     }
 
     #[test]

@@ -67,6 +67,11 @@ impl Plan {
         self.changes.is_empty()
     }
 
+    /// The keys that are pruned.
+    pub(super) fn deleted_keys(&self) -> impl Iterator<Item = &[u8]> {
+        self.changes.iter().filter(|change| change.new.is_none()).map(Difference::key)
+    }
+
     /// Prints every difference, and then the number of differences.
     pub(super) fn show(&self, out: &mut dyn Write) -> Result<(), Error> {
         for difference in &self.changes {

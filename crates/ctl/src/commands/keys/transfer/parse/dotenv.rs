@@ -5,11 +5,6 @@
 
 use super::entries::{Entries, Problem};
 
-/// Whether the line begins with `NAME=`.
-pub(super) fn is_assignment(line: &str) -> bool {
-    split_assignment(line).is_some()
-}
-
 /// Adds all variables.
 pub(super) fn parse(text: &str, entries: &mut Entries) -> Result<(), Problem> {
     let mut rest = text;
@@ -23,8 +18,10 @@ pub(super) fn parse(text: &str, entries: &mut Entries) -> Result<(), Problem> {
             let is_literal = skip_spaces(value).starts_with('\'');
             let (value, after) = read_value(value)
                 .map_err(|reason| Problem::new(line, format!("the value of {name} {reason}")))?;
-            if !is_literal && value.contains("${") {
-                entries.warn(line, format!("${{...}} in the value of {name} is not expanded"));
+            for pattern in ["${...}", "$(...)"] {
+                if !is_literal && value.contains(&pattern[..2]) {
+                    entries.warn(line, format!("{pattern} in the value of {name} is not expanded"));
+                }
             }
             entries.add(line, name, value.into())?;
             next = after;
@@ -50,7 +47,7 @@ fn is_blank(text: &str) -> bool {
 }
 
 /// The name, and the text after `=`.
-fn split_assignment(text: &str) -> Option<(&str, &str)> {
+pub(super) fn split_assignment(text: &str) -> Option<(&str, &str)> {
     let text = skip_spaces(text);
     let exported = text.strip_prefix("export").filter(|rest| rest.starts_with([' ', '\t']));
     let text = exported.map(skip_spaces).filter(|rest| !rest.starts_with('=')).unwrap_or(text);

@@ -24,6 +24,10 @@ impl Problem {
     pub(super) fn new(line: usize, reason: impl Into<String>) -> Self {
         Self { line, reason: reason.into() }
     }
+
+    pub(super) fn with_hint(self, hint: &str) -> Self {
+        Self::new(self.line, format!("{}; {hint}", self.reason))
+    }
 }
 
 impl fmt::Display for Problem {
@@ -46,7 +50,9 @@ pub(crate) struct Entries {
     /// The keys, including the prefix.
     pub(crate) keys: BTreeMap<Bytes, Entry>,
     /// Warnings about content that is skipped, or that may not be what the author meant.
-    pub(crate) warnings: Vec<Problem>,
+    warnings: Vec<Problem>,
+    /// For each kind of value that yields no key, the warning about the first one and the number of the others.
+    skipped: BTreeMap<&'static str, (Problem, usize)>,
     prefix: Vec<u8>,
     bytes_left: usize,
 }
@@ -56,6 +62,7 @@ impl Entries {
         Self {
             keys: BTreeMap::new(),
             warnings: Vec::new(),
+            skipped: BTreeMap::new(),
             prefix: directory_prefix(prefix),
             bytes_left: file_bytes + GROWTH_BYTES_MAX,
         }
@@ -65,16 +72,50 @@ impl Entries {
         !self.prefix.is_empty()
     }
 
-    /// Adds the key `name` below the prefix.
-    pub(super) fn add(&mut self, line: usize, name: &str, value: Bytes) -> Result<(), Problem> {
+    /// All warnings, each with its line.
+    pub(crate) fn warnings(&self) -> impl Iterator<Item = String> {
+        let skipped = self.skipped.values().map(|(first, others)| match others {
+            0 => first.to_string(),
+            _ => format!("{first} (and {others} more like it)"),
+        });
+        self.warnings.iter().map(Problem::to_string).chain(skipped)
+    }
+
+    fn key(&self, name: &str) -> Bytes {
         let name =
             if self.prefix.ends_with(b"/") { name.strip_prefix('/').unwrap_or(name) } else { name };
-        let key = Bytes::from([&self.prefix, name.as_bytes()].concat());
+        Bytes::from([&self.prefix, name.as_bytes()].concat())
+    }
+
+    /// Adds the key `name` below the prefix.
+    pub(super) fn add(&mut self, line: usize, name: &str, value: Bytes) -> Result<(), Problem> {
+        let key = self.key(name);
         self.charge(line, key.len() + value.len())?;
         match self.keys.insert(key.clone(), Entry { value, line }) {
             Some(first) => Err(duplicate(&key, line, first.line)),
             None => Ok(()),
         }
+    }
+
+    /// Like [`Self::add`], but overrides an earlier definition, with a warning.
+    pub(super) fn replace(&mut self, line: usize, name: &str, value: Bytes) -> Result<(), Problem> {
+        let key = self.key(name);
+        if let Some(earlier) = self.keys.remove(&key) {
+            self.warn(
+                line,
+                format!("{} overrides its value on line {}", readable(&key), earlier.line),
+            );
+        }
+        self.add(line, name, value)
+    }
+
+    /// Notes that `name` yields no key, because its value is `kind`. Helm's values have hundreds of these, so each kind
+    /// causes only one warning.
+    pub(super) fn skip(&mut self, line: usize, name: &str, kind: &'static str) {
+        self.skipped.entry(kind).and_modify(|(_, others)| *others += 1).or_insert_with(|| {
+            let name = readable(name.as_bytes());
+            (Problem::new(line, format!("{name} is {kind}, so it has no keys")), 0)
+        });
     }
 
     /// Counts `bytes` towards [`GROWTH_BYTES_MAX`].

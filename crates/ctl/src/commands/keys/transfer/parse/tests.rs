@@ -14,7 +14,7 @@ fn outcome_of(text: &str, path: &str, format: Option<FileFormat>, prefix: &str) 
             let keys = entries.keys.iter();
             let keys =
                 keys.map(|(key, entry)| format!("{}={}", readable(key), readable(&entry.value)));
-            let warnings = entries.warnings.iter().map(|warning| format!("warning: {warning}"));
+            let warnings = entries.warnings().map(|warning| format!("warning: {warning}"));
             keys.chain(warnings).collect::<Vec<_>>().join(" | ")
         }
         Err(problem) => problem.to_string(),
@@ -32,8 +32,6 @@ fn check(cases: &[(&str, &str)]) {
         }
     }
 }
-
-const NULL: &str = "is null; write \"\" for an empty value, or remove the key";
 
 #[test]
 fn json_keeps_strings_and_numbers() {
@@ -58,7 +56,6 @@ fn json_keeps_strings_and_numbers() {
 #[test]
 fn json_errors_name_the_line() {
     check(&[
-        ("{\n\"a\": {\n\"b\": null}}", &format!("line 3: the value of a/b {NULL}")),
         ("{\"a\": 1,\n\"a\": 1}", "line 2: duplicate key a, first defined on line 1"),
         ("{\"a\": 1\n\"b\": 2}", "line 2: invalid JSON: expected `,` or `}`, found `\"b\": 2}`"),
         ("{\"a\":\nNone}", "line 2: invalid JSON: expected a value, found `None}`"),
@@ -132,8 +129,6 @@ fn aliases_and_merge_keys_are_resolved() {
 #[test]
 fn yaml_errors_name_the_line() {
     check(&[
-        ("a:\n  b: ~", &format!("line 2: the value of a/b {NULL}")),
-        ("a:\n- 1\n- null", &format!("line 3: the value of a/1 {NULL}")),
         ("a: {x: 1}\na: {y: 1}", "line 2: duplicate key a, first defined on line 1"),
         ("a/b: 1\na:\n  b: 2", "line 3: duplicate key a/b, first defined on line 1"),
         ("a: 1\n---\na: 2", "line 3: duplicate key a, first defined on line 1"),
@@ -255,13 +250,121 @@ fn file_names_only_settle_doubts() {
         (
             "a=b: c",
             "-",
-            "a=b=c | warning: line 1: read as YAML; if this is a .env file, add --format=env",
+            "a=b=c | warning: line 1: read as YAML; if this is a .env or .properties file, add --format",
         ),
         ("A\nB=1", ".env", "line 1: expected NAME=value"),
     ] {
         assert_eq!(outcome_of(text, path, None, ""), expected, "{path}: {text}");
     }
     assert_eq!(outcome_of("a=b: c", "keys.yaml", Some(FileFormat::Env), ""), "a=b: c");
+}
+
+#[test]
+fn null_yields_no_key_and_one_warning() {
+    check(&[
+        ("{\n\"a\": {\n\"b\": null}}", "warning: line 3: a/b is null, so it has no keys"),
+        (
+            "a: ~\nb: [1, null, 3]",
+            "b/0=1 | b/2=3 | warning: line 1: a is null, so it has no keys (and 1 more like it)",
+        ),
+        ("null", "line 1: expected `key: value`"),
+    ]);
+}
+
+#[test]
+fn properties_are_read_like_java() {
+    let invalid = r"line 2: invalid \u escape; a .properties file needs \\ for a backslash";
+    for (text, expected) in [
+        ("url=jdbc\\:h2\\:mem\r\npassword=abc #1", "password=abc #1 | url=jdbc:h2:mem"),
+        ("a.b: 'x' \n\tc d\ne\nf\x0c= =", "a.b='x'  | c=d | e= | f=="),
+        ("# C:\\users\\\n\t! b\na=1,\\\n  #2\\\\\nb\\\n c=3\\", r"a=1,#2\ | bc=3"),
+        ("a=\\ud83c\\\n  \\udf89\\u00e9é", "a=🎉éé"),
+        (r#"a\ b\==\"\d\""#, r#"a b=="d""#),
+        ("a=1\n#---\na=2", "a=2 | warning: line 3: a overrides its value on line 1"),
+        ("a=1\nb=C:\\users", invalid),
+        ("a=1\nb=\\ud83c", invalid),
+        ("=1", "line 1: the key is empty"),
+    ] {
+        for path in ["a.properties", "A.PROPERTIES", "a.env.properties.bak", "a.properties~"] {
+            assert_eq!(outcome_of(text, path, None, ""), expected, "{path}: {text}");
+        }
+    }
+}
+
+#[test]
+fn only_properties_may_be_latin1() {
+    let decoded = |bytes: &[u8], path| decode(bytes, Path::new(path), None).ok();
+    assert_eq!(decoded(b"a=\xfc", "a.properties").unwrap(), "a=ü");
+    assert_eq!(decoded(b"a=\xc3\xbc", "a.properties").unwrap(), "a=ü");
+    assert_eq!(decoded(b"a=\xfc\nb=\xc3\xbc", "a.properties"), None);
+    assert_eq!(decoded(b"a=5 \x80", "a.properties"), None);
+    assert_eq!(decoded(b"a=\xfc", "a.env"), None);
+}
+
+#[test]
+fn toml_is_flattened() {
+    for (text, expected) in [
+        ("a.b = ['x\\', \"\\u00e9\"] # c", r"a/b/0=x\ | a/b/1=é"),
+        ("a = 1_000\nb = 0xff\nc = 1_0.10\nd = true", "a=1000 | b=255 | c=10.10 | d=true"),
+        ("a = 1979-05-27 07:32:00Z # c", "a=1979-05-27 07:32:00Z"),
+        ("a = {base64 = 'Yg=='}", "a/base64=Yg=="),
+        ("a = 1\na = 2", "line 2: invalid TOML: duplicate key"),
+    ] {
+        assert_eq!(outcome_of(text, "a.Toml", None, ""), expected);
+    }
+    check(&[
+        ("# top\n[db]\nhost = \"a\"", "db/host=a"),
+        ("[[a]]\nb = 1\n[[a]]\nb = 2", "a/0/b=1 | a/1/b=2"),
+        ("a = 1\n[b]\nc = 2", "a=1 | b/c=2"),
+        ("\"a b\" = 1", "a b=1"),
+    ]);
+}
+
+#[test]
+fn assignments_without_a_doubt_need_no_format() {
+    check(&[
+        ("server.port=80\na.b = true", "a.b=true | server.port=80"),
+        ("name = \"x\" # c\nport = 80 # d", "name=x | port=80"),
+        ("name=\"x y\"\nhost=db", "host=db | name=x y"),
+        ("A=[1, 2]\nB=0x10", "A=[1, 2] | B=0x10"),
+        ("A=C:\\users\\\nexport b=x # c", r"A=C:\users\ | b=x"),
+    ]);
+}
+
+#[test]
+fn lookalikes_are_refused_by_name() {
+    for (text, path, expected) in [
+        ("password=abc #1", "-", "--format=properties"),
+        ("pin=123 #1", "a.conf", "--format=properties"),
+        ("a=1\nurl=https\\://a", "-", "--format=properties"),
+        ("URL=jdbc\\:h2", "-", "--format=properties"),
+        ("OPTS=-Da=1 \\\n  -Db=2", "-", "--format=properties"),
+        ("a.b=x\nc=\"y\"", "-", "--format=properties"),
+        ("! top\na=b", "-", "--format=properties"),
+        ("a=b\nc: d", "-", "--format=properties"),
+        ("hosts = [\"a\"]", "-", "--format=toml"),
+        ("a.b = \"x\"", "-", "--format=toml"),
+        ("a = \"\"\"\nx\"\"\"", "-", "--format=toml"),
+        ("a = b ; note", "-", "INI"),
+        ("[db]\nhost = a", "-", "INI"),
+        ("[db]\nhost: a", "a.cfg", "INI"),
+        ("; top\na = b", "-", "INI"),
+        ("a = b", "PHP.INI-production", "INI"),
+        ("a = null", "prod.tfvars", "HCL"),
+        ("<a>\n</a>", "-", "XML"),
+        ("<a>b: c</a>", "-", "XML"),
+        ("a: 1\n---\na: 2\nspring.config:\n  activate: {onProfile: x}", "-", "Spring"),
+        ("a: 1\n---\nspring:\n  profiles: [x]", "a.yml", "Spring"),
+        ("a=1\n#---\nspring.config.activate.on-profile=x", "a.properties", "Spring"),
+        ("a=1\n#---\nspring.config.activate.on-profile=x", "-", "Spring"),
+    ] {
+        let error = parse(text, Path::new(path), None, b"/p").expect_err(text).to_string();
+        assert!(error.contains(expected), "{text}: {error}");
+    }
+    check(&[
+        ("---\nspring.profiles: x", "spring.profiles=x"),
+        ("a: 1\n---\nspring: {profiles: {active: x}}", "a=1 | spring/profiles/active=x"),
+    ]);
 }
 
 #[test]
@@ -285,12 +388,15 @@ fn fuzz_import_files() {
         "{\"a\": [1.5e3, true, {\"é\": \"\\ud83c\\udf89\\\\\"}], /* c */ \"b\": {}} // d\n",
         "[{\"key\": \"a/\", \"flags\": 1, \"value\": \"Yg==\"}]",
         "export A=\"é\\n\nb\" # c\nB='it'\\''s'\nC=${A} # d\n",
+        "a.b = 0x1_f\nc = [1979-05-27 07:32:00Z, {d = '''é'''}]\n[[e]]\nf = true\n",
+        "a\\ b : \\ud83c\\udf89\\\n\té\n#---\nc",
     ];
     let samples = samples.map(|text| text.as_bytes().to_vec());
     fuzz("import_files", "--bin quoratectl fuzz_import_files", &samples, |input, _| {
         // It must return keys or an error, and not panic.
         if let Ok(text) = str::from_utf8(input) {
             drop(parse(text, Path::new("-"), None, b"/p"));
+            drop(parse(text, Path::new("a.properties"), None, b"/p"));
         }
     });
 }

@@ -1,5 +1,5 @@
-//! A YAML or JSON document as a tree, and its conversion to keys. Each scalar becomes the value of one key. The key is
-//! the scalar's path in the tree, with `/` as the separator.
+//! A YAML, JSON or TOML document as a tree, and its conversion to keys. Each scalar except null becomes the value of
+//! one key. The key is the scalar's path in the tree, with `/` as the separator.
 //!
 //! Scalars keep their spelling, so `1.10`, `007` and numbers of any size arrive unchanged.
 
@@ -30,7 +30,7 @@ pub(super) enum Value {
     Null,
     /// A string, or binary data.
     Text(Bytes),
-    /// A boolean or a JSON number, as it was written.
+    /// A scalar that is never taken for base64: a boolean, a JSON number, or any scalar of TOML.
     Literal(Bytes),
     List(Rc<[Node]>),
     Mapping(Rc<[Field]>),
@@ -129,19 +129,11 @@ fn add(
     let key = || readable(path.as_bytes());
     match value {
         Value::Text(text) | Value::Literal(text) => return entries.add(line, path, text.clone()),
-        Value::Null => {
-            let reason = format!(
-                "the value of {} is null; write \"\" for an empty value, or remove the key",
-                key()
-            );
-            return Err(Problem::new(line, reason));
-        }
-        Value::List(items) if items.is_empty() => {
-            entries.warn(line, format!("{} is an empty list, so it has no keys", key()));
-        }
+        Value::Null => entries.skip(line, path, "null"),
+        Value::List(items) if items.is_empty() => entries.skip(line, path, "an empty list"),
         Value::List(items) => add_items(path, items, depth + 1, entries)?,
         Value::Mapping(fields) => match &fields[..] {
-            [] => entries.warn(line, format!("{} is an empty mapping, so it has no keys", key())),
+            [] => entries.skip(line, path, "an empty mapping"),
             [Field { name, node: Node { value: Value::Text(text), .. }, .. }]
                 if &**name == BASE64 =>
             {

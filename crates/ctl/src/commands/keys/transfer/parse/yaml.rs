@@ -7,13 +7,14 @@ use bytes::Bytes;
 use saphyr_parser::{Event, Marker, Parser, ScalarStyle, StrInput, Tag};
 
 use super::entries::Problem;
+use super::spring;
 use super::tree::{Field, Node, Value, check_depth, check_unique, decode_base64};
 
 /// The maximum number of nodes that aliases may add to a file. The limit is needed because nested aliases expand
 /// exponentially.
 const ALIASED_NODES_MAX: usize = 1_000_000;
 
-/// Parses all documents, except for empty ones.
+/// Parses all documents, except for empty ones. Refuses Spring profiles among them.
 pub(super) fn parse(text: &str) -> Result<Vec<Node>, Problem> {
     let mut reader = Reader {
         parser: Parser::new_from_str(text),
@@ -26,7 +27,7 @@ pub(super) fn parse(text: &str) -> Result<Vec<Node>, Problem> {
     let mut documents = Vec::new();
     loop {
         match reader.next()? {
-            Event::StreamEnd => return Ok(documents),
+            Event::StreamEnd => return spring::check_documents(&documents).map(|()| documents),
             Event::StreamStart | Event::DocumentStart(_) | Event::DocumentEnd | Event::Nothing => {}
             Event::Scalar(text, ScalarStyle::Plain, ..) if text.is_empty() => {}
             event => documents.push(reader.node(event, 0)?),

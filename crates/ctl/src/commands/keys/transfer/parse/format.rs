@@ -1,0 +1,92 @@
+//! The formats of files, the parser of each, and what a file's name says about its format.
+
+use std::path::Path;
+
+use clap::ValueEnum;
+
+use super::entries::{Entries, Problem};
+use super::{consul, dotenv, json, properties, toml, tree, yaml};
+
+/// The formats that `import` reads.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum FileFormat {
+    #[value(alias = "yml")]
+    Yaml,
+    Json,
+    Toml,
+    Properties,
+    #[value(alias = "dotenv")]
+    Env,
+    Consul,
+}
+
+impl FileFormat {
+    /// The format that the last known extension suggests, as in `app.toml.example`. Fails for an unsupported format.
+    pub(super) fn of_path(path: &Path) -> Result<Option<Self>, Problem> {
+        let name = lower_case_name(path);
+        let extensions = name.split_once('.').unwrap_or_default().1;
+        for extension in extensions.rsplit('.') {
+            // Ignore the ends of `a.toml~` and `php.ini-production`.
+            let extension = extension.split(|c: char| !c.is_alphanumeric()).next();
+            return match extension.unwrap_or_default() {
+                "yaml" | "yml" => Ok(Some(Self::Yaml)),
+                "json" => Ok(Some(Self::Json)),
+                "toml" => Ok(Some(Self::Toml)),
+                "properties" => Ok(Some(Self::Properties)),
+                "env" => Ok(Some(Self::Env)),
+                "ini" | "cnf" => Err(unsupported("INI")),
+                "hcl" | "tf" | "tfvars" => Err(unsupported("HCL")),
+                "hocon" => Err(unsupported("HOCON")),
+                "xml" => Err(unsupported("XML")),
+                "csv" | "tsv" => Err(unsupported("CSV")),
+                _ => continue,
+            };
+        }
+        Ok(None)
+    }
+
+    /// The extensions of the files that a directory stands for. Formats other than YAML and JSON must be requested: a
+    /// `.env` file usually holds local secrets, and `Cargo.toml` or `gradle.properties` belong to a build.
+    pub(crate) fn extensions(self) -> &'static [&'static str] {
+        match self {
+            Self::Yaml | Self::Json | Self::Consul => &[".yaml", ".yml", ".json"],
+            Self::Toml => &[".toml"],
+            Self::Properties => &[".properties"],
+            Self::Env => &[".env"],
+        }
+    }
+
+    /// Whether the import of a directory includes this file.
+    pub(crate) fn selects(self, path: &Path) -> bool {
+        let name = lower_case_name(path);
+        self.extensions().iter().any(|extension| name.ends_with(extension))
+            || (self == Self::Env && name.starts_with(".env.") && !Self::Yaml.selects(path))
+    }
+}
+
+/// Parses text whose format is known, and prepends `prefix` to its keys.
+pub(super) fn parse_as(format: FileFormat, text: &str, prefix: &[u8]) -> Result<Entries, Problem> {
+    let mut entries = Entries::new(prefix, text.len());
+    match format {
+        FileFormat::Yaml => tree::flatten(&yaml::parse(text)?, &mut entries)?,
+        FileFormat::Json => tree::flatten(&json::parse(text)?, &mut entries)?,
+        FileFormat::Toml => tree::flatten(&[toml::parse(text)?], &mut entries)?,
+        FileFormat::Properties => properties::parse(text, &mut entries)?,
+        FileFormat::Env => dotenv::parse(text, &mut entries)?,
+        FileFormat::Consul => consul::convert(&json::parse(text)?, &mut entries)?,
+    }
+    Ok(entries)
+}
+
+/// The error for a format that `import` does not read.
+pub(super) fn unsupported(format: &str) -> Problem {
+    let reason = format!(
+        "{format} files are not supported; convert this one to YAML, JSON or TOML, or add --format if it has \
+         another format"
+    );
+    Problem::new(1, reason)
+}
+
+fn lower_case_name(path: &Path) -> String {
+    path.file_name().unwrap_or_default().to_string_lossy().to_lowercase()
+}

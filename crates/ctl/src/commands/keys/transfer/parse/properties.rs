@@ -1,0 +1,80 @@
+//! `.properties` files, as `java.util.Properties` reads them.
+//!
+//! jprop splits and decodes each property. It gets one normalized line at a time, because it differs from Java on
+//! indentation with tabs, and refuses redundant escapes such as `\"`.
+
+use jprop::parse_str_to_vec;
+
+use super::entries::{Entries, Problem};
+use super::spring;
+
+/// Decodes a file that is not UTF-8 as ISO-8859-1, as Java does. Returns `None` if it shows signs of another encoding:
+/// a byte-order mark, a line of UTF-8, or the bytes that Windows-1252 uses for characters such as `€`.
+pub(super) fn decode_latin1(bytes: &[u8]) -> Option<String> {
+    let is_utf8 = |line: &[u8]| !line.is_ascii() && str::from_utf8(line).is_ok();
+    let is_other = matches!(bytes, [0xef, 0xbb, 0xbf, ..] | [0xff, 0xfe, ..] | [0xfe, 0xff, ..])
+        || bytes.split(|byte| *byte == b'\n').any(is_utf8)
+        || bytes.iter().any(|byte| (0x80..0xa0).contains(byte));
+    (!is_other).then(|| bytes.iter().copied().map(char::from).collect())
+}
+
+/// Adds all properties. The last definition of a name wins.
+pub(super) fn parse(text: &str, entries: &mut Entries) -> Result<(), Problem> {
+    let has_documents = text.trim().lines().skip(1).any(spring::is_separator);
+    let mut joined = String::new();
+    let mut first_line = 1;
+    // The additional line ends a continuation at the end of the file.
+    for (number, line) in (1..).zip(text.lines().chain([""])) {
+        let line = line.trim_start_matches([' ', '\t', '\x0c']);
+        if joined.is_empty() {
+            if line.starts_with(['#', '!']) {
+                continue;
+            }
+            first_line = number;
+        }
+        joined += line;
+        let backslashes = line.len() - line.trim_end_matches('\\').len();
+        if backslashes % 2 == 1 {
+            joined.pop();
+            continue;
+        }
+        let properties = parse_str_to_vec(normalize(&joined)).map_err(|_| {
+            Problem::new(
+                first_line,
+                r"invalid \u escape; a .properties file needs \\ for a backslash",
+            )
+        })?;
+        for (name, value) in properties {
+            if name.is_empty() {
+                return Err(Problem::new(first_line, "the key is empty"));
+            }
+            if has_documents {
+                spring::check_property(first_line, &name)?;
+            }
+            entries.replace(first_line, &name, value.into())?;
+        }
+        joined.clear();
+    }
+    Ok(())
+}
+
+/// Rewrites what only Java accepts: a backslash before any character, and a form feed after the name.
+fn normalize(line: &str) -> String {
+    let mut normalized = String::new();
+    let mut is_name = true;
+    let mut chars = line.chars();
+    while let Some(c) = chars.next() {
+        if c != '\\' {
+            normalized.push(if is_name && c == '\x0c' { ' ' } else { c });
+            is_name &= !"=: \t\x0c".contains(c);
+            continue;
+        }
+        match chars.next() {
+            Some('\t') => normalized += r"\t",
+            Some('\x0c') => normalized += r"\f",
+            Some(c) if r"tnrfu\=:#! ".contains(c) => normalized.extend(['\\', c]),
+            other => normalized.extend(other),
+        }
+    }
+    normalized
+}
