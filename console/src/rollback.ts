@@ -1,6 +1,6 @@
 /** Rollbacks: a dry run first, and then exactly its changes, or none. */
 import { ApiError, changes, messageOf, post } from "./api";
-import { type Bytes, fromBase64 } from "./bytes";
+import { type Bytes, fromBase64, prefixEnd } from "./bytes";
 import { type KeyChange, keyChange, type RawEvent, rawScope, type Scope } from "./history";
 
 /** The number of changed keys, and of leased ones, that are decoded and shown. The others are only counted. */
@@ -24,6 +24,8 @@ export interface Plan {
   leasedCount: number;
   /** The first of the keys that differ, but are left alone because of a lease. */
   leasedKeys: Bytes[];
+  /** The changed keys that a prefix without a slash matches outside its folder, such as `/app2/x` for `/app`. */
+  siblings: Bytes[];
 }
 
 interface RawRollback {
@@ -54,6 +56,15 @@ function kindOf(event: RawEvent): KeyChange["kind"] {
   return event.prev_kv ? "changed" : "created";
 }
 
+function siblingsOf({ key: prefix, end }: Scope, events: RawEvent[]): Bytes[] {
+  // As in quoratectl, any punctuation at the end counts as a separator.
+  if (end !== prefixEnd(prefix) || /[!-/:-@[-`{-~]$/.test(prefix)) {
+    return [];
+  }
+  const keys = events.map((event) => fromBase64(event.kv?.key ?? ""));
+  return keys.filter((key) => key !== prefix && !key.startsWith(`${prefix}/`));
+}
+
 export async function dryRun(scope: Scope, target: Target): Promise<Plan> {
   const revision = await revisionOf(target);
   const request = { ...rawScope(scope), revision: String(revision), dry_run: true };
@@ -71,6 +82,7 @@ export async function dryRun(scope: Scope, target: Target): Promise<Plan> {
     changes: events.slice(0, KEYS_SHOWN_MAX).map((event) => ({ ...keyChange(event), kind: kindOf(event) })),
     leasedCount: leased.length,
     leasedKeys: leased.slice(0, KEYS_SHOWN_MAX).map(fromBase64),
+    siblings: siblingsOf(scope, events),
   };
 }
 

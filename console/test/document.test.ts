@@ -112,3 +112,11 @@ test("files beyond the limits are refused, large ones unread", async () => {
   const lines = Array.from({ length: FILE_KEYS_MAX + 1 }, (_, at) => `k${at}:\n`);
   await assert.rejects(parsed(lines.join("")), /100,000 keys.*quoratectl import/);
 });
+
+test("formats that resemble YAML are refused by name", async () => {
+  const file = new Blob(["password: abc #1"]);
+  for (const name of ["a.properties", "A.INI", "a.properties.bak"]) {
+    await assert.rejects(parse(file, name), /not \.(properties|INI) files/);
+  }
+  assert.equal((await parse(file, "a.env.yaml")).size, 1);
+});

@@ -67,3 +67,13 @@ test("the time that is shown for a change includes it", () => {
   const [date, clock] = time(written).split(" ");
   assert.equal(endOfSecond(`${date}T${clock}`), written + 299);
 });
+
+test("a plan names the siblings that a prefix without a slash matches", async () => {
+  const siblings = async (key: string, end: string, ...keys: string[]) => {
+    serve({ changes: keys.map((name) => ({ kv: { key: btoa(name) } })) });
+    return (await dryRun({ key: key as Bytes, end: end as Bytes }, { revision: 2 })).siblings;
+  };
+  assert.deepEqual(await siblings("/app", "/apq", "/app", "/app/a", "/app2/x"), ["/app2/x"]);
+  assert.deepEqual(await siblings("/app/", "/app0", "/app/a"), []);
+  assert.deepEqual(await siblings("\0", "\0", "/app/a"), []);
+});

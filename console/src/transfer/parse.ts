@@ -10,6 +10,10 @@ import { FILE_BYTES_MAX, FILE_KEYS_MAX } from "./document";
 
 const USE_QUORATECTL = "Use quoratectl import for this file.";
 
+/** The names of files whose lines can pass for YAML, but mean something else. */
+const OTHER_FORMAT =
+  /\.(properties|toml|env|ini|cnf|hcl|tf|tfvars|hocon|xml|csv|tsv)\b(?!.*\.(ya?ml|json)\b)/i;
+
 /** The escapes of YAML that stand for one character. JSON has some of them. */
 const ESCAPES = new Map(
   Array.from('0abtnvfre "/\\N_LP', (letter, at) => [
@@ -266,7 +270,12 @@ function decode(file: Uint8Array): string {
 }
 
 /** The keys and values of a file. Its format is detected from the content. */
-export async function parse(file: Blob): Promise<Map<Bytes, Bytes>> {
+export async function parse(file: Blob, name = ""): Promise<Map<Bytes, Bytes>> {
+  const extension = OTHER_FORMAT.exec(name)?.[0];
+  if (extension) {
+    const hint = "quoratectl import also reads TOML, .properties and .env files.";
+    throw new Error(`The console reads YAML and JSON, not ${extension} files. ${hint}`);
+  }
   if (file.size > FILE_BYTES_MAX) {
     throw new Error(`The file is larger than ${FILE_BYTES_MAX >> 20} MiB. ${USE_QUORATECTL}`);
   }

@@ -178,7 +178,7 @@ export function ImportKeys() {
   if (current.value) {
     return <Dialog {...current.value} />;
   }
-  const choose = (file: File | undefined) => file && review(file.name, parse(file));
+  const choose = (file: File | undefined) => file && review(file.name, parse(file, file.name));
   return isEditing.value ? (
     <details class="new">
       <summary>Import a file</summary>

@@ -1,7 +1,7 @@
 /** The review of a rollback, and the form that starts one for a time. */
 import { useSignal } from "@preact/signals";
 import { useEffect, useLayoutEffect, useRef } from "preact/hooks";
-import { readable } from "../bytes";
+import { abbreviated, readable } from "../bytes";
 import { count, plural, time } from "../format";
 import type { Scope } from "../history";
 import { apply, dryRun, endOfSecond, type Failure, failure, type Plan, type Target } from "../rollback";
@@ -103,6 +103,12 @@ export function Review({ scope, target, close }: ReviewProps) {
         {statusOf(step)}
       </p>
       {plan && <PlanView plan={plan} />}
+      {plan?.siblings[0] && (
+        <p role="alert" class="error">
+          This includes {plural(plan.siblings.length, "key")} outside {abbreviated(scope.key)}/, such as{" "}
+          {abbreviated(plan.siblings[0])}, because the prefix does not end with a slash.
+        </p>
+      )}
       <p class="buttons">
         {plan && isAsking && (
           <button type="button" class="danger" onClick={() => confirm(plan)}>
