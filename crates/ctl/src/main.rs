@@ -99,7 +99,7 @@ enum Verb {
     /// Write the keys with a prefix as YAML or JSON
     #[command(long_about = transfer::EXPORT_HELP)]
     Export(transfer::ExportArgs),
-    /// Apply YAML, JSON, .env or Consul files, after showing what changes
+    /// Apply YAML, JSON, TOML and other files, after showing what changes
     #[command(long_about = transfer::IMPORT_HELP)]
     Import(transfer::ImportArgs),
     /// Keep files equal to the keys with a prefix
