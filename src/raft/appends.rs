@@ -143,6 +143,13 @@ impl AppendRequests {
             // Requests of earlier streams may still be waiting for the disk. Stop reading until they are done.
             // Otherwise a leader that keeps reconnecting would exhaust this member's memory.
             self.node.wait_queue_drained().await.ok()?;
+            // openraft acknowledges a heartbeat without waiting for the disk. Withhold it while the disk hangs, or the
+            // leader would count on this member when it reports fault tolerance or changes the membership.
+            if self.node.health().is_stalled
+                && let Some(last) = log.last_index()
+            {
+                log.wait_durable(last).await.ok()?;
+            }
         }
         Some(request)
     }

@@ -115,6 +115,16 @@ pub fn membership_from_pb(message: pb::Membership) -> Result<Membership, CodecEr
     if voter_sets.is_empty() && nodes.is_empty() {
         return Ok(Membership::default());
     }
+    checked_membership(voter_sets, nodes)
+}
+
+fn checked_membership(
+    voter_sets: Vec<BTreeSet<u64>>,
+    nodes: BTreeMap<u64, MemberNode>,
+) -> Result<Membership, CodecError> {
+    if voter_sets.iter().any(BTreeSet::is_empty) {
+        return Err(CodecError::Membership("a set of voters is empty".to_owned()));
+    }
     Membership::new(voter_sets, nodes).map_err(|error| CodecError::Membership(error.to_string()))
 }
 
@@ -194,8 +204,7 @@ pub fn encode_stored_membership(stored: &StoredMembership) -> Bytes {
 /// If there are no members, or one has no address.
 pub fn encode_first_membership(members: &BTreeMap<u64, MemberNode>) -> Result<Bytes, CodecError> {
     let voters = members.keys().copied().collect();
-    let membership = Membership::new(vec![voters], members.clone());
-    let membership = membership.map_err(|error| CodecError::Membership(error.to_string()))?;
+    let membership = checked_membership(vec![voters], members.clone())?;
     let first = log_id_from_pb(pb::LogId::default());
     Ok(encode_stored_membership(&StoredMembership::new(Some(first), membership)))
 }
@@ -253,6 +262,14 @@ mod tests {
         assert_eq!(vote_from_pb(vote_to_pb(&vote)), vote);
         let empty = StoredMembership::default();
         assert_eq!(stored_membership_from_pb(stored_membership_to_pb(&empty)).unwrap(), empty);
+    }
+
+    #[test]
+    fn membership_without_voters_is_refused() {
+        let message =
+            pb::Membership { voter_sets: vec![pb::VoterSet::default()], nodes: Vec::new() };
+        assert!(membership_from_pb(message).is_err());
+        assert!(encode_first_membership(&BTreeMap::new()).is_err());
     }
 
     #[test]

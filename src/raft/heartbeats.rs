@@ -1,42 +1,32 @@
-//! Sends a leader's heartbeats.
+//! When a leader sends heartbeats.
 //!
-//! openraft uses one setting for both the heartbeat interval and the heartbeat response timeout. But
-//! `--heartbeat-interval` is often close to the round-trip time, as etcd recommends. With that value as the timeout,
-//! every response would be too late: the leader would lose its lease, and the followers would elect another leader. So
-//! openraft is configured with a longer timeout. While this member leads, openraft's timer is turned off, and this
-//! module triggers the heartbeats instead.
+//! A follower refuses to vote while it receives heartbeats. So a leader without a majority pauses them periodically,
+//! which lets the followers that it still reaches elect another leader. openraft's `quorum_loss_probe_interval` does
+//! the same, but also cancels snapshots. If the majority depended on the receiver of a snapshot, and the transfer
+//! delayed the heartbeats, the cluster would never recover.
 
-use std::sync::Arc;
+use std::time::Duration;
 
-use openraft::ServerState;
+use openraft::async_runtime::watch::WatchReceiver;
 
 use super::node::Node;
 
 impl Node {
-    /// While this member leads and has followers, sends a heartbeat every `--heartbeat-interval`. Runs until the node
-    /// stops.
-    ///
-    /// The first heartbeat is sent right after the election, because the leader needs it to confirm its majority. At
-    /// most one heartbeat per follower is in flight. The next heartbeat waits until the previous one is acknowledged.
-    pub(super) async fn send_heartbeats(self: Arc<Self>) {
-        let mut metrics = self.raft().server_metrics();
-        loop {
-            let has_followers = {
-                let metrics = metrics.borrow_and_update();
-                let members = metrics.membership_config.nodes().count();
-                metrics.state == ServerState::Leader && members > 1
-            };
-            // An error means that openraft has stopped.
-            let is_stopped = if has_followers {
-                let sent = self.raft().trigger().heartbeat().await;
-                tokio::time::sleep(self.options.heartbeat_interval).await;
-                sent.is_err()
-            } else {
-                metrics.changed().await.is_err()
-            };
-            if is_stopped {
-                return;
-            }
+    /// Turns heartbeats on or off. `role_age` is how long this member has had its current role and term.
+    pub(super) fn switch_heartbeats(&self, role_age: Duration) {
+        let lease = Duration::from_millis(self.raft.config().election_timeout_max);
+        let silence = self.majority_silence().unwrap_or(role_age);
+        // Pauses begin when the leader's lease expires, and outlast a follower's lease plus its election timeout.
+        let is_pause = |overdue: Duration| {
+            (overdue.as_micros() / (lease * 5 / 2).as_micros()).is_multiple_of(2)
+        };
+        let is_paused = self.is_leader() && silence.checked_sub(lease).is_some_and(is_pause);
+        // Spare an idle sole member the wakeups of the timer.
+        let members = self.raft.server_metrics().borrow_watched().membership_config.nodes().count();
+        let is_on = members > 1 && !is_paused;
+        let config = self.raft.runtime_config();
+        if config.is_heartbeat_enabled() != is_on {
+            config.heartbeat(is_on);
         }
     }
 }

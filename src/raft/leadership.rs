@@ -15,6 +15,7 @@ use super::lost_writes::LeaderTerm;
 use super::membership::fault_tolerance::last_acknowledged;
 use super::node::{Leadership, Node};
 use super::types::{StoredMembership, TypeConfig};
+use crate::clock;
 use crate::tasks::watch;
 
 impl Leadership {
@@ -56,7 +57,7 @@ impl Node {
         self.leadership.borrow().is_leader
     }
 
-    /// Notifies of changes in [`Node::leadership`].
+    /// Notifies of changes in [`Node::leadership`] and in the membership.
     pub fn watch_leadership(&self) -> watch::Receiver<Leadership> {
         self.leadership.subscribe()
     }
@@ -90,11 +91,16 @@ impl Node {
 
     /// Whether a majority has responded to this leader within `time`.
     fn has_majority(&self, time: Duration) -> bool {
+        self.majority_silence().is_some_and(|silence| silence <= time)
+    }
+
+    /// How long ago a majority last responded to this leader; `None` if none has yet.
+    pub(super) fn majority_silence(&self) -> Option<Duration> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         let is_sole_voter = metrics.membership_config.voter_ids().eq([self.member_id()]);
         let acked = metrics.last_quorum_acked.as_deref();
-        is_sole_voter || acked.is_some_and(|acked| acked.elapsed() <= time)
+        if is_sole_voter { Some(Duration::ZERO) } else { acked.map(|acked| acked.elapsed()) }
     }
 
     /// Notifies of changes in [`Node::has_leader`].
@@ -106,23 +112,17 @@ impl Node {
         &self.leader_contact
     }
 
-    /// Whether openraft needs its timer, which starts elections. Leaders do not need it, nor do followers in contact
-    /// with their leader. The caller checks this four times per election timeout, so the timer is re-enabled before an
-    /// election is due.
-    fn needs_timer(&self) -> bool {
-        let leadership = self.leadership();
-        let has_contact = leadership.leader.is_some()
-            && self.leader_contact.is_recent(self.options.election_timeout / 4);
-        !leadership.is_leader && !has_contact
-    }
-
-    /// Publishes [`Node::has_leader`] and turns openraft's timer on or off, four times per election timeout and
-    /// whenever the leadership changes.
+    /// Publishes [`Node::has_leader`] and turns heartbeats on or off, four times per election timeout and whenever
+    /// the leadership changes.
     pub(super) async fn monitor_leader_contact(self: Arc<Self>) {
         let mut leadership = self.leadership.subscribe();
+        let (mut role, mut role_since) = (self.leadership(), clock::now());
         loop {
+            if role != self.leadership() {
+                (role, role_since) = (self.leadership(), clock::now());
+            }
             self.leader_contact.publish(self.has_leader());
-            self.raft.runtime_config().tick(self.needs_timer());
+            self.switch_heartbeats(clock::now().saturating_duration_since(role_since));
             let pause = self.options.election_timeout / 4;
             // An error means that the node is gone.
             if let Ok(Err(_)) = tokio::time::timeout(pause, leadership.changed()).await {
@@ -188,13 +188,16 @@ impl Node {
     pub(super) async fn monitor_raft(self: Arc<Self>) {
         let mut metrics = self.raft.server_metrics();
         let mut running = self.raft.metrics();
+        let mut published = None;
         loop {
-            let leadership = {
-                let metrics = metrics.borrow_and_update();
-                self.update_peers(&metrics.membership_config);
-                Leadership::of(self.member_id(), &metrics)
-            };
-            self.publish_leadership(leadership);
+            let mut now = metrics.borrow_and_update().clone();
+            // Ignore this field, or every append on a follower would wake all tasks that watch the leadership.
+            now.last_leader_contact = None;
+            if published.as_ref() != Some(&now) {
+                self.update_peers(&now.membership_config);
+                self.publish_leadership(Leadership::of(self.member_id(), &now));
+                published = Some(now);
+            }
             let fatal = running.borrow_and_update().running_state.clone().err();
             if let Some(fatal) = fatal {
                 return self.report_failure(&fatal);
@@ -227,8 +230,8 @@ impl Node {
 
     /// Reports a failure of openraft. The storage failed or an invariant is broken, so the process must not continue.
     fn report_failure(&self, fatal: &Fatal<TypeConfig>) {
-        let is_stopping = self.is_stopping.load(Ordering::Relaxed);
-        if !matches!(fatal, Fatal::Stopped) && !is_stopping {
+        // `Fatal::Stopped` is a failure, too: openraft may report it in place of the state machine's error.
+        if !self.is_stopping.load(Ordering::Relaxed) {
             tracing::error!(%fatal, "raft failed; the member exits");
             self.replica.observer.fatal(&fatal.to_string());
         }

@@ -157,7 +157,7 @@ impl Node {
             peers: Arc::clone(&peers),
             sole_member: Arc::clone(&sole_member),
         });
-        let purge_point = Arc::new(PurgePoint::new(log.clone()));
+        let purge_point = Arc::new(PurgePoint::default());
         let (conflict_reporter, conflicts) = ConflictReporter::new();
         let network = Network::new(Arc::clone(&peers), Arc::clone(&purge_point), conflict_reporter);
         let skip_entry = options.skip_entry.as_ref();
@@ -196,7 +196,6 @@ impl Node {
     fn spawn_tasks(self: &Arc<Self>, conflicts: mpsc::UnboundedReceiver<Conflict>) {
         tasks::spawn("raft-status", Arc::clone(self).monitor_raft());
         tasks::spawn("leader-contact", Arc::clone(self).monitor_leader_contact());
-        tasks::spawn("heartbeats", Arc::clone(self).send_heartbeats());
         tasks::spawn("health", Arc::clone(self).monitor_health());
         tasks::spawn("checkpoints", Arc::clone(self).checkpoint_and_purge());
         tasks::spawn("enable-elections", Arc::clone(self).enable_elections());

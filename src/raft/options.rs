@@ -38,27 +38,25 @@ pub struct StartError(pub(super) String);
 ///
 /// etcd starts an election after one to two election timeouts. openraft first waits for the leader's lease, which lasts
 /// `election_timeout_max`. It then waits for a random time between `election_timeout_min` and `election_timeout_max`.
-/// The minimum is set to 0.375 times `--election-timeout` and the maximum to 0.6 times. openraft's timer ticks every
-/// 0.05 election timeouts. So an election starts after about 1 to 1.25 election timeouts.
+/// The minimum is set to 0.375 times `--election-timeout` and the maximum to 0.6 times. So an election starts after
+/// about 1 to 1.2 election timeouts.
 pub(super) fn raft_config(options: &NodeOptions) -> Result<Config, StartError> {
     let millis = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
     let election = millis(options.election_timeout);
-    let election_timeout_max = election * 6 / 10;
     let config = Config {
         cluster_name: "quorate".to_owned(),
-        // Despite its name, this setting serves as the timeout for a follower to acknowledge a heartbeat. The actual
-        // interval between heartbeats is set in `heartbeats.rs`.
-        heartbeat_interval: election / 4,
+        heartbeat_interval: millis(options.heartbeat_interval),
         // openraft requires this minimum to be greater than `heartbeat_interval`.
         election_timeout_min: (election * 3 / 8).max(2),
-        election_timeout_max,
+        election_timeout_max: election * 6 / 10,
         enable_pre_vote: Some(true),
         // Elections are enabled later, once this member has every entry that may be committed; see
         // `recovery/rejoin.rs`.
         enable_elect: false,
-        // A restarted leader must not resume its term: it may have lost unflushed entries, and would reuse their ids.
+        // Otherwise a restarted leader would campaign at once, even though elections are disabled.
         enable_leader_restore: Some(false),
-        quorum_loss_probe_interval: Some(election_timeout_max * 5 / 2),
+        // See `heartbeats.rs`.
+        quorum_loss_probe_interval: None,
         max_payload_entries: 1024,
         max_append_entries: Some(4096),
         api_channel_size: Some(8192),

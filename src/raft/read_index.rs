@@ -153,8 +153,11 @@ impl Node {
 
     /// The read index of this leader, confirmed by a round of heartbeats.
     async fn heartbeat_read_index(&self, timeout: Duration) -> Option<u64> {
+        // Reads must not interrupt a pause of the heartbeats.
+        let may_send = self.raft().runtime_config().is_heartbeat_enabled();
         // Zero age: only acknowledgements of heartbeats sent after this call count.
-        let option = LinearizerOption::new(Some(Duration::ZERO), true).with_wait_timeout(timeout);
+        let option =
+            LinearizerOption::new(Some(Duration::ZERO), may_send).with_wait_timeout(timeout);
         match self.raft().get_read_linearizer(option).await {
             Ok(linearizer) => Some(linearizer.read_log_id().index()),
             Err(error) => {

@@ -8,8 +8,8 @@ use std::convert::Infallible;
 use std::future::Future;
 use std::time::Duration;
 
-use openraft_rt::watch::{RecvError, SendError, Watch, WatchReceiver, WatchSender};
-use openraft_rt::{AsyncRuntime, OptionalSend, OptionalSync};
+use openraft::rt::watch::{RecvError, SendError, Watch, WatchReceiver, WatchSender};
+use openraft::rt::{AsyncRuntime, OptionalSend, OptionalSync};
 use openraft_rt_tokio::{TokioInstant, TokioMpsc, TokioMutex, TokioOneshot, TokioRuntime};
 
 use crate::tasks::{self, watch};

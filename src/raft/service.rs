@@ -141,7 +141,9 @@ impl PeerService {
         is_pre_vote: bool,
     ) -> Result<Response<VoteResponse>, Status> {
         let (from, running) = self.check(&request)?;
-        let request = wire::vote_request_from_pb(request.into_inner(), from).map_err(malformed)?;
+        let own = running.node.replica().log.saved_vote();
+        let request =
+            wire::vote_request_from_pb(request.into_inner(), from, own).map_err(malformed)?;
         let raft = running.node.raft();
         let answer = match running.node.refuse_vote(&request) {
             Some(refusal) => refusal,

@@ -58,8 +58,6 @@ const TONIC: &[&str] = &[
 /// directories.
 const CRATES: &[(&str, &[&str])] = &[
     ("openraft", &["src/raft/"]),
-    ("openraft_macros", &["src/raft/"]),
-    ("openraft_rt", &["src/raft/"]),
     ("openraft_rt_tokio", &["src/raft/"]),
     ("sled", &["crates/storage/"]),
     ("tonic", TONIC),

@@ -15,16 +15,12 @@ pub(crate) use pins::{LogPins, SnapshotTransfer};
 pub use store::LogStore;
 
 /// Entries up to this point were purged or are about to be. A follower that needs them gets a snapshot.
+#[derive(Default)]
 pub(crate) struct PurgePoint {
-    log: LogStore,
     index: AtomicU64,
 }
 
 impl PurgePoint {
-    pub(crate) fn new(log: LogStore) -> PurgePoint {
-        PurgePoint { log, index: AtomicU64::new(0) }
-    }
-
     /// Declares that entries up to `index` will be purged, even if a follower needs them.
     pub(crate) fn raise(&self, index: u64) {
         self.index.fetch_max(index, Relaxed);
@@ -32,10 +28,8 @@ impl PurgePoint {
 
     /// Whether a follower whose log matches up to `matched` needs a purged entry.
     ///
-    /// Once openraft has decided to send a follower a snapshot, it purges entries that the follower still needs. An
-    /// append stream that was opened earlier then continues without entries, and never ends by itself. The caller uses
-    /// this check to end such a stream.
+    /// The caller then ends the follower's append stream, because openraft postpones the purge while it is open.
     pub(crate) fn needs_snapshot(&self, matched: u64) -> bool {
-        matched < self.index.load(Relaxed) || self.log.purged_index() > Some(matched)
+        matched < self.index.load(Relaxed)
     }
 }

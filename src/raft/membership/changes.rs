@@ -15,10 +15,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use openraft::ChangeMembers;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ClientWriteError, RaftError};
 use openraft::raft::Precondition;
-use openraft::{ChangeMembers, ServerState};
 
 use crate::clock;
 use crate::identity::MemberId;
@@ -309,7 +309,7 @@ impl MembershipView {
 
 /// Why a step was not made.
 enum StepError {
-    /// The membership has changed in the meantime, or is not committed yet.
+    /// The membership has changed in the meantime, or it or the leader's first entry is not committed yet.
     Outdated,
     /// Another member leads, and nothing was written.
     NotLeader,
@@ -347,7 +347,7 @@ impl Node {
     }
 
     /// Applies a change, provided that the membership is still `seen`, for which the change was planned. Writes one
-    /// entry, or two if the voters change.
+    /// entry, or two if a majority of the old voters and a majority of the new voters could be disjoint.
     async fn apply_step(&self, seen: &StoredMembership, step: Step) -> Result<(), StepError> {
         tracing::debug!(%step, "changing the membership");
         let last_membership_log_id = *seen.log_id();
@@ -485,11 +485,11 @@ impl Node {
 
     /// While this member leads: completes the changes of earlier leaders, and promotes new voters that are ready.
     pub(in crate::raft) async fn maintain_membership(self: Arc<Self>) {
-        let mut metrics = self.raft().server_metrics();
+        let mut leadership = self.watch_leadership();
         loop {
-            let leads = metrics.borrow_and_update().state == ServerState::Leader;
+            let leads = leadership.borrow_and_update().is_leader;
             let has_more = leads && self.maintain_membership_once().await;
-            let changed = metrics.changed();
+            let changed = leadership.changed();
             let pause = if has_more { limits::MEMBERS_POLL } else { Duration::MAX };
             if let Ok(Err(_)) = tokio::time::timeout(pause, changed).await {
                 return;

@@ -1,6 +1,7 @@
 //! The append stream, which sends log entries to one follower with pipelining.
 
 use std::collections::VecDeque;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -8,10 +9,10 @@ use futures_util::{Stream, StreamExt, stream};
 use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{NetworkError, RPCError, Unreachable};
 use openraft::network::{NetStreamAppend, RPCOption};
-use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult};
+use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult};
 use parking_lot::Mutex;
 use prost::Message;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, mpsc};
 
 use super::{NetworkClient, is_refusal, transfer_time};
 use crate::clock;
@@ -19,6 +20,7 @@ use crate::level;
 use crate::pb::quorate::peer::{AppendRequest, AppendResponse};
 use crate::raft::peers::{Peers, wire};
 use crate::raft::types::TypeConfig;
+use crate::tasks;
 
 /// How long a follower may take to acknowledge entries, in addition to their transmission time. On timeout the stream
 /// is closed, so that a hung follower cannot prevent the log from being purged.
@@ -30,7 +32,7 @@ const APPENDS_IN_FLIGHT_MAX: usize = 64;
 /// The maximum total size of unacknowledged appends. An append that exceeds this size on its own is still sent.
 const APPEND_BYTES_IN_FLIGHT_MAX: usize = 16 * 1024 * 1024;
 
-type AppendStream<'s> = BoxStream<'s, Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>>;
+type AppendStream<'s> = BoxStream<'s, Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>>;
 
 /// Appends without an acknowledgement, oldest first.
 #[derive(Debug, Default)]
@@ -78,24 +80,20 @@ impl InFlightAppends {
 impl NetStreamAppend<TypeConfig> for NetworkClient {
     fn stream_append<'s, S>(
         &'s mut self,
-        mut input: S,
+        input: S,
         _option: RPCOption,
     ) -> BoxFuture<'s, Result<AppendStream<'s>, RPCError<TypeConfig>>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
     {
         Box::pin(async move {
-            // Wait for the first request before opening the stream. openraft's backoff delays only the requests in
-            // `input`, so without this wait an unreachable member would be called in a busy loop.
-            let Some(first) = input.next().await else { return Ok(stream::empty().boxed()) };
-            let input = stream::iter([first]).chain(input);
             let mut client = self.client()?;
             let in_flight = Arc::new(Mutex::new(InFlightAppends::default()));
             let window = Arc::new(SendWindow::new());
             let closer = WindowCloser(Arc::clone(&window));
             let peers = Arc::clone(&self.peers);
             let requests = encode_appends(input, peers, Arc::clone(&in_flight), window);
-            let call = self.peers.request(self.target, requests);
+            let call = self.peers.request(self.target, read_ahead(requests));
             let opened = tokio::time::timeout(APPEND_ACK_TIMEOUT, client.append(call)).await;
             let responses = match opened {
                 Ok(Ok(response)) => {
@@ -185,6 +183,25 @@ where
     })
 }
 
+/// Polls `requests` in a task of its own. The send window limits how many of them are queued.
+///
+/// hyper stops polling a request stream while the follower does not read, possibly in the middle of a read of the log.
+/// openraft waits for that read before it purges the log, and may hold back all later writes until then.
+fn read_ahead(
+    requests: impl Stream<Item = AppendRequest> + Send + 'static,
+) -> impl Stream<Item = AppendRequest> + Send + 'static {
+    let (sender, mut receiver) = mpsc::unbounded_channel();
+    tasks::spawn("append-requests", async move {
+        let mut requests = pin!(requests);
+        while let Some(request) = requests.next().await {
+            if sender.send(request).is_err() {
+                return;
+            }
+        }
+    });
+    stream::poll_fn(move |context| receiver.poll_recv(context))
+}
+
 /// The follower's responses, in the order of the requests.
 struct AppendResponses<'s> {
     client: &'s mut NetworkClient,
@@ -196,9 +213,7 @@ struct AppendResponses<'s> {
 impl AppendResponses<'_> {
     /// Returns the next response. Returns an error if the oldest request is overdue, and `None` at the end of the
     /// stream.
-    async fn next(
-        &mut self,
-    ) -> Option<Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>> {
+    async fn next(&mut self) -> Option<Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>> {
         loop {
             let wait = tokio::time::timeout(APPEND_ACK_TIMEOUT / 4, self.responses.message());
             match wait.await {
@@ -214,12 +229,14 @@ impl AppendResponses<'_> {
                     }
                     self.client.succeeded();
                     let result = append_result(response);
+                    // Heartbeats do not pin the log, and the leader's majority may depend on them.
                     if let Ok(Ok(Some(matched))) = &result
+                        && !acknowledged.is_some_and(|append| append.is_probe)
                         && self.client.purge_point.needs_snapshot(matched.index)
                     {
                         return Some(Err(NetworkError::new(&too_slow()).into()));
                     }
-                    if let Ok(Err(StreamAppendError::Conflict(missing))) = &result {
+                    if let Ok(Err(AppendError::Conflict { log_id: missing, .. })) = &result {
                         self.client.conflicts.report(self.client.target, *missing).await;
                     }
                     return Some(result);
@@ -256,7 +273,7 @@ fn too_slow() -> tonic::Status {
 
 fn append_result(
     response: AppendResponse,
-) -> Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>> {
+) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
     wire::append_result_from_pb(response).map_err(|error| NetworkError::new(&error).into())
 }
 
@@ -324,6 +341,17 @@ mod tests {
             assert!(!sent.is_overdue(now));
             sent.acknowledged(now);
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn log_is_read_while_the_connection_is_blocked() {
+        let (done, is_read) = tokio::sync::oneshot::channel();
+        let requests = read_ahead(stream::once(async move {
+            done.send(()).unwrap();
+            AppendRequest::default()
+        }));
+        tokio::time::timeout(SLACK, is_read).await.unwrap().unwrap();
+        assert_eq!(requests.count().await, 1);
     }
 
     /// Regression: after a follower's disk had stalled, the requests of the old stream waited for a permit forever, and

@@ -3,8 +3,8 @@
 //! openraft trusts its peers, and panics if they violate its assumptions. So incoming messages are validated here.
 
 use openraft::raft::{
-    AppendEntriesRequest, StreamAppendError, StreamAppendResult, TransferLeaderError,
-    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, TransferLeaderError, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 
 use prost::Message;
@@ -126,16 +126,16 @@ fn checksum(entry: &pb::Entry) -> u32 {
     }
 }
 
-pub(crate) fn append_result_to_pb(result: &StreamAppendResult<TypeConfig>) -> pb::AppendResponse {
+pub(crate) fn append_result_to_pb(result: &AppendResult<TypeConfig>) -> pb::AppendResponse {
     let outcome = match result {
         Ok(matched) => {
             let log_id = matched.as_ref().map(codec::log_id_to_pb);
             pb::append_response::Outcome::Matched(pb::MaybeLogId { log_id })
         }
-        Err(StreamAppendError::Conflict(at)) => {
+        Err(AppendError::Conflict { log_id: at, .. }) => {
             pb::append_response::Outcome::Conflict(codec::log_id_to_pb(at))
         }
-        Err(StreamAppendError::HigherVote(vote)) => {
+        Err(AppendError::HigherVote(vote)) => {
             pb::append_response::Outcome::HigherVote(codec::vote_to_pb(vote))
         }
     };
@@ -144,16 +144,16 @@ pub(crate) fn append_result_to_pb(result: &StreamAppendResult<TypeConfig>) -> pb
 
 pub(crate) fn append_result_from_pb(
     response: pb::AppendResponse,
-) -> Result<StreamAppendResult<TypeConfig>, CodecError> {
+) -> Result<AppendResult<TypeConfig>, CodecError> {
     Ok(match response.outcome.ok_or(CodecError::Missing("outcome"))? {
         pb::append_response::Outcome::Matched(matched) => {
             Ok(matched.log_id.map(log_id_from_pb).transpose()?)
         }
         pb::append_response::Outcome::Conflict(at) => {
-            Err(StreamAppendError::Conflict(log_id_from_pb(at)?))
+            Err(AppendError::Conflict { log_id: log_id_from_pb(at)?, hint: None })
         }
         pb::append_response::Outcome::HigherVote(vote) => {
-            Err(StreamAppendError::HigherVote(vote_from_pb(Some(vote))?))
+            Err(AppendError::HigherVote(vote_from_pb(Some(vote))?))
         }
     })
 }
@@ -162,20 +162,28 @@ pub(crate) fn vote_request_to_pb(request: &VoteRequest<TypeConfig>) -> pb::VoteR
     pb::VoteRequest {
         vote: Some(codec::vote_to_pb(&request.vote)),
         last_log_id: request.last_log_id.as_ref().map(codec::log_id_to_pb),
-        leadership_transfer: request.leadership_transfer,
+        leadership_transfer: request.leadership_transfer_from.is_some(),
     }
 }
 
+/// Decodes the request of the candidate `from` to a member whose saved vote is `own`.
+///
+/// A voter ignores its leader's lease only for a transfer that this leader has started. The message does not name the
+/// leader, so a transfer is attributed to the voter's leader if the candidate's term is later than that leader's.
 pub(crate) fn vote_request_from_pb(
     request: pb::VoteRequest,
     from: u64,
+    own: Option<Vote>,
 ) -> Result<VoteRequest<TypeConfig>, CodecError> {
     let vote = vote_from_pb(request.vote)?;
     if vote.committed || vote.leader_id.node_id != from {
         return Err(CodecError::Invalid("the vote is not the sender's own as a candidate"));
     }
     let mut asked = VoteRequest::new(vote, request.last_log_id.map(log_id_from_pb).transpose()?);
-    asked.leadership_transfer = request.leadership_transfer;
+    asked.leadership_transfer_from = own
+        .filter(|own| request.leadership_transfer && own.leader_id.term < vote.leader_id.term)
+        // openraft may still be saving that the vote is committed.
+        .map(|own| Vote { committed: true, ..own });
     Ok(asked)
 }
 
@@ -312,9 +320,26 @@ mod tests {
         assert!(leader_vote_from_pb(vote(true), LEADER + 1).is_err());
         assert!(leader_vote_from_pb(None, LEADER).is_err());
         let asked = |committed| pb::VoteRequest { vote: vote(committed), ..Default::default() };
-        assert!(vote_request_from_pb(asked(false), LEADER).is_ok());
-        assert!(vote_request_from_pb(asked(true), LEADER).is_err());
-        assert!(vote_request_from_pb(asked(false), LEADER + 1).is_err());
+        assert!(vote_request_from_pb(asked(false), LEADER, None).is_ok());
+        assert!(vote_request_from_pb(asked(true), LEADER, None).is_err());
+        assert!(vote_request_from_pb(asked(false), LEADER + 1, None).is_err());
+    }
+
+    #[test]
+    fn transfer_overrides_only_an_earlier_leader() {
+        let vote = |term, candidate, committed| Some(pb::Vote { term, candidate, committed });
+        let leader = vote(5, LEADER, true).map(codec::vote_from_pb);
+        let transfer_from = |term, leadership_transfer| {
+            let sent = pb::VoteRequest {
+                vote: vote(term, 9, false),
+                last_log_id: None,
+                leadership_transfer,
+            };
+            vote_request_from_pb(sent, 9, leader).unwrap().leadership_transfer_from
+        };
+        assert_eq!(transfer_from(6, true), leader);
+        assert_eq!(transfer_from(6, false), None);
+        assert_eq!(transfer_from(5, true), None, "a delayed request");
     }
 
     /// Regression: a forged vote with the largest possible term was saved and sent to all members. No later term
@@ -326,9 +351,14 @@ mod tests {
             last_log_id: Some(pb::LogId { term: 1, leader: LEADER, index }),
             ..Default::default()
         };
-        assert!(vote_request_from_pb(asked(NUMBER_LIMIT - 1, NUMBER_LIMIT - 1), LEADER).is_ok());
+        assert!(
+            vote_request_from_pb(asked(NUMBER_LIMIT - 1, NUMBER_LIMIT - 1), LEADER, None).is_ok()
+        );
         for (term, index) in [(NUMBER_LIMIT, 0), (u64::MAX, 0), (2, NUMBER_LIMIT), (2, u64::MAX)] {
-            assert!(vote_request_from_pb(asked(term, index), LEADER).is_err(), "{term} {index}");
+            assert!(
+                vote_request_from_pb(asked(term, index), LEADER, None).is_err(),
+                "{term} {index}"
+            );
         }
         let vote = pb::Vote { term: u64::MAX, candidate: LEADER, committed: false };
         let answer = pb::VoteResponse { vote: Some(vote), last_log_id: None, granted: false };

@@ -18,7 +18,6 @@ use crate::sim::run_seed;
 use crate::sim::scenarios::SCENARIOS;
 use crate::state::model;
 use crate::support::number;
-use crate::support::skip::skip;
 
 /// The number of seeds within which a mutant must be caught.
 const SEEDS_MAX: u64 = 200;
@@ -42,7 +41,7 @@ const MUTANTS: &[(&str, &str)] = &[
     ),
     ("mutant_forget_vote", "A vote is not saved."),
     ("mutant_truncate_too_little", "A conflicting entry is left in the log."),
-    ("mutant_restore_leader", "A restarted leader continues in its old term."),
+    ("mutant_present_without_disk", "A member whose log hangs keeps acknowledging heartbeats."),
     ("mutant_purge_beyond_checkpoint", "The log is purged beyond the last checkpoint."),
     ("mutant_reply_before_commit", "A write is answered when it is queued."),
     ("mutant_forward_twice", "A forwarded group of unknown outcome is proposed again."),
@@ -117,10 +116,10 @@ struct Caught {
 }
 
 #[test]
+#[ignore = "it needs the planted bugs: tests/mutants.sh runs it"]
 fn mutants_are_all_caught() {
-    if !Path::new(env!("CARGO_MANIFEST_DIR")).join("crates/state/src/mutants.rs").exists() {
-        return skip("there are no mutants in this tree; tests/mutants.sh plants them into a copy");
-    }
+    let planted = Path::new(env!("CARGO_MANIFEST_DIR")).join("crates/state/src/mutants.rs");
+    assert!(planted.exists(), "there are no mutants in this tree");
     let only = std::env::var("QUORATE_MUTANT").ok();
     let is_known = |only: &String| MUTANTS.iter().any(|(name, _)| only == name);
     assert!(only.as_ref().is_none_or(is_known), "there is no such mutant: {only:?}");

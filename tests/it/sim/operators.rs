@@ -206,7 +206,9 @@ impl<'w> Operators<'w> {
         while now() < until {
             sleep(if self.waiting.get() > 0 { POLL_INTERVAL } else { POLL_INTERVAL * 5 }).await;
             let Some(leader) = self.hosts.iter().find(|host| host.leads()) else { continue };
-            if leader.with(|_, log| is_joint(log)) != Some(true) {
+            if leader.with(|member, log| is_changing(log, member.node().committed_index()))
+                != Some(true)
+            {
                 continue;
             }
             if rng.bool() {
@@ -302,8 +304,14 @@ impl<'w> Operators<'w> {
     }
 }
 
+/// Whether the last membership entry in `log` is after the index `committed`, or is the first of two.
+fn is_changing(log: &LogStore, committed: u64) -> bool {
+    let last = log.membership().and_then(|last| *last.log_id());
+    is_joint(log) || last.is_some_and(|last| last.index > committed)
+}
+
 /// Whether the last membership entry in `log` is a joint configuration.
-fn is_joint(log: &LogStore) -> bool {
+pub(crate) fn is_joint(log: &LogStore) -> bool {
     log.membership().is_some_and(|membership| membership.get_joint_config().len() > 1)
 }
 

@@ -4,10 +4,10 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures_util::{StreamExt, TryStreamExt};
+use futures_util::{Stream, StreamExt, TryStreamExt, stream};
 use openraft::EntryPayload;
 use openraft::storage::{
-    EntryResponder, RaftSnapshotBuilder, RaftStateMachine, Snapshot, SnapshotMeta,
+    EntryResponder, RaftLogReader, RaftSnapshotBuilder, RaftStateMachine, Snapshot, SnapshotMeta,
 };
 use openraft::testing::log::{StoreBuilder, Suite};
 use openraft::type_config::TypeConfigExt;
@@ -15,6 +15,7 @@ use openraft::type_config::alias::{SnapshotMetaOf, SnapshotOf};
 use openraft::vote::leader_id_adv::LeaderId;
 
 use super::*;
+use crate::limits::LOG_READ_BYTES_MAX;
 use crate::raft::log::PurgePoint;
 use crate::raft::types::ProposalBytes;
 use crate::wal::sim::{Loss, SimDisk};
@@ -128,7 +129,7 @@ async fn openraft_suite_on_real_disk() {
 }
 
 #[tokio::test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 async fn openraft_suite_without_cache() {
     for format in 1..=FORMAT_MAX {
         Suite::test_all(OnSimDisk(format)).await.unwrap();
@@ -174,9 +175,11 @@ async fn uncached_entries_are_read_from_disk() {
     for _ in 0..2 {
         assert_eq!(store.try_get_log_entries(..).await.unwrap(), expected);
         assert_eq!(store.try_get_log_entries(140..=160).await.unwrap(), expected[140..=160]);
-        let streamed: Vec<Entry> =
-            Box::pin(store.entries_stream(10..390).await).try_collect().await.unwrap();
+        let streamed: Vec<Entry> = store.clone().into_entries(10..390).try_collect().await.unwrap();
         assert_eq!(streamed, expected[10..390]);
+        let buffered: Vec<Entry> =
+            store.entries_stream(149..151).await.try_collect().await.unwrap();
+        assert_eq!(buffered, [entry(1, 149, 0), entry(2, 150, 0)], "openraft gets no proposals");
         let keys = store.get_key_log_ids(log_id(1, 0)..=log_id(2, 399)).await.unwrap();
         assert_eq!(keys, [log_id(1, 149), log_id(2, 399)]);
         drop(store);
@@ -396,15 +399,10 @@ async fn force_flag_is_kept_with_later_votes() {
     assert_eq!(store.saved_vote(), Some(vote));
 }
 
-/// Regression: openraft purged entries that a stream still had to send, and continued that stream forever.
-#[tokio::test]
-async fn follower_behind_purge_point_needs_snapshot() {
-    let mut store = open(&SimDisk::new(), 1 << 20);
-    append(&mut store, (0..10).map(|index| entry(1, index, 10)).collect()).await;
-    let purge_point = PurgePoint::new(store.clone());
+#[test]
+fn follower_behind_purge_point_needs_snapshot() {
+    let purge_point = PurgePoint::default();
     assert!(!purge_point.needs_snapshot(0));
-    store.purge(log_id(1, 5)).await.unwrap();
-    assert!(purge_point.needs_snapshot(4) && !purge_point.needs_snapshot(5));
     purge_point.raise(7);
     assert!(purge_point.needs_snapshot(6) && !purge_point.needs_snapshot(7));
 }
@@ -489,7 +487,7 @@ impl wal::WalObserver for Flushes {
 #[tokio::test]
 #[ignore = "a measurement, not a test"]
 #[expect(clippy::print_stdout, clippy::disallowed_methods, reason = "a measurement")]
-async fn log_benchmark() {
+async fn manual_log_benchmark() {
     for (producers, together) in [(1, 1), (64, 1), (8, 64)] {
         let dir = tempfile::tempdir().unwrap();
         let flushes = Arc::new(Flushes::default());

@@ -380,6 +380,15 @@ pub(crate) fn clients_learn_of_changes_or_are_disconnected(seed: u64) -> Vec<Str
                 let what = format!("m{victim} is at {seen}, not at {changed:?}");
                 cluster.violated(LEARNS, what);
             }
+            if matches!(trouble, Trouble::LogHangs) {
+                let leader = cluster.leader((0..3).filter(|at| *at != victim)).await;
+                let health =
+                    cluster.hosts[leader].with(|member, _| member.node().fault_tolerance());
+                if health.flatten().is_some_and(|health| health.failures_tolerated > 0) {
+                    let rule = "a member whose log hangs counts as failed (src/raft/appends.rs)";
+                    cluster.violated(rule, format!("m{victim}"));
+                }
+            }
             cluster.set_trouble(trouble, victim, false);
             sleep(TROUBLE_TIME).await;
             if cluster.hosts[victim].with(|member, _| member.node().is_serving()) == Some(false) {

@@ -5,10 +5,11 @@ use std::time::Duration;
 use quorate::pb::quorate::peer::AddMember;
 use quorate::pb::quorate::peer::change_request::Change;
 use quorate::raft::codec::decode_stored_membership;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use crate::sim::machines::host::{Crash, REMOVED, member_id};
 use crate::sim::machines::net::peer_urls;
+use crate::sim::operators::is_joint;
 use crate::sim::plan::Plan;
 use crate::sim::scenarios::{SimCluster, run_scenario, run_scenario_in};
 
@@ -76,6 +77,45 @@ pub(crate) fn an_interrupted_change_is_completed(seed: u64) -> Vec<String> {
             let text = format!("{voters:?} vote");
             cluster
                 .violated("a new leader completes a change (src/raft/membership/changes.rs)", text);
+        }
+    })
+}
+
+/// A leader fails in the joint configuration of a replacement. The next leader leaves that configuration.
+pub(crate) fn an_interrupted_replacement_is_completed(seed: u64) -> Vec<String> {
+    run_scenario_in(Plan { spares: 1, ..Plan::without_faults(seed) }, async |cluster| {
+        let first = cluster.leader(0..3).await;
+        cluster.put(first, 1, 10).await;
+        cluster.settle().await;
+        let (kept, replaced) = ((first + 1) % 3, (first + 2) % 3);
+        cluster.hosts[replaced].allow_error(&[REMOVED]);
+        // Delay the acknowledgements, so that the leader is killed before it commits the joint configuration.
+        let delay = Duration::from_millis(20);
+        for other in [kept, replaced] {
+            cluster
+                .world
+                .net
+                .change(other, first, |link| (link.delay_min, link.delay_max) = (delay, 2 * delay));
+        }
+        let replaces = member_id(replaced);
+        let add =
+            AddMember { peer_urls: peer_urls(3), is_learner: false, replaces, is_replica: false };
+        let added = cluster.hosts[first].change_members(Change::Add(add)).await;
+        added.expect("it is up").expect("a member may always be replaced");
+        cluster.hosts[3].replace_machine();
+        let kill = timeout(Duration::from_secs(20), async {
+            while cluster.hosts[kept].with(|_, log| is_joint(log)) != Some(true) {
+                sleep(delay / 4).await;
+            }
+            cluster.hosts[first].crash(Crash::Kill).await;
+        });
+        let (_, killed) = tokio::join!(biased; cluster.hosts[3].start(), kill);
+        killed.expect("a replacement needs a joint configuration");
+        cluster.hosts[first].start().await;
+        sleep(Duration::from_secs(20)).await;
+        if cluster.settled_voters() != Some(3) {
+            let rule = "a new leader completes a change (src/raft/membership/changes.rs)";
+            cluster.violated(rule, format!("{:?} vote", cluster.settled_voters()));
         }
     })
 }

@@ -548,6 +548,47 @@ fn slow_receiver_fills_no_disk(seed: u64) -> Vec<String> {
     })
 }
 
+/// The majority depends on a follower whose snapshot congests the link, so that heartbeats are late.
+fn slow_snapshot_restores_the_majority(seed: u64) -> Vec<String> {
+    run_scenario_in(with_short_log(seed, 64), async |cluster| {
+        let leader = cluster.leader(0..3).await;
+        let (lagging, lost) = ((leader + 1) % 3, (leader + 2) % 3);
+        cluster.settle().await;
+        [leader, lost].into_iter().for_each(|at| cluster.block(lagging, at, true));
+        cluster.put(leader, 64, 16 << 10).await;
+        // Waits for the periodic purge of the log.
+        sleep(Duration::from_secs(60)).await;
+        cluster.world.net.heal();
+        cluster.world.net.change(leader, lagging, |link| link.bytes_per_second = Some(128 << 10));
+        [leader, lagging].into_iter().for_each(|at| cluster.block(lost, at, true));
+        let written = timeout(Duration::from_secs(30), cluster.put(leader, 1, 10)).await;
+        if written.is_err() || cluster.world.checks.installs() == 0 {
+            cluster.violated(
+                "a snapshot needs no majority (src/raft/heartbeats.rs)",
+                format!("{written:?}"),
+            );
+        }
+    })
+}
+
+/// A leader reaches only one of four followers, whose vote two others need.
+fn leader_of_a_minority_is_replaced(seed: u64) -> Vec<String> {
+    run_scenario_in(Plan { members: 5, ..Plan::without_faults(seed) }, async |cluster| {
+        let leader = cluster.leader(0..5).await;
+        cluster.settle().await;
+        let at = |offset: usize| (leader + offset) % 5;
+        (0..4).for_each(|offset| cluster.block(at(4), at(offset), true));
+        (2..4).for_each(|offset| cluster.block(leader, at(offset), true));
+        sleep(Duration::from_secs(4)).await;
+        if !(1..4).any(|offset| cluster.hosts[at(offset)].leads()) {
+            cluster.violated(
+                "a majority elects a leader (src/raft/heartbeats.rs)",
+                format!("m{leader} prevents it"),
+            );
+        }
+    })
+}
+
 /// After installing its snapshot, a follower needs more than half a minute to catch up with the writers. It must not
 /// need a second snapshot.
 fn fast_receiver_needs_one_snapshot(seed: u64) -> Vec<String> {
@@ -648,7 +689,7 @@ fn suspended_leader_answers_for_no_lease(seed: u64) -> Vec<String> {
 type Scenario = fn(u64) -> Vec<String>;
 
 /// All scenarios.
-pub(crate) const SCENARIOS: [(&str, Scenario); 60] = [
+pub(crate) const SCENARIOS: [(&str, Scenario); 63] = [
     ("disk_of_the_leader_hangs", disk_of_the_leader_hangs),
     ("watcher_does_not_read", watcher_does_not_read),
     ("snapshot_comes_below_a_watcher", snapshot_comes_below_a_watcher),
@@ -689,6 +730,10 @@ pub(crate) const SCENARIOS: [(&str, Scenario); 60] = [
         membership::a_member_that_never_starts_gets_no_vote,
     ),
     ("an_interrupted_change_is_completed", membership::an_interrupted_change_is_completed),
+    (
+        "an_interrupted_replacement_is_completed",
+        membership::an_interrupted_replacement_is_completed,
+    ),
     ("a_removed_learner_is_notified", membership::a_removed_learner_is_notified),
     ("members_are_replaced_during_a_join", membership::members_are_replaced_during_a_join),
     ("the_only_member_is_replaced", membership::the_only_member_is_replaced),
@@ -702,6 +747,8 @@ pub(crate) const SCENARIOS: [(&str, Scenario); 60] = [
     ("first_network_is_lost", first_network_is_lost),
     ("slow_receiver_fills_no_disk", slow_receiver_fills_no_disk),
     ("fast_receiver_needs_one_snapshot", fast_receiver_needs_one_snapshot),
+    ("slow_snapshot_restores_the_majority", slow_snapshot_restores_the_majority),
+    ("leader_of_a_minority_is_replaced", leader_of_a_minority_is_replaced),
     ("snapshot_overtakes_a_flush", snapshot_overtakes_a_flush),
     ("undecodable_append_is_reported", undecodable_append_is_reported),
     ("the_newest_data_arrive_last", takeover::the_newest_data_arrive_last),
@@ -739,7 +786,7 @@ pub(crate) const SCENARIOS: [(&str, Scenario); 60] = [
 ];
 
 #[test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 fn sim_scenarios_pass() {
     let only = std::env::var("QUORATE_SCENARIO").unwrap_or_default();
     let chosen: Vec<_> = SCENARIOS.iter().filter(|(name, _)| name.contains(&*only)).collect();
