@@ -15,6 +15,7 @@ use crate::commands;
 use crate::commands::args::count_of;
 use crate::cost::STEP_NANOS;
 use crate::keyspace::View;
+use crate::keyspace::list::List;
 use crate::number::integer;
 use crate::reply::{Error, Replies, Reply};
 use crate::rules::Rules;
@@ -90,21 +91,28 @@ impl View<'_> {
         let Some((spec, effect)) = long_effect(args) else { return true };
         // `apply` has a limit of its own, which matters if the election timeout is very long.
         let nanos_max = (micros_max * 1000).min(Limits::of(Rules::Level3).steps * STEP_NANOS);
-        // An oversized reply is replaced by an error, and the popped elements would be lost. The size is only an
-        // estimate, so compare it with half of that limit.
         self.read_nanos_max(args) <= nanos_max
-            && (effect == Effect::Removes
-                || self.popped_bytes(spec, args) <= Replies::REPLY_BYTES_MAX / 2)
+            && (effect == Effect::Removes || self.reply_fits(spec, args))
     }
 
-    /// Estimates the size of the elements that a command returns, from their average size.
-    fn popped_bytes(&self, spec: &Spec, args: Args<'_>) -> usize {
-        let (count, keys_max) = match spec.name {
-            "xreadgroup" => (commands::read(self, args), usize::MAX),
-            name => (count_of(name, args).map_or(0, |count| count.unsigned_abs() as usize), 1),
+    /// Whether the reply of a pop certainly fits. An oversized one is replaced by an error, which loses the elements.
+    /// Their average size does not tell, because the largest ones may come first.
+    fn reply_fits(&self, spec: &Spec, args: Args<'_>) -> bool {
+        // Leave room for the reply's framing, and for writes that are applied before the pop.
+        const BYTES_MAX: usize = Replies::REPLY_BYTES_MAX / 2;
+        let bytes = |key: &Bytes| {
+            let all = self.entry(key)?.bytes();
+            match (self.get::<List>(key), count_of(spec.name, args)) {
+                (Ok(Some(list)), Some(count)) if all > BYTES_MAX => {
+                    let count = count.unsigned_abs() as usize;
+                    let sizes = || list.iter().map(|element| element.len());
+                    Some(usize::max(sizes().take(count).sum(), sizes().rev().take(count).sum()))
+                }
+                _ => Some(all),
+            }
         };
-        let entries = spec.keys_of(args).into_iter().filter_map(|key| self.entry(key));
-        entries.take(keys_max).map(|it| it.bytes() / it.len().max(1) * count.min(it.len())).sum()
+        let keys_max = if spec.name == "xreadgroup" { usize::MAX } else { 1 };
+        spec.keys_of(args).into_iter().filter_map(bytes).take(keys_max).sum::<usize>() <= BYTES_MAX
     }
 
     /// Splits a long command; `None` if it is short, or has to be executed as a whole.

@@ -269,3 +269,16 @@ fn write_fits_an_entry_according_to_the_elements_that_it_finds() {
         assert_eq!(fits, [false, true], "{line}");
     }
 }
+
+#[test]
+fn pop_does_not_fit_an_entry_if_its_own_elements_are_large() {
+    let mut space = filled();
+    let large = Bytes::from(vec![b'x'; 1 << 20]);
+    call(&mut space, &[words("rpush list"), vec![large; 260]].concat());
+    let fits = |space: &Keyspace| {
+        space.view(0, 1000, 1000, 0).fits_entry(&words("rpop list 6000"), 10_000_000)
+    };
+    assert!(!fits(&space));
+    call(&mut space, &words(&format!("rpush list{}", " small".repeat(6000))));
+    assert!(fits(&space));
+}
