@@ -24,6 +24,11 @@ impl FileFormat {
     /// The format that the last known extension suggests, as in `app.toml.example`. Fails for an unsupported format.
     pub(super) fn of_path(path: &Path) -> Result<Option<Self>, Problem> {
         let name = lower_case_name(path);
+        // In `.env.tf` and `.env.xml-service`, the suffix names an environment.
+        let is_other = [Self::Yaml, Self::Toml, Self::Properties].iter().any(|it| it.selects(path));
+        if name.starts_with(".env.") && !is_other {
+            return Ok(Some(Self::Env));
+        }
         let extensions = name.split_once('.').unwrap_or_default().1;
         for extension in extensions.rsplit('.') {
             // Ignore the ends of `a.toml~` and `php.ini-production`.

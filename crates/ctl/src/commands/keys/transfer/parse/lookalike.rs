@@ -50,7 +50,13 @@ pub(super) fn parse_assignments(text: &str, prefix: &[u8]) -> Result<Entries, Pr
 /// the text resembles.
 pub(super) fn parse_other(text: &str, prefix: &[u8], problem: Problem) -> Result<Entries, Problem> {
     let toml_problem = match parse_as(FileFormat::Toml, text, prefix) {
-        Ok(entries) => return Ok(entries),
+        Ok(mut entries) => {
+            if let Some(at) = text.lines().position(|line| line.contains('\\')) {
+                entries
+                    .warn(at + 1, "read as TOML, whose backslashes differ from those of INI files");
+            }
+            return Ok(entries);
+        }
         Err(problem) => problem,
     };
     let is_section = |line: &str| {
@@ -69,6 +75,21 @@ pub(super) fn parse_other(text: &str, prefix: &[u8], problem: Problem) -> Result
     } else {
         problem
     })
+}
+
+/// Warns if text that was read as YAML has a line `dotted.name: value` with another meaning in a `.properties` file.
+pub(super) fn warn_of_properties(text: &str, entries: &mut Entries) {
+    let differs = |line: &str| {
+        line.split_once(": ").is_some_and(|(name, value)| {
+            let is_property = name.contains('.') && !name.contains([' ', '/', '#']);
+            let is_plain = !value.trim_start().starts_with(['"', '\'', '#']);
+            is_property && is_plain && (value.contains('\\') || value.contains(" #"))
+        })
+    };
+    if let Some(at) = text.lines().position(differs) {
+        entries
+            .warn(at + 1, "read as YAML; if this is a .properties file, add --format=properties");
+    }
 }
 
 /// The first line of an assignment, as it is written.
@@ -110,7 +131,7 @@ impl<'t> Assignment<'t> {
         if value.trim_start().starts_with(['"', '\'']) {
             return (has_dotted_names && !self.is_upper_case()).then_some(PROPERTIES);
         }
-        if self.is_upper_case() {
+        if self.is_upper_case() && !has_dotted_names {
             // Only Java's escapes and continuations count here; other backslashes are probably paths of Windows.
             let is_code = |rest: &str| rest.bytes().take_while(u8::is_ascii_hexdigit).count() >= 4;
             let is_java = has(&[r"\:", r"\=", r"\#", r"\!"])

@@ -109,7 +109,13 @@ fn parse_detected(
         lines.find(|(_, line)| !line.is_empty() && !line.starts_with('#')).unwrap_or((1, ""));
     if named == Some(FileFormat::Yaml) || dotenv::split_assignment(first).is_none() {
         return match yaml::parse(text) {
-            Ok(documents) if documents.iter().all(Node::is_mapping) => convert(documents),
+            Ok(documents) if documents.iter().all(Node::is_mapping) => {
+                let mut entries = convert(documents)?;
+                if named.is_none() {
+                    lookalike::warn_of_properties(text, &mut entries);
+                }
+                Ok(entries)
+            }
             _ if named == Some(FileFormat::Env) => parse_as(FileFormat::Env, text, prefix),
             result => result.and_then(convert).or_else(parse_other),
         };

@@ -238,6 +238,18 @@ fn list_whose_flags_are_not_unsigned_numbers_is_not_an_export() {
 }
 
 #[test]
+fn guesses_that_change_a_value_are_reported() {
+    for (text, expected) in [
+        ("db.url=x\nPASSWORD=abc #1", "line 2: this line means one thing in a .properties file"),
+        ("db.password: abc #1", "warning: line 1: read as YAML"),
+        ("[db]\npath=\"C:\\new\"", "warning: line 2: read as TOML"),
+    ] {
+        let outcome = outcome_of(text, "-", None, "");
+        assert!(outcome.contains(expected), "{text}: {outcome}");
+    }
+}
+
+#[test]
 fn file_names_only_settle_doubts() {
     for (text, path, expected) in [
         ("a: 1", "keys.json", "a=1"),
@@ -246,6 +258,8 @@ fn file_names_only_settle_doubts() {
         (r#"{"a": b}"#, "keys.yaml", "a=b"),
         ("a=b: c", "keys.YML", "a=b=c"),
         ("a=b: c", ".env.local", "a=b: c"),
+        ("A='x' # c", ".env.properties-api", "A=x"),
+        ("A=x", ".env.tf", "A=x"),
         ("a=b: c\nd=e", "-", "a=b: c | d=e"),
         (
             "a=b: c",
