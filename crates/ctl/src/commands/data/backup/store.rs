@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, BufRead, BufReader, Read, Write};
+use std::os::unix::fs::{MetadataExt, lchown};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, SystemTime};
@@ -258,7 +259,15 @@ impl Store {
     /// Creates an object that has only a name.
     pub(super) fn create_empty(&self, name: &str) -> Result<(), Error> {
         let created = wait(self.objects.put(&name.into(), Bytes::new().into()));
-        created.map(drop).map_err(|error| self.failure(name, &error))
+        created.map_err(|error| self.failure(name, &error))?;
+        // If root has created the folder, give it to the backup's owner, who could otherwise not write to it.
+        if let Some((dir, (folder, _))) = self.location.directory().zip(name.split_once('/'))
+            && let Ok(owner) = fs::metadata(dir)
+            && owner.uid() != 0
+        {
+            lchown(dir.join(folder), Some(owner.uid()), Some(owner.gid())).ok();
+        }
+        Ok(())
     }
 
     /// Starts the object `name`. If it is encrypted, [`ENCRYPTED`] is appended to the name.
