@@ -7,10 +7,8 @@ const OWN_PREFIX: &str = "quorate-";
 
 /// Returns a line that suggests the flag most similar to `name`, or an empty string if no flag is similar.
 pub(super) fn flag(name: &str) -> String {
-    match nearest(name) {
-        Some((typos, known)) if typos <= name.len() / 4 + 1 && typos < known.len() / 2 => {
-            format!("\nDid you mean --{known}?")
-        }
+    match nearest(name, name.len() / 4 + 1) {
+        Some((typos, known)) if typos < known.len() / 2 => format!("\nDid you mean --{known}?"),
         _ => String::new(),
     }
 }
@@ -20,18 +18,21 @@ pub(super) fn flag(name: &str) -> String {
 pub(super) fn flag_of_variable(key: &str) -> Option<&'static str> {
     let name = key.to_ascii_lowercase().replace('_', "-");
     let name = name.strip_prefix("etcd-").or_else(|| name.strip_prefix(OWN_PREFIX))?;
-    let (typos, known) = nearest(name)?;
-    (typos <= (name.len() / 8).min(2) && known != "version").then_some(known)
+    let (_, known) = nearest(name, (name.len() / 8).min(2))?;
+    (known != "version").then_some(known)
 }
 
-/// The flag most similar to `name`, and its edit distance. A missing [`OWN_PREFIX`] adds nothing to the distance.
-fn nearest(name: &str) -> Option<(usize, &'static str)> {
+/// The flag most similar to `name`, and its edit distance, if that is at most `typos_max`. A missing [`OWN_PREFIX`] adds
+/// nothing to the distance.
+fn nearest(name: &str, typos_max: usize) -> Option<(usize, &'static str)> {
     let typos = |known: &str| {
-        let short = known.strip_prefix(OWN_PREFIX).unwrap_or(known);
-        distance(name, known).min(distance(name, short))
+        let spellings = [known].into_iter().chain(known.strip_prefix(OWN_PREFIX));
+        // This runs for variables at each start, and the lengths rule out most flags.
+        let candidates = spellings.filter(|it| it.len().abs_diff(name.len()) <= typos_max);
+        candidates.map(|it| distance(name, it)).min().filter(|&typos| typos <= typos_max)
     };
     let listed = table::all().filter(|flag| !flag.help.is_empty());
-    listed.map(|flag| (typos(flag.name), flag.name)).min()
+    listed.filter_map(|flag| Some((typos(flag.name)?, flag.name))).min()
 }
 
 /// The edit distance: the number of insertions, deletions, substitutions and swaps of adjacent characters.
