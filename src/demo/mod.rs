@@ -149,6 +149,8 @@ impl Demo {
         command.arg(format!("--quorate-dynamodb-urls=http://127.0.0.1:{dynamodb}"));
         // The samples write every second, so the history needs a limit.
         command.arg("--auto-compaction-retention=1h");
+        // With the default size, the members would preallocate 384 MiB of the temporary directory.
+        command.arg("--quorate-wal-segment-bytes=4194304");
         // Use a separate process group, so that only the demo receives Ctrl-C. The demo then stops its members.
         command.process_group(0).stdin(Stdio::null()).stdout(Stdio::null()).stderr(log);
         member.process = Some(command.spawn()?);
