@@ -1,4 +1,4 @@
-// Builds the console into dist/, which the server embeds.
+// Builds the console into dist/, which the server embeds, or with --check into node_modules/.dist/.
 // With --tests, builds the unit tests into node_modules/.tests/.
 import { copyFile, mkdir, readFile, rm, writeFile } from "node:fs/promises";
 import { build } from "esbuild";
@@ -19,13 +19,13 @@ async function buildTests() {
   await build({ ...common, entryPoints, outdir: "node_modules/.tests", platform: "node", target: "node20" });
 }
 
-async function buildPage() {
-  await rm("dist", { recursive: true, force: true });
-  await mkdir("dist");
+async function buildPage(outdir) {
+  await rm(outdir, { recursive: true, force: true });
+  await mkdir(outdir);
   await build({
     ...common,
     entryPoints: { console: "src/main.tsx" },
-    outdir: "dist",
+    outdir,
     minify: true,
     legalComments: "none",
     target: ["chrome116", "firefox124", "safari17.4"],
@@ -33,18 +33,19 @@ async function buildPage() {
   await build({
     entryPoints: { console: "src/style.css" },
     bundle: true,
-    outdir: "dist",
+    outdir,
     minify: true,
     logLevel: "warning",
   });
   for (const name of ["index.html", "icon.svg"]) {
-    await copyFile(`src/${name}`, `dist/${name}`);
+    await copyFile(`src/${name}`, `${outdir}/${name}`);
   }
   const licenses = bundled.map(async (name) => {
     const text = await readFile(`node_modules/${name}/LICENSE`, "utf8");
     return `${name}\n\n${text.trim()}\n`;
   });
-  await writeFile("dist/licenses.txt", (await Promise.all(licenses)).join("\n\n"));
+  await writeFile(`${outdir}/licenses.txt`, (await Promise.all(licenses)).join("\n\n"));
 }
 
-await (process.argv.includes("--tests") ? buildTests() : buildPage());
+const outdir = process.argv.includes("--check") ? "node_modules/.dist" : "dist";
+await (process.argv.includes("--tests") ? buildTests() : buildPage(outdir));

@@ -11,14 +11,10 @@ command -v npm >/dev/null || { echo 'there is no npm; install Node.js 20 or late
 npm ci --silent --ignore-scripts
 npm run --silent check
 npm test --silent
-kept=$(mktemp -d)
-trap 'rm -rf "$kept"' EXIT
-cp -r dist/. "$kept"
-npm run --silent build
-[ "${1:-}" = --write ] && exit
-if ! diff -qr "$kept" dist; then
-    rm -rf dist
-    cp -r "$kept" dist
+[ "${1:-}" != --write ] || exec npm run --silent build
+# Builds elsewhere, because cargo would compile the server again after a write to dist/.
+npm run --silent build -- --check
+if ! diff -qr node_modules/.dist dist; then
     echo 'console/dist is not what the sources build: run console/check.sh --write, and commit it' >&2
     exit 1
 fi
