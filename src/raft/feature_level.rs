@@ -56,6 +56,16 @@ impl Node {
         }
     }
 
+    /// Waits until a new cluster has left level 0, at which it would refuse most commands of its first clients. Gives up
+    /// after two election timeouts, because a member of release 0.1.0 can hold the level back.
+    pub async fn wait_first_level(&self) {
+        let is_empty = self.replica().state.read_async().await.revision() == 1;
+        let deadline = clock::now() + self.election_timeout() * 2;
+        while is_empty && self.level() == Level(0) && clock::now() < deadline {
+            tokio::time::sleep(LEVEL_POLL_NEW).await;
+        }
+    }
+
     fn level(&self) -> Level {
         self.peers().version().cluster_version().level
     }

@@ -532,6 +532,7 @@ impl WorkerThreads<'_> {
                         tasks::spawn("publish", async move {
                             member.publish(&worker).await;
                             member.wait_joined().await;
+                            member.node().wait_first_level().await;
                             member.compare_at_start().await;
                             member.node().wait_healthy().await;
                             member.publish_zookeeper_config(&worker).await;
