@@ -2,7 +2,7 @@
 .PHONY: verify fix cluster
 
 verify:
-	.ci/run format lint test docs deny
+	.ci/run format lint build runners test slow docs deny
 
 fix:
 	cargo clippy --fix --allow-dirty --allow-staged --all-targets

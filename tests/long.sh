@@ -1,62 +1,96 @@
 #!/usr/bin/env bash
-# The tests that take too long for every change: run them before landing a change to raft, wal, state or storage.
+# The tests that take too long for every change.
 #
-#   tests/long.sh            all steps, which takes hours
-#   tests/long.sh STEP...    only these: slow sim faults isolation fuzz sanitizers clients mutants releases
+#   tests/long.sh gate       before landing a change to raft, wal, state or storage
+#   tests/long.sh            all other steps, which takes hours: before a release
+#   tests/long.sh STEP...    only these
 #
-#   slow      the slow tests, which `cargo test` leaves out
-#   sim       2,000 fresh seeds of the simulation (QUORATE_SIM_SEEDS=A..B: these)
-#   faults    kills, power loss, replaced machines, elections of programs and failpoints, many rounds of each
-#   isolation  every command of every API at its largest size costs no other client its lock
-#   fuzz      random input for every decoder, 30 seconds each: six minutes on two cores
+#   gate        200 fresh seeds of the simulation, failpoints, power loss, and a rolling upgrade from the last release
+#   slow        the slow tests, which `cargo test` leaves out
+#   sim         2,000 fresh seeds of the simulation (QUORATE_SIM_SEEDS=A..B: these)
+#   faults      kills, power loss, replaced machines, elections of programs and failpoints, many rounds of each
+#   strict      the limits on downtime and latency, one test at a time; needs an otherwise idle machine
+#   isolation   every command of every API at its largest size costs no other client its lock
+#   fuzz        random input for every decoder, 30 seconds each
 #   sanitizers  the tests of scripts and their fuzzer, with Lua under ASan and UBSan
-#   clients   real clients, and applications of Redis libraries
-#   mutants   every planted bug is detected
-#   releases  members of earlier releases and of this one form a cluster
+#   clients     real clients, applications of Redis libraries, and kube-apiserver
+#   machines    the package, the runbook and kubeadm's migration on booted machines; needs root
+#   mutants     every planted bug is detected
+#   releases    members of earlier releases and of this one form a cluster
 #
 # Each step stops its own processes, is limited to an hour and a half, and prints how many tests it ran and what it
 # skipped. A selection that matches no test fails. If a step fails, the others still run, and the script fails at the
 # end. QUORATE_PROFILE selects another of cargo's profiles than `optimized`, such as `dev` or `release`.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
+# shellcheck source=tests/tools.sh
+. tests/tools.sh
 
 step_seconds_max=5400
 profile=${QUORATE_PROFILE:-optimized}
+target=${CARGO_TARGET_DIR:-target}
+programs=$target/${profile/#dev/debug}
+# All steps share one build. A failpoint has no effect unless a test activates it.
+build=(--profile="$profile" --features=failpoints)
 
 say() { printf '[long] %s\n' "$*"; }
-run() { tests/run.sh --profile="$profile" "$@"; }
+run() { tests/run.sh "${build[@]}" "$@"; }
 
-step_slow() { QUORATE_KILLS=${QUORATE_KILLS:-50} tests/oracles.sh tests/run.sh --profile="$profile" --tests --slow; }
-
-step_sim() {
+# Prints a range of $1 seeds that starts elsewhere each second.
+fresh_seeds() {
     local first=$((10000000 + $(date +%s) % 1000000 * 1000))
-    QUORATE_SIM_SEEDS=${QUORATE_SIM_SEEDS:-$first..$((first + 2000))} run --nocapture sim::
+    echo "${QUORATE_SIM_SEEDS:-$first..$((first + $1))}"
 }
+
+step_gate() {
+    QUORATE_SIM_SEEDS=$(fresh_seeds 200) run --suite=gate
+    tests/releases.sh --last rolling_upgrade
+}
+
+step_slow() {
+    QUORATE_KILLS=${QUORATE_KILLS:-50} tests/oracles.sh tests/run.sh "${build[@]}" --suite=slow --tests --slow
+}
+
+step_sim() { QUORATE_SIM_SEEDS=$(fresh_seeds 2000) run --suite=sim; }
 
 step_faults() {
-    local status=0
-    QUORATE_KILLS=${QUORATE_KILLS:-50} run crash:: || status=1
-    QUORATE_POWER_CYCLES=${QUORATE_POWER_CYCLES:-60} run power_loss:: || status=1
-    QUORATE_CHANGES=${QUORATE_CHANGES:-50} run replacement:: || status=1
-    QUORATE_FAULT_MINUTES=${QUORATE_FAULT_MINUTES:-20} run --nocapture cluster::faults:: || status=1
-    QUORATE_ELECTION_FAULTS=${QUORATE_ELECTION_FAULTS:-200} run --nocapture five_candidates || status=1
-    tests/run.sh --features=failpoints failpoints:: crashing_entry:: || status=1
-    return "$status"
+    QUORATE_KILLS=${QUORATE_KILLS:-50} QUORATE_POWER_CYCLES=${QUORATE_POWER_CYCLES:-60} \
+        QUORATE_CHANGES=${QUORATE_CHANGES:-50} QUORATE_FAULT_MINUTES=${QUORATE_FAULT_MINUTES:-20} \
+        QUORATE_ELECTION_FAULTS=${QUORATE_ELECTION_FAULTS:-200} run --suite=faults
 }
 
-step_isolation() { run --nocapture every_command::; }
+step_strict() {
+    export QUORATE_STRICT=1
+    run --suite=strict
+    tests/releases.sh --last rolling_upgrade_can_be_reverted
+}
+
+step_isolation() { run --suite=isolation --nocapture; }
 
 # The fuzz tests of private decoders are unit tests of their packages.
-step_fuzz() { QUORATE_FUZZ_SECONDS=${QUORATE_FUZZ_SECONDS:-30} run --tests fuzz; }
+step_fuzz() { QUORATE_FUZZ_SECONDS=${QUORATE_FUZZ_SECONDS:-30} run --suite=fuzz --tests; }
 
 step_sanitizers() { tests/sanitizers.sh; }
 
 step_clients() {
-    tests/interop/all.sh "$profile"
-    local programs=${CARGO_TARGET_DIR:-target}/${profile/#dev/debug}
+    tests/interop/all.sh "$profile" --features=failpoints
     tests/interop/redis_libraries.sh "$programs"
     tests/interop/redis_failover.sh "$programs"
+    tests/interop/kube_apiserver.sh "$programs"
+    tests/report.sh ran 3
+}
+
+step_machines() {
+    run --no-run
+    rm -rf "$target/dist"
+    QUORATE_BIN=$programs/quorate QUORATECTL_BIN=$programs/quoratectl deploy/package.sh "$target/dist"
+    tests/interop/etcd-oracle.sh "$tools/etcd"
+    need_conda kube-apiserver kubernetes-server=1.34
+    local status=0
+    tests/machines/runbook.sh "$target/dist" || status=1
+    tests/machines/kubeadm.sh "$target/dist" "$tools/etcd" "$tools/bin/kube-apiserver" || status=1
     tests/report.sh ran 2
+    return "$status"
 }
 
 step_mutants() { tests/mutants.sh; }
@@ -68,7 +102,7 @@ if [ "${1:-}" = --inner ]; then
     exit
 fi
 steps=("$@")
-[ ${#steps[@]} -gt 0 ] || steps=(slow sim faults isolation fuzz sanitizers clients mutants releases)
+[ ${#steps[@]} -gt 0 ] || steps=(slow sim faults strict isolation fuzz sanitizers clients machines mutants releases)
 for step in "${steps[@]}"; do
     declare -F "step_$step" >/dev/null || { say "unknown step '$step'; see the header comment of this script"; exit 2; }
 done

@@ -1,6 +1,5 @@
 #!/usr/bin/env bash
-# Applies deliberate bugs (mutants) to a copy of this tree, and checks that the simulation detects each of them. Takes
-# hours, so it runs at night.
+# Applies deliberate bugs (mutants) to a copy of this tree, and checks that the simulation detects each of them.
 #
 #   tests/mutants.sh            QUORATE_MUTANT=NAME tries only that one; QUORATE_BLESS=1 writes
 #                               the table in docs/testing.md
@@ -13,15 +12,19 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 patch=$PWD/tests/mutants.patch
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
-tree=$target/mutants-$$
+tree=$target/mutants
 
 say() { printf '[mutants] %s\n' "$*"; }
 
 # Creates the copy: the last commit, and the changes since.
-git worktree add --quiet --detach "$tree" HEAD
+rm -rf "$tree"
+git worktree add --quiet --force --detach "$tree" HEAD
 trap 'git worktree remove --force "$tree"' EXIT
 git diff --binary HEAD | git -C "$tree" apply --allow-empty --index
 git -C "$tree" -c user.name=mutants -c user.email= commit --quiet --allow-empty --message "uncommitted changes"
+# With the files' original times, cargo reuses the packages that the patch does not affect.
+git -C "$tree" ls-files -z | xargs -0 cp --no-dereference --preserve=timestamps --parents --target-directory="$tree"
+git -C "$tree" update-index -q --refresh
 
 if ! git -C "$tree" apply --3way "$patch"; then
     trap - EXIT
@@ -35,11 +38,13 @@ if [ "${1:-}" = renew ]; then
     exit
 fi
 
+# A setting of their own gives the patched packages other file names, so that they do not replace the real ones.
+patched=()
+for package in quorate $(sed -nE 's,^\+\+\+ b/crates/([^/]+)/.*,quorate-\1,p' "$patch" | sort -u); do
+    patched+=(--config=profile.optimized.package."$package".{opt-level=1,codegen-units=8})
+done
 status=0
-(
-    cd "$tree"
-    CARGO_TARGET_DIR=$target tests/run.sh --profile=optimized --config=profile.optimized.package.quorate.opt-level=1 \
-        --features=failpoints --nocapture mutants_are_all_caught
-) || status=$?
+CARGO_TARGET_DIR=$target "$tree/tests/run.sh" --suite=mutants --profile=optimized --features=failpoints --test=it \
+    --nocapture "${patched[@]}" || status=$?
 if [ "${QUORATE_BLESS:-0}" = 1 ]; then cp "$tree/docs/testing.md" docs/testing.md; fi
 exit "$status"

@@ -1,64 +1,44 @@
 #!/usr/bin/env bash
-# Runs the Rust tests whose names contain one of the filters, including the slow ones that `cargo test` leaves out.
-# Fails if a filter matches no test.
+# Runs Rust tests with cargo-nextest, which it installs, including the slow ones that `cargo test` leaves out. Fails if
+# no test is selected.
 #
-#   tests/run.sh [OPTION...] FILTER...
+#   tests/run.sh [OPTION...] [FILTER...]      the tests whose names contain one of the filters
 #
-#   --slow[=RUNNER]   adds the tests that are marked as slow, or those whose mark names RUNNER, as filters
-#   --nocapture       shows the output of passing tests, too
+#   --suite=NAME      only the tests of this profile in .config/nextest.toml, with its timeout
+#   --profile=NAME    the cargo profile
+#   --slow            only the tests that `cargo test` leaves out
 #
-# Other options go to `cargo test` and must be one word each, as in --features=failpoints. Without an option that
-# selects targets, the tests are those of tests/it.
-#
-# An ignored test counts if its mark ends with "runs it", as in #[ignore = "slow: .ci/run runs it"]. The other ignored
-# tests are measurements, or child processes of tests.
+# Other options, such as --features=failpoints and --nocapture, go to `cargo nextest run`. Without an option that
+# selects targets, the tests are those of tests/it and crates/ctl/tests.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
+# shellcheck source=tests/tools.sh
+. tests/tools.sh
+need_nextest
 
-fail() {
-    echo "tests/run.sh: $*" >&2
-    exit 1
-}
-
-# The names of the functions whose `ignore` attribute matches the pattern $1.
-marked() {
-    find src crates tests -name '*.rs' -exec awk -v mark="^ *#.ignore = \"$1" '
-        $0 ~ mark { is_marked = 1 }
-        is_marked && match($0, /fn [a-z_0-9]+\(/) { print substr($0, RSTART + 3, RLENGTH - 4); is_marked = 0 }
-    ' {} +
-}
-
-cargo=(cargo test --locked)
-targets=(--test=it)
-harness=()
-filters=()
+# Cargo builds quoratectl for its test `prompt`.
+targets=(--test=it --test=prompt)
+export QUORATE_TEST_CTL_IS_BUILT=1
+ignored=all
+options=()
 for argument in "$@"; do
     case $argument in
-        --slow | --slow=*)
-            runner=${argument#--slow}
-            mapfile -t -O "${#filters[@]}" filters < <(marked "slow: ${runner#=}")
+        --suite=*) options+=("--profile=${argument#*=}") ;;
+        --profile=*) options+=("--cargo-profile=${argument#*=}") ;;
+        --slow) ignored=only ;;
+        --tests) targets=(--tests) ;;
+        --lib | --test=* | --bin=*)
+            targets=() options+=("$argument")
+            unset QUORATE_TEST_CTL_IS_BUILT
             ;;
-        --nocapture) harness+=("$argument") ;;
-        --lib | --tests | --test=* | --bin=*) targets=() cargo+=("$argument") ;;
-        -*) cargo+=("$argument") ;;
-        *) filters+=("$argument") ;;
+        *) options+=("$argument") ;;
     esac
 done
-cargo+=("${targets[@]}")
-[ ${#filters[@]} -gt 0 ] || fail "no test is selected; see the header comment of this script"
 
-"${cargo[@]}" --no-run
-list() { "${cargo[@]}" --quiet -- --list "$@" "${filters[@]}" | sed -n 's/: test$//p'; }
-matching=$(list)
-ignored=$(list --ignored)
-runnable=$(marked '.*runs it"')
-tests=()
-for name in $matching; do
-    if ! grep -qxF "$name" <<<"$ignored" || grep -qxF "${name##*::}" <<<"$runnable"; then tests+=("$name"); fi
-done
-for filter in "${filters[@]}"; do
-    [[ "${tests[*]}" == *"$filter"* ]] || fail "no test matches '$filter'"
-done
-
-tests/report.sh ran "${#tests[@]}"
-"${cargo[@]}" --no-fail-fast -- --exact --include-ignored "${harness[@]}" "${tests[@]}"
+log=$(mktemp)
+trap 'rm -f "$log"' EXIT
+status=0
+cargo nextest run --locked --color=never --run-ignored="$ignored" "${targets[@]}" "${options[@]}" 2>&1 |
+    tee "$log" || status=$?
+tests/report.sh ran "$(sed -nE 's/^ *Summary \[.*\] ([0-9]+).*/\1/p' "$log")"
+exit "$status"

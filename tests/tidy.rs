@@ -77,7 +77,7 @@ fn mentioned_files_exist() {
     let files = files_below("");
     let mut missing = Vec::new();
     for (path, text) in files.iter().filter(|(path, _)| text::can_mention_files(path)) {
-        for (number, line) in text.lines().enumerate() {
+        for (number, line) in text.lines().enumerate().filter(|(_, line)| line.contains('/')) {
             let mentioned = text::mentioned_files(line).filter(|name| !files.contains_key(*name));
             missing.extend(mentioned.map(|name| format!("{path}:{}: {name}", number + 1)));
         }
@@ -174,7 +174,9 @@ fn collect(root: &Path, dir: &Path, files: &mut BTreeMap<String, String>) {
         if path.is_dir() {
             let is_output = ["target", "node_modules", "local-cluster"].contains(&name.as_str())
                 || name.ends_with(".etcd");
-            if !is_output && (!name.starts_with('.') || [".ci", ".cargo", ".config"].contains(&&*name)) {
+            if !is_output
+                && (!name.starts_with('.') || [".ci", ".cargo", ".config"].contains(&&*name))
+            {
                 collect(root, &path, files);
             }
         } else if name == ".git" {

@@ -59,3 +59,11 @@ need_python() {
     ln -sf "$folder/bin/$1" "$tools/bin/$1"
     PATH=$tools/bin:$PATH
 }
+
+# Adds cargo-nextest to PATH, unless it is there. Without micromamba, it is compiled, which takes several minutes.
+need_nextest() {
+    local version=0.9.132
+    command -v cargo-nextest >/dev/null || need_conda cargo-nextest "cargo-nextest=$version" && return
+    cargo install --quiet --locked --root "$tools/cargo-nextest-$version" "cargo-nextest@$version" &&
+        need_conda cargo-nextest "cargo-nextest=$version"
+}

@@ -342,7 +342,8 @@ mod tests {
                         0 => random.usize(1..100_000),
                         _ => random.usize(1..1000),
                     };
-                    let piece: Vec<u8> = (0..length).map(|_| random.u8(..)).collect();
+                    let mut piece = vec![0; length];
+                    random.fill(&mut piece);
                     let (left, right) = piece.split_at(random.usize(..length));
                     let mut at = 0;
                     while at < length {

@@ -2,31 +2,47 @@
 # Builds the programs and runs every client test against them: plain, with TLS and users, with the examples, with
 # clients of the other APIs, and with a browser.
 #
-#   tests/interop/all.sh dev        as built by `cargo test`, or built now if they are missing
-#   tests/interop/all.sh release    as users run them
+#   tests/interop/all.sh PROFILE [OPTION...]      a cargo profile, such as dev or release, and options for cargo
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
 profile=${1:?a profile of cargo, such as dev or release}
-folder=$profile
-[ "$profile" != dev ] || folder=debug
-programs=${CARGO_TARGET_DIR:-target}/$folder
-# Reuses the binaries of `cargo test`.
-if [ "$profile" != dev ] || [ ! -x "$programs/quorate" ] || [ ! -x "$programs/quoratectl" ]; then
-    cargo build --locked --profile "$profile" --bins
-fi
+shift
+programs=${CARGO_TARGET_DIR:-target}/${profile/#dev/debug}
+# Selecting a test gives the dependencies the same features as in `cargo test`, so its build is reused.
+cargo build --locked --profile="$profile" --bins --test=prompt "$@"
 
+script_seconds_max=1200
 scratch=$(mktemp -d)
 . tests/interop/members.sh
 trap 'stop_members; rm -rf "$scratch"' EXIT
 start_members "$programs/quorate" "$scratch" 1
-tests/interop/run.sh "$endpoints"
-stop_members
-tests/interop/secure.sh "$programs"
-tests/interop/examples.sh "$programs"
-tests/interop/grpc.sh "$programs"
-tests/interop/redis.sh "$programs"
-tests/interop/zookeeper.sh "$programs"
-tests/interop/dynamodb.sh "$programs"
-tests/interop/helm.sh "$programs"
-tests/interop/console/test.sh "$programs"
+
+# Runs the script $1 with the argument $2, by default the programs' directory, and prints its output in one piece.
+run() {
+    local log=$scratch/${1//\//-}.log began=$SECONDS outcome=passed
+    timeout --kill-after=30 "$script_seconds_max" "$1" "${2:-$programs}" >"$log" 2>&1 || outcome=FAILED
+    echo "$1: $outcome after $((SECONDS - began)) s" | tee -a "$scratch/outcomes" >>"$log"
+    cat "$log"
+}
+
+# The scripts mostly wait, so three run at a time. Those that install the same tools run one after the other.
+lanes=()
+{
+    run tests/interop/run.sh "$endpoints"
+    run tests/interop/secure.sh
+    run tests/interop/zookeeper.sh
+} &
+lanes+=($!)
+{
+    run tests/interop/examples.sh
+    run tests/interop/redis.sh
+    run tests/interop/dynamodb.sh
+} &
+lanes+=($!)
+run tests/interop/grpc.sh
+run tests/interop/helm.sh
+wait "${lanes[@]}"
+# The browser needs the whole machine.
+run tests/interop/console/test.sh
+if grep FAILED "$scratch/outcomes"; then exit 1; fi

@@ -9,6 +9,9 @@
 
 member_pids=()
 
+# With segments of the default size, each member would zero-fill 128 MiB.
+small_segments=--quorate-wal-segment-bytes=4194304
+
 start_members() {
     local program=$1 folder=$2 count=$3 number cluster='' ports
     shift 3
@@ -29,7 +32,8 @@ start_members() {
             api_flags+=(--quorate-zookeeper-{urls,advertise-url}="zookeeper://${zookeeper_addresses[number]}")
         dynamodb_urls+=("http://127.0.0.1:${ports[4 * count + number]}")
         [ "${dynamodb:-no}" = no ] || api_flags+=("--quorate-dynamodb-urls=${dynamodb_urls[number]}")
-        "$program" --name="m$number" --data-dir="$folder/m$number" --initial-cluster="$cluster" \
+        QUORATE_DEFAULT_FLAGS=$small_segments \
+            "$program" --name="m$number" --data-dir="$folder/m$number" --initial-cluster="$cluster" \
             --listen-client-urls="$client" --advertise-client-urls="$client" \
             --listen-peer-urls="$peer" --initial-advertise-peer-urls="$peer" "${api_flags[@]}" "$@" \
             >"$folder/m$number.log" 2>&1 &

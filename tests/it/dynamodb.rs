@@ -124,7 +124,7 @@ impl Workers {
 }
 
 #[tokio::test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 async fn locks_and_counters_are_exact_while_leaders_are_killed() {
     let mut cluster = Cluster::start_with(&program_under_test(), 3, &[URL_FLAG]);
     let workers = Workers::default();
@@ -188,7 +188,7 @@ async fn each_member_knows_new_tables_at_once() {
 }
 
 #[tokio::test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 async fn users_have_access_keys_with_their_permissions() {
     let mut member = Server::start_alone_with(&program_under_test(), &[URL_FLAG]);
     let endpoint = member.endpoint().to_owned();
@@ -346,7 +346,7 @@ async fn follow(client: &mut DynamoDb, arn: &Value, count: usize) -> Vec<Value> 
 }
 
 #[tokio::test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 async fn all_members_have_the_same_stream_after_a_restart() {
     let mut cluster = Cluster::start_with(&program_under_test(), 3, &[URL_FLAG]);
     let mut clients = join_all(cluster.members.iter().map(DynamoDb::to)).await;
@@ -501,7 +501,7 @@ async fn backup_contains_every_table() {
 }
 
 #[tokio::test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 async fn an_export_is_imported_into_a_new_table() {
     let member = Server::start_alone_with(&program_under_test(), &[URL_FLAG]);
     let folder = tempfile::tempdir().unwrap();
@@ -560,7 +560,7 @@ async fn statements_of_a_batch_have_their_own_results() {
 /// Regression: a projection with many paths into one list scanned that list from its beginning for each path. Writes
 /// were blocked meanwhile.
 #[tokio::test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 async fn many_paths_into_long_lists_take_no_longer_than_one() {
     let member = Server::start_alone_with(&program_under_test(), &[URL_FLAG]);
     let mut client = DynamoDb::to(&member).await;

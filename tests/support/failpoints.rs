@@ -32,7 +32,6 @@ pub(crate) enum Scenario {
 
 /// A failpoint in `src/`.
 #[derive(Clone, Copy, Debug)]
-#[cfg_attr(not(feature = "failpoints"), expect(dead_code, reason = "only the crashes read it all"))]
 pub(crate) struct Failpoint {
     /// The name in `fail_point!`.
     pub(crate) name: &'static str,

@@ -14,6 +14,7 @@ pub(crate) mod files;
 pub(crate) mod fuzz;
 pub(crate) mod history;
 pub(crate) mod load;
+pub(crate) mod ports;
 pub(crate) mod power_loss;
 pub(crate) mod program;
 pub(crate) mod purge;
@@ -25,10 +26,12 @@ pub(crate) mod skip;
 pub(crate) mod store;
 pub(crate) mod watch;
 pub(crate) mod watch_history;
+pub(crate) mod watchdog;
 pub(crate) mod workload;
 pub(crate) mod zookeeper;
 
-/// Held by tests that use the whole machine or measure time, so that they run one at a time.
+/// Held by tests that use the whole machine or measure time, so that they run one at a time. For cargo-nextest,
+/// they are in the group `busy` of `.config/nextest.toml`.
 pub(crate) static BUSY: Mutex<()> = Mutex::const_new(());
 
 /// The seed of a randomised test. It is printed first, and `QUORATE_SEED` sets it.

@@ -9,6 +9,10 @@ use std::sync::LazyLock;
 pub(crate) fn quoratectl() -> &'static Path {
     static PROGRAM: LazyLock<PathBuf> = LazyLock::new(|| {
         let program = Path::new(env!("CARGO_BIN_EXE_quorate")).with_file_name("quoratectl");
+        // `tests/run.sh` builds it once, because nextest runs each test in a process of its own.
+        if env::var_os("QUORATE_TEST_CTL_IS_BUILT").is_some() {
+            return program;
+        }
         let target = program.parent().and_then(Path::parent).expect("cargo's folder for a profile");
         let mut cargo = Command::new(env::var_os("CARGO").unwrap_or("cargo".into()));
         // Remove the variables that cargo has set for this test. The build script of `ring` reruns whenever they

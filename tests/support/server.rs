@@ -1,24 +1,28 @@
 //! A member process: started with etcd's flags, killed when dropped.
 //!
 //! The same code starts Quorate and a real etcd, because both accept the same flags and both print
-//! `ready to serve client requests` on stderr. Each member gets free ports below the range that the kernel uses for
-//! outgoing connections. Otherwise an outgoing connection could take a member's port before the member starts, or
-//! between a kill and the restart.
+//! `ready to serve client requests` on stderr.
 
 use std::ffi::OsString;
 use std::io::{BufRead, BufReader};
-use std::net::{Ipv4Addr, TcpListener};
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStderr, Command, ExitStatus, Stdio};
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, TryRecvError, channel};
-use std::sync::{Arc, LazyLock, Mutex};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use quorate::clock;
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
+
+use super::ports::free_port;
+use super::watchdog;
+
+/// A variable that selects small log segments, unless a test sets the flag itself; etcd ignores it. With the default
+/// size, each member would zero-fill 128 MiB.
+pub(crate) const SMALL_SEGMENTS: (&str, &str) =
+    ("QUORATE_DEFAULT_FLAGS", "--quorate-wal-segment-bytes=1048576");
 
 /// The line on stderr after which a member serves clients.
 const READY_LINE: &str = "ready to serve client requests";
@@ -49,19 +53,8 @@ pub(crate) fn ended_well(status: ExitStatus) -> bool {
     status.success() || status.signal() == Some(Signal::TERM.as_raw())
 }
 
-/// The port range for members. Linux uses the ports from 32768 upwards for outgoing connections.
-const PORTS: std::ops::Range<u32> = 10_000..32_768;
-
-/// A URL on the loopback address with a free port that no other test was given.
 fn free_url() -> String {
-    static NEXT: LazyLock<AtomicU32> = LazyLock::new(|| AtomicU32::new(fastrand::u32(PORTS)));
-    loop {
-        let number = NEXT.fetch_add(1, Ordering::Relaxed) % (PORTS.end - PORTS.start);
-        let port = u16::try_from(PORTS.start + number).expect("ports have 16 bits");
-        if TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok() {
-            return format!("http://127.0.0.1:{port}");
-        }
-    }
+    format!("http://127.0.0.1:{}", free_port())
 }
 
 /// The name and the addresses of a member.
@@ -122,10 +115,18 @@ impl Launch {
         }
     }
 
+    /// Uses log segments of the size that users get, instead of [`SMALL_SEGMENTS`].
+    pub(crate) fn with_default_segments(mut self) -> Launch {
+        self.environment.push((SMALL_SEGMENTS.0.into(), OsString::new()));
+        self
+    }
+
     fn flags(&self) -> Vec<OsString> {
         let addresses = &self.addresses;
         let initial: Vec<String> = self.all.iter().map(MemberAddresses::initial).collect();
-        let pairs: [(&str, OsString); 8] = [
+        let pairs: [(&str, OsString); 9] = [
+            // The lowest cost, unless a test repeats the flag. On a busy machine, logins would time out otherwise.
+            ("--bcrypt-cost", "4".into()),
             ("--name", (&addresses.name).into()),
             ("--data-dir", (&self.data_dir).into()),
             ("--listen-client-urls", (&addresses.client_url).into()),
@@ -142,6 +143,7 @@ impl Launch {
     }
 
     fn spawn(&self) -> Child {
+        watchdog::arm();
         let mut words =
             self.within.iter().map(OsString::as_os_str).chain([self.program.as_os_str()]);
         let mut command = Command::new(words.next().expect("the binary at least"));
@@ -153,6 +155,7 @@ impl Launch {
                 command.env_remove(name);
             }
         }
+        command.envs([SMALL_SEGMENTS]);
         command.envs(self.environment.iter().map(|(name, value)| (name, value)));
         let program = self.program.display();
         command.spawn().unwrap_or_else(|error| panic!("cannot start {program}: {error}"))

@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 
 use crate::Finding;
+use crate::source::occurs;
 
 /// The page with the table of tests. The first column lists test files, and the last column has the commands that run
 /// them.
@@ -60,7 +61,7 @@ impl<'t> Selection<'t> {
                 "--test" => selection.target = words.next(),
                 "--tests" => selection.target = None,
                 "--lib" => (selection.only_units, selection.target) = (true, None),
-                "--features" | "--profile" | "--bin" => drop(words.next()),
+                "--features" | "--suite" | "--profile" | "--bin" => drop(words.next()),
                 "--ignored" => selection.only_ignored = true,
                 "--include-ignored" => selection.includes_ignored = true,
                 _ if word.starts_with('-') => {}
@@ -140,10 +141,12 @@ fn tests_in<'f>(path: &'f str, text: &str) -> Vec<Test<'f>> {
         if line == "#[test]" || line.starts_with("#[tokio::test") {
             pending = Some(Mark::None);
         } else if line.starts_with("#[ignore") {
-            pending = Some(if line.ends_with("runs it\"]") { Mark::Slow } else { Mark::NoTest });
+            pending = Some(Mark::Slow);
         } else if let Some((_, rest)) = line.split_once("fn ")
             && let Some(mark) = pending.take()
         {
+            let is_test = !rest.starts_with("manual_") && !rest.starts_with("child_");
+            let mark = if is_test { mark } else { Mark::NoTest };
             let name = format!(
                 "{}::{}",
                 module.replace('/', "::"),
@@ -170,6 +173,9 @@ pub(crate) fn check(files: &BTreeMap<String, String>) -> Vec<Finding> {
     let tests: Vec<Test<'_>> = sources.flat_map(|(path, text)| tests_in(path, text)).collect();
     let mut findings = Vec::new();
     for (path, text) in files.iter().filter(|(path, _)| crate::text::can_mention_files(path)) {
+        if !["cargo test ", "tests/run.sh ", "\"skip", "'skip"].iter().any(|it| occurs(it, text)) {
+            continue;
+        }
         for (number, line) in text.lines().enumerate() {
             let subject = line.split('|').nth(1).filter(|_| path == TABLE).unwrap_or_default();
             let files: Vec<&str> = subject.split('`').skip(1).step_by(2).collect();
@@ -190,8 +196,8 @@ pub(crate) fn check(files: &BTreeMap<String, String>) -> Vec<Finding> {
 
 #[test]
 fn wrong_selections_and_hidden_skips_are_found() {
-    let source = "#[test]\nfn quick() {}\n#[tokio::test]\n#[ignore = \"slow: .ci/run runs it\"]\nasync fn long() {}\n\
-                  #[test]\n#[ignore = \"a child\"]\nfn child() {}\n";
+    let source = "#[test]\nfn quick() {}\n#[tokio::test]\n#[ignore = \"slow\"]\nasync fn long() {}\n\
+                  #[test]\n#[ignore = \"a child\"]\nfn child_a() {}\n";
     let found = |line: &str| {
         let files = [("tests/it/a.rs", source), ("crates/b/tests/c.rs", source), (TABLE, line)];
         let findings = check(&files.map(|(path, text)| (path.to_owned(), text.to_owned())).into());

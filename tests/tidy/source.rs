@@ -4,6 +4,11 @@ pub(crate) fn is_word(c: char) -> bool {
     c.is_alphanumeric() || c == '_'
 }
 
+/// Whether `text` contains `part`. Much faster than `str::contains` in this unoptimised program.
+pub(crate) fn occurs(part: &str, text: &str) -> bool {
+    memchr::memmem::find(text.as_bytes(), part.as_bytes()).is_some()
+}
+
 /// The code with comments, string literals and test modules replaced by blanks, so that lines keep their numbers.
 pub(crate) fn product_code(text: &str) -> String {
     blank_test_modules(blank_comments_and_literals(text))

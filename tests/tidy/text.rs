@@ -2,7 +2,7 @@
 //! are specific to one machine, and hosts of package registries.
 
 use crate::Finding;
-use crate::source::is_word;
+use crate::source::{is_word, occurs};
 use crate::{finds, passes};
 
 pub(crate) fn check(path: &str, text: &str) -> Vec<Finding> {
@@ -58,9 +58,10 @@ fn check_script_header(path: &str, text: &str) -> Vec<Finding> {
 fn check_unfinished(path: &str, text: &str) -> Vec<Finding> {
     // The words are built with `concat!`, so that this file does not trigger its own check.
     let words = [concat!("TO", "DO"), concat!("FIX", "ME"), concat!("dbg", "!")];
+    let words: Vec<&str> = words.into_iter().filter(|word| occurs(word, text)).collect();
     let mut findings = Vec::new();
     for (number, line) in text.lines().enumerate() {
-        for word in words {
+        for word in &words {
             let whole = line.match_indices(word).any(|(at, _)| {
                 !line[..at].ends_with(is_word) && !line[at + word.len()..].starts_with(is_word)
             });
@@ -90,6 +91,7 @@ fn check_machine_traces(path: &str, text: &str) -> Vec<Finding> {
         concat!("spar", "se+"),
         concat!("arti", "factory"),
     ];
+    let traces: Vec<&str> = traces.into_iter().filter(|trace| occurs(trace, text)).collect();
     let mut findings = Vec::new();
     for (number, line) in text.lines().enumerate() {
         if let Some(trace) = traces.iter().find(|trace| line.contains(**trace)) {

@@ -1,6 +1,7 @@
 //! Words that this project has replaced by the terms of the field.
 
 use crate::Finding;
+use crate::source::occurs;
 use crate::{finds, passes};
 
 /// Retired words and what to write instead. Compound names count: `NewDoor` and `old_door` contain `door`.
@@ -84,10 +85,13 @@ pub(crate) fn check(path: &str, text: &str) -> Vec<Finding> {
     let allowed: Vec<&str> =
         ALLOWED.iter().filter(|(at, _)| path.starts_with(at)).map(|(_, text)| *text).collect();
     // As a fast path, find the retired words that occur anywhere in the file, even as substrings. Most files have none.
-    let lower = text.to_ascii_lowercase();
-    let retired: Vec<_> = RETIRED.iter().filter(|(word, _)| lower.contains(word)).collect();
+    let lower = text.to_lowercase();
+    let retired: Vec<_> = RETIRED.iter().filter(|(word, _)| occurs(word, &lower)).collect();
     let mut findings = Vec::new();
-    for (number, line) in text.lines().enumerate().filter(|_| !retired.is_empty()) {
+    for (number, (line, lower)) in text.lines().zip(lower.lines()).enumerate() {
+        if !retired.iter().any(|(word, _)| occurs(word, lower)) {
+            continue;
+        }
         let line = allowed.iter().fold(line.to_owned(), |line, text| line.replace(text, " "));
         for part in parts(&line) {
             if let Some((word, instead)) = retired.iter().find(|it| part.eq_ignore_ascii_case(it.0))

@@ -165,8 +165,10 @@ class Rendering(unittest.TestCase):
                     if "." not in it["apiVersion"]:
                         kubernetes_validate.validate(it, "1.35", strict=True)
                 (container,) = release.one("StatefulSet")["spec"]["template"]["spec"]["containers"]
-                # The server checks its flags before it prints the version.
-                run(["quorate", *(it.replace("$(POD_NAME)", "db-quorate-0") for it in container["args"]), "--version"])
+                flags = [it.replace("$(POD_NAME)", "db-quorate-0") for it in container["args"]]
+                # The server validates all settings before it opens its log, which ends it here.
+                with self.assertRaisesRegex(CommandError, "open /dev/null/log: not a directory"):
+                    run(["quorate", *flags, "--log-outputs=/dev/null/log"])
 
     def test_wrong_values_are_refused_by_name(self) -> None:
         cases: list[tuple[Object, str]] = [

@@ -64,7 +64,7 @@ async fn invalidate_tokens(root: &Client) {
 #[tokio::test]
 async fn tokens_are_renewed_and_refusals_are_reported() {
     for program in programs() {
-        let server = Server::start_alone_with(&program, &["--bcrypt-cost=4"]);
+        let server = Server::start_alone(&program);
         let (root, app) = with_users(&server).await;
         let first = app.put("p/k", "1").await.unwrap();
         invalidate_tokens(&root).await;
@@ -91,7 +91,7 @@ async fn tokens_are_renewed_and_refusals_are_reported() {
 /// This test does not run against etcd, which checks the permission of a watch only when the watch is created.
 #[tokio::test]
 async fn a_view_reports_a_revoked_permission_and_recovers() {
-    let server = Server::start_alone_with(&program_under_test(), &["--bcrypt-cost=4"]);
+    let server = Server::start_alone(&program_under_test());
     let (root, app) = with_users(&server).await;
     let mut view = app.view_text("p/").await.unwrap();
     auth!(

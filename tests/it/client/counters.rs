@@ -162,7 +162,7 @@ async fn acknowledged_increments_count_once() {
 }
 
 #[tokio::test]
-#[ignore = "slow: tests/long.sh runs it"]
+#[ignore = "slow"]
 async fn acknowledged_increments_count_once_through_many_kills() {
     let _busy = BUSY.lock().await;
     for program in programs() {

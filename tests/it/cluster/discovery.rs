@@ -24,7 +24,7 @@ fn start(registry: &Server, addresses: &MemberAddresses) -> Server {
 }
 
 #[tokio::test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 async fn members_find_each_other_and_excess_ones_are_refused() {
     let registry = registry("3").await;
     let mut members = ["a", "b", "c"].map(|name| start(&registry, &MemberAddresses::free(name)));

@@ -301,13 +301,13 @@ async fn endure(members: usize, seconds: u64) {
 }
 
 #[tokio::test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 async fn three_members_keep_their_guarantees_under_faults() {
     endure(3, 15).await;
 }
 
 #[tokio::test]
-#[ignore = "slow: tests/long.sh runs it"]
+#[ignore = "slow"]
 async fn five_members_keep_their_guarantees_under_faults() {
     endure(5, 8).await;
 }
@@ -349,7 +349,7 @@ async fn member_that_starts_on_a_slow_disk_stops_on_sigterm() {
 
 /// Verifies that injected faults take effect. If they did not, a passing fault test would prove nothing.
 #[tokio::test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 async fn injected_faults_take_effect() {
     let _busy = BUSY.lock().await;
     let mut fleet = Fleet::start(3).await;

@@ -121,7 +121,7 @@ async fn member_listed_by_host_name_starts_by_address() {
 /// The cluster serves throughout. etcd, in contrast, is unavailable from the moment the second member is added until
 /// that member runs.
 #[tokio::test]
-#[ignore = "slow: tests/long.sh runs it"]
+#[ignore = "slow"]
 async fn cluster_grows_to_three_without_interruption() {
     let all_addresses: Vec<MemberAddresses> = ["a", "b", "c"].map(MemberAddresses::free).into();
     let mut one = Server::spawn(&program_under_test(), &all_addresses[0], &all_addresses[..1], &[]);
@@ -197,7 +197,7 @@ async fn replaced_member_returns_with_the_flags_of_a_new_cluster() {
 /// A removed leader transfers leadership, learns of its removal, and exits as an etcd member does. If it is restarted,
 /// it exits again. Its old ID and data cannot be reused.
 #[tokio::test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 async fn removed_member_exits_and_cannot_return() {
     let mut cluster = Cluster::start(&program_under_test(), 3);
     write(&cluster.members[0], 0..10).await;
@@ -281,7 +281,7 @@ async fn dead_member_is_replaced_in_one_change() {
 }
 
 #[tokio::test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 async fn member_moves_to_another_address() {
     let mut cluster_of_three = Cluster::start(&program_under_test(), 3);
     write(&cluster_of_three.members[0], 0..10).await;
@@ -310,7 +310,7 @@ async fn member_moves_to_another_address() {
 
 /// Two of three disks are lost: the remaining member continues alone with all its data, and the cluster grows again.
 #[tokio::test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 async fn recovery_from_a_lost_majority_keeps_the_remaining_data() {
     let mut cluster = Cluster::start(&program_under_test(), 3);
     write(&cluster.members[0], 0..50).await;

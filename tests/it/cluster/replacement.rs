@@ -76,7 +76,7 @@ async fn turn_over(cluster: &mut Cluster, at: usize, is_dead: bool) -> Server {
 }
 
 #[tokio::test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 async fn all_machines_are_replaced_under_load() {
     let _busy = BUSY.lock().await;
     let mut rng = fastrand::Rng::with_seed(seed());

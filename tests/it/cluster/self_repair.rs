@@ -84,7 +84,7 @@ fn kept(dir: &Path) -> Vec<PathBuf> {
 }
 
 #[tokio::test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 async fn all_disks_are_wiped_in_turn_under_load() {
     let _busy = BUSY.lock().await;
     let mut cluster = form(|_| Vec::new()).await;
@@ -106,7 +106,7 @@ async fn all_disks_are_wiped_in_turn_under_load() {
 }
 
 #[tokio::test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 async fn damaged_files_are_kept_and_replaced() {
     let logs = tempfile::tempdir().unwrap();
     let wal_dir =

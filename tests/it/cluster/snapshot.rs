@@ -206,7 +206,7 @@ impl Scene<'_> {
 
 /// Runs three scenarios on one cluster, because writing the state is the slowest part of the test.
 #[tokio::test]
-#[ignore = "slow: tests/long.sh runs it"]
+#[ignore = "slow"]
 async fn lagging_member_catches_up_by_snapshot_despite_kills() {
     let _busy = BUSY.lock().await;
     let mut rng = fastrand::Rng::with_seed(seed());
@@ -237,7 +237,7 @@ async fn lagging_member_catches_up_by_snapshot_despite_kills() {
 /// the entry's outcome is never reported. The member must start serving anyway, instead of waiting for the outcome
 /// until the request times out.
 #[tokio::test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 async fn member_that_starts_with_a_snapshot_serves_soon() {
     let _busy = BUSY.lock().await;
     // With this election timeout, a request times out after 13 seconds.
@@ -259,7 +259,7 @@ async fn member_that_starts_with_a_snapshot_serves_soon() {
 /// A state that is large enough is sent as files, while clients continue to write. The receiver must be able to restart
 /// from these files.
 #[tokio::test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 async fn large_state_is_sent_as_files() {
     let _busy = BUSY.lock().await;
     let mut rng = fastrand::Rng::with_seed(seed());
@@ -294,7 +294,7 @@ fn received_bytes(member: &Server) -> u64 {
 
 /// The receiver hangs until the sender gives up. The next transfer continues with the value files that have arrived.
 #[tokio::test]
-#[ignore = "slow: tests/long.sh runs it"]
+#[ignore = "slow"]
 async fn interrupted_transfer_resumes() {
     let _busy = BUSY.lock().await;
     let mut cluster = Cluster::start_with(&program_under_test(), 3, &FLAGS);

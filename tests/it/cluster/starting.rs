@@ -16,7 +16,7 @@ const DEADLINE: Duration = Duration::from_secs(60);
 /// although another member could have served them. The ports must still be reserved during the start, or other
 /// processes could take them.
 #[tokio::test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 async fn other_protocols_are_refused_until_the_member_is_ready() {
     let program = program_under_test();
     let all_addresses = ["a", "b", "c"].map(MemberAddresses::free);

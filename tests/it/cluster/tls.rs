@@ -153,7 +153,7 @@ async fn new_certificate_is_loaded_and_invalid_one_ignored() {
 
 /// Connections that send part of a ClientHello or nothing do not delay other clients, and are closed after a timeout.
 #[tokio::test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 async fn slow_handshakes_time_out_without_delaying_others() {
     let authority = with_certificates();
     let servers = start(&[addresses("a")], &authority.flags(KUBEADM));

@@ -242,7 +242,9 @@ pub(crate) async fn stored(dir: &Path) -> Result<String, Box<dyn Error>> {
     let identity = data_dir.identity().ok_or("data without an owner")?;
     let wal_identity =
         wal::Identity { cluster_id: identity.cluster_id.0, member_id: identity.member_id.0 };
-    let mut log = LogStore::open(wal::Options::at(&data_dir.wal_dir(), wal_identity)?)?;
+    let mut wal_options = wal::Options::at(&data_dir.wal_dir(), wal_identity)?;
+    wal_options.segment_bytes = 1 << 20;
+    let mut log = LogStore::open(wal_options)?;
     let backend = SledBackend::open(data_dir.current_state_dir(), SledOptions::default())?;
     let options = Options { value_cache_bytes: 1 << 20 };
     let mut state = State::open(Arc::new(backend), options)?;
@@ -472,7 +474,7 @@ async fn single_member_opens_every_data_format() {
 }
 
 #[tokio::test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 async fn three_members_open_every_data_format() {
     check("three", &["a", "b", "c"]).await;
 }

@@ -293,7 +293,7 @@ fn launch_with_apis(dir: &Path) -> Launch {
 
 #[tokio::test]
 #[ignore = "it writes fixtures, and checks nothing"]
-async fn write_the_fixtures_of_a_release() {
+async fn manual_write_the_fixtures_of_a_release() {
     let mut operator = Operator::new("backup");
     operator.program = program_under_test().with_file_name("quoratectl");
     let version = output(Command::new(&operator.program).arg("version")).stdout;

@@ -146,7 +146,7 @@ async fn port_in_use_is_reported() {
 
 /// Regression: the member had not yet published its attributes, and retried forever instead of shutting down.
 #[tokio::test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 async fn member_without_a_majority_stops_on_sigterm() {
     let mut cluster = Cluster::start(&program_under_test(), 3);
     for member in &mut cluster.members {
@@ -182,7 +182,7 @@ async fn new_member_without_peers_stops_on_sigterm() {
 }
 
 #[tokio::test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 async fn new_cluster_starts_without_a_minority() {
     let all_addresses = ["a", "b", "c"].map(MemberAddresses::free);
     let spawn =
@@ -201,7 +201,7 @@ async fn new_cluster_starts_without_a_minority() {
 /// A member without data waits until the other members form a majority. Until then, their logs may lack the entry that
 /// shows that this member has run before.
 #[tokio::test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 async fn member_without_data_waits_for_a_majority() {
     let all_addresses = ["a", "b", "c"].map(MemberAddresses::free);
     let spawn =
@@ -222,7 +222,7 @@ async fn member_without_data_waits_for_a_majority() {
 /// Regression: a member that had lost its data, including its vote and the entries it had acknowledged, rejoined as if
 /// nothing had happened.
 #[tokio::test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 async fn member_that_lost_its_data_is_refused() {
     let mut cluster = Cluster::start(&program_under_test(), 3);
     write(&cluster.members[1], 0..3).await;
@@ -240,7 +240,7 @@ async fn member_that_lost_its_data_is_refused() {
 
 /// Regression: `--force-new-cluster` was left in the configuration, so the member removed the others at its next start.
 #[tokio::test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 async fn force_new_cluster_is_refused_while_a_majority_works() {
     let mut cluster = Cluster::start(&program_under_test(), 3);
     write(&cluster.members[0], 0..3).await;
@@ -258,7 +258,7 @@ async fn force_new_cluster_is_refused_while_a_majority_works() {
 /// Regression: after all members had stopped, the first member to start removed the others. Writes that only the
 /// removed members had were lost.
 #[tokio::test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 async fn force_new_cluster_is_refused_when_it_was_left_in_the_flags() {
     let program = program_under_test();
     let all_addresses = ["a", "b"].map(MemberAddresses::free);
@@ -309,7 +309,7 @@ async fn file_as_data_directory_is_reported() {
 }
 
 #[tokio::test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 async fn data_of_another_member_or_cluster_is_refused() {
     let home = Home::used(&[], 3).await;
     let other = MemberAddresses { name: "other".to_owned(), ..MemberAddresses::free("other") };
@@ -325,7 +325,7 @@ async fn data_of_another_member_or_cluster_is_refused() {
 /// Regression: a member with data did not start if the `--initial-*` flags of its first start were missing, or if only
 /// its URLs were given.
 #[tokio::test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 async fn member_with_data_needs_no_initial_flags() {
     let home = Home::used(&["--initial-cluster-token=own"], 3).await;
     let urls = format!("--initial-advertise-peer-urls={}", home.launch.addresses.peer_url);
@@ -380,7 +380,7 @@ fn records_end(bytes: &[u8]) -> usize {
 }
 
 #[tokio::test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 async fn flipped_bit_in_the_log_is_refused() {
     let home = Home::used(&[], 200).await;
     let segment = home.segments().remove(0);
@@ -400,7 +400,7 @@ async fn flipped_bit_in_the_log_is_refused() {
 
 /// After a crash, the segment may contain garbage after the last acknowledged record, or end right there.
 #[tokio::test]
-#[ignore = "slow: tests/long.sh runs it"]
+#[ignore = "slow"]
 async fn torn_end_of_the_log_is_truncated() {
     let home = Home::used(&[], 200).await;
     for tail in [Tail::Garbage, Tail::Cut] {
@@ -430,7 +430,7 @@ enum Tail {
 
 /// The log is purged up to a checkpoint, so a missing state file cannot be rebuilt from the log.
 #[tokio::test]
-#[ignore = "slow: tests/long.sh runs it"]
+#[ignore = "slow"]
 async fn missing_state_file_is_refused_or_harmless() {
     let flags = ["--snapshot-count=50", "--snapshot-catchup-entries=10"];
     let home = Home::new(&flags);
@@ -596,7 +596,8 @@ async fn takeover_without_disk_space_changes_nothing() {
     left_by_etcd("etcd-3.7", &data_dir.join("member"), &data_dir.join("member/wal"));
     let before = prints(&data_dir, "");
     let program = program_under_test();
-    assert_refuses(Launch::alone(&program, &data_dir, &[]), &["space"]).await;
+    assert_refuses(Launch::alone(&program, &data_dir, &[]).with_default_segments(), &["space"])
+        .await;
     assert_eq!(prints(&data_dir, ""), before);
     let small = ["--quorate-wal-segment-bytes=1048576"];
     let mut server = Server::launch(Launch::alone(&program, &data_dir, &small));
@@ -636,7 +637,7 @@ async fn full_disk_loses_no_acknowledged_write() {
 /// Regression: purgeable segments of the log stayed on a full disk, so writes were refused until there was space for a
 /// new segment.
 #[tokio::test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 async fn full_disk_reuses_old_segments_of_the_log() {
     let Some(disk) = SmallDisk::mount(96) else {
         skip("this user may not mount a small file system");

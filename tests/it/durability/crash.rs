@@ -98,7 +98,7 @@ async fn survive_kills(count: usize, clients: Clients) {
 
 /// The central guarantee: an acknowledged write survives the loss of the leader, and later reads see it.
 #[tokio::test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 async fn cluster_loses_nothing_when_leaders_are_killed() {
     let clients = Clients { putters: 6, counters: 3 };
     survive_kills(3, clients).await;
@@ -106,7 +106,7 @@ async fn cluster_loses_nothing_when_leaders_are_killed() {
 
 /// A single member cannot recover from a peer: what it acknowledged must be on its own disk.
 #[tokio::test]
-#[ignore = "slow: tests/long.sh runs it"]
+#[ignore = "slow"]
 async fn single_member_loses_nothing_when_killed() {
     let clients = Clients { putters: 6, counters: 3 };
     survive_kills(1, clients).await;

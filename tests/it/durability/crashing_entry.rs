@@ -100,6 +100,7 @@ async fn relaunch(cluster: &mut Cluster, flags: &[&str]) {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "failpoints"), ignore = "it needs the feature failpoints")]
 async fn command_that_crashes_every_member_is_skipped() {
     let (mut cluster, _scratch) = start([true; 3]);
     let leader = &cluster.members[cluster.leader().await];
@@ -119,6 +120,7 @@ async fn command_that_crashes_every_member_is_skipped() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "failpoints"), ignore = "it needs the feature failpoints")]
 async fn members_take_the_snapshot_of_one_that_has_applied_the_entry() {
     let (mut cluster, _scratch) = start([false, true, true]);
     cluster.make_leader(0).await;
@@ -166,6 +168,7 @@ async fn died_in_acknowledged_entry(data_dir: &Path) -> (Server, String) {
 
 /// Regression: any death during a replay counted as proof that the entry was never applied.
 #[tokio::test]
+#[cfg_attr(not(feature = "failpoints"), ignore = "it needs the feature failpoints")]
 async fn entry_that_was_applied_before_is_not_skipped() {
     let scratch = tempfile::tempdir().unwrap();
     let (member, flag) = died_in_acknowledged_entry(scratch.path()).await;
@@ -183,6 +186,7 @@ async fn entry_that_was_applied_before_is_not_skipped() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "failpoints"), ignore = "it needs the feature failpoints")]
 async fn entry_with_an_unknown_past_is_tried_again_and_then_skipped_with_a_warning() {
     for is_poisonous in [false, true] {
         let scratch = tempfile::tempdir().unwrap();

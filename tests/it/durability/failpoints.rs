@@ -47,7 +47,6 @@ fn all_failpoints_are_listed() {
     assert_eq!(listed.len(), count, "a name is listed twice");
 }
 
-#[cfg(feature = "failpoints")]
 mod crashes {
     use std::cell::{Cell, RefCell};
     use std::os::unix::process::ExitStatusExt as _;
@@ -507,11 +506,13 @@ mod crashes {
     }
 
     #[tokio::test]
+    #[cfg_attr(not(feature = "failpoints"), ignore = "it needs the feature failpoints")]
     async fn failpoints_of_a_new_member() {
         crash_everywhere(&[Scenario::First]).await;
     }
 
     #[tokio::test]
+    #[cfg_attr(not(feature = "failpoints"), ignore = "it needs the feature failpoints")]
     async fn failpoints_of_a_restarted_member() {
         use Scenario::{Again, BetweenLogs, Leases, Leftovers, Redis, StaleState, TornLog};
         crash_everywhere(&[Again, BetweenLogs, Leases, Leftovers, Redis, StaleState, TornLog])
@@ -519,6 +520,7 @@ mod crashes {
     }
 
     #[tokio::test]
+    #[cfg_attr(not(feature = "failpoints"), ignore = "it needs the feature failpoints")]
     async fn failpoints_of_one_of_three_members() {
         crash_everywhere(&[Scenario::Receiver, Scenario::Sender, Scenario::Deposed]).await;
     }
@@ -526,6 +528,7 @@ mod crashes {
     /// Regression: openraft treats the state at startup as a snapshot, so the log was purged up to that point. But the
     /// effects of the entries replayed at startup were still only in memory.
     #[tokio::test]
+    #[cfg_attr(not(feature = "failpoints"), ignore = "it needs the feature failpoints")]
     async fn log_is_purged_only_after_the_state_is_durable() {
         let mut stage = Stage::new(Scenario::First, Rng::with_seed(seed()));
         for _ in 0..2 {

@@ -91,7 +91,7 @@ fn forgeries(member: &ResponseHeader, newest: u64, lsn: u64, bytes: usize) -> Ve
 }
 
 #[tokio::test]
-#[ignore = "slow: tests/long.sh runs it"]
+#[ignore = "slow"]
 async fn forged_records_in_values_do_not_prevent_a_start() {
     let scratch = tempfile::tempdir().unwrap();
     let mut server =

@@ -2,7 +2,6 @@
 
 pub(crate) mod broken_environment;
 mod crash;
-#[cfg(feature = "failpoints")]
 mod crashing_entry;
 mod failpoints;
 mod forged;

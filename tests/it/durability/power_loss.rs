@@ -213,13 +213,13 @@ async fn survive_power_cuts(count: usize, test: &str) {
 }
 
 #[tokio::test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 async fn single_member_loses_nothing_on_power_loss() {
     survive_power_cuts(1, "single_member_loses_nothing").await;
 }
 
 #[tokio::test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 async fn three_members_lose_nothing_on_simultaneous_power_loss() {
     survive_power_cuts(3, "three_members_lose_nothing").await;
 }
@@ -227,7 +227,7 @@ async fn three_members_lose_nothing_on_simultaneous_power_loss() {
 /// Validates the test itself: with a log whose syncs do nothing, acknowledged writes are lost, and the test must detect
 /// that.
 #[tokio::test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 async fn lost_log_syncs_are_detected() {
     let _busy = BUSY.lock().await;
     let mut rng = Rng::with_seed(seed());
@@ -288,7 +288,7 @@ fn count_commits(store: &SledBackend) -> u64 {
 /// as a process.
 #[test]
 #[ignore = "a program that another test starts"]
-fn a_small_store() {
+fn child_small_store() {
     let Some(root) = std::env::var_os("QUORATE_POWER_ROOT") else { return };
     let eager = SledOptions {
         flush_writes_max: 500,
@@ -331,7 +331,7 @@ fn last_said(said: &str, word: &str) -> Option<u64> {
 /// Tests the storage on its own, without the write-ahead log. Whatever a power loss discards, the storage must open
 /// with an exact prefix of the commits, at least up to the last checkpoint.
 #[test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 fn storage_is_a_prefix_after_power_loss() {
     let seed = seed();
     let cycles = 2 * number("QUORATE_POWER_CYCLES", 8);
@@ -347,7 +347,7 @@ fn storage_is_a_prefix_after_power_loss() {
         let mut program = Command::new(std::env::current_exe().unwrap());
         program.args([
             "--exact",
-            "durability::power_loss::a_small_store",
+            "durability::power_loss::child_small_store",
             "--ignored",
             "--nocapture",
         ]);
@@ -380,7 +380,12 @@ fn storage_is_a_prefix_after_power_loss() {
 fn run_small_store(root: &Path, checkpoints: usize) -> String {
     let said_in = root.with_extension("said");
     let mut program = Command::new(std::env::current_exe().unwrap());
-    program.args(["--exact", "durability::power_loss::a_small_store", "--ignored", "--nocapture"]);
+    program.args([
+        "--exact",
+        "durability::power_loss::child_small_store",
+        "--ignored",
+        "--nocapture",
+    ]);
     program.env("QUORATE_POWER_ROOT", root).env("PATH", "/nonexistent").stdout(Stdio::null());
     let mut running = program.stderr(fs::File::create(&said_in).unwrap()).spawn().unwrap();
     let deadline = clock::now() + TIMEOUT;
@@ -400,7 +405,7 @@ fn run_small_store(root: &Path, checkpoints: usize) -> String {
 /// member exited, was restarted, and read data that existed only in the page cache. ext4 also lost later writes to the
 /// same blocks, although their flushes succeeded.
 #[test]
-#[ignore = "slow: tests/long.sh runs it"]
+#[ignore = "slow"]
 fn data_of_a_failed_state_flush_is_not_used() {
     let _busy = BUSY.blocking_lock();
     let scratch = tempfile::tempdir().unwrap();
@@ -434,7 +439,7 @@ fn data_of_a_failed_state_flush_is_not_used() {
 
 /// Regression: the store did not open if a failed flush had left unreadable blocks at the end of sled's metadata log.
 #[test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 fn store_opens_with_an_unreadable_end_of_its_metadata() {
     let scratch = tempfile::tempdir().unwrap();
     let volume = match ThinVolume::mount(scratch.path(), 64 << 10) {
@@ -462,7 +467,7 @@ fn store_opens_with_an_unreadable_end_of_its_metadata() {
     assert_eq!(store.get(b"count").unwrap().as_deref(), Some(&b"1"[..]));
 }
 
-/// Selects the behaviour of [`a_small_program`].
+/// Selects the behaviour of [`child_small_program`].
 const PROGRAM: &str = "QUORATE_POWER_PROGRAM";
 
 /// The step that the small program omits.
@@ -477,7 +482,7 @@ enum Forgets {
 /// Replaces the file `text` with longer and longer texts. Not a test of its own: the test below runs it as a process.
 #[test]
 #[ignore = "a program that another test starts"]
-fn a_small_program() {
+fn child_small_program() {
     let Ok(forgets) = std::env::var(PROGRAM) else { return };
     let root = PathBuf::from(std::env::var_os("QUORATE_POWER_ROOT").expect("the test sets it"));
     let is = |what: Forgets| forgets == format!("{what:?}");
@@ -520,7 +525,7 @@ fn missing_sync_is_detected() {
         fs::create_dir(&root).unwrap();
         let mut disk = SimulatedDisk::new(&root, &scratch.path().join("journal"), 1);
         let mut program = Command::new(std::env::current_exe().unwrap());
-        program.args(["--exact", "durability::power_loss::a_small_program", "--ignored"]);
+        program.args(["--exact", "durability::power_loss::child_small_program", "--ignored"]);
         program.env(PROGRAM, format!("{forgets:?}")).envs(disk.environment());
         assert!(program.stdout(Stdio::null()).status().unwrap().success());
         disk.ended();

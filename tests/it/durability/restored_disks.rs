@@ -47,7 +47,7 @@ fn copy(from: &Path, to: &Path) {
 /// Regression: two members lost their disks while the third was paused, and formed a new cluster with the same flags.
 /// The third member then accepted the new cluster's entries as if they came from its own cluster.
 #[tokio::test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 async fn member_of_another_incarnation_is_refused() {
     let mut cluster = Cluster::start_with(&program_under_test(), 3, &QUICK);
     write(&cluster.members[0], 0..300).await;
@@ -84,7 +84,7 @@ async fn member_of_another_incarnation_is_refused() {
 /// that the member had acknowledged. The leader sent the member the same entries in a loop. Also, this member and a
 /// lagging third member elected a leader that lacked acknowledged writes.
 #[tokio::test]
-#[ignore = "slow: tests/long.sh runs it"]
+#[ignore = "slow"]
 async fn restored_disk_causes_no_data_loss() {
     let mut cluster = Cluster::start(&program_under_test(), 3);
     let leader = cluster.leader().await;
@@ -128,7 +128,7 @@ async fn restored_disk_causes_no_data_loss() {
 /// while that member was alone. That copy named no other member, so the restored member became leader again and served
 /// stale data.
 #[tokio::test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 async fn first_member_with_an_old_disk_stops() {
     let addresses = MemberAddresses::free("a");
     let all = std::slice::from_ref(&addresses);
@@ -138,14 +138,14 @@ async fn first_member_with_an_old_disk_stops() {
 /// A disk copy from before the member's first vote has an identity, but an empty log. Regression: while the other
 /// members had no leader, the restored member formed a new, empty cluster.
 #[tokio::test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 async fn first_member_with_a_disk_from_before_its_first_vote_forms_no_cluster() {
     stops_with_disk_from_before_its_first_vote(false).await;
 }
 
 /// Regression: the restored member followed the leader, although it had forgotten which entries it had acknowledged.
 #[tokio::test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 async fn first_member_with_a_disk_from_before_its_first_vote_follows_no_leader() {
     stops_with_disk_from_before_its_first_vote(true).await;
 }
@@ -186,7 +186,7 @@ async fn stops_with_disk_from_before_its_first_vote(others_have_leader: bool) {
 /// Regression: a member's disk was restored from a copy made after `--force-new-cluster`. The member then notified the
 /// others that they had been removed, and they exited.
 #[tokio::test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 async fn old_disk_of_a_recovered_member_does_not_stop_the_others() {
     let mut cluster = Cluster::start(&program_under_test(), 2);
     for member in &mut cluster.members {

@@ -239,7 +239,7 @@ fn report(what: &str, times: &mut [Duration]) -> Duration {
 }
 
 #[tokio::test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 async fn five_candidates_never_run_two_programs_at_once() {
     let _busy = BUSY.lock().await;
     let random = fastrand::Rng::with_seed(seed());

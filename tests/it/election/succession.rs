@@ -52,7 +52,7 @@ fn successor_that_arrives_after_the_revocation_waits() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 fn succession_is_the_same_on_etcd() {
     let Some(etcd) = oracle("ETCD_SERVER") else { return };
     let server = Server::start_alone(etcd.as_ref());

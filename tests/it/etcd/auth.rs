@@ -318,7 +318,7 @@ async fn a_refused_keep_alive_stops_none_before_it() {
 
 /// Regression: clients without a login could make a member buffer any number of large, incomplete requests.
 #[tokio::test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 async fn large_requests_need_a_login() {
     let server = Server::start_alone_with(&program_under_test(), CHEAP);
     let endpoint = server.endpoint();

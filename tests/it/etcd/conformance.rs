@@ -114,15 +114,15 @@ fn unify_timeouts(output: &[String]) -> Vec<String> {
     output.iter().map(|line| line.replace(reset, usual)).collect()
 }
 
-/// Runs every topic against `endpoint` and panics with all differences from the recorded responses.
+/// Runs `topics` against `endpoint` and panics with all differences from the recorded responses.
 ///
 /// If the server is a real etcd, it must always give etcd's recorded responses, even in the cases where Quorate differs
 /// on purpose.
-async fn compare_with_recorded(endpoint: &str, is_etcd: bool) {
+async fn compare_with_recorded(endpoint: &str, topics: Vec<Topic>, is_etcd: bool) {
     let mut target = Target::connect(endpoint).await;
     let mut cases = 0;
     let mut differences = Vec::new();
-    for mut topic in topics() {
+    for mut topic in topics {
         for case in topic.cases.iter_mut().filter(|_| is_etcd) {
             case.deviation = None;
         }
@@ -153,19 +153,31 @@ async fn single_member_responds_like_etcd() {
     if is_recording() {
         return skip("the responses are being recorded");
     }
-    compare_with_recorded(&TargetServer::quorate().endpoint, false).await;
+    if let Ok(endpoint) = env::var("QUORATE_ENDPOINT") {
+        return compare_with_recorded(&endpoint, topics(), false).await;
+    }
+    // The topics about users take longest, so they get a member of their own. The gateway's services go with
+    // them, because a recorded response has the auth revision that they leave behind.
+    let folder = repository("tests/scripts/conformance/auth");
+    let (auth, others) = topics().into_iter().partition(|topic| {
+        topic.path.starts_with(&folder) || topic.path.ends_with("gateway/services.script")
+    });
+    let compare = async |topics: Vec<Topic>| {
+        compare_with_recorded(&TargetServer::quorate().endpoint, topics, false).await;
+    };
+    tokio::join!(compare(auth), compare(others));
 }
 
 /// A follower in a cluster of three responds to every script as etcd does: forwarding changes nothing.
 #[tokio::test]
-#[ignore = "slow: tests/long.sh runs it"]
+#[ignore = "slow"]
 async fn follower_responds_like_etcd() {
     let _serial = SERIAL.lock().await;
     if is_recording() {
         return skip("the responses are being recorded");
     }
     let cluster = Cluster::start_with(&program_under_test(), 3, CHEAP);
-    compare_with_recorded(&cluster.follower().await, false).await;
+    compare_with_recorded(&cluster.follower().await, topics(), false).await;
 }
 
 /// The recorded responses match those of a real etcd; `QUORATE_BLESS=1` records them again.
@@ -176,7 +188,7 @@ async fn recorded_responses_are_those_of_etcd() {
         return skip("no ETCD_SERVER and no ETCD_ENDPOINT");
     };
     if !is_recording() {
-        return compare_with_recorded(&etcd.endpoint, true).await;
+        return compare_with_recorded(&etcd.endpoint, topics(), true).await;
     }
     assert_is_etcd(&etcd.endpoint).await;
     let mut target = Target::connect(&etcd.endpoint).await;
@@ -191,7 +203,7 @@ async fn recorded_responses_are_those_of_etcd() {
 
 /// Flags, variables and configuration files are accepted or refused as by etcd, with the same messages.
 #[tokio::test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 async fn settings_are_handled_like_etcd() {
     let is_update = is_recording() && env::var_os("ETCD_SERVER").is_some();
     if is_update {
@@ -219,7 +231,7 @@ async fn settings_are_handled_like_etcd() {
 /// Writes the comparison of both servers into docs/etcd.md.
 #[tokio::test]
 #[ignore = "it writes a page, and checks nothing"]
-async fn write_the_compatibility_table() {
+async fn manual_write_the_compatibility_table() {
     let _serial = SERIAL.lock().await;
     assert!(
         env::var_os("QUORATE_TEST_SERVER").is_none(),

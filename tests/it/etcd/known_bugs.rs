@@ -56,7 +56,7 @@ fn op(request: Request) -> RequestOp {
 
 /// 15220: a progress notification must not overtake pending events.
 #[tokio::test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 async fn progress_is_never_ahead_of_events() {
     let server = Server::start_alone(&program_under_test());
     let endpoint = server.endpoint();
@@ -148,7 +148,7 @@ async fn txn_with_reads_and_writes_sends_each_event_once() {
 
 /// 17780: a crash during a compaction that removes the newest records must not lower the revision.
 #[tokio::test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 async fn revision_never_decreases_after_compaction() {
     let _busy = BUSY.lock().await;
     let mut server = Server::start_alone(&program_under_test());

@@ -199,7 +199,7 @@ struct Kept {
 /// Leaders are killed right after they have answered keep-alives, `QUORATE_KILLS` times. No lease may expire before its
 /// renewed TTL has elapsed. No lease may outlive that TTL by more than two seconds plus the duration of the election.
 #[tokio::test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 async fn leader_failure_does_not_change_ttls() {
     let _busy = BUSY.lock().await;
     let mut cluster = Cluster::start(&program_under_test(), 3);
@@ -301,7 +301,7 @@ fn p99(latencies: &Latencies, from: Instant, to: Instant) -> (Duration, usize) {
 /// `QUORATE_LEASES` leases with a key each expire at once: all keys are deleted, with little effect on the latency of
 /// puts.
 #[tokio::test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 async fn many_expiring_leases_do_not_delay_puts() {
     let _busy = BUSY.lock().await;
     let count = number("QUORATE_LEASES", 1000) as i64;

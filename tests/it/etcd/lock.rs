@@ -189,7 +189,7 @@ async fn counter(endpoint: &str, name: &str) -> u64 {
 }
 
 #[tokio::test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 async fn many_waiters_are_served_in_order_and_one_at_a_time() {
     const EVENTS: &str = "etcd_debugging_mvcc_events_total";
     let _busy = BUSY.lock().await;

@@ -32,7 +32,7 @@ const DEADLINE: Duration = Duration::from_secs(30);
 
 /// When only one member of three is running, it responds as etcd 3.7.1 does.
 #[tokio::test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 async fn calls_without_a_majority_fail_like_in_etcd() {
     let cluster = Cluster::start(&program_under_test(), 3);
     // With no other member running, the leader has to detect by itself that it lost its majority.
@@ -163,7 +163,7 @@ async fn snapshot_has_etcds_file_format() {
 
 /// Regression: a snapshot that began while a write was waiting for the state deadlocked the member.
 #[tokio::test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 async fn snapshots_start_during_writes() {
     let server = Server::start_alone(&program_under_test());
     let mut writers = tokio::task::JoinSet::new();
@@ -259,7 +259,7 @@ async fn member_above_its_quota_refuses_writes() {
 
 /// Members compare their data periodically, which detects corruption by a faulty disk.
 #[tokio::test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 async fn member_with_different_data_raises_the_alarm() {
     let cluster = Cluster::start_with(&program_under_test(), 3, &["--corrupt-check-time=300ms"]);
     let at = (cluster.leader().await + 1) % 3;

@@ -24,7 +24,7 @@ const VALUE: usize = 1_000_000;
 /// Regression: the only remaining value was at the end of the storage's files, so the files did not shrink and writes
 /// were refused permanently. Also, twice the quota was accepted before the first refusal.
 #[tokio::test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 async fn recovery_from_an_exhausted_quota_works_like_in_etcd() {
     let flag = format!("--quota-backend-bytes={QUOTA}");
     let server = Server::start_alone_with(&program_under_test(), &[&flag]);
@@ -84,7 +84,7 @@ async fn first_refusal_comes_with_the_alarm() {
 /// Regression: after a restart, the member did not know how much space within the storage's files was free, so it soon
 /// raised the alarm again.
 #[tokio::test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 async fn recovery_from_an_exhausted_quota_survives_a_restart() {
     let flag = format!("--quota-backend-bytes={QUOTA}");
     let mut server = Server::start_alone_with(&program_under_test(), &[&flag]);
@@ -146,7 +146,7 @@ async fn defragmentation_answers_while_a_compaction_runs() {
 
 /// Regression: Redis keys raised the NOSPACE alarm for etcd clients, and deleting etcd keys did not help.
 #[tokio::test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 async fn keys_of_redis_do_not_use_up_the_quota() {
     let quota = format!("--quota-backend-bytes={QUOTA}");
     let flags = [&*quota, "--quorate-redis-urls=redis://127.0.0.1:0"];

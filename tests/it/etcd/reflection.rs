@@ -62,7 +62,7 @@ fn every_rpc_is_described() {
 
 #[tokio::test]
 async fn reflection_describes_the_client_port_without_a_login() {
-    let member = Server::start_alone_with(&program_under_test(), &["--bcrypt-cost=4"]);
+    let member = Server::start_alone(&program_under_test());
     for (path, body) in [
         ("/v3/auth/user/add", r#"{"name":"root","password":"secret"}"#),
         ("/v3/auth/user/grant", r#"{"user":"root","role":"root"}"#),

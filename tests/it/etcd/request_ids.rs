@@ -128,7 +128,7 @@ async fn misuse_and_large_responses_get_clear_errors() {
 
 #[tokio::test]
 async fn ids_belong_to_their_user_whose_permissions_are_checked_again() {
-    let server = Server::start_alone_with(&program_under_test(), &["--bcrypt-cost=4"]);
+    let server = Server::start_alone(&program_under_test());
     let (mut kv, mut auth) = (kv(connect(&server)), AuthClient::new(connect(&server)));
     let (password, role) = (|| "secret".to_owned(), || "root".to_owned());
     for name in ["root", "ana"].map(str::to_owned) {

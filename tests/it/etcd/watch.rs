@@ -210,7 +210,7 @@ async fn many_watchers_on_one_stream_and_on_every_member() {
 }
 
 #[tokio::test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 async fn hasleader_ends_a_stream_without_a_majority() {
     let mut cluster = Cluster::start(&program_under_test(), 3);
     let leader = cluster.leader().await;
@@ -250,7 +250,7 @@ async fn hasleader_ends_a_stream_without_a_majority() {
 /// A follower that was paused while the log advanced receives a snapshot. Its watchers must not miss or repeat any
 /// event.
 #[tokio::test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 async fn watchers_of_a_member_that_installs_a_snapshot_miss_nothing() {
     let _busy = BUSY.lock().await;
     let flags = [
@@ -431,7 +431,7 @@ impl Run {
 }
 
 #[tokio::test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 async fn watch_guarantees_hold_under_kills_and_compaction() {
     let _busy = BUSY.lock().await;
     let mut rng = fastrand::Rng::with_seed(seed());
@@ -481,7 +481,7 @@ fn cpu_micros(server: &Server) -> u64 {
 /// half of them on keys that change. `QUORATE_TEST_SERVER` selects another server.
 #[tokio::test]
 #[ignore = "a measurement, not a test"]
-async fn cost_of_events() {
+async fn manual_cost_of_events() {
     let server = Server::start_alone(&program_under_test());
     let at = server.endpoint();
     let before = server.memory_bytes("VmRSS").unwrap_or_default();

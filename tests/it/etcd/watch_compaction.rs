@@ -55,7 +55,7 @@ async fn watchers_survive_a_compaction_after_a_large_deletion() {
 
 /// Without a value cache, each previous pair is read from the storage.
 #[tokio::test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 async fn watchers_receive_previous_pairs_while_history_is_compacted() {
     const KEYS: usize = 300;
     let flags = ["--quorate-value-cache-bytes=0"];

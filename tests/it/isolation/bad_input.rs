@@ -104,7 +104,7 @@ async fn assert_dropped(server: &Server, what: &str, bytes: &[u8]) {
 }
 
 #[tokio::test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 async fn malformed_http_is_dropped() {
     let server = Server::start_alone(&program_under_test());
     let before = memory(&server);
@@ -183,7 +183,7 @@ async fn idle_connections_use_little_memory() {
 
 /// Many large concurrent writes are accepted or refused; the member's memory stays bounded.
 #[tokio::test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 async fn memory_for_large_writes_is_bounded() {
     const WRITERS: usize = 150;
     let flags = ["--quorate-value-cache-bytes=67108864"];
@@ -266,7 +266,7 @@ async fn canceled_calls_keep_the_connection() {
 /// Regression: clients used up all file descriptors. The storage and the log need descriptors, too, so the member
 /// exited.
 #[tokio::test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 async fn clients_cannot_use_up_file_descriptors() {
     const DESCRIPTORS: u64 = 800;
     let program = program_under_test();

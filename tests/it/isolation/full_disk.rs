@@ -166,13 +166,13 @@ async fn deleting_frees_a_full_disk(api: Api, members: usize) {
 }
 
 #[tokio::test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 async fn deleting_redis_keys_frees_a_full_disk() {
     deleting_frees_a_full_disk(Api::Redis, 1).await;
 }
 
 #[tokio::test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 async fn deleting_through_any_api_frees_the_disks_of_a_cluster() {
     for api in [Api::Etcd, Api::Redis, Api::ZooKeeper, Api::DynamoDb] {
         deleting_frees_a_full_disk(api, 3).await;

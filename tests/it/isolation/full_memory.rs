@@ -23,6 +23,7 @@ async fn writes_beyond_the_memory_are_refused_until_data_is_deleted() {
     let mut member = Server::launch(Launch {
         within: ["sh", "-c", &limit].map(OsString::from).to_vec(),
         ..Launch::alone(&program_under_test(), &dir.path().join("data"), &flags)
+            .with_default_segments()
     });
     member.until_ready().await;
     let mut redis = Redis::to(&member).await;

@@ -127,7 +127,7 @@ async fn keep_alives_and_pings_are_answered_during_a_script() {
 
 /// Regression: a partitioned member kept its Redis clients, and named itself as the master.
 #[tokio::test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 async fn member_that_is_cut_off_sends_redis_clients_elsewhere() {
     let cluster = Cluster::start_with(&program_under_test(), 3, &FLAGS);
     let (member, others) = cluster.members.split_first().unwrap();

@@ -41,7 +41,7 @@ async fn queue_scripts(client: &mut Redis) -> usize {
 /// Regression: applying an entry blocked the raft thread. No member sent or answered heartbeats, and a restart applied
 /// the same entry again.
 #[tokio::test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 async fn script_may_take_longer_than_the_election_timeout() {
     let timeout = format!("--election-timeout={}", ELECTION_TIMEOUT.as_millis());
     let flags = ["--quorate-redis-urls=redis://127.0.0.1:0", "--heartbeat-interval=50", &timeout];

@@ -140,7 +140,7 @@ async fn backup_is_restored_to_three_members() {
 
 /// Regression: the cluster stayed at feature level 1, without ZooKeeper and DynamoDB, until the last member arrived.
 #[tokio::test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 async fn restored_majority_starts_at_the_latest_level() {
     let scratch = TempDir::new().unwrap();
     let (source, file) = saved(scratch.path()).await;
@@ -200,7 +200,7 @@ async fn two_saved(dir: &Path) -> [(PathBuf, (u32, i64)); 2] {
 /// Regression: an empty member was counted as if it had restored data. Together with the member that had the older
 /// backup, it made a majority, so the cluster started from that backup.
 #[tokio::test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 async fn newest_backup_wins_even_if_its_member_starts_last() {
     let scratch = TempDir::new().unwrap();
     let [(older, _), (newer, expected)] = two_saved(scratch.path()).await;
@@ -220,7 +220,7 @@ async fn newest_backup_wins_even_if_its_member_starts_last() {
 
 /// Regression: the last member was locked out permanently, because its backup had a different cluster incarnation.
 #[tokio::test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 async fn late_member_follows_a_majority_with_data() {
     let scratch = TempDir::new().unwrap();
     let [(older, expected), (newer, _)] = two_saved(scratch.path()).await;
@@ -242,7 +242,7 @@ async fn late_member_follows_a_majority_with_data() {
 /// Regression: despite `--force-new-cluster`, a member with restored data waited for a majority of members with such
 /// data.
 #[tokio::test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 async fn one_member_of_three_starts_alone_from_a_backup() {
     let scratch = TempDir::new().unwrap();
     let (source, file) = saved(scratch.path()).await;
@@ -260,7 +260,7 @@ async fn one_member_of_three_starts_alone_from_a_backup() {
 }
 
 #[tokio::test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 async fn late_backup_is_kept() {
     let scratch = TempDir::new().unwrap();
     let (source, file) = saved(scratch.path()).await;
@@ -311,7 +311,7 @@ async fn member_does_not_start_beside_an_incomplete_backup() {
 
 /// Regression: a member without a majority was backed up as if its data were current, although the data may be stale.
 #[tokio::test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 async fn backups_are_current() {
     let mut cluster = Cluster::start(&program_under_test(), 3);
     cluster.leader().await;

@@ -179,7 +179,7 @@ pub(super) async fn log_in(at: &str, name: &str) -> String {
 /// The session is stored in a cookie that is valid only for paths below `/console/`.
 #[tokio::test]
 async fn users_log_in_with_their_passwords() {
-    let server = Server::start_alone_with(&program_under_test(), &["--bcrypt-cost=4"]);
+    let server = Server::start_alone(&program_under_test());
     let at = server.endpoint();
     enable_auth(at).await;
     let (head, body) = http_request(at, "GET", "/console/api/cluster", "").await;
@@ -227,7 +227,7 @@ async fn outdated_json_web_tokens_require_a_new_login() {
 
 #[tokio::test]
 async fn users_see_leases_of_keys_that_they_may_read() {
-    let server = Server::start_alone_with(&program_under_test(), &["--bcrypt-cost=4"]);
+    let server = Server::start_alone(&program_under_test());
     let at = server.endpoint();
     for id in [10, 11, 12] {
         let grant = json!({ "ID": id, "TTL": 60 }).to_string();

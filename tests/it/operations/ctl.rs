@@ -27,7 +27,7 @@ fn member() -> (String, Option<Server>) {
     if let Ok(endpoints) = env::var("ETCD_ENDPOINTS") {
         return (endpoints, None);
     }
-    let server = Server::start_alone_with(&program_under_test(), &["--bcrypt-cost=4"]);
+    let server = Server::start_alone(&program_under_test());
     (server.endpoint().to_owned(), Some(server))
 }
 
@@ -39,7 +39,7 @@ fn compare(script: &str, server: &OsStr) {
 }
 
 #[test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 fn output_for_keys_and_members_equals_etcdctls() {
     let (endpoints, _server) = member();
     compare("ctl_compare.sh", endpoints.trim_start_matches("http://").as_ref());
@@ -47,7 +47,7 @@ fn output_for_keys_and_members_equals_etcdctls() {
 
 /// The script waits a fixed time for etcdctl to react, so this test can fail on a busy machine.
 #[test]
-#[ignore = "slow: tests/long.sh runs it"]
+#[ignore = "slow"]
 fn coordination_output_equals_etcdctls() {
     let (endpoints, _server) = member();
     compare("ctl_coordination.sh", endpoints.trim_start_matches("http://").as_ref());
@@ -68,7 +68,7 @@ fn tls_flags_work_like_etcdctls() {
 /// When a member is started the way kubeadm and the bitnami image start etcd, it responds to every etcdctl command as
 /// etcd does.
 #[test]
-#[ignore = "slow: tests/long.sh runs it"]
+#[ignore = "slow"]
 fn member_replaces_an_etcd() {
     let (Some(etcd), Some(etcdctl)) = (oracle("ETCD_SERVER"), oracle("ETCDCTL")) else { return };
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/interop/drop_in.sh");
@@ -292,7 +292,7 @@ fn top_shows_the_state_of_members() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 fn checks_measure_performance_and_delete_their_keys() {
     let ctl = Ctl::start();
     // Ignore the exit status: whether the check passes depends on the load of this machine.

@@ -19,10 +19,12 @@ use quorate::pb::etcdserverpb::{AlarmRequest, AlarmType, StatusRequest};
 use serde_json::Value;
 use sha2::{Digest, Sha256};
 
+use crate::support::certificates::Authority;
 use crate::support::client::{channel, get, http_get, kv, maintenance, put};
 use crate::support::cluster::Cluster;
+use crate::support::ports::free_port;
 use crate::support::program::{output, quoratectl};
-use crate::support::server::{Launch, MemberAddresses, Server, program_under_test};
+use crate::support::server::{Launch, MemberAddresses, SMALL_SEGMENTS, Server, program_under_test};
 use crate::support::skip::skip;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -161,9 +163,7 @@ fn manifests_are_valid_and_use_existing_flags() {
     let filled = names.iter().fold(manifest, |text, (name, value)| text.replace(name, value));
     let arguments = list(&filled, "args:");
     assert!(arguments.len() > 10, "{arguments:?}");
-    let mut server = Command::new(program_under_test());
-    // The server checks its flags before it prints the version.
-    output(server.args(&arguments).arg("--version"));
+    parse(&arguments, &[]);
     if has("kubectl") {
         let folder = tempfile::tempdir().unwrap();
         let names =
@@ -244,13 +244,39 @@ async fn pods_stay_ready_during_the_alarm_corrupt() {
 }
 
 /// Tests the flags in kubeadm's etcd manifest, for both current and older kubeadm releases.
-#[test]
-fn kubeadms_flags_are_accepted() {
-    let page = text("../docs/kubernetes.md");
+#[tokio::test]
+async fn kubeadms_flags_are_accepted() {
+    let authority = Authority::new();
+    for name in ["server", "peer", "apiserver"] {
+        authority.issue(name);
+    }
+    let mut launch = Launch::alone(&program_under_test(), &authority.file("data"), &[]);
+    let address = |url: &str| url.replace("http://", "");
+    let client = address(&launch.addresses.client_url);
+    let metrics = format!("127.0.0.1:{}", free_port());
+    let page = text("../docs/kubernetes.md")
+        .replace("127.0.0.1:2379", &format!("127.0.0.1:{}", free_port()))
+        .replace("127.0.0.1:2381", &metrics)
+        .replace("10.0.0.1:2379", &client)
+        .replace("10.0.0.1:2380", &address(&launch.addresses.peer_url))
+        .replace("/var/lib/etcd", "@data")
+        .replace("/etc/kubernetes/pki/etcd/", "@")
+        .replace("ca.crt", "ca.pem");
     let flags: Vec<&str> = page.lines().filter(|line| line.starts_with("--")).collect();
     assert_eq!(flags.len(), 19);
+    launch.all.clear();
+    launch.extra = authority.flags(&flags.join(" "));
+
     let older = ["--experimental-initial-corrupt-check=true", "--initial-cluster-state=existing"];
-    output(Command::new(program_under_test()).args(flags).args(older).arg("--version"));
+    for more in [&[][..], &older] {
+        launch.extra.extend(more.iter().map(|&flag| flag.to_owned()));
+        let mut server = Server::launch(launch.clone());
+        server.until_ready().await;
+        let tls = authority.flags("--cacert=@ca.pem --cert=@apiserver.crt --key=@apiserver.key");
+        let endpoints = format!("--endpoints=https://{client}");
+        output(Command::new(quoratectl()).args(tls).args([&endpoints, "put", "key", "value"]));
+        assert_eq!(http_get(&format!("http://{metrics}"), "/readyz").await, "ok\n");
+    }
 }
 
 /// Runs the command from the job's manifest, but without the certificate flags, because the test's member has no TLS.
@@ -371,7 +397,7 @@ async fn the_members_of_the_compose_file_form_a_cluster() {
         let folder = scratch.path().join(name);
         fs::create_dir(&folder).unwrap();
         let mut command = Command::new(program_under_test());
-        command.env_clear().current_dir(&folder).stderr(Stdio::null());
+        command.env_clear().envs([SMALL_SEGMENTS]).current_dir(&folder).stderr(Stdio::null());
         for (variable, value) in variables {
             let mut value = value.clone();
             for (name, addresses) in &all_addresses {
@@ -432,7 +458,7 @@ fn systemd_is_notified_when_the_member_is_ready() {
 /// Checks only the contents of the package; `tests/machines/runbook.sh` tests its installation. Any program with
 /// `--help` can stand in for the server here.
 #[test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 fn the_package_is_complete() {
     if !has("dpkg-deb") {
         return;
@@ -473,7 +499,7 @@ fn blob(image: &Path, digest: &Value) -> Vec<u8> {
 
 /// The image contains everything that its programs need, and the image's non-root user can run them.
 #[tokio::test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 async fn image_needs_no_other_files() {
     let scratch = tempfile::tempdir().unwrap();
     let image = scratch.path().join("image");

@@ -175,7 +175,7 @@ fn rollback_restores_a_prefix_and_can_be_undone() {
 
 #[test]
 fn history_names_users_and_permissions_apply() {
-    let server = Server::start_alone_with(&program_under_test(), &["--bcrypt-cost=4"]);
+    let server = Server::start_alone(&program_under_test());
     let at = server.endpoint();
     ctl(at, "put /app/a 1");
     add_users(at);

@@ -62,7 +62,7 @@ fn text(output: &Output) -> String {
 }
 
 #[tokio::test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 async fn repeatedly_killed_migration_completes() {
     migrate_despite_kills(&program_under_test()).await;
 }

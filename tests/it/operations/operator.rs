@@ -245,7 +245,7 @@ fn benchmark_deletes_its_keys() {
 }
 
 #[tokio::test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 async fn a_lost_majority_is_logged_and_explains_a_timeout() {
     let mut cluster = Cluster::start(&program_under_test(), 3);
     for member in &mut cluster.members[1..] {
@@ -269,7 +269,7 @@ async fn a_lost_majority_is_logged_and_explains_a_timeout() {
 /// A password can only be checked with a majority. Regression: without a majority, quoratectl printed nothing about the
 /// state of the members, and a login gave up after `--dial-timeout`.
 #[tokio::test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 async fn members_without_a_majority_are_described_and_awaited() {
     let mut cluster = Cluster::start(&program_under_test(), 3);
     let endpoint = cluster.members[0].endpoint().to_owned();
@@ -311,7 +311,7 @@ async fn members_without_a_majority_are_described_and_awaited() {
 /// Regression: for an unreachable endpoint, per-endpoint commands such as `endpoint health` printed only "context
 /// deadline exceeded", and `watch` printed nothing.
 #[test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 fn unreachable_endpoints_are_explained() {
     let server = Server::start_alone(&program_under_test());
     let tls = server.endpoint().replace("http://", "https://");

@@ -168,7 +168,7 @@ async fn metrics_can_have_their_own_port() {
 
 /// Regression: a new member answered no health probes until a majority had started, so its supervisor restarted it.
 #[tokio::test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 async fn new_member_is_alive_before_the_others() {
     let program = program_under_test();
     let all_addresses = ["a", "b", "c"].map(MemberAddresses::free);
@@ -197,7 +197,7 @@ async fn new_member_is_alive_before_the_others() {
 /// Regression: connections that were opened during startup stayed open afterwards, and their first request was answered
 /// as if the member were still starting. Also, HTTP/1 responses did not announce that the connection would be closed.
 #[tokio::test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 async fn connections_end_when_the_member_has_started() {
     /// The connection preface of HTTP/2, which ends with an empty SETTINGS frame.
     const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
@@ -227,7 +227,7 @@ async fn connections_end_when_the_member_has_started() {
 
 /// Health and status pages matter most while a member waits for a quorum.
 #[tokio::test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 async fn local_pages_respond_without_a_quorum() {
     let program = program_under_test();
     let all_addresses = ["a", "b", "never"].map(MemberAddresses::free);

@@ -288,73 +288,73 @@ fn every_chapter_has_a_test() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 fn installing() {
     run("Install");
 }
 
 #[test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 fn setting_up_tls() {
     run("Set up three members with TLS");
 }
 
 #[test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 fn turning_on_tls() {
     run("Turn on TLS");
 }
 
 #[test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 fn users_and_roles() {
     run("Users and roles");
 }
 
 #[test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 fn serving_other_apis() {
     run("Serve Redis, ZooKeeper and DynamoDB clients");
 }
 
 #[test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 fn looking_after_a_cluster() {
     run("Look after a cluster");
 }
 
 #[test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 fn replacing_a_machine() {
     run("Replace a machine");
 }
 
 #[test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 fn turning_on_self_repair() {
     run("Turn on self-repair");
 }
 
 #[test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 fn adding_a_read_replica() {
     run("Add a read replica");
 }
 
 #[test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 fn growing() {
     run("Grow from one to three");
 }
 
 #[test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 fn upgrading() {
     run("Upgrade, one by one");
 }
 
 #[test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 fn restoring() {
     run("Back up, and restore");
 }
@@ -362,7 +362,7 @@ fn restoring() {
 /// Regression: the restore used `http://` for members with TLS, and a second restore moved the data into the directory
 /// that the first had set aside.
 #[test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 fn restoring_twice_with_tls_and_users() {
     let lab = Lab::new();
     let part = |title| script(&lab, chapters().find(|(it, _)| *it == title).expect("a chapter").1);
@@ -372,13 +372,13 @@ fn restoring_twice_with_tls_and_users() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 fn backing_up_continuously() {
     run("Back up continuously");
 }
 
 #[test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 fn a_lost_majority() {
     run("Survive a lost majority");
 }

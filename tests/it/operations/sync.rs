@@ -170,7 +170,7 @@ async fn files_follow_a_compaction_and_restores() {
 
 #[test]
 fn missing_permission_ends_sync_and_keeps_the_files() {
-    let server = Server::start_alone_with(&program_under_test(), &["--bcrypt-cost=4"]);
+    let server = Server::start_alone(&program_under_test());
     let at = server.endpoint();
     for line in [
         "put /app/a 1",

@@ -415,8 +415,8 @@ async fn interrupted_takeover_of_release_0_2_0_is_resumed() {
 }
 
 /// No matter where the process crashes during a takeover, the member starts with all data afterwards.
-#[cfg(feature = "failpoints")]
 #[tokio::test]
+#[cfg_attr(not(feature = "failpoints"), ignore = "it needs the feature failpoints")]
 async fn crash_during_a_takeover_loses_nothing() {
     use crate::support::failpoints::TAKEOVER;
 

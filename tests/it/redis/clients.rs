@@ -13,7 +13,11 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 const URLS: &str = "--quorate-redis-urls=redis://127.0.0.1:0";
 
 /// Repeats `command` until the response is right.
-async fn until(client: &mut Redis, command: &str, is_right: impl Fn(&str) -> bool) -> String {
+pub(super) async fn until(
+    client: &mut Redis,
+    command: &str,
+    is_right: impl Fn(&str) -> bool,
+) -> String {
     let deadline = clock::now() + TIMEOUT;
     loop {
         let answer = client.call(command).await;

@@ -66,7 +66,7 @@ impl Counter {
 }
 
 #[tokio::test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 async fn counter_is_exact_while_members_are_killed() {
     let mut cluster = Cluster::start_with(&program_under_test(), 3, &[REDIS_URL_FLAG]);
     let addresses = join_all(cluster.members.iter().map(address)).await;
@@ -160,7 +160,7 @@ async fn keys_messages_and_blocked_clients_are_shared_by_all_members() {
 
 /// Regression: EXEC ran although another client had created and removed a watched key, so two workers took one job.
 #[tokio::test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 async fn exec_notices_a_watched_key_that_came_and_went() {
     let mut cluster = Cluster::start_with(&program_under_test(), 3, &[REDIS_URL_FLAG]);
     let mut watching = Redis::to(&cluster.members[0]).await;
@@ -209,7 +209,7 @@ async fn exec_notices_a_watched_key_that_came_and_went() {
 }
 
 #[tokio::test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 async fn each_entry_is_delivered_to_one_consumer() {
     let mut cluster = Cluster::start_with(&program_under_test(), 3, &[REDIS_URL_FLAG]);
     let mut adder = Redis::to(&cluster.members[0]).await;
@@ -296,7 +296,7 @@ async fn info(client: &mut Redis, name: &str) -> u64 {
 }
 
 #[tokio::test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 async fn full_memory_evicts_unread_keys() {
     const BYTES_MAX: u64 = 4 << 20;
     let cluster = Cluster::start_with(&program_under_test(), 3, &[REDIS_URL_FLAG]);
@@ -325,7 +325,7 @@ async fn full_memory_evicts_unread_keys() {
 }
 
 #[tokio::test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 async fn keys_survive_a_kill_and_a_backup() {
     let mut member = Server::start_alone_with(&program_under_test(), &[REDIS_URL_FLAG]);
     let mut client = Redis::to(&member).await;

@@ -260,7 +260,7 @@ async fn pubsub_shows_only_channels_that_the_user_may_read() {
 /// Regression: if the cluster had no leader when XREAD arrived, `$` was not resolved to an entry id. Each retry of the
 /// read then resolved `$` again and waited for still newer entries, so the client never received an entry.
 #[tokio::test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 async fn xread_returns_although_it_began_without_a_leader() {
     let mut cluster = Cluster::start_with(&program_under_test(), 3, &[URLS]);
     let at = address(&cluster.members[0]).await;
@@ -280,7 +280,7 @@ async fn xread_returns_although_it_began_without_a_leader() {
 /// members received the later message first. The cause was that the later message carried a lower log index than the
 /// transaction.
 #[tokio::test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 async fn messages_of_a_client_arrive_in_order_on_other_members() {
     let cluster = Cluster::start_with(&program_under_test(), 3, &[URLS]);
     let leader = cluster.leader().await;

@@ -3,6 +3,7 @@
 use fastrand::Rng;
 use futures_util::future::join_all;
 
+use super::clients::until;
 use crate::support::cluster::Cluster;
 use crate::support::program::{output, quoratectl};
 use crate::support::redis::{Redis, address};
@@ -250,7 +251,7 @@ async fn messages_are_redirected_to_a_subscriber() {
     assert_eq!(target.next().await, "message __redis__:invalidate a");
 
     drop(target);
-    while !reader.call("client trackinginfo").await.contains("broken_redirect") {}
+    until(&mut reader, "client trackinginfo", |info| info.contains("broken_redirect")).await;
     reader.call("set b 1").await;
     assert_eq!(reader.next().await, format!("tracking-redir-broken :{id}"));
     for (options, error) in [

@@ -12,7 +12,6 @@
 mod clients;
 mod invariants;
 mod machines;
-#[cfg(feature = "failpoints")]
 mod mutants;
 mod nemesis;
 mod operators;
@@ -195,7 +194,7 @@ fn sim_seeds_violate_no_invariant() {
 
 /// A seed reproduces a failure only if runs are deterministic.
 #[test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 fn sim_is_deterministic() {
     let seed = fresh_seed();
     eprintln!("seed {seed}");

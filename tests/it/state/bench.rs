@@ -56,7 +56,7 @@ const WATCHED_KEYS: u64 = 100;
 /// Half of the puts are to watched keys, and each of these puts reaches 100 watchers, as in `benches/compare.py`.
 #[test]
 #[ignore = "measures, proves nothing"]
-fn bench_watch() {
+fn manual_bench_watch() {
     let options = Options { value_cache_bytes: 64 << 20 };
     let mut state = State::open(Arc::new(Nothing), options).unwrap();
     let feed = Feed::new(1, state.revision(), 8 << 20);
@@ -151,7 +151,7 @@ fn get_all(state: &State<Nothing>, count: u64, scatter: u64) {
 
 #[test]
 #[ignore = "measures, proves nothing"]
-fn bench() {
+fn manual_bench() {
     for (name, scatter) in [("ascending", 1), ("scattered", 0x9e37_79b9_7f4a_7c15_u64)] {
         for cache in [0, 64 << 20, 1 << 30] {
             let before = resident_bytes();

@@ -586,7 +586,7 @@ fn check_reads(state: &State<Memory>, model: &Model, random: &mut Rng) {
 }
 
 #[test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 pub(crate) fn states_agree_with_the_model_and_each_other() {
     let mut random = Rng::with_seed(seed());
     let stores = BTreeMap::from([(1, Store::new())]);

@@ -91,7 +91,7 @@ async fn sessions_and_watches_survive_the_leader() {
 }
 
 #[tokio::test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 async fn ephemeral_nodes_go_after_the_timeout_and_not_before() {
     let cluster = Cluster::start_with(&program_under_test(), 3, &[URLS]);
     let addresses = join_all(cluster.members.iter().map(address)).await;
@@ -253,7 +253,7 @@ async fn connections_of_an_address_are_limited() {
 }
 
 #[tokio::test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 async fn a_member_without_leader_lets_its_clients_go() {
     let mut cluster = Cluster::start_with(&program_under_test(), 3, &[URLS]);
     let addresses = join_all(cluster.members.iter().map(address)).await;

@@ -509,7 +509,7 @@ async fn missed(
 
 /// Each fault is detected and reported under the right rule.
 #[tokio::test(start_paused = true)]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 async fn faulty_cluster_is_detected() {
     let watch = "watch: events are complete, ordered, unique and atomic";
     let cause =
@@ -656,7 +656,7 @@ fn linearizable_registers_are_distinguished() {
 
 /// If a history has too many possible configurations to check, it must not count as passed.
 #[test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 fn complex_history_is_undecided() {
     let open = (0..40).map(|number| format!("w{number} 0 99")).collect::<Vec<_>>().join(", ");
     let text = Box::leak(format!("{open}, r0 1 2, r1 3 4").into_boxed_str());
@@ -736,7 +736,7 @@ fn cycles_of_txns_are_classified() {
 /// Measures each checker: `cargo test --test it cost_of_checkers -- --ignored`.
 #[tokio::test(start_paused = true)]
 #[ignore = "a measurement, not a test"]
-async fn cost_of_checkers() {
+async fn manual_cost_of_checkers() {
     let history = run_model(Fault::None, seed(), Duration::from_secs(300)).await;
     eprintln!("{} calls", history.calls.len());
     let measure = |name: &str, checker: &dyn Fn()| {

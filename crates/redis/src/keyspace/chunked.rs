@@ -261,7 +261,7 @@ mod tests {
 
     /// Regression: BITOP with a bitmap of a few bits wrote a record for each chunk of zeros.
     #[test]
-    #[ignore = "slow: .ci/run runs it"]
+    #[ignore = "slow"]
     fn empty_chunks_are_not_written() {
         let mut space = Keyspace::default();
         call(&mut space, "setbit k 500000000 1");

@@ -280,7 +280,7 @@ fn run(commands: u32) -> (u64, u32) {
 
 /// Members restart at different times. A member that has restarted must write the same records as one that has not.
 #[test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 fn reloaded_keyspace_behaves_identically() {
     let (seed, count) = run(10_000);
     let mut shapes = Shapes::new(seed);

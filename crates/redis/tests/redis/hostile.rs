@@ -60,7 +60,7 @@ fn space(rules: Rules) -> Keyspace {
 }
 
 #[test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 fn hostile_scripts_end_identically_on_all_members() {
     let all = SCRIPTS.iter().flat_map(|it| [(it, Rules::Level1), (it, Rules::Level2)]);
     for (script, rules) in all.chain(SLOW.iter().map(|it| (it, Rules::Level2))) {

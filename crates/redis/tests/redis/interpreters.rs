@@ -96,7 +96,7 @@ const ENDLESS: &str = "
     end";
 
 #[test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 fn scripts_end_at_the_same_step_first_and_later() {
     let earlier: Vec<String> = (1..1000).map(|number| (number % 7).to_string()).collect();
     let earlier: Vec<&str> = earlier.iter().map(String::as_str).collect();
@@ -147,7 +147,7 @@ fn garbage_collection_does_not_depend_on_earlier_executions() {
 #[test]
 #[ignore = "it measures"]
 #[expect(clippy::print_stdout, clippy::disallowed_methods, reason = "it prints a duration")]
-fn a_long_script_takes_little_longer_than_a_short_one() {
+fn manual_a_long_script_takes_little_longer_than_a_short_one() {
     let body = "redis.call('hset', KEYS[1], 'f', ARGV[1]) return redis.call('hget', KEYS[1], 'f')";
     let unused = |number| {
         format!(

@@ -94,7 +94,7 @@ fn calls(call: &str, steps: u64) -> (u64, Reply) {
 }
 
 #[test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 fn calls_use_steps_for_what_they_produce_or_visit() {
     const STEPS: u64 = 3_000_000;
     for (call, visited) in CALLS {
@@ -108,7 +108,7 @@ fn calls_use_steps_for_what_they_produce_or_visit() {
 #[test]
 #[ignore = "it measures"]
 #[expect(clippy::print_stdout, clippy::disallowed_methods, reason = "it prints a duration")]
-fn steps_take_about_the_same_time() {
+fn manual_steps_take_about_the_same_time() {
     const STEPS: u64 = 30_000_000;
     for (call, _) in [("", 0), ("local t = {}", 0), ("tostring(1.5)", 0)].iter().chain(CALLS) {
         let began = Instant::now();

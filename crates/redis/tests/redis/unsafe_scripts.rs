@@ -171,7 +171,7 @@ fn bytecode_is_refused() {
 /// Regression: each of these scripts requested many gigabytes within a single call, where no limit was checked. Each
 /// script must be aborted once it has requested 512 MiB.
 #[test]
-#[ignore = "slow: tests/long.sh runs it"]
+#[ignore = "slow"]
 fn single_calls_cannot_take_all_memory() {
     const VARIABLES: &str =
         "local s, t = ('x'):rep(2^23), {} for i = 1, 7000 do t[i] = s end local n = 7000";

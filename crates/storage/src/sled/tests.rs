@@ -46,7 +46,9 @@ fn key(commit: u64) -> Vec<u8> {
 
 fn value(commit: u64) -> Vec<u8> {
     let length = commit as usize * 37 % 400 + if commit.is_multiple_of(997) { 100_000 } else { 0 };
-    commit.to_be_bytes().into_iter().cycle().take(length).collect()
+    let mut value = commit.to_be_bytes().repeat(length.div_ceil(8));
+    value.truncate(length);
+    value
 }
 
 /// Whether revision `n` is never removed. The neighbouring revisions are removed, so its leaf becomes sparse.
@@ -181,9 +183,8 @@ fn kill_leaves_an_exact_prefix() {
         for _ in 0..random.usize(1..12) {
             last_checkpoint = checkpoints.next().expect("the child runs until it is killed");
         }
-        for _ in 0..random.usize(0..20_000) {
-            std::thread::yield_now();
-        }
+        // Kill at a random point between checkpoints.
+        std::thread::sleep(std::time::Duration::from_micros(random.u64(0..20_000)));
         child.kill().unwrap();
         child.wait().unwrap();
         last_checkpoint = checkpoints.last().unwrap_or(last_checkpoint);

@@ -173,7 +173,7 @@ fn assert_covers<T: Ord + std::fmt::Debug>(
 }
 
 #[tokio::test]
-#[ignore = "the step isolation of tests/long.sh runs it"]
+#[ignore = "slow"]
 async fn no_command_costs_another_client_its_lock() {
     let limit = format!("ulimit -m {} && exec \"$0\" \"$@\"", MEMORY_BYTES / 1024);
     let within = ["sh", "-c", &limit].map(OsString::from);

@@ -11,7 +11,7 @@ use crate::support::client::channel;
 use crate::support::server::{MemberAddresses, Server, program_under_test};
 
 fn start() -> Server {
-    Server::start_alone_with(&program_under_test(), &["--bcrypt-cost=4"])
+    Server::start_alone(&program_under_test())
 }
 
 /// Waits for the first line with `message`, and checks its fields.

@@ -37,7 +37,7 @@ fn start_minio(program: &str, dir: &Path, url: &str) -> Process {
 }
 
 #[tokio::test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 async fn a_bucket_with_an_outage_has_every_write() {
     let Some(program) = oracle("MINIO") else { return };
     let mut operator = Operator::new("s3://bucket/a/b");
