@@ -83,7 +83,8 @@ step_clients() {
 step_machines() {
     run --no-run
     rm -rf "$target/dist"
-    QUORATE_BIN=$programs/quorate QUORATECTL_BIN=$programs/quoratectl deploy/package.sh "$target/dist"
+    DPKG_DEB_COMPRESSOR_LEVEL=1 QUORATE_BIN=$programs/quorate QUORATECTL_BIN=$programs/quoratectl \
+        deploy/package.sh "$target/dist"
     tests/interop/etcd-oracle.sh "$tools/etcd"
     need_conda kube-apiserver kubernetes-server=1.34
     local status=0

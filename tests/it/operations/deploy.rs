@@ -465,6 +465,8 @@ fn the_package_is_complete() {
     }
     let folder = tempfile::tempdir().unwrap();
     let mut script = Command::new(deploy("package.sh"));
+    // At the default level, compressing the unoptimised programs takes minutes.
+    script.env("DPKG_DEB_COMPRESSOR_LEVEL", "0");
     script.env("QUORATE_BIN", quoratectl()).env("QUORATECTL_BIN", quoratectl()).arg(folder.path());
     output(&mut script);
     let packages = fs::read_dir(folder.path()).unwrap().map(|entry| entry.unwrap().path());

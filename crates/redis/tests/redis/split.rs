@@ -207,14 +207,14 @@ fn elements_that_are_added_meanwhile_are_kept() {
 
 /// The reply to `line` if another client executes `between` after the first part.
 fn disturbed(space: &mut Keyspace, line: &str, between: &str) -> Reply {
-    let mut split = space.view(0, 1000, 1000, 0).split(&words(line)).unwrap();
-    let first = split.next_part().unwrap();
+    let mut split = space.view(0, 1000, 1000, 0).split(&words(line)).expect("the command is split");
+    let first = split.next_part().expect("the command is split");
     split.add(call(space, &first));
     call(space, &words(between));
     while let Some(part) = split.next_part() {
         split.add(call(space, &part));
     }
-    split.into_reply().unwrap()
+    split.into_reply().expect("the command is split")
 }
 
 #[test]
