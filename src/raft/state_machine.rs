@@ -76,6 +76,7 @@ impl StateMachine {
     /// Applies an entry with a proposal, without the commands that are skipped.
     async fn apply_normal(&self, at: Position, encoded: Bytes) -> io::Result<()> {
         let replayed = self.markers.as_ref().filter(|_| Some(at.index) <= self.last_replayed);
+        let replayed = replayed.filter(|markers| !markers.precedes_crash(at.index));
         let skipped = self.skipped.as_ref().filter(|skipped| skipped.index == at.index);
         let (is_replayed, is_skipped) = (replayed.is_some(), skipped.is_some());
         let crash = Crash { entry: at, command: 0, is_flagged: self.flagged == Some(at.index) };

@@ -51,6 +51,13 @@ impl Markers {
         self.applied.as_ref().map_or(Past::Unknown, |applied| applied.past(index))
     }
 
+    /// Whether the entry `index` has worked before, and precedes the last crash. Recording its replay would erase that
+    /// crash, which must still be known if the operator restarts the member now.
+    pub(crate) fn precedes_crash(&self, index: u64) -> bool {
+        self.replay.last_crash.is_some_and(|crash| index < crash.entry.index)
+            && self.past(index) == Past::Applied
+    }
+
     /// See [`AppliedMarker::record`].
     pub(crate) fn record_applied(&self, index: u64) {
         if let Some(applied) = &self.applied {
@@ -139,6 +146,17 @@ mod tests {
         assert_eq!(open().last_crash(), None);
         fs::write(&path, [0xff; 200]).unwrap();
         assert_eq!(open().last_crash(), None);
+    }
+
+    #[test]
+    fn replay_of_applied_entries_keeps_a_later_crash() {
+        let dir = tempfile::tempdir().unwrap();
+        let open = || Markers::open(&dir.path().join("a"), &dir.path().join("b"), 9).unwrap();
+        open().record_applied(5);
+        assert!(!open().precedes_crash(5));
+        let entry = Position { index: 7, term: 2, leader: 1 };
+        open().replay.set(Crash { entry, command: 1, is_flagged: false });
+        assert_eq!([5, 6, 7].map(|index| open().precedes_crash(index)), [true, false, false]);
     }
 
     #[test]
