@@ -15,6 +15,7 @@ if ! { need_conda helm kubernetes-helm=4.2 && need_python kubernetes-validate "$
     tests/report.sh skipped 'interop helm: helm or kubernetes-validate cannot be installed'
     exit
 fi
+need_unpacked promtool prometheus || tests/report.sh skipped 'interop helm: alerts, because promtool cannot be installed'
 tests=(Rendering Lifecycle)
 if need_conda minio minio-server=2025.01; then
     tests+=(Bucket)
