@@ -43,7 +43,7 @@ fresh_seeds() {
 }
 
 step_gate() {
-    QUORATE_SIM_SEEDS=$(fresh_seeds 200) run --suite=gate
+    QUORATE_SIM_SEEDS=$(fresh_seeds 200) run --suite=gate --test-threads=$(($(nproc) + 2))
     tests/releases.sh --last rolling_upgrade
 }
 
