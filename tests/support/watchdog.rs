@@ -8,7 +8,7 @@ use std::{env, fs, io, process, thread};
 
 use rustix::process::{Pid, Signal, kill_process};
 
-const TIMEOUT: Duration = Duration::from_secs(300);
+const TIMEOUT: Duration = Duration::from_secs(600);
 
 thread_local! {
     /// Dropped when the test's thread exits, which disarms its watchdog.

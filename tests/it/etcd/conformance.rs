@@ -156,12 +156,15 @@ async fn single_member_responds_like_etcd() {
     if let Ok(endpoint) = env::var("QUORATE_ENDPOINT") {
         return compare_with_recorded(&endpoint, topics(), false).await;
     }
-    // The topics about users take longest, so they get a member of their own. The gateway's services go with
-    // them, because a recorded response has the auth revision that they leave behind.
+    // The topics about users take longest, so they get a member of their own. Some recorded responses depend on earlier
+    // topics: both members run those before the users, and the gateway's services report the auth revision after them.
     let folder = repository("tests/scripts/conformance/auth");
-    let (auth, others) = topics().into_iter().partition(|topic| {
+    let needs_users = |topic: &Topic| {
         topic.path.starts_with(&folder) || topic.path.ends_with("gateway/services.script")
-    });
+    };
+    let (mut auth, mut others) = (topics(), topics());
+    auth.retain(|topic| topic.needs_fresh_store() || topic.path < folder || needs_users(topic));
+    others.retain(|topic| !needs_users(topic));
     let compare = async |topics: Vec<Topic>| {
         compare_with_recorded(&TargetServer::quorate().endpoint, topics, false).await;
     };
