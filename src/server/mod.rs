@@ -499,14 +499,7 @@ impl WorkerThreads<'_> {
         if self.config.has_console {
             tasks::spawn("timeline", timeline::record(Arc::clone(self.member)));
         }
-        let is_enabled = !self.config.redis.listen_urls.is_empty();
-        self.metrics.redis.is_enabled.store(is_enabled, Relaxed);
-        let is_enabled = !self.config.zookeeper.listen_urls.is_empty();
-        self.metrics.zookeeper.is_enabled.store(is_enabled, Relaxed);
-        let dynamodb = &self.config.dynamodb;
-        let requests = &self.metrics.dynamodb;
-        requests.is_enabled.store(!dynamodb.listen_urls.is_empty(), Relaxed);
-        requests.bytes_max.store(dynamodb.memory_bytes_max, Relaxed);
+        self.enable_api_metrics();
         for (number, worker_thread) in worker_threads.into_iter().enumerate() {
             let runtime = single_threaded()?;
             let connections = dispatcher.add_worker();
@@ -546,6 +539,17 @@ impl WorkerThreads<'_> {
             });
         }
         Ok(Arc::new(dispatcher))
+    }
+
+    fn enable_api_metrics(&self) {
+        let is_enabled = !self.config.redis.listen_urls.is_empty();
+        self.metrics.redis.is_enabled.store(is_enabled, Relaxed);
+        let is_enabled = !self.config.zookeeper.listen_urls.is_empty();
+        self.metrics.zookeeper.is_enabled.store(is_enabled, Relaxed);
+        let dynamodb = &self.config.dynamodb;
+        let requests = &self.metrics.dynamodb;
+        requests.is_enabled.store(!dynamodb.listen_urls.is_empty(), Relaxed);
+        requests.bytes_max.store(dynamodb.memory_bytes_max, Relaxed);
     }
 }
 
