@@ -149,11 +149,11 @@ async fn compare_with_recorded(endpoint: &str, topics: Vec<Topic>, is_etcd: bool
 /// A single member responds to every script as etcd does.
 #[tokio::test]
 async fn single_member_responds_like_etcd() {
-    let _serial = SERIAL.lock().await;
     if is_recording() {
         return skip("the responses are being recorded");
     }
     if let Ok(endpoint) = env::var("QUORATE_ENDPOINT") {
+        let _serial = SERIAL.lock().await;
         return compare_with_recorded(&endpoint, topics(), false).await;
     }
     // The topics about users take longest, so they get a member of their own. Some recorded responses depend on earlier
