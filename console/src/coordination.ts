@@ -36,6 +36,7 @@ export interface Lease {
 export interface Claim {
   key: Bytes;
   leaseId: string;
+  createRevision: number;
   /** The value that the client wrote, for example its name; empty for most locks. */
   value: Bytes;
 }
@@ -66,7 +67,12 @@ async function locks(found: RawLock[]): Promise<Lock[]> {
     name: fromBase64(name),
     queue: queue.map((claim) => {
       const key = fromBase64(claim.key);
-      return { key, leaseId: claim.lease_id, value: values.get(key) ?? ("" as Bytes) };
+      return {
+        key,
+        leaseId: claim.lease_id,
+        createRevision: claim.create_revision,
+        value: values.get(key) ?? ("" as Bytes),
+      };
     }),
   }));
 }

@@ -100,7 +100,7 @@ const PAGE_REQUESTS = 4;
 const REQUEST_CHANGES = 100;
 
 /** Lists the changes before `index` of `revision`. Revision 0 means the newest ones. */
-function list(scope: Scope, limit: number, revision = 0, index = 0): Promise<RawList> {
+export function list(scope: Scope, limit: number, revision = 0, index = 0): Promise<RawList> {
   const before = { before_revision: String(revision), before_index: index };
   return post("v3/history/list", { ...rawScope(scope), limit, ...before });
 }

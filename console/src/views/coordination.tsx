@@ -2,16 +2,20 @@
 import { useSignal } from "@preact/signals";
 import { useEffect } from "preact/hooks";
 import { post } from "../api";
-import { readable, shellWord } from "../bytes";
+import { readable } from "../bytes";
 import { isEditing, user } from "../cluster";
 import { type Claim, coordination, type Lease, type Lock, watchCoordination } from "../coordination";
 import * as format from "../format";
 import { address } from "../route";
+import { readTenure } from "../tenure";
 import { Careful } from "./edit";
-
+import { useLoaded } from "./loading";
 import { PageHeader, Section } from "./parts";
 
 const SHOWN = 10;
+
+/** Only this many locks show since when they are held, because each takes a request. */
+const TIMES_MAX = 50;
 
 const NOT_READ = "Waiting for the member's response.";
 
@@ -30,7 +34,23 @@ function Claimant({ claim }: { claim: Claim }) {
   );
 }
 
-function LockRow({ lock }: { lock: Lock }) {
+function Since({ lock, holder }: { lock: Lock; holder: Claim }) {
+  const { value } = useLoaded(
+    () => readTenure(lock.name, holder.createRevision),
+    [holder.key, holder.createRevision],
+  );
+  if (value === undefined) {
+    return null;
+  }
+  const text = value.isExact ? "since" : "since before the last compaction; joined the queue at";
+  return (
+    <p class="faint">
+      {text} {format.time(value.timeMs)}
+    </p>
+  );
+}
+
+function LockRow({ lock, hasTime }: { lock: Lock; hasTime: boolean }) {
   const [holder, ...waiting] = lock.queue;
   return (
     <li>
@@ -40,6 +60,7 @@ function LockRow({ lock }: { lock: Lock }) {
           held by <Claimant claim={holder} />
         </p>
       )}
+      {holder && hasTime && <Since lock={lock} holder={holder} />}
       {waiting.length === 0 ? (
         <p class="faint">no waiters</p>
       ) : (
@@ -83,18 +104,16 @@ const qualifier = (): string => (user.value && user.value !== "root" ? " that yo
 function LocksView() {
   const { locks = [], isComplete = true } = coordination.value ?? {};
   const { shown, button } = useShort(locks);
-  const [first] = locks;
-  const command = first && `quoratectl get --prefix ${shellWord(first.name)}/ --sort-by=CREATE`;
   return (
-    <Section id="locks" title="Locks and elections" {...(command ? { command } : {})}>
+    <Section id="locks" title="Locks and elections" command="quoratectl locks">
       {locks.length === 0 && (
         <p class="faint">
           {coordination.value ? `There are no locks or elections${qualifier()}.` : NOT_READ}
         </p>
       )}
       <ul class="locks">
-        {shown.map((lock) => (
-          <LockRow key={lock.name} lock={lock} />
+        {shown.map((lock, index) => (
+          <LockRow key={lock.name} lock={lock} hasTime={index < TIMES_MAX} />
         ))}
       </ul>
       {button}

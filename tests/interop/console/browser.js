@@ -281,6 +281,7 @@ async function lostMajority(page, killed) {
   await page.getByText("newer changes may be missing").waitFor();
   await goTo(page, "Locks and leases");
   await page.getByText("1 waiting").waitFor();
+  await page.getByText("quoratectl locks").waitFor();
   await page.getByText("2 leases, the next to expire first").waitFor();
   await goTo(page, "Redis");
   await page.getByText("1–100 of 100,005").waitFor();

@@ -1,0 +1,39 @@
+/** Since when a lock is held. No key records that, so it is derived from the history of the lock's queue. */
+import type { Bytes } from "./bytes";
+import { keyChange, list } from "./history";
+
+export interface Tenure {
+  /** In Unix time. */
+  timeMs: number;
+  /** If false, the handover was compacted, and `timeMs` is when the holder joined the queue. */
+  isExact: boolean;
+}
+
+/** The search gives up after this many requests, each for `REQUEST_CHANGES` changes. */
+const REQUESTS_MAX = 5;
+const REQUEST_CHANGES = 100;
+
+/**
+ * When the key that revision `created` added to the queue `name` became its first: at the last deletion of an older
+ * key, or else at its creation. Undefined if the history does not tell.
+ */
+export async function readTenure(name: Bytes, created: number): Promise<Tenure | undefined> {
+  const scope = { key: `${name}/` as Bytes, end: `${name}0` as Bytes };
+  let [revision, index] = [0, 0];
+  for (let sent = 0, hasMore = true; hasMore && sent < REQUESTS_MAX; sent += 1) {
+    const page = await list(scope, REQUEST_CHANGES, revision, index);
+    for (const change of page.changes ?? []) {
+      [revision, index] = [Number(change.revision), change.index ?? 0];
+      const { key, kind, before } = keyChange(change.event ?? {});
+      const isHandover =
+        kind === "deleted" && before && before.createRevision < created && key === `${name}/${before.lease}`;
+      if (isHandover || revision <= created) {
+        const timeMs = Number(change.time_unix_ms ?? 0);
+        const isExact = isHandover || created >= Number(page.compact_revision ?? 0);
+        return timeMs > 0 && revision >= created ? { timeMs, isExact } : undefined;
+      }
+    }
+    hasMore = page.more ?? false;
+  }
+  return undefined;
+}
