@@ -15,25 +15,9 @@ use crate::go;
 ///
 /// `variables` are added to the environment.
 pub(crate) async fn run(words: &[OsString], variables: &[(&str, OsString)]) -> Result<(), Error> {
-    execute(words, variables, false).await
-}
-
-/// As [`run`], but dropping the future kills the program.
-pub(crate) async fn run_cancelable(
-    words: &[OsString],
-    variables: &[(&str, OsString)],
-) -> Result<(), Error> {
-    execute(words, variables, true).await
-}
-
-async fn execute(
-    words: &[OsString],
-    variables: &[(&str, OsString)],
-    kill_on_drop: bool,
-) -> Result<(), Error> {
     let Some((name, arguments)) = words.split_first() else { return Ok(()) };
     let mut command = Command::new(name);
-    command.args(arguments).stdin(Stdio::null()).kill_on_drop(kill_on_drop);
+    command.args(arguments).stdin(Stdio::null());
     command.envs(variables.iter().map(|(name, value)| (name, value)));
     exited(command.status().await.map_err(|error| not_started(name, &error))?)
 }

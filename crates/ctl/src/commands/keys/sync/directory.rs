@@ -11,8 +11,9 @@ use std::time::{Duration, Instant};
 use std::{fs, io};
 
 use super::files::Files;
-use super::generation::{self, Generation, Origin};
+use super::generation::{self, Generation, Label, Origin};
 use super::link::Link;
+use super::{disk, volume};
 use crate::client::now;
 use crate::error::at;
 
@@ -26,6 +27,23 @@ const SPARES_MAX: usize = 4;
 /// reached, the next revision waits.
 const RETIRED_MAX: usize = 1000;
 const RETIRED_FILES_MAX: usize = 1_000_000;
+
+/// What the user's path is.
+#[derive(Clone, Copy, Debug, clap::ValueEnum)]
+pub(super) enum Layout {
+    Link,
+    Volume,
+}
+
+impl Layout {
+    /// Names at the top level that keys cannot have.
+    pub(super) fn reserved(self) -> &'static [&'static str] {
+        match self {
+            Self::Link => &[],
+            Self::Volume => volume::RESERVED,
+        }
+    }
+}
 
 /// A generation in its grace period.
 struct Retired {
@@ -48,8 +66,11 @@ pub(super) struct Directory {
 
 impl Directory {
     /// Takes over `path`. Deletes the generations that earlier processes left, except for the one that is in use.
-    pub(super) fn open(path: &Path, mode: u32) -> io::Result<Self> {
-        let link = Link::open(path)?;
+    pub(super) fn open(path: &Path, layout: Layout, mode: u32) -> io::Result<Self> {
+        let link = match layout {
+            Layout::Link => Link::open(path)?,
+            Layout::Volume => Link::open_volume(path, disk::directory_mode(mode))?,
+        };
         let in_use = link.target()?;
         let entries = fs::read_dir(&link.store).and_then(Iterator::collect::<io::Result<Vec<_>>>);
         for path in entries.map_err(at(&link.store))?.iter().map(fs::DirEntry::path) {
@@ -62,39 +83,70 @@ impl Directory {
 
     /// The absolute path that readers use.
     pub(super) fn path(&self) -> &Path {
-        &self.link.path
+        self.link.root()
     }
 
-    /// Switches the directory to `files`. `changed` lists the paths that have changed since the last call. After an
-    /// error, the directory still has a complete revision, but `self` must not be used again.
-    pub(super) fn publish(
-        &mut self,
-        revision: i64,
-        files: &Files,
-        changed: &BTreeSet<String>,
-    ) -> io::Result<()> {
-        if self.current.is_some() && changed.is_empty() {
-            return Ok(());
+    /// Whether this process has switched the directory yet.
+    pub(super) fn has_published(&self) -> bool {
+        self.current.is_some()
+    }
+
+    /// The label and the paths of the files that readers see, whichever process wrote them; `None` without files.
+    pub(super) fn published(&self) -> io::Result<Option<(Label, BTreeSet<String>)>> {
+        let Some(target) = self.link.target()? else { return Ok(None) };
+        let paths = disk::leaves(&target, &[])?;
+        Ok((!paths.is_empty()).then(|| (Label::of(&target).unwrap_or_default(), paths)))
+    }
+
+    /// Writes `files` to a generation that readers do not see yet. Returns `None` if the current one has these files,
+    /// and its label is still valid. After a restore, it may not be.
+    pub(super) fn stage(&mut self, label: Label, files: &Files) -> io::Result<Option<Generation>> {
+        let changed = files.changed();
+        let old = self.current.as_ref().and_then(|current| Label::of(&current.path));
+        if changed.is_empty()
+            && old.is_some_and(|old| old.source == label.source && old.revision <= label.revision)
+        {
+            return Ok(None);
         }
+        let previous = self.previous()?;
+        let origin = match &self.current {
+            Some(current) => Origin::Current(&current.path, &changed),
+            None => Origin::Unknown(previous.as_deref()),
+        };
+        let spare = self.spares.pop().map(|mut spare| {
+            spare.stale.extend(changed.iter().cloned());
+            updated(spare, files, origin)
+        });
+        let mut next = match spare.transpose()?.flatten() {
+            Some(spare) => spare,
+            None => self.build(files, origin)?,
+        };
+        next.rename(&label.to_string())?;
+        Ok(Some(next))
+    }
+
+    /// The generation that the next switch replaces.
+    fn previous(&self) -> io::Result<Option<PathBuf>> {
+        match &self.current {
+            Some(current) => Ok(Some(current.path.clone())),
+            None => self.link.target(),
+        }
+    }
+
+    /// Switches to the generation that was staged for `files`. After an error, the directory still has a complete
+    /// revision, but `self` must not be used again.
+    pub(super) fn switch(&mut self, next: Generation, files: &mut Files) -> io::Result<()> {
+        let mut changed = files.changed();
+        let previous = self.previous()?;
+        if let (None, Some(inherited)) = (&self.current, &previous) {
+            changed.extend(disk::leaves(inherited, volume::RESERVED)?);
+        }
+        self.link.switch(&next.path, &changed)?;
+        files.mark_published();
         let retired = self.retired.iter_mut().filter_map(|retired| retired.generation.as_mut());
         for generation in retired.chain(&mut self.spares).chain(&mut self.current) {
             generation.stale.extend(changed.iter().cloned());
         }
-        let previous = match &self.current {
-            Some(current) => Some(current.path.clone()),
-            None => self.link.target()?,
-        };
-        let origin = match &self.current {
-            Some(current) => Origin::Current(&current.path, changed),
-            None => Origin::Unknown(previous.as_deref()),
-        };
-        let spare = self.spares.pop().map(|spare| updated(spare, files, origin)).transpose()?;
-        let mut next = match spare.flatten() {
-            Some(spare) => spare,
-            None => self.build(files, origin)?,
-        };
-        next.rename(&revision.to_string())?;
-        self.link.switch(&next.path)?;
         let generation = self.current.replace(next);
         self.retired.extend(previous.map(|path| Retired {
             until: now() + GRACE,
@@ -134,7 +186,7 @@ impl Directory {
         self.retired.front().map(|retired| retired.until)
     }
 
-    /// Ends the oldest grace period. `files` must be the files that were published last.
+    /// Ends the oldest grace period.
     pub(super) fn expire(&mut self, files: &Files) -> io::Result<()> {
         let (Some(retired), Some(current)) = (self.retired.pop_front(), &self.current) else {
             return Ok(());
@@ -149,13 +201,18 @@ impl Directory {
         // No revision was published for a whole grace period. Bring the spares up to date, so that no old secret stays
         // on disk.
         if self.retired.is_empty() {
-            let unchanged = BTreeSet::new();
+            let changed = files.changed();
             for spare in std::mem::take(&mut self.spares) {
-                self.spares.extend(updated(
-                    spare,
-                    files,
-                    Origin::Current(&current.path, &unchanged),
-                )?);
+                if changed.is_empty() {
+                    self.spares.extend(updated(
+                        spare,
+                        files,
+                        Origin::Current(&current.path, &changed),
+                    )?);
+                } else {
+                    // `files` were refused, so they must not get into a spare.
+                    generation::delete(&spare.path)?;
+                }
             }
         }
         Ok(())

@@ -19,14 +19,8 @@ const DEPTH_MAX: usize = 100;
 /// A key and its new value; `None` if it was deleted.
 pub(super) type Change = (Bytes, Option<Bytes>);
 
-/// The effect of changes on the files.
-#[derive(Default)]
-pub(super) struct Effect {
-    /// The paths of the files that were created, changed or removed.
-    pub(super) changed: BTreeSet<String>,
-    /// Keys that have no file, and why.
-    pub(super) skipped: Vec<(Bytes, &'static str)>,
-}
+/// Keys that have no file, and why.
+pub(super) type Skipped = Vec<(Bytes, &'static str)>;
 
 /// The files of a prefix, by their relative paths.
 pub(super) struct Files {
@@ -34,11 +28,31 @@ pub(super) struct Files {
     /// The value for each path. If the keys `a` and `a/b` both exist, this map has both, although `a` has to be a
     /// directory on disk. `a` becomes a file only once no keys below it are left.
     values: BTreeMap<String, Bytes>,
+    /// The published content of each file that differs from it now; `None` if the file is new.
+    published: BTreeMap<String, Option<Bytes>>,
+    /// Names at the top level that keys cannot have.
+    reserved: &'static [&'static str],
 }
 
 impl Files {
-    pub(super) fn new(prefix: &[u8]) -> Self {
-        Self { prefix: prefix.to_vec(), values: BTreeMap::new() }
+    pub(super) fn new(prefix: &[u8], reserved: &'static [&'static str]) -> Self {
+        Self {
+            prefix: prefix.to_vec(),
+            values: BTreeMap::new(),
+            published: BTreeMap::new(),
+            reserved,
+        }
+    }
+
+    /// The paths of the files that were created, changed or removed since [`Files::mark_published`]. A change that was
+    /// undone does not count.
+    pub(super) fn changed(&self) -> BTreeSet<String> {
+        self.published.keys().cloned().collect()
+    }
+
+    /// Records that the directory has these files.
+    pub(super) fn mark_published(&mut self) {
+        self.published.clear();
     }
 
     /// The number of keys with valid paths.
@@ -60,13 +74,13 @@ impl Files {
     }
 
     /// Applies the changes of one revision, in their order.
-    pub(super) fn apply(&mut self, changes: impl IntoIterator<Item = Change>) -> Effect {
-        let mut effect = Effect::default();
+    pub(super) fn apply(&mut self, changes: impl IntoIterator<Item = Change>) -> Skipped {
+        let mut skipped = Vec::new();
         let mut values = BTreeMap::new();
         for (key, value) in changes {
-            match path_of(&key[self.prefix.len()..]) {
+            match self.path_of(&key) {
                 Ok(path) => drop(values.insert(path.to_owned(), value)),
-                Err(reason) if value.is_some() => effect.skipped.push((key, reason)),
+                Err(reason) if value.is_some() => skipped.push((key, reason)),
                 Err(_) => {}
             }
         }
@@ -81,20 +95,21 @@ impl Files {
             };
         }
         for (path, old) in before {
-            let new = self.get(path);
-            if new != old.as_ref() {
-                effect.changed.insert(path.to_owned());
+            let new = self.get(path).cloned();
+            let published = self.published.remove(path).unwrap_or_else(|| old.clone());
+            if new != published {
+                self.published.insert(path.to_owned(), published);
             }
             let is_hidden = new.is_none() && self.values.contains_key(path);
             if is_hidden && (old.is_some() || values.contains_key(path)) {
-                effect.skipped.push((self.key_of(path), "other keys make it a directory"));
+                skipped.push((self.key_of(path), "other keys make it a directory"));
             }
         }
-        effect
+        skipped
     }
 
     /// Replaces all keys.
-    pub(super) fn replace(&mut self, keys: BTreeMap<Bytes, Bytes>) -> Effect {
+    pub(super) fn replace(&mut self, keys: BTreeMap<Bytes, Bytes>) -> Skipped {
         let deleted: Vec<Change> =
             self.values.keys().map(|path| (self.key_of(path), None)).collect();
         self.apply(
@@ -104,10 +119,21 @@ impl Files {
 
     /// Whether [`Files::replace`] with these keys would change nothing.
     pub(super) fn equals(&self, keys: &BTreeMap<Bytes, Bytes>) -> bool {
-        let valid = keys
-            .iter()
-            .filter_map(|(key, value)| Some((path_of(&key[self.prefix.len()..]).ok()?, value)));
+        let valid = keys.iter().filter_map(|(key, value)| Some((self.path_of(key).ok()?, value)));
         valid.eq(self.values.iter().map(|(path, value)| (path.as_str(), value)))
+    }
+
+    /// Whether the file of `key` is one of `paths`.
+    pub(super) fn is_among(&self, key: &[u8], paths: &BTreeSet<String>) -> bool {
+        self.path_of(key).is_ok_and(|path| paths.contains(path))
+    }
+
+    fn path_of<'a>(&self, key: &'a [u8]) -> Result<&'a str, &'static str> {
+        let path = path_of(&key[self.prefix.len()..])?;
+        if self.reserved.contains(&parents(path).next().unwrap_or(path)) {
+            return Err("the name is reserved in a volume");
+        }
+        Ok(path)
     }
 
     fn key_of(&self, path: &str) -> Bytes {
@@ -173,14 +199,11 @@ mod tests {
 
     #[test]
     fn directory_hides_a_key_until_it_is_empty() {
-        let mut files = Files::new(b"/p/");
+        let mut files = Files::new(b"/p/", &[]);
         let mut apply = |key: &'static str, value: Option<&'static str>| {
-            let effect = files.apply([(key.into(), value.map(Bytes::from))]);
-            (
-                Vec::from_iter(effect.changed).join(" "),
-                effect.skipped.len(),
-                files.get("a").cloned(),
-            )
+            files.mark_published();
+            let skipped = files.apply([(key.into(), value.map(Bytes::from))]);
+            (Vec::from_iter(files.changed()).join(" "), skipped.len(), files.get("a").cloned())
         };
         assert_eq!(apply("/p/a", Some("1")), ("a".to_owned(), 0, Some("1".into())));
         assert_eq!(apply("/p/a.b", Some("1")), ("a.b".to_owned(), 0, Some("1".into())));

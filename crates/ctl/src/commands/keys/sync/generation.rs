@@ -3,21 +3,46 @@
 //! Generations share unchanged files as hard links, so a file is never modified, only replaced.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
+use std::fmt;
 use std::fs::{self, File, Permissions};
 use std::io::{self, ErrorKind, Write};
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
+use super::disk;
 use super::files::{Files, parents};
-use super::link::{fsync, set_directory_mode};
 use crate::error::at;
-
-/// If more files and directories than this need an fsync, flushing the whole file system once is faster.
-const FSYNCS_MAX: usize = 100;
 
 /// The names of generations begin with this.
 const NAME_START: &str = "rev-";
+
+/// Where the files of a generation come from. It is part of the generation's name, and so switches atomically with it.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Label {
+    pub(super) revision: i64,
+    /// A checksum of the cluster's id and the prefix. Release 0.4.0 did not record it.
+    pub(super) source: Option<u32>,
+}
+
+impl Label {
+    /// The label in the name of the generation at `path`.
+    pub(super) fn of(path: &Path) -> Option<Self> {
+        let (label, _) = path.file_name()?.to_str()?.strip_prefix(NAME_START)?.rsplit_once('-')?;
+        let (revision, source) = label.split_once('-').unwrap_or((label, ""));
+        Some(Self {
+            revision: revision.parse().ok()?,
+            source: u32::from_str_radix(source, 16).ok(),
+        })
+    }
+}
+
+impl fmt::Display for Label {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "{}", self.revision)?;
+        self.source.map_or(Ok(()), |source| write!(formatter, "-{source:08x}"))
+    }
+}
 
 /// Where unchanged files can be linked from.
 #[derive(Clone, Copy)]
@@ -105,18 +130,12 @@ impl Generation {
         self.flush()
     }
 
-    /// Whether `path` is a directory in this tree. A symbolic link does not count, because it could lead out of the
-    /// tree.
     fn has_directory(&self, path: &str) -> bool {
-        fs::symlink_metadata(self.path.join(path)).is_ok_and(|metadata| metadata.is_dir())
+        disk::is_directory(&self.path.join(path))
     }
 
     fn create_directory(&mut self, path: PathBuf) -> io::Result<()> {
-        // Users who may read the files may also list and enter the directories.
-        let readers = self.mode & 0o044;
-        let mode = 0o700 | readers | (readers >> 2);
-        fs::DirBuilder::new().mode(mode).create(&path).map_err(at(&path))?;
-        set_directory_mode(&path, mode)?;
+        disk::create_directory(&path, disk::directory_mode(self.mode))?;
         self.unflushed.insert(path);
         Ok(())
     }
@@ -194,12 +213,7 @@ impl Generation {
                 self.modified.insert(relative.to_owned(), metadata.modified()?);
             }
         }
-        if paths.len() <= FSYNCS_MAX {
-            return paths.iter().try_for_each(|path| fsync(path));
-        }
-        File::open(&self.path)
-            .and_then(|root| Ok(rustix::fs::syncfs(root)?))
-            .map_err(at(&self.path))
+        disk::flush(&self.path, &paths)
     }
 }
 

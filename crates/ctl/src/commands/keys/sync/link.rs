@@ -1,14 +1,15 @@
-//! The path that the user passes to `sync`. It is a symbolic link into a hidden sibling directory, which holds the
-//! generations (one tree of files per revision).
+//! The symbolic link to the current generation. By default it is the path that the user passes to `sync`, and a hidden
+//! sibling directory holds the generations. In a [volume](super::volume), both are inside the user's path.
 //!
 //! ```text
-//! app -> .app.sync/rev-12-5f3a09c1
+//! app -> .app.sync/rev-12-9be1c07d-5f3a09c1
 //! .app.sync/lock
-//! .app.sync/rev-12-5f3a09c1/color
+//! .app.sync/rev-12-9be1c07d-5f3a09c1/color
 //! ```
 //! Replacing a link is atomic. To read several files at one revision, a reader can resolve the link once and use its
 //! target. Nothing that `sync` did not create is ever replaced, except for an empty directory.
 
+use std::collections::{BTreeSet, HashSet};
 use std::ffi::OsString;
 use std::fs::{self, File, Metadata, Permissions, TryLockError};
 use std::io::{self, ErrorKind};
@@ -19,7 +20,13 @@ use std::path::{self, Path, PathBuf};
 
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 
+use super::disk::{self, create_directory, fsync, is_directory, set_directory_mode};
+use super::files::parents;
+use super::volume::{DATA, RESERVED, STORE, Volume};
 use crate::error::at;
+
+/// The name in the hidden directory under which a volume is built before it replaces the link.
+const CONVERTED: &str = "volume";
 
 /// What is at the user's path.
 enum Occupant {
@@ -32,9 +39,10 @@ enum Occupant {
 /// The link. A file lock ensures that only one process manages it at a time.
 pub(super) struct Link {
     /// Absolute, without a trailing slash.
-    pub(super) path: PathBuf,
+    path: PathBuf,
     /// The hidden directory.
     pub(super) store: PathBuf,
+    volume: Option<Volume>,
     /// The kernel releases the lock when the process exits, even after a crash.
     _lock: File,
 }
@@ -47,7 +55,7 @@ impl Link {
         };
         let parent = path::absolute(Path::new(".").join(parent))?;
         let path = parent.join(name);
-        let store = parent.join(OsString::from_iter([".".as_ref(), name, ".sync".as_ref()]));
+        let store = store_beside(&path);
         let occupant = occupant(&path, &store)?;
         fs::create_dir_all(&parent).map_err(at(&parent))?;
         match fs::DirBuilder::new().mode(0o700).create(&store) {
@@ -62,17 +70,74 @@ impl Link {
         }
         let lock = lock(&path, &store)?;
         if let Occupant::EmptyDirectory(directory) = occupant {
-            // Give the hidden directory the owner and mode of the empty directory that the link replaces. The user may
-            // have chosen them to protect secrets. Only root can change the owner.
-            chown(&store, Some(directory.uid()), Some(directory.gid()))
-                .or_else(|_| chown(&store, None, Some(directory.gid())))
-                .ok();
-            let has_group = fs::metadata(&store)?.gid() == directory.gid();
-            let mode = directory.mode() & if has_group { 0o2755 } else { 0o705 };
-            fs::set_permissions(&store, Permissions::from_mode(mode | 0o700))
-                .map_err(at(&store))?;
+            inherit_access(&store, &directory)?;
         }
-        Ok(Self { path, store, _lock: lock })
+        Ok(Self { path, store, volume: None, _lock: lock })
+    }
+
+    /// Creates or repairs a volume at `root` whose directories have the permissions `mode`, and locks it. If `root` has
+    /// the default layout, converts it.
+    pub(super) fn open_volume(root: &Path, mode: u32) -> io::Result<Self> {
+        let root: PathBuf = path::absolute(root)?.components().collect();
+        let former_store = store_beside(&root);
+        if let Ok(Occupant::Link(_)) = occupant(&root, &former_store) {
+            Self::open(&root)?.convert(mode)?;
+        }
+        let (path, store) = (root.join(DATA), root.join(STORE));
+        let volume = Volume { root, mode };
+        volume.create()?;
+        if !is_directory(&store) {
+            create_directory(&store, 0o755)?;
+        }
+        let lock = lock(&volume.root, &store)?;
+        // The last step of a conversion, which a crash may have interrupted.
+        if former_store.join(CONVERTED).is_symlink() {
+            fs::remove_dir_all(&former_store).map_err(at(&former_store))?;
+        }
+        volume.repair()?;
+        Ok(Self { path, store, volume: Some(volume), _lock: lock })
+    }
+
+    /// Atomically replaces the link by a volume with the same files.
+    fn convert(self, mode: u32) -> io::Result<()> {
+        let Some(original) = self.target()? else { return Ok(()) };
+        let root = self.store.join(CONVERTED);
+        fs::remove_dir_all(&root).ok();
+        let converted = Self::open_volume(&root, mode)?;
+        inherit_access(&root, &fs::metadata(&self.store)?)?;
+        set_directory_mode(&root, fs::metadata(&root)?.mode() & mode)?;
+        let copy = converted.store.join(original.file_name().expect("generations have names"));
+        create_directory(&copy, mode)?;
+        let mut paths = disk::leaves(&original, RESERVED)?;
+        paths.retain(|path| original.join(path).is_file());
+        let mut created = HashSet::from([copy.clone()]);
+        for path in &paths {
+            for parent in parents(path).map(|parent| copy.join(parent)) {
+                if created.insert(parent.clone()) {
+                    create_directory(&parent, mode)?;
+                }
+            }
+            let (from, to) = (original.join(path), copy.join(path));
+            fs::hard_link(&from, &to)
+                .or_else(|_| fs::copy(&from, &to).map(drop))
+                .map_err(at(&to))?;
+            created.insert(to);
+        }
+        disk::flush(&copy, &created)?;
+        converted.switch(&copy, &paths)?;
+        renameat_with(CWD, &root, CWD, &self.path, RenameFlags::EXCHANGE).map_err(|error| {
+            fs::remove_dir_all(&root).ok();
+            let path = self.path.display();
+            io::Error::other(format!(
+                "{path} cannot be converted to a volume ({error}). Delete it first"
+            ))
+        })?;
+        fsync(self.path.parent().expect("the path has a name"))
+    }
+
+    /// The absolute path that readers use.
+    pub(super) fn root(&self) -> &Path {
+        self.volume.as_ref().map_or(&self.path, |volume| &volume.root)
     }
 
     /// The generation that the link points to.
@@ -83,8 +148,19 @@ impl Link {
         })
     }
 
-    /// Points the link to `generation`, atomically and durably.
-    pub(super) fn switch(&self, generation: &Path) -> io::Result<()> {
+    /// Points the link to `generation`, atomically and durably. Only the `changed` paths may differ in it.
+    pub(super) fn switch(&self, generation: &Path, changed: &BTreeSet<String>) -> io::Result<()> {
+        let Some(volume) = &self.volume else { return self.replace(generation) };
+        if let Err(error) =
+            volume.prepare(generation, changed).and_then(|()| self.replace(generation))
+        {
+            volume.repair().ok();
+            return Err(error);
+        }
+        volume.update(changed)
+    }
+
+    fn replace(&self, generation: &Path) -> io::Result<()> {
         let parent = self.path.parent().expect("the path has a name");
         let next = self.store.join("next");
         // Remove the link or the directory that a crash may have left.
@@ -108,6 +184,23 @@ impl Link {
     }
 }
 
+/// The hidden directory of the default layout.
+fn store_beside(path: &Path) -> PathBuf {
+    let name = path.file_name().unwrap_or_default();
+    path.with_file_name(OsString::from_iter([".".as_ref(), name, ".sync".as_ref()]))
+}
+
+/// Gives `path` the owner and mode of the directory that it replaces. The user may have chosen them to protect
+/// secrets. Only root can change the owner.
+fn inherit_access(path: &Path, replaced: &Metadata) -> io::Result<()> {
+    chown(path, Some(replaced.uid()), Some(replaced.gid()))
+        .or_else(|_| chown(path, None, Some(replaced.gid())))
+        .ok();
+    let has_group = fs::metadata(path)?.gid() == replaced.gid();
+    let mode = replaced.mode() & if has_group { 0o2755 } else { 0o705 };
+    fs::set_permissions(path, Permissions::from_mode(mode | 0o700)).map_err(at(path))
+}
+
 /// Fails unless `sync` may replace what is at `path`.
 fn occupant(path: &Path, store: &Path) -> io::Result<Occupant> {
     let metadata = match fs::symlink_metadata(path) {
@@ -126,8 +219,15 @@ fn occupant(path: &Path, store: &Path) -> io::Result<Occupant> {
     if !metadata.is_dir() {
         return Err(io::Error::other(format!("{} is not a directory", path.display())));
     }
+    if is_directory(&path.join(STORE)) {
+        let advice = "Pass that flag, or delete the directory";
+        return Err(io::Error::other(format!(
+            "{} was written with --layout=volume. {advice}",
+            path.display()
+        )));
+    }
     if metadata.dev() != fs::metadata(path.join("..")).map_err(at(path))?.dev() {
-        return Err(refusal(path, "is a mount point"));
+        return Err(refusal(path, "is a mount point, which only --layout=volume can use"));
     }
     if fs::read_dir(path).map_err(at(path))?.next().is_some() {
         return Err(refusal(path, "contains files that sync did not write"));
@@ -154,20 +254,4 @@ fn lock(path: &Path, store: &Path) -> io::Result<File> {
         }
         Err(TryLockError::Error(error)) => Err(at(&name)(error)),
     }
-}
-
-/// Sets the permissions regardless of the umask. Keeps the set-group-ID bit, which makes new files inherit the
-/// directory's group.
-pub(super) fn set_directory_mode(path: &Path, mode: u32) -> io::Result<()> {
-    let old = fs::metadata(path).map_err(at(path))?.mode();
-    // Avoid a needless `chmod`: Linux clears the set-group-ID bit if the caller is not in the directory's group.
-    if old & 0o777 == mode {
-        return Ok(());
-    }
-    fs::set_permissions(path, Permissions::from_mode(mode | (old & 0o2000))).map_err(at(path))
-}
-
-/// Makes a file, or the entries of a directory, durable.
-pub(super) fn fsync(path: &Path) -> io::Result<()> {
-    File::open(path).and_then(|file| file.sync_all()).map_err(at(path))
 }

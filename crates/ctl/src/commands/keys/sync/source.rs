@@ -4,20 +4,24 @@
 //! accepts a watch from any revision. To detect a restore, the keys at the last known revision are read again whenever
 //! the watch breaks. If they are unchanged, the watch continues from that revision. Otherwise all keys are replaced
 //! with the cluster's current keys.
+//!
+//! With `--latest`, all revisions up to the cluster's current one are merged into one update.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use quorate_client::raw::{Leader, Watcher, prefix_range};
+use quorate_proto::etcdserverpb::kv_client::KvClient;
 use quorate_proto::etcdserverpb::{RangeRequest, WatchCreateRequest, WatchResponse};
 use quorate_proto::mvccpb::event::EventType;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout, timeout_at};
 use tonic::Code;
 
-use super::files::{Change, Files};
-use crate::client::Client;
+use super::files::Files;
+use super::generation::Label;
 use crate::client::pages::Pages;
+use crate::client::{Client, Repeat, Session, now};
 use crate::error::Error;
 
 /// The pause after a failed attempt to connect.
@@ -26,9 +30,12 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
 /// The pause after a watch has ended, so that a member that ends every watch does not cause a busy loop.
 const BREAK_PAUSE: Duration = Duration::from_millis(100);
 
+/// With `--latest`, a watch that needs longer than this to catch up is abandoned, and all keys are read instead.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
+
 /// A step to another revision.
 pub(super) struct Update {
-    pub(super) revision: i64,
+    pub(super) label: Label,
     pub(super) keys: Keys,
 }
 
@@ -36,8 +43,8 @@ pub(super) struct Update {
 pub(super) enum Keys {
     /// All keys that exist.
     All(BTreeMap<Bytes, Bytes>),
-    /// The keys that the revision wrote or deleted.
-    Changed(Vec<Change>),
+    /// The keys that were written or deleted since the previous update.
+    Changed(BTreeMap<Bytes, Option<Bytes>>),
 }
 
 /// Reads and watches a prefix.
@@ -47,76 +54,144 @@ pub(super) struct Source<'a> {
     range_end: Bytes,
     /// All changes up to this revision were returned or are in `pending`; 0 at the start.
     revision: i64,
+    /// The last read of all keys. The watch may repeat the events up to its revision.
+    loaded: Label,
     pending: VecDeque<Update>,
     watcher: Option<Watcher>,
+    is_latest: bool,
+    has_warned: bool,
 }
 
 impl<'a> Source<'a> {
-    pub(super) fn new(client: &'a Client, prefix: &[u8]) -> Self {
+    pub(super) fn new(client: &'a Client, prefix: &[u8], is_latest: bool) -> Self {
         let (key, range_end) = prefix_range(prefix);
-        Self { client, key, range_end, revision: 0, pending: VecDeque::new(), watcher: None }
+        Self {
+            client,
+            key,
+            range_end,
+            revision: 0,
+            loaded: Label::default(),
+            pending: VecDeque::new(),
+            watcher: None,
+            is_latest,
+            has_warned: false,
+        }
     }
 
     /// Reads all keys at the current revision.
     pub(super) async fn current(&self) -> Result<Update, Error> {
         let (revision, keys) = self.read(0).await?;
-        Ok(Update { revision, keys: Keys::All(keys) })
+        Ok(Update { label: Label { revision, ..self.head().await? }, keys: Keys::All(keys) })
     }
 
-    /// Waits for the next update. `files` must reflect all earlier updates. Fails only if retrying cannot help.
-    pub(super) async fn next(&mut self, files: &Files) -> Result<Update, Error> {
+    /// Reads all keys at `revision`; `None` if the cluster does not have that revision.
+    pub(super) async fn past(
+        &self,
+        revision: i64,
+    ) -> Result<Option<BTreeMap<Bytes, Bytes>>, Error> {
+        match self.read(revision).await {
+            Err(error) if is_revision_missing(&error) => Ok(None),
+            result => Ok(Some(result?.1)),
+        }
+    }
+
+    /// Waits for the next update, or returns `None` after `deadline`. The deadline does not interrupt a read, which
+    /// might then never finish. `files` must reflect all earlier updates. Fails only if retrying cannot help.
+    pub(super) async fn next(
+        &mut self,
+        files: &Files,
+        deadline: Option<Instant>,
+    ) -> Result<Option<Update>, Error> {
         loop {
             if let Some(update) = self.pending.pop_front() {
-                return Ok(update);
+                return Ok(Some(update));
             }
-            let Some(watcher) = &mut self.watcher else {
-                self.connect_with_retries(files).await?;
-                continue;
-            };
-            match watcher.next_or_break().await {
-                Ok(Some(response)) if !response.canceled => self.take(response),
-                // If the cause is permanent, such as a revoked permission, the next connection reports it.
-                _ => {
-                    self.watcher = None;
-                    sleep(BREAK_PAUSE).await;
+            if self.watcher.is_none() {
+                self.try_connect(files).await?;
+                if self.watcher.is_none() && deadline.is_some_and(|deadline| deadline <= now()) {
+                    return Ok(None);
                 }
+                continue;
+            }
+            let received = match deadline {
+                Some(deadline) => timeout_at(deadline.into(), self.receive()).await,
+                None => Ok(self.receive().await),
+            };
+            let Ok(mut is_intact) = received else { return Ok(None) };
+            if self.is_latest && !self.pending.is_empty() {
+                is_intact = timeout(CATCH_UP_TIMEOUT, self.catch_up()).await.unwrap_or(false);
+            }
+            if !is_intact {
+                // If the cause is permanent, such as a revoked permission, the next connection reports it.
+                self.watcher = None;
+                self.pending.clear();
+                sleep(BREAK_PAUSE).await;
             }
         }
     }
 
-    /// Splits a response into its revisions.
+    /// Takes one response of the watch. Returns false if the watch has broken. Cancel-safe.
+    async fn receive(&mut self) -> bool {
+        let Some(watcher) = &mut self.watcher else { return false };
+        match watcher.next_or_break().await {
+            Ok(Some(response)) if !response.canceled => self.take(response),
+            _ => return false,
+        }
+        true
+    }
+
+    /// Takes the responses up to the cluster's current revision, and returns whether it got there. Taking only those
+    /// that have arrived would leave a backlog in the network or in the member.
+    async fn catch_up(&mut self) -> bool {
+        let Ok(head) = self.head().await else { return false };
+        while self.revision < head.revision {
+            // The last revisions may have no events for this prefix. A member ignores the request during a backlog.
+            self.watcher.iter_mut().for_each(Watcher::request_progress);
+            if !self.receive().await {
+                return false;
+            }
+        }
+        true
+    }
+
+    /// Adds the events of a response to the pending updates.
     fn take(&mut self, response: WatchResponse) {
         if response.events.is_empty() {
             self.revision = self.revision.max(response.header.map_or(0, |header| header.revision));
         }
-        let known = self.revision;
         for event in response.events {
             let is_put = event.r#type() == EventType::Put;
-            let Some(kv) = event.kv.filter(|kv| kv.mod_revision > known) else { continue };
-            if kv.mod_revision > self.revision {
-                self.revision = kv.mod_revision;
+            let Some(kv) = event.kv.filter(|kv| kv.mod_revision > self.loaded.revision) else {
+                continue;
+            };
+            self.revision = kv.mod_revision;
+            let last = self.pending.back();
+            if last.is_none_or(|last| !self.is_latest && last.label.revision < self.revision) {
                 self.pending
-                    .push_back(Update { revision: self.revision, keys: Keys::Changed(Vec::new()) });
+                    .push_back(Update { label: self.loaded, keys: Keys::Changed(BTreeMap::new()) });
             }
-            if let Some(Update { keys: Keys::Changed(changes), .. }) = self.pending.back_mut() {
-                changes.push((kv.key, is_put.then_some(kv.value)));
+            if let Some(Update { label, keys: Keys::Changed(changes) }) = self.pending.back_mut() {
+                label.revision = self.revision;
+                changes.insert(kv.key, is_put.then_some(kv.value));
             }
         }
     }
 
-    async fn connect_with_retries(&mut self, files: &Files) -> Result<(), Error> {
-        let mut has_warned = false;
-        while let Err(error) = self.connect(files).await {
-            if is_permanent(&error) {
-                return Err(error);
+    /// Makes one attempt to connect, and pauses after a temporary failure.
+    async fn try_connect(&mut self, files: &Files) -> Result<(), Error> {
+        match self.connect(files).await {
+            Err(error) if is_permanent(&error) => return Err(error),
+            Err(error) => {
+                if !std::mem::replace(&mut self.has_warned, true) {
+                    eprintln!("Warning: cannot read the keys, retrying: {error}");
+                }
+                sleep(RETRY_PAUSE).await;
             }
-            if !std::mem::replace(&mut has_warned, true) {
-                eprintln!("Warning: cannot read the keys, retrying: {error}");
+            Ok(()) => {
+                if std::mem::take(&mut self.has_warned) {
+                    eprintln!("The cluster is available again.");
+                }
             }
-            sleep(RETRY_PAUSE).await;
-        }
-        if has_warned {
-            eprintln!("The cluster is available again.");
         }
         Ok(())
     }
@@ -124,23 +199,37 @@ impl<'a> Source<'a> {
     /// Resumes the watch, or starts over with all keys. The watch is always started before the keys are read. If the
     /// cluster is restored between the two steps, the watch then breaks, so the restore cannot go unnoticed.
     async fn connect(&mut self, files: &Files) -> Result<(), Error> {
-        if self.revision > 0 {
+        if self.revision > 0 && !self.is_latest {
             let watcher = self.watch(self.revision + 1).await?;
-            match self.read(self.revision).await {
-                Ok((_, keys)) if files.equals(&keys) => {
-                    self.watcher = Some(watcher);
-                    return Ok(());
+            if let Some(keys) = self.past(self.revision).await?.filter(|keys| files.equals(keys)) {
+                // A restored cluster can have the same history under another id.
+                let label = Label { revision: self.revision, ..self.head().await? };
+                if label.source != self.loaded.source {
+                    self.pending.push_back(Update { label, keys: Keys::All(keys) });
                 }
-                Err(error) if !is_revision_missing(&error) => return Err(error),
-                _ => {}
+                (self.loaded, self.watcher) = (label, Some(watcher));
+                return Ok(());
             }
         }
         let watcher = self.watch(0).await?;
         let update = self.current().await?;
-        self.revision = update.revision;
+        (self.loaded, self.revision) = (update.label, update.label.revision);
         self.pending.push_back(update);
         self.watcher = Some(watcher);
         Ok(())
+    }
+
+    /// The label of the cluster's current state.
+    async fn head(&self) -> Result<Label, Error> {
+        let request =
+            RangeRequest { key: self.key.clone(), count_only: true, ..RangeRequest::default() };
+        let call = |session: Session, request| async move {
+            KvClient::new(session.channel).range(request).await
+        };
+        let header =
+            self.client.call(Repeat::Safe, &request, call).await?.header.unwrap_or_default();
+        let source = crc32c::crc32c(&[&header.cluster_id.to_be_bytes(), &self.key[..]].concat());
+        Ok(Label { revision: header.revision, source: Some(source) })
     }
 
     async fn watch(&self, start_revision: i64) -> Result<Watcher, Error> {

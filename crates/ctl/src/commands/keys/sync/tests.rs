@@ -2,13 +2,17 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, Permissions};
+use std::mem::MaybeUninit;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
+use rustix::fs::inotify::{self, CreateFlags, ReadFlags, WatchFlags};
 
-use super::directory::Directory;
+use super::directory::{Directory, Layout};
 use super::files::Files;
+use super::generation::{self, Generation, Label};
+use super::volume::{RESERVED, Volume};
 
 /// The part of `sync` under test: it turns changes into files, without a cluster or a command to run.
 struct Subject {
@@ -18,17 +22,32 @@ struct Subject {
 
 impl Subject {
     fn open(path: &Path, mode: u32) -> Self {
-        Self { files: Files::new(b""), directory: Directory::open(path, mode).unwrap() }
+        Self::with_layout(path, Layout::Link, mode)
+    }
+
+    fn volume(path: &Path) -> Self {
+        Self::with_layout(path, Layout::Volume, 0o644)
+    }
+
+    fn with_layout(path: &Path, layout: Layout, mode: u32) -> Self {
+        let directory = Directory::open(path, layout, mode).unwrap();
+        Self { files: Files::new(b"", layout.reserved()), directory }
     }
 
     /// Publishes one revision. An empty value deletes its key.
     fn write(&mut self, changes: &[(&str, &str)]) {
+        if let Some(staged) = self.stage(changes) {
+            self.directory.switch(staged, &mut self.files).unwrap();
+        }
+    }
+
+    fn stage(&mut self, changes: &[(&str, &str)]) -> Option<Generation> {
         let bytes = |text: &str| Bytes::copy_from_slice(text.as_bytes());
         let changes = changes
             .iter()
             .map(|(key, value)| (bytes(key), (!value.is_empty()).then(|| bytes(value))));
-        let effect = self.files.apply(changes);
-        self.directory.publish(1, &self.files, &effect.changed).unwrap();
+        self.files.apply(changes);
+        self.directory.stage(Label::default(), &self.files).unwrap()
     }
 
     fn expire(&mut self) {
@@ -41,6 +60,9 @@ fn contents(root: &Path) -> BTreeMap<String, String> {
     let mut found = BTreeMap::new();
     for entry in fs::read_dir(root).unwrap().map(Result::unwrap) {
         let name = entry.file_name().into_string().unwrap();
+        if RESERVED.contains(&name.as_str()) {
+            continue;
+        }
         if entry.file_type().unwrap().is_dir() {
             let inner = contents(&entry.path());
             assert!(!inner.is_empty(), "{name} is empty");
@@ -65,17 +87,27 @@ fn scratch() -> (tempfile::TempDir, PathBuf) {
 }
 
 fn refusal(path: &Path) -> String {
-    Directory::open(path, 0o644).err().expect("the path is refused").to_string()
+    Directory::open(path, Layout::Link, 0o644).err().expect("the path is refused").to_string()
 }
 
 #[test]
 fn random_revisions_are_exact_and_replaced_ones_stay_intact() {
+    check_random_revisions(Layout::Link, "");
+}
+
+#[test]
+fn random_revisions_of_a_volume_are_exact() {
+    check_random_revisions(Layout::Volume, "..data");
+}
+
+/// `link` is the relative path of the link that switches.
+fn check_random_revisions(layout: Layout, link: &str) {
     let seed =
         std::env::var("QUORATE_SEED").map_or_else(|_| fastrand::u64(..), |it| it.parse().unwrap());
     eprintln!("QUORATE_SEED={seed}");
     let mut random = fastrand::Rng::with_seed(seed);
     let (_parent, path) = scratch();
-    let mut subject = Subject::open(&path, 0o644);
+    let mut subject = Subject::with_layout(&path, layout, 0o644);
     let mut keys = BTreeMap::new();
     let mut readers: Vec<(PathBuf, BTreeMap<String, String>)> = Vec::new();
     let names = ["a", "a.b", "a/b", "a/b/c", "a/b/d", "a/c", "b", "b/a/a", "../x", "a//b"];
@@ -84,13 +116,23 @@ fn random_revisions_are_exact_and_replaced_ones_stay_intact() {
         let change =
             |_| (names[random.usize(..names.len())], ["", "", "1", "2"][random.usize(..4)]);
         let changes: Vec<_> = (0..count).map(change).collect();
+        keys.extend(changes.iter().copied());
+        // A check rejects some revisions.
+        if random.usize(..4) == 0 {
+            if let Some(staged) = subject.stage(&changes) {
+                generation::delete(&staged.path).unwrap();
+            }
+            subject.expire();
+            continue;
+        }
         subject.write(&changes);
-        keys.extend(changes);
         keys.retain(|key, value| !value.is_empty() && !["../x", "a//b"].contains(key));
         let is_file = |key: &str| !keys.keys().any(|other| other.starts_with(&format!("{key}/")));
         let files = keys.iter().filter(|(key, _)| is_file(key));
-        let expected = files.map(|(key, value)| (key.to_string(), value.to_string())).collect();
-        readers.push((path.canonicalize().unwrap(), expected));
+        let expected: BTreeMap<_, _> =
+            files.map(|(key, value)| (key.to_string(), value.to_string())).collect();
+        assert_eq!(contents(&path), expected);
+        readers.push((path.join(link).canonicalize().unwrap(), expected));
         // A path that was resolved earlier still shows the revision of that time, or is gone.
         readers.retain(|(resolved, _)| resolved.exists());
         for (resolved, expected) in &readers {
@@ -216,4 +258,94 @@ fn modes_protect_files_and_directories() {
         );
         assert_eq!(mode(parent.path().join(".config.sync")), 0o750, "that of the empty directory");
     }
+}
+
+/// Viper watches the file's directory. It reloads when the file's name appears there, and stops at `IN_DELETE`.
+#[test]
+fn volume_reports_each_change_in_the_directory_of_its_file() {
+    let (_parent, path) = scratch();
+    let mut subject = Subject::volume(&path);
+    subject.write(&[("top", "1"), ("a/b/nested", "1"), ("a/b/same", "1")]);
+    let watcher = inotify::init(CreateFlags::NONBLOCK | CreateFlags::CLOEXEC).unwrap();
+    let kinds = WatchFlags::MOVED_TO | WatchFlags::MOVED_FROM | WatchFlags::DELETE;
+    for directory in ["", "a/b"] {
+        inotify::add_watch(&watcher, path.join(directory), kinds).unwrap();
+    }
+    let mut buffer = [MaybeUninit::uninit(); 4096];
+    let mut reader = inotify::Reader::new(&watcher, &mut buffer);
+    for (value, expected) in [
+        ("2", "+..data +nested +top"),
+        ("3", "+..data +nested +top"),
+        ("", "+..data -nested -top"),
+        ("4", "+nested +top +..data +nested +top"),
+    ] {
+        subject.write(&[("top", value), ("a/b/nested", value)]);
+        subject.expire();
+        let mut events = Vec::new();
+        while let Ok(event) = reader.next() {
+            assert!(!event.events().contains(ReadFlags::DELETE));
+            let sign = if event.events().contains(ReadFlags::MOVED_TO) { '+' } else { '-' };
+            events.push(format!("{sign}{}", event.file_name().unwrap().to_str().unwrap()));
+        }
+        assert_eq!(events.join(" "), expected);
+    }
+    assert_eq!(
+        fs::read_link(path.join("a/b/nested")).unwrap(),
+        Path::new("../../..data/a/b/nested")
+    );
+}
+
+#[test]
+fn volume_is_repaired_after_a_crash_on_either_side_of_the_switch() {
+    for (has_switched, expected) in [(false, "a=1 b/c=1 old/x=1"), (true, "a/x=2 b=2 new/x=2")] {
+        let (_parent, path) = scratch();
+        let mut subject = Subject::volume(&path);
+        subject.write(&[("a", "1"), ("b/c", "1"), ("old/x", "1")]);
+        let changes = [("a/x", "2"), ("b/c", ""), ("b", "2"), ("old/x", ""), ("new/x", "2")];
+        let staged = subject.stage(&changes).unwrap().path;
+        let volume = Volume { root: path.clone(), mode: 0o755 };
+        volume.prepare(&staged, &subject.files.changed()).unwrap();
+        if has_switched {
+            fs::remove_file(path.join("..data")).unwrap();
+            symlink(staged.strip_prefix(&path).unwrap(), path.join("..data")).unwrap();
+        }
+        assert_eq!(path.join("new/x").exists(), has_switched);
+        drop(subject);
+        let mut subject = Subject::volume(&path);
+        assert_eq!(listing(&path), expected);
+        subject.write(&[("z", "3")]);
+        assert_eq!(listing(&path), "z=3");
+    }
+}
+
+#[test]
+fn link_becomes_a_volume_with_the_same_files_and_protection() {
+    let (parent, path) = scratch();
+    fs::create_dir(&path).unwrap();
+    fs::set_permissions(&path, Permissions::from_mode(0o750)).unwrap();
+    let mut subject = Subject::open(&path, 0o644);
+    subject.write(&[("lock", "1"), ("a/b", "2"), ("..data", "3")]);
+    assert!(Directory::open(&path, Layout::Volume, 0o644).is_err(), "it is locked");
+    drop(subject);
+    fs::create_dir_all(parent.path().join(".config.sync/volume/half")).unwrap();
+    let _subject = Subject::volume(&path.join(""));
+    assert_eq!(listing(&path), "a/b=2 lock=1");
+    assert_eq!(fs::symlink_metadata(&path).unwrap().mode() & 0o777, 0o750);
+    assert_eq!(fs::read_dir(&parent).unwrap().count(), 1);
+    assert!(refusal(&path).contains("was written with --layout=volume"));
+}
+
+#[test]
+fn volume_writes_neither_outside_itself_nor_to_its_own_names() {
+    let (_parent, path) = scratch();
+    let outside = tempfile::tempdir().unwrap();
+    fs::write(outside.path().join("a"), "mine").unwrap();
+    assert!(Directory::open(outside.path(), Layout::Volume, 0o644).is_err());
+    fs::create_dir_all(path.join("lost+found")).unwrap();
+    let mut subject = Subject::volume(&path);
+    symlink(outside.path(), path.join("link")).unwrap();
+    subject.write(&[("link/a", "1"), ("link/b", "1"), ("..data", "1"), ("..sync/lock", "1")]);
+    assert_eq!(listing(&path), "link/a=1 link/b=1");
+    assert_eq!(listing(outside.path()), "a=mine");
+    assert!(Directory::open(&path, Layout::Volume, 0o644).is_err(), "it is locked");
 }
