@@ -1,8 +1,9 @@
-/** Leases and locks, polled every few seconds. */
+/** Leases, locks and ZooKeeper's sessions, polled every few seconds. */
 import { effect, signal } from "@preact/signals";
-import { get, ranges } from "./api";
+import { get, messageOf, ranges } from "./api";
 import { type Bytes, fromBase64 } from "./bytes";
-import { overview } from "./cluster";
+import { figure, overview, ownMember } from "./cluster";
+import * as zookeeper from "./zookeeper";
 
 interface RawLease {
   id: string;
@@ -51,6 +52,8 @@ export interface Coordination {
   leases: Lease[];
   locks: Lock[];
   isComplete: boolean;
+  /** A text says why they cannot be read. Undefined if the member does not serve ZooKeeper. */
+  sessions: zookeeper.Sessions | string | undefined;
 }
 
 export const coordination = signal<Coordination | undefined>(undefined);
@@ -81,6 +84,8 @@ async function poll(): Promise<Coordination> {
   const found = await get<Listed>("leases");
   const now = performance.now();
   const read = await locks(found.locks);
+  const member = ownMember.peek();
+  const hasZooKeeper = member && figure(member, "quorate_zookeeper_sessions") !== undefined;
   return {
     leaseCount: found.lease_count,
     leases: found.leases.map((lease) => ({
@@ -92,6 +97,7 @@ async function poll(): Promise<Coordination> {
     })),
     locks: read,
     isComplete: found.is_complete,
+    sessions: hasZooKeeper ? await zookeeper.sessions().catch(messageOf) : undefined,
   };
 }
 

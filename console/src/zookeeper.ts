@@ -51,6 +51,14 @@ export const znode = (path: string) => post<Znode>("zookeeper/znode", { login: l
 export const children = (path: string, search: string, after: string | undefined) =>
   post<Listing>("zookeeper/children", { login: login.peek(), path, search, after });
 
+export interface Sessions {
+  count: number;
+  /** The first ones, by id. */
+  sessions: { id: string; timeout_ms: number; ephemerals: number }[];
+}
+
+export const sessions = () => post<Sessions>("zookeeper/sessions", { login: login.peek() });
+
 const PERMISSIONS = ["read", "write", "create", "delete", "admin"];
 
 export const permissionNames = (bits: number): string[] => PERMISSIONS.filter((_, bit) => bits & (1 << bit));

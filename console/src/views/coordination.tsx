@@ -1,4 +1,4 @@
-/** Locks and elections with their waiting clients, and the leases that expire next. */
+/** Locks and elections with their waiting clients, the leases that expire next, and ZooKeeper's sessions. */
 import { useSignal } from "@preact/signals";
 import { useEffect } from "preact/hooks";
 import { post } from "../api";
@@ -8,6 +8,7 @@ import { type Claim, coordination, type Lease, type Lock, watchCoordination } fr
 import * as format from "../format";
 import { address } from "../route";
 import { readTenure } from "../tenure";
+import type { Sessions } from "../zookeeper";
 import { Careful } from "./edit";
 import { useLoaded } from "./loading";
 import { PageHeader, Section } from "./parts";
@@ -174,13 +175,45 @@ function LeasesView() {
   );
 }
 
+function SessionList({ count, sessions }: Sessions) {
+  const { shown, button } = useShort(sessions);
+  return (
+    <>
+      <p class="faint">
+        {format.plural(count, "session")}
+        {count > sessions.length && `, of which the first ${format.count(sessions.length)} are listed`}
+      </p>
+      <ul class="leases">
+        {shown.map(({ id, timeout_ms, ephemerals }) => (
+          <li key={id}>
+            <span class="path">{id}</span>
+            <span class="faint left">{format.plural(ephemerals, "ephemeral znode")}</span>
+            <span class="left">timeout {format.duration(timeout_ms / 1000)}</span>
+          </li>
+        ))}
+      </ul>
+      {button}
+    </>
+  );
+}
+
 export function CoordinationPage() {
+  const sessions = coordination.value?.sessions;
   useEffect(watchCoordination, []);
   return (
     <>
       <PageHeader title="Locks and leases" />
       <LocksView />
       <LeasesView />
+      {sessions && (
+        <Section id="sessions" title="ZooKeeper sessions">
+          {typeof sessions === "string" ? (
+            <p class="faint">{format.sentence(sessions)}</p>
+          ) : (
+            <SessionList {...sessions} />
+          )}
+        </Section>
+      )}
     </>
   );
 }

@@ -65,6 +65,8 @@ async function redis(page, isRoot) {
 
 /** The roles of the cluster do not apply to znodes: root needs the credentials of an ACL, too. */
 async function zookeeper(page, isRoot) {
+  await goTo(page, "Locks and leases");
+  await page.getByText(isRoot ? "1 ephemeral znode" : "Only root may list sessions.").waitFor();
   await goTo(page, "ZooKeeper");
   await rowsOf(page, "Znodes").filter({ hasText: "private" }).getByText("no access").waitFor();
   await link(page, "many/").click();

@@ -106,6 +106,7 @@ async fn users_read_only_what_their_roles_allow() {
         ("dynamodb/Scan", json!({ "TableName": "secret" }), 403),
         ("dynamodb/ListTables", json!({}), 403),
         ("zookeeper/znode", json!({ "path": "/" }), 200),
+        ("zookeeper/sessions", json!({}), 403),
     ] {
         for (cookie, expected) in [("", 401), (&*root, 200), (&*ann, expected)] {
             let (status, body) = browse(&server, cookie, name, &request).await;
@@ -266,7 +267,7 @@ async fn required_zookeeper_login_applies_to_root() {
     let login = |password| json!({ "user": "ann", "password": password });
     for (login, expected) in [(Value::Null, 403), (login("guess"), 403), (login("secret"), 200)] {
         let request = json!({ "path": "/", "search": "", "login": login });
-        for name in ["zookeeper/znode", "zookeeper/children"] {
+        for name in ["zookeeper/znode", "zookeeper/children", "zookeeper/sessions"] {
             assert_eq!(browse(&server, &root, name, &request).await.0, expected, "{name} {login}");
         }
     }

@@ -104,6 +104,7 @@ async fn route(
         "redis/keys" => text(&redis::keys(browser, parse(&body)?, memory).await?),
         "redis/value" => text(&redis::value(browser, parse(&body)?).await?),
         "zookeeper/children" => text(&zookeeper::children(browser, parse(&body)?).await?),
+        "zookeeper/sessions" => text(&zookeeper::sessions(browser, parse(&body)?).await?),
         "zookeeper/znode" => text(&zookeeper::znode(browser, parse(&body)?).await?),
         _ => return Err(Refusal::missing("there is no such request")),
     })

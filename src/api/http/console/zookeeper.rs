@@ -1,10 +1,10 @@
-//! Znodes: their children page by page, the search in a subtree, and a znode's data, Stat and ACL.
+//! Znodes: their children page by page, the search in a subtree, and a znode's data, Stat and ACL. Also sessions.
 //!
 //! **Invariant:** znodes are read with ordinary ZooKeeper requests. ACLs are checked as if a client had connected from
 //! the browser's address and sent the given credentials. As on the ZooKeeper port, the roles of the console's user do
 //! not apply to znodes.
 
-use quorate_zookeeper::{Caller, Children, Code, Read, Response, Stat, Tree};
+use quorate_zookeeper::{Caller, Children, Code, Read, Response, SessionInfo, Stat, Tree};
 use serde::{Deserialize, Serialize};
 
 use super::browser::Browser;
@@ -24,6 +24,9 @@ const CHILDREN_PER_NAME: usize = 1000;
 
 /// Identities in an ACL are truncated to this length.
 const ID_BYTES_MAX: usize = 512;
+
+/// Further sessions are only counted.
+const SESSIONS_MAX: usize = 1000;
 
 #[derive(Deserialize)]
 struct Login {
@@ -100,8 +103,30 @@ struct AclEntry {
 
 #[derive(Serialize)]
 struct Session {
+    id: String,
     timeout_ms: u32,
     ephemerals: usize,
+}
+
+#[derive(Deserialize)]
+pub(super) struct SessionsRequest {
+    login: Option<Login>,
+}
+
+#[derive(Serialize)]
+pub(super) struct Sessions {
+    count: u64,
+    sessions: Vec<Session>,
+}
+
+impl From<SessionInfo> for Session {
+    fn from(session: SessionInfo) -> Session {
+        Session {
+            id: format!("{:#x}", session.id),
+            timeout_ms: session.timeout_ms,
+            ephemerals: session.ephemerals,
+        }
+    }
 }
 
 impl From<Stat> for StatJson {
@@ -289,11 +314,24 @@ pub(super) async fn znode(browser: &Browser<'_>, request: ZnodeRequest) -> Resul
             stat: stat.into(),
             data,
             acl: acl.collect(),
-            session: session.map(|session| Session {
-                timeout_ms: session.timeout_ms,
-                ephemerals: session.ephemerals,
-            }),
+            session: session.map(Session::from),
         })
     };
     Ok(browser.member.read_znodes(read).await?)
+}
+
+/// The first sessions by id. The paths of their znodes are left out, because ACLs apply even to root.
+pub(super) async fn sessions(
+    browser: &Browser<'_>,
+    request: SessionsRequest,
+) -> Result<Sessions, Refusal> {
+    caller(browser, request.login.as_ref())?;
+    if browser.member.permits(&browser.client, Access::Root).is_err() {
+        return Err(Refusal::denied("Only root may list sessions."));
+    }
+    let read = |tree: &Tree| Sessions {
+        count: tree.figures().sessions,
+        sessions: tree.sessions().take(SESSIONS_MAX).map(Session::from).collect(),
+    };
+    Ok(browser.member.read_znodes(read).await)
 }
