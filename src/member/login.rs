@@ -213,14 +213,14 @@ impl Member {
         let hashed = match &mut change {
             Change::UserAdd(request) => {
                 let has_password = !request.options.is_some_and(|options| options.no_password);
-                has_password.then_some((&mut request.password, &mut request.hashed_password))
+                has_password.then_some((None, &mut request.password, &mut request.hashed_password))
             }
             Change::UserChangePassword(request) => {
-                Some((&mut request.password, &mut request.hashed_password))
+                Some((Some(&request.name), &mut request.password, &mut request.hashed_password))
             }
             _ => None,
         };
-        if let Some((password, hash)) = hashed {
+        if let Some((user, password, hash)) = hashed {
             // Hashing is expensive, so check the permission first.
             self.permits(client, Access::Root)?;
             *hash = match (std::mem::take(password), std::mem::take(hash)) {
@@ -229,7 +229,15 @@ impl Member {
                 (password, hash) if password.is_empty() && hash.is_empty() => unusable_hash(),
                 // As in etcd, a request may contain a hash instead of a password.
                 (password, hash) if password.is_empty() => hash,
-                (password, _) => self.authenticator.passwords.hash(password).await?,
+                (password, _) => {
+                    let current = self
+                        .read_state()
+                        .await
+                        .auth()
+                        .login_hash(user.map_or("", |it| it))
+                        .cloned();
+                    self.authenticator.passwords.hash(password, current).await?
+                }
             };
         }
         self.propose(client, Body::Auth(AuthChange { change: Some(change) })).await

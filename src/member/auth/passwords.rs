@@ -40,6 +40,9 @@ const PASSWORDS_PER_USER_MAX: usize = 32;
 /// The nice value of the thread that hashes passwords.
 const PASSWORDS_NICE: i32 = 10;
 
+/// bcrypt ignores the rest of a longer password.
+const PASSWORD_BYTES_MAX: usize = 72;
+
 /// The cost that is used if bcrypt does not support the configured cost, as in etcd.
 const COST_DEFAULT: u32 = 10;
 const COSTS: std::ops::RangeInclusive<u32> = 4..=31;
@@ -69,6 +72,7 @@ struct Jobs {
 #[derive(Debug)]
 struct HashJob {
     password: String,
+    current: Option<Bytes>,
     done: oneshot::Sender<Result<String, String>>,
 }
 
@@ -166,9 +170,16 @@ impl Passwords {
     }
 
     /// Hashes `password`, encoded as in etcd's requests.
-    pub(crate) async fn hash(&self, password: String) -> Result<String, Error> {
+    ///
+    /// If `current` is a hash of the same password at the same cost, it is the result. Tokens are signed with the hash,
+    /// so they stay valid when a configuration tool sets the same password again.
+    pub(crate) async fn hash(
+        &self,
+        password: String,
+        current: Option<Bytes>,
+    ) -> Result<String, Error> {
         let (done, hashed) = oneshot::channel();
-        let job = HashJob { password, done };
+        let job = HashJob { password, current, done };
         self.jobs().hashes.try_send(job).map_err(|_| Error::TooManyRequests)?;
         hashed.await.map_err(|_| Error::Stopped)?.map_err(Error::Password)
     }
@@ -242,14 +253,23 @@ async fn run_jobs(
     loop {
         tokio::select! {
             biased;
-            Some(HashJob { password, done }) = hashes.recv() => {
+            Some(HashJob { password, current, done }) = hashes.recv() => {
                 // The receiver is gone if the client disconnected.
-                done.send(hash(&password, cost)).ok();
+                let same = current.filter(|current| is_hash_of(&password, current, cost));
+                done.send(same.map_or_else(|| hash(&password, cost), |same| Ok(STANDARD.encode(same)))).ok();
             }
             Some(()) = checks.recv() => run_check(&state, cost),
             else => return,
         }
     }
+}
+
+/// Whether [`hash`] could have returned `stored`.
+fn is_hash_of(password: &str, stored: &[u8], cost: u32) -> bool {
+    let stored = std::str::from_utf8(stored).unwrap_or_default();
+    password.len() <= PASSWORD_BYTES_MAX
+        && stored.parse().is_ok_and(|parts: bcrypt::HashParts| parts.get_cost() == cost)
+        && verify(password, stored, cost)
 }
 
 /// Runs the next check. `cost` is the configured cost of new hashes.
@@ -304,7 +324,7 @@ fn padding(hash: &str, cost: u32) -> std::ops::Range<u32> {
 
 /// Hashes `password` as etcd stores it. This is slow.
 pub(crate) fn hash(password: &str, cost: u32) -> Result<String, String> {
-    if password.len() > 72 {
+    if password.len() > PASSWORD_BYTES_MAX {
         // As in etcd.
         return Err("bcrypt: password length exceeds 72 bytes".to_owned());
     }
@@ -330,23 +350,23 @@ mod tests {
     async fn remembered_password_ends_with_its_hash() {
         let passwords = Passwords::new(4);
         let stored = |text: String| Bytes::from(STANDARD.decode(text).unwrap());
-        let hash = stored(passwords.hash("secret".into()).await.unwrap());
+        let hash = stored(passwords.hash("secret".into(), None).await.unwrap());
         assert!(hash.starts_with(b"$2a$04$"), "the format that etcd writes");
         for _ in 0..2 {
             assert!(passwords.check(None, "alice", "secret", Some(&hash)).await.unwrap());
             assert!(!passwords.check(None, "alice", "guess", Some(&hash)).await.unwrap());
             assert!(!passwords.check(None, "bob", "secret", None).await.unwrap());
         }
-        let other = stored(passwords.hash("other".into()).await.unwrap());
+        let other = stored(passwords.hash("other".into(), None).await.unwrap());
         assert!(!passwords.check(None, "alice", "secret", Some(&other)).await.unwrap());
-        assert!(passwords.hash("x".repeat(73)).await.is_err());
+        assert!(passwords.hash("x".repeat(73), None).await.is_err());
     }
 
     /// Regression: attempts to guess one user's password filled the queue for all users.
     #[tokio::test]
     async fn queue_is_limited_per_user_and_equal_checks_are_merged() {
         let passwords = Passwords::new(4);
-        let hash = STANDARD.decode(passwords.hash("secret".into()).await.unwrap()).unwrap();
+        let hash = STANDARD.decode(passwords.hash("secret".into(), None).await.unwrap()).unwrap();
         let hash = Bytes::from(hash);
         let check = async |name: &str, password: String| {
             passwords.check(None, name, &password, Some(&hash)).await
@@ -369,7 +389,7 @@ mod tests {
     #[tokio::test]
     async fn guesses_of_one_address_do_not_lock_out_others() {
         let passwords = Passwords::new(4);
-        let hash = STANDARD.decode(passwords.hash("secret".into()).await.unwrap()).unwrap();
+        let hash = STANDARD.decode(passwords.hash("secret".into(), None).await.unwrap()).unwrap();
         let hash = Bytes::from(hash);
         let check = async |host: u8, name: &str, password: &str| {
             passwords.check(Some([10, 0, 0, host].into()), name, password, Some(&hash)).await

@@ -54,10 +54,12 @@ async fn with_users(server: &Server) -> (Client, Client) {
     (root, app)
 }
 
-/// Invalidates the tokens of `app`, by setting the same password again.
+/// Invalidates the tokens of `app`, by setting another hash of the same password.
 async fn invalidate_tokens(root: &Client) {
-    let (name, password) = ("app".into(), "secret".into());
-    let request = AuthUserChangePasswordRequest { name, password, ..Default::default() };
+    let hash = bcrypt::hash("secret", 4).unwrap();
+    let hashed_password = base64::Engine::encode(&base64::prelude::BASE64_STANDARD, hash);
+    let request =
+        AuthUserChangePasswordRequest { name: "app".into(), hashed_password, ..Default::default() };
     auth!(root, user_change_password, request);
 }
 

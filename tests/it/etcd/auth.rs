@@ -52,13 +52,13 @@ fn auth(endpoint: &str) -> AuthClient<Channel> {
 }
 
 /// `message` with `token` in its metadata.
-fn with<T>(token: &str, message: T) -> Request<T> {
+pub(super) fn with<T>(token: &str, message: T) -> Request<T> {
     let mut request = Request::new(message);
     request.metadata_mut().insert("token", token.parse().expect("a token is a header"));
     request
 }
 
-async fn login(endpoint: &str, name: &str, password: &str) -> Result<String, Status> {
+pub(super) async fn login(endpoint: &str, name: &str, password: &str) -> Result<String, Status> {
     let request = AuthenticateRequest { name: name.into(), password: password.into() };
     Ok(auth(endpoint).authenticate(request).await?.into_inner().token)
 }
@@ -81,7 +81,7 @@ fn of_b() -> Option<Permission> {
 }
 
 /// Creates the users `root` and `user`, and enables authentication. `user` may read and write keys that begin with `b`.
-async fn enable(endpoint: &str) {
+pub(super) async fn enable(endpoint: &str) {
     add_user(endpoint, "root", "root-password", "root").await;
     add_user(endpoint, "user", "user-password", "role").await;
     let grant = AuthRoleGrantPermissionRequest { name: "role".into(), perm: of_b() };
@@ -261,12 +261,12 @@ async fn watch_stream_without_a_current_token_ends_as_unavailable() {
     enable(endpoint).await;
     let root = login(endpoint, "root", "root-password").await.unwrap();
     let with_old_token = open(Some(&login(endpoint, "user", "user-password").await.unwrap())).await;
-    let same = AuthUserChangePasswordRequest {
+    let other = AuthUserChangePasswordRequest {
         name: "user".into(),
-        password: "user-password".into(),
+        password: "other-password".into(),
         ..Default::default()
     };
-    auth(endpoint).user_change_password(with(&root, same)).await.unwrap();
+    auth(endpoint).user_change_password(with(&root, other)).await.unwrap();
     kv(channel(endpoint, DEADLINE)).put(with(&root, put("b", ""))).await.unwrap();
     for mut events in [without_token, with_old_token] {
         assert_eq!(events.message().await.unwrap_err().code(), Code::Unavailable);
