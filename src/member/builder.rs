@@ -179,6 +179,7 @@ impl MemberBuilder {
         tasks::spawn("preferred-leader", Arc::clone(&member).defer_to_preferred_leaders());
         tasks::spawn("quota", Arc::clone(&member).monitor_quota(client.clone()));
         tasks::spawn("corruption", Arc::clone(&member).compare_members(client.clone()));
+        tasks::spawn("retention", Arc::clone(&member).enforce_retention(client.clone()));
         tasks::spawn("auto-compaction", Arc::clone(&member).auto_compact(client));
         let worker_threads = self.workers.into_iter().zip(self.messages);
         let worker_threads =
@@ -245,7 +246,8 @@ impl Observer for MemberObserver {
     }
 
     fn applied(&self, group: GroupId, outcomes: Vec<Applied>) {
-        // Also wake the compactor for a cluster command, because a higher feature level may start a migration.
+        // Also wake the compactor for a cluster command, because a higher feature level may start a migration, and a
+        // change of retention a deletion.
         if outcomes.iter().any(|it| matches!(it.outcome, Ok(Response::Compact | Response::Cluster)))
         {
             self.compactor.wake();

@@ -99,7 +99,8 @@ impl Member {
         Ok(self.read_state().await.revision_at(unix_ms)?)
     }
 
-    /// Executes a rollback, or lists its changes for a dry run.
+    /// Executes a rollback, or lists its changes for a dry run. With `skips_purged`, keys whose earlier state was purged
+    /// are left alone.
     ///
     /// # Errors
     /// If the rollback is refused; see also [`Member::propose`].
@@ -107,6 +108,7 @@ impl Member {
         self: &Arc<Self>,
         client: &Client,
         request: RollbackRequest,
+        skips_purged: bool,
         memory: &mut Charge,
     ) -> Result<RollbackResponse, Error> {
         let RollbackRequest { key, range_end, revision, mut seen_revision, dry_run } = request;
@@ -114,8 +116,14 @@ impl Member {
         if seen_revision == 0 {
             seen_revision = self.read_state().await.revision();
         }
-        let command =
-            Rollback { key, range_end, revision, seen_revision, bytes_max: ROLLBACK_BYTES_MAX };
+        let command = Rollback {
+            key,
+            range_end,
+            revision,
+            seen_revision,
+            bytes_max: ROLLBACK_BYTES_MAX,
+            skips_purged,
+        };
         let (caller, planned) = (client.caller().clone(), command.clone());
         let preview =
             move |member: &Member, memory: &mut Charge| member.preview(&caller, &planned, memory);

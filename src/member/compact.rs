@@ -253,20 +253,17 @@ impl Compactor {
                 self.counts.histograms.compaction_steps.add(milliseconds(clock::now() - held));
                 seen
             };
-            match step {
-                CompactStep::More => {}
-                CompactStep::Pinned | CompactStep::Done => {
-                    fail::fail_point!("compact_after_last_step");
-                    if self.finished.send_replace(deleted_revision) < deleted_revision {
-                        self.counts.histograms.compactions.add(milliseconds(clock::now() - began));
-                        self.counts.compaction_last.store(clock::unix_ms() / 1000, Relaxed);
-                        tracing::info!(
-                            revision = deleted_revision,
-                            "finished scheduled compaction"
-                        );
-                    }
-                    return Ok(());
-                }
+            if step != CompactStep::More {
+                fail::fail_point!("compact_after_last_step");
+            }
+            // Report a compaction even if the run continues with history that retention has given up meanwhile.
+            if self.finished.send_replace(deleted_revision) < deleted_revision {
+                self.counts.histograms.compactions.add(milliseconds(clock::now() - began));
+                self.counts.compaction_last.store(clock::unix_ms() / 1000, Relaxed);
+                tracing::info!(revision = deleted_revision, "finished scheduled compaction");
+            }
+            if step != CompactStep::More {
+                return Ok(());
             }
             new_revisions = u64::try_from(newest - revision_before).unwrap_or(0);
             is_deleting = left > 0;

@@ -22,7 +22,7 @@ use super::{Error, Member};
 use crate::limits;
 use crate::pb::etcdserverpb;
 use crate::raft::{Store, list_members};
-use crate::state::{Export, LeaseInfo, ModelExport, RecordSizes, SizesStep};
+use crate::state::{Export, LeaseInfo, ModelExport, RETENTION_BUCKET, RecordSizes, SizesStep};
 use crate::storage::StorageError;
 
 /// The approximate size of a message with a part of a snapshot file.
@@ -174,7 +174,7 @@ impl Member {
             let pairs = state.auth().pairs().filter(|(of, ..)| *of == bucket);
             pairs.map(|(_, key, value)| (key.to_vec(), value.to_vec())).collect()
         };
-        vec![
+        let mut buckets = vec![
             ("alarm", Vec::new()),
             ("auth", auth("auth")),
             ("authRoles", auth("authRoles")),
@@ -184,7 +184,9 @@ impl Member {
             ("members", listed),
             ("members_removed", Vec::new()),
             ("meta", meta),
-        ]
+        ];
+        buckets.extend(state.export_retention().map(|pair| (RETENTION_BUCKET, vec![pair])));
+        buckets
     }
 }
 

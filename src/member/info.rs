@@ -114,6 +114,11 @@ impl Member {
         }
     }
 
+    /// Whether the lease `id` exists in this member's state.
+    pub fn has_lease(&self, id: i64) -> bool {
+        self.state().lease(id).is_some()
+    }
+
     /// The checksum of the history up to `revision`, where 0 means the current revision. The checksum is the same on
     /// all members.
     ///

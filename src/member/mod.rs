@@ -13,7 +13,7 @@
 //! | `auth/` | passwords and tokens |
 //! | `batching` | when queued writes become a log entry |
 //! | `builder` | creating a member and starting its tasks; notifications from raft |
-//! | `changes` | the history of keys for clients, and rollbacks |
+//! | `changes`, `retention` | the history of keys for clients, and rollbacks; history that outlives compactions |
 //! | `client` | the identity of a caller |
 //! | `compact`, `migration` | removing compacted history; moving old records to value files |
 //! | `continuous` | the log and copies of the state, for continuous backups |
@@ -101,6 +101,7 @@ mod rate_limiter;
 mod rate_limits;
 mod read_rounds;
 mod redis;
+mod retention;
 mod usage;
 mod wall_clock;
 mod watch;

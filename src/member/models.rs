@@ -2,14 +2,16 @@
 //! that a new model does not compile until it is handled here.
 
 use crate::limits;
-use crate::pb::quorate::command::RedisCommands;
 use crate::pb::quorate::command::command::Body;
+use crate::pb::quorate::command::{Command, RedisCommands};
 use crate::pb::quorate::peer::{HashReply, ModelSum};
 use crate::state::{Api, ModelKind};
 
-/// The maximum size of a command of `api`. `etcd_bytes_max` is `--max-request-bytes`.
-pub(super) fn request_bytes_max(api: Api, etcd_bytes_max: usize) -> usize {
-    match api {
+/// The maximum size of `command`. `etcd_bytes_max` is `--max-request-bytes`.
+pub(super) fn request_bytes_max(command: &Command, etcd_bytes_max: usize) -> usize {
+    match Api::of(command) {
+        // The front end limits the size of each pair, and of the whole import.
+        Api::Etcd if matches!(command.body, Some(Body::Import(_))) => limits::REQUEST_BYTES_MAX,
         Api::Etcd => etcd_bytes_max,
         Api::Redis => limits::REDIS_REQUEST_BYTES_MAX,
         // One command can hold several requests. The front end limits the size of each request.

@@ -47,7 +47,7 @@ use crate::clock;
 use crate::limits;
 use crate::pb::quorate::command::{Command, Group, Proposal};
 use crate::raft::{GroupId, Leadership, Node, Store, WriteError};
-use crate::state::{Api, Applied, RequestError};
+use crate::state::{Applied, RequestError};
 use crate::tasks;
 
 use entry::{EntryBuilder, ForwardedGroup, QueuedCommand};
@@ -172,7 +172,7 @@ impl Proposer {
         command: Command,
     ) -> Result<oneshot::Receiver<Reply>, Error> {
         let bytes = command.encoded_len();
-        let bytes_max = models::request_bytes_max(Api::of(&command), self.request_bytes_max);
+        let bytes_max = models::request_bytes_max(&command, self.request_bytes_max);
         if bytes + limits::COMMAND_OVERHEAD_BYTES > bytes_max {
             return Err(RequestError::RequestTooLarge.into());
         }

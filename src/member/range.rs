@@ -102,6 +102,34 @@ impl Member {
         }
     }
 
+    /// Like [`Member::range`], but leaves out the keys with a lease, and also reads retained history.
+    ///
+    /// # Errors
+    /// See [`Member::range`].
+    pub async fn retained_range(
+        self: &Arc<Self>,
+        client: &Client,
+        request: &RangeRequest,
+        limit: SizeLimit,
+        memory: &mut Charge,
+    ) -> Result<(RangeResult, i64), Error> {
+        if !request.serializable {
+            self.read_barrier(client.worker()).await?;
+        }
+        loop {
+            let (plan, revision) = {
+                let state = self.read_state().await;
+                let keys = KeyRange::new(&request.key, &request.range_end);
+                state.permits(client.caller(), Access::Read(keys)).map_err(RequestError::from)?;
+                (state.retained_range(request, limit)?, state.revision())
+            };
+            match self.finish(plan, 0, memory).await? {
+                Ok(answer) => return Ok((answer, revision)),
+                Err(retry) => retry.wait(memory).await?,
+            }
+        }
+    }
+
     /// Finds the key in `keys` with the lowest create revision. Returns the result of a Range for that key, and the
     /// revision of the read. Returns `None` if there are no keys.
     ///

@@ -18,8 +18,8 @@ use super::hub::{QueuedDelivery, Registry, StreamSlot, WatcherRef};
 /// The maximum number of past revisions in a watch response, as in etcd. Further revisions follow in the next response.
 const WATCH_RESPONSE_REVISIONS_MAX: usize = 1000;
 
-/// The maximum size of the past events that are collected for one stream, as a multiple of its queue size. This keeps
-/// responses below 4 MiB, the limit of many clients, unless a single revision is larger.
+/// The maximum size of the past events that are collected for one stream, as a multiple of its queue size. The last chunk
+/// may exceed it.
 const WATCH_RESPONSE_QUEUES_MAX: usize = 3;
 
 /// Approximate memory use of a delivery in addition to its events.

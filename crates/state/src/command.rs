@@ -13,8 +13,8 @@ use crate::auth::Access;
 use crate::cost::kv::KvEstimate;
 use crate::error::RequestError;
 use crate::kv::write::{Changes, PendingWrites, WriteTxn};
-use crate::kv::{check, rollback, txn};
-use crate::level::{Level, V0_2, V0_3, V0_4};
+use crate::kv::{bulk, check, rollback, txn};
+use crate::level::{Level, V0_2, V0_3, V0_4, V0_5};
 use crate::response::{OpResult, Response};
 use crate::{KeyRange, State};
 
@@ -47,6 +47,9 @@ impl Api {
             | Body::DeleteRange(_)
             | Body::Txn(_)
             | Body::Rollback(_)
+            | Body::Import(_)
+            | Body::QueueCall(_)
+            | Body::Retention(_)
             | Body::Compact(_)
             | Body::LeaseGrant(_)
             | Body::LeaseRenew(_)
@@ -117,6 +120,13 @@ pub fn properties(command: &Body) -> CommandProperties {
         }
         Body::Rollback(_) => CommandProperties { level: V0_4, adds_data: true, changes_data: true },
         Body::RateLimit(_) => since(V0_4),
+        Body::Import(import) => {
+            let adds_data = import.keys.iter().any(|key| !key.delete);
+            CommandProperties { level: V0_5, adds_data, changes_data: true }
+        }
+        Body::QueueCall(_) | Body::Retention(_) => {
+            CommandProperties { changes_data: true, ..since(V0_5) }
+        }
         Body::HoldLevel(_) | Body::Alarm(_) | Body::Auth(_) => since(V0_2),
     }
 }
@@ -138,10 +148,13 @@ pub(crate) fn required_access(command: &Body) -> Option<Access<'_>> {
         Body::Txn(request) => Some(Access::Txn(request)),
         // The permissions for the keys that a rollback writes are checked during its execution.
         Body::Rollback(it) => Some(Access::Read(KeyRange::new(&it.key, &it.range_end))),
-        Body::LeaseGrant(_) => Some(Access::Any),
+        // So are those for the keys of an import.
+        Body::Import(_) | Body::LeaseGrant(_) => Some(Access::Any),
+        Body::Retention(_) => Some(Access::Root),
         Body::LeaseRevoke(request) => Some(Access::Lease(request.id)),
         Body::Compact(_) | Body::HoldLevel(_) | Body::Alarm(_) | Body::Auth(_) | Body::RateLimit(_) => Some(Access::Root),
         Body::PublishMember(_)
+        | Body::QueueCall(_)
         | Body::LeaseRenew(_)
         | Body::LeaseExpire(_)
         | Body::RaiseLevel(_)
@@ -163,12 +176,15 @@ pub(crate) fn cost<'c, B: Backend>(kv: &mut KvEstimate<'_, 'c, B>, command: &'c 
         Body::DeleteRange(request) => kv.delete_range(request),
         Body::Txn(request) => kv.txn(request),
         Body::Rollback(request) => kv.rollback(request),
+        Body::Import(request) => bulk::size(request) / rollback::KEY_OVERHEAD_BYTES,
         Body::LeaseRevoke(request) => state.lease_cost(request.id),
         Body::LeaseExpire(lease) => state.lease_cost(lease.id),
         Body::Redis(commands) => state.redis_commands_cost(commands),
         Body::Zookeeper(encoded) => state.zookeeper_cost(encoded),
         Body::Dynamodb(encoded) => state.dynamodb_cost(encoded),
         Body::Compact(_)
+        | Body::QueueCall(_)
+        | Body::Retention(_)
         | Body::PublishMember(_)
         | Body::LeaseGrant(_)
         | Body::LeaseRenew(_)
@@ -201,6 +217,13 @@ pub(crate) fn execute<B: Backend>(
         Some(Body::Rollback(request)) => state
             .in_txn(pending, changes, |txn| rollback::execute(txn, command, request))?
             .map(Response::Rollback),
+        Some(Body::Import(request)) => state
+            .in_txn(pending, changes, |txn| bulk::execute(txn, command, request))?
+            .map(Response::succeeded),
+        Some(Body::QueueCall(call)) => {
+            Ok(Response::succeeded(state.apply_queue_call(call, pending, changes)))
+        }
+        Some(Body::Retention(change)) => state.change_retention(change, pending),
         Some(Body::Compact(request)) => state.apply_compact(request, pending),
         Some(Body::PublishMember(member)) => Ok(state.publish_member(member, pending)),
         Some(Body::LeaseGrant(request)) => {

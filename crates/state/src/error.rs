@@ -85,4 +85,28 @@ pub enum RequestError {
          exceed 32 MiB; choose a narrower range"
     )]
     RollbackTooLarge,
+    /// The keys of an import are out of order, or one occurs twice.
+    #[error("the keys of an import must be in ascending order")]
+    ImportOrder,
+    /// The import is larger than [`BYTES_MAX`](crate::bulk::BYTES_MAX).
+    #[error(
+        "the import is too large: its keys and values, plus 256 bytes for each key, exceed 32 MiB"
+    )]
+    ImportTooLarge,
+    /// The requested state would be incomplete because of a purge.
+    #[error(
+        "the state at that revision is incomplete: the history of a key in the range was purged"
+    )]
+    Purged,
+    /// A rule without a period, or a rule or a purge with too long a key.
+    #[error("retention needs a period of at least 1 s, and a key or prefix of at most 512 bytes")]
+    RetentionInvalid,
+    /// There is no room for another rule or purge.
+    #[error(
+        "retention is limited to 256 rules and about 256 purged ranges; use a shorter prefix that covers several"
+    )]
+    RetentionFull,
+    /// No rule has this prefix.
+    #[error("no retention rule has this prefix")]
+    RetentionNotFound,
 }

@@ -57,7 +57,7 @@ pub const LEVELS: &[(&str, &str)] = &[
         "limits that keep the clients of one API from harming the others; times and authors of revisions; \
          rollbacks; request ids",
     ),
-    ("0.5.0", "corrected results of commands"),
+    ("0.5.0", "retention of history; imports in one revision; owners of queue entries"),
 ];
 
 /// The latest feature level, which this release supports.

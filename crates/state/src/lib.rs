@@ -21,8 +21,8 @@
 //! | `kv`, `mvcc`, `revision` | etcd's keys: reads, writes, transactions and history; their index |
 //! | `stamps` | the time and the author of each revision |
 //! | `requests` | writes with a request id, which take effect once |
-//! | `lease` | leases and their keys |
-//! | `compact` | deletion of history |
+//! | `lease`, `queue_calls` | leases and their keys; the calls that wait for a lock or in an election |
+//! | `compact`, `retention` | deletion of history; history that outlives it |
 //! | `models` | the data of the Redis, ZooKeeper and DynamoDB APIs, without revisions and history |
 //! | `auth`, `rate_limits` | users, roles and permissions; limits for their writes |
 //! | `cluster`, `alarm`, `level` | feature level and members; alarms; what each feature level introduced |
@@ -49,10 +49,12 @@ mod migration;
 mod models;
 mod mvcc;
 mod open;
+mod queue_calls;
 mod rate_limits;
 mod records;
 mod requests;
 pub mod response;
+mod retention;
 pub mod revision;
 mod schema;
 pub mod snapshot;
@@ -78,7 +80,7 @@ pub use kv::range::{RangePlan, SizeLimit};
 pub use kv::rollback::{Difference, ROLLBACK_BYTES_MAX, RollbackPlan};
 pub use kv::txn_read::{TxnPlan, TxnRead};
 pub use kv::write::KEPT_RESPONSE_BYTES_MAX;
-pub use kv::{check, hash, history, key_range, range, txn};
+pub use kv::{bulk, check, hash, history, key_range, range, txn};
 pub use lease::{Lease, LeaseExpiries};
 pub use migration::Migration;
 pub use models::dynamodb::read_changes;
@@ -89,6 +91,7 @@ pub use response::{
     Applied, DeleteRangeResult, LeaseExpireResult, LeaseInfo, OpResult, PutResult, RangeResult,
     Repeated, Response, RollbackResult, TxnOpResult, TxnResult,
 };
+pub use retention::{RETENTION_BUCKET, Trim, TrimPlan};
 pub use revision::{Position, Revision};
 pub use snapshot::export::{Export, RecordSizes, SizesStep};
 pub use snapshot::import::{Import, ImportError, ImportOptions};
@@ -101,6 +104,7 @@ use kv::write::{Changes, PendingWrites, WriteTxn};
 use lease::Leases;
 use models::all::Models;
 use mvcc::index::Index;
+use queue_calls::QueueCalls;
 use quorate_proto::etcdserverpb::CompactionRequest;
 use quorate_proto::quorate::command::auth_change::Change;
 use quorate_proto::quorate::command::command::Body;
@@ -108,6 +112,7 @@ use quorate_proto::quorate::command::{AuthChange, Cluster, Command, PublishMembe
 use quorate_storage::{Backend, StorageError};
 use records::Layout;
 use requests::Requests;
+use retention::Retention;
 use schema::Progress;
 use stamps::{Author, NewRevision, Stamps};
 
@@ -138,6 +143,9 @@ pub struct State<B> {
     models: Models,
     stamps: Stamps,
     requests: Requests,
+    /// Shared with readers, which keep the version with which they have started.
+    retention: Arc<Retention>,
+    queue_calls: QueueCalls,
     /// See [`State::limit_results`].
     result_bytes_max: usize,
     /// See [`State::set_time_of_day`].

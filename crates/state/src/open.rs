@@ -26,7 +26,9 @@ use crate::kv::event::EventKind;
 use crate::kv::partial;
 use crate::level::Level;
 use crate::models::all::Models;
+use crate::queue_calls::QueueCalls;
 use crate::requests::Requests;
+use crate::retention::Retention;
 use crate::stamps::StampLoader;
 use quorate_proto::quorate::command::{Cluster, PublishMember};
 use quorate_storage::{Backend, Batch, StorageError};
@@ -80,6 +82,8 @@ impl<B: Backend> State<B> {
             models,
             stamps: stamps.finish(&*backend, revision)?,
             requests: Requests::read(&*backend)?,
+            retention: Arc::new(Retention::read(&*backend)?),
+            queue_calls: QueueCalls::read(&*backend)?,
             result_bytes_max: usize::MAX,
             time_of_day_ms: 0,
             backend,
@@ -206,7 +210,8 @@ fn read_record<'s>(at: Revision, stored: &Stored<'s>) -> Option<LoadedRecord<'s>
         create_revision: pair.create_revision,
         version: pair.version,
         len,
-    };
+    }
+    .with_lease(pair.lease);
     let Pair { key, lease, .. } = pair;
     let is_unmigrated = whole.and_then(records::separate_head).is_some();
     let kv = (is_put && whole.is_some()).then_some(kv);

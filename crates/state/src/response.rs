@@ -63,6 +63,11 @@ pub enum Response {
 }
 
 impl Response {
+    /// The response to a conditional command, which is that of a Txn without operations.
+    pub(super) fn succeeded(succeeded: bool) -> Response {
+        Response::Operation(OpResult::Txn(TxnResult { succeeded, operations: Vec::new() }))
+    }
+
     /// Returns the response to keep for a command that no client awaits. Results of operations on keys are unchanged,
     /// because their pairs were already omitted.
     pub(super) fn without_reply(self) -> Response {

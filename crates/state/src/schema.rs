@@ -13,9 +13,11 @@
 //! mmembership                             →  raft's membership, opaque to the state
 //! mpartial                                →  nothing; exists while an entry is partly stored, see `kv/partial.rs`
 //! mposition                               →  index, term, leader, clock, revision (u64 BE each)
+//! mqueue/ <key>                           →  the calls that wait with an entry (8 BE each), see `queue_calls`
 //! mredis                                  →  metadata of Redis keys
 //! mrenew/ <index: 8 BE> <n: 4 BE>         →  clock, ids of renewed leases (8 BE each), see `lease/renewals.rs`
 //! mrequest/ <index: 8 BE> <n: 4 BE>       →  responses to requests with an id, see `requests/table.rs`
+//! mretention                              →  encoded quorate.command.StoredRetention
 //! mstamp/ <revision / 128: 8 BE>          →  times and authors of revisions, see `stamps/block.rs`
 //! mzookeeper                              →  metadata of ZooKeeper's tree
 //! k <slot: 8 bytes BE> <sub: 4 bytes BE>  →  <kind: 1 byte> <a Redis key, or a part of a large one>
@@ -44,6 +46,9 @@ pub(super) const PARTIAL: &[u8] = b"mpartial";
 pub(super) const MEMBERSHIP: &[u8] = b"mmembership";
 pub(super) const COMPACT: &[u8] = b"mcompact";
 pub(super) const CLUSTER: &[u8] = b"mcluster";
+pub(super) const RETENTION: &[u8] = b"mretention";
+pub(super) const QUEUE_PREFIX: &[u8] = b"mqueue/";
+pub(super) const QUEUE_END: &[u8] = b"mqueue0";
 const AUTH_PREFIX: &[u8] = b"mauth/";
 const AUTH_END: &[u8] = b"mauth0";
 const LEASE_PREFIX: &[u8] = b"mlease/";
@@ -309,7 +314,8 @@ pub(super) fn is_of_model(key: &[u8]) -> bool {
 pub(super) fn is_known(key: &[u8]) -> bool {
     RecordKey::of(key).is_some()
         || key.len() == RECORD_KEY_BYTES && key[0] == VALUE_PREFIX
-        || [FORMAT, POSITION, MEMBERSHIP, COMPACT, CLUSTER].contains(&key)
+        || [FORMAT, POSITION, MEMBERSHIP, COMPACT, CLUSTER, RETENTION].contains(&key)
+        || key.starts_with(QUEUE_PREFIX)
         || is_of_model(key)
         || lease_id(key).is_some()
         || renewals_index(key).is_some()

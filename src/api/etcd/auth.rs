@@ -20,7 +20,7 @@ use crate::pb::etcdserverpb::{
     ResponseHeader,
 };
 use crate::pb::quorate::command::auth_change::Change;
-use crate::state::{Access, Auth, AuthError, Caller};
+use crate::state::{Access, Auth, AuthError, Caller, bulk};
 
 /// The maximum size of a request from a client without a valid login. Only RPCs that require a login can have larger
 /// requests.
@@ -97,12 +97,19 @@ impl Api {
     /// Returns the size limit for the call's messages.
     pub(super) async fn admit(&self, head: &Parts) -> Result<RequestLimit, Status> {
         let Some(method) = Method::find(head.uri.path()) else { return Ok(self.request_limit()) };
+        let limit = |api: &Api| match method {
+            // The gateway allows four times the limit, but an import in JSON is at most a third larger than its size.
+            Method::Import => {
+                RequestLimit { bytes_max: bulk::BYTES_MAX as usize / 3, needs_login: false }
+            }
+            _ => api.request_limit(),
+        };
         if !self.member.is_auth_enabled() {
-            return Ok(self.request_limit());
+            return Ok(limit(self));
         }
         self.wait_apply_idle(method).await;
         let api = self.authenticated(&Call::read(head, clock::now)?, method).await?;
-        Ok(api.request_limit())
+        Ok(limit(&api))
     }
 
     /// Checks the permissions that do not depend on the request.

@@ -9,6 +9,7 @@ use prost::Message;
 use super::grpc::{Code, Status};
 use super::wait_queue::{WaitQueue, delete, if_created, to_client_status};
 use super::{Api, grpc};
+use crate::member::{Client, Error};
 use crate::memory::Charge;
 use crate::pb::etcdserverpb::request_op::Request;
 use crate::pb::etcdserverpb::{PutRequest, RangeResponse};
@@ -41,12 +42,11 @@ impl Api {
         let rev = joined.entry.create_revision;
         let leader = LeaderKey { name, key, rev, lease };
         if joined.found.as_ref().is_some_and(|found| found.value != value) {
-            joined.entry.delete_on_drop();
             self.announce(&leader, value).await?;
         }
         // As in etcd, a candidate remains in the queue even if `wait_for_turn` fails. It is removed if the client
         // disconnects while it waits. Unlike in etcd, a candidate that has lost its key while waiting gets an error.
-        let wait_for_turn = self.wait_for_turn(&queue, &mut joined.entry, NOT_LEADER).await;
+        let wait_for_turn = joined.entry.wait_for_turn(&queue, NOT_LEADER).await;
         joined.entry.keep();
         wait_for_turn?;
         let header = Some(self.member.header(joined.revision));
@@ -84,18 +84,25 @@ impl Api {
 
     pub(super) async fn leader(&self, message: Bytes) -> Result<Bytes, Status> {
         let LeaderRequest { name } = grpc::decode(message)?;
-        let CurrentLeader { revision, leader } = self.find_leader(&WaitQueue::new(&name)).await?;
+        let CurrentLeader { revision, leader } = self
+            .find_leader(&self.client, &WaitQueue::new(&name))
+            .await
+            .map_err(to_client_status)?;
         let kv = Some(leader.ok_or_else(|| Status::new(Code::Unknown, NO_LEADER))?);
         let header = Some(self.member.header(revision));
         Ok(grpc::encode(&LeaderResponse { header, kv }))
     }
 
     /// Reads the first entry of `queue`.
-    pub(super) async fn find_leader(&self, queue: &WaitQueue) -> Result<CurrentLeader, Status> {
-        self.member.read_barrier(self.client.worker()).await.map_err(to_client_status)?;
+    pub(super) async fn find_leader(
+        &self,
+        client: &Client,
+        queue: &WaitQueue,
+    ) -> Result<CurrentLeader, Error> {
+        self.member.read_barrier(client.worker()).await?;
         let mut memory = Charge::new(&self.memory);
-        let oldest = self.member.oldest(&self.client, queue.range(), &mut memory);
-        let (result, revision) = oldest.await.map_err(to_client_status)?;
+        let oldest = self.member.oldest(client, queue.range(), &mut memory);
+        let (result, revision) = oldest.await?;
         let leader = result.and_then(|result| {
             let read = RangeResponse::decode(result.kvs);
             read.expect("the state encoded these pairs").kvs.pop()

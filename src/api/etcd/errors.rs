@@ -59,13 +59,19 @@ fn request_error_code(error: &RequestError) -> Code {
         | RequestError::RequestIdReused
         | RequestError::RollbackRevision
         | RequestError::RollbackTooLarge
+        | RequestError::ImportOrder
+        | RequestError::ImportTooLarge
+        | RequestError::RetentionInvalid
         | RequestError::RequestTooLarge => Code::InvalidArgument,
         RequestError::Compacted
+        | RequestError::Purged
         | RequestError::FutureRev
         | RequestError::LeaseTtlTooLarge
         | RequestError::TimeUnknown => Code::OutOfRange,
-        RequestError::LeaseNotFound => Code::NotFound,
-        RequestError::LeaseExists | RequestError::DowngradeInProcess => Code::FailedPrecondition,
+        RequestError::LeaseNotFound | RequestError::RetentionNotFound => Code::NotFound,
+        RequestError::LeaseExists
+        | RequestError::DowngradeInProcess
+        | RequestError::RetentionFull => Code::FailedPrecondition,
         RequestError::NoSpace | RequestError::TooManyRequestIds => Code::ResourceExhausted,
         RequestError::RollbackOutdated => Code::Aborted,
         RequestError::Corrupt => Code::DataLoss,

@@ -15,7 +15,7 @@ use crate::state::REQUEST_ID_SECONDS;
 impl Api {
     pub(super) fn features(&self, message: Bytes) -> Result<Bytes, Status> {
         let FeaturesRequest {} = grpc::decode(message)?;
-        let is_current = self.member.node().peers().version().cluster_version().level >= V0_4;
+        let is_current = self.level() >= V0_4;
         Ok(grpc::encode(&FeaturesResponse {
             header: Some(self.member.latest_header()),
             request_id_seconds: if is_current { REQUEST_ID_SECONDS } else { 0 },
@@ -47,6 +47,6 @@ impl Api {
         memory: &mut Charge,
     ) -> Result<Bytes, Status> {
         let request = grpc::decode(message)?;
-        Ok(grpc::encode(&self.member.rollback(&self.client, request, memory).await?))
+        Ok(grpc::encode(&self.member.rollback(&self.client, request, false, memory).await?))
     }
 }

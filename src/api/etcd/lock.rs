@@ -37,8 +37,8 @@ impl Api {
         let lease = self.lease_or_new(lease).await?;
         let queue = WaitQueue::new(&name);
         let mut joined = self.join_queue(&queue, lease, Bytes::new()).await?;
-        joined.entry.follows_new_key();
-        let revision = self.wait_for_turn(&queue, &mut joined.entry, EXPIRED).await?;
+        joined.entry.follows_new_key(lease);
+        let revision = joined.entry.wait_for_turn(&queue, EXPIRED).await?;
         let key = joined.entry.key.clone();
         joined.entry.keep();
         let header = Some(self.member.header(revision));

@@ -65,6 +65,14 @@ methods! {
     ListChanges Unary PerRequest "quorate.operate.History" "List" ["history/list"],
     RevisionAt Unary User "quorate.operate.History" "RevisionAt" ["history/revision-at"],
     Rollback Unary PerRequest "quorate.operate.History" "Rollback" ["history/rollback"],
+    RetainedRange Unary PerRequest "quorate.operate.Retention" "Range" ["retention/range"],
+    RetainedRevisionAt Unary PerRequest "quorate.operate.Retention" "RevisionAt" ["retention/revision-at"],
+    RollbackUnpurged Unary PerRequest "quorate.operate.Retention" "RollbackUnpurged" ["retention/rollback-unpurged"],
+    SetRetention Unary Root "quorate.operate.Retention" "Set" ["retention/set"],
+    DeleteRetention Unary Root "quorate.operate.Retention" "Delete" ["retention/delete"],
+    ListRetention Unary Root "quorate.operate.Retention" "List" ["retention/list"],
+    Purge Unary Root "quorate.operate.Retention" "Purge" ["retention/purge"],
+    Import Unary User "quorate.operate.Bulk" "Import" ["bulk/import"],
     Features Unary Public "quorate.operate.Operate" "Features" [],
     MemberReplace Unary Root "quorate.operate.Operate" "Replace" [],
     AddReplica Unary Root "quorate.operate.Operate" "AddReplica" [],
@@ -149,6 +157,11 @@ impl Method {
         self.kind() == Kind::BidiStream
     }
 
+    /// Whether a call can last so long that authentication is enabled meanwhile.
+    pub(super) fn is_long_lived(self) -> bool {
+        self.is_bidi() || matches!(self, Method::Observe | Method::Lock | Method::Campaign)
+    }
+
     pub(super) fn is_unary(self) -> bool {
         self.kind() == Kind::Unary
     }
@@ -173,6 +186,19 @@ macro_rules! auth_change {
             | Method::RoleDelete
             | Method::RoleGrantPermission
             | Method::RoleRevokePermission
+    };
+}
+
+/// A pattern for the methods of the Retention service.
+macro_rules! retention {
+    () => {
+        Method::RetainedRange
+            | Method::RetainedRevisionAt
+            | Method::RollbackUnpurged
+            | Method::SetRetention
+            | Method::DeleteRetention
+            | Method::ListRetention
+            | Method::Purge
     };
 }
 
@@ -208,6 +234,8 @@ impl Api {
             Method::ListChanges => Box::pin(self.list_changes(message, memory)).await,
             Method::RevisionAt => Box::pin(self.revision_at(message)).await,
             Method::Rollback => Box::pin(self.rollback(message, memory)).await,
+            retention!() => Box::pin(self.retention(method, message, memory)).await,
+            Method::Import => Box::pin(self.import(message)).await,
             Method::Features => self.features(message),
             Method::Outlook => self.fault_tolerance(message),
             Method::AddReplica => Box::pin(self.add_replica(message)).await,

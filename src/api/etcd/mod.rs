@@ -3,8 +3,9 @@
 //! `methods` lists the RPCs and their handlers. A handler decodes the request, validates it, calls [`Member`] and
 //! encodes the response. Handlers keep no state between calls. Unknown methods result in grpc-go's `Unimplemented`.
 //!
-//! - `serve`: the steps that all calls share. `request_id`: writes that are safe to repeat.
-//! - `history`: Quorate's service for changes and rollbacks.
+//! - `serve`: the steps that all calls share. `request_id`: writes that are safe to repeat. `long_lived`:
+//!   credentials that change during a call.
+//! - `history`, `retention`, `bulk`: Quorate's services for changes and rollbacks, long history, and imports.
 //! - `kv`, `watch`, `lease`, `auth`, `cluster`, `maintenance`, `lock`, `election`: the services of the same names.
 //!   `observe` is part of `election`, and `downgrade` is part of `maintenance`. `lock` and `election` share
 //!   `wait_queue`.
@@ -18,11 +19,13 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use super::grpc;
+use crate::level::Level;
 use crate::member::{Client, Member, Worker};
 use crate::memory::Consumer;
 use crate::metrics::Metrics;
 
 mod auth;
+mod bulk;
 mod cluster;
 mod continuous;
 mod downgrade;
@@ -34,12 +37,14 @@ mod history;
 mod kv;
 mod lease;
 mod lock;
+mod long_lived;
 mod maintenance;
 mod methods;
 mod observe;
 mod rate_limits;
 mod reflection;
 mod request_id;
+mod retention;
 mod serve;
 mod tables;
 mod wait_queue;
@@ -90,6 +95,11 @@ impl Api {
     /// The worker thread that the API belongs to.
     pub fn worker(&self) -> &Arc<Worker> {
         self.client.worker()
+    }
+
+    /// The feature level of the cluster.
+    fn level(&self) -> Level {
+        self.member.node().peers().version().cluster_version().level
     }
 
     fn response_bytes_max(&self) -> usize {

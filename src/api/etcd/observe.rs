@@ -1,8 +1,10 @@
 //! The Observe RPC of the Election service: a stream of leaders and the values that they proclaim.
 //!
 //! The stream sends the current leader, then each new value of the leader's key until the key is deleted, and then the
-//! next leader. As in etcd, a leader may be skipped if it resigns before the stream reads it. Also as in etcd, the
-//! stream ends without an error if the leader cannot be read because the quorum is lost or a permission is missing.
+//! next leader. As in etcd, a leader may be skipped if it resigns before the stream reads it. If the quorum is lost
+//! or a permission is missing, the stream ends with that error; etcd ends it without one.
+
+use std::convert::Infallible;
 
 use bytes::Bytes;
 use prost::Message;
@@ -10,11 +12,12 @@ use prost::Message;
 use super::Api;
 use super::election::CurrentLeader;
 use super::grpc::{self, Call, Disconnected, ResponseQueue, ResponseSender, Status};
+use super::long_lived::login_status;
 use super::methods::Method;
 use super::wait_queue::WaitQueue;
 use crate::pb::mvccpb::KeyValue;
 use crate::pb::v3electionpb::{LeaderRequest, LeaderResponse};
-use crate::state::{Access, Event, EventKind};
+use crate::state::{Access, Caller, Event, EventKind};
 use crate::tasks;
 use crate::watch::{Delivery, Keys, SharedEvent, WatchRequest, WatchStream};
 
@@ -46,32 +49,33 @@ impl Observer {
         // Cancel-safe: either branch ends the call.
         let status = tokio::select! {
             biased;
-            status = self.observe() => status,
+            Err(status) = self.observe() => status,
             status = interrupted => status,
         };
         self.responses.finish(status);
     }
 
     /// Returns the status that the stream ends with.
-    async fn observe(&mut self) -> Status {
+    async fn observe(&mut self) -> Result<Infallible, Status> {
+        let Api { member, client, .. } = &self.api;
+        // Catch up first: the permission may have been granted through another member.
+        member.read_barrier(client.worker()).await?;
+        member.wait_apply_idle().await;
+        member.permits(client, Access::Read(self.queue.range()))?;
+        // From here on, `send_leader` checks the client's permission.
+        let reader = client.with_caller(Caller::Member);
         loop {
-            let next = match self.api.find_leader(&self.queue).await {
-                Ok(CurrentLeader { revision, leader: Some(leader) }) => {
-                    self.follow(revision, leader).await
+            match self.api.find_leader(&reader, &self.queue).await? {
+                CurrentLeader { revision, leader: Some(leader) } => {
+                    self.follow(revision, leader).await?
                 }
-                Ok(CurrentLeader { revision, leader: None }) => self.first_put(revision).await,
-                // End the stream with OK if there is no quorum, or if the user lacks the permission.
-                Err(_) => return Status::ok(),
-            };
-            match next {
-                Ok(()) => {}
-                Err(Disconnected) => return Status::canceled(),
+                CurrentLeader { revision, leader: None } => self.first_put(revision).await?,
             }
         }
     }
 
     /// Sends `leader` and each new value of its key, until the key is deleted.
-    async fn follow(&mut self, revision: i64, leader: KeyValue) -> Result<(), Disconnected> {
+    async fn follow(&mut self, revision: i64, leader: KeyValue) -> Result<(), Status> {
         let keys = Keys::new(&leader.key, b"");
         self.send_leader(revision, leader).await?;
         let Some(stream) = self.watch(keys, revision) else { return Ok(()) };
@@ -89,7 +93,7 @@ impl Observer {
     }
 
     /// Waits for the first candidate after `revision`, and then sends its values as `follow` does.
-    async fn first_put(&mut self, revision: i64) -> Result<(), Disconnected> {
+    async fn first_put(&mut self, revision: i64) -> Result<(), Status> {
         let Some(stream) = self.watch(self.queue.keys(), revision) else { return Ok(()) };
         loop {
             let Delivery::Events { events, .. } = self.next(&stream).await? else { return Ok(()) };
@@ -108,28 +112,27 @@ impl Observer {
     }
 
     /// Sends `leader`, unless the same key with the same mod revision was sent last.
-    async fn send_leader(&mut self, revision: i64, leader: KeyValue) -> Result<(), Disconnected> {
+    async fn send_leader(&mut self, revision: i64, leader: KeyValue) -> Result<(), Status> {
         let now = (leader.key.clone(), leader.mod_revision);
         if now == self.last_sent {
             return Ok(());
         }
         self.last_sent = now;
-        // Check the permission again: it may have changed since the leader was read.
-        let access = Access::Read(self.queue.range());
+        self.responses.ready().await.map_err(|Disconnected| Status::canceled())?;
         self.api.member.wait_apply_idle().await;
-        self.api.member.permits(&self.api.client, access).map_err(|_| Disconnected)?;
-        self.responses.ready().await?;
+        let permitted = self.api.recheck(self.queue.range());
+        permitted.map_err(|refusal| login_status(&refusal).unwrap_or_else(|| refusal.into()))?;
         let header = Some(self.api.member.header(revision));
         self.responses.send(&grpc::encode(&LeaderResponse { header, kv: Some(leader) }));
         Ok(())
     }
 
     /// The next delivery of `stream`, unless the client disconnects first.
-    async fn next(&self, stream: &WatchStream) -> Result<Delivery, Disconnected> {
+    async fn next(&self, stream: &WatchStream) -> Result<Delivery, Status> {
         tokio::select! {
             biased;
             delivery = stream.next() => Ok(delivery),
-            () = self.responses.disconnected() => Err(Disconnected),
+            () = self.responses.disconnected() => Err(Status::canceled()),
         }
     }
 }

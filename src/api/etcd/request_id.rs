@@ -11,7 +11,7 @@ use crate::memory::Charge;
 const ID_BYTES_MAX: usize = 128;
 
 impl Api {
-    /// Handles a unary call with a request id. Only the five write methods below use the id. All other methods ignore
+    /// Handles a unary call with a request id. Only the write methods below use the id. All other methods ignore
     /// it, so a client can add an id to every call.
     pub(super) async fn handle_once(
         &self,
@@ -27,6 +27,7 @@ impl Api {
             Method::Txn => b"Txn",
             Method::LeaseGrant => b"LeaseGrant",
             Method::LeaseRevoke => b"LeaseRevoke",
+            Method::Import => b"Import",
             _ => return self.handle_unary(method, message, memory).await,
         };
         if !(1..=ID_BYTES_MAX).contains(&id.len()) {

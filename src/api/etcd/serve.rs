@@ -18,6 +18,7 @@ use crate::member::Error;
 use crate::memory::Charge;
 use crate::metrics::{Kind, MethodNumber};
 use crate::pb::etcdserverpb::RangeRequest;
+use crate::state::bulk;
 use crate::{clock, limits};
 
 /// The handler of a stream pauses once its queued responses reach this size.
@@ -57,7 +58,7 @@ impl Api {
             let handled = pin!(async {
                 let method = method?;
                 let memory = &mut memory;
-                let is_authenticated = call.credentials.are_given() && method.is_bidi();
+                let is_authenticated = call.credentials.are_given() && method.is_long_lived();
                 if self.member.is_auth_enabled() || is_authenticated {
                     self.wait_apply_idle(method).await;
                     // Box this future, so that it does not enlarge the future of calls without authentication.
@@ -247,13 +248,14 @@ impl Api {
     }
 
     /// The maximum size of a request message. `CallTables` also accepts requests as large as those on the DynamoDB
-    /// port.
+    /// port, and `Import` has a limit of its own.
     fn request_bytes_max(&self, method: Method) -> usize {
-        let port_bytes_max = match method {
+        let method_bytes_max = match method {
             Method::CallTables => limits::DYNAMODB_REQUEST_BYTES_MAX + GRPC_OVERHEAD_BYTES,
+            Method::Import => bulk::BYTES_MAX as usize + GRPC_OVERHEAD_BYTES,
             _ => 0,
         };
-        self.message_bytes_max.max(port_bytes_max)
+        self.message_bytes_max.max(method_bytes_max)
     }
 }
 

@@ -4,17 +4,18 @@
 //! lock or is the leader. The layout is the same as etcd's, so the lock and election recipes in etcd's client libraries
 //! share the queue with the Lock and Election services.
 //!
-//! A waiter watches only its predecessor, the key created just before its own key. Deleting an entry therefore wakes a
-//! single waiter, regardless of the queue's length. That waiter then reads the queue again, because other entries may
+//! A waiter watches only its own key and its predecessor, the key created just before. Releasing a lock therefore wakes
+//! a single waiter, regardless of the queue's length. That waiter then reads the queue again, because other entries may
 //! still be ahead of it.
 //!
 //! ```text
 //!   name/a  (rev 5, first) ◀── name/c (rev 6) ◀── name/b (rev 9)      each watches its predecessor
 //! ```
 //!
-//! **Invariant:** if a client disconnects while it waits, its call deletes its own entry, but never an entry that was
-//! created later under the same key.
+//! **Invariant:** a call succeeds only after the state has recorded it for its entry, and a call that has succeeded is
+//! never reported as canceled. The state then decides when the entry is deleted; see `crates/state/src/queue_calls.rs`.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -22,6 +23,7 @@ use prost::Message;
 
 use super::Api;
 use super::grpc::{Code, Status};
+use crate::level::V0_5;
 use crate::member::{Error, QueuePosition};
 use crate::pb::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use crate::pb::etcdserverpb::request_op::Request;
@@ -30,20 +32,24 @@ use crate::pb::etcdserverpb::{
     RequestOp, TxnRequest,
 };
 use crate::pb::mvccpb::KeyValue;
+use crate::pb::quorate::command::QueueCall;
 use crate::pb::quorate::command::command::Body;
-use crate::state::{Access, Caller, KeyRange, OpResult, Response, TxnResult, check};
+use crate::pb::quorate::command::queue_call::Action;
+use crate::state::{Access, Caller, EventKind, KeyRange, OpResult, Response, TxnResult, check};
 use crate::tasks;
 use crate::watch::{Keys, WatchRequest};
 
 /// The TTL in seconds of the lease that Lock and Election grant if the client has none, as in etcd.
 const LOCK_LEASE_TTL_SECONDS: i64 = 60;
 
-/// The number of attempts to delete the key of a waiting client that has disconnected. If all attempts fail, the key
-/// expires with its lease.
+/// The number of attempts to report a canceled call. If all attempts fail, its key expires with its lease.
 const LOCK_CLEANUP_ATTEMPTS_MAX: u32 = 20;
 
 /// The delay between these attempts.
 const LOCK_CLEANUP_RETRY: Duration = Duration::from_millis(250);
+
+/// How long a Lock call waits for its deleted key to be created again; see [`QueueEntry::follows_new_key`].
+const NEW_KEY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The queue of a name.
 pub(super) struct WaitQueue {
@@ -77,58 +83,127 @@ impl WaitQueue {
     }
 }
 
-/// An entry of a queue. Dropping the entry deletes its key if the current call created the key, or if
-/// [`QueueEntry::delete_on_drop`] was called. [`QueueEntry::keep`] prevents the deletion.
+/// A call's share of an entry. Dropping it reports the call as canceled, unless [`QueueEntry::keep`] was called.
 pub(super) struct QueueEntry {
     api: Api,
     pub(super) key: Bytes,
     /// The fencing token. Every entry has a higher create revision than all entries that were created before it.
     pub(super) create_revision: i64,
-    deletes_on_drop: bool,
-    follows_new_key: bool,
+    /// See [`QueueCall::call`]. Below feature level 4, all calls count as the entry's creator.
+    call: u64,
+    /// What to report on drop.
+    on_drop: Option<Action>,
+    /// The lease, if the call [follows a new key](QueueEntry::follows_new_key).
+    followed_lease: Option<i64>,
     /// Set if the entry has reached the front of the queue, but the client is no longer permitted to read the queue.
     is_denied: bool,
 }
 
 impl QueueEntry {
-    /// Deletes the key on drop, even if an earlier call has created it.
-    pub(super) fn delete_on_drop(&mut self) {
-        self.deletes_on_drop = true;
+    /// Keeps a waiting Lock call from failing if its key is deleted and another call with the same `lease` soon
+    /// recreates the key. etcd does not fail the waiting call either. But unlike in etcd, the call then waits until the
+    /// new entry is first in the queue.
+    pub(super) fn follows_new_key(&mut self, lease: i64) {
+        self.followed_lease = Some(lease);
     }
 
-    /// Keeps a waiting Lock call from failing if its key is deleted and another call with the same lease then recreates
-    /// the key. etcd does not fail the waiting call either. But unlike in etcd, the call then waits until the new entry
-    /// is first in the queue.
-    pub(super) fn follows_new_key(&mut self) {
-        self.follows_new_key = true;
-    }
-
-    /// Prevents the deletion on drop, so the key stays until it is deleted explicitly or together with its lease. As an
-    /// exception, the key of a waiter that has lost its permission is deleted, because it would block all other
-    /// waiters.
+    /// Lets the key stay until it is deleted explicitly or together with its lease. As an exception, a waiter that has
+    /// lost its permission leaves, because it would block all other waiters.
     pub(super) fn keep(mut self) {
-        self.deletes_on_drop &= self.is_denied;
+        self.on_drop = self.on_drop.filter(|_| self.is_denied);
+    }
+
+    fn command(&self, action: Action) -> QueueCall {
+        let QueueEntry { create_revision, call, .. } = *self;
+        QueueCall { action: action.into(), key: self.key.clone(), create_revision, call }
+    }
+
+    /// Records this call for an entry that another call has created. Returns false if the entry no longer exists.
+    async fn take_over(&mut self) -> Result<bool, Status> {
+        if self.api.level() < V0_5 {
+            return Ok(true);
+        }
+        (self.call, self.on_drop) = (fastrand::u64(1..u64::MAX), Some(Action::Withdraw));
+        let joined = self.api.propose_own(Body::QueueCall(self.command(Action::Join))).await;
+        let joined = joined.map_err(to_client_status)?;
+        Ok(matches!(joined, Response::Operation(OpResult::Txn(result)) if result.succeeded))
+    }
+
+    /// Waits until the entry is the first one. Returns a revision at which it is first. Fails if the entry's key has
+    /// been deleted; the parameter `deleted` is the text of that error.
+    pub(super) async fn wait_for_turn(
+        &mut self,
+        queue: &WaitQueue,
+        deleted: &'static str,
+    ) -> Result<i64, Status> {
+        let member = Arc::clone(&self.api.member);
+        let mut needs_barrier = false;
+        loop {
+            member.wait_apply_idle().await;
+            let before = member.revisions().current;
+            match member.queue_position(queue.range(), &self.key, self.create_revision) {
+                QueuePosition::First(revision) if !needs_barrier => {
+                    let permitted = self.api.recheck(queue.range());
+                    self.is_denied = permitted.is_err();
+                    return permitted.map(|()| revision).map_err(to_client_status);
+                }
+                QueuePosition::First(_) => {
+                    // As in etcd, confirm the position with a linearizable read. This member may lag behind, and the
+                    // entry may already have been deleted.
+                    member
+                        .read_barrier(self.api.client.worker())
+                        .await
+                        .map_err(to_client_status)?;
+                    needs_barrier = false;
+                }
+                QueuePosition::Behind { key, revision } => {
+                    self.on_drop = Some(Action::Abandon);
+                    self.api.changed_after(&[&key, &self.key], revision, EventKind::Delete).await;
+                    needs_barrier = true;
+                }
+                QueuePosition::Deleted { recreated_at } => {
+                    self.on_drop = None;
+                    let lost = || Status::new(Code::Unknown, deleted);
+                    self.followed_lease
+                        .filter(|lease| member.has_lease(*lease))
+                        .ok_or_else(lost)?;
+                    if let Some(create_revision) = recreated_at {
+                        self.create_revision = create_revision;
+                        self.take_over().await?;
+                        needs_barrier = true;
+                    } else {
+                        let keys = [&self.key[..]];
+                        let recreated = self.api.changed_after(&keys, before, EventKind::Put);
+                        tokio::time::timeout(NEW_KEY_TIMEOUT, recreated)
+                            .await
+                            .map_err(|_| lost())?;
+                    }
+                }
+            }
+        }
     }
 }
 
 impl Drop for QueueEntry {
     fn drop(&mut self) {
         // Without a runtime, the process is exiting; the key is then deleted when its lease expires.
-        if self.deletes_on_drop && tokio::runtime::Handle::try_current().is_ok() {
-            let api = self.api.clone();
-            let key = std::mem::take(&mut self.key);
-            tasks::spawn("leave-queue", delete_entry(api, key, self.create_revision));
+        if let Some(action) = self.on_drop
+            && tokio::runtime::Handle::try_current().is_ok()
+        {
+            tasks::spawn("leave-queue", leave(self.api.clone(), self.command(action)));
         }
     }
 }
 
-/// Deletes an entry. After repeated failures, the key remains until its lease expires.
-async fn delete_entry(api: Api, key: Bytes, create_revision: i64) {
+/// Reports a canceled call. After repeated failures, its key remains until its lease expires.
+async fn leave(api: Api, call: QueueCall) {
     for _ in 0..LOCK_CLEANUP_ATTEMPTS_MAX {
-        let request = if_created(key.clone(), create_revision, delete(key.clone()));
-        // Use the member's own permissions: a client that has lost its permission must not block others.
-        let member = api.client.with_caller(Caller::Member);
-        match api.member.propose(&member, Body::Txn(request)).await {
+        let command = if api.level() >= V0_5 {
+            Body::QueueCall(call.clone())
+        } else {
+            Body::Txn(if_created(call.key.clone(), call.create_revision, delete(call.key.clone())))
+        };
+        match api.propose_own(command).await {
             Ok(_) | Err(Error::Stopped | Error::Storage(_) | Error::Request(_)) => return,
             Err(_) => tokio::time::sleep(LOCK_CLEANUP_RETRY).await,
         }
@@ -171,9 +246,18 @@ impl Api {
         self.member.wait_apply_idle().await;
         self.member.permits(&self.client, access).map_err(to_client_status)?;
         let api = self.clone();
-        let joining = api.join_at(queue.key(lease), lease, value);
+        let key = queue.key(lease);
+        let joining = async move {
+            // Repeat if the entry of an earlier call is deleted just before this call takes it over.
+            loop {
+                let mut joined = api.clone().join_at(key.clone(), lease, value.clone()).await?;
+                if joined.found.is_none() || joined.entry.take_over().await? {
+                    return Ok(joined);
+                }
+            }
+        };
         // Join in a separate task, which runs to completion even if the client disconnects. After a disconnect, the
-        // task's result is dropped, and that deletes the entry if the task created it.
+        // task's result is dropped, and that reports the call as canceled.
         let joined = tasks::spawn("join-queue", joining).await;
         joined.map_err(|disconnected| Status::new(Code::Unavailable, disconnected.to_string()))?
     }
@@ -195,71 +279,31 @@ impl Api {
             api: self,
             key,
             create_revision,
-            deletes_on_drop: result.succeeded,
-            follows_new_key: false,
+            call: 0,
+            on_drop: result.succeeded.then_some(Action::Withdraw),
+            followed_lease: None,
             is_denied: false,
         };
         Ok(Joined { entry, revision, found })
     }
 
-    /// Waits until `entry` is the first one. Returns a revision at which it is first. Fails if the entry's key has been
-    /// deleted; the parameter `deleted` is the text of that error.
-    pub(super) async fn wait_for_turn(
-        &self,
-        queue: &WaitQueue,
-        entry: &mut QueueEntry,
-        deleted: &'static str,
-    ) -> Result<i64, Status> {
-        let mut needs_barrier = false;
-        loop {
-            self.member.wait_apply_idle().await;
-            match self.member.queue_position(queue.range(), &entry.key, entry.create_revision) {
-                QueuePosition::First(revision) if !needs_barrier => {
-                    // Check the permission again: the client may have lost it while waiting. As with watchers, a JWT is
-                    // not refused merely because it predates the last change of permissions.
-                    let permitted =
-                        self.member.permits(&self.client, Access::Watched(queue.range()));
-                    entry.is_denied = permitted.is_err();
-                    return permitted.map(|()| revision).map_err(to_client_status);
-                }
-                QueuePosition::First(_) => {
-                    // As in etcd, confirm the position with a linearizable read. This member may lag behind, and the
-                    // entry may already have been deleted.
-                    self.member
-                        .read_barrier(self.client.worker())
-                        .await
-                        .map_err(to_client_status)?;
-                    needs_barrier = false;
-                }
-                QueuePosition::Behind { key, revision } => {
-                    // Enable deletion on drop only here, where the entry is known not to be first. An entry from an
-                    // earlier call may already be first. Such an entry holds the lock, so it must outlive this call.
-                    entry.delete_on_drop();
-                    self.deleted_after(&key, revision).await;
-                    needs_barrier = true;
-                }
-                QueuePosition::Deleted { recreated_at: Some(create_revision) }
-                    if entry.follows_new_key =>
-                {
-                    entry.create_revision = create_revision;
-                    needs_barrier = true;
-                }
-                QueuePosition::Deleted { .. } => {
-                    entry.deletes_on_drop = false;
-                    return Err(Status::new(Code::Unknown, deleted));
-                }
-            }
+    /// Waits until one of `keys` has an event of `kind` after `revision`, or until a compaction cancels a watcher.
+    async fn changed_after(&self, keys: &[&[u8]], revision: i64, kind: EventKind) {
+        let stream = self.member.watch(self.client.worker());
+        let watch = |key: &&[u8]| {
+            let request = WatchRequest::new(Keys::new(key, b""), revision + 1);
+            let request = request.without(kind != EventKind::Put, kind != EventKind::Delete);
+            stream.create(request, self.member.revisions()).is_ok()
+        };
+        if keys.iter().all(watch) {
+            stream.next().await;
         }
     }
 
-    /// Waits until `key` is deleted after `revision`, or until the watcher is canceled.
-    async fn deleted_after(&self, key: &[u8], revision: i64) {
-        let stream = self.member.watch(self.client.worker());
-        let request = WatchRequest::new(Keys::new(key, b""), revision + 1).without(true, false);
-        if stream.create(request, self.member.revisions()).is_ok() {
-            // Wait for the deletion, or for a compaction to cancel the watcher. The caller then rereads the queue.
-            stream.next().await;
-        }
+    /// Proposes `command` with the member's own permissions: a client that has lost its own must not block others.
+    async fn propose_own(&self, command: Body) -> Result<Response, Error> {
+        let member = self.client.with_caller(Caller::Member);
+        Ok(self.member.propose(&member, command).await?.outcome?)
     }
 
     /// Executes a Txn that writes. Returns its result and revision.

@@ -12,21 +12,24 @@ use bytes::Bytes;
 use futures_util::FutureExt as _;
 
 use super::grpc::{Call, Code, RequestBody, RequestStream, ResponseQueue, ResponseSender, Status};
+use super::long_lived::login_status;
 use super::methods::Method;
 use super::{Api, encode, grpc};
 use crate::clock;
 use crate::limits;
-use crate::member::Error;
 use crate::memory::Charge;
 use crate::pb::etcdserverpb::watch_create_request::FilterType;
 use crate::pb::etcdserverpb::watch_request::RequestUnion;
 use crate::pb::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
-use crate::state::{Access, AuthError, Caller, RequestError};
+use crate::state::Access;
 use crate::tasks;
 use crate::watch::{self, Delivery, Frame, Keys, SharedEvent, WatchStream};
 
 /// The watch id in the response if a watcher could not be created, as in etcd.
 const INVALID_ID: i64 = -1;
+
+/// The maximum size of the events in a response with more than one revision. Many clients accept only 4 MiB.
+const EVENTS_BYTES_MAX: usize = 3 << 20;
 
 impl Api {
     /// Opens a watch stream.
@@ -212,22 +215,11 @@ impl WatchHandler {
     /// (clientv3) would neither resume them nor report an error.
     fn recheck_permissions(&mut self, id: i64) -> Result<bool, Status> {
         self.permissions_version = self.api.member.permissions_version();
-        // Authenticate again: authentication may have been enabled after the stream was opened.
-        if let Some(Ok(client)) = self.api.current_client().now_or_never()
-            && *client.caller() != Caller::Anonymous
-        {
-            self.api.client = client;
-        }
         let mut is_canceled = false;
         for (watch_id, keys) in self.stream.watched() {
-            let access = Access::Watched(keys.range());
-            let Err(refusal) = self.api.member.permits(&self.api.client, access) else { continue };
-            if let Error::Request(RequestError::Auth(
-                AuthError::InvalidToken | AuthError::UserEmpty,
-            )) = refusal
-            {
-                let text = format!("the watch stream needs a new login: {refusal}");
-                return Err(Status::new(Code::Unavailable, text));
+            let Err(refusal) = self.api.recheck(keys.range()) else { continue };
+            if let Some(status) = login_status(&refusal) {
+                return Err(status);
             }
             is_canceled |= watch_id == id;
             self.stream.cancel(watch_id);
@@ -283,10 +275,11 @@ impl WatchHandler {
             Delivery::Events { watch_id, revision, events, prev_after, fragment } => {
                 let parts = Parts { watch_id, revision, prev_after };
                 let events = events.as_slice();
-                if fragment && events.len() > 1 {
-                    return self.send_fragments(&parts, events);
-                }
-                return self.send_events(&parts, events, false);
+                return match events {
+                    [_] => self.send_events(&parts, events, false),
+                    _ if fragment => self.send_fragments(&parts, events),
+                    _ => self.send_revisions(&parts, events),
+                };
             }
             Delivery::Progress { watch_id, revision } => {
                 let header = Some(self.api.member.header(revision));
@@ -305,6 +298,24 @@ impl WatchHandler {
             }
         }
         Ok(())
+    }
+
+    /// Sends the events, and ends a response before each revision with which it would exceed [`EVENTS_BYTES_MAX`].
+    fn send_revisions(&mut self, parts: &Parts, events: &[SharedEvent]) -> Result<(), Status> {
+        let main = |event: &SharedEvent| event.event().revision.main;
+        let (mut start, mut end, mut bytes) = (0, 0, 0);
+        for next in events.chunk_by(|one, other| main(one) == main(other)) {
+            let size: usize = next.iter().map(|it| it.frame(parts.prev_after).bytes_len()).sum();
+            if start < end && bytes + size > EVENTS_BYTES_MAX {
+                // Clients resume after the header's revision, so it must not cover the events that follow.
+                let earlier = Parts { revision: main(&next[0]) - 1, ..*parts };
+                self.send_events(&earlier, &events[start..end], false)?;
+                (start, bytes) = (end, 0);
+            }
+            end += next.len();
+            bytes += size;
+        }
+        self.send_events(parts, &events[start..], false)
     }
 
     /// Sends the events in several messages, as etcd does. Each message stays below the size limit if possible, but

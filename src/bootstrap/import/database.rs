@@ -17,7 +17,7 @@ use crate::pb::quorate::command::command::Body;
 use crate::raft::codec::{self, CodecError};
 use crate::raft::types::MemberNode;
 use crate::state::auth::AUTH_BUCKETS;
-use crate::state::{Import, ImportError, ImportOptions, Options, State};
+use crate::state::{Import, ImportError, ImportOptions, Options, RETENTION_BUCKET, State};
 use crate::storage::{Backend, StorageError};
 
 /// Buckets that are not imported, because they describe the cluster that wrote the file rather than the new cluster.
@@ -205,6 +205,7 @@ impl Backup {
                 }
                 MODELS_BUCKET => import.model(key, value)?,
                 _ if bucket == STAMPS_BUCKET.as_bytes() => import.stamps(key, value)?,
+                _ if bucket == RETENTION_BUCKET.as_bytes() => import.retention(value)?,
                 _ if AUTH_BUCKETS.iter().any(|it| it.as_bytes() == bucket) => {
                     import.auth(bucket, key, value);
                 }

@@ -10,8 +10,8 @@ use super::super::{Client, Error, Member};
 use super::fields::Fields;
 use super::record::{Note, Outcome, Record};
 use crate::pb::etcdserverpb;
-use crate::pb::quorate::command::RateLimit;
 use crate::pb::quorate::command::auth_change::Change;
+use crate::pb::quorate::command::{RateLimit, retention_change};
 use crate::pb::quorate::peer::ChangeReply;
 use crate::pb::quorate::peer::change_request::Change as MemberChange;
 use crate::raft::Replica;
@@ -118,6 +118,28 @@ pub(super) fn of_rate_limit(limit: &RateLimit) -> Record {
     let mut fields = Fields::default();
     fields.text("user-name", &limit.user).plain("writes-per-second", limit.writes_per_second);
     record(Api::Etcd, "SetRateLimit", "changed the rate limit of a user", fields)
+}
+
+/// The record of a change of retention; `None` for one that the leader makes on its own.
+pub(super) fn of_retention(change: &retention_change::Change) -> Option<Record> {
+    let mut fields = Fields::default();
+    let (operation, message) = match change {
+        retention_change::Change::Set(rule) => {
+            fields.text("prefix", &rule.prefix).plain("keep-seconds", rule.keep_seconds);
+            fields.plain("bytes-max", rule.bytes_max);
+            ("SetRetention", "set a retention rule")
+        }
+        retention_change::Change::Delete(prefix) => {
+            fields.text("prefix", prefix);
+            ("DeleteRetention", "deleted a retention rule")
+        }
+        retention_change::Change::Purge(purge) => {
+            fields.text("key", &purge.key).text("range-end", &purge.range_end);
+            ("Purge", "purged the history of keys")
+        }
+        retention_change::Change::Trim(_) => return None,
+    };
+    Some(record(Api::Etcd, operation, message, fields))
 }
 
 impl Note {

@@ -49,6 +49,13 @@ impl Write {
                 });
                 record.details.plain("to_revision", rollback.revision);
             }),
+            Body::Import(import) => etcd("Import", &|record| {
+                for it in &import.keys {
+                    let action = if it.delete { "delete" } else { "put" };
+                    record.keys.object(|key| key.text("action", action).text("key", &it.key));
+                }
+            }),
+            Body::Retention(it) => Write::Single(access::of_retention(it.change.as_ref()?)?),
             Body::Compact(compact) => etcd("Compact", &|record| {
                 record.details.plain("compact_revision", compact.revision);
             }),
@@ -79,6 +86,7 @@ impl Write {
             Body::Dynamodb(_) => Write::Single(client.note().map(Note::record)?),
             Body::LeaseRenew(_)
             | Body::LeaseExpire(_)
+            | Body::QueueCall(_)
             | Body::PublishMember(_)
             | Body::RaiseLevel(_) => return None,
         })

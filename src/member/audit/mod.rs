@@ -68,7 +68,7 @@ impl Member {
     pub(super) fn audit(&self, client: &Client, command: &Body) -> Option<Box<AuditedWrite>> {
         let is_wanted = self.options.audit_log.is_some()
             || client.note().is_some()
-            || matches!(command, Body::Auth(_) | Body::RateLimit(_));
+            || matches!(command, Body::Auth(_) | Body::RateLimit(_) | Body::Retention(_));
         if !is_wanted || *client.caller() == Caller::Member {
             return None;
         }

@@ -92,10 +92,13 @@ fn lane_of(command: &Body) -> (Lane, &[u8]) {
         Body::DeleteRange(request) if !request.range_end.is_empty() => (Lane::Expensive, b"delete"),
         Body::Txn(request) if has_range(request) => (Lane::Expensive, b"txn"),
         Body::Rollback(_) => (Lane::Expensive, b"rollback"),
+        Body::Import(_) => (Lane::Expensive, b"import"),
         Body::Redis(commands) => redis_lane(commands),
         Body::Put(_)
         | Body::DeleteRange(_)
         | Body::Txn(_)
+        | Body::QueueCall(_)
+        | Body::Retention(_)
         | Body::Compact(_)
         | Body::LeaseGrant(_)
         | Body::LeaseExpire(_)

@@ -292,20 +292,34 @@ async fn observers_on_every_member_see_each_leader_and_each_proclamation() {
     }
 }
 
-/// A candidate whose key was deleted must not win the election. etcd, in contrast, reports such a candidate as the
-/// leader.
+/// A candidate whose key was deleted fails at once. etcd, in contrast, lets it wait, and then reports it as the leader.
 #[tokio::test]
 async fn candidate_without_its_key_does_not_win() {
     let server = Server::start_alone(&program_under_test());
     let at = channel(server.endpoint(), DEADLINE);
     let first = grant(&at, LONG).await;
     let second = grant(&at, LONG).await;
-    let leader = campaign(&at, first, "one").await.expect("a leader");
+    campaign(&at, first, "one").await.expect("a leader");
     let mut waiting = FuturesUnordered::from_iter([campaign(&at, second, "two")]);
     until_waiting(&at, ("office", 2), &mut waiting).await;
     let request = DeleteRangeRequest { key: key("office", second).into(), ..Default::default() };
     kv(at.clone()).delete_range(request).await.expect("a delete");
-    resign(&at, leader).await;
     let refused = waiting.next().await.unwrap().expect_err("it does not lead");
     assert_eq!((refused.code(), refused.message()), (Code::Unknown, "election: not leader"));
+}
+
+#[tokio::test]
+async fn waiter_without_its_key_fails_while_the_lock_is_held() {
+    let server = Server::start_alone(&program_under_test());
+    let at = channel(server.endpoint(), DEADLINE);
+    lock(&at, "held", grant(&at, LONG).await).await.expect("a free lock");
+    let leases = [grant(&at, LONG).await, grant(&at, LONG).await];
+    let mut waiting = FuturesUnordered::from_iter(leases.map(|lease| lock(&at, "held", lease)));
+    until_waiting(&at, ("held", 3), &mut waiting).await;
+    unlock(&at, key("held", leases[0])).await;
+    let revoke = LeaseRevokeRequest { id: leases[1] };
+    LeaseClient::new(at.clone()).lease_revoke(revoke).await.expect("a revoke");
+    while let Some(refused) = waiting.next().await {
+        assert_eq!(refused.expect_err("its key is gone").message(), "mutex: session is expired");
+    }
 }

@@ -6,6 +6,7 @@ mod gateway;
 mod known_bugs;
 mod lease;
 mod lock;
+mod long_lived;
 mod maintenance;
 mod quota;
 mod reflection;

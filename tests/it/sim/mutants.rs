@@ -106,6 +106,10 @@ const MUTANTS: &[(&str, &str)] = &[
     ("mutant_stamp_own_clock", "The leader takes its own wall clock for the time of revisions."),
     ("mutant_snapshot_without_values", "Snapshots omit the long values."),
     ("mutant_compact_only_values", "A compaction removes a long value, but not its record."),
+    (
+        "mutant_late_cleanup",
+        "A canceled Lock or Campaign call deletes an entry that a later call has taken over.",
+    ),
 ];
 
 /// How a mutant was caught.

@@ -56,7 +56,7 @@ pub struct Command {
     pub request: ::prost::bytes::Bytes,
     #[prost(
         oneof = "command::Body",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 18, 19, 20, 30, 31"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 18, 19, 20, 30, 31, 32, 33, 34"
     )]
     pub body: ::core::option::Option<command::Body>,
 }
@@ -106,6 +106,15 @@ pub mod command {
         /// From level 3 on.
         #[prost(message, tag = "31")]
         Rollback(super::Rollback),
+        /// From level 4 on.
+        #[prost(message, tag = "32")]
+        QueueCall(super::QueueCall),
+        /// From level 4 on.
+        #[prost(message, tag = "33")]
+        Retention(super::RetentionChange),
+        /// From level 4 on.
+        #[prost(message, tag = "34")]
+        Import(super::super::operate::ImportRequest),
     }
 }
 /// Restores the keys of a range to what they were at an earlier revision. See crates/state/src/kv/rollback.rs.
@@ -124,6 +133,135 @@ pub struct Rollback {
     /// The command is refused if its size exceeds this, for which the proposer has reserved space.
     #[prost(uint64, tag = "5")]
     pub bytes_max: u64,
+    /// From level 4 on: keys whose earlier state was purged are left alone. Otherwise they cause a refusal.
+    #[prost(bool, tag = "6")]
+    pub skips_purged: bool,
+}
+/// A Lock or Campaign call starts or stops waiting with an entry of a queue. See crates/state/src/queue_calls.rs.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct QueueCall {
+    #[prost(enumeration = "queue_call::Action", tag = "1")]
+    pub action: i32,
+    /// The entry. The command has no effect unless the key has this create revision.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub key: ::prost::bytes::Bytes,
+    #[prost(int64, tag = "3")]
+    pub create_revision: i64,
+    /// 0 for the call that has created the entry, otherwise random.
+    #[prost(fixed64, tag = "4")]
+    pub call: u64,
+}
+/// Nested message and enum types in `QueueCall`.
+pub mod queue_call {
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Action {
+        /// The call takes over an entry that an earlier call has created.
+        Join = 0,
+        /// The call was canceled before it had to wait.
+        Withdraw = 1,
+        /// The call was canceled while it waited.
+        Abandon = 2,
+    }
+    impl Action {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Join => "JOIN",
+                Self::Withdraw => "WITHDRAW",
+                Self::Abandon => "ABANDON",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "JOIN" => Some(Self::Join),
+                "WITHDRAW" => Some(Self::Withdraw),
+                "ABANDON" => Some(Self::Abandon),
+                _ => None,
+            }
+        }
+    }
+}
+/// Changes which history outlives compactions. See crates/state/src/retention.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RetentionChange {
+    #[prost(oneof = "retention_change::Change", tags = "1, 2, 3, 4")]
+    pub change: ::core::option::Option<retention_change::Change>,
+}
+/// Nested message and enum types in `RetentionChange`.
+pub mod retention_change {
+    /// Gives up the history of a rule before `oldest`, unless the rule has changed since the leader planned that.
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Trim {
+        #[prost(message, optional, tag = "1")]
+        pub rule: ::core::option::Option<super::super::operate::RetentionRule>,
+        #[prost(message, optional, tag = "2")]
+        pub oldest: ::core::option::Option<super::super::operate::Moment>,
+    }
+    /// Removes the history of a range before `oldest`.
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Purge {
+        #[prost(bytes = "bytes", tag = "1")]
+        pub key: ::prost::bytes::Bytes,
+        #[prost(bytes = "bytes", tag = "2")]
+        pub range_end: ::prost::bytes::Bytes,
+        #[prost(message, optional, tag = "3")]
+        pub oldest: ::core::option::Option<super::super::operate::Moment>,
+    }
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Change {
+        #[prost(message, tag = "1")]
+        Set(super::super::operate::RetentionRule),
+        /// The prefix of a rule.
+        #[prost(bytes, tag = "2")]
+        Delete(::prost::bytes::Bytes),
+        #[prost(message, tag = "3")]
+        Trim(Trim),
+        #[prost(message, tag = "4")]
+        Purge(Purge),
+    }
+}
+/// What the state keeps of retention.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct StoredRetention {
+    /// Ordered by prefix.
+    #[prost(message, repeated, tag = "1")]
+    pub rules: ::prost::alloc::vec::Vec<super::operate::RetentionRule>,
+    /// Ordered by start.
+    #[prost(message, repeated, tag = "2")]
+    pub spans: ::prost::alloc::vec::Vec<stored_retention::Span>,
+    /// Only in backups: their compact revision.
+    #[prost(int64, tag = "3")]
+    pub compact_revision: i64,
+}
+/// Nested message and enum types in `StoredRetention`.
+pub mod stored_retention {
+    /// The keys from `start` to the start of the next span.
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Span {
+        #[prost(bytes = "bytes", tag = "1")]
+        pub start: ::prost::bytes::Bytes,
+        /// The oldest state that is retained; missing if no rule applies.
+        #[prost(message, optional, tag = "2")]
+        pub oldest: ::core::option::Option<super::super::operate::Moment>,
+        /// The states before this one are purged.
+        #[prost(message, optional, tag = "3")]
+        pub purged: ::core::option::Option<super::super::operate::Moment>,
+    }
 }
 /// Commands of a Redis client, in order. See crates/redis.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -542,6 +542,59 @@ static QUORATE_OPERATE_ROLLBACKRESPONSE: Message = Message { name: "quorate.oper
     Field { number: 3, name: "leased_keys", json_name: "leasedKeys", kind: Kind::Bytes, is_repeated: true, oneof: "" },
     Field { number: 4, name: "changes", json_name: "changes", kind: Kind::Message(&MVCCPB_EVENT), is_repeated: true, oneof: "" },
 ] };
+static QUORATE_OPERATE_RETENTIONRULE: Message = Message { name: "quorate.operate.RetentionRule", fields: &[
+    Field { number: 1, name: "prefix", json_name: "prefix", kind: Kind::Bytes, is_repeated: false, oneof: "" },
+    Field { number: 2, name: "keep_seconds", json_name: "keepSeconds", kind: Kind::Uint64, is_repeated: false, oneof: "" },
+    Field { number: 3, name: "bytes_max", json_name: "bytesMax", kind: Kind::Uint64, is_repeated: false, oneof: "" },
+] };
+static QUORATE_OPERATE_RETENTIONRESPONSE: Message = Message { name: "quorate.operate.RetentionResponse", fields: &[
+    Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(&ETCDSERVERPB_RESPONSEHEADER), is_repeated: false, oneof: "" },
+] };
+static QUORATE_OPERATE_DELETERETENTIONREQUEST: Message = Message { name: "quorate.operate.DeleteRetentionRequest", fields: &[
+    Field { number: 1, name: "prefix", json_name: "prefix", kind: Kind::Bytes, is_repeated: false, oneof: "" },
+] };
+static QUORATE_OPERATE_LISTRETENTIONREQUEST: Message = Message { name: "quorate.operate.ListRetentionRequest", fields: &[
+] };
+static QUORATE_OPERATE_LISTRETENTIONRESPONSE: Message = Message { name: "quorate.operate.ListRetentionResponse", fields: &[
+    Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(&ETCDSERVERPB_RESPONSEHEADER), is_repeated: false, oneof: "" },
+    Field { number: 2, name: "rules", json_name: "rules", kind: Kind::Message(&QUORATE_OPERATE_RETENTIONSTATUS), is_repeated: true, oneof: "" },
+] };
+static QUORATE_OPERATE_RETENTIONSTATUS: Message = Message { name: "quorate.operate.RetentionStatus", fields: &[
+    Field { number: 1, name: "rule", json_name: "rule", kind: Kind::Message(&QUORATE_OPERATE_RETENTIONRULE), is_repeated: false, oneof: "" },
+    Field { number: 2, name: "bytes", json_name: "bytes", kind: Kind::Uint64, is_repeated: false, oneof: "" },
+    Field { number: 3, name: "oldest", json_name: "oldest", kind: Kind::Message(&QUORATE_OPERATE_MOMENT), is_repeated: false, oneof: "" },
+] };
+static QUORATE_OPERATE_MOMENT: Message = Message { name: "quorate.operate.Moment", fields: &[
+    Field { number: 1, name: "revision", json_name: "revision", kind: Kind::Int64, is_repeated: false, oneof: "" },
+    Field { number: 2, name: "time_unix_ms", json_name: "timeUnixMs", kind: Kind::Uint64, is_repeated: false, oneof: "" },
+] };
+static QUORATE_OPERATE_PURGEREQUEST: Message = Message { name: "quorate.operate.PurgeRequest", fields: &[
+    Field { number: 1, name: "key", json_name: "key", kind: Kind::Bytes, is_repeated: false, oneof: "" },
+    Field { number: 2, name: "range_end", json_name: "rangeEnd", kind: Kind::Bytes, is_repeated: false, oneof: "" },
+] };
+static QUORATE_OPERATE_PURGERESPONSE: Message = Message { name: "quorate.operate.PurgeResponse", fields: &[
+    Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(&ETCDSERVERPB_RESPONSEHEADER), is_repeated: false, oneof: "" },
+    Field { number: 2, name: "revision", json_name: "revision", kind: Kind::Int64, is_repeated: false, oneof: "" },
+    Field { number: 3, name: "is_compacted", json_name: "isCompacted", kind: Kind::Bool, is_repeated: false, oneof: "" },
+] };
+static QUORATE_OPERATE_RANGEATREQUEST: Message = Message { name: "quorate.operate.RangeAtRequest", fields: &[
+    Field { number: 1, name: "key", json_name: "key", kind: Kind::Bytes, is_repeated: false, oneof: "" },
+    Field { number: 2, name: "range_end", json_name: "rangeEnd", kind: Kind::Bytes, is_repeated: false, oneof: "" },
+    Field { number: 3, name: "time_unix_ms", json_name: "timeUnixMs", kind: Kind::Uint64, is_repeated: false, oneof: "" },
+] };
+static QUORATE_OPERATE_IMPORTREQUEST: Message = Message { name: "quorate.operate.ImportRequest", fields: &[
+    Field { number: 1, name: "keys", json_name: "keys", kind: Kind::Message(&QUORATE_OPERATE_IMPORTEDKEY), is_repeated: true, oneof: "" },
+] };
+static QUORATE_OPERATE_IMPORTEDKEY: Message = Message { name: "quorate.operate.ImportedKey", fields: &[
+    Field { number: 1, name: "key", json_name: "key", kind: Kind::Bytes, is_repeated: false, oneof: "" },
+    Field { number: 2, name: "value", json_name: "value", kind: Kind::Bytes, is_repeated: false, oneof: "" },
+    Field { number: 3, name: "delete", json_name: "delete", kind: Kind::Bool, is_repeated: false, oneof: "" },
+    Field { number: 4, name: "mod_revision", json_name: "modRevision", kind: Kind::Int64, is_repeated: false, oneof: "" },
+] };
+static QUORATE_OPERATE_IMPORTRESPONSE: Message = Message { name: "quorate.operate.ImportResponse", fields: &[
+    Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(&ETCDSERVERPB_RESPONSEHEADER), is_repeated: false, oneof: "" },
+    Field { number: 2, name: "succeeded", json_name: "succeeded", kind: Kind::Bool, is_repeated: false, oneof: "" },
+] };
 static QUORATE_OPERATE_CREATEACCESSKEYREQUEST: Message = Message { name: "quorate.operate.CreateAccessKeyRequest", fields: &[
     Field { number: 1, name: "user", json_name: "user", kind: Kind::String, is_repeated: false, oneof: "" },
 ] };
@@ -709,6 +762,14 @@ pub static METHODS: &[Method] = &[
     Method { path: "/quorate.operate.History/List", request: &QUORATE_OPERATE_LISTCHANGESREQUEST, answer: &QUORATE_OPERATE_LISTCHANGESRESPONSE, takes_stream: false, answers_stream: false },
     Method { path: "/quorate.operate.History/RevisionAt", request: &QUORATE_OPERATE_REVISIONATREQUEST, answer: &QUORATE_OPERATE_REVISIONATRESPONSE, takes_stream: false, answers_stream: false },
     Method { path: "/quorate.operate.History/Rollback", request: &QUORATE_OPERATE_ROLLBACKREQUEST, answer: &QUORATE_OPERATE_ROLLBACKRESPONSE, takes_stream: false, answers_stream: false },
+    Method { path: "/quorate.operate.Retention/Set", request: &QUORATE_OPERATE_RETENTIONRULE, answer: &QUORATE_OPERATE_RETENTIONRESPONSE, takes_stream: false, answers_stream: false },
+    Method { path: "/quorate.operate.Retention/Delete", request: &QUORATE_OPERATE_DELETERETENTIONREQUEST, answer: &QUORATE_OPERATE_RETENTIONRESPONSE, takes_stream: false, answers_stream: false },
+    Method { path: "/quorate.operate.Retention/List", request: &QUORATE_OPERATE_LISTRETENTIONREQUEST, answer: &QUORATE_OPERATE_LISTRETENTIONRESPONSE, takes_stream: false, answers_stream: false },
+    Method { path: "/quorate.operate.Retention/Purge", request: &QUORATE_OPERATE_PURGEREQUEST, answer: &QUORATE_OPERATE_PURGERESPONSE, takes_stream: false, answers_stream: false },
+    Method { path: "/quorate.operate.Retention/Range", request: &ETCDSERVERPB_RANGEREQUEST, answer: &ETCDSERVERPB_RANGERESPONSE, takes_stream: false, answers_stream: false },
+    Method { path: "/quorate.operate.Retention/RevisionAt", request: &QUORATE_OPERATE_RANGEATREQUEST, answer: &QUORATE_OPERATE_REVISIONATRESPONSE, takes_stream: false, answers_stream: false },
+    Method { path: "/quorate.operate.Retention/RollbackUnpurged", request: &QUORATE_OPERATE_ROLLBACKREQUEST, answer: &QUORATE_OPERATE_ROLLBACKRESPONSE, takes_stream: false, answers_stream: false },
+    Method { path: "/quorate.operate.Bulk/Import", request: &QUORATE_OPERATE_IMPORTREQUEST, answer: &QUORATE_OPERATE_IMPORTRESPONSE, takes_stream: false, answers_stream: false },
 ];
 impl Described for crate::etcdserverpb::AlarmRequest { const TABLE: Option<&'static Message> = Some(&ETCDSERVERPB_ALARMREQUEST); }
 impl Described for crate::etcdserverpb::AuthDisableRequest { const TABLE: Option<&'static Message> = Some(&ETCDSERVERPB_AUTHDISABLEREQUEST); }
@@ -755,15 +816,21 @@ impl Described for crate::quorate::operate::AddReplicaRequest { const TABLE: Opt
 impl Described for crate::quorate::operate::CallTablesRequest { const TABLE: Option<&'static Message> = Some(&QUORATE_OPERATE_CALLTABLESREQUEST); }
 impl Described for crate::quorate::operate::CreateAccessKeyRequest { const TABLE: Option<&'static Message> = Some(&QUORATE_OPERATE_CREATEACCESSKEYREQUEST); }
 impl Described for crate::quorate::operate::DeleteAccessKeyRequest { const TABLE: Option<&'static Message> = Some(&QUORATE_OPERATE_DELETEACCESSKEYREQUEST); }
+impl Described for crate::quorate::operate::DeleteRetentionRequest { const TABLE: Option<&'static Message> = Some(&QUORATE_OPERATE_DELETERETENTIONREQUEST); }
 impl Described for crate::quorate::operate::FeaturesRequest { const TABLE: Option<&'static Message> = Some(&QUORATE_OPERATE_FEATURESREQUEST); }
 impl Described for crate::quorate::operate::FlagsRequest { const TABLE: Option<&'static Message> = Some(&QUORATE_OPERATE_FLAGSREQUEST); }
+impl Described for crate::quorate::operate::ImportRequest { const TABLE: Option<&'static Message> = Some(&QUORATE_OPERATE_IMPORTREQUEST); }
 impl Described for crate::quorate::operate::ListAccessKeysRequest { const TABLE: Option<&'static Message> = Some(&QUORATE_OPERATE_LISTACCESSKEYSREQUEST); }
 impl Described for crate::quorate::operate::ListChangesRequest { const TABLE: Option<&'static Message> = Some(&QUORATE_OPERATE_LISTCHANGESREQUEST); }
 impl Described for crate::quorate::operate::ListRateLimitsRequest { const TABLE: Option<&'static Message> = Some(&QUORATE_OPERATE_LISTRATELIMITSREQUEST); }
+impl Described for crate::quorate::operate::ListRetentionRequest { const TABLE: Option<&'static Message> = Some(&QUORATE_OPERATE_LISTRETENTIONREQUEST); }
 impl Described for crate::quorate::operate::OutlookRequest { const TABLE: Option<&'static Message> = Some(&QUORATE_OPERATE_OUTLOOKREQUEST); }
+impl Described for crate::quorate::operate::PurgeRequest { const TABLE: Option<&'static Message> = Some(&QUORATE_OPERATE_PURGEREQUEST); }
+impl Described for crate::quorate::operate::RangeAtRequest { const TABLE: Option<&'static Message> = Some(&QUORATE_OPERATE_RANGEATREQUEST); }
 impl Described for crate::quorate::operate::ReadLogRequest { const TABLE: Option<&'static Message> = Some(&QUORATE_OPERATE_READLOGREQUEST); }
 impl Described for crate::quorate::operate::ReadStateRequest { const TABLE: Option<&'static Message> = Some(&QUORATE_OPERATE_READSTATEREQUEST); }
 impl Described for crate::quorate::operate::ReplaceRequest { const TABLE: Option<&'static Message> = Some(&QUORATE_OPERATE_REPLACEREQUEST); }
+impl Described for crate::quorate::operate::RetentionRule { const TABLE: Option<&'static Message> = Some(&QUORATE_OPERATE_RETENTIONRULE); }
 impl Described for crate::quorate::operate::RevisionAtRequest { const TABLE: Option<&'static Message> = Some(&QUORATE_OPERATE_REVISIONATREQUEST); }
 impl Described for crate::quorate::operate::RollbackRequest { const TABLE: Option<&'static Message> = Some(&QUORATE_OPERATE_ROLLBACKREQUEST); }
 impl Described for crate::quorate::operate::SetRateLimitRequest { const TABLE: Option<&'static Message> = Some(&QUORATE_OPERATE_SETRATELIMITREQUEST); }

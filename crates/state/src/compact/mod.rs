@@ -9,6 +9,8 @@
 //! storage. If they were deleted in key order, each deletion would hit a different leaf of the storage, and every flush
 //! would rewrite all of those leaves. So all records are collected before the first one is deleted (see
 //! [`deletion_queue`]).
+//!
+//! The deletion spares what [`retention`](crate::retention) keeps. When that shrinks, the deletion is repeated.
 
 mod deletion_queue;
 pub(crate) mod pins;
@@ -39,8 +41,10 @@ pub(super) const COMPACT_REVISION_NONE: i64 = -1;
 pub(super) struct Compaction {
     /// The compact revision; as in etcd, -1 before the first compaction.
     pub(super) requested: i64,
-    /// The revision up to which unreadable records have been deleted.
+    /// The revision up to which unreadable records have been deleted. It falls when retained history is given up.
     pub(super) finished: i64,
+    /// The highest revision that a deletion has completed.
+    swept: i64,
     /// The revision up to which the deletion has begun. Some unreadable records up to this revision may already be
     /// gone.
     begun: i64,
@@ -52,6 +56,8 @@ pub(super) struct Compaction {
 struct Sweep {
     /// Records are deleted up to this revision.
     main: i64,
+    /// The value of [`Compaction::finished`] afterwards: below `main` if retained history was given up meanwhile.
+    finishes: i64,
     /// The key at which the index scan resumes; `None` once the scan is finished.
     from: Option<Box<[u8]>>,
     /// Records that were removed from the index, but not yet from the storage.
@@ -60,7 +66,7 @@ struct Sweep {
 
 impl Sweep {
     fn new(main: i64) -> Sweep {
-        Sweep { main, from: Some(Box::default()), queue: DeletionQueue::default() }
+        Sweep { main, finishes: main, from: Some(Box::default()), queue: DeletionQueue::default() }
     }
 
     fn is_done(&self) -> bool {
@@ -78,7 +84,16 @@ impl Compaction {
             return Err(damaged("mcompact is inconsistent with the revision"));
         }
         // Treat the requested compaction as begun: the process may have exited in the middle of a deletion.
-        Ok(Compaction { requested, finished, begun: requested, sweep: None })
+        Ok(Compaction { requested, finished, swept: finished, begun: requested, sweep: None })
+    }
+
+    /// Schedules another deletion, because records that were retained from revision `main` on are no longer needed.
+    pub(super) fn repeat_from(&mut self, main: i64, batch: &mut Batch) {
+        self.finished = self.finished.min(main);
+        if let Some(sweep) = &mut self.sweep {
+            sweep.finishes = sweep.finishes.min(main);
+        }
+        batch.put(COMPACT, schema::encode_compact(self.requested, self.finished));
     }
 }
 
@@ -115,7 +130,7 @@ impl<B: Backend> State<B> {
 
     /// The revision up to which unreadable records have been deleted.
     pub fn deleted_revision(&self) -> i64 {
-        self.compaction.finished
+        self.compaction.swept
     }
 
     /// The lowest revision from which all events still exist. After a compaction, it stays below the compact revision
@@ -160,7 +175,8 @@ impl<B: Backend> State<B> {
         match sweep.from.take() {
             Some(from) if !sweep.queue.is_full() => {
                 let queue = &mut sweep.queue;
-                sweep.from = self.index.compact(sweep.main, &from, keys_max, |version| {
+                let kept = (sweep.main, &*self.retention);
+                sweep.from = self.index.compact(kept, &from, keys_max, |version| {
                     queue.add(version.revision(), version.len);
                 });
             }
@@ -186,8 +202,9 @@ impl<B: Backend> State<B> {
         }
         let compaction = &mut self.compaction;
         if sweep.is_done() {
-            compaction.finished = sweep.main;
-            let value = schema::encode_compact(compaction.requested, sweep.main);
+            compaction.finished = sweep.finishes;
+            compaction.swept = compaction.swept.max(sweep.main);
+            let value = schema::encode_compact(compaction.requested, sweep.finishes);
             batch.put(COMPACT, value);
         } else {
             compaction.sweep = Some(sweep);

@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 use std::ops::ControlFlow;
+use std::sync::Arc;
 
 use crate::State;
 use crate::kv::event::EventKind;
@@ -9,17 +10,20 @@ use crate::mvcc::entry::{Entry, KeyVersion};
 use crate::mvcc::index::Index;
 use crate::mvcc::record;
 use crate::records;
+use crate::retention::Retention;
 use crate::revision::Revision;
 use crate::schema::{self, damaged};
 use quorate_storage::{Backend, StorageError};
 
 /// Selects the records that a compaction retains.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug)]
 pub(crate) struct RetainedRecords {
     pub(crate) compact_revision: i64,
     /// A record at or below the compact revision is retained only if it was the latest version of its key at
     /// `kept_revision`.
     pub(crate) kept_revision: i64,
+    /// If set, the records that it keeps are retained, too.
+    pub(crate) retention: Option<Arc<Retention>>,
 }
 
 /// The number of bytes of records to read at a time. Starting a scan costs as much as reading a thousand records.
@@ -104,7 +108,7 @@ impl RetainedRecords {
     /// Reads up to `records_max` records and visits those that are retained. Returns whether there are more records.
     /// `visit` returns `None` if a record is malformed.
     pub(crate) fn step<B: Backend>(
-        self,
+        &self,
         state: &State<B>,
         reader: &mut RecordReader,
         records_max: usize,
@@ -129,10 +133,17 @@ impl RetainedRecords {
         }
         let (_, kv) = record::split(value)?;
         let pair = record::Pair::decode(kv)?;
-        let newest = index.get(pair.key).and_then(|entry| entry.version_at(self.kept_revision));
-        Some(newest.is_some_and(|newest| {
+        let Some(entry) = index.get(pair.key) else { return Some(false) };
+        let is_newest = entry.version_at(self.kept_revision).is_some_and(|newest| {
             newest.revision() == revision && self.is_latest_retained(&newest)
-        }))
+        });
+        Some(is_newest || self.is_kept_by_rule(entry, revision))
+    }
+
+    fn is_kept_by_rule(&self, entry: &Entry, revision: Revision) -> bool {
+        let main = self.compact_revision;
+        let oldest = self.retention.as_ref().map_or(main, |it| it.oldest_kept(entry.key(), main));
+        oldest < main && entry.position(revision).is_some_and(|at| entry.survives(at, main, oldest))
     }
 
     /// Whether `newest`, the latest version of a key at `kept_revision`, is retained. As in etcd, a tombstone is
@@ -148,7 +159,9 @@ impl RetainedRecords {
         let newest = newest.as_ref().map(KeyVersion::revision);
         let compact_revision = self.compact_revision;
         entry.versions().filter(move |version| {
-            version.main > compact_revision || Some(version.revision()) == newest
+            version.main > compact_revision
+                || Some(version.revision()) == newest
+                || self.is_kept_by_rule(entry, version.revision())
         })
     }
 }

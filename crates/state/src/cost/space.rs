@@ -7,7 +7,7 @@ use quorate_proto::quorate::command::command::Body;
 use quorate_redis::stored::{is_open_ended, reserved_bytes};
 use quorate_storage::Backend;
 
-use crate::{KEPT_RESPONSE_BYTES_MAX, State, properties};
+use crate::{KEPT_RESPONSE_BYTES_MAX, State, bulk, properties};
 
 /// The maximum number of copies of a command in memory: as a request, in its entry, in the log's buffer, and in a
 /// message to another member.
@@ -50,6 +50,7 @@ impl Space {
             }
             Body::LeaseGrant(_) => contained(),
             Body::Rollback(rollback) => rollback.bytes_max,
+            Body::Import(import) if properties(command).adds_data => bulk::size(import),
             Body::Redis(redis) => {
                 let view = state.map(|state| state.redis(0, 0, 0));
                 let mut sum = 0_u64;
@@ -72,6 +73,9 @@ impl Space {
                 state?.dynamodb_stored_bytes_max(encoded)
             }
             Body::Txn(_)
+            | Body::Import(_)
+            | Body::QueueCall(_)
+            | Body::Retention(_)
             | Body::Zookeeper(_)
             | Body::Dynamodb(_)
             | Body::DeleteRange(_)

@@ -9,6 +9,7 @@
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::convert::Infallible;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use prost::Message;
@@ -17,10 +18,12 @@ use quorate_proto::mvccpb::{Event, KeyValue};
 use quorate_proto::quorate::operate::{Change, ListChangesRequest, ListChangesResponse};
 use quorate_storage::{Backend, StorageError};
 
+use super::key_range::KeyRange;
 use super::key_scan::KeyScan;
 use crate::compact::pins::Pin;
-use crate::mvcc::entry::{Entry, KeyVersion};
+use crate::mvcc::entry::Entry;
 use crate::mvcc::record;
+use crate::retention::Retention;
 use crate::revision::Revision;
 use crate::schema::damaged;
 use crate::stamps::Author;
@@ -39,6 +42,8 @@ pub struct ChangeList {
     newest: Newest,
     /// The changes for the response. Their events have not been read yet. The last step of the scan fills this list.
     page: Vec<(Change, Found)>,
+    /// See [`ListChangesResponse::compact_revision`].
+    incomplete_until: i64,
     pin: Pin,
 }
 
@@ -47,6 +52,7 @@ pub struct ChangeList {
 struct Newest {
     before: Revision,
     compact_revision: i64,
+    retention: Arc<Retention>,
     limit: usize,
     /// Holds up to `limit + 1` changes. The extra change shows that there are more than `limit`.
     heap: BinaryHeap<Reverse<Found>>,
@@ -66,17 +72,25 @@ impl Newest {
     /// Adds the changes of `entry`. Returns the number of versions that were examined.
     fn add(&mut self, entry: &Entry) -> usize {
         let mut visited = 0;
-        let mut next = entry.version_at(self.before.main.max(self.compact_revision));
+        let compacted = self.compact_revision;
+        let key = entry.key();
+        let oldest = self.retention.oldest_kept(key, compacted).max(self.retention.purged(key));
+        let at_compaction =
+            entry.version_at(compacted).filter(|it| it.is_live() || it.main == compacted);
+        let mut next = entry.version_at(self.before.main.max(oldest));
         while let Some(version) = next.take() {
             visited += 1;
+            if version.main > oldest {
+                next = entry.version_at(version.main - 1);
+            }
             // Leave out the versions that the compaction removes, whether or not this member has physically deleted
             // them yet.
-            if version.main > self.compact_revision {
-                next = entry.version_at(version.main - 1);
-            } else if version.main < self.compact_revision && !version.is_live() {
-                break;
+            let is_recent = version.main > compacted;
+            let previous = next.filter(|it| it.is_permanent() || is_recent && it.is_live());
+            let is_retained = version.is_permanent() || !version.is_live() && previous.is_some();
+            if !is_recent && !is_retained && Some(version) != at_compaction {
+                continue;
             }
-            let previous = next.filter(KeyVersion::is_live);
             let found = Found {
                 revision: version.revision(),
                 is_put: version.is_live(),
@@ -112,11 +126,15 @@ impl ChangeList {
             newest: Newest {
                 before,
                 compact_revision,
+                retention: Arc::clone(&state.retention),
                 limit: limit as usize,
                 heap: BinaryHeap::new(),
             },
             page: Vec::new(),
-            pin: state.pins.pin(compact_revision),
+            incomplete_until: state
+                .horizon(KeyRange::new(&request.key, &request.range_end))
+                .complete_from(),
+            pin: state.pin_with_retained(compact_revision),
         }
     }
 
@@ -159,7 +177,7 @@ impl ChangeList {
             Ok(Change { event: Some(event), ..change })
         });
         let changes = changes.collect::<Result<_, StorageError>>()?;
-        let compact_revision = self.newest.compact_revision.max(0);
+        let compact_revision = self.incomplete_until;
         Ok(ListChangesResponse { header: None, changes, more, compact_revision })
     }
 }

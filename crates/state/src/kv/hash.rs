@@ -102,6 +102,7 @@ impl HashJob {
         let retained = RetainedRecords {
             compact_revision: *compact_revision,
             kept_revision: self.kept_revision,
+            retention: None,
         };
         let is_etcd_hash = self.is_etcd_hash;
         let has_more =

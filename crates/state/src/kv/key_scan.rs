@@ -9,7 +9,7 @@ use crate::mvcc::index::{Index, Traversal};
 
 /// The keys of a range that have yet to be visited, including deleted ones.
 #[derive(Debug)]
-pub(super) struct KeyScan {
+pub(crate) struct KeyScan {
     /// The key at which the scan resumes; `None` once the scan is finished.
     next: Option<Vec<u8>>,
     range_end: Vec<u8>,
@@ -17,17 +17,17 @@ pub(super) struct KeyScan {
 
 impl KeyScan {
     /// A scan of the `key` and `range_end` of a request.
-    pub(super) fn new(key: &[u8], range_end: &[u8]) -> KeyScan {
+    pub(crate) fn new(key: &[u8], range_end: &[u8]) -> KeyScan {
         KeyScan { next: Some(key.to_vec()), range_end: range_end.to_vec() }
     }
 
-    pub(super) fn is_done(&self) -> bool {
+    pub(crate) fn is_done(&self) -> bool {
         self.next.is_none()
     }
 
     /// Visits the next entries. `visit` returns the work that an entry took, counted in keys, or an error that ends the
     /// scan.
-    pub(super) fn step<E>(
+    pub(crate) fn step<E>(
         &mut self,
         index: &Index,
         mut visit: impl FnMut(&Entry) -> Result<usize, E>,

@@ -4,6 +4,7 @@
 //! - `key_range`, `event`: basic types.
 //! - `write`: the write transaction.
 //! - `txn`: the compares and branches of a Txn. `txn_read`: Txns that only read.
+//! - `bulk`: imports, which write more keys than a Txn can.
 //! - `partial`: large deletions, whose records are committed in several batches.
 //! - `range`, `encoded_kvs`: reads in bounded steps.
 //! - `prefetch`: announces reads of uncached values.
@@ -12,6 +13,7 @@
 //! - `change_list`: lists the changes of a range with their authors. `rollback`: undoes changes. Both use `key_scan`.
 //! - `hash`: the checksum by which members are compared.
 
+pub mod bulk;
 pub(crate) mod change_list;
 pub mod check;
 pub(crate) mod creation;
@@ -20,7 +22,7 @@ pub(crate) mod event;
 pub mod hash;
 pub mod history;
 pub mod key_range;
-mod key_scan;
+pub(crate) mod key_scan;
 pub(crate) mod partial;
 mod prefetch;
 pub mod range;

@@ -73,6 +73,7 @@ pub struct RangePlan {
     /// Whether `count` is final. Otherwise it grows with every key that is scanned.
     is_counted: bool,
     more: bool,
+    omits_leased: bool,
     /// The number of keys that were scanned so far.
     scanned_keys: usize,
     /// Keys that passed the filter and have yet to be sorted.
@@ -123,6 +124,23 @@ impl<B: Backend> State<B> {
         limit: SizeLimit,
     ) -> Result<RangePlan, RequestError> {
         RangePlan::new(self.view(), request, limit).map(|plan| self.pin_plan(plan))
+    }
+
+    /// Like [`State::range_within`], but leaves out the keys with a lease, and also reads retained history.
+    pub fn retained_range(
+        &self,
+        request: &RangeRequest,
+        limit: SizeLimit,
+    ) -> Result<RangePlan, RequestError> {
+        check::range(request)?;
+        let view = View { compact_revision: 0, ..self.view() };
+        let revision = read_revision(view, request.revision)?;
+        let range = KeyRange::new(&request.key, &request.range_end);
+        self.horizon(range).check(revision)?;
+        let mut plan =
+            RangePlan { omits_leased: true, ..RangePlan::empty(revision, request, limit) };
+        plan.scan(view, range);
+        Ok(self.pin_plan(plan))
     }
 
     /// Keeps the revision of `plan` readable until the plan is finished.
@@ -176,31 +194,39 @@ impl RangePlan {
         request: &RangeRequest,
         limit: SizeLimit,
     ) -> Self {
+        let range = KeyRange::new(&request.key, &request.range_end);
+        let mut plan = RangePlan::empty(revision, request, limit);
+        if revision == view.revision && !plan.is_counted {
+            (plan.count, plan.is_counted) = (view.index.count(range), true);
+            if plan.count == 0 || plan.query.count_only {
+                return plan;
+            }
+        }
+        plan.scan(view, range);
+        plan
+    }
+
+    /// A plan that has neither counted nor scanned any keys.
+    fn empty(revision: i64, request: &RangeRequest, limit: SizeLimit) -> Self {
         let (bytes_max, truncate_bytes, counts) = match limit {
             SizeLimit::Refuse(bytes_max) => (bytes_max, usize::MAX, true),
             SizeLimit::Truncate(bytes) => (RESPONSE_BYTES_MAX, bytes.max(1), true),
             SizeLimit::TruncateUncounted(bytes) => (RESPONSE_BYTES_MAX, bytes.max(1), false),
         };
-        let range = KeyRange::new(&request.key, &request.range_end);
-        let is_latest = revision == view.revision;
-        let count = if is_latest && counts { view.index.count(range) } else { 0 };
-        let mut plan = RangePlan {
+        RangePlan {
             revision,
             query: Query::new(request),
             stage: Stage::Complete,
-            count,
-            is_counted: is_latest || !counts,
+            count: 0,
+            is_counted: !counts,
             more: false,
+            omits_leased: false,
             scanned_keys: 0,
             items: Vec::new(),
             kvs: EncodedKvs::new(bytes_max),
             truncate_bytes,
             pin: None,
-        };
-        if !is_latest || !counts || (count > 0 && !plan.query.count_only) {
-            plan.scan(view, range);
         }
-        plan
     }
 
     /// Lowers the size limit of the response to `bytes_max`.
@@ -313,7 +339,8 @@ impl RangePlan {
     /// Adds a key to the response if it is live, passes the filter and is within the limit. Breaks if no more keys are
     /// needed.
     fn add(&mut self, entry: &Entry) -> ControlFlow<()> {
-        let Some(version) = entry.live_at(self.revision) else {
+        let version = entry.live_at(self.revision);
+        let Some(version) = version.filter(|it| !(self.omits_leased && it.has_lease())) else {
             return ControlFlow::Continue(());
         };
         let full = if self.is_counted {

@@ -3,8 +3,10 @@
 //!
 //! The command names only the range and the revision. Every member reads the old values from its own history. Before
 //! proposing, the proposer computes the same [`RollbackPlan`] in steps, to learn the rollback's size or to show a
-//! preview to the client. The command is refused if a key of the range has changed since that plan was made. So a
-//! rollback that succeeds does exactly what was planned.
+//! preview to the client. The command is refused if a key that it does not leave alone has changed since that plan
+//! was made. So a rollback that succeeds does exactly what was planned.
+
+use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_proto::etcdserverpb::{DeleteRangeRequest, PutRequest};
@@ -18,8 +20,10 @@ use super::key_range::KeyRange;
 use super::key_scan::KeyScan;
 use super::write::WriteTxn;
 use crate::compact::pins::Pin;
+use crate::level::V0_5;
 use crate::mvcc::entry::{Entry, KeyVersion};
 use crate::response::RollbackResult;
+use crate::retention::Retention;
 use crate::revision::Revision;
 use crate::{Access, RequestError, State, records};
 
@@ -48,8 +52,12 @@ struct Selection {
     bytes: u64,
     /// For each key that was written after `revision`, its records at `revision` and at `seen_revision`.
     pairs: Vec<[Option<Revision>; 2]>,
-    /// Whether a key of the range was written after `seen_revision`.
+    /// Whether a write after `seen_revision` has outdated the plan.
     is_outdated: bool,
+    /// Whether any write in the range outdates the plan, even that of a key with a lease. True below level 4.
+    is_strict: bool,
+    compact_revision: i64,
+    retention: Arc<Retention>,
 }
 
 /// What a rollback changes, and what it leaves alone.
@@ -64,11 +72,27 @@ pub struct Difference {
 
 impl Selection {
     fn add(&mut self, entry: &Entry) -> Result<(), RequestError> {
-        self.is_outdated |= entry.latest().main > self.seen_revision;
-        let versions = [self.revision, self.seen_revision].map(|revision| entry.live_at(revision));
-        if versions[0] == versions[1] {
+        if self.revision < self.retention.purged(entry.key()) {
             return Ok(());
         }
+        // Ignore compacted versions with a lease, because members delete them at different times.
+        let at = |main| {
+            entry.live_at(main).filter(|it| main >= self.compact_revision || !it.has_lease())
+        };
+        let [old, seen, latest] = [self.revision, self.seen_revision, i64::MAX].map(at);
+        let lacks_old = |new: KeyVersion| old.is_none() && new.create_revision <= self.revision;
+        let is_left_alone = |new: Option<KeyVersion>| {
+            old.iter().chain(&new).any(KeyVersion::has_lease)
+                || new.map_or(old.is_none(), lacks_old)
+        };
+        self.is_outdated |= match self.is_strict {
+            true => entry.latest().main > self.seen_revision,
+            false => seen != latest && !(is_left_alone(seen) && is_left_alone(latest)),
+        };
+        if old == seen || seen.is_some_and(lacks_old) {
+            return Ok(());
+        }
+        let versions = [old, seen];
         let bytes: u64 = versions.iter().flatten().map(|version| u64::from(version.len)).sum();
         self.bytes += bytes + KEY_OVERHEAD_BYTES;
         self.pairs.push(versions.map(|version| version.as_ref().map(KeyVersion::revision)));
@@ -92,14 +116,23 @@ impl RollbackPlan {
         if !(1..=seen_revision).contains(&revision) {
             return Err(RequestError::RollbackRevision);
         }
-        if revision < state.compact_revision() {
-            return Err(RequestError::Compacted);
+        match state.horizon(KeyRange::new(&request.key, &request.range_end)).check(revision) {
+            Err(RequestError::Purged) if request.skips_purged => {}
+            checked => checked?,
         }
-        let bytes_max = bytes_max.min(ROLLBACK_BYTES_MAX);
-        let (bytes, pairs, is_outdated) = Default::default();
         Ok(RollbackPlan {
             scan: KeyScan::new(&request.key, &request.range_end),
-            selection: Selection { revision, seen_revision, bytes_max, bytes, pairs, is_outdated },
+            selection: Selection {
+                revision,
+                seen_revision,
+                bytes_max: bytes_max.min(ROLLBACK_BYTES_MAX),
+                bytes: 0,
+                pairs: Vec::new(),
+                is_outdated: false,
+                is_strict: state.level() < V0_5,
+                compact_revision: state.compact_revision(),
+                retention: Arc::clone(&state.retention),
+            },
             pin: state.pins.pin(revision),
         })
     }
@@ -123,7 +156,7 @@ impl RollbackPlan {
         self.selection.bytes
     }
 
-    /// Whether a key of the range has changed after `seen_revision`.
+    /// Whether a write after `seen_revision` has outdated the plan.
     pub fn is_outdated(&self) -> bool {
         self.selection.is_outdated
     }

@@ -265,9 +265,10 @@ impl<'a, B: Backend> WriteTxn<'a, B> {
     }
 
     /// Deletes `key`, which is live.
-    fn delete_key(&mut self, key: &[u8]) {
+    pub(crate) fn delete_key(&mut self, key: &[u8]) {
         self.write_tombstone(key);
         self.state.leases.detach(key);
+        self.state.queue_calls.forget(key, &mut self.pending.metadata);
         // Commit in parts only from level 2 on: earlier releases cannot open a storage with a partial entry.
         if self.pending.records.writes.len() >= PART_RECORDS && self.state.level() >= level::V0_3 {
             let part =
@@ -322,7 +323,8 @@ impl<'a, B: Backend> WriteTxn<'a, B> {
         read_with(self.view(), key, |revision| self.record(revision))
     }
 
-    fn live(&self, key: &[u8]) -> Option<KeyVersion> {
+    /// The latest version of `key`, if the key exists.
+    pub(crate) fn live(&self, key: &[u8]) -> Option<KeyVersion> {
         self.state.index.get(key)?.live_at(i64::MAX)
     }
 
@@ -356,7 +358,8 @@ impl<'a, B: Backend> WriteTxn<'a, B> {
                 version,
                 sub: revision.sub,
                 len: kv.len() as u32,
-            };
+            }
+            .with_lease(lease);
             let cached = Some(Box::from(&kv[..]));
             let event = has_event.then(|| event(EventKind::Put, kv, &written, before));
             IndexWrite { version: written, cached, output: (record, event) }

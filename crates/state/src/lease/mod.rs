@@ -93,6 +93,11 @@ impl Leases {
         self.attached.insert(key, lease_id);
     }
 
+    /// The lease that `key` names; 0 for none.
+    pub(super) fn lease_of(&self, key: &[u8]) -> i64 {
+        self.attached.get(key).copied().unwrap_or(0)
+    }
+
     /// Detaches `key` from its lease, if it has one.
     pub(super) fn detach(&mut self, key: &[u8]) {
         if self.attached.is_empty() {

@@ -7,6 +7,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::super::revision::Revision;
 
+/// Marks a write with a lease. A field of its own would enlarge every version by a quarter.
+const HAS_LEASE: u32 = 1 << 31;
+
 /// One write or deletion of a key.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct KeyVersion {
@@ -16,7 +19,7 @@ pub(crate) struct KeyVersion {
     pub(crate) create_revision: i64,
     /// The number of writes since the key was created; 0 in a tombstone.
     pub(crate) version: i64,
-    /// The number of the change within its revision.
+    /// The number of the change within its revision, and the bit [`HAS_LEASE`]; see [`KeyVersion::with_lease`].
     pub(crate) sub: u32,
     /// The length of the encoded pair in bytes.
     pub(crate) len: u32,
@@ -25,7 +28,21 @@ pub(crate) struct KeyVersion {
 impl KeyVersion {
     /// The revision of the record that has the pair.
     pub(crate) fn revision(&self) -> Revision {
-        Revision { main: self.main, sub: self.sub }
+        Revision { main: self.main, sub: self.sub & !HAS_LEASE }
+    }
+
+    /// This version, written with `lease`; 0 means none.
+    pub(crate) fn with_lease(self, lease: i64) -> KeyVersion {
+        if lease == 0 { self } else { KeyVersion { sub: self.sub | HAS_LEASE, ..self } }
+    }
+
+    pub(crate) fn has_lease(&self) -> bool {
+        self.sub & HAS_LEASE != 0
+    }
+
+    /// Whether this is a write without a lease.
+    pub(crate) fn is_permanent(&self) -> bool {
+        self.is_live() && !self.has_lease()
     }
 
     /// Whether the key exists at this version.
@@ -83,8 +100,49 @@ impl Entry {
 
     /// All versions, oldest first.
     pub(crate) fn versions(&self) -> impl Iterator<Item = KeyVersion> {
-        let older = self.older.as_ref().map_or(&[][..], |older| &older.versions);
-        older.iter().copied().chain([self.last]).chain(self.tombstone())
+        self.older().iter().copied().chain([self.last]).chain(self.tombstone())
+    }
+
+    fn older(&self) -> &[KeyVersion] {
+        self.older.as_ref().map_or(&[], |older| &older.versions)
+    }
+
+    /// The version at position `at` of [`Entry::versions`].
+    fn version(&self, at: usize) -> Option<KeyVersion> {
+        match at.checked_sub(self.older().len()) {
+            None => Some(self.older()[at]),
+            Some(0) => Some(self.last),
+            Some(after) => self.tombstone().filter(|_| after == 1),
+        }
+    }
+
+    /// The position of the version at `revision` in [`Entry::versions`].
+    pub(crate) fn position(&self, revision: Revision) -> Option<usize> {
+        let at = self.older().partition_point(|version| version.revision() < revision);
+        (at..at + 2).find(|at| self.version(*at).is_some_and(|it| it.revision() == revision))
+    }
+
+    /// Whether the version at position `at` survives a compaction at revision `main`, if the key's history is retained
+    /// from revision `oldest` on. Removing versions that do not survive changes no other result.
+    ///
+    /// Retention keeps the writes without a lease, and the version after each, which tells when it ended. If that is a
+    /// write with a lease, it also keeps the next tombstone, without which the key would exist again.
+    pub(crate) fn survives(&self, at: usize, main: i64, oldest: i64) -> bool {
+        let Some(version) = self.version(at) else { return false };
+        let outlasts = |at: usize, main| self.version(at + 1).is_none_or(|next| next.main > main);
+        if outlasts(at, main) && (version.is_live() || version.main >= main) {
+            return true;
+        }
+        let write = if version.is_permanent() {
+            Some(at)
+        } else if version.has_lease() {
+            at.checked_sub(1)
+        } else {
+            (0..at).rfind(|at| self.version(*at).is_some_and(|it| !it.has_lease()))
+        };
+        write.is_some_and(|at| {
+            self.version(at).is_some_and(|it| it.is_permanent()) && outlasts(at, oldest)
+        })
     }
 
     /// The latest version at or before revision `main`, which may be a tombstone.
@@ -223,6 +281,30 @@ impl Entry {
         }
         dropped(&self.last);
         Compacted::Removed
+    }
+
+    /// Removes all versions that do not [survive](Entry::survives), oldest first, and passes each to `dropped`.
+    pub(super) fn compact_retained(
+        &mut self,
+        main: i64,
+        oldest: i64,
+        mut dropped: impl FnMut(&KeyVersion),
+    ) -> Compacted {
+        if self.versions().enumerate().all(|(at, _)| self.survives(at, main, oldest)) {
+            return Compacted::Done;
+        }
+        let mut kept = Entry::new(&self.key);
+        for (at, version) in self.versions().enumerate() {
+            if self.survives(at, main, oldest) { kept.push(version) } else { dropped(&version) }
+        }
+        if kept.last.main == 0 {
+            return Compacted::Removed;
+        }
+        if let Some(kv) = self.take_cached() {
+            kept.cache(kv);
+        }
+        *self = kept;
+        Compacted::Done
     }
 }
 

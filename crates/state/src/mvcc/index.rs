@@ -12,6 +12,10 @@ use super::entry::{Compacted, Entry, KeyVersion};
 use super::record::Pair;
 use super::tree::{Span, Summary, Sweep, Tree};
 use crate::kv::key_range::KeyRange;
+use crate::retention::Retention;
+
+/// Examining this many retained versions takes as long as removing one version.
+const RETAINED_PER_REMOVAL: usize = 16;
 
 /// The key index.
 #[derive(Debug, Default)]
@@ -201,13 +205,14 @@ impl Index {
         assert!(self.cached_bytes <= self.cached_bytes_max, "three rounds evict everything");
     }
 
-    /// Removes the versions that cannot be read at revision `main` or later, starting at the key `from`.
+    /// Removes the versions that cannot be read at revision `main` or later and that `retention` does not keep,
+    /// starting at the key `from`.
     ///
     /// Examines up to `versions_max` keys and removes about as many versions, which are passed to `dropped`. Returns
     /// the key with which to continue; `None` at the end.
     pub(crate) fn compact(
         &mut self,
-        main: i64,
+        (main, retention): (i64, &Retention),
         from: &[u8],
         versions_max: usize,
         mut dropped: impl FnMut(&KeyVersion),
@@ -219,10 +224,15 @@ impl Index {
                 return Sweep::Stop;
             }
             let mut count = 0;
-            let compacted = entry.compact(main, budget, |version| {
+            let oldest = retention.oldest_kept(entry.key(), main);
+            let mut compacted = entry.compact(oldest, budget, |version| {
                 count += 1;
                 dropped(version);
             });
+            if oldest < main && compacted == Compacted::Done {
+                count += entry.versions().count() / RETAINED_PER_REMOVAL;
+                compacted = entry.compact_retained(main, oldest, &mut dropped);
+            }
             budget = budget.saturating_sub(count.max(1));
             match compacted {
                 Compacted::Done => Sweep::Keep,

@@ -3,6 +3,7 @@
 //! Snapshots for other members have another format, see `snapshot/mod.rs`.
 
 use std::ops::ControlFlow;
+use std::sync::Arc;
 
 use crate::State;
 use crate::compact::pins::Pin;
@@ -13,7 +14,8 @@ use crate::mvcc::record;
 use crate::revision::Revision;
 use quorate_storage::{Backend, StorageError};
 
-/// The history of a state at one moment, as the records of etcd's bucket `key`.
+/// The history of a state at one moment, as the records of etcd's bucket `key`. It includes the retained
+/// history, which etcd treats like the remains of an interrupted compaction.
 #[derive(Debug)]
 pub struct Export {
     retained: RetainedRecords,
@@ -27,10 +29,14 @@ impl Export {
     pub fn new<B: Backend>(state: &State<B>) -> Export {
         let compact_revision = state.compact_revision();
         Export {
-            retained: RetainedRecords { compact_revision, kept_revision: compact_revision },
+            retained: RetainedRecords {
+                compact_revision,
+                kept_revision: compact_revision,
+                retention: Some(Arc::clone(&state.retention)),
+            },
             last_revision: state.revision(),
             reader: RecordReader::new(compact_revision, state.revision()),
-            pin: state.pins.pin(compact_revision),
+            pin: state.pin_with_retained(compact_revision),
         }
     }
 
@@ -139,7 +145,7 @@ impl RecordSizes {
                 let pair = record::Pair { key: entry.key(), ..Default::default() };
                 let bytes = if is_tombstone { pair.encoded_len() as u32 } else { version.len };
                 let bytes_and_kind = bytes << 1 | u32::from(is_tombstone);
-                Length { main: version.main, sub: version.sub, bytes_and_kind }
+                Length { main: version.main, sub: version.revision().sub, bytes_and_kind }
             }));
             ControlFlow::Continue(())
         });

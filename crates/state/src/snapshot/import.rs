@@ -10,10 +10,11 @@ use crate::compact::COMPACT_REVISION_NONE;
 use crate::kv::event::EventKind;
 use crate::lease::LEASE_TTL_SECONDS_MAX;
 use crate::lease::{self, expiry_ms};
-use crate::level::{self, Level, UnsupportedLevel, V0_2, V0_4};
+use crate::level::{self, Level, UnsupportedLevel, V0_2, V0_4, V0_5};
 use crate::mvcc::record::{Pair, Record};
 use crate::records::Layout;
 use crate::response::LeaseInfo;
+use crate::retention::Retention;
 use crate::revision::{Position, Revision};
 use crate::schema::{self, Progress};
 use crate::stamps;
@@ -82,6 +83,7 @@ pub struct Import<'a, B> {
     level: Level,
     clock_ms: u64,
     leases: Vec<ImportedLease>,
+    retention: Retention,
 }
 
 #[derive(Debug)]
@@ -103,6 +105,7 @@ impl<'a, B: Backend> Import<'a, B> {
             level: V0_2,
             clock_ms: CLOCK_MS,
             leases: Vec::new(),
+            retention: Retention::default(),
         }
     }
 
@@ -207,6 +210,17 @@ impl<'a, B: Backend> Import<'a, B> {
         Ok(())
     }
 
+    /// Imports the result of [`State::export_retention`](crate::State::export_retention).
+    ///
+    /// # Errors
+    /// If it is malformed.
+    pub fn retention(&mut self, encoded: &[u8]) -> Result<(), ImportError> {
+        let malformed = || ImportError::Malformed("the retention rules are malformed".into());
+        self.retention = Retention::decode(encoded).ok_or_else(malformed)?;
+        self.level = self.level.max(V0_5);
+        Ok(())
+    }
+
     fn raise_to(&mut self, level: &[u8]) -> Result<(), ImportError> {
         let (level, clock) = level.split_first_chunk().ok_or_else(malformed_level)?;
         let level = Level(u32::from_be_bytes(*level));
@@ -233,6 +247,10 @@ impl<'a, B: Backend> Import<'a, B> {
     pub fn finish(mut self, options: ImportOptions) -> Result<(i64, u64), ImportError> {
         let (requested, finished) =
             options.compacted.unwrap_or((COMPACT_REVISION_NONE, COMPACT_REVISION_NONE));
+        self.retention.finish_import(requested);
+        if let Some(stored) = self.retention.stored() {
+            self.batch.put(schema::RETENTION, stored);
+        }
         let last = self.newest.max(requested);
         let revision = last.checked_add(options.bump_revision).filter(|it| *it < i64::MAX / 2);
         let revision = revision.ok_or_else(|| {

@@ -51,7 +51,7 @@ impl SnapshotReader {
         // Pin the revision up to which records have already been deleted, not the compact revision. The reader copies a
         // key's put before it reaches the key's tombstone. If a compaction deleted both records between those two
         // reads, the snapshot would contain only the put, and the deleted key would reappear.
-        let mut pins = vec![state.pins.pin(state.compaction.finished)];
+        let mut pins = vec![state.pin_with_retained(state.compaction.finished)];
         let mut metadata = metadata(state, progress);
         for part in models {
             metadata.push(part.metadata);
@@ -149,6 +149,8 @@ fn metadata<B: Backend>(state: &State<B>, progress: Option<Progress>) -> Vec<Sto
         metadata.push(pair(schema::COMPACT, value));
     }
     metadata.extend(state.stored_cluster().map(|value| pair(schema::CLUSTER, Bytes::from(value))));
+    metadata.extend(state.retention.stored().map(|value| pair(schema::RETENTION, value.into())));
+    metadata.extend(state.queue_calls.stored());
     metadata.extend(state.auth().stored());
     metadata.extend(state.requests.stored());
     metadata.extend(state.stamps.blocks().map(|(at, block)| (schema::stamps_key(at), block)));

@@ -150,7 +150,7 @@ impl Stamps {
 
     /// The last revision whose time is at or before `unix_ms`. A binary search is not possible, because the time of day
     /// can go back.
-    fn last_by(&self, unix_ms: u64) -> Option<i64> {
+    pub(crate) fn last_by(&self, unix_ms: u64) -> Option<i64> {
         let (number, block) = self.blocks.iter().rfind(|(_, it)| it.earliest_ms <= unix_ms)?;
         let row = block.rows().into_iter().rfind(|row| row.unix_ms <= unix_ms)?;
         Some(number * BLOCK_REVISIONS + i64::from(row.offset))
@@ -173,10 +173,15 @@ impl<B: Backend> State<B> {
     /// # Errors
     /// If that revision is compacted, or has no stamp.
     pub fn revision_at(&self, unix_ms: u64) -> Result<i64, RequestError> {
+        let revision = self.last_stamped_by(unix_ms);
+        revision.filter(|it| *it >= self.compact_revision()).ok_or(RequestError::TimeUnknown)
+    }
+
+    /// The last revision up to `unix_ms` of which a record is left.
+    pub(crate) fn last_stamped_by(&self, unix_ms: u64) -> Option<i64> {
         // Revision 1, the empty store, has no stamp. It was the current revision until revision 2 was written.
         let was_empty = || (self.revision == 1 || self.stamps.get(2).is_some()).then_some(1);
-        let revision = self.stamps.last_by(unix_ms).or_else(was_empty);
-        revision.filter(|it| *it >= self.compact_revision()).ok_or(RequestError::TimeUnknown)
+        self.stamps.last_by(unix_ms).or_else(was_empty)
     }
 
     /// The stamps for a backup, as blocks with their numbers; see [`Import::stamps`](crate::Import::stamps).

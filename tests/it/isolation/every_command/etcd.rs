@@ -12,7 +12,9 @@ use quorate::pb::etcdserverpb::range_request::{SortOrder, SortTarget};
 use quorate::pb::etcdserverpb::request_op::Request as Operation;
 use quorate::pb::etcdserverpb::watch_request::RequestUnion;
 use quorate::pb::etcdserverpb::{self as pb, PutRequest, RangeRequest, RequestOp, TxnRequest};
-use quorate::pb::quorate::operate::{CallTablesRequest, ListChangesRequest, RollbackRequest};
+use quorate::pb::quorate::operate::{
+    CallTablesRequest, ImportRequest, ImportedKey, ListChangesRequest, RollbackRequest,
+};
 use quorate::pb::reflection::ServerReflectionRequest;
 use quorate::pb::reflection::server_reflection_request::MessageRequest;
 use quorate::pb::{authpb, v3electionpb as election, v3lockpb as lock};
@@ -28,12 +30,12 @@ const EXEMPT: &str = "MemberAdd MemberRemove MemberUpdate MemberPromote Replace 
 /// RPCs whose requests have no field that adds to their cost.
 const EMPTY: &str = "LeaseLeases Status Hash HashKV Alarm Defragment Snapshot MemberList Outlook ListRateLimits \
                      ListAccessKeys AuthStatus AuthDisable UserList RoleList Health/List Features Flags RevisionAt \
-                     ReadLog ReadState";
+                     ReadLog ReadState Retention/List";
 
 /// RPCs whose first field is a name or a key. Their cases set that field to a value of the maximum size.
 const NAMED: &str = "SetRateLimit CreateAccessKey DeleteAccessKey Authenticate UserAdd UserGet UserChangePassword \
                      UserGrantRole UserRevokeRole UserDelete RoleAdd RoleGet RoleRevokePermission RoleDelete Unlock \
-                     Leader Check";
+                     Leader Check Retention/Set Retention/Delete Retention/Purge Retention/RevisionAt";
 
 /// The size of the one large field of a request.
 const FIELD_BYTES: usize = REQUEST_BYTES_MAX_DEFAULT - 1024;
@@ -78,6 +80,15 @@ fn txn(operations: impl Iterator<Item = Operation>) -> TxnRequest {
     TxnRequest { success, ..TxnRequest::default() }
 }
 
+fn import(count: usize, value: &Bytes) -> ImportRequest {
+    let key = |number| ImportedKey {
+        key: format!("/import/{count}/{number:06}").into(),
+        value: value.clone(),
+        ..Default::default()
+    };
+    ImportRequest { keys: (0..count).map(key).collect() }
+}
+
 fn kv_cases(revision: i64) -> Vec<Case> {
     let all = RangeRequest { range_end: "/load0".into(), ..get("/load/") };
     let (sort_order, sort_target) = (SortOrder::Descend.into(), SortTarget::Value.into());
@@ -115,6 +126,10 @@ fn kv_cases(revision: i64) -> Vec<Case> {
     vec![
         Case::new("History/List", &changes),
         Case::new("Rollback as a dry run", &RollbackRequest { dry_run: true, ..rollback.clone() }),
+        Case::new("RollbackUnpurged", &RollbackRequest { dry_run: true, ..rollback.clone() }),
+        Case::new("Retention/Range", &RangeRequest { sort_order, sort_target, ..all.clone() }),
+        Case::new("Import of many keys", &import(120_000, &Bytes::new())),
+        Case::new("Import of large values", &import(21, &large())),
         Case::new("Rollback", &rollback),
         Case::new("Range", &RangeRequest { sort_order, sort_target, ..all.clone() }),
         Case::new("RangeStream", &all),

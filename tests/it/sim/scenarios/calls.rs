@@ -241,10 +241,14 @@ fn calls_without_a_quorum_fail_like_in_etcd() {
             let leader = LeaderRequest { name: "k".into() };
             let response =
                 election.leader(with_deadline(Duration::from_secs(60), leader.clone())).await;
-            assert_eq!(error(response), (Code::Unknown, timed_out));
+            assert_eq!(error(response), (Code::Unknown, timed_out.clone()));
             let observed = election.observe(with_deadline(Duration::from_secs(60), leader)).await;
             let ended = observed.unwrap().into_inner().message().await;
-            assert!(ended.expect("the stream ends well").is_none());
+            assert_eq!(
+                error(ended),
+                (Code::Unavailable, timed_out),
+                "etcd ends it without an error"
+            );
         },
     );
 }

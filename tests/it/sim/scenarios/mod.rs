@@ -11,6 +11,7 @@ mod request_ids;
 mod self_repair;
 mod stamps;
 pub(crate) mod takeover;
+mod waiters;
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -689,7 +690,7 @@ fn suspended_leader_answers_for_no_lease(seed: u64) -> Vec<String> {
 type Scenario = fn(u64) -> Vec<String>;
 
 /// All scenarios.
-pub(crate) const SCENARIOS: [(&str, Scenario); 63] = [
+pub(crate) const SCENARIOS: [(&str, Scenario); 64] = [
     ("disk_of_the_leader_hangs", disk_of_the_leader_hangs),
     ("watcher_does_not_read", watcher_does_not_read),
     ("snapshot_comes_below_a_watcher", snapshot_comes_below_a_watcher),
@@ -783,6 +784,7 @@ pub(crate) const SCENARIOS: [(&str, Scenario); 63] = [
     ),
     ("repeated_increments_count_once", request_ids::repeated_increments_count_once),
     ("wrong_wall_clock_dates_no_revision", stamps::wrong_wall_clock_dates_no_revision),
+    ("waiters_repeat_their_calls", waiters::repeat_their_calls),
 ];
 
 #[test]

@@ -11,7 +11,15 @@ use crate::{AuthError, Response};
 
 fn rollback(revision: i64, seen_revision: i64) -> Command {
     let (key, range_end) = ("a".into(), "n".into());
-    Body::Rollback(Rollback { key, range_end, revision, seen_revision, bytes_max: u64::MAX }).into()
+    Body::Rollback(Rollback {
+        key,
+        range_end,
+        revision,
+        seen_revision,
+        bytes_max: u64::MAX,
+        skips_purged: false,
+    })
+    .into()
 }
 
 fn leased(key: &'static str, lease: i64) -> Command {
@@ -72,6 +80,20 @@ fn keys_with_leases_are_left_alone() {
     let outcome = state.run(rollback(good, state.revision())).outcome;
     assert_eq!(outcome, rolled_back(1, &["became", "ended", "lock"]));
     assert_eq!(content(&state, 0), "became=held kept=held lock=held ");
+}
+
+#[test]
+fn keys_that_are_left_alone_do_not_outdate_a_plan_from_level_4_on() {
+    for (level, key, is_applied) in
+        [(V0_5, "lock", true), (V0_5, "a", false), (crate::level::V0_4, "lock", false)]
+    {
+        let mut state = State::at_level(level);
+        let grant = Body::LeaseGrant(LeaseGrantRequest { id: 1, ttl: 60 }).into();
+        state.run_at(1, &[grant, put("a", "good"), put("a", "bad"), leased(key, 1)]);
+        let expected =
+            if is_applied { rolled_back(1, &[]) } else { Err(RequestError::RollbackOutdated) };
+        assert_eq!(state.run(rollback(2, 3)).outcome, expected, "{key} at level {level}");
+    }
 }
 
 #[test]

@@ -10,7 +10,7 @@ use prost::encoding::int64;
 use quorate_etcd_files::Pair;
 use quorate_etcd_files::write::{File, Tree, write_leaf};
 use quorate_state::auth::AUTH_BUCKETS;
-use quorate_state::{Export, ModelExport, State};
+use quorate_state::{Export, ModelExport, RETENTION_BUCKET, State};
 use quorate_storage::StorageError;
 use quorate_storage::sled::SledBackend;
 use sha2::{Digest, Sha256};
@@ -114,6 +114,7 @@ fn small_buckets(state: &State<SledBackend>) -> Vec<(&'static str, Vec<Pair>)> {
     let stamps = stamps.map(|(number, block)| (number.to_be_bytes().into(), block.into()));
     let mut buckets =
         vec![("lease", leases.collect()), ("meta", meta), ("quorate_stamps", stamps.collect())];
+    buckets.extend(state.export_retention().map(|pair| (RETENTION_BUCKET, vec![pair])));
     for bucket in AUTH_BUCKETS {
         let pairs = state.auth().pairs().filter(|(of, ..)| *of == bucket);
         buckets

@@ -1,0 +1,108 @@
+//! Retention: history of chosen prefixes that outlives compactions, from feature level 4 on.
+//!
+//! Nothing is copied, and writes do no extra work. The versions stay in the index and in the storage, together with
+//! their stamps, because the deletion after a compaction spares them. etcd's API never sees them: it refuses revisions
+//! below the compact revision.
+//!
+//! The replicated state consists of the rules, and of the oldest retained revision for each span of keys. That revision
+//! only rises, and only through the log. So all members can read the same history, however far they are with deleting.
+//!
+//! - `table`: the rules and spans. `trim`: finds the history that exceeds a rule's period or size.
+//!
+//! **Invariant:** from the oldest retained revision of a key on, all its versions without a lease exist.
+
+mod table;
+#[cfg(test)]
+mod tests;
+mod trim;
+
+use std::sync::Arc;
+
+use quorate_proto::quorate::command::RetentionChange;
+use quorate_proto::quorate::command::retention_change::Change;
+use quorate_proto::quorate::operate::{Moment, RetentionRule};
+use quorate_storage::Backend;
+
+use crate::kv::write::PendingWrites;
+use crate::{KeyRange, Pin, RequestError, Response, State, schema};
+use table::Horizon;
+pub(crate) use table::Retention;
+pub use trim::{Trim, TrimPlan};
+
+/// The bucket of a backup that has the result of [`State::export_retention`]. etcd and earlier releases ignore it.
+pub const RETENTION_BUCKET: &str = "quorate_retention";
+
+impl<B: Backend> State<B> {
+    /// The rules, ordered by prefix.
+    pub fn retention_rules(&self) -> &[RetentionRule] {
+        self.retention.rules()
+    }
+
+    /// The only pair of [`RETENTION_BUCKET`]; `None` if retention is not in use.
+    pub fn export_retention(&self) -> Option<(Vec<u8>, Vec<u8>)> {
+        Some((b"rules".to_vec(), self.retention.exported(self.compact_revision())?))
+    }
+
+    /// A revision at which the keys of `range` were as at `unix_ms`. It can be below the compact revision.
+    ///
+    /// # Errors
+    /// If the history of the range does not reach back that far, or has no stamps there.
+    pub fn retained_revision_at(
+        &self,
+        range: KeyRange<'_>,
+        unix_ms: u64,
+    ) -> Result<i64, RequestError> {
+        // The stamps of the revisions at which the history starts may have been deleted.
+        let starts =
+            self.retention.moments(range).filter(|it| (1..=unix_ms).contains(&it.time_unix_ms));
+        let revision = starts.map(|it| it.revision).chain(self.last_stamped_by(unix_ms)).max();
+        revision.filter(|it| *it >= self.horizon(range).oldest).ok_or(RequestError::TimeUnknown)
+    }
+
+    /// How far the history of `range` reaches back.
+    pub(crate) fn horizon(&self, range: KeyRange<'_>) -> Horizon {
+        self.retention.horizon(range, self.compact_revision())
+    }
+
+    /// Like [`State::pin`], and also delays the deletion of all history that is retained now.
+    pub(crate) fn pin_with_retained(&self, main: i64) -> Pin {
+        self.pins.pin(self.retention.oldest_of_all(main))
+    }
+
+    pub(crate) fn change_retention(
+        &mut self,
+        change: &RetentionChange,
+        pending: &mut PendingWrites,
+    ) -> Result<Response, RequestError> {
+        let compact_revision = self.compact_revision();
+        let mut changed = Retention::clone(&self.retention);
+        match &change.change {
+            Some(Change::Set(rule)) => changed.set(rule, self.oldest_moment())?,
+            Some(Change::Delete(prefix)) => changed.delete(prefix)?,
+            Some(Change::Trim(trim)) => changed.trim(trim),
+            Some(Change::Purge(purge)) => changed.purge(purge)?,
+            None => return Err(RequestError::RetentionInvalid),
+        }
+        changed.simplify(compact_revision)?;
+        let retained_from = self.retention.oldest_of_all(compact_revision);
+        if retained_from < compact_revision {
+            self.compaction.repeat_from(retained_from, &mut pending.metadata);
+        }
+        match changed.stored() {
+            Some(stored) => pending.metadata.put(schema::RETENTION, stored),
+            None => pending.metadata.remove(schema::RETENTION),
+        }
+        self.retention = Arc::new(changed);
+        Ok(Response::Cluster)
+    }
+
+    /// The oldest state that is not compacted.
+    fn oldest_moment(&self) -> Moment {
+        let revision = self.compact_revision().max(0);
+        // A new store and the revision that a restore has skipped to have no stamp.
+        let is_current = revision.max(1) == self.revision;
+        let unstamped_ms = if is_current { self.time_of_day_ms } else { 0 };
+        let time_unix_ms = self.stamps.get(revision).map_or(unstamped_ms, |(unix_ms, _)| unix_ms);
+        Moment { revision: revision.max(1), time_unix_ms }
+    }
+}

@@ -1,0 +1,261 @@
+//! The rules of retention, and how far the history of each key reaches back.
+//!
+//! The keyspace is divided into spans, at the bounds of every rule and every purged range. The keys before the first
+//! span are not retained. A span keeps its oldest revision when another rule takes it over, so nested rules can come
+//! and go without promising history that was never kept.
+
+use bytes::Bytes;
+use prost::Message;
+use quorate_proto::quorate::command::StoredRetention;
+use quorate_proto::quorate::command::retention_change::{Purge, Trim};
+use quorate_proto::quorate::command::stored_retention::Span;
+use quorate_proto::quorate::operate::{Moment, RetentionRule};
+use quorate_storage::{Backend, StorageError};
+
+use crate::schema::{self, damaged};
+use crate::{KeyRange, RequestError};
+
+/// These limits bound the size of the table, which is stored as one value. The texts of the refusals state them.
+const RULES_MAX: usize = 256;
+const SPANS_MAX: usize = 4 * RULES_MAX;
+const KEY_BYTES_MAX: usize = 512;
+
+const BYTES_MAX_DEFAULT: u64 = 64 << 20;
+
+/// The rules and spans.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Retention(StoredRetention);
+
+/// How far the history of a range reaches back.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Horizon {
+    /// The oldest revision that is retained or not compacted, for all keys.
+    pub(crate) oldest: i64,
+    /// The states of some keys before this revision are purged; 0 if there are none.
+    purged: i64,
+}
+
+impl Horizon {
+    /// Checks that the state at `revision` is complete.
+    pub(crate) fn check(self, revision: i64) -> Result<(), RequestError> {
+        if revision < self.oldest {
+            return Err(RequestError::Compacted);
+        }
+        if revision < self.purged { Err(RequestError::Purged) } else { Ok(()) }
+    }
+
+    /// The oldest revision whose state is complete; 0 if all are.
+    pub(crate) fn complete_from(self) -> i64 {
+        Some(self.oldest.max(self.purged)).filter(|revision| *revision > 1).unwrap_or(0)
+    }
+}
+
+/// The `range_end` of a request for all keys that begin with `prefix`.
+pub(super) fn prefix_end(prefix: &[u8]) -> Vec<u8> {
+    match prefix.iter().rposition(|byte| *byte < u8::MAX) {
+        Some(at) => [&prefix[..at], &[prefix[at] + 1]].concat(),
+        None => vec![0],
+    }
+}
+
+/// The oldest revision of `span` that is left after a compaction at `main`, apart from purges.
+fn oldest(span: &Span, main: i64) -> i64 {
+    span.oldest.map_or(main, |oldest| oldest.revision.min(main))
+}
+
+fn purged(span: &Span) -> i64 {
+    span.purged.unwrap_or_default().revision
+}
+
+fn advance(moment: &mut Option<Moment>, to: Option<Moment>) {
+    if moment.map(|it| it.revision) < to.map(|it| it.revision) {
+        *moment = to;
+    }
+}
+
+/// The rule with the longest prefix of `key`.
+fn rule_of<'r>(rules: &'r [RetentionRule], key: &[u8]) -> Option<&'r RetentionRule> {
+    rules.iter().rfind(|rule| key.starts_with(&rule.prefix))
+}
+
+impl Retention {
+    pub(crate) fn read<B: Backend>(backend: &B) -> Result<Retention, StorageError> {
+        let stored = backend.get(schema::RETENTION)?.unwrap_or_default();
+        Retention::decode(&stored).ok_or_else(|| damaged("mretention is malformed"))
+    }
+
+    /// `None` if `encoded` is malformed.
+    pub(crate) fn decode(encoded: &[u8]) -> Option<Retention> {
+        let stored = StoredRetention::decode(encoded).ok()?;
+        let is_sound = stored.spans.is_sorted_by(|one, next| one.start < next.start)
+            && stored.spans.iter().all(|span| oldest(span, 1) == 1);
+        is_sound.then_some(Retention(stored))
+    }
+
+    /// The value for the storage; `None` if retention is not in use.
+    pub(crate) fn stored(&self) -> Option<Vec<u8>> {
+        (!self.0.spans.is_empty()).then(|| self.0.encode_to_vec())
+    }
+
+    /// The value for a backup.
+    pub(super) fn exported(&self, compact_revision: i64) -> Option<Vec<u8>> {
+        Retention(StoredRetention { compact_revision, ..self.0.clone() }).stored()
+    }
+
+    /// Adapts the table to the backup that it was read from. If an etcd has compacted the file since it was exported,
+    /// the retained history is gone.
+    pub(crate) fn finish_import(&mut self, compact_revision: i64) {
+        if std::mem::take(&mut self.0.compact_revision) < compact_revision {
+            for span in self.0.spans.iter_mut().filter(|span| span.oldest.is_some()) {
+                advance(
+                    &mut span.oldest,
+                    Some(Moment { revision: compact_revision, time_unix_ms: 0 }),
+                );
+            }
+        }
+    }
+
+    pub(super) fn rules(&self) -> &[RetentionRule] {
+        &self.0.rules
+    }
+
+    /// Whether `rule` is the one that applies to `key`.
+    pub(super) fn applies(&self, rule: &RetentionRule, key: &[u8]) -> bool {
+        rule_of(&self.0.rules, key) == Some(rule)
+    }
+
+    /// The number of spans that start at or before `key`.
+    fn started(&self, key: &[u8]) -> usize {
+        self.0.spans.partition_point(|span| span.start <= key)
+    }
+
+    fn span_of(&self, key: &[u8]) -> Option<&Span> {
+        self.0.spans[..self.started(key)].last()
+    }
+
+    /// The spans that overlap `range`. The first item is `None` if the range starts before all spans.
+    fn spans_of(&self, range: KeyRange<'_>) -> impl Iterator<Item = Option<&Span>> {
+        let (KeyRange::Key(start) | KeyRange::Span { start, .. }) = range;
+        let later = self.0.spans[self.started(start)..].iter();
+        let later = later.take_while(move |span| range.contains(&span.start));
+        [self.span_of(start)].into_iter().chain(later.map(Some))
+    }
+
+    /// The oldest revision of `key` whose records must survive a compaction at `main`.
+    pub(crate) fn oldest_kept(&self, key: &[u8], main: i64) -> i64 {
+        self.span_of(key).map_or(main, |span| oldest(span, main).max(purged(span)).min(main))
+    }
+
+    /// A lower bound of [`Retention::oldest_kept`] for all keys.
+    pub(super) fn oldest_of_all(&self, main: i64) -> i64 {
+        self.0.spans.iter().map(|span| oldest(span, main)).min().unwrap_or(main)
+    }
+
+    /// The oldest state that is retained for all keys to which `rule` applies.
+    pub(super) fn oldest_of_rule(&self, rule: &RetentionRule) -> Moment {
+        let spans = self.0.spans.iter().filter(|span| self.applies(rule, &span.start));
+        spans.filter_map(|span| span.oldest).max_by_key(|it| it.revision).unwrap_or_default()
+    }
+
+    /// The revision before which the states of `key` are purged; 0 if none are.
+    pub(crate) fn purged(&self, key: &[u8]) -> i64 {
+        self.span_of(key).map_or(0, purged)
+    }
+
+    pub(super) fn horizon(&self, range: KeyRange<'_>, compact_revision: i64) -> Horizon {
+        let oldest =
+            |span: Option<&Span>| span.map_or(compact_revision, |it| oldest(it, compact_revision));
+        Horizon {
+            oldest: self.spans_of(range).map(oldest).max().unwrap_or(compact_revision),
+            purged: self.spans_of(range).flatten().map(purged).max().unwrap_or(0),
+        }
+    }
+
+    /// The moments at which the history of some keys of `range` starts.
+    pub(super) fn moments(&self, range: KeyRange<'_>) -> impl Iterator<Item = Moment> {
+        self.spans_of(range).flatten().flat_map(|span| [span.oldest, span.purged]).flatten()
+    }
+
+    /// Makes a span start at `key`, and returns its position.
+    fn split_at(&mut self, key: &[u8]) -> usize {
+        self.0.spans.binary_search_by(|span| span.start[..].cmp(key)).unwrap_or_else(|at| {
+            let before = self.span_of(key).cloned().unwrap_or_default();
+            self.0.spans.insert(at, Span { start: Bytes::copy_from_slice(key), ..before });
+            at
+        })
+    }
+
+    /// The spans that cover exactly `range`.
+    fn split(&mut self, range: KeyRange<'_>) -> &mut [Span] {
+        let (first, end) = match range {
+            KeyRange::Key(key) => (self.split_at(key), self.split_at(&[key, &[0]].concat())),
+            KeyRange::Span { start, end: None } => (self.split_at(start), self.0.spans.len()),
+            KeyRange::Span { start, end: Some(end) } => {
+                (self.split_at(start), self.split_at(end.max(start)))
+            }
+        };
+        &mut self.0.spans[first..end]
+    }
+
+    /// Adds or replaces a rule. The history of keys that had no rule starts at `oldest`.
+    pub(super) fn set(&mut self, rule: &RetentionRule, oldest: Moment) -> Result<(), RequestError> {
+        if rule.keep_seconds == 0 || rule.prefix.len() > KEY_BYTES_MAX {
+            return Err(RequestError::RetentionInvalid);
+        }
+        for span in self.split(KeyRange::new(&rule.prefix, &prefix_end(&rule.prefix))) {
+            span.oldest.get_or_insert(oldest);
+        }
+        // Copy the prefix, which shares the memory of its log entry.
+        let prefix = Bytes::copy_from_slice(&rule.prefix);
+        let bytes_max = if rule.bytes_max == 0 { BYTES_MAX_DEFAULT } else { rule.bytes_max };
+        let rules = &mut self.0.rules;
+        rules.retain(|other| other.prefix != prefix);
+        let at = rules.partition_point(|other| other.prefix < prefix);
+        rules.insert(at, RetentionRule { prefix, bytes_max, ..*rule });
+        Ok(())
+    }
+
+    pub(super) fn delete(&mut self, prefix: &[u8]) -> Result<(), RequestError> {
+        let StoredRetention { rules, spans, .. } = &mut self.0;
+        let at = rules.iter().position(|rule| rule.prefix == prefix);
+        rules.remove(at.ok_or(RequestError::RetentionNotFound)?);
+        for span in spans.iter_mut().filter(|span| rule_of(rules, &span.start).is_none()) {
+            span.oldest = None;
+        }
+        Ok(())
+    }
+
+    pub(super) fn trim(&mut self, trim: &Trim) {
+        let StoredRetention { rules, spans, .. } = &mut self.0;
+        for span in spans.iter_mut().filter(|span| span.oldest.is_some()) {
+            if rule_of(rules, &span.start) == trim.rule.as_ref() {
+                advance(&mut span.oldest, trim.oldest);
+            }
+        }
+    }
+
+    pub(super) fn purge(&mut self, purge: &Purge) -> Result<(), RequestError> {
+        if purge.key.len().max(purge.range_end.len()) > KEY_BYTES_MAX {
+            return Err(RequestError::RetentionInvalid);
+        }
+        for span in self.split(KeyRange::new(&purge.key, &purge.range_end)) {
+            advance(&mut span.purged, purge.oldest);
+        }
+        Ok(())
+    }
+
+    /// Forgets the purges of history that is gone anyway, and merges equal spans. Fails if the table is too large.
+    pub(super) fn simplify(&mut self, compact_revision: i64) -> Result<(), RequestError> {
+        let StoredRetention { rules, spans, .. } = &mut self.0;
+        let mut previous = (None, None, None);
+        spans.retain_mut(|span| {
+            if purged(span) <= oldest(span, compact_revision) {
+                span.purged = None;
+            }
+            let current = (span.oldest, span.purged, rule_of(rules, &span.start));
+            std::mem::replace(&mut previous, current) != current
+        });
+        let is_full = rules.len() > RULES_MAX || spans.len() > SPANS_MAX;
+        if is_full { Err(RequestError::RetentionFull) } else { Ok(()) }
+    }
+}
