@@ -9,7 +9,7 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 /// All commands by topic, in the order in which new users need them.
 pub(crate) const TOPICS: [(&str, &[&str]); 8] = [
     ("Keys", &["get", "put", "del", "txn", "watch", "ls", "tree", "edit"]),
-    ("History", &["history", "diff", "rollback", "compaction"]),
+    ("History", &["history", "diff", "rollback", "retention", "compaction"]),
     ("Files", &["export", "import", "sync"]),
     ("Coordination", &["lock", "locks", "elect", "lease"]),
     ("Cluster", &["endpoint", "top", "member", "move-leader", "alarm", "defrag", "downgrade"]),

@@ -44,7 +44,7 @@ use crate::commands::access::{auth, cert, role, user};
 use crate::commands::cluster::{alarm, debug, downgrade, endpoint, member, move_leader, top};
 use crate::commands::coordination::{elect, lease, lock, locks, supervisor};
 use crate::commands::data::{backup, migrate, mirror, snapshot};
-use crate::commands::keys::history::{self, rollback};
+use crate::commands::keys::history::{self, retention, rollback};
 use crate::commands::keys::{browse, diff, edit, follow, kv, sync, transfer, txn, watch};
 use crate::commands::performance::{bench, check};
 use crate::commands::{completion, dynamodb, zookeeper};
@@ -96,6 +96,9 @@ enum Verb {
     /// Restore the keys with a prefix to an earlier revision or time
     #[command(long_about = rollback::HELP)]
     Rollback(rollback::RollbackArgs),
+    /// Keep the history of a prefix through compactions
+    #[command(subcommand, long_about = retention::HELP)]
+    Retention(retention::RetentionCommand),
     /// Write the keys with a prefix as YAML or JSON
     #[command(long_about = transfer::EXPORT_HELP)]
     Export(transfer::ExportArgs),
@@ -325,6 +328,7 @@ fn run_verb<'a>(
         Verb::Edit(args) => Box::pin(edit::run(args, flags, out)),
         Verb::Diff(args) => Box::pin(diff::run(args, flags, out)),
         Verb::History(args) => Box::pin(history::list::run(args, flags, out)),
+        Verb::Retention(command) => Box::pin(retention::run(command, flags, out)),
         Verb::Rollback(args) => Box::pin(rollback::run(args, flags, out)),
         Verb::Export(args) => Box::pin(transfer::export(args, flags, out)),
         Verb::Import(args) => Box::pin(transfer::import(args, flags, out)),

@@ -22,7 +22,8 @@ members: 3
 selfRepair: true
 # The members that should lead, by the numbers of their pods, as [0, 1].
 preferredLeaders: []
-# How long the history of etcd's keys is kept. "0" leaves compaction to the clients.
+# How long the history of etcd's keys is kept. "0" leaves compaction to the clients. `quoratectl retention set` keeps
+# that of a prefix for longer.
 autoCompactionRetention: 1h
 # Further flags and variables of the members. The server refuses a flag together with its ETCD_* variable.
 extraArgs: []

@@ -318,15 +318,113 @@ async fn times_and_users_survive_a_failover_and_a_restore() {
     let backup = folder.path().join("backup.db");
     output(command(survivor, "--user=root:secret snapshot save").arg(&backup));
     drop(cluster);
-    let launch = Launch::alone(&program_under_test(), &folder.path().join("data"), &[]);
+    let restored = restore(&backup, "").await;
+    assert_eq!(revisions(restored.endpoint(), arguments), after);
+}
+
+/// Starts a member from the file `backup`. `flags` are appended to `snapshot restore`.
+async fn restore(backup: &Path, flags: &str) -> Server {
+    let launch = Launch::alone(&program_under_test(), &backup.with_file_name("data"), &[]);
     let (name, peer) = (&launch.addresses.name, &launch.addresses.peer_url);
     let restore = format!(
-        "snapshot restore --name={name} --initial-cluster={name}={peer} --initial-advertise-peer-urls={peer}"
+        "snapshot restore --name={name} --initial-cluster={name}={peer} --initial-advertise-peer-urls={peer}{flags}"
     );
-    output(command(survivor, &restore).arg(&backup).arg("--data-dir").arg(&launch.data_dir));
+    output(
+        Command::new(quoratectl())
+            .args(restore.split(' '))
+            .arg(backup)
+            .arg("--data-dir")
+            .arg(&launch.data_dir),
+    );
     let mut restored = Server::launch(launch);
     restored.until_ready().await;
-    assert_eq!(revisions(restored.endpoint(), arguments), after);
+    restored
+}
+
+/// Imports `yaml` below `/app/`, and returns the warnings.
+fn import(endpoint: &str, yaml: &str) -> String {
+    let file = tempfile::NamedTempFile::with_suffix(".yaml").unwrap();
+    fs::write(file.path(), yaml).unwrap();
+    let imported = output(command(endpoint, "import --prefix=/app/ --yes").arg(file.path()));
+    String::from_utf8(imported.stderr).unwrap()
+}
+
+fn settings(count: usize) -> String {
+    (0..count).map(|number| format!("key{number}: {number:0500}\n")).collect()
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn bad_change_is_rolled_back_after_a_compaction_and_a_restore() {
+    let server = Server::start_alone(&program_under_test());
+    let at = server.endpoint();
+    ctl(at, "retention set /app/ --keep=30d");
+    assert_eq!(import(at, &(settings(5000) + "a: good")), "");
+    let good = ctl(at, "export /app/");
+    ctl(at, &format!("put /app/held x --lease={}", grant_lease(at, 600)));
+    add_users(at);
+    assert_fails(at, "--user=ann:secret retention delete /app/", "permission denied");
+    ctl_all(at, &["--user=ann:secret put /app/a bad", "--user=root:secret del /app/key7"]);
+    ctl_all(at, &["--user=root:secret put /other 1", "--user=root:secret compaction 6 --physical"]);
+    let folder = tempfile::tempdir().unwrap();
+    let backup = folder.path().join("backup.db");
+    output(command(at, "--user=root:secret snapshot save").arg(&backup));
+    let restored = restore(&backup, " --bump-revision=1000 --mark-compacted").await;
+    let at = restored.endpoint();
+
+    let listed = revisions(at, "/app/a --user=ann:secret");
+    assert_eq!(
+        (column(&listed, "revision"), column(&listed, "user")),
+        (json!([4, 2]), json!(["ann", ""]))
+    );
+    let time = listed[1]["time"].as_str().unwrap();
+    assert_fails(at, &format!("--user=ann:secret get /other --at={time}"), "permission denied");
+    ctl(at, "--user=root:secret auth disable");
+    assert_fails(at, "get /app/a --rev=2", "has been compacted");
+    assert_fails(at, "export / --rev=2", "has been compacted");
+    assert_eq!(ctl(at, &format!("get /app/a --at={time}")), "/app/a\ngood\n");
+    assert_eq!(ctl(at, &format!("export /app/ --at={time}")), good);
+    assert_eq!(ctl(at, "diff /app/ 2 --keys-only"), "changed /app/a\ndeleted /app/key7\n");
+    assert!(
+        ctl(at, &format!("rollback /app/ --to={time} --yes"))
+            .contains("Applied 2 changes as revision 1007")
+    );
+    assert_eq!(ctl(at, "export /app/"), good);
+}
+
+#[tokio::test]
+async fn retained_history_can_be_purged_and_expires() {
+    let server = Server::start_alone(&program_under_test());
+    let at = server.endpoint();
+    ctl_all(at, &["put /app/a 1", "put /app/key leaked", "put /app/a 2", "put /app/key new"]);
+    ctl_all(
+        at,
+        &[
+            "retention set /app/ --keep=1d --max-bytes=1MB",
+            "compaction 5",
+            "retention purge /app/key",
+        ],
+    );
+    assert!(!history(at, "/app/ --prefix").contains("leaked"));
+    assert_fails(at, "export /app/ --rev=3", "was purged");
+    assert_fails(at, "rollback /app/ --to=3 --yes", "--skip-purged");
+    ctl(at, "rollback /app/ --to=3 --yes --skip-purged");
+    assert_eq!(ctl(at, "get /app/ --prefix --print-value-only"), "1\nnew\n");
+    assert!(ctl(at, "retention set /app/ --keep=1s").contains("of 1MB"));
+    until("the first version expires", || {
+        column(&revisions(at, "/app/a"), "revision") == json!([6, 4])
+    })
+    .await;
+    ctl(at, "retention delete /app/");
+    assert_fails(at, "retention delete /app/", "no retention rule");
+}
+
+#[test]
+fn import_warns_of_list_items_that_it_keeps() {
+    let server = Server::start_alone(&program_under_test());
+    assert_eq!(import(server.endpoint(), "{a: [1, 2], b: [{c: 1}], d: [1]}"), "");
+    let warnings = import(server.endpoint(), "{a: [1], b: [], d: [1]}");
+    assert!(warnings.contains("in 2 lists, such as /app/a/1"), "{warnings}");
 }
 
 #[test]
@@ -336,6 +434,8 @@ fn etcd_is_reported_to_lack_the_history() {
     for line in ["history a", "get a --at=1h", "export a --at=1h", "rollback a --to=1 --yes"] {
         assert_fails(server.endpoint(), line, "this server is etcd");
     }
+    assert_fails(server.endpoint(), "retention list", "needs Quorate 0.5.0");
+    assert!(import(server.endpoint(), &settings(250)).contains("takes 3 revisions"));
 }
 
 /// Runs the shell blocks of the guide, up to and including the rollback. Leaves out the lines that start and stop

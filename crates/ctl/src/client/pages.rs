@@ -23,13 +23,20 @@ pub(crate) async fn read_keys(
     client: &Client,
     keys: &[Bytes],
 ) -> Result<Vec<Option<KeyValue>>, Error> {
+    read_first(client, keys, |key| RangeRequest { key: key.clone(), ..RangeRequest::default() })
+        .await
+}
+
+/// Reads the first pair of the range that `request` returns for each of `keys`.
+pub(crate) async fn read_first(
+    client: &Client,
+    keys: &[Bytes],
+    request: fn(&Bytes) -> RangeRequest,
+) -> Result<Vec<Option<KeyValue>>, Error> {
     let limit = client.response_bytes_max();
     let mut found = Vec::with_capacity(keys.len());
     for keys in keys.chunks(KEYS_PER_TXN) {
-        let get = |key: &Bytes| {
-            let request = RangeRequest { key: key.clone(), ..RangeRequest::default() };
-            RequestOp { request: Some(Request::RequestRange(request)) }
-        };
+        let get = |key| RequestOp { request: Some(Request::RequestRange(request(key))) };
         let request =
             TxnRequest { success: keys.iter().map(get).collect(), ..TxnRequest::default() };
         let call = |session: Session, request| async move {

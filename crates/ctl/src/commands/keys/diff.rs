@@ -15,9 +15,9 @@ use quorate_proto::mvccpb::{Event, KeyValue};
 use serde_json::{Value, json};
 use similar::{ChangeTag, TextDiff};
 
+use super::past::{PastPages, Source};
 use crate::client::Client;
-use crate::client::pages::Pages;
-use crate::client::range::range;
+use crate::client::range::key_range;
 use crate::commands::client_and_format;
 use crate::error::Error;
 use crate::flags::GlobalFlags;
@@ -29,7 +29,7 @@ pub(crate) const HELP: &str = "\
 Compares the keys that begin with PREFIX at two revisions, in the format of `diff -u`.
 
 Without NEW, the second revision is the current one. `history`, `get KEY -w fields` and `watch` print revisions. \
-Revisions before the last compaction are not available.";
+Revisions before the last compaction are available only as far as `retention` keeps them.";
 
 /// Number of unchanged lines printed around a change.
 const CONTEXT_LINES: usize = 3;
@@ -100,16 +100,21 @@ pub(crate) async fn run(
     };
     let (client, format) = client_and_format(flags)?;
     let is_json = format.is_json()?;
-    let mut after = Side::new(&client, prefix, new);
+    let (key, range_end) = key_range(prefix, None, true, false);
+    let keys = RangeRequest { key, range_end, keys_only: true, ..RangeRequest::default() };
+    let at = |revision| RangeRequest { revision, ..keys.clone() };
+    // Read both sides from one source, or keys with a lease would seem to differ.
+    let source = Source::find(&client, &at(if new == 0 { old } else { old.min(new) })).await?;
+    let mut after = Side::new(source.pages(&client, at(new)));
     // Read the first page of the new side now. If no second revision was given, this read fixes it at the current
     // revision.
     after.peek().await?;
-    let mut before = Side::new(&client, prefix, old);
+    let mut before = Side::new(source.pages(&client, at(old)));
     let mut list = Vec::new();
     while let Some(mut difference) = next(&mut before, &mut after).await? {
         if !args.keys_only {
-            fetch(&client, &mut difference.old, old).await?;
-            fetch(&client, &mut difference.new, after.pages.revision()).await?;
+            fetch(&client, source, &mut difference.old, old).await?;
+            fetch(&client, source, &mut difference.new, after.pages.revision()).await?;
         }
         if is_json {
             list.push(describe(&difference));
@@ -137,13 +142,13 @@ fn revision(text: &OsString) -> Result<i64, Error> {
 
 /// The keys at one revision, sorted.
 struct Side<'a> {
-    pages: Pages<'a>,
+    pages: PastPages<'a>,
     page: std::vec::IntoIter<KeyValue>,
 }
 
 impl<'a> Side<'a> {
-    fn new(client: &'a Client, prefix: &OsString, revision: i64) -> Self {
-        Self { pages: Pages::of_prefix(client, prefix, revision), page: Vec::new().into_iter() }
+    fn new(pages: PastPages<'a>) -> Self {
+        Self { pages, page: Vec::new().into_iter() }
     }
 
     async fn peek(&mut self) -> Result<Option<&KeyValue>, Error> {
@@ -178,10 +183,15 @@ async fn next(before: &mut Side<'_>, after: &mut Side<'_>) -> Result<Option<Diff
 }
 
 /// Fills in the value of `kv` by reading the key at `revision`.
-async fn fetch(client: &Client, kv: &mut Option<KeyValue>, revision: i64) -> Result<(), Error> {
+async fn fetch(
+    client: &Client,
+    source: Source,
+    kv: &mut Option<KeyValue>,
+    revision: i64,
+) -> Result<(), Error> {
     if let Some(kv) = kv {
         let request = RangeRequest { key: kv.key.clone(), revision, ..RangeRequest::default() };
-        if let Some(whole) = range(client, &request, false).await?.kvs.pop() {
+        if let Some(whole) = source.range(client, &request, false).await?.kvs.pop() {
             *kv = whole;
         }
     }

@@ -16,9 +16,10 @@ use quorate_proto::etcdserverpb::{
     CompactionRequest, DeleteRangeRequest, PutRequest, RangeRequest,
 };
 
-use crate::client::range::{bytes_of, key_range, range};
+use crate::client::range::{bytes_of, key_range};
 use crate::client::{Client, Repeat};
 use crate::commands::keys::history::{Time, revision_at};
+use crate::commands::keys::past::Source;
 use crate::commands::keys::path::warn_of_deleted_siblings;
 use crate::commands::{client_and_format, printer};
 use crate::error::Error;
@@ -147,10 +148,12 @@ pub(crate) async fn get(
 ) -> Result<(Client, i64), Error> {
     let mut request = range_request(args)?;
     let (client, format) = client_and_format(flags)?;
+    let mut source = Source::Store;
     if let Some(time) = at {
-        request.revision = revision_at(&client, time).await?;
+        request.revision = revision_at(&client, (&request.key, &request.range_end), time).await?;
+        source = Source::find(&client, &request).await?;
     }
-    let response = range(&client, &request, args.stream).await?;
+    let response = source.range(&client, &request, args.stream).await?;
     // As in etcdctl, these flags are checked only after the request has been sent.
     if args.count_only && format != Format::Fields {
         let text = "--count-only is only for `--write-out=fields`";

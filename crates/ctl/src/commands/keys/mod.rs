@@ -7,7 +7,8 @@
 //! - [`browse`]: `ls` and `tree`
 //! - [`edit`]: the command `edit`
 //! - [`diff`]: the command `diff`
-//! - [`history`]: `history`, `rollback` and the flag `--at`
+//! - [`history`]: `history`, `rollback`, `retention` and the flag `--at`
+//! - [`past`]: reads earlier revisions, also from the retained history
 //! - [`transfer`]: `export` and `import`
 //! - [`sync`]: the command `sync`
 //! - [`path`]: keys as paths
@@ -18,6 +19,7 @@ pub(crate) mod edit;
 pub(crate) mod follow;
 pub(crate) mod history;
 pub(crate) mod kv;
+mod past;
 mod path;
 pub(crate) mod sync;
 pub(crate) mod transfer;

@@ -29,7 +29,7 @@ pub(crate) const HELP: &str = "\
 Lists the revisions that changed a key, newest first, with time, user and difference.
 
 Times are in UTC. Pass a revision or a time to `rollback --to`, or a time to `get --at` and `export --at`. Of the \
-changes before the last compaction, only the last one of each key is left.
+changes before the last compaction, only the last one of each key is left, unless `retention` keeps more.
 
   quoratectl history /app/color
   quoratectl history /app/ --prefix --keys-only --limit=10";
@@ -97,7 +97,7 @@ pub(crate) async fn run(
     }
     if compacted > 0 && (!more || oldest <= compacted) {
         eprintln!(
-            "The history up to revision {compacted} is compacted: only the last change of each key is left."
+            "The history up to revision {compacted} is compacted or purged: changes may be missing."
         );
     }
     Ok(())

@@ -1,18 +1,23 @@
-//! The commands that use Quorate's service `History`, which etcd lacks.
+//! The commands that use Quorate's services `History` and `Retention`, which etcd lacks.
 //!
 //! - [`list`]: the command `history`
+//! - [`retention`]: the command `retention`
 //! - [`rollback`]: the command `rollback`
 //! - [`mod@time`]: the times that `--at` and `--to` accept
 
 pub(crate) mod list;
+pub(crate) mod retention;
 pub(crate) mod rollback;
 mod time;
 
-use quorate_proto::quorate::operate::RevisionAtRequest;
+use bytes::Bytes;
 use quorate_proto::quorate::operate::history_client::HistoryClient;
+use quorate_proto::quorate::operate::retention_client::RetentionClient;
+use quorate_proto::quorate::operate::{RangeAtRequest, RevisionAtRequest};
 use tonic::Code;
 
 pub(crate) use self::time::Time;
+use super::past::is_unsupported;
 use crate::client::{Client, Repeat, Session};
 use crate::error::Error;
 
@@ -20,16 +25,28 @@ use crate::error::Error;
 /// may be wrong.
 const FUTURE_MS_MAX: u64 = 10_000;
 
-/// The last revision that was written at or before `time`.
-pub(crate) async fn revision_at(client: &Client, time: Time) -> Result<i64, Error> {
+/// A revision at which a range was as at `time`.
+pub(crate) async fn revision_at(
+    client: &Client,
+    (key, range_end): (&Bytes, &Bytes),
+    time: Time,
+) -> Result<i64, Error> {
     if time.unix_ms.saturating_sub(Time::now().unix_ms) > FUTURE_MS_MAX {
         eprintln!("Warning: {time} is in the future. A time without a zone is UTC.");
     }
     let call = |session: Session, request| async move {
-        HistoryClient::new(session.channel).revision_at(request).await
+        RetentionClient::new(session.channel).revision_at(request).await
     };
-    let request = RevisionAtRequest { time_unix_ms: time.unix_ms };
-    match client.call(Repeat::Safe, &request, call).await {
+    let time_unix_ms = time.unix_ms;
+    let request = RangeAtRequest { key: key.clone(), range_end: range_end.clone(), time_unix_ms };
+    let mut found = client.call(Repeat::Safe, &request, call).await;
+    if found.as_ref().is_err_and(is_unsupported) {
+        let call = |session: Session, request| async move {
+            HistoryClient::new(session.channel).revision_at(request).await
+        };
+        found = client.call(Repeat::Safe, &RevisionAtRequest { time_unix_ms }, call).await;
+    }
+    match found {
         Ok(response) => Ok(response.revision),
         Err(Error::Rpc(status)) if status.code() == Code::OutOfRange => Err(Error::Hinted {
             text: format!(

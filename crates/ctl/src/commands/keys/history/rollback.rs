@@ -3,6 +3,7 @@
 //! The command first requests a dry run, and shows the changes. It then requests the rollback, and passes the revision
 //! at which the dry run was made. The server therefore applies either exactly the changes that were shown, or nothing.
 
+use std::cell::Cell;
 use std::ffi::OsString;
 use std::io::Write;
 use std::os::unix::ffi::OsStrExt;
@@ -10,8 +11,11 @@ use std::os::unix::ffi::OsStrExt;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
+use quorate_proto::mvccpb::Event;
 use quorate_proto::quorate::operate::history_client::HistoryClient;
-use quorate_proto::quorate::operate::{RollbackRequest, RollbackResponse};
+use quorate_proto::quorate::operate::retention_client::RetentionClient;
+use quorate_proto::quorate::operate::{ListChangesRequest, RollbackRequest, RollbackResponse};
+use quorate_state::RequestError;
 use serde_json::{Value, json};
 use tonic::Code;
 
@@ -21,6 +25,7 @@ use crate::client::range::key_range;
 use crate::client::{Client, Repeat, Session};
 use crate::commands::client_and_format;
 use crate::commands::keys::diff::{self, Difference};
+use crate::commands::keys::past::is_refusal;
 use crate::commands::keys::path::Siblings;
 use crate::error::Error;
 use crate::flags::GlobalFlags;
@@ -54,6 +59,9 @@ pub(crate) struct RollbackArgs {
     /// Apply the changes without asking
     #[arg(long, short = 'y')]
     yes: bool,
+    /// Leave keys alone whose earlier state was purged, instead of failing
+    #[arg(long)]
+    skip_purged: bool,
     /// Only keys that begin with this; '' for all
     #[arg(value_name = "PREFIX")]
     prefix: OsString,
@@ -91,9 +99,12 @@ pub(crate) async fn run(
     }
     let revision = match args.to {
         Target::Revision(revision) => revision,
-        Target::Time(time) => revision_at(&client, time).await?,
+        Target::Time(time) => {
+            let (key, range_end) = key_range(&args.prefix, None, true, false);
+            revision_at(&client, (&key, &range_end), time).await?
+        }
     };
-    let rollback = Rollback { prefix: &args.prefix, revision };
+    let rollback = Rollback { prefix: &args.prefix, revision, skips_purged: args.skip_purged };
     let plan = rollback.send(&client, None).await?;
     if !is_json {
         if let Target::Time(time) = args.to {
@@ -109,8 +120,12 @@ pub(crate) async fn run(
         if !args.yes {
             confirm_changes()?;
         }
-        written =
-            Some(header_revision(&rollback.send(&client, Some(header_revision(&plan))).await?));
+        let applied = rollback.send(&client, Some(header_revision(&plan))).await?;
+        written = Some(match applied.changed {
+            // The response was lost, and a dry run has found nothing left to do.
+            0 => last_change(&client, &plan.changes[0]).await?,
+            _ => header_revision(&applied),
+        });
     }
     if is_json {
         writeln!(out, "{}", harmless_json(&rollback.describe(&plan, written)))?;
@@ -122,14 +137,33 @@ pub(crate) async fn run(
     Ok(())
 }
 
+/// Whether `error` is a member's refusal, and not a timeout or a lost connection.
+fn is_definite(error: &Error) -> bool {
+    use Code::{Cancelled, DeadlineExceeded, Internal, Unavailable, Unknown};
+    matches!(error, Error::Rpc(status)
+        if !matches!(status.code(), Cancelled | DeadlineExceeded | Internal | Unavailable | Unknown))
+}
+
 fn header_revision(response: &RollbackResponse) -> i64 {
     response.header.as_ref().map_or(0, |header| header.revision)
+}
+
+/// The revision that last changed the key of `change`.
+async fn last_change(client: &Client, change: &Event) -> Result<i64, Error> {
+    let key = change.kv.clone().unwrap_or_default().key;
+    let call = |session: Session, request| async move {
+        HistoryClient::new(session.channel).list(request).await
+    };
+    let request = ListChangesRequest { key, limit: 1, ..ListChangesRequest::default() };
+    let list = client.call(Repeat::Safe, &request, call).await?;
+    Ok(list.changes.first().map_or(list.compact_revision, |change| change.revision))
 }
 
 /// A prefix, and the revision to restore.
 struct Rollback<'a> {
     prefix: &'a OsString,
     revision: i64,
+    skips_purged: bool,
 }
 
 impl Rollback<'_> {
@@ -150,18 +184,36 @@ impl Rollback<'_> {
         };
         let limit = client.response_bytes_max();
         let call = |session: Session, request| async move {
+            if self.skips_purged {
+                let retention = RetentionClient::new(session.channel);
+                return retention.max_decoding_message_size(limit).rollback_unpurged(request).await;
+            }
             let mut history = HistoryClient::new(session.channel).max_decoding_message_size(limit);
             history.rollback(request).await
         };
-        let repeat = if request.dry_run { Repeat::Safe } else { Repeat::Never };
-        // Call `quorate_client` directly, because only its error type tells whether the outcome is unknown.
-        let result = quorate_client::Client::call(client, repeat, &request, call);
-        let mut is_outcome_unknown = false;
-        let result = async {
-            result.await.inspect_err(|error| is_outcome_unknown = error.is_outcome_unknown())
+        // A repetition cannot take effect twice, because the first attempt outdates `seen_revision`. But it cannot
+        // tell that attempt from another client's write.
+        let attempts = Cell::new(0);
+        let counted = |session, request| {
+            attempts.set(attempts.get() + 1);
+            call(session, request)
         };
-        let result = client.explained(result).await;
-        result.map_err(|error| self.explain(error, is_outcome_unknown))
+        let error = match client.call(Repeat::Safe, &request, counted).await {
+            Ok(response) => return Ok(response),
+            Err(error) => error,
+        };
+        let is_outdated = is_refusal(&error, RequestError::RollbackOutdated);
+        if is_outdated && attempts.get() > 1 {
+            let rest = RollbackRequest { seen_revision: 0, dry_run: true, ..request.clone() };
+            let rest = client.call(Repeat::Safe, &rest, call).await;
+            return match rest {
+                Ok(rest) if rest.changed == 0 => Ok(rest),
+                _ => Err(self
+                    .explain(Error::General("its keys have changed meanwhile".to_owned()), true)),
+            };
+        }
+        let is_refused = attempts.get() == 0 || attempts.get() == 1 && is_definite(&error);
+        Err(self.explain(error, !request.dry_run && !is_refused))
     }
 
     /// Adds a hint to an error. Suggested commands name the revision instead of a duration, because the same duration
@@ -185,8 +237,13 @@ impl Rollback<'_> {
             ),
             Code::OutOfRange if message.ends_with("has been compacted") => (
                 format!("revision {revision} is compacted; nothing was changed"),
-                "Choose a later revision, or restore a backup elsewhere and copy the keys with `export` and `import`."
+                "Choose a later revision, or restore a backup elsewhere and copy the keys with `export` and `import`. \
+                 `quoratectl retention list` shows the prefixes that have a longer history."
                     .to_owned(),
+            ),
+            Code::OutOfRange if message.ends_with("was purged") => (
+                format!("{message}; nothing was changed"),
+                "Add --skip-purged to roll back the other keys.".to_owned(),
             ),
             Code::OutOfRange if message.ends_with("is a future revision") => (
                 format!("revision {revision} does not exist yet; nothing was changed"),
@@ -220,6 +277,9 @@ impl Rollback<'_> {
         for key in &plan.leased_keys {
             writeln!(out, "Left alone because of a lease: {}", readable(key))?;
         }
+        if self.skips_purged {
+            writeln!(out, "Keys whose earlier state was purged are left alone")?;
+        }
         let revision = self.revision;
         if differences.is_empty() {
             let other = if plan.leased_keys.is_empty() { "" } else { "other " };
@@ -249,10 +309,11 @@ impl Rollback<'_> {
     fn command_line(&self) -> String {
         let prefix = self.prefix.as_bytes();
         let (word, revision) = (shell_word(prefix), self.revision);
+        let flag = if self.skips_purged { " --skip-purged" } else { "" };
         if prefix.starts_with(b"-") {
-            return format!("quoratectl rollback --to={revision} -- {word}");
+            return format!("quoratectl rollback --to={revision}{flag} -- {word}");
         }
-        format!("quoratectl rollback {word} --to={revision}")
+        format!("quoratectl rollback {word} --to={revision}{flag}")
     }
 }
 
@@ -294,14 +355,18 @@ mod tests {
             (b"\x1b'\xff", r"$'\x1b\'\xff' --to=3"),
             (b"-a", "--to=3 -- -a"),
         ] {
-            let rollback = Rollback { prefix: &OsString::from_vec(prefix.to_vec()), revision: 3 };
+            let rollback = Rollback {
+                prefix: &OsString::from_vec(prefix.to_vec()),
+                revision: 3,
+                skips_purged: false,
+            };
             assert_eq!(rollback.command_line(), format!("quoratectl rollback {expected}"));
         }
     }
 
     #[test]
     fn only_refusals_claim_that_nothing_was_changed() {
-        let rollback = Rollback { prefix: &"/app/".into(), revision: 3 };
+        let rollback = Rollback { prefix: &"/app/".into(), revision: 3, skips_purged: false };
         for (status, is_outcome_unknown, expected) in [
             (Status::aborted("changed"), true, "meanwhile; nothing was changed"),
             (Status::failed_precondition("etcdserver: not capable"), false, "on all members"),

@@ -111,7 +111,7 @@ fn number(text: &str, digits: usize, max: i64) -> Option<i64> {
 }
 
 /// Parses a duration such as `1h30m`, `-1.5d` or `10 minutes ago`.
-fn age_ms(text: &str) -> Option<u64> {
+pub(super) fn age_ms(text: &str) -> Option<u64> {
     let mut rest = text.strip_suffix("ago").or_else(|| text.strip_prefix('-')).unwrap_or(text);
     let mut age = Duration::ZERO;
     loop {

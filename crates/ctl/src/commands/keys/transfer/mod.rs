@@ -2,8 +2,10 @@
 //!
 //! - [`document`]: the files that `export` writes
 //! - [`parse`]: the files that `import` reads
-//! - [`plan`]: what an import changes, and the transactions that do it
+//! - [`plan`]: what an import changes
+//! - [`batches`]: the writes that apply these changes
 
+mod batches;
 mod document;
 mod parse;
 mod plan;
@@ -19,12 +21,13 @@ use bytes::Bytes;
 use clap::Args;
 use quorate_proto::etcdserverpb::RangeRequest;
 
+use self::batches::Batches;
 use self::parse::{Entries, FileFormat};
 use self::plan::Plan;
-use crate::client::pages::Pages;
 use crate::client::range::key_range;
 use crate::commands::client_and_format;
 use crate::commands::keys::history::{Time, revision_at};
+use crate::commands::keys::past::Source;
 use crate::commands::keys::path::{Siblings, directory_prefix};
 use crate::error::Error;
 use crate::flags::GlobalFlags;
@@ -49,8 +52,8 @@ list are numbered from 0. null yields no key.
 
 FILE may be - for standard input, or a directory, whose .yaml, .yml and .json files are read recursively; with \
 --format=toml, properties or env, its files of that format are read instead. Keys that are not in the files are kept, \
-unless --prune names a prefix. Nothing outside --prefix is deleted. Up to 100 changes are one transaction. If another \
-client changes one of the keys meanwhile, nothing of that transaction is applied.
+unless --prune names a prefix. Nothing outside --prefix is deleted. An import of up to 32 MiB is one revision. If \
+another client changes one of the keys meanwhile, nothing of that revision is applied.
 
   quoratectl import config.yaml --prefix=/app/
   quoratectl export /app/ > app.yaml
@@ -110,11 +113,11 @@ pub(crate) async fn export(
     };
     let (key, range_end) = key_range(&args.prefix, None, true, false);
     let revision = match args.at {
-        Some(time) => revision_at(&client, time).await?,
+        Some(time) => revision_at(&client, (&key, &range_end), time).await?,
         None => args.rev,
     };
     let request = RangeRequest { key, range_end, revision, ..RangeRequest::default() };
-    let mut pages = Pages::new(&client, request);
+    let mut pages = Source::find(&client, &request).await?.pages(&client, request);
     // Buffer the whole export, so that a failure cannot leave a truncated file. `import --prune` would delete the keys
     // that are missing from such a file.
     let mut text = Vec::new();
@@ -143,13 +146,14 @@ pub(crate) async fn import(
     out: &mut dyn Write,
 ) -> Result<(), Error> {
     args.files.iter().try_for_each(crate::local::check)?;
-    let wanted = read_all(args)?;
+    let mut list_ends = Vec::new();
+    let wanted = read_all(args, &mut list_ends)?;
     let prefix = args.prefix.as_deref().unwrap_or_default().as_bytes();
     let prune = args.prune.as_ref().map(|prune| confine(prune.as_bytes(), prefix)).transpose()?;
     if let Some(prefix) = &prune {
         check_prune(&wanted, prefix.as_bytes())?;
     }
-    let (client, format) = client_and_format(flags)?;
+    let (client, format) = client_and_format(&batches::with_room_for(&wanted, flags))?;
     if format != Format::Simple {
         return Err(Error::BadFeature("import prints only the format simple".to_owned()));
     }
@@ -159,14 +163,18 @@ pub(crate) async fn import(
     if let Some(prefix) = &prune {
         Siblings::of(prefix.as_bytes()).count(plan.deleted_keys()).warn();
     }
-    if args.dry_run || plan.is_empty() {
+    list_ends.retain(|key| prune.as_ref().is_none_or(|prune| !key.starts_with(prune.as_bytes())));
+    plan::warn_of_removed_items(&client, &wanted, &list_ends).await?;
+    let batches = Batches::new(&client, &plan.changes).await?;
+    batches.warn_if_several();
+    if args.dry_run || plan.changes.is_empty() {
         return Ok(());
     }
     if !args.yes {
         confirm_changes()?;
     }
-    let applied = plan.apply(&client).await?;
-    writeln!(out, "Applied {}", counted(applied, "change"))?;
+    batches.apply(&client).await?;
+    writeln!(out, "Applied {}", counted(plan.changes.len(), "change"))?;
     Ok(())
 }
 
@@ -203,8 +211,12 @@ fn check_prune(wanted: &BTreeMap<Bytes, Bytes>, prefix: &[u8]) -> Result<(), Err
     )))
 }
 
-/// Reads the keys of all files. It is an error if two files contain the same key.
-fn read_all(args: &ImportArgs) -> Result<BTreeMap<Bytes, Bytes>, Error> {
+/// Reads the keys of all files. It is an error if two files contain the same key. Also collects
+/// [`Entries::list_ends`].
+fn read_all(
+    args: &ImportArgs,
+    list_ends: &mut Vec<Bytes>,
+) -> Result<BTreeMap<Bytes, Bytes>, Error> {
     let mut files = Vec::new();
     for path in &args.files {
         files.extend(files_of(path, args.format)?);
@@ -221,6 +233,7 @@ fn read_all(args: &ImportArgs) -> Result<BTreeMap<Bytes, Bytes>, Error> {
         for warning in entries.warnings() {
             eprintln!("Warning: {}: {warning}", file.display());
         }
+        list_ends.extend(entries.list_ends);
         for (key, entry) in entries.keys {
             let line = entry.line;
             if let Some((first_file, first)) = all.insert(key.clone(), (file, entry)) {
@@ -312,7 +325,10 @@ mod tests {
             let files = vec![directory.path().to_owned()];
             let args =
                 ImportArgs { prefix: None, format, prune: None, dry_run: false, yes: false, files };
-            Ok(read_all(&args).map_err(|error| error.to_string())?.into_keys().collect())
+            Ok(read_all(&args, &mut Vec::new())
+                .map_err(|error| error.to_string())?
+                .into_keys()
+                .collect())
         };
         let write = |name: &str, text: &str| {
             let path = directory.path().join(name);

@@ -49,6 +49,8 @@ pub(crate) struct Entry {
 pub(crate) struct Entries {
     /// The keys, including the prefix.
     pub(crate) keys: BTreeMap<Bytes, Entry>,
+    /// For each list, the key that one more item would have.
+    pub(crate) list_ends: Vec<Bytes>,
     /// Warnings about content that is skipped, or that may not be what the author meant.
     warnings: Vec<Problem>,
     /// For each kind of value that yields no key, the warning about the first one and the number of the others.
@@ -61,6 +63,7 @@ impl Entries {
     pub(super) fn new(prefix: &[u8], file_bytes: usize) -> Self {
         Self {
             keys: BTreeMap::new(),
+            list_ends: Vec::new(),
             warnings: Vec::new(),
             skipped: BTreeMap::new(),
             prefix: directory_prefix(prefix),
@@ -95,6 +98,14 @@ impl Entries {
             Some(first) => Err(duplicate(&key, line, first.line)),
             None => Ok(()),
         }
+    }
+
+    /// Notes that a list ends before the item `name`.
+    pub(super) fn end_list(&mut self, line: usize, name: &str) -> Result<(), Problem> {
+        let key = self.key(name);
+        self.charge(line, size_of::<Bytes>() + key.len())?;
+        self.list_ends.push(key);
+        Ok(())
     }
 
     /// Like [`Self::add`], but overrides an earlier definition, with a warning.

@@ -115,7 +115,8 @@ fn add_items(
     for (index, item) in items.iter().enumerate() {
         add(&join(path, &index.to_string()), item.line, &item.value, depth, entries)?;
     }
-    Ok(())
+    entries
+        .end_list(items.last().map_or(1, |last| last.line), &join(path, &items.len().to_string()))
 }
 
 fn add(
@@ -130,7 +131,10 @@ fn add(
     match value {
         Value::Text(text) | Value::Literal(text) => return entries.add(line, path, text.clone()),
         Value::Null => entries.skip(line, path, "null"),
-        Value::List(items) if items.is_empty() => entries.skip(line, path, "an empty list"),
+        Value::List(items) if items.is_empty() => {
+            entries.skip(line, path, "an empty list");
+            entries.end_list(line, &join(path, "0"))?;
+        }
         Value::List(items) => add_items(path, items, depth + 1, entries)?,
         Value::Mapping(fields) => match &fields[..] {
             [] => entries.skip(line, path, "an empty mapping"),

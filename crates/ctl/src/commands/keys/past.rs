@@ -1,0 +1,122 @@
+//! Reads keys at an earlier revision: through etcd's API, or from the retained history if the revision is compacted.
+
+use quorate_proto::etcdserverpb::{RangeRequest, RangeResponse};
+use quorate_proto::mvccpb::KeyValue;
+use quorate_proto::quorate::operate::retention_client::RetentionClient;
+use quorate_state::RequestError;
+use tonic::Code;
+
+use crate::client::pages::Pages;
+use crate::client::range::range;
+use crate::client::{Client, Repeat, Session};
+use crate::error::Error;
+
+/// Keys per page of the retained history. Their values fit into a response even if each has 1.5 MiB.
+const PAGE_KEYS: i64 = 1000;
+
+/// Where a revision is read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Source {
+    Store,
+    /// The retained history, which lacks the keys with a lease.
+    Retained,
+}
+
+/// Whether `error` is the server's `refusal`.
+pub(crate) fn is_refusal(error: &Error, refusal: RequestError) -> bool {
+    matches!(error, Error::Rpc(status) if status.message() == refusal.to_string())
+}
+
+/// Whether `error` says that the server is etcd, or that some members run a release without the call.
+pub(crate) fn is_unsupported(error: &Error) -> bool {
+    matches!(error, Error::Rpc(status)
+        if status.code() == Code::Unimplemented || status.message() == "etcdserver: not capable")
+}
+
+impl Source {
+    /// Finds the source for the range and the revision of `request`. Fails unless one has the complete state.
+    pub(crate) async fn find(client: &Client, request: &RangeRequest) -> Result<Source, Error> {
+        if request.revision <= 0 {
+            return Ok(Source::Store);
+        }
+        let mut probe = RangeRequest { count_only: true, ..request.clone() };
+        match Source::Retained.range(client, &probe, false).await {
+            Err(error) if is_unsupported(&error) => return Ok(Source::Store),
+            probed => probed?,
+        };
+        probe.range_end.clear();
+        match range(client, &probe, false).await {
+            Err(error) if is_refusal(&error, RequestError::Compacted) => {
+                let revision = request.revision;
+                eprintln!(
+                    "Revision {revision} is read from the retained history, which has no keys with a lease."
+                );
+                Ok(Source::Retained)
+            }
+            probed => probed.map(|_| Source::Store),
+        }
+    }
+
+    /// Reads a range. `stream` selects RangeStream where that is available.
+    pub(crate) async fn range(
+        self,
+        client: &Client,
+        request: &RangeRequest,
+        stream: bool,
+    ) -> Result<RangeResponse, Error> {
+        if self == Source::Store {
+            return range(client, request, stream).await;
+        }
+        let limit = client.response_bytes_max();
+        let call = |session: Session, request| async move {
+            RetentionClient::new(session.channel)
+                .max_decoding_message_size(limit)
+                .range(request)
+                .await
+        };
+        client.call(Repeat::Safe, request, call).await
+    }
+
+    /// Reads a range in pages.
+    pub(crate) fn pages(self, client: &Client, request: RangeRequest) -> PastPages<'_> {
+        match self {
+            Source::Store => PastPages::Store(Pages::new(client, request)),
+            Source::Retained => {
+                PastPages::Retained(client, RangeRequest { limit: PAGE_KEYS, ..request })
+            }
+        }
+    }
+}
+
+/// Like [`Pages`], from either source.
+pub(crate) enum PastPages<'a> {
+    Store(Pages<'a>),
+    /// With the request for the next page, whose limit is 0 after the last one.
+    Retained(&'a Client, RangeRequest),
+}
+
+impl PastPages<'_> {
+    pub(crate) fn revision(&self) -> i64 {
+        match self {
+            PastPages::Store(pages) => pages.revision(),
+            PastPages::Retained(_, request) => request.revision,
+        }
+    }
+
+    pub(crate) async fn next(&mut self) -> Result<Option<Vec<KeyValue>>, Error> {
+        let (client, request) = match self {
+            PastPages::Store(pages) => return pages.next().await,
+            PastPages::Retained(_, request) if request.limit == 0 => return Ok(None),
+            PastPages::Retained(client, request) => (client, request),
+        };
+        let page = Source::Retained.range(client, request, false).await?;
+        if request.revision == 0 {
+            request.revision = page.header.unwrap_or_default().revision;
+        }
+        match page.kvs.last().filter(|_| page.more) {
+            Some(last) => request.key = [&last.key[..], &[0]].concat().into(),
+            None => request.limit = 0,
+        }
+        Ok(Some(page.kvs).filter(|kvs| !kvs.is_empty()))
+    }
+}
