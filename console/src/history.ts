@@ -109,7 +109,7 @@ export interface Page {
   /** The newest first. */
   revisions: Revision[];
   hasOlder: boolean;
-  /** Up to this revision, only the last change of each key is left; 0 before the first compaction. */
+  /** Up to this revision, changes may be missing; 0 if none are. */
   compactRevision: number;
 }
 

@@ -41,12 +41,12 @@ interface RawRollback {
  */
 export const endOfSecond = (field: string): number => new Date(field).setMilliseconds(999);
 
-async function revisionOf(target: Target): Promise<number> {
+async function revisionOf(scope: Scope, target: Target): Promise<number> {
   if ("revision" in target) {
     return target.revision;
   }
-  const request = { time_unix_ms: String(target.timeMs) };
-  return Number((await post<{ revision?: string }>("v3/history/revision-at", request)).revision ?? 0);
+  const request = { ...rawScope(scope), time_unix_ms: String(target.timeMs) };
+  return Number((await post<{ revision?: string }>("v3/retention/revision-at", request)).revision ?? 0);
 }
 
 function kindOf(event: RawEvent): KeyChange["kind"] {
@@ -66,7 +66,7 @@ function siblingsOf({ key: prefix, end }: Scope, events: RawEvent[]): Bytes[] {
 }
 
 export async function dryRun(scope: Scope, target: Target): Promise<Plan> {
-  const revision = await revisionOf(target);
+  const revision = await revisionOf(scope, target);
   const request = { ...rawScope(scope), revision: String(revision), dry_run: true };
   const raw = await post<RawRollback>("v3/history/rollback", request, TIMEOUT_MS);
   const { changes: events = [], leased_keys: leased = [] } = raw;
@@ -124,6 +124,11 @@ const REFUSALS: (Failure & { pattern: RegExp })[] = [
   {
     pattern: /revision has been compacted/,
     text: "That revision was compacted, so its values are gone. Choose a later one.",
+    mayRetry: false,
+  },
+  {
+    pattern: /was purged/,
+    text: "The history of a key was purged. quoratectl rollback --skip-purged restores the other keys.",
     mayRetry: false,
   },
   {

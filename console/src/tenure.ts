@@ -1,4 +1,5 @@
 /** Since when a lock is held. No key records that, so it is derived from the history of the lock's queue. */
+import { range } from "./api";
 import type { Bytes } from "./bytes";
 import { keyChange, list } from "./history";
 
@@ -12,6 +13,13 @@ export interface Tenure {
 /** The search gives up after this many requests, each for `REQUEST_CHANGES` changes. */
 const REQUESTS_MAX = 5;
 const REQUEST_CHANGES = 100;
+
+/** Whether `revision` is not compacted. A list of changes cannot tell, because retention leaves out queues. */
+const isReadable = (key: Bytes, revision: number): Promise<boolean> =>
+  range({ key, revision }).then(
+    () => true,
+    () => false,
+  );
 
 /**
  * When the key that revision `created` added to the queue `name` became its first: at the last deletion of an older
@@ -29,7 +37,7 @@ export async function readTenure(name: Bytes, created: number): Promise<Tenure |
         kind === "deleted" && before && before.createRevision < created && key === `${name}/${before.lease}`;
       if (isHandover || revision <= created) {
         const timeMs = Number(change.time_unix_ms ?? 0);
-        const isExact = isHandover || created >= Number(page.compact_revision ?? 0);
+        const isExact = isHandover || (await isReadable(scope.key, created));
         return timeMs > 0 && revision >= created ? { timeMs, isExact } : undefined;
       }
     }

@@ -25,7 +25,7 @@ test("a rollback applies the revisions of its dry run", async () => {
   assert.deepEqual(await apply(RANGE, plan), { revision: 11, count: 1 });
   const range = { key: "YQ==", range_end: "Yg==", revision: "4" };
   assert.deepEqual(requests, [
-    { time_unix_ms: "5000" },
+    { key: btoa(RANGE.key), range_end: btoa(RANGE.end), time_unix_ms: "5000" },
     { ...range, dry_run: true },
     { ...range, seen_revision: "9" },
   ]);

@@ -15,9 +15,13 @@ function left(revision: number, created: number, name = `q/${created}`) {
 /** The tenure of the key of revision 5, from a server that returns one change at a time. */
 function tenure(changes: { revision: number }[], compact_revision = 0) {
   globalThis.fetch = async (_, init) => {
-    const before = Number(JSON.parse(String(init?.body)).before_revision) || Infinity;
+    const request = JSON.parse(String(init?.body));
+    if (Number(request.revision) < compact_revision) {
+      return new Response("compacted", { status: 400 });
+    }
+    const before = Number(request.before_revision) || Infinity;
     const older = changes.filter(({ revision }) => revision < before);
-    return Response.json({ changes: older.slice(-1), more: older.length > 1, compact_revision });
+    return Response.json({ changes: older.slice(-1), more: older.length > 1 });
   };
   return readTenure("q" as Bytes, 5);
 }

@@ -9,6 +9,10 @@ import { isBefore } from "../tree";
 const TXN_KEYS_MAX = 100;
 const TXN_BYTES_MAX = 1 << 20;
 
+/** The limit of `bulk/import`, and what it counts for each key. */
+const BULK_BYTES_MAX = 32 << 20;
+const BULK_KEY_BYTES = 256;
+
 const TIMEOUT_MS = 60_000;
 
 export interface Put {
@@ -23,14 +27,17 @@ export interface Plan {
   puts: Put[];
   created: number;
   unchanged: number;
+  /** Whether the keys are written with `bulk/import` instead of transactions. */
+  isBulk?: boolean;
 }
 
-/** Splits `puts` into transactions. A put that exceeds the size limit gets one of its own. */
-function* batches(puts: Put[]): Generator<Put[]> {
+/** Splits `puts` into requests. A put that exceeds the size limit gets one of its own. */
+function* batches(puts: Put[], isBulk = false): Generator<Put[]> {
+  const [keysMax, bytesMax] = isBulk ? [Infinity, BULK_BYTES_MAX] : [TXN_KEYS_MAX, TXN_BYTES_MAX];
   let [batch, bytes] = [[] as Put[], 0];
   for (const put of puts) {
-    const size = 2 * put.key.length + put.value.length;
-    if (batch.length === TXN_KEYS_MAX || (batch.length > 0 && bytes + size > TXN_BYTES_MAX)) {
+    const size = put.key.length + put.value.length + (isBulk ? BULK_KEY_BYTES : put.key.length);
+    if (batch.length === keysMax || (batch.length > 0 && bytes + size > bytesMax)) {
       yield batch;
       [batch, bytes] = [[], 0];
     }
@@ -39,6 +46,22 @@ function* batches(puts: Put[]): Generator<Put[]> {
   }
   if (batch.length > 0) {
     yield batch;
+  }
+}
+
+/** The number of revisions that an import takes. */
+export const revisionCount = ({ puts, isBulk }: Plan): number => [...batches(puts, isBulk)].length;
+
+/** Whether all members support `bulk/import`. */
+async function supportsBulk(): Promise<boolean> {
+  try {
+    await post("v3/bulk/import", {});
+    return true;
+  } catch (error) {
+    if (/not capable|Not Found/.test(messageOf(error))) {
+      return false;
+    }
+    throw error;
   }
 }
 
@@ -80,7 +103,7 @@ export async function compare(
     progress(plan.unchanged + plan.puts.length);
   }
   checkAccess(plan.puts, grants, "WRITE");
-  return plan;
+  return { ...plan, isBulk: revisionCount(plan) > 1 && (await supportsBulk()) };
 }
 
 /** How far an import got. The puts of the plan are first those that are written, then the uncertain ones. */
@@ -93,7 +116,15 @@ export interface Outcome {
 }
 
 /** Writes `batch` unless one of its keys has changed since the comparison. Keys keep their leases. */
-async function write(batch: Put[]): Promise<boolean> {
+async function write(batch: Put[], isBulk = false): Promise<boolean> {
+  if (isBulk) {
+    const keys = batch.map(({ key, value, seen }) => ({
+      key: toBase64(key),
+      value: toBase64(value),
+      mod_revision: String(seen),
+    }));
+    return (await post<{ succeeded?: boolean }>("v3/bulk/import", { keys }, TIMEOUT_MS)).succeeded ?? false;
+  }
   const request = {
     compare: batch.map(({ key, seen }) => ({
       key: toBase64(key),
@@ -116,12 +147,12 @@ export async function apply(
 ): Promise<Outcome> {
   let written = 0;
   try {
-    for (const batch of batches(plan.puts)) {
+    for (const batch of batches(plan.puts, plan.isBulk)) {
       if (stop.aborted) {
         return { written, uncertain: 0, reason: "it was stopped" };
       }
       try {
-        if (!(await write(batch))) {
+        if (!(await write(batch, plan.isBulk))) {
           return { written, uncertain: 0, reason: "another client has changed a key since the review" };
         }
       } catch (error) {

@@ -104,8 +104,7 @@ function PageView({ scope, page, isFirst, review }: PageProps) {
       </ul>
       {compactRevision > 0 && reachesCompaction && (
         <p class="faint">
-          Compacted at revision {count(compactRevision)}: up to there, only the last change of each key is
-          left.{" "}
+          Compacted or purged at revision {count(compactRevision)}: up to there, changes may be missing.{" "}
           {isEditing.value && scope.end !== undefined && (
             <button type="button" class="quiet" onClick={() => review({ revision: compactRevision })}>
               Roll back to the compaction

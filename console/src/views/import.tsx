@@ -11,7 +11,7 @@ import { messageOf } from "../api";
 import { abbreviated, type Bytes } from "../bytes";
 import { isEditing, user } from "../cluster";
 import { count, plural, sentence } from "../format";
-import { apply, compare, type Outcome, type Plan, report } from "../transfer/import";
+import { apply, compare, type Outcome, type Plan, report, revisionCount } from "../transfer/import";
 import { parse } from "../transfer/parse";
 
 /** The number of keys that a review lists. The others are only counted. */
@@ -103,9 +103,13 @@ function statusOf(step: Step): string {
   }
 }
 
-function PlanView({ plan: { puts } }: { plan: Plan }) {
+function PlanView({ plan }: { plan: Plan }) {
+  const [puts, revisions] = [plan.puts, revisionCount(plan)];
   return (
     <>
+      {revisions > 1 && (
+        <p>This import takes {plural(revisions, "revision")}. Clients see the steps in between.</p>
+      )}
       {/* biome-ignore lint/a11y/noNoninteractiveTabindex: the keyboard scrolls only what has the focus */}
       <ul class="changes" tabIndex={0} aria-label="Keys to write">
         {puts.slice(0, KEYS_SHOWN_MAX).map(({ key, seen }) => (

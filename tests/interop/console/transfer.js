@@ -67,7 +67,7 @@ async function roundTrips(page) {
   assert.deepEqual(await stored(), withBinaryKey);
 }
 
-/** A key of the second transaction changes after the review. */
+/** A key changes after the review. The import is one revision, so nothing is written. */
 async function conflict(page) {
   const lines = Array.from({ length: 250 }, (_, at) => `/files/n${1000 + at}: x\n`);
   await choose(page, `/files/3: blue\n"/files/${HOSTILE}": other\n${lines.join("")}`);
@@ -85,13 +85,14 @@ async function conflict(page) {
   await dialog.getByText("another client has changed a key").waitFor();
   await goTo(page, "Overview");
   await goTo(page, "etcd");
-  await dialog.getByText(`Written: 100 keys, from /files/${HOSTILE} to /files/n1098`).waitFor();
-  await dialog.getByText("Not written: 151 keys, from /files/n1099 to /files/n1249").waitFor();
-  assert.equal((await stored()).length, 16 + 99 + 1);
+  await dialog.getByText("Nothing was written.").waitFor();
+  assert.equal((await stored()).length, 16 + 1);
   await checkLooks(page, "390-import-failed");
   await button(dialog, "Review again").click();
-  await dialog.getByText("150 new, 1 changed, 101 unchanged.").waitFor();
-  await button(dialog, "Cancel").click();
+  await dialog.getByText("249 new, 2 changed, 1 unchanged.").waitFor();
+  await button(dialog, "Import 251 keys").click();
+  await dialog.getByText("Imported 251 keys.").waitFor();
+  await button(dialog, "Close").click();
   await choose(page, Buffer.alloc((32 << 20) + 1));
   await dialog.getByText("larger than 32 MiB. Use quoratectl import").waitFor();
 }
