@@ -36,7 +36,7 @@ impl Client {
         Self::builder(endpoints).connect().await
     }
 
-    /// Starts to configure a client. List every member, so that the client can fail over.
+    /// Starts to configure a client. List every member, or a load balancer, so that the client can fail over.
     ///
     /// An endpoint is `HOST:PORT`, `http://HOST:PORT`, `https://HOST:PORT`, `unix://PATH` or `unixs://PATH`. Each item
     /// of `endpoints` may contain several endpoints, separated by commas.

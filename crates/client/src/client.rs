@@ -17,16 +17,19 @@ use tonic::{Request, Response, Status};
 
 use crate::clock::now;
 use crate::error::{Error, Failure, root_cause};
-use crate::transport::connector::{Connector, RETRY_PAUSE};
+use crate::transport::connector::{Connector, RETRY_PAUSE, backoff};
 use crate::transport::current::Current;
 use crate::transport::dial::Dialer;
 use crate::transport::session::{Session, require_leader};
-use crate::transport::settings::Settings;
+use crate::transport::settings::{Notice, Settings};
 use crate::transport::status;
 
 /// Maximum number of attempts of one call, over all endpoints. After this many attempts, the call fails with the last
 /// error.
 const ATTEMPTS_MAX: usize = 100;
+
+/// See [`Client::pause_after`]. It is well below the shortest TTL.
+const FAILURE_PAUSE: Duration = Duration::from_millis(500);
 
 /// Whether a request may be sent again after an attempt whose outcome is unknown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,6 +53,7 @@ pub struct Client {
 enum Next {
     LogInAgain,
     FailOver,
+    BackOff,
     GiveUp,
 }
 
@@ -164,8 +168,14 @@ impl Client {
         result.unwrap_or_else(|_| Err(Error::Timeout(self.failures_since(begun))))
     }
 
+    /// Reports a temporary failure of an operation that never gives up, and pauses before its next attempt.
+    pub(crate) async fn pause_after(&self, error: &Error) {
+        self.settings().notify(&Notice::Retrying(error));
+        sleep(FAILURE_PAUSE).await;
+    }
+
     /// The metadata of an attempt.
-    fn request(&self, session: &Session) -> Request<()> {
+    pub(crate) fn request(&self, session: &Session) -> Request<()> {
         let mut request = session.request(());
         // The timeout in the request only tells the server when it may give up. The client enforces the timeout itself.
         request.set_timeout(self.settings().timeout);
@@ -182,7 +192,11 @@ impl Client {
             // The request had no effect, so even a write may be retried.
             return Next::LogInAgain;
         }
-        let has_alternatives = self.current.has_alternatives();
+        if settings.waits_for_leader && status::is_overloaded(error) {
+            return Next::BackOff;
+        }
+        // A single endpoint may be a load balancer, behind which the probes find another member.
+        let has_alternatives = settings.waits_for_leader || self.current.has_alternatives();
         if !has_alternatives && status::is_certificate_refused(&root_cause(error)) {
             return Next::GiveUp;
         }
@@ -301,6 +315,14 @@ impl<'c> Call<'c> {
             match client.after(&status, self.repeat) {
                 Next::LogInAgain if may_retry => client.current.expire(session),
                 Next::FailOver if may_retry => client.current.fail(session),
+                Next::BackOff if may_retry => {
+                    // Leave time for the last attempt. A timeout would hide the cause, and leave the outcome unknown.
+                    let pause = backoff(self.begun.elapsed());
+                    if self.begun.elapsed() + 2 * pause >= client.settings().timeout {
+                        return Err(Error::Rpc(status));
+                    }
+                    return self.before_deadline(sleep(pause)).await;
+                }
                 _ => return Err(client.give_up(session, status, self.repeat)),
             }
             self.before_deadline(sleep(RETRY_PAUSE)).await

@@ -4,6 +4,8 @@ use std::fmt;
 
 use tonic::{Code, Status};
 
+use crate::transport::status;
+
 /// The failure of an operation.
 ///
 /// A write that fails with [`Error::OutcomeUnknown`] may have been applied. A write that fails with any other error was
@@ -41,6 +43,15 @@ pub enum Error {
     /// The lease has expired or was revoked.
     #[error("the lease has expired or was revoked")]
     LeaseExpired,
+    /// A watch cannot continue, because the cluster no longer has the history that the watch has reported.
+    #[error("the cluster was restored from a backup, or replaced by another one")]
+    HistoryChanged,
+    /// A lock or a leadership did not become free in time; see [`Lock::wait_at_most`](crate::Lock::wait_at_most).
+    #[error("gave up waiting for {blocker}")]
+    Held {
+        /// Describes what the candidate was waiting for.
+        blocker: String,
+    },
 }
 
 impl Error {
@@ -55,6 +66,16 @@ impl Error {
             Self::Compacted { .. } => true,
             Self::Rpc(status) => status.message().ends_with("required revision has been compacted"),
             _ => false,
+        }
+    }
+
+    /// Whether the cause is the state of the cluster or the network, such as an outage, overload or a full quota, so
+    /// that the same request may succeed later. Check [`Error::is_outcome_unknown`] before repeating a write.
+    pub fn is_temporary(&self) -> bool {
+        match self {
+            Self::Timeout(_) => true,
+            Self::OutcomeUnknown(cause) => cause.is_temporary(),
+            error => error.status().is_some_and(status::is_temporary),
         }
     }
 

@@ -48,7 +48,16 @@ pub enum Swap {
 impl Client {
     /// Reads a key; `None` if it does not exist.
     pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<KeyValue>, Error> {
-        let request = RangeRequest { key: bytes(key), ..RangeRequest::default() };
+        self.get_at(key, 0).await
+    }
+
+    /// Reads a key as it was at `revision`, which must not be compacted. 0 means the current revision.
+    pub async fn get_at(
+        &self,
+        key: impl AsRef<[u8]>,
+        revision: i64,
+    ) -> Result<Option<KeyValue>, Error> {
+        let request = RangeRequest { key: bytes(key), revision, ..RangeRequest::default() };
         Ok(self.range(&request).await?.kvs.pop().map(KeyValue::from))
     }
 
@@ -57,12 +66,39 @@ impl Client {
     /// The keys arrive in pages, and the timeout applies to each page. To process more keys than fit into memory, use
     /// [`Pages`].
     pub async fn get_prefix(&self, prefix: impl AsRef<[u8]>) -> Result<Listing, Error> {
+        self.get_prefix_at(prefix, 0).await
+    }
+
+    /// Like [`Client::get_prefix`], at `revision`, which must not be compacted. 0 means the current revision.
+    pub async fn get_prefix_at(
+        &self,
+        prefix: impl AsRef<[u8]>,
+        revision: i64,
+    ) -> Result<Listing, Error> {
         let (key, range_end) = prefix_range(prefix.as_ref());
-        let request = RangeRequest { key, range_end, ..RangeRequest::default() };
+        self.list(RangeRequest { key, range_end, revision, ..RangeRequest::default() }).await
+    }
+
+    /// Like [`Client::get_prefix`], for the keys from `start` up to, but excluding, `end`. An empty bound is open.
+    pub async fn get_range(
+        &self,
+        start: impl AsRef<[u8]>,
+        end: impl AsRef<[u8]>,
+    ) -> Result<Listing, Error> {
+        let bound = |key: &[u8]| bytes(if key.is_empty() { b"\0" } else { key });
+        let (key, range_end) = (bound(start.as_ref()), bound(end.as_ref()));
+        self.list(RangeRequest { key, range_end, ..RangeRequest::default() }).await
+    }
+
+    async fn list(&self, request: RangeRequest) -> Result<Listing, Error> {
         let mut passes = 1;
         loop {
             match read_all(Pages::new(self, request.clone())).await {
-                Err(error) if error.is_compacted() && passes < PASSES_MAX => passes += 1,
+                Err(error)
+                    if error.is_compacted() && request.revision <= 0 && passes < PASSES_MAX =>
+                {
+                    passes += 1
+                }
                 result => return result,
             }
         }
@@ -127,12 +163,21 @@ impl Client {
         key: impl AsRef<[u8]>,
         mut compute: impl FnMut(Option<&KeyValue>) -> V,
     ) -> Result<KeyValue, Error> {
+        self.try_update(key, |old| Ok(compute(old))).await
+    }
+
+    /// Like [`Client::update`], but if `compute` fails, nothing is written and its error is returned.
+    pub async fn try_update<V: AsRef<[u8]>, E: From<Error>>(
+        &self,
+        key: impl AsRef<[u8]>,
+        mut compute: impl FnMut(Option<&KeyValue>) -> Result<V, E>,
+    ) -> Result<KeyValue, E> {
         let key = bytes(key);
         let begun = now();
         let mut pause = Duration::from_millis(1);
         loop {
             let old = self.get(&key).await?;
-            let value = bytes(compute(old.as_ref()));
+            let value = bytes(compute(old.as_ref())?);
             let (mod_revision, lease) =
                 old.as_ref().map_or((0, 0), |kv| (kv.mod_revision, kv.lease));
             let unchanged = Compare::mod_revision(&key).equals(mod_revision);
@@ -145,7 +190,7 @@ impl Client {
                 return Ok(KeyValue { key, value, create_revision, mod_revision, version, lease });
             }
             if begun.elapsed() >= self.settings().timeout {
-                return Err(Error::Contended);
+                return Err(Error::Contended.into());
             }
             sleep(pause.mul_f64(fastrand::f64())).await;
             pause = (pause * 2).min(CONFLICT_PAUSE_MAX);

@@ -1,7 +1,6 @@
 //! Watches that return whole revisions, each exactly once and in order, even if members fail.
 
 use std::collections::VecDeque;
-use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures_util::FutureExt;
@@ -10,14 +9,11 @@ use futures_util::stream::{self, BoxStream, StreamExt};
 use quorate_proto::etcdserverpb::{RangeRequest, WatchCreateRequest, WatchResponse};
 use quorate_proto::mvccpb;
 use quorate_proto::mvccpb::event::EventType;
-use tokio::time::sleep_until;
 
 use crate::client::Client;
-use crate::clock::now;
 use crate::error::Error;
 use crate::key_value::{KeyValue, bytes};
 use crate::range::prefix_range;
-use crate::transport::current::IDLE_PROBE_TIMEOUTS;
 use crate::watcher::{End, Leader, Watcher};
 
 /// A change of one key.
@@ -66,10 +62,6 @@ pub struct Watch {
     /// Revisions of the last response that were not returned yet.
     received: VecDeque<Changes>,
     revision: i64,
-    /// How often the watch requests a progress notification. Without these notifications, a watch that had no events
-    /// for a long time could try to resume at a revision that was compacted meanwhile.
-    progress_interval: Duration,
-    progress_at: Instant,
     ended: Option<Error>,
 }
 
@@ -102,7 +94,8 @@ impl WatchBuilder {
         self
     }
 
-    async fn start(self) -> Result<Watch, Error> {
+    /// `is_after_read` is explained at [`Watcher::after_read`].
+    pub(crate) async fn start(self, mut is_after_read: bool) -> Result<Watch, Error> {
         let Self { client, mut request } = self;
         if request.start_revision == 0 {
             // Get the start revision with a linearizable read. Otherwise a lagging member would report writes that were
@@ -111,14 +104,15 @@ impl WatchBuilder {
             let read = RangeRequest { key, count_only: true, ..RangeRequest::default() };
             let header = client.range(&read).await?.header.unwrap_or_default();
             request.start_revision = header.revision + 1;
+            is_after_read = true;
         }
         let revision = request.start_revision - 1;
-        let mut watcher = Watcher::new(&client, request, Leader::Optional);
+        let mut watcher = Watcher::new(&client, request, Leader::Optional).showing_progress();
+        if is_after_read {
+            watcher = watcher.after_read();
+        }
         client.within_timeout(watcher.start()).await?;
-        let progress_interval = client.settings().probe_timeout * IDLE_PROBE_TIMEOUTS;
-        let progress_at = now() + progress_interval;
-        let received = VecDeque::new();
-        Ok(Watch { watcher, received, revision, progress_interval, progress_at, ended: None })
+        Ok(Watch { watcher, received: VecDeque::new(), revision, ended: None })
     }
 }
 
@@ -127,32 +121,42 @@ impl IntoFuture for WatchBuilder {
     type IntoFuture = BoxFuture<'static, Self::Output>;
 
     fn into_future(self) -> Self::IntoFuture {
-        self.start().boxed()
+        self.start(false).boxed()
     }
 }
 
 impl Watch {
     /// Waits for the next revision that changes a watched key. Cancel-safe.
     ///
-    /// An error ends the watch, and later calls return the same error. After [`Error::Compacted`], read the keys again
-    /// and watch from the revision after that read.
+    /// An error ends the watch, and later calls return the same error. After [`Error::Compacted`] or
+    /// [`Error::HistoryChanged`], read the keys again and watch from the revision after that read.
     pub async fn next(&mut self) -> Result<Changes, Error> {
         loop {
-            if let Some(changes) = self.next_received() {
+            if let Some(changes) = self.next_or_break().await? {
                 return Ok(changes);
+            }
+        }
+    }
+
+    /// Like [`Watch::next`], but returns `None` when the stream breaks.
+    pub(crate) async fn next_or_break(&mut self) -> Result<Option<Changes>, Error> {
+        loop {
+            if let Some(changes) = self.next_received() {
+                return Ok(Some(changes));
             }
             if let Some(error) = &self.ended {
                 return Err(error.clone());
             }
-            tokio::select! {
-                biased;
-                response = self.watcher.next() => self.ended = self.receive(response).err(),
-                () = sleep_until(self.progress_at.into()) => {
-                    self.watcher.request_progress();
-                    self.progress_at = now() + self.progress_interval;
-                }
-            }
+            let Some(response) = self.watcher.next_or_break().await.transpose() else {
+                return Ok(None);
+            };
+            self.ended = self.receive(response).err();
         }
+    }
+
+    /// Waits for a new stream after a break.
+    pub(crate) async fn resume(&mut self) -> Result<(), Error> {
+        self.watcher.start().await
     }
 
     /// The revision up to which all changes were returned. To continue with a new watch, start at the next revision.

@@ -1,10 +1,12 @@
 //! A watcher with its own gRPC stream. If the stream fails, the watcher opens a new one, preferably to another member.
 //!
 //! A new stream continues after the last revision that was received, so no event is lost or repeated.
+//! If the cluster was restored or replaced meanwhile, the watcher fails; see [`position`](crate::position).
 
 use std::convert::Infallible;
 use std::fmt;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
@@ -13,16 +15,17 @@ use parking_lot::Mutex;
 use quorate_proto::etcdserverpb::watch_client::WatchClient;
 use quorate_proto::etcdserverpb::watch_request::RequestUnion;
 use quorate_proto::etcdserverpb::{
-    WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse,
+    ResponseHeader, WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse,
 };
 use tokio::sync::mpsc;
-use tokio::time::sleep;
+use tokio::time::{sleep, sleep_until};
 use tonic::{Code, Status, Streaming};
 
 use crate::client::Client;
 use crate::clock::now;
 use crate::error::Error;
-use crate::transport::connector::RETRY_PAUSE;
+use crate::position::Position;
+use crate::transport::connector::backoff;
 use crate::transport::current::IDLE_PROBE_TIMEOUTS;
 use crate::transport::session::{Session, require_leader};
 use crate::transport::settings::Notice;
@@ -32,7 +35,13 @@ use crate::transport::status;
 const REQUESTS_MAX: usize = 16;
 
 /// A watcher ends if the cluster still refuses its auth token after this many new logins in a row.
-const LOGINS_MAX: usize = 3;
+const LOGINS_MAX: usize = 8;
+
+/// The timeout of probes stops doubling here.
+const PROBE_TIMEOUT_MAX: Duration = Duration::from_secs(60);
+
+/// The watch id of the response to a progress request.
+const PROGRESS_ID: i64 = -1;
 
 /// Whether a watcher requires a leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,7 +57,7 @@ pub enum Leader {
 pub enum End {
     /// The server canceled it.
     Canceled,
-    /// The server refused it, or its stream failed permanently.
+    /// The server refused it, its stream failed permanently, or the cluster was restored or replaced.
     Failed(Error),
 }
 
@@ -57,18 +66,37 @@ pub struct Watcher {
     plan: Plan,
     /// The mutex is never locked. It only makes the watcher `Sync`, although the stored futures are not `Sync`.
     state: Mutex<State>,
-    /// Progress was requested while there was no stream.
-    needs_progress: bool,
+    progress: Progress,
+    /// When the watcher next requests its progress. Without these requests, a watcher that had no events for a long
+    /// time could try to resume at a revision that was compacted meanwhile.
+    progress_at: Instant,
     /// Why the server canceled the watcher, if it gave a reason.
     pub(crate) cancel_reason: String,
+}
+
+/// Whether responses to progress requests are returned to the caller.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Progress {
+    /// No: the latest request was the watcher's own.
+    Hidden,
+    /// Yes, and the caller waits for one.
+    Requested,
+    /// Yes, until the watcher sends a request of its own.
+    Answered,
+    /// Always.
+    Shown,
 }
 
 /// All that is needed to open the next stream.
 #[derive(Clone)]
 struct Plan {
     client: Client,
-    /// The request that creates the watcher. Its start revision advances as events arrive.
+    /// The request that creates the watcher. `position` overrides its start revision.
     request: WatchCreateRequest,
+    position: Position,
+    /// Doubles with each stream that fails a probe before any response: on a slow network, a large response delays
+    /// the probe.
+    probe_timeout: Duration,
     leader: Leader,
     /// Whether an earlier attempt or stream has failed.
     is_retry: bool,
@@ -88,10 +116,10 @@ struct Open {
     requests: mpsc::Sender<WatchRequest>,
     responses: Streaming<WatchResponse>,
     session: Session,
-    /// The member's revision when it created the watcher.
-    revision: i64,
-    /// Completes if the member hangs or is partitioned, and another member is healthy.
-    replaced: BoxFuture<'static, ()>,
+    /// The header with which the member created the watcher.
+    header: ResponseHeader,
+    /// Completes if the member hangs or is partitioned.
+    unhealthy: BoxFuture<'static, ()>,
 }
 
 /// Converts a channel to the request stream for tonic.
@@ -108,18 +136,43 @@ impl Watcher {
     ///
     /// `request` must not ask for fragments, because a stream can only be resumed after a whole revision.
     pub fn new(client: &Client, request: WatchCreateRequest, leader: Leader) -> Self {
-        let plan = Plan { client: client.clone(), request, leader, is_retry: false };
-        let state = Mutex::new(State::Closed);
-        Self { plan, state, needs_progress: false, cancel_reason: String::new() }
+        let position = Position::new(request.start_revision);
+        let (client, probe_timeout) = (client.clone(), client.settings().probe_timeout);
+        Self {
+            plan: Plan { client, request, position, probe_timeout, leader, is_retry: false },
+            state: Mutex::new(State::Closed),
+            progress: Progress::Hidden,
+            progress_at: now() + probe_timeout * IDLE_PROBE_TIMEOUTS,
+            cancel_reason: String::new(),
+        }
+    }
+
+    /// Declares that the caller has read the revision before the start revision. A cluster that has not reached that
+    /// revision then counts as restored, even if the watcher has not started yet.
+    #[must_use]
+    pub fn after_read(mut self) -> Self {
+        self.plan.position.confirm_start();
+        self
+    }
+
+    /// Also returns the responses to the watcher's own progress requests.
+    pub(crate) fn showing_progress(self) -> Self {
+        Self { progress: Progress::Shown, ..self }
     }
 
     /// Requests the progress of the watcher, which arrives in one of the next responses.
     pub fn request_progress(&mut self) {
-        let request = wrap(RequestUnion::ProgressRequest(WatchProgressRequest {}));
-        self.needs_progress = match self.state.get_mut() {
-            State::Open(open) => open.requests.try_send(request).is_err(),
-            _ => true,
-        };
+        self.progress = Progress::Requested;
+        self.send_progress_request();
+    }
+
+    fn send_progress_request(&mut self) {
+        self.progress_at = now() + self.plan.client.settings().probe_timeout * IDLE_PROBE_TIMEOUTS;
+        if let State::Open(open) = self.state.get_mut() {
+            open.requests
+                .try_send(wrap(RequestUnion::ProgressRequest(WatchProgressRequest {})))
+                .ok();
+        }
     }
 
     /// Waits until a member has created the watcher. There is no deadline. Cancel-safe.
@@ -132,12 +185,10 @@ impl Watcher {
         let opened = opening.await;
         *state = State::Closed;
         let open = opened?;
-        if self.plan.request.start_revision == 0 {
-            self.plan.request.start_revision = open.revision + 1;
-        }
+        self.plan.position.resume(&open.header);
         *state = State::Open(open);
-        if self.needs_progress {
-            self.request_progress();
+        if self.progress == Progress::Requested {
+            self.send_progress_request();
         }
         Ok(())
     }
@@ -154,37 +205,62 @@ impl Watcher {
     /// Like [`Watcher::next`], but returns `None` when the stream breaks. The next call resumes the watch. This lets
     /// the caller check whether the cluster was restored from a backup during the break. Cancel-safe.
     pub async fn next_or_break(&mut self) -> Result<Option<WatchResponse>, End> {
-        self.start().await.map_err(End::Failed)?;
-        let State::Open(open) = self.state.get_mut() else { return Err(End::Canceled) };
-        let received = tokio::select! {
-            biased;
-            received = open.responses.message() => received,
-            () = &mut open.replaced => Ok(None),
-        };
-        let status = match received {
-            Ok(Some(response)) => return self.take(response).map(Some),
-            Ok(None) => Status::unavailable("the watch stream has ended"),
-            Err(status) => status,
-        };
-        let session = open.session.clone();
-        *self.state.get_mut() = State::Closed;
-        self.plan.recover(&session, status).map_err(End::Failed)?;
-        Ok(None)
+        loop {
+            self.start().await.map_err(End::Failed)?;
+            let State::Open(open) = self.state.get_mut() else { return Err(End::Canceled) };
+            let received = tokio::select! {
+                biased;
+                received = open.responses.message() => received,
+                () = &mut open.unhealthy => {
+                    self.plan.probe_timeout = (self.plan.probe_timeout * 2).min(PROBE_TIMEOUT_MAX);
+                    Ok(None)
+                }
+                () = sleep_until(self.progress_at.into()) => {
+                    if self.progress == Progress::Answered {
+                        self.progress = Progress::Hidden;
+                    }
+                    self.send_progress_request();
+                    continue;
+                }
+            };
+            let status = match received {
+                Ok(Some(response))
+                    if self.plan.position.skip_compacted(response.compact_revision) =>
+                {
+                    *self.state.get_mut() = State::Closed;
+                    return Ok(None);
+                }
+                Ok(Some(response)) => match self.take(&response)? {
+                    true => return Ok(Some(response)),
+                    false => continue,
+                },
+                Ok(None) => Status::unavailable("the watch stream has ended"),
+                Err(status) => status,
+            };
+            let session = open.session.clone();
+            *self.state.get_mut() = State::Closed;
+            self.plan.recover(&session, status).map_err(End::Failed)?;
+            return Ok(None);
+        }
     }
 
-    /// Advances the start revision past `response`, so that a new stream does not repeat the response's events.
-    fn take(&mut self, response: WatchResponse) -> Result<WatchResponse, End> {
+    /// Advances the position past `response`. Returns whether the response is for the caller.
+    fn take(&mut self, response: &WatchResponse) -> Result<bool, End> {
         if response.canceled {
             *self.state.get_mut() = State::Canceled;
             self.cancel_reason.clone_from(&response.cancel_reason);
-            return if response.compact_revision == 0 { Err(End::Canceled) } else { Ok(response) };
+            return if response.compact_revision == 0 { Err(End::Canceled) } else { Ok(true) };
         }
-        let revision = response.header.map_or(0, |header| header.revision);
-        let last = response.events.last().and_then(|event| event.kv.as_ref());
-        let reached = last.map_or(revision, |kv| kv.mod_revision);
-        let start = &mut self.plan.request.start_revision;
-        *start = (*start).max(reached + 1);
-        Ok(response)
+        if let Err(error) = self.plan.position.advance(response) {
+            *self.state.get_mut() = State::Canceled;
+            return Err(End::Failed(error));
+        }
+        self.plan.probe_timeout = self.plan.client.settings().probe_timeout;
+        let is_progress = response.watch_id == PROGRESS_ID && response.events.is_empty();
+        if is_progress && self.progress == Progress::Requested {
+            self.progress = Progress::Answered;
+        }
+        Ok(!is_progress || self.progress != Progress::Hidden)
     }
 }
 
@@ -206,10 +282,10 @@ impl Plan {
     }
 
     async fn attempts(mut self) -> Result<Box<Open>, Error> {
-        let mut logins = 0;
+        let (begun, mut logins) = (now(), 0);
         loop {
             if self.is_retry {
-                sleep(RETRY_PAUSE).await;
+                sleep(backoff(begun.elapsed())).await;
             }
             let session = match self.client.session(None).await {
                 Err(error) if self.is_login_retried(&error) => {
@@ -219,7 +295,19 @@ impl Plan {
                 session => session?,
             };
             let response = match self.create(&session).await {
-                Ok(Ok(open)) => return Ok(open),
+                Ok(Ok(open)) => {
+                    let header = open.header;
+                    match self.position.verify(&self.client, &self.request, &header).await {
+                        Err(Error::HistoryChanged) => return Err(Error::HistoryChanged),
+                        Err(error)
+                            if error.is_temporary() && self.client.settings().waits_for_leader =>
+                        {
+                            Status::unavailable(error.to_string())
+                        }
+                        // If a compaction or a missing permission affects the watch, too, the stream reports it.
+                        _ => return Ok(open),
+                    }
+                }
                 Ok(Err(refusal)) => {
                     // `refusal` has Go's error format, `rpc error: code = … desc = …`. Extract the part after `desc`.
                     let text = refusal.rsplit("desc = ").next().unwrap_or_default();
@@ -242,7 +330,9 @@ impl Plan {
     async fn create(&self, session: &Session) -> Result<Result<Box<Open>, String>, Status> {
         let settings = self.client.settings();
         let (requests, queue) = mpsc::channel(REQUESTS_MAX);
-        let create = wrap(RequestUnion::CreateRequest(self.request.clone()));
+        let start_revision = self.position.start_revision();
+        let create = WatchCreateRequest { start_revision, ..self.request.clone() };
+        let create = wrap(RequestUnion::CreateRequest(create));
         requests.try_send(create).expect("the queue is new and has room");
         let mut request = session.request(outgoing(queue));
         if self.leader == Leader::Required || settings.waits_for_leader {
@@ -254,22 +344,27 @@ impl Plan {
             let mut responses = watch.watch(request).await?.into_inner();
             Ok::<_, Status>(responses.message().await?.map(|first| (first, responses)))
         };
-        let interval = settings.probe_timeout * IDLE_PROBE_TIMEOUTS;
         let current = Arc::clone(&self.client.current);
-        let mut replaced =
-            current.replaced(session.clone(), interval, settings.probe_timeout).boxed();
+        let mut unhealthy = match self.leader {
+            Leader::Optional => current.unhealthy(session.clone(), self.probe_timeout).boxed(),
+            // Unless another member is healthy, stay to hear that there is no leader.
+            Leader::Required => {
+                let interval = settings.probe_timeout * IDLE_PROBE_TIMEOUTS;
+                current.replaced(session.clone(), interval, self.probe_timeout).boxed()
+            }
+        };
         let created = tokio::select! {
             biased;
             created = created => created?,
-            () = &mut replaced => None,
+            () = &mut unhealthy => None,
         };
         let (first, responses) =
             created.ok_or_else(|| Status::unavailable("the watch stream has ended"))?;
         if first.canceled {
             return Ok(Err(first.cancel_reason));
         }
-        let revision = first.header.map_or(0, |header| header.revision);
-        Ok(Ok(Box::new(Open { requests, responses, session: session.clone(), revision, replaced })))
+        let header = first.header.unwrap_or_default();
+        Ok(Ok(Box::new(Open { requests, responses, session: session.clone(), header, unhealthy })))
     }
 
     /// Prepares to open a new stream after a stream has failed. Returns the error if a new stream would fail, too.
@@ -306,7 +401,10 @@ impl Plan {
         }
         let is_temporary = status::is_transport(error)
             || matches!(error.code(), Code::Unavailable | Code::Internal)
-            || (self.client.settings().waits_for_leader && status::is_member_failure(error));
+            || (self.client.settings().waits_for_leader
+                && (status::is_member_failure(error)
+                    || status::is_overloaded(error)
+                    || status::is_learner(error)));
         !is_temporary
     }
 }

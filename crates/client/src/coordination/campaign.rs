@@ -15,25 +15,31 @@
 //!    until the holder's deadline has passed on the candidate's own clock.
 //!
 //! If both of the holder's leases are revoked, a candidate that arrives afterwards finds no trace of the holder. Only
-//! fencing tokens protect against that case.
+//! fencing tokens protect against that case, and against a restore from a backup that lacks these leases.
+//!
+//! At its quota, the cluster refuses the term lease and the notices. A term without them would not be protected, so the
+//! successor keeps waiting.
 
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::{join, try_join};
+use quorate_proto::etcdserverpb::LeaseKeepAliveResponse;
 use quorate_proto::mvccpb::Event;
 use quorate_proto::mvccpb::event::EventType;
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 use tonic::Code;
 
-use super::expiry::{Expiry, Loss, RETRY_PAUSE, next_renewal};
+use super::blocker::Blocker;
+use super::expiry::{Expiry, Loss, RETRY_PAUSE, Renewer};
 use super::lease;
 use super::queue::{Entry, Notice, Queue, Ticket};
 use super::task::Stop;
 use crate::clock::uptime;
 use crate::error::Error;
-use crate::transport::status;
+use crate::transport::session::Session;
+use crate::watcher::{End, Watcher};
 
 /// How much longer the term lease lives than the key's lease. When the key of a crashed holder expires, the successor
 /// therefore still finds the term lease. From the time left on that lease, the successor can tell that the key expired
@@ -50,6 +56,8 @@ pub(super) struct Term {
     pub(super) expiry: Expiry,
     /// The revision at which the term began.
     pub(super) revision: i64,
+    /// Whether the notice `Began` was posted.
+    is_announced: bool,
 }
 
 /// What a candidate knows about the latest holder.
@@ -87,12 +95,19 @@ pub(super) struct Campaign {
     /// Whether the candidate has ever entered the queue. Once it has, the candidate retries during outages instead of
     /// failing.
     has_entered: bool,
+    /// The [`uptime`] from which the candidate neither waits nor retries.
+    give_up_at: Option<Duration>,
 }
 
 impl Campaign {
-    pub(super) fn new(queue: Queue, value: Bytes, ttl: Duration) -> Self {
+    pub(super) fn new(queue: Queue, value: Bytes, ttl: Duration, wait: Option<Duration>) -> Self {
+        let give_up_at = wait.map(|wait| uptime().saturating_add(wait));
         let predecessor = Notice::Ended.into();
-        Self { queue, value, ttl, lease: None, predecessor, has_entered: false }
+        Self { queue, value, ttl, lease: None, predecessor, has_entered: false, give_up_at }
+    }
+
+    fn is_retried(&self, error: &Error) -> bool {
+        error.is_temporary() && self.give_up_at.map_or(self.has_entered, |time| uptime() < time)
     }
 
     /// Campaigns, sends the new term to `elected`, and holds the term until `stop` completes. Then leaves the queue.
@@ -136,7 +151,9 @@ impl Campaign {
                 Ok(Some(term)) => return Ok(Some(term)),
                 Ok(None) => {}
                 Err(error) if lease::is_gone(&error) => self.lease = None,
-                Err(error) if self.has_entered && is_temporary(&error) => {}
+                Err(error) if self.is_retried(&error) => {
+                    self.queue.client.pause_after(&error).await
+                }
                 Err(error) => return Err(error),
             }
             sleep(RETRY_PAUSE).await;
@@ -155,14 +172,18 @@ impl Campaign {
             }
         };
         let renewals = async {
-            while next_renewal(client, ttl, || lease::renew(client, id)).await.is_some() {}
+            let mut renewer = Renewer::new(client);
+            while renewer.next(ttl, |session| lease::renew_at(client, session, id)).await.is_some()
+            {
+            }
         };
         let turn = async {
             loop {
                 match self.follow_queue(id).await {
                     Ok(Some(ticket)) => return Ok((ticket, ttl)),
-                    Err(error) if !(self.has_entered && is_temporary(&error)) => return Err(error),
-                    _ => sleep(RETRY_PAUSE).await,
+                    Ok(None) => sleep(RETRY_PAUSE).await,
+                    Err(error) if self.is_retried(&error) => client.pause_after(&error).await,
+                    Err(error) => return Err(error),
                 }
             }
         };
@@ -178,12 +199,8 @@ impl Campaign {
         let Entry { ticket, revision, mut ahead, notice } =
             self.queue.enter(lease, self.value.clone()).await?;
         self.has_entered = true;
-        if let Some(notice) = notice {
-            self.predecessor = notice.into();
-        } else if let Some(term) = lease::inspect(&self.queue.client, self.queue.term_lease).await?
-        {
-            self.predecessor = Predecessor::Running(term.granted.saturating_sub(TERM_MARGIN));
-        }
+        self.find_predecessor(notice).await?;
+        let mut blocker = Blocker::new(None);
         let mut watcher = self.queue.watch(revision);
         // The notice `Ended` is attached to the term lease. So once the notice is deleted, assume without a request
         // that the lease is gone. This is safe: if the lease does still exist, the grant in `begin_term` fails.
@@ -197,10 +214,21 @@ impl Campaign {
                 }
                 patience = left.max(POLL_INTERVAL);
             }
-            let events = match timeout(patience, watcher.next()).await {
-                Err(_) => continue,
-                Ok(Ok(response)) if !response.canceled => response.events,
-                Ok(_) => return Ok(None),
+            if blocker.key.as_ref() != ahead.front() {
+                blocker = Blocker::new(ahead.front().cloned());
+            }
+            if let Some(time) = self.give_up_at {
+                let held = || Error::Held { blocker: blocker.describe() };
+                patience = patience.min(time.checked_sub(uptime()).ok_or_else(held)?);
+            }
+            let events = tokio::select! {
+                biased;
+                response = watcher.next() => match response {
+                    Ok(response) if !response.canceled => response.events,
+                    _ => return Ok(None),
+                },
+                () = blocker.overlooked(&self.queue.client) => return Ok(None),
+                () = sleep(patience) => continue,
             };
             for event in events {
                 let is_deletion = event.r#type() == EventType::Delete;
@@ -222,6 +250,20 @@ impl Campaign {
                 }
             }
         }
+    }
+
+    /// Updates what is known about the latest holder, after entering a queue that had `notice`.
+    async fn find_predecessor(&mut self, notice: Option<Notice>) -> Result<(), Error> {
+        if let Some(notice) = notice {
+            self.predecessor = notice.into();
+        } else if let Some(term) = lease::inspect(&self.queue.client, self.queue.term_lease).await?
+        {
+            self.predecessor = Predecessor::Running(term.granted.saturating_sub(TERM_MARGIN));
+        } else if let Predecessor::Running(ttl) = self.predecessor {
+            // Without its term lease, the holder cannot extend its deadline.
+            self.predecessor = Predecessor::StoppedBy(uptime() + ttl);
+        }
+        Ok(())
     }
 
     /// Returns the [`uptime`] by which the predecessor's work will have stopped. Call this only after the predecessor's
@@ -251,16 +293,24 @@ impl Campaign {
         let grant = lease::grant_as(client, *term_lease, lease::seconds(ttl + TERM_MARGIN));
         let (granted, renewed) = join(grant, lease::renew(client, ticket.lease)).await;
         match granted {
-            Err(Error::Rpc(status)) if status.code() == Code::FailedPrecondition => {
+            Err(error)
+                if error
+                    .status()
+                    .is_some_and(|status| status.code() == Code::FailedPrecondition) =>
+            {
                 return Ok(None);
             }
             granted => granted?,
         };
         let begin = async {
             let expiry = Expiry::new(sent, renewed?.ok_or(Error::LeaseExpired)?.min(ttl));
-            let revision = self.queue.post_began(&ticket, ttl).await?;
+            let mut revision = self.queue.find_alone(&ticket).await?;
+            let is_announced = revision.is_none();
+            if is_announced {
+                revision = self.queue.post_began(&ticket, ttl).await?;
+            }
             let revision = revision.filter(|_| expiry.loss().is_none());
-            Ok(revision.map(|revision| Term { ticket, expiry, revision }))
+            Ok(revision.map(|revision| Term { ticket, expiry, revision, is_announced }))
         };
         let term = begin.await;
         if !matches!(term, Ok(Some(_))) {
@@ -272,12 +322,9 @@ impl Campaign {
     /// Renews the key's lease and the term lease until `stop` completes or the lock is lost. Even after a loss, this
     /// returns only when `stop` completes.
     async fn hold(&self, term: &Term, stop: Stop) {
-        let Term { ticket, expiry, revision } = term;
+        let Term { ticket, expiry, .. } = term;
         let guard = async {
-            tokio::select! {
-                () = expiry.maintain(&self.queue.client, || self.renew(term)) => {}
-                () = self.deleted(ticket, *revision) => expiry.lose(Loss::Revoked),
-            }
+            expiry.maintain(&self.queue.client, |session| self.renew(session, term)).await;
             if expiry.loss() == Some(Loss::Revoked) {
                 self.expire_if_unprotected(term).await;
             }
@@ -285,52 +332,65 @@ impl Campaign {
         let hold = async {
             tokio::select! {
                 _ = stop.clone() => {}
-                () = guard => drop(stop.await),
+                _ = join(guard, self.watch_key(term)) => drop(stop.await),
             }
         };
-        // Remove the notice `Began`, if one was posted. Posting is a write, so nothing was posted if the term began at
-        // the key's create revision (`ticket.token`). If the removal fails, the notice is deleted when its lease ends.
+        // If the removal fails, the notice is deleted when its lease ends.
         let tidy = async {
-            if *revision != ticket.token {
+            if term.is_announced {
                 self.queue.remove_notice(ticket).await.ok();
             }
         };
         join(hold, tidy).await;
     }
 
-    /// Renews both leases. Returns their TTL, or `None` if either lease or the key is gone.
-    async fn renew(&self, term: &Term) -> Result<Option<Duration>, Error> {
-        let Queue { client, term_lease, .. } = &self.queue;
-        let renewals = (lease::renew(client, term.ticket.lease), lease::renew(client, *term_lease));
-        let (Some(own), Some(of_term)) = try_join(renewals.0, renewals.1).await? else {
-            return Ok(None);
-        };
+    /// Renews both leases. The TTL in the result is not positive if either lease or the key is gone.
+    async fn renew(&self, session: Session, term: &Term) -> Result<LeaseKeepAliveResponse, Error> {
+        let renew = |id| lease::renew_at(&self.queue.client, session.clone(), id);
+        let (mut own, of_term) =
+            try_join(renew(term.ticket.lease), renew(self.queue.term_lease)).await?;
+        own.ttl = own.ttl.min(of_term.ttl - lease::seconds(TERM_MARGIN));
         // Read the key only after both renewals, and extend the deadline only if the key still exists. A successor
         // assumes that the deadline is never extended once the key is gone. The read also detects a deposed etcd leader
         // that still confirms renewals.
-        let ttl = own.min(of_term.saturating_sub(TERM_MARGIN));
-        Ok(self.queue.contains(&term.ticket).await?.then_some(ttl))
+        if own.ttl > 0 && self.queue.find(&term.ticket).await?.is_none() {
+            own.ttl = 0;
+        }
+        Ok(own)
     }
 
-    /// Completes when the key is deleted. If the watch ends early, a deletion is detected by the next renewal instead.
-    async fn deleted(&self, ticket: &Ticket, revision: i64) {
-        let is_own_deletion = |event: &Event| {
-            event.r#type() == EventType::Delete && event.kv.iter().any(|kv| kv.key == ticket.key)
-        };
-        let mut watcher = self.queue.watch(revision);
-        while let Ok(response) = watcher.next().await {
-            if response.events.iter().any(is_own_deletion) {
-                return;
+    /// Records the loss when the key is deleted, or has vanished in a restore from a backup.
+    async fn watch_key(&self, term: &Term) {
+        let Term { ticket, expiry, .. } = term;
+        let mut watcher = self.queue.watch(term.revision);
+        loop {
+            if next_deletion(&mut watcher, &ticket.key).await.is_ok_and(|is_deleted| is_deleted) {
+                return expiry.lose(Loss::Revoked);
             }
+            sleep(RETRY_PAUSE).await;
+            let found = loop {
+                match self.queue.find(ticket).await {
+                    Ok(found) => break found,
+                    Err(error) => self.queue.client.pause_after(&error).await,
+                }
+            };
+            let Some(revision) = found else { break };
+            watcher = self.queue.watch(revision);
         }
-        std::future::pending().await
+        // If the watch cannot resume, the cluster may have been restored, and a successor may hold the term lease.
+        let limit = self.queue.client.settings().probe_timeout;
+        let resumed = timeout(limit, next_deletion(&mut watcher, &ticket.key)).await;
+        expiry.lose(Loss::Revoked);
+        if matches!(resumed, Ok(Err(_))) {
+            expiry.expire();
+        }
     }
 
     /// Sets the time left to zero once the key and the term lease are both gone: a successor could start at any time.
     async fn expire_if_unprotected(&self, term: &Term) {
         while !term.expiry.time_left().is_zero() {
             if matches!(self.has_term_lease().await, Ok(false))
-                && matches!(self.queue.contains(&term.ticket).await, Ok(false))
+                && matches!(self.queue.find(&term.ticket).await, Ok(None))
             {
                 return term.expiry.expire();
             }
@@ -344,29 +404,32 @@ impl Campaign {
         if expiry.time_left().is_zero() {
             return Ok(());
         }
-        // Continue even if this fails. A missing notice only makes the successor wait longer.
-        let posted = self.queue.post_ended().await;
+        // Continue even if this fails. A missing notice only makes the successor wait longer. The timeouts keep both
+        // requests from being retried after the deadline.
+        let Ok(posted) = timeout(expiry.time_left(), self.queue.post_ended()).await else {
+            return Ok(());
+        };
         if expiry.time_left().is_zero() {
             return posted;
         }
-        match posted.and(lease::revoke(&self.queue.client, self.queue.term_lease).await) {
+        let revoke = lease::revoke(&self.queue.client, self.queue.term_lease);
+        let Ok(revoked) = timeout(expiry.time_left(), revoke).await else { return posted };
+        match posted.and(revoked) {
             Err(error) if !lease::is_gone(&error) => Err(error),
             _ => Ok(()),
         }
     }
 }
 
-/// Whether `error` is caused by the cluster or the network, rather than by the request.
-pub(super) fn is_temporary(error: &Error) -> bool {
-    // etcd reports overload and dropped proposals as `Unknown`.
-    let is_temporary = |status| {
-        status::is_member_failure(status)
-            || status::is_overloaded(status)
-            || status.code() == Code::Unknown
+/// Waits for the deletion of `key`. Returns false if the watch breaks first.
+async fn next_deletion(watcher: &mut Watcher, key: &Bytes) -> Result<bool, End> {
+    let is_deletion = |event: &Event| {
+        event.r#type() == EventType::Delete && event.kv.iter().any(|kv| kv.key == *key)
     };
-    match error {
-        Error::Timeout(_) => true,
-        Error::OutcomeUnknown(cause) => self::is_temporary(cause),
-        error => error.status().is_some_and(is_temporary),
+    while let Some(response) = watcher.next_or_break().await? {
+        if response.events.iter().any(is_deletion) {
+            return Ok(true);
+        }
     }
+    Ok(false)
 }

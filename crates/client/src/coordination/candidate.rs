@@ -24,13 +24,17 @@ use quorate_proto::etcdserverpb::{
     TxnResponse, WatchCreateRequest,
 };
 use quorate_proto::mvccpb::event::EventType;
+use tokio::time::{sleep, timeout};
 
 use crate::client::{Client, Repeat};
+use crate::clock::uptime;
+use crate::coordination::blocker::{Blocker, REREAD_INTERVAL};
+use crate::coordination::expiry::RETRY_PAUSE;
 use crate::coordination::keep_alive::KeepAlive;
 use crate::coordination::lease;
 use crate::error::Error;
 use crate::range::prefix_end;
-use crate::watcher::{End, Leader, Watcher};
+use crate::watcher::{Leader, Watcher};
 
 /// Default TTL of a candidate's lease in seconds.
 pub const TTL_SECONDS_DEFAULT: i64 = 60;
@@ -40,6 +44,7 @@ pub struct Candidate<'a> {
     client: &'a Client,
     lease: i64,
     ttl: Duration,
+    wait: Duration,
     prefix: Bytes,
     /// The key in the queue.
     pub key: Bytes,
@@ -65,11 +70,18 @@ pub fn first_of(prefix: &Bytes) -> RangeRequest {
 impl<'a> Candidate<'a> {
     /// Grants the lease. The key is not written yet.
     pub async fn new(client: &'a Client, name: &[u8], ttl_seconds: i64) -> Result<Self, Error> {
+        let sent = uptime();
         let granted = lease::grant(client, ttl_seconds).await?;
         let prefix = prefix_of(name);
         let key = [&prefix[..], format!("{:x}", granted.id).as_bytes()].concat().into();
-        let ttl = Duration::from_secs(granted.ttl.unsigned_abs());
-        Ok(Self { client, lease: granted.id, ttl, prefix, key })
+        let ttl = lease::duration(granted.ttl).saturating_sub(uptime() - sent);
+        Ok(Self { client, lease: granted.id, ttl, wait: Duration::MAX, prefix, key })
+    }
+
+    /// Makes [`Candidate::wait_for_turn`] fail with [`Error::Held`] after this time. Zero tries once.
+    #[must_use]
+    pub fn wait_at_most(self, wait: Duration) -> Self {
+        Self { wait, ..self }
     }
 
     /// Returns a `KeepAlive` for the lease. The caller must poll it concurrently with its other work.
@@ -80,6 +92,7 @@ impl<'a> Candidate<'a> {
     /// Writes the key and waits until it is the oldest in the queue. Returns the header of the response that showed the
     /// key to be the oldest.
     pub async fn wait_for_turn(&self, value: Bytes) -> Result<ResponseHeader, Error> {
+        let give_up_at = uptime().saturating_add(self.wait);
         let response = self.enter(value).await?;
         let header = response.header.unwrap_or_default();
         let mut pairs = response.responses.into_iter().filter_map(|op| match op.response {
@@ -94,11 +107,43 @@ impl<'a> Candidate<'a> {
         if first.is_none_or(|kv| kv.create_revision == own_revision) {
             return Ok(header);
         }
-        self.wait_for_those_before(own_revision).await?;
-        let own = self.read().await?;
-        match own.kvs.is_empty() {
-            true => Err(Error::LeaseExpired),
-            false => Ok(own.header.unwrap_or_default()),
+        loop {
+            let turn = async {
+                self.wait_for_those_before(own_revision, give_up_at).await?;
+                self.read().await
+            };
+            match turn.await {
+                Ok(own) if own.kvs.is_empty() => return Err(Error::LeaseExpired),
+                Ok(own) => return Ok(own.header.unwrap_or_default()),
+                Err(error) if error.is_temporary() && uptime() < give_up_at => {
+                    self.client.pause_after(&error).await
+                }
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    /// Renews the lease until it is gone or may have expired. Unlike [`KeepAlive::run`], this does not wait for the next
+    /// renewal to notice a revocation, or a restore from a backup that lacks the lease.
+    pub async fn hold(&self) {
+        let gone = async {
+            loop {
+                let request = WatchCreateRequest { key: self.key.clone(), ..Default::default() };
+                let mut watcher = Watcher::new(self.client, request, Leader::Optional);
+                if watcher.start().await.is_err() {
+                    sleep(REREAD_INTERVAL).await;
+                } else if matches!(lease::inspect(self.client, self.lease).await, Ok(None)) {
+                    return;
+                } else {
+                    watcher.next_or_break().await.ok();
+                    sleep(RETRY_PAUSE).await;
+                }
+            }
+        };
+        let mut renewals = self.keep_alive();
+        tokio::select! {
+            () = renewals.run() => {}
+            () = gone => {}
         }
     }
 
@@ -134,14 +179,18 @@ impl<'a> Candidate<'a> {
             failure: vec![own(Request::RequestRange(get)), first],
         };
         self.client
-            .call(Repeat::Never, &request, |session, request| async move {
+            .call(Repeat::Safe, &request, |session, request| async move {
                 KvClient::new(session.channel).txn(request).await
             })
             .await
     }
 
     /// Waits until no key in the queue is older than this revision.
-    async fn wait_for_those_before(&self, revision: i64) -> Result<(), Error> {
+    async fn wait_for_those_before(
+        &self,
+        revision: i64,
+        give_up_at: Duration,
+    ) -> Result<(), Error> {
         let before = RangeRequest {
             sort_order: SortOrder::Descend.into(),
             max_create_revision: revision - 1,
@@ -151,29 +200,32 @@ impl<'a> Candidate<'a> {
             let response = self.client.range(&before).await?;
             let Some(kv) = response.kvs.first() else { return Ok(()) };
             let revision = response.header.unwrap_or_default().revision;
-            self.wait_for_deletion(kv.key.clone(), revision).await?;
+            let mut blocker = Blocker::new(Some(kv.key.clone()));
+            let gone = async {
+                tokio::select! {
+                    () = self.wait_for_deletion(kv.key.clone(), revision) => {}
+                    () = blocker.overlooked(self.client) => {}
+                }
+            };
+            if timeout(give_up_at.saturating_sub(uptime()), gone).await.is_err() {
+                return Err(Error::Held { blocker: blocker.describe() });
+            }
         }
     }
 
-    async fn wait_for_deletion(&self, key: Bytes, revision: i64) -> Result<(), Error> {
+    /// Waits until `key` is deleted, or the watch breaks. In both cases, the caller reads the queue again.
+    async fn wait_for_deletion(&self, key: Bytes, revision: i64) {
         let request = WatchCreateRequest {
             key,
             start_revision: revision + 1,
             ..WatchCreateRequest::default()
         };
         let mut watcher = Watcher::new(self.client, request, Leader::Optional);
-        loop {
-            let response = watcher.next().await.map_err(|end| match end {
-                End::Failed(error) => error,
-                End::Canceled => Error::WatchCanceled("lost watcher waiting for delete".to_owned()),
-            })?;
+        while let Ok(Some(response)) = watcher.next_or_break().await {
             if response.events.iter().any(|event| event.r#type() == EventType::Delete) {
-                return Ok(());
-            }
-            if response.canceled {
-                // The history was compacted; the caller reads the queue again.
-                return Ok(());
+                return;
             }
         }
+        sleep(RETRY_PAUSE).await;
     }
 }

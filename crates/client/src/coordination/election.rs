@@ -1,9 +1,12 @@
 //! Elections and locks, and the guard that a leader or lock holder receives.
 
+use std::future::pending;
+use std::pin::pin;
 use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::sync::{oneshot, watch};
+use tokio::time::sleep;
 
 use super::campaign::{Campaign, Term};
 use super::expiry::{Loss, State};
@@ -36,12 +39,13 @@ const TTL_DEFAULT: Duration = Duration::from_secs(10);
 pub struct Election {
     queue: Queue,
     ttl: Duration,
+    wait: Option<Duration>,
 }
 
 impl Election {
     /// Creates a handle for the election `name`. This sends no request.
     pub fn new(client: &Client, name: impl AsRef<[u8]>) -> Self {
-        Self { queue: Queue::new(client, name.as_ref()), ttl: TTL_DEFAULT }
+        Self { queue: Queue::new(client, name.as_ref()), ttl: TTL_DEFAULT, wait: None }
     }
 
     /// Sets how long a failed leader keeps its place in the queue. The default is 10 seconds. The TTL is rounded up to
@@ -51,26 +55,63 @@ impl Election {
         Self { ttl, ..self }
     }
 
+    /// Limits the wait for other candidates. After this time, a campaign leaves the queue and fails with
+    /// [`Error::Held`]. Zero tries once. Until then, temporary failures are retried even before the candidate has
+    /// entered the queue. A request in progress is completed, so an outage can add the client's timeout.
+    #[must_use]
+    pub fn wait_at_most(self, wait: Duration) -> Self {
+        Self { wait: Some(wait), ..self }
+    }
+
     /// Waits until this candidate leads and its predecessor has either released its guard or passed its deadline.
     /// Observers see `value` as the leader's value.
     ///
     /// Fails if the queue cannot be reached within the client's timeout, or if access is denied. Once in the queue, the
-    /// candidate keeps waiting during outages, and rejoins the queue if it loses its lease. Drop the future to
-    /// withdraw.
+    /// candidate keeps waiting during outages and at a full quota, and rejoins the queue if it loses its lease. Drop
+    /// the future to withdraw.
     pub async fn campaign(&self, value: impl AsRef<[u8]>) -> Result<Guard, Error> {
-        let guard = self.campaign_until(value, std::future::pending::<()>()).await?;
+        let guard = self.run(value, self.wait, pending::<()>()).await?;
         Ok(guard.expect("only the future that never completes can end the campaign"))
     }
 
     /// Like [`Election::campaign`], but withdraws when the future `give_up`, such as a timer or a shutdown signal,
     /// completes. In that case, returns `None` once the candidate has left the queue.
+    ///
+    /// If `give_up` is complete from the start, as a timer of zero is, the candidate still tries once.
     pub async fn campaign_until(
         &self,
         value: impl AsRef<[u8]>,
         give_up: impl Future,
     ) -> Result<Option<Guard>, Error> {
+        let mut give_up = pin!(give_up);
+        // Even a timer of zero completes only with the next tick of the runtime's clock.
+        let tries_once = tokio::select! {
+            biased;
+            _ = &mut give_up => true,
+            () = sleep(Duration::from_millis(1)) => false,
+        };
+        match tries_once {
+            true => self.try_campaign(value).await,
+            false => self.run(value, self.wait, give_up).await,
+        }
+    }
+
+    /// Like [`Election::campaign`], but returns `None` instead of waiting for another candidate.
+    pub async fn try_campaign(&self, value: impl AsRef<[u8]>) -> Result<Option<Guard>, Error> {
+        match self.run(value, Some(Duration::ZERO), pending::<()>()).await {
+            Err(Error::Held { .. }) => Ok(None),
+            result => result,
+        }
+    }
+
+    async fn run(
+        &self,
+        value: impl AsRef<[u8]>,
+        wait: Option<Duration>,
+        give_up: impl Future,
+    ) -> Result<Option<Guard>, Error> {
         let value = Bytes::copy_from_slice(value.as_ref());
-        let campaign = Campaign::new(self.queue.clone(), value, self.ttl);
+        let campaign = Campaign::new(self.queue.clone(), value, self.ttl, wait);
         let (elected, term) = oneshot::channel();
         let task = Task::spawn(|stop| campaign.run(elected, stop));
         let term = tokio::select! {
@@ -109,6 +150,17 @@ impl Lock {
     #[must_use]
     pub fn ttl(self, ttl: Duration) -> Self {
         Self(self.0.ttl(ttl))
+    }
+
+    /// See [`Election::wait_at_most`].
+    #[must_use]
+    pub fn wait_at_most(self, wait: Duration) -> Self {
+        Self(self.0.wait_at_most(wait))
+    }
+
+    /// Acquires the lock if it is free, and returns `None` otherwise.
+    pub async fn try_acquire(&self) -> Result<Option<Guard>, Error> {
+        self.0.try_campaign("").await
     }
 
     /// Waits for the lock; see [`Election::campaign`]. The lock is not reentrant.

@@ -6,18 +6,24 @@
 
 use std::time::Duration;
 
+use quorate_proto::etcdserverpb::LeaseKeepAliveResponse;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
+use super::lease;
 use crate::client::Client;
 use crate::clock::uptime;
 use crate::error::Error;
+use crate::transport::connector::backoff;
+use crate::transport::session::Session;
+use crate::transport::status;
 
 /// Renewals per TTL.
 const RENEWALS: u32 = 5;
 
-/// Minimum time to wait for a renewal before trying another member.
+/// Bounds of the time to wait for the first attempt of a renewal before trying another member.
 const PATIENCE_MIN: Duration = Duration::from_millis(500);
+const PATIENCE_MAX: Duration = Duration::from_secs(3);
 
 /// Pause before a failed step is tried again.
 pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(100);
@@ -113,13 +119,14 @@ impl Expiry {
     }
 
     /// Keeps renewing the lease with `renew` until the lease is lost.
-    pub(super) async fn maintain<F>(&self, client: &Client, renew: impl Fn() -> F)
+    pub(super) async fn maintain<F>(&self, client: &Client, renew: impl Fn(Session) -> F)
     where
-        F: Future<Output = Result<Option<Duration>, Error>>,
+        F: Future<Output = Result<LeaseKeepAliveResponse, Error>>,
     {
         let renewals = async {
-            while let Some(deadline) = next_renewal(client, self.ttl, &renew).await {
-                self.extend(deadline);
+            let mut renewer = Renewer::new(client);
+            while let Some(renewal) = renewer.next(self.ttl, &renew).await {
+                self.extend(renewal.deadline);
             }
             Loss::Revoked
         };
@@ -130,33 +137,90 @@ impl Expiry {
     }
 }
 
-/// Waits until a renewal is due, and then retries `renew` until it succeeds. Returns the new deadline, or `None` if
-/// `renew` reports that the lease is gone.
-pub(super) async fn next_renewal<F>(
-    client: &Client,
-    ttl: Duration,
-    renew: impl Fn() -> F,
-) -> Option<Duration>
-where
-    F: Future<Output = Result<Option<Duration>, Error>>,
-{
-    sleep(ttl / RENEWALS).await;
-    let mut patience = (ttl / RENEWALS).max(PATIENCE_MIN);
-    loop {
-        let sent = uptime();
-        let mut session = None;
-        let attempt = async {
-            session = Some(client.session(None).await?);
-            renew().await
-        };
-        match timeout(patience, attempt).await {
-            Ok(Ok(ttl)) => return ttl.map(|ttl| sent + ttl),
-            Ok(Err(_)) => sleep(RETRY_PAUSE).await,
-            Err(_) => {
-                session.inspect(|session| client.current.fail(session));
-                // Wait longer next time, in case the cluster is just slow.
-                patience = (patience * 3 / 2).min(ttl);
+/// Waits until [`uptime`] has reached `time`.
+pub(super) async fn sleep_until_uptime(time: Duration) {
+    while let Some(left) = time.checked_sub(uptime()) {
+        sleep(left.min(SLEEP_MAX)).await;
+    }
+}
+
+/// A renewal that the cluster has confirmed.
+pub(super) struct Renewal {
+    pub(super) response: LeaseKeepAliveResponse,
+    /// The earliest [`uptime`] at which the lease can expire.
+    pub(super) deadline: Duration,
+}
+
+/// Sends the renewals of one lease.
+pub(super) struct Renewer<'a> {
+    pub(super) client: &'a Client,
+    /// The session of the last renewal. It is used while the client has no other: members that apply an expensive
+    /// entry fail their probes, but still renew leases.
+    session: Option<Session>,
+}
+
+impl<'a> Renewer<'a> {
+    pub(super) fn new(client: &'a Client) -> Self {
+        Self { client, session: client.current.peek() }
+    }
+
+    /// Like [`Renewer::renew`], but first waits until a renewal is due.
+    pub(super) async fn next<F>(
+        &mut self,
+        ttl: Duration,
+        send: impl Fn(Session) -> F,
+    ) -> Option<Renewal>
+    where
+        F: Future<Output = Result<LeaseKeepAliveResponse, Error>>,
+    {
+        sleep(ttl / RENEWALS).await;
+        self.renew(ttl, send).await
+    }
+
+    /// Retries `send` until it succeeds. Returns `None` if the lease is gone.
+    pub(super) async fn renew<F>(
+        &mut self,
+        ttl: Duration,
+        send: impl Fn(Session) -> F,
+    ) -> Option<Renewal>
+    where
+        F: Future<Output = Result<LeaseKeepAliveResponse, Error>>,
+    {
+        let (current, begun) = (&self.client.current, uptime());
+        let mut patience = (ttl / RENEWALS).clamp(PATIENCE_MIN, PATIENCE_MAX);
+        loop {
+            let session = match current.peek().or(self.session.take()) {
+                Some(session) => Ok(session),
+                None => current.get().await,
+            };
+            if let Ok(session) = session {
+                let sent = uptime();
+                match timeout(patience, send(session.clone())).await {
+                    Ok(Ok(response)) => {
+                        self.session = Some(session);
+                        let deadline = sent + lease::renewed_ttl(&response)?;
+                        return Some(Renewal { response, deadline });
+                    }
+                    Ok(Err(error)) => self.recover(&session, &error),
+                    Err(_) => {
+                        current.fail(&session);
+                        // Wait longer next time, in case the cluster is just slow.
+                        patience = (patience * 3 / 2).min(ttl.max(PATIENCE_MIN));
+                        continue;
+                    }
+                }
             }
+            sleep(backoff(uptime() - begun).min(patience / 4)).await;
+        }
+    }
+
+    fn recover(&self, session: &Session, error: &Error) {
+        let Some(error) = error.status() else { return };
+        self.client.record_failure(session, error);
+        if self.client.settings().is_token_expired(error.message()) {
+            self.client.current.expire(session);
+        } else if status::is_temporary(error) && !status::is_overloaded(error) {
+            self.client.current.fail(session);
         }
     }
 }

@@ -5,8 +5,8 @@ use std::time::Duration;
 use futures_util::stream;
 use quorate_proto::etcdserverpb::lease_client::LeaseClient;
 use quorate_proto::etcdserverpb::{
-    LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseRevokeRequest,
-    LeaseRevokeResponse, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
+    LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse,
+    LeaseRevokeRequest, LeaseRevokeResponse, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
 };
 use tonic::{Code, Request, Response, Status};
 
@@ -27,7 +27,7 @@ pub(super) async fn grant_as(
 ) -> Result<LeaseGrantResponse, Error> {
     let request = LeaseGrantRequest { ttl, id };
     client
-        .call(Repeat::Never, &request, |session, request| async move {
+        .call_once(&request, |session, request| async move {
             LeaseClient::new(session.channel).lease_grant(request).await
         })
         .await
@@ -37,7 +37,7 @@ pub(super) async fn grant_as(
 pub async fn revoke(client: &Client, id: i64) -> Result<LeaseRevokeResponse, Error> {
     let request = LeaseRevokeRequest { id };
     client
-        .call(Repeat::Never, &request, |session, request| async move {
+        .call_once(&request, |session, request| async move {
             LeaseClient::new(session.channel).lease_revoke(request).await
         })
         .await
@@ -71,16 +71,32 @@ pub(super) async fn discard(client: &Client, id: i64) -> Result<(), Error> {
 
 /// Renews a lease once. Returns its new TTL, or `None` if it no longer exists.
 pub async fn renew(client: &Client, id: i64) -> Result<Option<Duration>, Error> {
-    let call = |session: Session, request: Request<LeaseKeepAliveRequest>| async move {
-        let request = request.map(|message| stream::iter([message]));
-        let responses = LeaseClient::new(session.channel).lease_keep_alive(request).await?;
-        let response = responses.into_inner().message().await?;
-        response
-            .map(Response::new)
-            .ok_or_else(|| Status::unavailable("the renewal has no response"))
-    };
-    let response = client.call(Repeat::Safe, &LeaseKeepAliveRequest { id }, call).await?;
-    Ok((response.ttl > 0).then(|| duration(response.ttl)))
+    Ok(renewed_ttl(&client.call(Repeat::Safe, &LeaseKeepAliveRequest { id }, send_renewal).await?))
+}
+
+/// Makes one attempt to renew a lease through `session`.
+pub(super) async fn renew_at(
+    client: &Client,
+    session: Session,
+    id: i64,
+) -> Result<LeaseKeepAliveResponse, Error> {
+    let request = client.request(&session).map(|()| LeaseKeepAliveRequest { id });
+    send_renewal(session, request).await.map(Response::into_inner).map_err(Error::Rpc)
+}
+
+pub(super) async fn send_renewal(
+    session: Session,
+    request: Request<LeaseKeepAliveRequest>,
+) -> Result<Response<LeaseKeepAliveResponse>, Status> {
+    let request = request.map(|message| stream::iter([message]));
+    let responses = LeaseClient::new(session.channel).lease_keep_alive(request).await?;
+    let response = responses.into_inner().message().await?;
+    response.map(Response::new).ok_or_else(|| Status::unavailable("the renewal has no response"))
+}
+
+/// The new TTL of a lease; `None` if it no longer exists.
+pub(super) fn renewed_ttl(response: &LeaseKeepAliveResponse) -> Option<Duration> {
+    (response.ttl > 0).then(|| duration(response.ttl))
 }
 
 /// The granted and the remaining TTL of an existing lease.

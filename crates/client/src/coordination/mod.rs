@@ -5,15 +5,17 @@
 //!
 //! - `campaign`: the protocol that keeps a successor from starting too early
 //! - `queue`: the keys and requests of that protocol
+//! - `blocker`: the key that a candidate waits for
 //! - `expiry`: the holder's deadline, and renewals
 //! - `task`: the background task
 //!
 //! The following modules offer only the features of etcd's own clients:
 //!
 //! - [`lease`]: grants, renews, revokes and inspects leases
-//! - [`keep_alive`]: a stream of renewals that reconnects
+//! - [`keep_alive`]: renews a lease until it expires
 //! - [`candidate`]: a place in the queue of a lock or an election
 
+mod blocker;
 mod campaign;
 pub mod candidate;
 mod election;

@@ -2,9 +2,9 @@
 
 use bytes::Bytes;
 use quorate_proto::mvccpb::KeyValue;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
-use super::campaign::is_temporary;
+use super::blocker::REREAD_INTERVAL;
 use super::expiry::RETRY_PAUSE;
 use super::queue::Queue;
 use crate::error::Error;
@@ -28,7 +28,7 @@ impl Leader {
     }
 }
 
-/// Follows the leader of an election through failovers and compactions.
+/// Follows the leader of an election through failovers, compactions and restores.
 #[derive(Debug)]
 pub struct Observer {
     queue: Queue,
@@ -48,10 +48,11 @@ impl Observer {
     /// means that there is no candidate. A leader that comes and goes between two calls is skipped. Cancel-safe.
     pub async fn next(&mut self) -> Result<Option<Leader>, Error> {
         loop {
-            self.wait_for_change().await;
+            timeout(REREAD_INTERVAL, self.wait_for_change()).await.ok();
+            self.watcher = None;
             let (first, revision) = match self.queue.first().await {
-                Err(error) if self.has_reported && is_temporary(&error) => {
-                    sleep(RETRY_PAUSE).await;
+                Err(error) if self.has_reported && error.is_temporary() => {
+                    self.queue.client.pause_after(&error).await;
                     continue;
                 }
                 first => first?,
@@ -69,8 +70,8 @@ impl Observer {
     async fn wait_for_change(&mut self) {
         let matters = |kv: KeyValue| self.leader.as_ref().is_none_or(|leader| leader.key == kv.key);
         while let Some(watcher) = &mut self.watcher {
-            let Ok(response) = watcher.next().await else {
-                // Read the leader again. If the error persists, that read reports it.
+            let Ok(Some(response)) = watcher.next_or_break().await else {
+                // Read the leader again: the cluster may have been restored. If an error persists, that read reports it.
                 self.watcher = None;
                 return sleep(RETRY_PAUSE).await;
             };

@@ -20,6 +20,7 @@ use super::lease;
 use crate::client::{Client, Repeat};
 use crate::error::Error;
 use crate::range::prefix_end;
+use crate::transport::session::Session;
 use crate::watcher::{Leader, Watcher};
 
 /// One lock or election.
@@ -114,11 +115,12 @@ impl Queue {
         })
     }
 
-    /// Whether the key still exists.
-    pub(super) async fn contains(&self, ticket: &Ticket) -> Result<bool, Error> {
+    /// Returns the current revision if the key still exists.
+    pub(super) async fn find(&self, ticket: &Ticket) -> Result<Option<i64>, Error> {
         let request = RangeRequest { keys_only: true, ..get(&ticket.key) };
         let response = self.client.range(&request).await?;
-        Ok(response.kvs.iter().any(|kv| kv.create_revision == ticket.token))
+        let exists = response.kvs.iter().any(|kv| kv.create_revision == ticket.token);
+        Ok(exists.then(|| response.header.unwrap_or_default().revision))
     }
 
     /// Reads the oldest key that belongs to a candidate. Also returns the revision of the read.
@@ -137,7 +139,7 @@ impl Queue {
             start_revision: revision + 1,
             ..WatchCreateRequest::default()
         };
-        Watcher::new(&self.client, request, Leader::Optional)
+        Watcher::new(&self.client, request, Leader::Optional).after_read()
     }
 
     /// Changes the value of the candidate's key. Returns false if the key no longer exists.
@@ -146,16 +148,28 @@ impl Queue {
         Ok(self.send(Repeat::Never, &request).await?.succeeded)
     }
 
-    /// Posts [`Notice::Began`] if other candidates are waiting. Returns the revision, or `None` if the holder's key no
-    /// longer exists.
+    /// Returns the current revision if the key is the only one in the queue. This needs no log entry.
+    pub(super) async fn find_alone(&self, ticket: &Ticket) -> Result<Option<i64>, Error> {
+        let request = RangeRequest {
+            range_end: prefix_end(&self.prefix),
+            limit: 2,
+            keys_only: true,
+            ..get(&self.prefix)
+        };
+        let response = self.client.range(&request).await?;
+        let is_own = |kv: &KeyValue| kv.key == ticket.key && kv.create_revision == ticket.token;
+        let is_alone = matches!(&response.kvs[..], [only] if is_own(only));
+        Ok(is_alone.then(|| response.header.unwrap_or_default().revision))
+    }
+
+    /// Posts [`Notice::Began`]. Returns the revision, or `None` if the holder's key no longer exists.
     pub(super) async fn post_began(
         &self,
         ticket: &Ticket,
         ttl: Duration,
     ) -> Result<Option<i64>, Error> {
-        let is_alone = self.all_created(ticket.token);
         let notice = put(&self.notice_key, Notice::Began(ttl).value(), ticket.lease);
-        let request = txn(ticket.fence(), [Request::RequestTxn(txn(is_alone, [], [notice]))], []);
+        let request = txn(ticket.fence(), [notice], []);
         let response = self.send(Repeat::Safe, &request).await?;
         Ok(response.succeeded.then(|| response.header.unwrap_or_default().revision))
     }
@@ -175,24 +189,20 @@ impl Queue {
     /// Posts [`Notice::Ended`], which is deleted when the term lease ends. Posts nothing if the queue is empty, because
     /// etcd's observers would mistake the notice for a leader.
     pub(super) async fn post_ended(&self) -> Result<(), Error> {
-        let is_empty = self.all_created(0);
+        let is_empty = Compare { range_end: prefix_end(&self.prefix), ..created(&self.prefix, 0) };
         let notice = put(&self.notice_key, Notice::Ended.value(), self.term_lease);
         self.send(Repeat::Never, &txn(is_empty, [], [notice])).await.map(drop)
     }
 
-    /// A transaction condition that holds if all keys in the queue were created at `revision`. Pass 0 to test whether
-    /// the queue is empty.
-    fn all_created(&self, revision: i64) -> Compare {
-        Compare { range_end: prefix_end(&self.prefix), ..created(&self.prefix, revision) }
-    }
-
     async fn send(&self, repeat: Repeat, request: &TxnRequest) -> Result<TxnResponse, Error> {
         let limit = self.client.response_bytes_max();
-        self.client
-            .call(repeat, request, |session, request| async move {
-                KvClient::new(session.channel).max_decoding_message_size(limit).txn(request).await
-            })
-            .await
+        let send = |session: Session, request| async move {
+            KvClient::new(session.channel).max_decoding_message_size(limit).txn(request).await
+        };
+        match repeat {
+            Repeat::Safe => self.client.call(repeat, request, send).await,
+            Repeat::Never => self.client.call_once(request, send).await,
+        }
     }
 }
 

@@ -29,9 +29,10 @@ impl LeaseSession {
         let expiry = Expiry::new(sent, lease::duration(granted.ttl));
         let (client, renewed) = (client.clone(), expiry.clone());
         let task = Task::spawn(|stop| async move {
+            let renew = |session| lease::renew_at(&client, session, id);
             tokio::select! {
                 _ = stop.clone() => {}
-                () = renewed.maintain(&client, || lease::renew(&client, id)) => drop(stop.await),
+                () = renewed.maintain(&client, renew) => drop(stop.await),
             }
             lease::discard(&client, id).await
         });

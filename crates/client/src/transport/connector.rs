@@ -1,13 +1,11 @@
 //! Creates sessions: connects to all endpoints concurrently, chooses the first usable member, and logs in there.
 
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use parking_lot::Mutex;
 use quorate_proto::etcdserverpb::AuthenticateRequest;
 use quorate_proto::etcdserverpb::auth_client::AuthClient;
-use rustls::ClientConfig;
 use tokio::time::{sleep, timeout};
 use tonic::metadata::MetadataValue;
 use tonic::transport::{Channel, Endpoint};
@@ -19,13 +17,19 @@ use crate::transport::dial::{Address, Dialer, TlsMode};
 use crate::transport::session::Session;
 use crate::transport::settings::{Credentials, Notice, Settings};
 use crate::transport::status;
-use crate::transport::tls::Tls;
+use crate::transport::tls::{Reloading, Tls};
 
 /// Pause before a connection attempt or a call is retried, or a stream is resumed.
 pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(25);
 
-/// The pause between attempts to connect to one endpoint doubles after each attempt, up to this maximum.
-const CONNECT_PAUSE_MAX: Duration = Duration::from_millis(500);
+/// The maximum pause between attempts in the first seconds of an outage, while leases can still be saved.
+const EARLY_PAUSE_MAX: Duration = Duration::from_millis(400);
+
+/// The maximum pause between attempts.
+const PAUSE_MAX: Duration = Duration::from_secs(3);
+
+/// The endpoints share this many concurrent attempts to connect, but each gets at least two. Further attempts wait.
+const CONNECTING_MAX: usize = 8;
 
 /// Delay before connecting to an endpoint that has failed, which gives the other endpoints a head start.
 const OTHERS_FIRST: Duration = Duration::from_millis(500);
@@ -36,6 +40,13 @@ const STREAM_WINDOW_BYTES: u32 = 1024 * 1024;
 /// The HTTP/2 receive window of a connection is set to the maximum. Otherwise watches that the application does not
 /// read could exhaust the window, and block all calls and lease renewals.
 const CONNECTION_WINDOW_BYTES: u32 = i32::MAX as u32;
+
+/// The pause before the next attempt of an operation that has been failing for `elapsed`. It is randomized, so that
+/// clients do not retry in step.
+pub(crate) fn backoff(elapsed: Duration) -> Duration {
+    let pause = elapsed.clamp(RETRY_PAUSE, EARLY_PAUSE_MAX).max(elapsed / 10).min(PAUSE_MAX);
+    pause.mul_f64(1.0 - fastrand::f64() / 4.0)
+}
 
 /// Which member a new session may use.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -50,6 +61,8 @@ pub(crate) enum Choice {
 pub(crate) struct Connector {
     pub(crate) targets: Vec<Target>,
     pub(crate) settings: Settings,
+    /// The first failure to connect since the last success. It outlasts calls, so that each does not restart the backoff.
+    failing_since: Mutex<Option<Instant>>,
 }
 
 /// One endpoint.
@@ -73,7 +86,7 @@ impl Connector {
             return Err(Error::Config("no endpoints are given".to_owned()));
         }
         // As in etcd's client, invalid TLS settings are an error even if no endpoint uses TLS.
-        let mut config: Option<Arc<ClientConfig>> = tls.map(Tls::config).transpose()?;
+        let mut config = tls.map(Reloading::new).transpose()?;
         let mut targets = Vec::with_capacity(names.len());
         for name in names {
             let mut address = Address::parse(name)?;
@@ -86,9 +99,9 @@ impl Connector {
                 TlsMode::IfConfigured => tls.is_some(),
             };
             if uses_tls && config.is_none() {
-                config = Some(Tls::new().config()?);
+                config = Some(Reloading::new(&Tls::new())?);
             }
-            let dialer = Dialer::new(address, config.clone().filter(|_| uses_tls))?;
+            let dialer = Dialer::reloading(address, config.clone().filter(|_| uses_tls))?;
             let endpoint = dialer
                 .endpoint()?
                 .connect_timeout(settings.connect_timeout)
@@ -103,7 +116,7 @@ impl Connector {
                 failure: Mutex::new(None),
             });
         }
-        Ok(Self { targets, settings })
+        Ok(Self { targets, settings, failing_since: Mutex::default() })
     }
 
     /// Connects to an endpoint, and logs in. The endpoint `avoided` is used only as a fallback. Connecting has no
@@ -118,18 +131,20 @@ impl Connector {
     ) -> Result<Session, Error> {
         let mut left = self.settings.timeout.max(self.settings.connect_timeout);
         let mut login_timeout = self.settings.connect_timeout;
+        let started = now();
         loop {
             let (index, channel) = self.connect_first(avoided, choice).await;
             let begun = now();
             let login = self.authenticated(index, channel, login_timeout).await;
-            left = left.saturating_sub(begun.elapsed() + RETRY_PAUSE);
+            let pause = backoff(started.elapsed());
+            left = left.saturating_sub(begun.elapsed() + pause);
             if left.is_zero() || !matches!(&login, Err(error) if self.is_login_temporary(error)) {
                 return login;
             }
             avoided = Some(index);
             // Double the timeout, in case the member is just slow.
             login_timeout = left.min(login_timeout * 2);
-            sleep(RETRY_PAUSE).await;
+            sleep(pause).await;
         }
     }
 
@@ -167,33 +182,60 @@ impl Connector {
     }
 
     /// Connects, and retries until the member satisfies `choice`. The caller sets the deadline.
+    ///
+    /// A slow attempt is joined by further ones. Behind a load balancer or a DNS name, they may reach another member.
     async fn connect(&self, index: usize, choice: Choice) -> Channel {
-        let target = &self.targets[index];
-        let mut pause = RETRY_PAUSE;
+        let attempts_max = (CONNECTING_MAX / self.targets.len()).max(2);
+        let patience = self.settings.probe_timeout / 2;
+        let mut attempts = FuturesUnordered::from_iter([self.attempt(index, choice)]);
+        let mut pause = patience;
         loop {
-            match Box::pin(target.endpoint.connect_with_connector(target.dialer.clone())).await {
-                Ok(channel) if choice == Choice::Reachable => return channel,
-                Ok(channel) => {
-                    let session = Session::new(channel, index, None);
-                    if self.is_healthy(&session).await {
-                        return session.channel;
+            tokio::select! {
+                biased;
+                Some(channel) = attempts.next() => match channel {
+                    Some(channel) => {
+                        *self.failing_since.lock() = None;
+                        return channel;
                     }
-                }
-                Err(error) => {
-                    let reason = root_cause(&error);
-                    self.notify(index, &reason);
-                    self.record(index, reason, true);
+                    None => pause = self.pause_after_failure(index),
+                },
+                () = sleep(pause), if attempts.len() < attempts_max => {
+                    attempts.push(self.attempt(index, choice));
+                    pause = patience;
                 }
             }
-            sleep(pause).await;
-            pause = (pause * 2).min(CONNECT_PAUSE_MAX);
         }
     }
 
+    async fn attempt(&self, index: usize, choice: Choice) -> Option<Channel> {
+        let target = &self.targets[index];
+        match Box::pin(target.endpoint.connect_with_connector(target.dialer.clone())).await {
+            Ok(channel) if choice == Choice::Reachable => Some(channel),
+            Ok(channel) => {
+                let session = Session::new(channel, index, None);
+                self.is_healthy(&session).await.then_some(session.channel)
+            }
+            Err(error) => {
+                let reason = root_cause(&error);
+                self.notify(index, &reason);
+                self.record(index, reason, true);
+                None
+            }
+        }
+    }
+
+    /// Backs off faster if either side has refused a certificate, which rarely changes within seconds.
+    fn pause_after_failure(&self, index: usize) -> Duration {
+        let elapsed = self.failing_since.lock().get_or_insert_with(now).elapsed();
+        let is_refused = self.targets[index].failure.lock().as_ref().is_some_and(|(_, failure)| {
+            status::is_certificate_refused(&failure.reason)
+                || failure.reason.contains("certificate")
+        });
+        backoff(if is_refused { elapsed * 5 } else { elapsed })
+    }
+
     /// Probes a new connection. If the member does not respond within the probe timeout, this function reports the
-    /// failure, but keeps waiting for the member until the client's timeout. Waiting does not delay failover, because
-    /// the other members are tried concurrently. Waiting is also better than reconnecting, which would only add load if
-    /// all members are slow.
+    /// failure, but keeps waiting until the client's timeout, because all members may be slow.
     async fn is_healthy(&self, session: &Session) -> bool {
         for limit in [self.settings.probe_timeout, self.settings.timeout] {
             let Err(error) = session.probe(limit).await else { return true };

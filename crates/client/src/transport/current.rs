@@ -16,7 +16,7 @@ use crate::transport::connector::{Choice, Connector};
 use crate::transport::session::Session;
 
 /// A member counts as idle once it has served no call for this many probe timeouts. An idle member is probed before the
-/// next call is sent to it. If a watch is open, the member is probed as soon as it becomes idle.
+/// next call is sent to it. While a watch is open, its member is probed at this interval.
 pub(crate) const IDLE_PROBE_TIMEOUTS: u32 = 3;
 
 /// Provides the current session.
@@ -56,7 +56,7 @@ impl Current {
         let session = self.get().await?;
         let settings = &self.connector.settings;
         let is_idle = session.silence() >= settings.probe_timeout * IDLE_PROBE_TIMEOUTS;
-        if !(is_idle && settings.waits_for_leader && self.has_alternatives()) {
+        if !(is_idle && settings.waits_for_leader) {
             return Ok(session);
         }
         match self.check(&session, settings.probe_timeout).await {
@@ -87,7 +87,7 @@ impl Current {
         interval: Duration,
         probe_timeout: Duration,
     ) {
-        if !self.has_alternatives() {
+        if !(self.connector.settings.waits_for_leader || self.has_alternatives()) {
             return std::future::pending().await;
         }
         loop {
@@ -98,6 +98,19 @@ impl Current {
             {
                 return;
             }
+        }
+    }
+
+    /// Completes when a stream should leave the member of `session`. Successful calls do not replace the probes: a
+    /// member that no longer receives the log can still forward renewals, and serve serializable reads.
+    pub(crate) async fn unhealthy(self: Arc<Self>, session: Session, probe_timeout: Duration) {
+        let interval = self.connector.settings.probe_timeout * IDLE_PROBE_TIMEOUTS;
+        if !self.connector.settings.waits_for_leader {
+            return self.replaced(session, interval, probe_timeout).await;
+        }
+        sleep(interval).await;
+        while self.check(&session, probe_timeout).await {
+            sleep(interval).await;
         }
     }
 

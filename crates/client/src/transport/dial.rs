@@ -9,6 +9,7 @@
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll};
 
 use http::Uri;
@@ -17,12 +18,13 @@ use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
+use tokio::net::{TcpStream, lookup_host};
 use tokio_rustls::TlsConnector;
 use tonic::codegen::Service;
 use tonic::transport::Endpoint;
 
 use crate::error::Error;
+use crate::transport::tls::Reloading;
 
 /// Whether an endpoint uses TLS, according to its scheme.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -109,7 +111,9 @@ impl Address {
 #[derive(Clone, Debug)]
 pub struct Dialer {
     address: Address,
-    tls: Option<(Arc<ClientConfig>, ServerName<'static>)>,
+    tls: Option<(Arc<Reloading>, ServerName<'static>)>,
+    /// The number of TCP connections that were attempted.
+    attempts: Arc<AtomicUsize>,
 }
 
 /// A socket, with or without TLS.
@@ -122,6 +126,13 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Transport for T {}
 impl Dialer {
     /// Creates a dialer for `address`. The dialer uses TLS if `settings` is `Some`.
     pub fn new(address: Address, settings: Option<Arc<ClientConfig>>) -> Result<Self, Error> {
+        Self::reloading(address, settings.map(Reloading::fixed))
+    }
+
+    pub(crate) fn reloading(
+        address: Address,
+        settings: Option<Arc<Reloading>>,
+    ) -> Result<Self, Error> {
         let name = |address: &Address| {
             // Strip the trailing dot: names in SRV records have one, but names in certificates do not.
             let name = address.name.trim_end_matches('.').to_owned();
@@ -134,7 +145,7 @@ impl Dialer {
             Some(settings) => Some((settings, name(&address)?)),
             None => None,
         };
-        Ok(Self { address, tls })
+        Ok(Self { address, tls, attempts: Arc::default() })
     }
 
     /// Creates tonic's `Endpoint`. tonic opens its connections through this dialer.
@@ -155,7 +166,11 @@ impl Dialer {
     pub async fn connect(&self, protocol: Option<&[u8]>) -> io::Result<Socket> {
         let socket: Socket = match &self.address.socket {
             SocketAddress::Tcp { host, port } => {
-                let socket = TcpStream::connect((host.as_str(), *port)).await?;
+                // Start with another address each time: a name may stand for several members, of which one hangs.
+                let mut addresses: Vec<_> = lookup_host((host.as_str(), *port)).await?.collect();
+                let first = self.attempts.fetch_add(1, Ordering::Relaxed) % addresses.len().max(1);
+                addresses.rotate_left(first);
+                let socket = TcpStream::connect(&addresses[..]).await?;
                 socket.set_nodelay(true)?;
                 Box::new(socket)
             }
@@ -165,7 +180,7 @@ impl Dialer {
             SocketAddress::Unix(_) => return Err(io::ErrorKind::Unsupported.into()),
         };
         let Some((settings, name)) = &self.tls else { return Ok(socket) };
-        let mut settings = ClientConfig::clone(settings);
+        let mut settings = settings.current();
         settings.alpn_protocols = protocol.iter().map(|protocol| protocol.to_vec()).collect();
         let connector = TlsConnector::from(Arc::new(settings));
         let connected = connector.connect(name.clone(), socket).await;

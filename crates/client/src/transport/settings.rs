@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::error::Failure;
+use crate::error::{Error, Failure};
 
 /// Something that a client handles by itself, but that is worth a log line.
 #[derive(Debug)]
@@ -18,6 +18,13 @@ pub enum Notice<'a> {
     },
     /// No member has accepted a watch within the client's timeout. The watch keeps trying.
     WatchDelayed(&'a [Failure]),
+    /// A candidate has been waiting for a few seconds. The notice is repeated while it waits.
+    Waiting {
+        /// Describes what it waits for, such as the key of the holder.
+        blocker: &'a str,
+    },
+    /// A request of a candidate, an observer or a view has failed for a temporary reason, and will be repeated.
+    Retrying(&'a Error),
 }
 
 /// How a client proves its identity, unless it does so with a certificate.

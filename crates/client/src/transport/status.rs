@@ -89,6 +89,19 @@ pub(crate) fn is_member_failure(status: &Status) -> bool {
     status.source().is_some() || is_unsent(status) || codes.contains(&status.code())
 }
 
+/// Whether the same request may succeed later.
+pub(crate) fn is_temporary(status: &Status) -> bool {
+    let text = status.message();
+    is_member_failure(status)
+        || is_overloaded(status)
+        || is_learner(status)
+        // etcd reports dropped proposals as `Unknown`, and the alarm CORRUPT as `DataLoss`.
+        || matches!(status.code(), Code::Unknown | Code::DataLoss | Code::Aborted)
+        || (status.code() == Code::ResourceExhausted && text.contains("memory"))
+        || text == "etcdserver: mvcc: database space exceeded"
+        || text == "etcdserver: not capable"
+}
+
 /// Whether the request timed out, or the member has no leader.
 pub(crate) fn is_late(status: &Status) -> bool {
     status.code() == Code::DeadlineExceeded

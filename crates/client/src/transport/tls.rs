@@ -4,17 +4,24 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 use std::{fmt, fs, io};
 
+use parking_lot::Mutex;
 use quorate_tls::{AcceptAnyServer, Authorities, KeyError, ServerVerifier, certified};
 use rustls::ClientConfig;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::SingleCertAndKey;
 
+use crate::clock::now;
 use crate::error::Error;
 
-/// The TLS settings of a client. Files are read when the client is created.
+/// Loading the system's CAs is slow, so new connections reuse them for this long.
+const SYSTEM_CAS_LIFETIME: Duration = Duration::from_secs(5);
+
+/// The TLS settings of a client. Files are read again for each connection, so they can be renewed while the client
+/// runs. While they are missing or invalid, as in the middle of a renewal, their last valid contents are used.
 #[derive(Clone, Debug, Default)]
 #[must_use]
 pub struct Tls {
@@ -103,7 +110,46 @@ impl Tls {
     }
 }
 
+/// A TLS configuration that follows its files.
+#[derive(Debug)]
+pub(crate) struct Reloading {
+    /// `None` if the configuration is fixed.
+    source: Option<Tls>,
+    /// The last valid configuration, and when it was loaded.
+    loaded: Mutex<(Arc<ClientConfig>, Instant)>,
+}
+
+impl Reloading {
+    pub(crate) fn new(tls: &Tls) -> Result<Arc<Self>, Error> {
+        Ok(Arc::new(Self { source: Some(tls.clone()), loaded: Mutex::new((tls.config()?, now())) }))
+    }
+
+    pub(crate) fn fixed(config: Arc<ClientConfig>) -> Arc<Self> {
+        Arc::new(Self { source: None, loaded: Mutex::new((config, now())) })
+    }
+
+    /// The configuration for a new connection.
+    pub(crate) fn current(&self) -> ClientConfig {
+        let (config, loaded_at) = &mut *self.loaded.lock();
+        if let Some(tls) = &self.source
+            && (tls.authorities.is_some() || loaded_at.elapsed() >= SYSTEM_CAS_LIFETIME)
+            && tls.authorities.iter().all(Pem::is_rereadable)
+            && tls.identity.iter().all(|(chain, key)| chain.is_rereadable() && key.is_rereadable())
+            && let Ok(reloaded) = tls.config()
+        {
+            (*config, *loaded_at) = (reloaded, now());
+        }
+        ClientConfig::clone(config)
+    }
+}
+
 impl Pem {
+    /// False for a pipe, which can be read only once, and for a file that was truncated to be rewritten.
+    fn is_rereadable(&self) -> bool {
+        let Self::File(path) = self else { return true };
+        fs::metadata(path).is_ok_and(|file| file.is_file() && file.len() > 0)
+    }
+
     fn read(&self) -> Result<Vec<u8>, Error> {
         let path = match self {
             Self::Text(text) => return Ok(text.clone()),

@@ -1,21 +1,28 @@
 //! [`View`], and the task that keeps it current. The task reads the prefix, watches it from the next revision, and
-//! starts again if the watch ends.
+//! starts again if the watch ends. Whenever the watch breaks, the task compares its keys with those that the cluster
+//! has at the same revision, because the cluster may have been restored from a backup.
 
+use std::collections::HashMap;
 use std::convert::Infallible;
 use std::fmt::Display;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use quorate_proto::etcdserverpb::RangeRequest;
 use serde::de::DeserializeOwned;
 use tokio::sync::watch::{Receiver, Sender, channel};
 use tokio::time::sleep;
 
 use crate::client::Client;
+use crate::clock::now;
 use crate::error::Error;
 use crate::key_value::{bytes, from_json};
+use crate::pages::Pages;
+use crate::position::fingerprint;
+use crate::range::prefix_range;
 use crate::transport::connector::RETRY_PAUSE;
-use crate::transport::status;
+use crate::transport::settings::Notice;
 use crate::view::snapshot::{Decoded, Snapshot};
 use crate::watch::{Event, Watch};
 
@@ -25,11 +32,13 @@ const RELOAD_PAUSE: Duration = Duration::from_secs(1);
 /// A decoded copy of the keys with a prefix. A background task keeps the copy current until the last clone of the view
 /// is dropped.
 ///
-/// The view survives failovers and compactions. It lags slightly behind the cluster, and keeps its last snapshot while
-/// no member is available.
+/// The view survives failovers, compactions and restores; after a restore, its revision may be lower than before. It
+/// lags slightly behind the cluster. While no member is available, it keeps its last snapshot and is
+/// [stale](View::stale_for).
 #[derive(Debug)]
 pub struct View<T> {
     state: Receiver<State<T>>,
+    stale_since: Receiver<Option<Instant>>,
 }
 
 #[derive(Debug)]
@@ -46,6 +55,9 @@ struct Source<T> {
     client: Client,
     prefix: Bytes,
     decode: Decoder<T>,
+    /// The [`fingerprint`] of each key in the snapshot.
+    fingerprints: HashMap<Vec<u8>, u64>,
+    stale_since: Sender<Option<Instant>>,
 }
 
 impl Client {
@@ -74,7 +86,14 @@ impl Client {
         E: Display,
     {
         let decode = Box::new(move |value: &[u8]| decode(value).map_err(|error| error.to_string()));
-        let source = Source { client: self.clone(), prefix: bytes(prefix), decode };
+        let mut source = Source {
+            client: self.clone(),
+            prefix: bytes(prefix),
+            decode,
+            fingerprints: HashMap::new(),
+            stale_since: Sender::new(None),
+        };
+        let stale_since = source.stale_since.subscribe();
         let (snapshot, watch) = source.load().await?;
         let (sender, state) = channel(State { snapshot, refusal: None });
         #[expect(
@@ -87,7 +106,7 @@ impl Client {
                 never = source.run(watch, &sender) => match never {},
             }
         });
-        Ok(View { state })
+        Ok(View { state, stale_since })
     }
 }
 
@@ -95,6 +114,18 @@ impl<T> View<T> {
     /// The latest snapshot. This is cheap, and does not contact the cluster.
     pub fn current(&self) -> Arc<Snapshot<T>> {
         Arc::clone(&self.state.borrow().snapshot)
+    }
+
+    /// How long the view has known that it does not follow the cluster; `None` while it does. It notices a broken
+    /// connection at once, and a member that hangs or is cut off within four
+    /// [probe timeouts](crate::Builder::probe_timeout).
+    pub fn stale_for(&self) -> Option<Duration> {
+        self.stale_since.borrow().map(|since| since.elapsed())
+    }
+
+    /// Waits until the view is [stale](View::stale_for), which may already be the case. Cancel-safe.
+    pub async fn stale(&self) {
+        self.stale_since.clone().wait_for(Option::is_some).await.ok();
     }
 
     /// Waits for a snapshot that is newer than the last one this method returned. The first call waits for a snapshot
@@ -128,7 +159,7 @@ impl<T> View<T> {
 
 impl<T> Clone for View<T> {
     fn clone(&self) -> Self {
-        Self { state: self.state.clone() }
+        Self { state: self.state.clone(), stale_since: self.stale_since.clone() }
     }
 }
 
@@ -138,32 +169,49 @@ fn stopped() -> Error {
     )
 }
 
+impl<T> Drop for Source<T> {
+    fn drop(&mut self) {
+        self.set_stale(true);
+    }
+}
+
 impl<T> Source<T> {
+    fn set_stale(&self, is_stale: bool) {
+        self.stale_since.send_modify(|since| *since = is_stale.then(|| since.unwrap_or_else(now)));
+    }
+
     /// Reads the prefix, and watches it from the next revision.
-    async fn load(&self) -> Result<(Arc<Snapshot<T>>, Watch), Error> {
+    async fn load(&mut self) -> Result<(Arc<Snapshot<T>>, Watch), Error> {
         let listing = self.client.get_prefix(&self.prefix).await?;
         let next = listing.revision + 1;
-        let watch = self.client.watch_prefix(&self.prefix).from_revision(next).await?;
+        let watch = self.client.watch_prefix(&self.prefix).from_revision(next).start(true).await?;
         let mut snapshot = Snapshot::new(self.prefix.clone(), listing.revision);
+        self.fingerprints.clear();
         for kv in listing.kvs {
+            self.fingerprints.insert(kv.key.to_vec(), fingerprint(kv.mod_revision, &kv.value));
             snapshot.set(&kv.key, Some((self.decode)(&kv.value)));
         }
         Ok((Arc::new(snapshot), watch))
     }
 
-    async fn run(&self, mut watch: Watch, state: &Sender<State<T>>) -> Infallible {
+    async fn run(&mut self, mut watch: Watch, state: &Sender<State<T>>) -> Infallible {
         loop {
             let ended = self.follow(watch, state).await;
-            sleep(if ended.is_compacted() { RETRY_PAUSE } else { RELOAD_PAUSE }).await;
+            self.set_stale(true);
+            sleep(if is_gap(&ended) { RETRY_PAUSE } else { RELOAD_PAUSE }).await;
             watch = self.reload(state).await;
         }
     }
 
     /// Applies changes until the watch ends.
-    async fn follow(&self, mut watch: Watch, state: &Sender<State<T>>) -> Error {
+    async fn follow(&mut self, mut watch: Watch, state: &Sender<State<T>>) -> Error {
         loop {
-            let first = match watch.next().await {
-                Ok(changes) => changes,
+            let first = match watch.next_or_break().await {
+                Ok(Some(changes)) => changes,
+                Ok(None) => match self.resume(&mut watch).await {
+                    Ok(()) => continue,
+                    Err(error) => return error,
+                },
                 Err(error) => return error,
             };
             let revisions = std::iter::successors(Some(first), |_| watch.next_received());
@@ -181,23 +229,58 @@ impl<T> Source<T> {
         }
     }
 
-    fn decoded(&self, event: Event) -> (Bytes, Decoded<T>) {
+    /// Resumes a broken watch, and checks that the snapshot is part of the cluster's history. The watch comes first, so
+    /// that a restore between the two steps breaks it again.
+    async fn resume(&self, watch: &mut Watch) -> Result<(), Error> {
+        self.set_stale(true);
+        watch.resume().await?;
+        let (key, range_end) = prefix_range(&self.prefix);
+        let request =
+            RangeRequest { key, range_end, revision: watch.revision(), ..Default::default() };
+        let (mut pages, mut count) = (Pages::new(&self.client, request), 0);
+        while let Some(page) = pages.next().await? {
+            count += page.len();
+            for kv in page {
+                if self.fingerprints.get(&kv.key[..])
+                    != Some(&fingerprint(kv.mod_revision, &kv.value))
+                {
+                    return Err(Error::HistoryChanged);
+                }
+            }
+        }
+        if count != self.fingerprints.len() {
+            return Err(Error::HistoryChanged);
+        }
+        self.set_stale(false);
+        Ok(())
+    }
+
+    fn decoded(&mut self, event: Event) -> (Bytes, Decoded<T>) {
         match event {
-            Event::Put { kv, .. } => (kv.key, Some((self.decode)(&kv.value))),
-            Event::Delete { key, .. } => (key, None),
+            Event::Put { kv, .. } => {
+                self.fingerprints.insert(kv.key.to_vec(), fingerprint(kv.mod_revision, &kv.value));
+                (kv.key, Some((self.decode)(&kv.value)))
+            }
+            Event::Delete { key, .. } => {
+                self.fingerprints.remove(&key[..]);
+                (key, None)
+            }
         }
     }
 
     /// Retries loading the prefix until it succeeds. If the cluster refuses several attempts, waiters are notified only
     /// of the first refusal.
-    async fn reload(&self, state: &Sender<State<T>>) -> Watch {
+    async fn reload(&mut self, state: &Sender<State<T>>) -> Watch {
         loop {
             match self.load().await {
                 Ok((snapshot, watch)) => {
                     state.send_replace(State { snapshot, refusal: None });
+                    self.set_stale(false);
                     return watch;
                 }
-                Err(error) if is_temporary(&error) => {}
+                Err(error) if error.is_temporary() || is_gap(&error) => {
+                    self.client.settings().notify(&Notice::Retrying(&error));
+                }
                 Err(error) => {
                     state.send_if_modified(|state| state.refusal.replace(error).is_none());
                 }
@@ -207,9 +290,7 @@ impl<T> Source<T> {
     }
 }
 
-fn is_temporary(error: &Error) -> bool {
-    let is_passing = |error| status::is_member_failure(error) || status::is_overloaded(error);
-    matches!(error, Error::Timeout(_))
-        || error.is_compacted()
-        || error.status().is_some_and(is_passing)
+/// Whether reading the prefix again is all that `error` calls for.
+fn is_gap(error: &Error) -> bool {
+    error.is_compacted() || matches!(error, Error::HistoryChanged)
 }

@@ -1,6 +1,7 @@
 //! Deserializes one value from many keys. The keys hold plain text, and their names are paths such as `db/port`.
 
-use std::collections::BTreeMap;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::str::FromStr;
 
@@ -21,20 +22,33 @@ impl Snapshot<String> {
     /// either one key with JSON, or keys named `0`, `1` and so on. A struct or a map may be one key with JSON, too.
     /// With `#[serde(flatten)]` and `#[serde(untagged)]`, serde does not say which type it expects, so all values are
     /// read as strings.
+    ///
+    /// An empty list or map has no keys. So a list or a map without keys is empty, unless its field has a default.
     pub fn deserialize<T: DeserializeOwned>(&self) -> Result<T, DecodeError> {
         if let Some(error) = self.errors().next() {
             return Err(error.clone());
         }
-        let mut root = Node::default();
-        for (name, text) in self.iter() {
-            root.insert(name, text);
+        let required = Required::default();
+        loop {
+            let mut root = Node { required: Some(&required), ..Node::default() };
+            for (name, text) in self.iter() {
+                root.insert(name, text);
+            }
+            let known = required.borrow().len();
+            let result = T::deserialize(root);
+            if required.borrow().len() == known {
+                return result.map_err(|Mismatch { name, reason, .. }| DecodeError {
+                    key: escaped(&self.prefix) + &name.unwrap_or_default(),
+                    reason,
+                });
+            }
         }
-        T::deserialize(root).map_err(|Mismatch { name, reason }| DecodeError {
-            key: escaped(&self.prefix) + &name.unwrap_or_default(),
-            reason,
-        })
     }
 }
+
+/// The type and the name of fields that have no default. serde reveals them only by failing, so each one that lacks
+/// keys costs another pass.
+type Required = RefCell<BTreeSet<(&'static str, &'static str)>>;
 
 /// A key, a directory of keys, or both.
 #[derive(Default)]
@@ -43,6 +57,9 @@ struct Node<'a> {
     name: &'a str,
     text: Option<&'a str>,
     children: BTreeMap<&'a str, Node<'a>>,
+    required: Option<&'a Required>,
+    /// Set if the node has no keys, and only stands in for this required field.
+    absent_field: Option<&'static str>,
 }
 
 /// The error for a node that cannot be read as the expected type.
@@ -52,11 +69,17 @@ struct Mismatch {
     /// The innermost node that was being read.
     name: Option<String>,
     reason: String,
+    /// The field that the struct being read lacks.
+    missing_field: Option<&'static str>,
 }
 
 impl de::Error for Mismatch {
     fn custom<T: Display>(reason: T) -> Self {
-        Self { name: None, reason: reason.to_string() }
+        Self { name: None, reason: reason.to_string(), missing_field: None }
+    }
+
+    fn missing_field(field: &'static str) -> Self {
+        Self { missing_field: Some(field), ..mismatch(format!("missing field `{field}`")) }
     }
 }
 
@@ -66,14 +89,18 @@ fn mismatch(reason: impl Display) -> Mismatch {
 
 impl<'a> Node<'a> {
     fn insert(&mut self, name: &'a str, text: &'a str) {
+        let required = self.required;
         let mut node = self;
         let mut start = 0;
         for part in name.splitn(DEPTH_MAX, '/') {
             let name = &name[..start + part.len()];
             start = name.len() + 1;
             if !part.is_empty() {
-                node =
-                    node.children.entry(part).or_insert_with(|| Node { name, ..Node::default() });
+                node = node.children.entry(part).or_insert_with(|| Node {
+                    name,
+                    required,
+                    ..Node::default()
+                });
             }
         }
         node.text = Some(text);
@@ -81,10 +108,13 @@ impl<'a> Node<'a> {
 
     /// Runs `read`. If it fails with an error that names no node yet, adds this node's name to the error.
     fn located<T>(self, read: impl FnOnce(Self) -> Result<T, Mismatch>) -> Result<T, Mismatch> {
-        let name = self.name;
-        read(self).map_err(|error| Mismatch {
-            name: error.name.or_else(|| Some(name.to_owned())),
-            reason: error.reason,
+        let Node { name, absent_field, .. } = self;
+        read(self).map_err(|error| match absent_field {
+            Some(field) => de::Error::missing_field(field),
+            None => Mismatch {
+                name: error.name.or_else(|| Some(name.to_owned())),
+                ..mismatch(error.reason)
+            },
         })
     }
 
@@ -167,7 +197,7 @@ impl<'a> Deserializer<'a> for Node<'a> {
     serde::forward_to_deserialize_any! { <V: Visitor<'a>> char bytes byte_buf identifier }
 
     fn deserialize_any<V: Visitor<'a>>(self, visitor: V) -> Result<V::Value, Mismatch> {
-        match self.text.is_some() && self.children.is_empty() {
+        match self.absent_field.is_some() || (self.text.is_some() && self.children.is_empty()) {
             true => self.deserialize_str(visitor),
             false => self.deserialize_map(visitor),
         }
@@ -250,7 +280,20 @@ impl<'a> Deserializer<'a> for Node<'a> {
         _: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, Mismatch> {
-        self.deserialize_map(visitor)
+        let Some(required) = self.required.filter(|_| self.leaf().is_none()) else {
+            return self.deserialize_map(visitor);
+        };
+        let own_type = std::any::type_name::<V>();
+        self.located(|mut node| {
+            for &(_, field) in required.borrow().iter().filter(|(owner, _)| *owner == own_type) {
+                let absent =
+                    Node { required: Some(required), absent_field: Some(field), ..Node::default() };
+                node.children.entry(field).or_insert(absent);
+            }
+            node.entries().deserialize_any(visitor).inspect_err(|error| {
+                required.borrow_mut().extend(error.missing_field.map(|field| (own_type, field)));
+            })
+        })
     }
 
     /// A unit variant is stored as a key whose text is the variant's name. Any other variant is stored as a child node

@@ -1,0 +1,57 @@
+//! Past changes of a key, with their times and authors. etcd does not record them.
+
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use quorate_proto::quorate::operate::ListChangesRequest;
+use quorate_proto::quorate::operate::history_client::HistoryClient;
+
+use crate::client::{Client, Repeat};
+use crate::error::Error;
+use crate::key_value::bytes;
+use crate::transport::session::Session;
+use crate::watch::Event;
+
+/// An entry of [`Client::history`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Change {
+    /// The revision of the change.
+    pub revision: i64,
+    /// When it was made; `None` if etcd or a release before 0.4.0 made it.
+    pub time: Option<SystemTime>,
+    /// The user who made it; empty if unknown.
+    pub user: String,
+    /// What has changed, with the previous state of the key unless that was compacted.
+    pub event: Event,
+}
+
+impl Client {
+    /// Lists up to `limit` changes of a key, newest first, as far back as the cluster has kept them. Fails with etcd.
+    pub async fn history(&self, key: impl AsRef<[u8]>, limit: usize) -> Result<Vec<Change>, Error> {
+        let bytes_max = self.response_bytes_max();
+        let send = |session: Session, request| async move {
+            HistoryClient::new(session.channel)
+                .max_decoding_message_size(bytes_max)
+                .list(request)
+                .await
+        };
+        let mut request = ListChangesRequest { key: bytes(key), ..ListChangesRequest::default() };
+        let (mut changes, mut has_more) = (Vec::new(), true);
+        while has_more && changes.len() < limit {
+            request.limit = u32::try_from(limit - changes.len()).unwrap_or(u32::MAX);
+            let page = self.call(Repeat::Safe, &request, send).await?;
+            has_more = page.more && !page.changes.is_empty();
+            for change in page.changes {
+                (request.before_revision, request.before_index) = (change.revision, change.index);
+                let since_epoch = Duration::from_millis(change.time_unix_ms);
+                changes.push(Change {
+                    revision: change.revision,
+                    time: (!since_epoch.is_zero()).then(|| UNIX_EPOCH + since_epoch),
+                    user: change.user,
+                    event: change.event.unwrap_or_default().into(),
+                });
+            }
+        }
+        Ok(changes)
+    }
+}
