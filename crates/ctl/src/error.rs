@@ -10,6 +10,9 @@ use crate::hints;
 /// What a member without a leader reports in its status.
 pub(crate) const NO_LEADER: &str = "etcdserver: no leader";
 
+/// The exit code if a lock did not become free within `--wait`: `EX_CANTCREAT` of sysexits.h.
+const EXIT_HELD: u8 = 73;
+
 /// The failure of a command. `Display` is the text after `Error: ` on standard error.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
@@ -162,6 +165,9 @@ impl From<quorate_client::Error> for Error {
             Client::OutcomeUnknown(cause) => (*cause).into(),
             Client::WatchCanceled(reason) => Self::General(reason),
             Client::LeaseExpired => Self::General("mutex: session is expired".to_owned()),
+            error @ Client::Held { .. } => {
+                Self::Program { text: error.to_string(), code: EXIT_HELD }
+            }
             error => Self::General(error.to_string()),
         }
     }

@@ -1,5 +1,6 @@
 //! Logins, expired tokens, permissions and TLS.
 
+use std::process::Command;
 use std::time::Duration;
 
 use quorate_client::raw::proto::authpb::Permission;
@@ -14,6 +15,7 @@ use quorate_client::{Client, Error, Tls};
 
 use super::setup::{builder, programs, soon};
 use crate::support::certificates::Authority;
+use crate::support::program::{output, quoratectl};
 use crate::support::server::{MemberAddresses, Server, program_under_test};
 
 /// Calls a method of the Auth service through the raw API.
@@ -106,6 +108,18 @@ async fn a_view_reports_a_revoked_permission_and_recovers() {
     assert!(error.to_string().contains("permission denied"), "{error}");
     grant_role(&root, "app").await;
     assert_eq!(soon(view.changed()).await.unwrap().get("k").unwrap(), "v");
+}
+
+#[tokio::test]
+async fn writes_wait_for_their_rate_limit() {
+    let server = Server::start_alone(&program_under_test());
+    let (_root, app) = with_users(&server).await;
+    let mut limit = Command::new(quoratectl());
+    limit.args(["--endpoints", server.endpoint(), "--user=root:secret"]);
+    output(limit.args(["user", "limit", "app", "4"]));
+    for _ in 0..8 {
+        app.put("p/k", "").await.unwrap();
+    }
 }
 
 #[tokio::test]

@@ -60,7 +60,8 @@ async fn work(
     while let Ok(permit) = permits.acquire().await {
         permit.forget();
         let id = format!("{number}.{}", outcomes.len());
-        let outcome = match increment(&client, number % COUNTERS, &id).await {
+        let result = increment(&client, number % COUNTERS, &id).await;
+        let outcome = match result.inspect_err(|error| eprintln!("{id}: {error}")) {
             Ok(revision) => Outcome::Acknowledged { revision },
             Err(error) if error.is_outcome_unknown() => Outcome::Unknown,
             Err(_) => Outcome::Failed,

@@ -54,7 +54,8 @@ async fn requests_and_watches_leave_a_member_without_a_majority() {
 
         let revision = connect(&endpoints).await.put("k", "v").await.unwrap();
         assert_eq!(client.get("k").await.unwrap().unwrap().mod_revision, revision);
-        assert_eq!(soon(watch.next()).await.unwrap().revision, revision);
+        // The watch has moved, too, and can tell that this is another cluster.
+        assert!(matches!(soon(watch.next()).await, Err(Error::HistoryChanged)));
 
         // With no other endpoint to fail over to, the client does not even send the write.
         let alone = builder(&endpoints[..1]).timeout(Duration::from_millis(500)).build().unwrap();

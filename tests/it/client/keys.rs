@@ -176,3 +176,26 @@ async fn invalid_settings_and_missing_members_are_named() {
     assert!(matches!(error, Error::Timeout(_)), "{error}");
     assert!(error.to_string().contains(&format!("{missing}: No such file")), "{error}");
 }
+
+#[tokio::test]
+async fn ranges_and_the_past_can_be_read_and_an_update_can_fail() {
+    let server = Server::start_alone(&program_under_test());
+    let client = connect([server.endpoint()]).await;
+    let first = client.put("a", "1").await.unwrap();
+    for key in ["a", "b", "c"] {
+        client.put(key, "2").await.unwrap();
+    }
+    let refuse = client.try_update("a", |_| Err::<&str, Box<dyn std::error::Error>>("no".into()));
+    assert_eq!(refuse.await.unwrap_err().to_string(), "no");
+    assert_eq!(client.get_at("a", first).await.unwrap().unwrap().value, "1");
+    assert_eq!(client.get_prefix_at("", first).await.unwrap().kvs.len(), 1);
+    for (start, end, count) in [("a", "c", 2), ("b", "", 2), ("", "b", 1)] {
+        assert_eq!(client.get_range(start, end).await.unwrap().kvs.len(), count);
+    }
+    let changes = client.history("a", usize::MAX).await.unwrap();
+    assert_eq!(
+        changes.iter().map(|change| change.revision).collect::<Vec<_>>(),
+        [first + 1, first]
+    );
+    assert_eq!(client.history("a", 1).await.unwrap(), changes[..1]);
+}

@@ -2,9 +2,11 @@
 
 mod access;
 mod counters;
+mod ctl;
 mod failover;
 mod keys;
 mod proxy;
+mod recovery;
 mod setup;
 mod view;
 mod watch;

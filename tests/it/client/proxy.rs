@@ -1,4 +1,4 @@
-//! A TCP proxy in front of one member. The proxy can drop responses and close connections.
+//! A TCP proxy in front of one member or several. The proxy can drop responses and close connections.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -31,9 +31,15 @@ pub(super) struct Proxy {
 
 impl Proxy {
     pub(super) async fn start(member: &str, seed: u64) -> Proxy {
+        Proxy::balancing(&[member], seed).await
+    }
+
+    /// Sends new connections to `members` in turn, without checking their health.
+    pub(super) async fn balancing(members: &[&str], seed: u64) -> Proxy {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let endpoint = listener.local_addr().unwrap().to_string();
-        let member = member.trim_start_matches("http://").to_owned();
+        let members: Vec<String> =
+            members.iter().map(|member| member.replace("http://", "")).collect();
         let (mode, modes) = channel(Mode::Pass);
         let lost = Arc::new(AtomicU64::new(0));
         let mut link =
@@ -41,7 +47,7 @@ impl Proxy {
         let mut task = JoinSet::new();
         task.spawn(async move {
             let mut connections = JoinSet::new();
-            loop {
+            for member in members.iter().cycle() {
                 let (client, _) = listener.accept().await.unwrap();
                 connections.spawn(link.fork().forward(client, member.clone()));
                 while connections.try_join_next().is_some() {}

@@ -166,3 +166,29 @@ async fn keys_with_plain_text_make_one_struct() {
         assert!(error.starts_with(expected), "{pair}: {error}");
     }
 }
+
+#[tokio::test]
+async fn lists_and_maps_without_keys_are_empty_unless_they_have_a_default() {
+    #[derive(Debug, Deserialize)]
+    struct Service {
+        hosts: Vec<String>,
+        limits: Limits,
+        #[serde(default = "default_ports")]
+        ports: Vec<u16>,
+        db: Database,
+    }
+    #[derive(Debug, Deserialize)]
+    struct Limits {
+        users: BTreeMap<String, u8>,
+    }
+    fn default_ports() -> Vec<u16> {
+        vec![80]
+    }
+    let server = Server::start_alone(&program_under_test());
+    let client = connect([server.endpoint()]).await;
+    let read = async || client.view_text("/app/").await.unwrap().current().deserialize::<Service>();
+    assert_eq!(read().await.unwrap_err().to_string(), "/app/: missing field `db`");
+    client.put("/app/db/port", "1").await.unwrap();
+    let Service { hosts, limits, ports, db } = read().await.unwrap();
+    assert_eq!((hosts.len(), limits.users.len(), ports, db.port), (0, 0, vec![80], 1));
+}

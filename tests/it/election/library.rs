@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorate_client::coordination::{Loss, lease};
-use quorate_client::{Client, Election, LeaseSession, Lock, Op};
+use quorate_client::{Client, Election, Error, LeaseSession, Lock, Op};
 use tokio::time::{sleep, timeout};
 
 use super::contest::{LONG_TTL, SHORT_TTL, TIMEOUT};
@@ -114,4 +114,16 @@ async fn session_keeps_its_lease_until_it_is_revoked() {
     assert!(lease::time_to_live(&client, id, false).await.unwrap().ttl > 0);
     kept.revoke().await.unwrap();
     assert_eq!(lease::time_to_live(&client, id, false).await.unwrap().ttl, -1);
+}
+
+#[tokio::test]
+async fn lock_without_a_wait_is_acquired_only_if_it_is_free() {
+    let (_server, client) = start().await;
+    let lock = Lock::new(&client, "job").ttl(LONG);
+    let guard = lock.acquire_until(sleep(Duration::ZERO)).await.unwrap().expect("it is free");
+    assert!(soon(lock.try_acquire()).await.unwrap().is_none());
+    let limited = lock.clone().wait_at_most(Duration::from_millis(100));
+    assert!(matches!(soon(limited.acquire()).await, Err(Error::Held { .. })));
+    guard.release().await.unwrap();
+    assert!(lock.try_acquire().await.unwrap().is_some());
 }

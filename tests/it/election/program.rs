@@ -15,6 +15,8 @@ use crate::support::program::quoratectl;
 /// session.
 const ESCAPING: &str = "trap '' TERM; timeout 600 sleep 600 & (setsid sleep 600 &); started; wait";
 
+const LEFT_BEHIND: &str = "Warning: stopped the processes that the program left behind; a service must stay in the foreground\n";
+
 fn lost(what: &str, reason: &str) -> (Option<i32>, String) {
     (Some(75), format!("Error: lost the {what} and stopped the program: {reason}\n"))
 }
@@ -69,7 +71,7 @@ fn children_of_a_program_that_exits_are_gone_before_the_next_starts() {
     contest.queue_of(2);
     kill_process(term.program, Signal::USR1).unwrap();
     contest.term(1);
-    assert_eq!(first.exit(), (Some(0), String::new()));
+    assert_eq!(first.exit(), (Some(0), LEFT_BEHIND.to_owned()));
 }
 
 #[test]
@@ -152,8 +154,12 @@ fn signals_are_forwarded_and_the_lock_is_held_until_the_exit() {
     }
     let mut waiter = contest.elect("b", LONG_TTL, POLITE);
     assert_eq!(contest.queue_of(2)[0], term.lease());
-    waiter.signal(Signal::TERM);
-    assert_eq!(waiter.exit(), (Some(1), "Error: context canceled\n".to_owned()));
+    // Only the last signal is meant for a candidate that waits.
+    for signal in [Signal::HUP, Signal::QUIT, Signal::USR1, Signal::USR2, Signal::TERM] {
+        waiter.signal(signal);
+    }
+    let (code, error) = waiter.exit();
+    assert!(code == Some(1) && error.ends_with("Error: context canceled\n"), "{error}");
     assert_eq!(contest.queue_of(1), [term.lease()]);
     holder.signal(Signal::USR2);
     assert_eq!(holder.exit().0, Some(3));
@@ -236,7 +242,7 @@ fn stopped_watchdog_is_continued() {
     let term = contest.term(0);
     kill_process(term.watchdog, Signal::STOP).unwrap();
     kill_process(term.program, Signal::USR1).unwrap();
-    assert_eq!(holder.exit(), (Some(0), String::new()));
+    assert_eq!(holder.exit(), (Some(0), LEFT_BEHIND.to_owned()));
 }
 
 #[test]

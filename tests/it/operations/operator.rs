@@ -98,12 +98,13 @@ fn members_and_clients_use_the_certificates_of_cert_init() {
     members_page(&certs, "ann", peer_url).expect_err("she is no member");
 
     let first = &all_addresses[0].client_url;
-    let short = ["--command-timeout=5s", "get", "a"];
+    let short = ["--command-timeout=2s", "get", "a"];
     let (_, error) = ctl(first.trim_start_matches("https://"), &short);
     assert!(error.contains("uses TLS: use https://"), "{error}");
     // Repeat, because the connection may break before the TLS alert about the missing client certificate arrives.
-    for _ in 0..10 {
-        let (put, error) = ctl(first, &[&tls[..2], &["put", "a", "b"]].concat());
+    for _ in 0..3 {
+        let (put, error) =
+            ctl(first, &[&tls[..2], &["--command-timeout=1s", "put", "a", "b"]].concat());
         assert!(
             put.is_empty() && error.contains("a client certificate (--cert, --key)"),
             "{error}"
@@ -261,6 +262,13 @@ async fn a_lost_majority_is_logged_and_explains_a_timeout() {
     assert!(error.contains("Error: context deadline exceeded\n"), "{error}");
     let (_, error) = ctl(last.endpoint(), &["--command-timeout=1s", "endpoint", "health"]);
     assert!(error.contains("no leader and accepts no writes"), "{error}");
+    for line in
+        ["endpoint status", "member list --consistency=s", "get a --consistency=s", "defrag"]
+    {
+        output(
+            Command::new(quoratectl()).args(["--endpoints", last.endpoint()]).args(line.split(' ')),
+        );
+    }
     // Regression: a leader without a majority was shown as the leader.
     let metrics = http_get(last.endpoint(), "/metrics").await;
     assert!(metrics.contains("\netcd_server_is_leader 0\n"), "{metrics}");

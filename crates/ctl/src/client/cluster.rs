@@ -11,9 +11,10 @@ use prost::Message;
 use quorate_client::raw::{Repeat, Session};
 use quorate_client::{Builder, Notice};
 use quorate_proto::etcdserverpb::StatusResponse;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use tonic::{Request, Response, Status};
 
+use super::clock::now;
 use super::credentials::{Credentials, credentials, needs_prompt};
 use super::warnings::Warnings;
 use crate::client::metrics::{self, MetricsPage};
@@ -22,11 +23,11 @@ use crate::error::Error;
 use crate::flags::GlobalFlags;
 use crate::hints;
 
-/// Reads the monotonic clock, for latencies and deadlines.
-#[expect(clippy::disallowed_methods, reason = "a command-line tool measures real time")]
-pub(crate) fn now() -> Instant {
-    Instant::now()
-}
+/// What a learner says to requests that only voters accept.
+const LEARNER: &str = "etcdserver: rpc not supported for learner";
+
+/// The pause between the attempts of [`Client::persistently`].
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
 /// A client of one cluster. It dereferences to the inner client from `quorate-client`. To get warnings for a call on
 /// the inner client, pass the call's future to [`Client::explained`].
@@ -46,9 +47,19 @@ impl Deref for Client {
 }
 
 impl Client {
-    /// Creates a client for the endpoints of the command line. It connects with the first call.
+    /// Creates a client for the endpoints of the command line. With the first call, it connects to a member that is in
+    /// contact with a majority.
     pub(crate) fn new(flags: &GlobalFlags) -> Result<Self, Error> {
-        let builder = builder(flags)?;
+        Self::configured(builder(flags)?, flags)
+    }
+
+    /// Like [`Client::new`], but uses any member that accepts a connection. This is for the commands that inspect or
+    /// repair a cluster without a majority.
+    pub(crate) fn for_repair(flags: &GlobalFlags) -> Result<Self, Error> {
+        Self::configured(builder(flags)?.wait_for_leader(false), flags)
+    }
+
+    fn configured(builder: Builder, flags: &GlobalFlags) -> Result<Self, Error> {
         if needs_prompt(flags) {
             // Report invalid flags before asking for a password.
             builder.clone().build()?;
@@ -56,10 +67,11 @@ impl Client {
         Self::build(builder, flags, credentials(flags)?, None)
     }
 
-    /// Creates a client for other endpoints with the same credentials. The new client does not repeat the warnings that
-    /// this client has printed.
+    /// Creates a client with the same credentials that, like [`Client::for_repair`], needs no majority. It does
+    /// not repeat the warnings that this client has printed.
     pub(crate) fn like(&self, flags: &GlobalFlags) -> Result<Self, Error> {
-        Self::build(builder(flags)?, flags, self.credentials.clone(), Some(&self.warnings))
+        let builder = builder(flags)?.wait_for_leader(false);
+        Self::build(builder, flags, self.credentials.clone(), Some(&self.warnings))
     }
 
     fn build(
@@ -79,7 +91,9 @@ impl Client {
             Notice::AttemptFailed { endpoint, reason } if debug => {
                 eprintln!("debug: {endpoint}: {reason}");
             }
-            Notice::WatchDelayed(failures) => observed.explain(failures, true),
+            Notice::WatchDelayed(failures) => observed.explain_delay(failures),
+            Notice::Waiting { blocker } => observed.say(&format!("Waiting for {blocker}")),
+            Notice::Retrying(error) => warn_of_retry(&observed, error),
             _ => {}
         });
         let command_timeout = flags.command_timeout;
@@ -108,6 +122,34 @@ impl Client {
         F: Future<Output = Result<Response<R>, Status>>,
     {
         self.explained(self.library.call(repeat, message, send)).await
+    }
+
+    /// Like [`Client::call`], for a `Put`, `DeleteRange`, `Txn`, `LeaseGrant` or `LeaseRevoke`. The write carries a
+    /// request id, so it is retried like a read, and takes effect once.
+    pub(crate) async fn call_once<Q, R, F>(
+        &self,
+        message: &Q,
+        send: impl Fn(Session, Request<Q>) -> F,
+    ) -> Result<R, Error>
+    where
+        Q: Message + Clone,
+        F: Future<Output = Result<Response<R>, Status>>,
+    {
+        self.explained(self.library.call_once(message, send)).await
+    }
+
+    /// Repeats `operation`, with a warning, for as long as it fails for a temporary reason.
+    pub(crate) async fn persistently<R>(
+        &self,
+        mut operation: impl AsyncFnMut() -> Result<R, quorate_client::Error>,
+    ) -> Result<R, quorate_client::Error> {
+        loop {
+            match Box::pin(operation()).await {
+                Err(error) if error.is_temporary() => warn_of_retry(&self.warnings, &error),
+                result => return result,
+            }
+            sleep(RETRY_PAUSE).await;
+        }
     }
 
     /// Runs `operation` within the command timeout, and warns of the likely reason if it fails.
@@ -141,7 +183,12 @@ impl Client {
     }
 
     async fn explain(&self, error: Error, begun: Instant) -> Error {
-        self.warnings.explain(&self.failures_since(begun), error.is_late());
+        let failures = self.failures_since(begun);
+        let learners = failures.iter().filter(|failure| failure.reason == LEARNER).count();
+        if error.is_late() && learners == self.endpoints().count() {
+            return Status::failed_precondition(LEARNER).into();
+        }
+        self.warnings.explain(&failures, error.is_late());
         if !self.warnings.explains() {
             return error;
         }
@@ -218,6 +265,13 @@ impl Client {
     }
 }
 
+fn warn_of_retry(warnings: &Warnings, error: &quorate_client::Error) {
+    if let quorate_client::Error::Timeout(failures) = error {
+        warnings.explain_delay(failures);
+    }
+    warnings.warn(&format!("{}; retrying", Error::from(error.clone())));
+}
+
 /// The settings that the flags give, except for the credentials.
 fn builder(flags: &GlobalFlags) -> Result<Builder, Error> {
     tls::check_files(flags)?;
@@ -227,9 +281,7 @@ fn builder(flags: &GlobalFlags) -> Result<Builder, Error> {
     let mut builder = quorate_client::Client::builder(&flags.endpoints)
         .timeout(flags.command_timeout)
         .connect_timeout(flags.dial_timeout)
-        .keepalive(flags.keepalive_time, flags.keepalive_timeout)
-        // Commands such as `endpoint status` must work without a majority.
-        .wait_for_leader(false);
+        .keepalive(flags.keepalive_time, flags.keepalive_timeout);
     if tls::is_wanted(flags) {
         builder = builder.tls(tls::settings(flags)?);
     }

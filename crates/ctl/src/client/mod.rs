@@ -1,6 +1,7 @@
 //! Extends the crate `quorate-client` for the commands: configures it from the flags, and explains failures.
 //!
 //! - [`cluster`]: [`Client`], which warns of the likely reason when a call fails
+//! - [`clock`]: the monotonic clock
 //! - [`credentials`]: user and password, or token, from the flags
 //! - [`tls`]: TLS settings from the flags
 //! - [`discovery`]: endpoints from SRV records
@@ -12,6 +13,7 @@
 //! - [`url`]: logins in URLs
 //! - [`zookeeper`]: a ZooKeeper client
 
+mod clock;
 mod cluster;
 mod credentials;
 pub(crate) mod discovery;
@@ -26,5 +28,6 @@ pub(crate) mod zookeeper;
 
 pub(crate) use quorate_client::raw::{Repeat, Session};
 
-pub(crate) use self::cluster::{Client, now};
+pub(crate) use self::clock::now;
+pub(crate) use self::cluster::Client;
 pub(crate) use self::credentials::{needs_prompt, with_password};

@@ -1,12 +1,14 @@
 //! Warnings on standard error that say why connections failed.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
+use std::io::{self, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
 
 use quorate_client::Failure;
 
-use crate::client::tls;
+use crate::client::{now, tls};
 
 /// Explains a closed connection. etcd closes the connection without an error message if the client certificate is
 /// revoked.
@@ -17,14 +19,17 @@ const CLOSED: &str = "the server closed the connection; it may have refused the 
 const CLOSED_WITHOUT_CERTIFICATE: &str =
     "the server closed the connection; it may require a client certificate (--cert, --key)";
 
+/// A line is printed again if it has not applied for this long, so that a service reports each outage.
+const REPEAT_AFTER: Duration = Duration::from_secs(60);
+
 /// The warnings of one client.
 pub(super) struct Warnings {
     /// Whether a client certificate is configured.
     has_certificate: bool,
     /// Whether failed calls print their likely reason. A refused client certificate is always reported.
     explains: AtomicBool,
-    /// The warnings printed so far.
-    printed: Arc<Mutex<BTreeSet<String>>>,
+    /// The recent lines, and when each last applied.
+    printed: Arc<Mutex<BTreeMap<String, Instant>>>,
 }
 
 impl Warnings {
@@ -44,10 +49,26 @@ impl Warnings {
         self.explains.store(explains, Ordering::Relaxed);
     }
 
-    /// Prints a warning, unless it was printed before.
+    /// Prints a warning, unless it is a repetition.
     pub(super) fn warn(&self, text: &str) {
-        if self.printed.lock().expect("no holder of the lock panics").insert(text.to_owned()) {
-            eprintln!("Warning: {text}");
+        self.say(&format!("Warning: {text}"));
+    }
+
+    /// Prints a line, unless it is a repetition.
+    pub(super) fn say(&self, line: &str) {
+        let mut printed = self.printed.lock().expect("no holder of the lock panics");
+        printed.retain(|_, at| at.elapsed() < REPEAT_AFTER);
+        if printed.insert(line.to_owned(), now()).is_none() {
+            // A closed standard error must not end a service.
+            writeln!(io::stderr(), "{line}").ok();
+        }
+    }
+
+    /// Says why a command that keeps trying cannot use any endpoint.
+    pub(super) fn explain_delay(&self, failures: &[Failure]) {
+        self.explain(failures, true);
+        for failure in failures.iter().filter(|failure| !failure.is_transport) {
+            self.warn(&format!("waiting for {failure}"));
         }
     }
 

@@ -329,7 +329,7 @@ impl Line {
         if needs_prompt(flags) {
             return Ok(Vec::new());
         }
-        let client = Client::new(flags)?;
+        let client = Client::for_repair(flags)?;
         // Suppress warnings, which would garble the command line being completed.
         client.set_explains(false);
         Ok(match source {

@@ -31,8 +31,13 @@ use crate::print::{Format, Printer};
 
 /// Creates the client and parses the output format. If both fail, the error is the one that etcdctl would report first.
 fn client_and_format(flags: &GlobalFlags) -> Result<(Client, Format), Error> {
+    reader_and_format(flags, false)
+}
+
+/// Like [`client_and_format`]. If `is_local`, the command reads only a member's own state, and needs no majority.
+fn reader_and_format(flags: &GlobalFlags, is_local: bool) -> Result<(Client, Format), Error> {
     let format = Format::parse(&flags.write_out)?;
-    Ok((Client::new(flags)?, format))
+    Ok((if is_local { Client::for_repair(flags) } else { Client::new(flags) }?, format))
 }
 
 /// Creates a printer according to the global flags.

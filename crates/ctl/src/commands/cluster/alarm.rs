@@ -9,7 +9,7 @@ use quorate_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use quorate_proto::etcdserverpb::{AlarmRequest, AlarmResponse};
 
 use crate::client::{Client, Repeat};
-use crate::commands::{client_and_format, printer};
+use crate::commands::{printer, reader_and_format};
 use crate::error::Error;
 use crate::flags::GlobalFlags;
 use crate::print::Output;
@@ -51,7 +51,7 @@ pub(crate) async fn run(
     if !arguments.is_empty() {
         return Err(Error::BadArgs(format!("alarm {name} command accepts no arguments")));
     }
-    let (client, format) = client_and_format(flags)?;
+    let (client, format) = reader_and_format(flags, matches!(args.verb, AlarmVerb::List { .. }))?;
     let response = match args.verb {
         AlarmVerb::List { .. } => list(&client).await?,
         AlarmVerb::Disarm { .. } => disarm(&client).await?,

@@ -94,7 +94,7 @@ pub(crate) async fn run(
 }
 
 async fn collect(flags: &GlobalFlags) -> Result<Report, Error> {
-    let cluster = Client::new(flags)?;
+    let cluster = Client::for_repair(flags)?;
     cluster.set_explains(false);
     // List the members with a serializable read, which needs no majority.
     let (members, alarms) = tokio::join!(member::list(&cluster, false), alarm::list(&cluster));

@@ -21,7 +21,7 @@ use quorate_proto::quorate::operate::{AddReplicaRequest, ReplaceRequest};
 
 use crate::client::{Client, Repeat};
 use crate::commands::keys::kv::is_serializable;
-use crate::commands::{client_and_format, printer};
+use crate::commands::{client_and_format, printer, reader_and_format};
 use crate::error::Error;
 use crate::flags::GlobalFlags;
 use crate::go;
@@ -117,7 +117,7 @@ pub(crate) async fn run(
     let (format, change) = match &args.verb {
         MemberVerb::List { consistency, .. } => {
             let linearizable = !is_serializable(consistency)?;
-            let (client, format) = client_and_format(flags)?;
+            let (client, format) = reader_and_format(flags, !linearizable)?;
             let response = list(&client, linearizable).await?;
             return printer(format, flags, out).print(&Output::MemberList(&response));
         }

@@ -3,6 +3,7 @@
 use std::ffi::{OsStr, OsString};
 use std::io::Write;
 use std::os::unix::ffi::OsStrExt;
+use std::time::Duration;
 
 use bytes::Bytes;
 use clap::Args;
@@ -13,10 +14,11 @@ use quorate_client::raw::{Leader, Watcher};
 use quorate_proto::etcdserverpb::{RangeResponse, ResponseHeader, WatchCreateRequest};
 use quorate_proto::mvccpb::KeyValue;
 use quorate_proto::mvccpb::event::EventType;
+use tokio::time::sleep;
 
 use crate::client::Client;
 use crate::client::range::prefix_end;
-use crate::commands::coordination::supervisor::{self, Daemons, Job};
+use crate::commands::coordination::supervisor::{self, Daemons, HolderArgs, Job};
 use crate::commands::{client_and_format, printer};
 use crate::error::Error;
 use crate::flags::{GlobalFlags, parse_int};
@@ -32,20 +34,27 @@ PROGRAM, it leads while the program runs, and the exit code is passed on. If the
 children get SIGTERM, then SIGKILL, and are gone before the next leader's program starts; the exit code is then 75.
 
 QUORATE_FENCING_TOKEN in the program's environment is the create revision of the key QUORATE_LOCK_KEY. It grows with \
-each leader. Let the resources that the program writes to refuse smaller ones.";
+each leader. Let the resources that the program writes to refuse smaller ones.
+
+With --wait, the exit code is 73 if the time runs out.";
 
 /// Default of `--ttl` if a program is given. Without a program, etcdctl's default applies.
 const PROGRAM_TTL_SECONDS_DEFAULT: i64 = 10;
+
+/// The pause after a watch has ended, so that a member that ends every watch does not cause a busy loop.
+const BREAK_PAUSE: Duration = Duration::from_millis(100);
 
 /// Flags and arguments of `elect`.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct ElectArgs {
     /// Observe the leaders instead of campaigning
-    #[arg(short = 'l', long)]
+    #[arg(short = 'l', long, conflicts_with = "wait")]
     listen: bool,
     /// Seconds until a leader that has failed is replaced [default: 10 with a program, otherwise 60]
     #[arg(long, value_parser = parse_int)]
     ttl: Option<i64>,
+    #[command(flatten)]
+    holder: HolderArgs,
     /// Name of the election, and the value to publish as its leader
     #[arg(value_name = "NAME [PROPOSAL]")]
     arguments: Vec<OsString>,
@@ -94,35 +103,35 @@ pub(crate) async fn elect(
     if ttl_seconds <= 0 {
         return Err(Error::BadArgs("--ttl must be a positive number of seconds".to_owned()));
     }
+    args.holder.check(words)?;
     let (client, format) = client_and_format(flags)?;
     let mut printer = printer(format, flags, out);
     match (proposal, args.listen) {
         (Some(proposal), false) if words.is_empty() => {
-            campaign(&client, name, proposal, ttl_seconds, &mut printer).await
+            let candidate =
+                client.explained(Candidate::new(&client, name.as_bytes(), ttl_seconds)).await?;
+            let candidate = candidate.wait_at_most(args.holder.wait.unwrap_or(Duration::MAX));
+            let proposal = Bytes::copy_from_slice(proposal.as_bytes());
+            let result = lead(&client, &candidate, proposal, &mut printer).await;
+            result.and(client.explained(candidate.leave()).await)
         }
         (Some(proposal), false) => {
             let (value, daemons) = (proposal.as_bytes(), Daemons::Stop);
-            let job = Job { name, value, ttl_seconds, words, held: "leadership", daemons };
+            let job = Job {
+                name,
+                value,
+                ttl_seconds,
+                words,
+                held: "leadership",
+                daemons,
+                args: &args.holder,
+            };
             supervisor::run(&client, job).await
         }
         (None, true) => listen(&client, name, &mut printer).await,
         (Some(_), true) => Err(Error::BadArgs("proposal given but -l is set".to_owned())),
         (None, false) => Err(Error::BadArgs("no proposal argument but -l not set".to_owned())),
     }
-}
-
-async fn campaign(
-    client: &Client,
-    name: &OsStr,
-    proposal: &OsStr,
-    ttl_seconds: i64,
-    printer: &mut Printer<'_>,
-) -> Result<(), Error> {
-    let candidate = client.explained(Candidate::new(client, name.as_bytes(), ttl_seconds)).await?;
-    let proposal = Bytes::copy_from_slice(proposal.as_bytes());
-    let result = lead(client, &candidate, proposal, printer).await;
-    let left = client.explained(candidate.leave()).await;
-    result.and(left)
 }
 
 async fn lead(
@@ -132,8 +141,7 @@ async fn lead(
     printer: &mut Printer<'_>,
 ) -> Result<(), Error> {
     let mut signals = Signals::install()?;
-    let mut renewals = candidate.keep_alive();
-    let mut expired = std::pin::pin!(renewals.run());
+    let mut expired = Box::pin(candidate.hold());
     let expiry = || Error::General("elect: session expired".to_owned());
     tokio::select! {
         header = client.explained(candidate.wait_for_turn(proposal)) => header?,
@@ -161,69 +169,51 @@ async fn listen(client: &Client, name: &OsStr, printer: &mut Printer<'_>) -> Res
 /// Prints each leader and each new proposal of a leader. Returns only on errors.
 async fn observe(client: &Client, prefix: &Bytes, printer: &mut Printer<'_>) -> Result<(), Error> {
     let lost = || Error::General("elect: observer lost".to_owned());
+    let request = first_of(prefix);
+    let mut first = client.explained(client.range(&request)).await.map_err(|_| lost())?;
+    let mut shown = None;
     loop {
-        let response =
-            client.explained(client.range(&first_of(prefix))).await.map_err(|_| lost())?;
-        let mut header = response.header.unwrap_or_default();
-        let first = response.kvs.into_iter().next();
-        let leader = match first {
-            Some(leader) => leader,
-            None => {
-                let (at, leader) =
-                    first_put(client, prefix, header.revision).await.ok_or_else(lost)?;
-                header = at;
-                leader
-            }
-        };
-        show(printer, header, &leader)?;
-        let request = WatchCreateRequest {
-            key: leader.key.clone(),
-            start_revision: header.revision + 1,
-            ..WatchCreateRequest::default()
-        };
-        let mut watcher = Watcher::new(client, request, Leader::Optional);
-        let mut deleted = false;
-        while !deleted {
-            let response = watcher.next().await.map_err(|_| lost())?;
-            // The history was compacted; read the leader again.
-            deleted = response.canceled;
-            for event in response.events {
-                match (event.r#type(), event.kv) {
-                    (EventType::Put, Some(kv)) => {
-                        show(printer, response.header.unwrap_or_default(), &kv)?;
-                    }
-                    (EventType::Put, None) => {}
-                    (EventType::Delete, _) => {
-                        deleted = true;
-                        break;
-                    }
-                }
-            }
+        let (header, leader) = (first.header.unwrap_or_default(), first.kvs.pop());
+        if let Some(kv) = leader.as_ref().filter(|_| leader != shown) {
+            show(printer, header, kv)?;
         }
+        shown = follow_leader(client, prefix, header.revision, leader, printer).await?;
+        first =
+            client.persistently(async || client.range(&request).await).await.map_err(|_| lost())?;
     }
 }
 
-/// Waits for the first key in the queue; returns it with its header.
-async fn first_put(
+/// Prints the proposals of `leader` after `revision`, or those of the first candidate if there is no leader. Returns the
+/// last one when its key is deleted or the watch breaks, after which the cluster may have been restored.
+async fn follow_leader(
     client: &Client,
     prefix: &Bytes,
     revision: i64,
-) -> Option<(ResponseHeader, KeyValue)> {
+    mut leader: Option<KeyValue>,
+    printer: &mut Printer<'_>,
+) -> Result<Option<KeyValue>, Error> {
     let request = WatchCreateRequest {
         key: prefix.clone(),
         range_end: prefix_end(prefix),
         start_revision: revision + 1,
         ..WatchCreateRequest::default()
     };
-    let mut watcher = Watcher::new(client, request, Leader::Optional);
-    loop {
-        let response = watcher.next().await.ok()?;
-        let mut puts = response.events.into_iter().filter(|e| e.r#type() == EventType::Put);
-        if let Some(kv) = puts.next().and_then(|event| event.kv) {
+    let mut watcher = Watcher::new(client, request, Leader::Optional).after_read();
+    while let Ok(Some(response)) = watcher.next_or_break().await {
+        for event in response.events {
+            let is_deletion = event.r#type() == EventType::Delete;
+            let leads = |kv: &KeyValue| leader.as_ref().is_none_or(|leader| leader.key == kv.key);
+            let Some(kv) = event.kv.filter(leads) else { continue };
+            if is_deletion {
+                return Ok(leader);
+            }
             let header = response.header.unwrap_or_default();
-            return Some((ResponseHeader { revision: kv.mod_revision, ..header }, kv));
+            show(printer, ResponseHeader { revision: kv.mod_revision, ..header }, &kv)?;
+            leader = Some(kv);
         }
     }
+    sleep(BREAK_PAUSE).await;
+    Ok(leader)
 }
 
 fn show(printer: &mut Printer<'_>, header: ResponseHeader, kv: &KeyValue) -> Result<(), Error> {

@@ -17,8 +17,8 @@ use crate::flags::{GlobalFlags, only};
 use crate::go;
 use crate::print::{Format, Output};
 
-/// As in etcdctl, the timeout for the first renewal of `keep-alive` is the dial timeout plus this duration. The timeout
-/// of later renewals depends on the lease's TTL, which the first response contains.
+/// The first renewal of `keep-alive` may take three times the sum of the dial timeout and this duration. The timeout of
+/// later renewals is the TTL, which the first response contains.
 const FIRST_RENEWAL_EXTRA: Duration = Duration::from_secs(1);
 
 /// `lease` and its subcommand.
@@ -151,8 +151,6 @@ async fn keep_alive(
     let mut printer = printer(format, flags, out);
     // Log in first, or a slow or refused login would look like an expired lease.
     client.log_in().await.map_err(connection)?;
-    // In `KeepAlive`, an attempt times out after a third of the TTL. So pass three times the desired timeout as the
-    // TTL.
     let ttl = 3 * (flags.dial_timeout + FIRST_RENEWAL_EXTRA);
     let mut renewals = KeepAlive::new(&client, id, ttl);
     if once {

@@ -3,6 +3,7 @@
 use std::ffi::OsString;
 use std::io::Write;
 use std::os::unix::ffi::OsStrExt;
+use std::time::Duration;
 
 use bytes::Bytes;
 use clap::Args;
@@ -11,7 +12,7 @@ use quorate_client::coordination::candidate::{Candidate, TTL_SECONDS_DEFAULT};
 use crate::calendar;
 use crate::client::Client;
 use crate::commands::coordination::locks;
-use crate::commands::coordination::supervisor::{self, Daemons, Job};
+use crate::commands::coordination::supervisor::{self, Daemons, HolderArgs, Job};
 use crate::commands::{client_and_format, printer};
 use crate::error::Error;
 use crate::flags::{GlobalFlags, parse_int};
@@ -28,7 +29,9 @@ its children get SIGTERM, then SIGKILL, and are gone before the next holder's pr
 
 QUORATE_FENCING_TOKEN in the program's environment is the create revision of the key QUORATE_LOCK_KEY. It grows with \
 each holder. Let the resource that the lock protects refuse smaller ones. ETCD_LOCK_KEY and ETCD_LOCK_REV are set as by \
-etcdctl.";
+etcdctl.
+
+With --wait, the exit code is 73 if the time runs out.";
 
 /// Flags and arguments of `lock`.
 #[derive(Args, Clone, Debug)]
@@ -39,6 +42,8 @@ pub(crate) struct LockArgs {
     /// Store your name, this machine and the time in the lock, for `locks`
     #[arg(long)]
     owner: bool,
+    #[command(flatten)]
+    holder: HolderArgs,
     /// Name of the lock, and a program to run while holding it
     #[arg(value_name = "NAME [COMMAND]")]
     arguments: Vec<OsString>,
@@ -54,17 +59,27 @@ pub(crate) async fn lock(
         let text = "lock takes a lock name argument and an optional command to execute";
         return Err(Error::BadArgs(text.to_owned()));
     };
+    args.holder.check(words)?;
     let (client, format) = client_and_format(flags)?;
     let ttl = if args.ttl > 0 { args.ttl } else { TTL_SECONDS_DEFAULT };
     // Leave the value empty, as etcdctl does, unless --owner is set.
     let value = if args.owner { locks::signature(calendar::now()).into() } else { Bytes::new() };
     if !words.is_empty() {
         let daemons = Daemons::Spare;
-        let job = Job { name, value: &value, ttl_seconds: ttl, words, held: "lock", daemons };
+        let job = Job {
+            name,
+            value: &value,
+            ttl_seconds: ttl,
+            words,
+            held: "lock",
+            daemons,
+            args: &args.holder,
+        };
         return supervisor::run(&client, job).await.map_err(plain);
     }
     let candidate =
         client.explained(Candidate::new(&client, name.as_bytes(), ttl)).await.map_err(plain)?;
+    let candidate = candidate.wait_at_most(args.holder.wait.unwrap_or(Duration::MAX));
     let result = hold(&client, &candidate, value, &mut printer(format, flags, out)).await;
     let left = client.explained(candidate.leave()).await;
     result.and(left).map_err(plain)
@@ -85,8 +100,7 @@ async fn hold(
     printer: &mut Printer<'_>,
 ) -> Result<(), Error> {
     let mut signals = Signals::install()?;
-    let mut renewals = candidate.keep_alive();
-    let mut expired = std::pin::pin!(renewals.run());
+    let mut expired = Box::pin(candidate.hold());
     tokio::select! {
         header = client.explained(candidate.wait_for_turn(value)) => header?,
         () = &mut expired => return Err(Error::General("mutex: session is expired".to_owned())),

@@ -7,13 +7,16 @@
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::io::Write;
+use std::os::unix::ffi::OsStrExt;
 use std::time::{Duration, SystemTime};
 
 use clap::Args;
+use quorate_client::coordination::candidate::{first_of, prefix_of};
 use quorate_client::coordination::lease;
 use quorate_proto::mvccpb::KeyValue;
 use serde_json::{Value, json};
 
+use crate::client::Client;
 use crate::client::pages::{Pages, read_keys};
 use crate::commands::client_and_format;
 use crate::error::Error;
@@ -28,7 +31,7 @@ Shows the locks and elections whose names begin with PREFIX: the holder or leade
 
 BY and AGE are known for clients of `quoratectl lock --owner`, which stores its user and the time at which it asked \
 for the lock. For elections, BY is the proposal. TTL is the time until the key expires if its client stops renewing \
-the lease.";
+the lease. The state is `blocked` if an older key under NAME/ is not a candidate; a warning names that key.";
 
 /// Arguments of `locks`.
 #[derive(Args, Clone, Debug)]
@@ -51,6 +54,8 @@ struct Waiter {
     key: KeyValue,
     /// Seconds until the key expires, unless its lease is renewed.
     ttl: i64,
+    /// For the first candidate: an older key that keeps it from holding the lock.
+    blocked_by: Option<String>,
 }
 
 impl Waiter {
@@ -84,11 +89,15 @@ pub(crate) async fn run(
         for key in read_keys(&client, &keys).await?.into_iter().flatten() {
             let Some(name) = queue_of(&key).map(<[u8]>::to_vec) else { continue };
             let ttl = client.explained(lease::time_to_live(&client, key.lease, false)).await?.ttl;
-            queues.entry(name).or_default().push(Waiter { key, ttl });
+            queues.entry(name).or_default().push(Waiter { key, ttl, blocked_by: None });
         }
     }
-    for queue in queues.values_mut() {
+    for (name, queue) in &mut queues {
         queue.sort_by_key(|waiter| waiter.key.create_revision);
+        queue[0].blocked_by = foreign_key(&client, name, queue[0].key.create_revision).await;
+        if let Some(key) = &queue[0].blocked_by {
+            eprintln!("Warning: {} is blocked by the key {key}", readable(name));
+        }
     }
     if format == Format::Json {
         let all = queues.iter().map(|(name, queue)| describe(name, queue));
@@ -100,6 +109,12 @@ pub(crate) async fn run(
         queues.iter().flat_map(|(name, queue)| rows(name, queue, now)).collect();
     if rows.is_empty() {
         eprintln!("No lock is held.");
+        let name = prefix.as_bytes().strip_suffix(b"/").unwrap_or(prefix.as_bytes());
+        if !name.is_empty()
+            && let Some(key) = foreign_key(&client, name, i64::MAX).await
+        {
+            eprintln!("The key {key} would block a lock named {}.", readable(name));
+        }
         return Ok(());
     }
     let columns = ["NAME", "STATE", "BY", "AGE", "TTL"];
@@ -112,6 +127,16 @@ pub(crate) async fn run(
         }
     }
     Ok(())
+}
+
+/// The oldest key in the queue `name`, if it was created before `revision` and belongs to no candidate. A failure is
+/// ignored, because the user may have access to only a part of the queue.
+async fn foreign_key(client: &Client, name: &[u8], revision: i64) -> Option<String> {
+    let prefix = prefix_of(name);
+    let first = client.range(&first_of(&prefix)).await.ok()?.kvs.pop()?;
+    let is_notice = first.lease != 0 && first.key.strip_prefix(&prefix[..]) == Some(b"term");
+    let is_foreign = !is_notice && queue_of(&first) != Some(name);
+    (is_foreign && first.create_revision < revision).then(|| readable(&first.key))
 }
 
 /// Whether a key ends with what looks like a lease ID. Keys-only pages omit the lease, so this is only a first filter.
@@ -135,7 +160,14 @@ fn rows(name: &[u8], queue: &[Waiter], now: SystemTime) -> Vec<Vec<String>> {
         let age = age.map(|age| go::format_duration(Duration::from_secs(age.as_secs())));
         vec![
             readable(name),
-            if position == 0 { "held" } else { "waiting" }.to_owned(),
+            if waiter.blocked_by.is_some() {
+                "blocked"
+            } else if position == 0 {
+                "held"
+            } else {
+                "waiting"
+            }
+            .to_owned(),
             if by.is_empty() { "-".to_owned() } else { by },
             age.unwrap_or_else(|| "-".to_owned()),
             format!("{}s", waiter.ttl),
@@ -156,7 +188,11 @@ fn describe(name: &[u8], queue: &[Waiter]) -> Value {
             "create_revision": waiter.key.create_revision,
         })
     });
-    json!({ "name": readable(name), "candidates": candidates.collect::<Vec<_>>() })
+    let mut lock = json!({ "name": readable(name), "candidates": candidates.collect::<Vec<_>>() });
+    if let Some(key) = &queue[0].blocked_by {
+        lock["blocked_by"] = json!(key);
+    }
+    lock
 }
 
 #[cfg(test)]
@@ -188,12 +224,12 @@ mod tests {
     fn signature_round_trips() {
         let at = UNIX_EPOCH + Duration::from_secs(1_795_000_000);
         let value = signature(at);
-        let waiter = Waiter { key: key("a/1", 1, &value), ttl: 9 };
+        let waiter = Waiter { key: key("a/1", 1, &value), ttl: 9, blocked_by: None };
         let (who, asked) = waiter.signature();
         assert_eq!((who, asked), (value.rsplit_once(' ').unwrap().0.to_owned(), Some(at)));
         let row = rows(b"a", &[waiter], at + Duration::from_secs(61)).remove(0);
         assert_eq!(row[3..], ["1m1s", "9s"]);
-        let proposal = Waiter { key: key("a/1", 1, "node 7"), ttl: 9 };
+        let proposal = Waiter { key: key("a/1", 1, "node 7"), ttl: 9, blocked_by: None };
         assert_eq!(proposal.signature(), ("node 7".to_owned(), None));
     }
 }

@@ -4,12 +4,14 @@
 //! you need leases to be copied or extra keys to be deleted. All writes are idempotent, so the command can retry after
 //! a failure of either side.
 
+use std::convert::Infallible;
 use std::io::{self, Write};
 use std::time::Duration;
 
 use clap::Args;
 use futures_util::{StreamExt, TryStreamExt, stream};
-use quorate_client::raw::{End, Leader, Watcher};
+use quorate_client::Error as ClientError;
+use quorate_client::raw::{End, Leader, Pages, Watcher};
 use quorate_proto::etcdserverpb::kv_client::KvClient;
 use quorate_proto::etcdserverpb::request_op::Request;
 use quorate_proto::etcdserverpb::{
@@ -19,10 +21,10 @@ use quorate_proto::etcdserverpb::{
 use quorate_proto::mvccpb::event::EventType;
 use quorate_proto::mvccpb::{Event, KeyValue};
 use tokio::time::{MissedTickBehavior, interval};
+use tonic::Status;
 
-use crate::client::pages::Pages;
+use crate::client::Client;
 use crate::client::range::key_range;
-use crate::client::{Client, Repeat};
 use crate::commands::client_and_format;
 use crate::error::Error;
 use crate::flags::{GlobalFlags, parse_int, parse_uint};
@@ -43,6 +45,9 @@ pub(crate) struct MirrorArgs {
     /// Copy only changes from this revision on; 0 copies all keys first
     #[arg(long, default_value = "0", value_parser = parse_int)]
     rev: i64,
+    /// If a compaction or a restore has caused a gap, copy all keys again instead of exiting
+    #[arg(long)]
+    resume: bool,
     /// Maximum number of changes per transaction
     #[arg(long, default_value = "128", value_parser = parse_uint)]
     max_txn_ops: u64,
@@ -107,7 +112,7 @@ pub(crate) async fn run(
         operations_max: if operations_max == 0 { usize::MAX } else { operations_max },
         total: std::cell::Cell::new(0),
     };
-    let work = mirror.run(&args.prefix, args.rev);
+    let work = mirror.run(args);
     tokio::pin!(work);
     let mut reports = interval(REPORT_INTERVAL);
     reports.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -164,7 +169,26 @@ struct Mirror<'a> {
 }
 
 impl Mirror<'_> {
-    async fn run(&self, prefix: &str, revision: i64) -> Result<(), Error> {
+    async fn run(&self, args: &MirrorArgs) -> Result<(), Error> {
+        let mut revision = args.rev;
+        if revision <= 1 {
+            // Fail if the source is unreachable at the start. Later outages are waited out.
+            self.from.within_timeout(self.from.session(None)).await?;
+        }
+        loop {
+            let Err(error) = self.mirror(&args.prefix, revision).await;
+            if !(args.resume
+                && (error.is_compacted() || matches!(error, ClientError::HistoryChanged)))
+            {
+                return Err(error.into());
+            }
+            let cause = Error::from(error);
+            eprintln!("Warning: {cause}; copying all keys again, without deleting any");
+            revision = 0;
+        }
+    }
+
+    async fn mirror(&self, prefix: &str, revision: i64) -> Result<Infallible, ClientError> {
         let (key, range_end) = key_range(&prefix.into(), None, true, false);
         let everything = RangeRequest { key, range_end, ..RangeRequest::default() };
         let start = match revision > 1 {
@@ -178,25 +202,28 @@ impl Mirror<'_> {
             ..WatchCreateRequest::default()
         };
         let mut watcher = Watcher::new(&self.from, request, Leader::Optional);
+        if revision <= 1 {
+            watcher = watcher.after_read();
+        }
         loop {
             match watcher.next().await {
                 Ok(response) if response.compact_revision != 0 => {
                     let text = "etcdserver: mvcc: required revision has been compacted";
-                    return Err(Error::General(text.to_owned()));
+                    return Err(ClientError::Rpc(Status::out_of_range(text)));
                 }
                 Ok(response) => self.follow(response).await?,
-                Err(End::Failed(error)) => return Err(error.into()),
+                Err(End::Failed(error)) => return Err(error),
                 Err(End::Canceled) => {
-                    return Err(Error::General("the watch was canceled".to_owned()));
+                    return Err(ClientError::WatchCanceled("the watch was canceled".to_owned()));
                 }
             }
         }
     }
 
     /// Copies all keys at one revision, and returns the revision.
-    async fn copy(&self, everything: &RangeRequest) -> Result<i64, Error> {
+    async fn copy(&self, everything: &RangeRequest) -> Result<i64, ClientError> {
         let mut pages = Pages::new(&self.from, everything.clone());
-        while let Some(page) = pages.next().await? {
+        while let Some(page) = self.from.persistently(async || pages.next().await).await? {
             let writes = page.into_iter().map(|kv| self.write(vec![self.put(kv)]));
             let writes = stream::iter(writes).buffer_unordered(WRITES_MAX);
             writes.try_collect::<()>().await?;
@@ -205,7 +232,7 @@ impl Mirror<'_> {
     }
 
     /// Applies events at the destination. The events of one revision are applied in one transaction if they fit.
-    async fn follow(&self, response: WatchResponse) -> Result<(), Error> {
+    async fn follow(&self, response: WatchResponse) -> Result<(), ClientError> {
         let revision = |event: &Event| event.kv.as_ref().map(|kv| kv.mod_revision);
         let revisions = response.events.chunk_by(|one, next| revision(one) == revision(next));
         for events in revisions.flat_map(|events| events.chunks(self.operations_max)) {
@@ -234,22 +261,17 @@ impl Mirror<'_> {
         [self.prefix, &key[self.old_prefix_bytes..]].concat().into()
     }
 
-    /// Writes the changes, and retries after timeouts.
-    async fn write(&self, changes: Vec<RequestOp>) -> Result<(), Error> {
+    /// Writes the changes, and retries after temporary failures. The request id keeps an attempt that a hanging member
+    /// delivers late from overwriting newer changes.
+    async fn write(&self, changes: Vec<RequestOp>) -> Result<(), ClientError> {
         let count = changes.len() as u64;
         let request = TxnRequest { success: changes, ..TxnRequest::default() };
         let call = |session: crate::client::Session, request| async move {
             KvClient::new(session.channel).txn(request).await
         };
-        loop {
-            match self.to.call(Repeat::Safe, &request, call).await {
-                Err(Error::Deadline) => {}
-                answer => {
-                    answer?;
-                    self.total.set(self.total.get() + count);
-                    return Ok(());
-                }
-            }
-        }
+        let write = async || quorate_client::Client::call_once(&self.to, &request, call).await;
+        self.to.persistently(write).await?;
+        self.total.set(self.total.get() + count);
+        Ok(())
     }
 }

@@ -19,8 +19,8 @@ use quorate_proto::etcdserverpb::{
 use quorate_proto::mvccpb::KeyValue;
 use tokio::process::Command;
 
+use crate::client::Client;
 use crate::client::range::range;
-use crate::client::{Client, Repeat};
 use crate::commands::{client_and_format, printer};
 use crate::error::Error;
 use crate::flags::GlobalFlags;
@@ -155,7 +155,7 @@ async fn save(
     let call = |session: crate::client::Session, request| async move {
         KvClient::new(session.channel).txn(request).await
     };
-    let mut answer = client.call(Repeat::Never, &request, call).await?;
+    let mut answer = client.call_once(&request, call).await?;
     Ok(match answer.responses.pop().and_then(|response| response.response) {
         Some(Response::ResponsePut(put)) => {
             Some(PutResponse { header: put.header.or(answer.header), ..put })

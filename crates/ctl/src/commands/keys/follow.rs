@@ -76,7 +76,7 @@ async fn follow(
     keys_only: bool,
     show: &mut dyn FnMut(WatchResponse) -> Result<(), Error>,
 ) -> Result<(), Error> {
-    let mut watcher = Watcher::new(client, watched, Leader::Optional);
+    let mut watcher = Watcher::new(client, watched, Leader::Optional).after_read();
     loop {
         let mut response = match watcher.next().await {
             Ok(response) => response,

@@ -21,7 +21,7 @@ use crate::client::{Client, Repeat};
 use crate::commands::keys::history::{Time, revision_at};
 use crate::commands::keys::past::Source;
 use crate::commands::keys::path::warn_of_deleted_siblings;
-use crate::commands::{client_and_format, printer};
+use crate::commands::{client_and_format, printer, reader_and_format};
 use crate::error::Error;
 use crate::flags::{GlobalFlags, parse_int};
 use crate::go;
@@ -147,7 +147,7 @@ pub(crate) async fn get(
     out: &mut dyn Write,
 ) -> Result<(Client, i64), Error> {
     let mut request = range_request(args)?;
-    let (client, format) = client_and_format(flags)?;
+    let (client, format) = reader_and_format(flags, request.serializable)?;
     let mut source = Source::Store;
     if let Some(time) = at {
         request.revision = revision_at(&client, (&request.key, &request.range_end), time).await?;
@@ -180,7 +180,7 @@ pub(crate) async fn put(
     let (client, format) = client_and_format(flags)?;
     let limit = client.response_bytes_max();
     let response = client
-        .call(Repeat::Never, &request, |session, request| async move {
+        .call_once(&request, |session, request| async move {
             KvClient::new(session.channel).max_decoding_message_size(limit).put(request).await
         })
         .await?;
@@ -197,7 +197,7 @@ pub(crate) async fn del(
     let (client, format) = client_and_format(flags)?;
     let limit = client.response_bytes_max();
     let response = client
-        .call(Repeat::Never, &request, |session, request| async move {
+        .call_once(&request, |session, request| async move {
             let mut kv = KvClient::new(session.channel).max_decoding_message_size(limit);
             kv.delete_range(request).await
         })

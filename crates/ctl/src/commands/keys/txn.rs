@@ -16,7 +16,6 @@ use quorate_proto::etcdserverpb::request_op::Request as Operation;
 use quorate_proto::etcdserverpb::response_op::Response;
 use quorate_proto::etcdserverpb::{Compare, RequestOp, TxnRequest};
 
-use crate::client::Repeat;
 use crate::commands::keys::kv::{self, DelArgs, GetArgs, PutArgs};
 use crate::commands::keys::path::warn_of_deleted_siblings;
 use crate::commands::{client_and_format, printer};
@@ -80,9 +79,15 @@ pub(crate) async fn txn(
     }
     let (client, format) = client_and_format(flags)?;
     let request = read_txn(&mut io::stdin().lock(), out, args.interactive)?;
+    let mut operations = request.success.iter().chain(&request.failure).peekable();
+    let is_local = operations.peek().is_some()
+        && operations.all(
+            |op| matches!(&op.request, Some(Operation::RequestRange(read)) if read.serializable),
+        );
+    let client = if is_local { client.like(flags)? } else { client };
     let limit = client.response_bytes_max();
     let response = client
-        .call(Repeat::Never, &request, |session, request| async move {
+        .call_once(&request, |session, request| async move {
             KvClient::new(session.channel).max_decoding_message_size(limit).txn(request).await
         })
         .await?;

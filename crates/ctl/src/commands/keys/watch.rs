@@ -6,6 +6,7 @@ use std::cell::RefCell;
 use std::ffi::OsString;
 use std::io::{self, BufReader, Stdin, Write};
 use std::os::unix::ffi::OsStrExt;
+use std::time::Duration;
 
 use clap::{Args, CommandFactory, FromArgMatches, Parser};
 use futures_util::stream::{FuturesUnordered, StreamExt};
@@ -13,12 +14,14 @@ use quorate_client::raw::{End, Leader, Watcher};
 use quorate_etcd_files::text::Lines;
 use quorate_proto::etcdserverpb::{ResponseHeader, WatchCreateRequest, WatchResponse};
 use tokio::sync::watch::{Receiver, channel};
+use tokio::time::timeout;
+use tonic::Status;
 
-use crate::client::Client;
 use crate::client::range::key_range;
+use crate::client::{Client, now};
 use crate::commands::keys::txn::split_words;
 use crate::commands::{client_and_format, printer};
-use crate::error::Error;
+use crate::error::{Error, NO_LEADER};
 use crate::flags::{self, GlobalFlags, parse_int};
 use crate::go;
 use crate::print::{Output, Printer, event_type};
@@ -39,6 +42,9 @@ With --interactive, watchers are read from standard input, one per line, each wi
     progress
 ";
 
+/// Without `--resume`, a watch ends if its members have had no leader for this long. In etcdctl, it ends at once.
+const LEADERLESS_MAX: Duration = Duration::from_secs(5);
+
 /// Flags and arguments of `watch`.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct WatchArgs {
@@ -57,6 +63,9 @@ pub(crate) struct WatchArgs {
     /// Request periodic progress notifications
     #[arg(long)]
     progress_notify: bool,
+    /// Keep running without a majority, and after a compaction or a restore has caused a gap
+    #[arg(long)]
+    resume: bool,
     /// A key, or the start and the exclusive end of a range
     #[arg(value_name = "KEY [RANGE_END]")]
     arguments: Vec<OsString>,
@@ -116,8 +125,7 @@ pub(crate) async fn watch(
     let (client, format) = client_and_format(flags)?;
     let screen = RefCell::new(printer(format, flags, out));
     let (_progress, ticks) = channel(());
-    let watcher = Watcher::new(&client, request, Leader::Required);
-    follow(watcher, &args.command, ticks, &screen).await?;
+    follow(&client, request, args, ticks, &screen).await?;
     Err(Error::Interrupted("watch is canceled by the server".to_owned()))
 }
 
@@ -167,21 +175,35 @@ fn create_request(
 
 /// Prints the events of a watcher until it ends. Requests a progress notification whenever `ticks` is signaled.
 async fn follow(
-    mut watcher: Watcher,
-    command: &[OsString],
+    client: &Client,
+    request: WatchCreateRequest,
+    args: &WatchArgs,
     mut ticks: Receiver<()>,
     screen: &RefCell<Printer<'_>>,
 ) -> Result<(), Error> {
+    let watch_from = |start_revision| {
+        let request = WatchCreateRequest { start_revision, ..request.clone() };
+        Watcher::new(client, request, Leader::Optional)
+    };
+    let mut watcher = watch_from(request.start_revision);
     loop {
         let next = tokio::select! {
-            next = watcher.next() => next,
+            next = next_response(client, &mut watcher, args) => next,
             Ok(()) = ticks.changed() => {
                 watcher.request_progress();
                 continue;
             }
         };
         match next {
-            Ok(response) => show(&response, command, screen).await?,
+            Ok(WatchResponse { compact_revision: revision @ 1.., .. }) if args.resume => {
+                eprintln!("Warning: skipping to revision {revision}: earlier ones were compacted");
+                watcher = watch_from(revision);
+            }
+            Err(End::Failed(error @ quorate_client::Error::HistoryChanged)) if args.resume => {
+                eprintln!("Warning: skipping to the current revision: {error}");
+                watcher = watch_from(0);
+            }
+            Ok(response) => show(&response, &args.command, screen).await?,
             Err(End::Canceled) => return Ok(()),
             Err(End::Failed(error)) => {
                 eprintln!("watch was canceled ({})", Error::from(error));
@@ -189,6 +211,35 @@ async fn follow(
                 let last = WatchResponse { header, canceled: true, ..WatchResponse::default() };
                 return screen.borrow_mut().print(&Output::Watch(&last));
             }
+        }
+    }
+}
+
+/// Like [`Watcher::next`], but fails after [`LEADERLESS_MAX`]. Cancel-safe.
+async fn next_response(
+    client: &Client,
+    watcher: &mut Watcher,
+    args: &WatchArgs,
+) -> Result<WatchResponse, End> {
+    let mut was_leaderless = false;
+    loop {
+        let begun = now();
+        let Ok(started) = timeout(LEADERLESS_MAX, watcher.start()).await else {
+            // Look twice, because the members may just have been restarted.
+            let is_leaderless =
+                client.failures_since(begun).iter().any(|failure| failure.reason == NO_LEADER);
+            if is_leaderless && was_leaderless && !args.resume {
+                return Err(End::Failed(quorate_client::Error::Rpc(Status::unavailable(
+                    NO_LEADER,
+                ))));
+            }
+            was_leaderless = is_leaderless;
+            continue;
+        };
+        started.map_err(End::Failed)?;
+        was_leaderless = false;
+        if let Some(response) = watcher.next_or_break().await? {
+            return Ok(response);
         }
     }
 }
@@ -255,10 +306,9 @@ async fn interact(
             return Err(Error::InvalidInput(text));
         };
         match parse_line(&line, environment)? {
-            Entry::Watch(request, command) => {
-                let watcher = Watcher::new(client, request, Leader::Required);
+            Entry::Watch(request, args) => {
                 let ticks = ticks.clone();
-                watchers.push(async move { follow(watcher, &command, ticks, screen).await });
+                watchers.push(async move { follow(client, request, &args, ticks, screen).await });
             }
             Entry::Progress => {
                 // Watchers from the preceding lines receive this progress request even if they have not started yet.
@@ -278,8 +328,8 @@ fn read_line(lines: &mut Lines<BufReader<Stdin>>) -> io::Result<Option<String>> 
 /// A parsed line.
 #[derive(Debug)]
 enum Entry {
-    /// Start a watcher, with a program to run for its events.
-    Watch(WatchCreateRequest, Vec<OsString>),
+    /// Start a watcher, with the flags and the program of its line.
+    Watch(WatchCreateRequest, WatchArgs),
     /// Request the progress of all watchers.
     Progress,
     /// Invalid, for this reason.
@@ -308,7 +358,7 @@ fn parse_line(line: &str, environment: &Environment) -> Result<Entry, Error> {
     let args = Line::from_arg_matches(&matches).map_err(bad)?.args;
     check(&args, environment, words.iter().any(|word| word == "--"))?;
     Ok(match create_request(&args, environment) {
-        Ok(request) => Entry::Watch(request, args.command),
+        Ok(request) => Entry::Watch(request, args),
         Err(text) => Entry::Invalid(format!("Invalid command {line} ({text})")),
     })
 }
@@ -324,10 +374,10 @@ mod tests {
     #[test]
     fn interactive_lines_have_their_own_flags() {
         let line = r#"watch --prefix "a b" --rev 7 --prev-kv -- sh -c 'exit 3'"#;
-        let Entry::Watch(request, command) = entry(line).unwrap() else { panic!("no watcher") };
+        let Entry::Watch(request, args) = entry(line).unwrap() else { panic!("no watcher") };
         assert_eq!((request.key.as_ref(), request.range_end.as_ref()), (&b"a b"[..], &b"a c"[..]));
         assert_eq!((request.start_revision, request.prev_kv), (7, true));
-        assert_eq!(command, ["sh", "-c", "exit 3"]);
+        assert_eq!(args.command, ["sh", "-c", "exit 3"]);
         assert!(matches!(entry("progress").unwrap(), Entry::Progress));
     }
 

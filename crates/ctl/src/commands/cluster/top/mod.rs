@@ -25,8 +25,8 @@ use tokio::time::{MissedTickBehavior, interval, timeout};
 use self::reading::{Answer, Reading};
 use self::screen::{ClusterState, Row};
 use crate::client::Client;
-use crate::commands::client_and_format;
 use crate::commands::cluster::member;
+use crate::commands::reader_and_format;
 use crate::error::Error;
 use crate::flags::{GlobalFlags, parse_uint};
 use crate::go;
@@ -64,7 +64,7 @@ pub(crate) async fn run(
     flags: &GlobalFlags,
     out: &mut dyn Write,
 ) -> Result<(), Error> {
-    let (client, format) = client_and_format(flags)?;
+    let (client, format) = reader_and_format(flags, true)?;
     let is_json = format.is_json()?;
     let is_screen = !is_json && std::io::stdout().is_terminal();
     let mut left = args.count.unwrap_or(if is_screen { 0 } else { 1 });

@@ -43,6 +43,15 @@ pub(super) struct Deadlines {
     pub(super) overdue_at: Duration,
 }
 
+/// How the program is stopped.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct StopPolicy {
+    /// The signal for the main process; `None` sends SIGTERM to all processes.
+    pub(super) signal: Option<i32>,
+    /// The time from that signal until SIGKILL, unless the lease ends first.
+    pub(super) timeout: Option<Duration>,
+}
+
 /// How the program ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Outcome {
@@ -52,6 +61,10 @@ pub(super) enum Outcome {
     NotStarted(i32),
     /// Its deadline passed.
     Stopped,
+    /// It was told to stop, and was killed after the stop timeout.
+    TimedOut,
+    /// It exited with 0 by itself, but left processes behind, which were stopped.
+    Daemonized,
 }
 
 /// What one process tells another.
@@ -61,6 +74,8 @@ pub(super) enum Message {
     Run(Deadlines),
     /// Send this signal to the program.
     Signal(i32),
+    /// From now on, stop the program in this way.
+    Policy(StopPolicy),
     /// The launcher has arranged to be killed if the watchdog dies.
     Ready,
     /// All processes of the program are gone.
@@ -79,6 +94,11 @@ impl Message {
             Self::Ended(Outcome::Exited(status)) => [3, status.into(), 0, 0],
             Self::Ended(Outcome::NotStarted(errno)) => [4, errno.into(), 0, 0],
             Self::Ended(Outcome::Stopped) => [5, 0, 0, 0],
+            Self::Ended(Outcome::TimedOut) => [6, 0, 0, 0],
+            Self::Ended(Outcome::Daemonized) => [7, 0, 0, 0],
+            Self::Policy(stop) => {
+                [8, stop.signal.unwrap_or(0).into(), stop.timeout.map_or(-1, micros), 0]
+            }
         }
     }
 
@@ -96,6 +116,12 @@ impl Message {
             3 => Self::Ended(Outcome::Exited(number?)),
             4 => Self::Ended(Outcome::NotStarted(number?)),
             5 => Self::Ended(Outcome::Stopped),
+            6 => Self::Ended(Outcome::TimedOut),
+            7 => Self::Ended(Outcome::Daemonized),
+            8 => Self::Policy(StopPolicy {
+                signal: number.filter(|number| *number != 0),
+                timeout: time(second),
+            }),
             _ => return None,
         })
     }

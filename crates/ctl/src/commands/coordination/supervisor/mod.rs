@@ -11,6 +11,8 @@
 //! remaining processes and kills them. If the watchdog is suspended, a kernel timer kills the watchdog just before the
 //! deadline, and the program is then killed in the same way. The lock is released only after all processes are gone.
 //!
+//! - [`args`]: the flags
+//! - [`health`]: checks the program
 //! - [`watchdog`]: the program's parent
 //! - [`launcher`]: the process that becomes the program
 //! - [`channel`]: messages between these processes
@@ -18,7 +20,9 @@
 //! - [`signals`]: the signals that are forwarded
 //! - [`readable`]: waits for messages and signals
 
+mod args;
 mod channel;
+mod health;
 mod launcher;
 mod processes;
 mod readable;
@@ -33,13 +37,15 @@ use std::os::unix::process::ExitStatusExt;
 use std::process::{ExitCode, ExitStatus};
 use std::time::Duration;
 
+use nix::sys::signal::{SIGINT, SIGTERM};
 use quorate_client::coordination::Loss;
 use quorate_client::{Election, Guard};
 use rustix::process::{Pid, Signal, WaitOptions, kill_process, waitpid};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::sleep;
 
-use self::channel::{Channel, Deadlines, Message, Outcome, helper, uptime};
+pub(super) use self::args::HolderArgs;
+use self::channel::{Channel, Deadlines, Message, Outcome, StopPolicy, helper, uptime};
 use self::readable::Readable;
 use self::signals::Forwarded;
 pub(super) use self::watchdog::Daemons;
@@ -48,7 +54,7 @@ use crate::client::Client;
 use crate::error::Error;
 use crate::terminal::program;
 
-/// The exit code if the program was stopped because the lock was lost: `EX_TEMPFAIL` of sysexits.h.
+/// The exit code if the program is stopped because it was unhealthy or the lock was lost: `EX_TEMPFAIL` of sysexits.h.
 const EXIT_LOST: u8 = 75;
 
 /// A program to run while a lock or a leadership is held.
@@ -65,13 +71,31 @@ pub(super) struct Job<'a> {
     pub(super) held: &'static str,
     /// What happens to daemons that the program starts.
     pub(super) daemons: Daemons,
+    /// The limit of the wait, the health check, and how the program is stopped.
+    pub(super) args: &'a HolderArgs,
 }
 
-/// Runs this process as the watchdog or the launcher, if it was started as one of them.
+impl Job<'_> {
+    fn stop_policy(&self) -> StopPolicy {
+        let signal = self.args.stop_signal.map(|signal| signal as i32);
+        StopPolicy { signal, timeout: self.args.stop_timeout }
+    }
+}
+
+/// How a job ended.
+struct Ending {
+    /// `None` if the watchdog failed, so that `quoratectl` had to kill the processes itself.
+    outcome: Option<Outcome>,
+    /// The failed health check for which the program was stopped.
+    health_failure: Option<Error>,
+}
+
+/// Runs this process as the watchdog, the launcher or the parent of a health check, if it was started as one of them.
 pub(crate) fn run_helper() -> Option<ExitCode> {
     let arguments: Vec<OsString> = std::env::args_os().collect();
     let result = match arguments.as_slice() {
         [name, words @ ..] if name == launcher::NAME => launcher::run(words),
+        [name, script] if name == health::NAME => health::run(script),
         [name, flag, words @ ..] if name == watchdog::NAME => {
             let spares = flag == Daemons::Spare.argument();
             watchdog::run(if spares { Daemons::Spare } else { Daemons::Stop }, words)
@@ -90,12 +114,9 @@ pub(super) async fn run(client: &Client, job: Job<'_>) -> Result<(), Error> {
         |error: io::Error| Error::General(format!("cannot supervise the program: {error}"));
     processes::adopt_orphans().map_err(failed)?;
     let signals = Forwarded::block()?;
-    let ttl = Duration::from_secs(job.ttl_seconds.unsigned_abs());
-    let election = Election::new(client, job.name.as_bytes()).ttl(ttl);
-    let guard = client.explained(election.campaign_until(job.value, signals.interrupted())).await?;
-    let mut guard = guard.ok_or_else(|| Error::General("context canceled".to_owned()))?;
-    let outcome = match supervise(&job, &mut guard, &signals).await {
-        Ok(outcome) => outcome,
+    let mut guard = acquire(client, &job, &signals).await?;
+    let Ending { outcome, health_failure } = match supervise(&job, &mut guard, &signals).await {
+        Ok(ending) => ending,
         Err(error) => {
             // Do not release the lock: the program may still be running. The watchdog stops it.
             std::mem::forget(guard);
@@ -110,7 +131,21 @@ pub(super) async fn run(client: &Client, job: Job<'_>) -> Result<(), Error> {
             Error::from(error)
         );
     }
+    if let Some(error) = health_failure {
+        let text = format!("stopped the program, because its health check failed: {error}");
+        return Err(Error::Program { text, code: EXIT_LOST });
+    }
     let reason = match (outcome, loss) {
+        (Some(Outcome::Daemonized), _) => {
+            eprintln!(
+                "Warning: stopped the processes that the program left behind; a service must stay in the foreground"
+            );
+            return Ok(());
+        }
+        (Some(Outcome::TimedOut), _) => {
+            let text = "killed the program, which did not exit within --stop-timeout".to_owned();
+            return Err(Error::Program { text, code: u8::MAX });
+        }
         (Some(Outcome::Exited(status)), _) => return program::exited(ExitStatus::from_raw(status)),
         (Some(Outcome::NotStarted(errno)), _) => {
             return Err(program::not_started(&job.words[0], &io::Error::from_raw_os_error(errno)));
@@ -123,20 +158,40 @@ pub(super) async fn run(client: &Client, job: Job<'_>) -> Result<(), Error> {
     Err(Error::Program { text, code: EXIT_LOST })
 }
 
-/// Runs the job until all its processes are gone. Returns `None` if the watchdog failed, so that `quoratectl` had to
-/// kill the processes itself.
-async fn supervise(
-    job: &Job<'_>,
-    guard: &mut Guard,
-    signals: &Forwarded,
-) -> io::Result<Option<Outcome>> {
+/// Waits for the lock until SIGINT or SIGTERM arrives, or `--wait` has passed.
+async fn acquire(client: &Client, job: &Job<'_>, signals: &Forwarded) -> Result<Guard, Error> {
+    let ttl = Duration::from_secs(job.ttl_seconds.unsigned_abs());
+    let mut election = Election::new(client, job.name.as_bytes()).ttl(ttl);
+    if let Some(wait) = job.args.wait {
+        election = election.wait_at_most(wait);
+    }
+    let mut is_interrupted = false;
+    let interrupted = async {
+        signals.interrupted().await.ok();
+        is_interrupted = true;
+    };
+    let guard = client.explained(election.campaign_until(job.value, interrupted)).await?;
+    match guard {
+        // A signal at the very start does not prevent the first attempt.
+        Some(guard) if is_interrupted => guard.release().await?,
+        Some(guard) => return Ok(guard),
+        None => {}
+    }
+    Err(Error::General("context canceled".to_owned()))
+}
+
+/// Runs the job until all its processes are gone.
+async fn supervise(job: &Job<'_>, guard: &mut Guard, signals: &Forwarded) -> io::Result<Ending> {
     let mut children = signal(SignalKind::child())?;
     // Remember the processes that are already descendants, because they are not part of the program. They were
     // inherited from a shell that ran `exec quoratectl`.
     let inherited = processes::descendants(|_| true)?;
     let watchdog = Watchdog::start(job, guard)?;
+    let mut health = Box::pin(health::failure(job.args, variables(guard)));
+    let (mut is_stopping, mut health_failure) = (false, None);
     let outcome = loop {
         let overdue = deadlines(guard).overdue_at.saturating_sub(uptime());
+        let is_checked = !is_stopping && guard.loss().is_none();
         let message = tokio::select! {
             biased;
             message = watchdog.channel.read(Channel::try_receive) => {
@@ -144,7 +199,19 @@ async fn supervise(
             }
             () = guard.changed() => Message::Run(deadlines(guard)),
             () = sleep(overdue) => break None,
-            signal = signals.next() => Message::Signal(signal? as i32),
+            signal = signals.next() => {
+                let signal = signal?;
+                is_stopping |= matches!(signal, SIGINT | SIGTERM);
+                Message::Signal(signal as i32)
+            }
+            error = &mut health, if is_checked => {
+                (is_stopping, health_failure) = (true, Some(error));
+                // An unhealthy program may never react, so there is always a timeout.
+                let timeout = job.args.stop_timeout.or(Some(guard.ttl()));
+                let policy = StopPolicy { timeout, ..job.stop_policy() };
+                watchdog.channel.source.send(Message::Policy(policy), None).ok();
+                Message::Signal(SIGTERM as i32)
+            }
             _ = children.recv() => {
                 // The watchdog may have been suspended. Resume it, or it would notice neither the deadline nor the
                 // program's exit.
@@ -157,13 +224,13 @@ async fn supervise(
     };
     if outcome.is_some() {
         waitpid(Some(watchdog.pid), WaitOptions::empty())?;
-        return Ok(outcome);
+        return Ok(Ending { outcome, health_failure });
     }
     loop {
         let has_children = processes::reap(|_, _| {})?;
         let left = processes::descendants(|child| inherited.iter().all(|it| it.pid != child.pid))?;
         if left.is_empty() && !(has_children && inherited.is_empty()) {
-            return Ok(None);
+            return Ok(Ending { outcome, health_failure });
         }
         for process in left {
             kill_process(process.pid, Signal::KILL).ok();
@@ -182,6 +249,7 @@ impl Watchdog {
     fn start(job: &Job<'_>, guard: &Guard) -> io::Result<Self> {
         let (channel, input) = Channel::pair()?;
         channel.send(Message::Run(deadlines(guard)), Some(io::stdin().as_fd()))?;
+        channel.send(Message::Policy(job.stop_policy()), None)?;
         let channel = Readable::new(channel)?;
         let mut command = helper(watchdog::NAME);
         command.arg(job.daemons.argument()).args(job.words).envs(variables(guard)).stdin(input);

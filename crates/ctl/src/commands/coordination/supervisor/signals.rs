@@ -1,5 +1,6 @@
 //! The signals that `quoratectl` forwards to the program.
 
+use std::fs::File;
 use std::io;
 
 use nix::libc::SI_KERNEL;
@@ -28,12 +29,19 @@ impl Forwarded {
         Readable::new(SignalFd::with_flags(&signals, flags)?).map(Self)
     }
 
-    /// Waits for SIGINT or SIGTERM while there is no program yet. Other signals have their usual effect.
+    /// Waits for SIGINT or SIGTERM while there is no program yet. Other signals have their usual effect if the
+    /// terminal has caused them. Otherwise they are meant for the program, and are ignored.
     pub(super) async fn interrupted(&self) -> io::Result<()> {
+        let had_terminal = has_terminal();
         loop {
-            let (signal, _) = self.read().await?;
+            let (signal, details) = self.read().await?;
             if matches!(signal, SIGINT | SIGTERM) {
                 return Ok(());
+            }
+            // After a hangup, SIGHUP may come from the shell instead of the kernel.
+            let has_hung_up = signal == SIGHUP && had_terminal && !has_terminal();
+            if !has_hung_up && details.ssi_code != SI_KERNEL {
+                continue;
             }
             SigSet::from(signal).thread_unblock()?;
             raise(signal)?;
@@ -59,4 +67,9 @@ impl Forwarded {
         let details = self.0.read(read).await?;
         Ok((Signal::try_from(details.ssi_signo.cast_signed())?, details))
     }
+}
+
+/// Whether this process has a controlling terminal.
+pub(super) fn has_terminal() -> bool {
+    File::open("/dev/tty").is_ok()
 }

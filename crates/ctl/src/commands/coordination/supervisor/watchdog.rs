@@ -5,7 +5,6 @@
 //! `quoratectl`.
 
 use std::ffi::{CString, OsString};
-use std::fs::File;
 use std::io::{self, Write};
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::process::{CommandExt, ExitStatusExt};
@@ -26,9 +25,10 @@ use rustix::time::{
     timerfd_settime,
 };
 
-use super::channel::{Channel, Deadlines, Message, Outcome, helper, uptime};
+use super::channel::{Channel, Deadlines, Message, Outcome, StopPolicy, helper, uptime};
 use super::launcher;
 use super::processes::{self, Process};
+use super::signals::has_terminal;
 
 /// The first word of the watchdog's command line, and its name in `ps`. `pkill quoratectl` must not match it.
 pub(super) const NAME: &str = "lock-watchdog";
@@ -86,7 +86,12 @@ pub(super) fn run(daemons: Daemons, words: &[OsString]) -> io::Result<()> {
     watchdog.program.launcher.send(Message::Run(watchdog.deadlines), Some(input.as_fd())).ok();
     drop(input);
     let outcome = watchdog.watch()?;
+    let has_daemonized = outcome == Outcome::Exited(0)
+        && daemons == Daemons::Stop
+        && watchdog.program.asked_to_stop_at.is_none()
+        && watchdog.program.has_processes()?;
     watchdog.clean_up(outcome)?;
+    let outcome = if has_daemonized { Outcome::Daemonized } else { outcome };
     watchdog.parent.map_or(Ok(()), |parent| parent.send(Message::Ended(outcome), None))
 }
 
@@ -115,7 +120,11 @@ impl Watchdog {
             if uptime() >= self.deadlines.terminate_at {
                 return Ok(Outcome::Stopped);
             }
-            self.alarm.wait(self.deadlines.terminate_at, self.parent.as_ref())?;
+            let timeout_at = self.program.timeout_at().unwrap_or(Duration::MAX);
+            if uptime() >= timeout_at {
+                return Ok(Outcome::TimedOut);
+            }
+            self.alarm.wait(self.deadlines.terminate_at.min(timeout_at), self.parent.as_ref())?;
         }
     }
 
@@ -124,22 +133,31 @@ impl Watchdog {
         // Read pending messages first: a request to stop may have arrived just as the program exited.
         self.read_messages()?;
         self.program.spares_daemons = self.daemons == Daemons::Spare
-            && !self.program.was_asked_to_stop
+            && self.program.asked_to_stop_at.is_none()
             && matches!(outcome, Outcome::Exited(status) if ExitStatus::from_raw(status).signal().is_none());
         if self.program.spares_daemons && self.program.has_processes()? {
             std::thread::sleep(DETACH_TIME);
         }
-        // Do not repeat a forwarded SIGTERM: many programs skip their orderly shutdown on a second one.
-        if outcome != Outcome::Stopped && self.program.was_terminated {
-            self.program.signal_all(&[Signal::CONT])?;
-        } else {
-            self.program.signal_all(&[Signal::TERM, Signal::CONT])?;
+        let has_stop_signal = self.program.stop.signal.is_some();
+        if has_stop_signal && self.program.asked_to_stop_at.is_none() {
+            self.program.forward(Signal::TERM.as_raw())?;
         }
-        // Further renewals do not postpone SIGKILL.
+        self.program.asked_to_stop_at.get_or_insert_with(uptime);
+        // Do not repeat a forwarded SIGTERM: many programs skip their orderly shutdown on a second one.
+        let mut needs_sigterm = outcome == Outcome::Stopped || !self.program.was_terminated;
+        if has_stop_signal || !needs_sigterm {
+            self.program.signal_all(&[Signal::CONT])?;
+        }
         let mut kill_at = self.deadlines.kill_at;
         while !self.program.is_gone()? {
+            // With a stop signal, the main process is in charge of the others until it exits.
+            if needs_sigterm && (!has_stop_signal || self.program.status.is_some()) {
+                self.program.signal_all(&[Signal::TERM, Signal::CONT])?;
+                needs_sigterm = false;
+            }
             self.read_messages()?;
-            kill_at = kill_at.min(self.deadlines.kill_at);
+            // Further renewals postpone SIGKILL only up to a stop timeout.
+            kill_at = self.program.timeout_at().unwrap_or(kill_at).min(self.deadlines.kill_at);
             let now = uptime();
             let mut wake_at = now + POLL_INTERVAL;
             if now >= kill_at {
@@ -161,6 +179,7 @@ impl Watchdog {
                     self.fuse.set(deadlines.overdue_at)?;
                 }
                 Ok(Message::Signal(number)) => self.program.forward(number)?,
+                Ok(Message::Policy(stop)) => self.program.stop = stop,
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
                 // `quoratectl` has exited, so the lease will not be renewed again.
                 _ => {
@@ -186,10 +205,11 @@ struct Program {
     session: i32,
     /// Whether processes in other sessions no longer count as part of the program.
     spares_daemons: bool,
-    /// Whether SIGTERM was forwarded.
+    /// Whether SIGTERM was forwarded to all processes.
     was_terminated: bool,
-    /// Whether SIGTERM or SIGINT was forwarded.
-    was_asked_to_stop: bool,
+    /// The [`uptime`] at which the program was first told to stop.
+    asked_to_stop_at: Option<Duration>,
+    stop: StopPolicy,
 }
 
 impl Program {
@@ -198,7 +218,7 @@ impl Program {
         let own = processes::adopt_orphans()?;
         // At a terminal, the program stays in the process group of `quoratectl`, so that it can read input and gets
         // Ctrl-C.
-        let has_terminal = File::open("/dev/tty").is_ok();
+        let has_terminal = has_terminal();
         let tripwire = match has_terminal {
             false => start_tripwire(None),
             // The tripwire kills the whole group, so start it only if `quoratectl` leads the group. Otherwise the group
@@ -233,7 +253,8 @@ impl Program {
             session: own.session,
             spares_daemons: false,
             was_terminated: false,
-            was_asked_to_stop: false,
+            asked_to_stop_at: None,
+            stop: StopPolicy::default(),
         })
     }
 
@@ -271,14 +292,22 @@ impl Program {
         Ok(!has_children || self.spares_daemons)
     }
 
-    /// Forwards a signal. SIGTERM and SIGINT go to all processes. Any other signal, such as SIGHUP to reload, goes only
-    /// to the main process.
+    /// The [`uptime`] at which the stop timeout ends, if it is running.
+    fn timeout_at(&self) -> Option<Duration> {
+        Some(self.asked_to_stop_at? + self.stop.timeout?)
+    }
+
+    /// Forwards a signal. SIGTERM and SIGINT go to all processes, unless a stop signal replaces them. That signal and
+    /// any other, such as SIGHUP to reload, go only to the main process.
     fn forward(&mut self, number: i32) -> io::Result<()> {
-        let Some(signal) = Signal::from_named_raw(number) else { return Ok(()) };
-        self.was_terminated |= signal == Signal::TERM;
+        let Some(mut signal) = Signal::from_named_raw(number) else { return Ok(()) };
         if signal == Signal::TERM || signal == Signal::INT {
-            self.was_asked_to_stop = true;
-            return self.signal_all(&[signal]);
+            self.asked_to_stop_at.get_or_insert_with(uptime);
+            let Some(stop_signal) = self.stop.signal.and_then(Signal::from_named_raw) else {
+                self.was_terminated |= signal == Signal::TERM;
+                return self.signal_all(&[signal]);
+            };
+            signal = stop_signal;
         }
         if self.status.is_none() {
             kill_process(self.main, signal).ok();

@@ -1,7 +1,7 @@
 //! The HTTP client for `object_store`: HTTP/1.1 through hyper, over the connections of `quorate-client`.
 
 use std::io;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use http::header::{HOST, HeaderValue};
@@ -41,7 +41,6 @@ impl HttpConnector for Connector {
 #[derive(Debug, Default)]
 struct Service {
     allows_http: bool,
-    tls: OnceLock<Result<Arc<ClientConfig>, String>>,
     /// Open connections by origin. A connection can be reused once its last response has been read.
     connections: Mutex<Vec<(String, SendRequest<HttpRequestBody>)>>,
 }
@@ -82,7 +81,7 @@ impl Service {
 
     async fn connect(&self, uri: &Uri) -> Result<SendRequest<HttpRequestBody>, HttpError> {
         let (tls, default_port) = match uri.scheme_str() {
-            Some("https") => (Some(self.tls.get_or_init(tls).clone().map_err(invalid)?), 443),
+            Some("https") => (Some(tls().map_err(invalid)?), 443),
             Some("http") if self.allows_http => (None, 80),
             _ => return Err(invalid("the URL must begin with https://")),
         };
@@ -100,7 +99,8 @@ impl Service {
     }
 }
 
-/// Trusts the CAs in `AWS_CA_BUNDLE`, or else those of the system.
+/// Trusts the CAs in `AWS_CA_BUNDLE`, or else those of the system. They are read for each connection, because they may
+/// be renewed.
 fn tls() -> Result<Arc<ClientConfig>, String> {
     let bundle = std::env::var_os("AWS_CA_BUNDLE").filter(|path| !path.is_empty());
     let tls = bundle.map_or_else(Tls::new, |path| Tls::new().ca_file(path));

@@ -247,7 +247,7 @@ impl Migration<'_> {
             start_revision: copied + 1,
             ..WatchCreateRequest::default()
         };
-        let mut watcher = Watcher::new(&self.from.client, request, Leader::Optional);
+        let mut watcher = Watcher::new(&self.from.client, request, Leader::Optional).after_read();
         let mut ticks = interval(INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut latest = copied;

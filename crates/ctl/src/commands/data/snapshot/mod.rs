@@ -111,9 +111,9 @@ pub(crate) async fn run(
         return Err(Error::BadArgs(format!("{text} [{}]", flags.endpoints.join(" "))));
     }
     if let Some(output) = local::standard_output(&path)? {
-        return save(&Client::new(flags)?, &Arc::new(output)).await.map(drop);
+        return save(&Client::for_repair(flags)?, &Arc::new(output)).await.map(drop);
     }
-    let client = Client::new(flags)?;
+    let client = Client::for_repair(flags)?;
     let part = Part(path.with_added_extension("part"));
     let file = Arc::new(create_private(&part.0)?);
     let version = save(&client, &file).await?;
@@ -156,6 +156,10 @@ pub(crate) struct Verified {
 /// before this call. Tries the endpoints in turn. If all of them fail, no file is left.
 pub(crate) async fn save_verified(flags: &GlobalFlags, path: &Path) -> Result<Verified, Error> {
     let all = Client::new(flags)?;
+    if all.endpoints().count() == 1 {
+        // It may be a load balancer, behind which the client finds a healthy member.
+        return save_current(all, path).await;
+    }
     let mut endpoints = all.endpoints().peekable();
     while let Some(endpoint) = endpoints.next() {
         let one = GlobalFlags { endpoints: vec![endpoint.to_owned()], ..flags.clone() };

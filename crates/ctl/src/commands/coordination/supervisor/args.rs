@@ -1,0 +1,76 @@
+//! The flags that `lock` and `elect` share.
+
+use std::ffi::OsString;
+use std::time::Duration;
+
+use clap::Args;
+use nix::sys::signal::Signal;
+
+use crate::error::Error;
+use crate::go;
+
+/// How long a candidate waits, and how its program is checked and stopped.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct HolderArgs {
+    /// Give up after this time, such as 30s, and exit with 73; 0 tries once
+    #[arg(long, value_name = "DURATION", value_parser = parse_limit)]
+    pub(crate) wait: Option<Duration>,
+    /// Stop the program with this signal to its main process, instead of SIGTERM to all its processes
+    #[arg(long, value_name = "SIGNAL", value_parser = parse_signal)]
+    pub(super) stop_signal: Option<Signal>,
+    /// Kill a program that has not exited this long after it was told to stop
+    #[arg(long, value_name = "DURATION", value_parser = parse_limit)]
+    pub(super) stop_timeout: Option<Duration>,
+    /// Check the running program with this shell command; if it keeps failing, hand over and exit with 75
+    #[arg(long, value_name = "COMMAND")]
+    pub(super) health_command: Option<OsString>,
+    /// Pause before each health check
+    #[arg(long, value_name = "DURATION", default_value = "2s", value_parser = parse_interval)]
+    pub(super) health_interval: Duration,
+    /// A health check that takes longer is killed, and has failed
+    #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = parse_interval)]
+    pub(super) health_timeout: Duration,
+    /// Hand over after this many failed health checks in a row
+    #[arg(long, value_name = "COUNT", default_value = "3", value_parser = clap::value_parser!(u32).range(1..))]
+    pub(super) health_failures: u32,
+    /// Ignore failed health checks for this long after the start, or until one succeeds
+    #[arg(long, value_name = "DURATION", default_value = "0s", value_parser = parse_limit)]
+    pub(super) health_start_period: Duration,
+}
+
+impl HolderArgs {
+    /// Refuses flags that would have no effect, because `program` is empty.
+    pub(crate) fn check(&self, program: &[OsString]) -> Result<(), Error> {
+        let flags = [
+            ("--stop-signal", self.stop_signal.is_some()),
+            ("--stop-timeout", self.stop_timeout.is_some()),
+            ("--health-command", self.health_command.is_some()),
+        ];
+        match flags.into_iter().find(|(_, is_set)| *is_set && program.is_empty()) {
+            Some((flag, _)) => Err(Error::BadArgs(format!("{flag} needs a program to run"))),
+            None => Ok(()),
+        }
+    }
+}
+
+fn parse_limit(text: &str) -> Result<Duration, String> {
+    match text.starts_with('-') {
+        true => Err("must not be negative".to_owned()),
+        false => go::parse_duration(text),
+    }
+}
+
+fn parse_interval(text: &str) -> Result<Duration, String> {
+    match go::parse_duration(text)? {
+        Duration::ZERO => Err("must be positive".to_owned()),
+        interval => Ok(interval),
+    }
+}
+
+fn parse_signal(text: &str) -> Result<Signal, String> {
+    let signal = match text.parse::<i32>() {
+        Ok(number) => Signal::try_from(number),
+        Err(_) => format!("SIG{}", text.to_uppercase().trim_start_matches("SIG")).parse(),
+    };
+    signal.map_err(|_| "expected a signal such as TERM, SIGQUIT or 2".to_owned())
+}
