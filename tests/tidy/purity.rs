@@ -61,7 +61,7 @@ const CLOCK_READERS: &[&str] = &[
     "crates/client/src/clock.rs",
     "crates/ctl/src/calendar.rs",
     "crates/ctl/src/commands/access/cert.rs",
-    "crates/ctl/src/client/cluster.rs",
+    "crates/ctl/src/client/clock.rs",
     "crates/ctl/src/client/zookeeper/connection.rs",
     "crates/storage/src/sled/writer.rs",
     "crates/tasks/src/clock.rs",

@@ -186,6 +186,21 @@ fn program_at_a_terminal_reads_it_and_gets_ctrl_c_once() {
 }
 
 #[test]
+fn waiting_candidate_ends_when_its_terminal_hangs_up() {
+    let (_server, contest) = Contest::alone();
+    contest.ctl(&["put", "job/blocker", ""]);
+    let line = format!("exec 9>running; flock 9; exec '{}' lock job true", quoratectl().display());
+    let mut script = Command::new("env");
+    script.args(["--default-signal=HUP", "script", "-qec", &line, "/dev/null"]);
+    script.current_dir(contest.folder.path());
+    script.env("SHELL", "/bin/sh").env("QUORATECTL_ENDPOINTS", &contest.endpoints);
+    let terminal = Candidate::spawn(script.stdin(Stdio::piped()).stdout(Stdio::null()));
+    contest.queue_of(1);
+    terminal.signal(Signal::KILL);
+    until("the candidate is gone", || (!contest.is_running()).then_some(()));
+}
+
+#[test]
 fn program_that_loses_its_lock_gets_sigterm_then_sigkill() {
     let (_server, contest) = Contest::alone();
     let script = "trap 'echo TERM >>signals' TERM; started; while :; do sleep 600 & wait; done";

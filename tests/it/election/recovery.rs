@@ -103,6 +103,23 @@ async fn candidate_waits_while_the_quota_is_full() {
     until_logged(&contest, "log", "leading");
 }
 
+#[tokio::test]
+#[ignore = "slow"]
+async fn mirror_copies_again_after_a_restore() {
+    let ((mut server, source), (_other, copy)) = (Contest::alone(), Contest::alone());
+    let until_copied =
+        |value| until(value, || copy.ctl(&["get", "k"]).contains(value).then_some(()));
+    source.ctl(&["put", "k", "saved"]);
+    source.ctl(&["snapshot", "save", "backup"]);
+    let _mirror = logged(&source, "log", &format!("make-mirror --resume {}", copy.endpoints));
+    for flags in [&[][..], &["--bump-revision=1000", "--mark-compacted"]] {
+        source.ctl(&["put", "k", "lost"]);
+        until_copied("lost");
+        restore(&mut server, &source, flags).await;
+        until_copied("saved");
+    }
+}
+
 #[test]
 fn key_that_blocks_a_queue_is_named() {
     let (_server, contest) = Contest::alone();

@@ -186,7 +186,9 @@ impl Connector {
     /// A slow attempt is joined by further ones. Behind a load balancer or a DNS name, they may reach another member.
     async fn connect(&self, index: usize, choice: Choice) -> Channel {
         let attempts_max = (CONNECTING_MAX / self.targets.len()).max(2);
-        let patience = self.settings.probe_timeout / 2;
+        // If several endpoints are all slow, the cluster is probably overloaded, and more connections would harm it.
+        let factor = if self.targets.len() == 1 { 0.5 } else { 2.0 };
+        let patience = self.settings.probe_timeout.mul_f64(factor);
         let mut attempts = FuturesUnordered::from_iter([self.attempt(index, choice)]);
         let mut pause = patience;
         loop {
