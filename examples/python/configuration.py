@@ -14,12 +14,10 @@ import contextlib
 import logging
 
 import grpc
-from cluster import connect, kv_pb2, rpc_pb2, rpc_pb2_grpc
+from cluster import CallError, Connection, kv_pb2, rpc_pb2, rpc_pb2_grpc
 
 # The range of a prefix ends at the prefix with its last byte incremented.
 PREFIX = {"key": b"/app/", "range_end": b"/app0"}
-# Without this metadata, a watch on a member that is cut off from the cluster just goes silent.
-REQUIRE_LEADER = [("hasleader", "true")]
 log = logging.getLogger(__name__)
 
 
@@ -35,44 +33,35 @@ def apply(settings: dict[bytes, bytes]) -> None:
 
 
 async def follow(channel: grpc.aio.Channel) -> None:
-    """Reads the prefix and then applies its changes. Returns when the prefix must be read again."""
-    read = await rpc_pb2_grpc.KVStub(channel).Range(rpc_pb2.RangeRequest(**PREFIX), timeout=5)
+    """Reads the prefix and then applies its changes. Starting over also covers compactions and restored clusters."""
+    read = await rpc_pb2_grpc.KVStub(channel).Range(rpc_pb2.RangeRequest(**PREFIX))
     settings = {kv.key: kv.value for kv in read.kvs}
-    revision = read.header.revision
     apply(settings)
 
-    while True:
-        # Starting at the next revision, the watch neither misses a change nor repeats one.
-        request = rpc_pb2.WatchRequest(create_request={**PREFIX, "start_revision": revision + 1})
-        watch = rpc_pb2_grpc.WatchStub(channel).Watch([request], metadata=REQUIRE_LEADER)
-        try:
-            async for response in watch:
-                if response.canceled:
-                    log.warning("reading again: %s", response.cancel_reason or "missed changes have been compacted")
-                    return
-                for event in response.events:
-                    if event.type == kv_pb2.Event.DELETE:
-                        del settings[event.kv.key]
-                    else:
-                        settings[event.kv.key] = event.kv.value
-                    revision = event.kv.mod_revision
-                if response.events:
-                    apply(settings)  # Once per response, so that a transaction takes effect as a whole.
-        except grpc.aio.AioRpcError as error:
-            log.warning("resuming the watch: %s", error.details())
-        finally:
+    # Starting at the next revision, the watch neither misses a change nor repeats one.
+    request = rpc_pb2.WatchRequest(create_request={**PREFIX, "start_revision": read.header.revision + 1})
+    watch = rpc_pb2_grpc.WatchStub(channel).Watch([request])
+    async for response in watch:
+        if response.canceled:
             watch.cancel()
-        await asyncio.sleep(1)
+            raise CallError(response.cancel_reason or "missed changes have been compacted")
+        for event in response.events:
+            if event.type == kv_pb2.Event.DELETE:
+                del settings[event.kv.key]
+            else:
+                settings[event.kv.key] = event.kv.value
+        if response.events:
+            apply(settings)  # Once per response, so that a transaction takes effect as a whole.
 
 
 async def main() -> None:
-    async with connect() as channel:
-        while True:
-            try:
-                await follow(channel)
-            except grpc.aio.AioRpcError as error:
-                log.warning("cannot read the settings: %s", error.details())
-            await asyncio.sleep(1)
+    connection = Connection()
+    while True:
+        try:
+            await connection.run(follow)
+        except CallError as error:
+            log.warning("reading again: %s", error)
+        await asyncio.sleep(1)
 
 
 if __name__ == "__main__":

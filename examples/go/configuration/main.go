@@ -10,37 +10,29 @@ import (
 	"context"
 	"fmt"
 	"log"
-	"os"
 	"strconv"
-	"strings"
 	"time"
 
+	"examples/cluster"
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
 const prefix = "/app/"
 
 func main() {
-	endpoints := strings.Split(cmp.Or(os.Getenv("QUORATE_ENDPOINTS"), "127.0.0.1:2379"), ",")
-	client, err := clientv3.New(clientv3.Config{Endpoints: endpoints, DialKeepAliveTime: 10 * time.Second})
-	if err != nil {
-		log.Fatal(err)
-	}
+	var connection cluster.Connection
 	for {
-		log.Printf("reading again: %v", follow(client))
+		log.Printf("reading again: %v", connection.Call(context.Background(), follow))
 		time.Sleep(time.Second)
 	}
 }
 
-// follow reads the prefix and then applies its changes. The client resumes the watch after a lost connection.
-// If the changes that it missed have been compacted, follow returns, and the prefix must be read again.
+// follow reads the prefix and then applies its changes. It returns when the prefix must be read again: if the member
+// has failed, or if changes that the watch missed have been compacted.
 func follow(client *clientv3.Client) error {
-	// Without WithRequireLeader, a watch on a member that is cut off from the cluster just goes silent.
-	ctx, cancel := context.WithCancel(clientv3.WithRequireLeader(context.Background()))
+	ctx, cancel := context.WithCancel(client.Ctx())
 	defer cancel()
-	readCtx, cancelRead := context.WithTimeout(ctx, 5*time.Second)
-	defer cancelRead()
-	read, err := client.Get(readCtx, prefix, clientv3.WithPrefix())
+	read, err := client.Get(ctx, prefix, clientv3.WithPrefix())
 	if err != nil {
 		return err
 	}

@@ -1,4 +1,4 @@
-// Plain gRPC, without a client library: increments a counter with a compare-and-swap.
+// Plain gRPC calls: increments a counter with a compare-and-swap.
 //
 //	go run -C examples/go ./grpc_client
 //
@@ -6,49 +6,35 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"log"
-	"os"
 	"strconv"
-	"strings"
 	"time"
 
+	"examples/cluster"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials/insecure"
-	"google.golang.org/grpc/resolver"
-	"google.golang.org/grpc/resolver/manual"
+	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
 func main() {
-	// gRPC connects to the first member that is reachable.
-	var members resolver.State
-	for endpoint := range strings.SplitSeq(cmp.Or(os.Getenv("QUORATE_ENDPOINTS"), "127.0.0.1:2379"), ",") {
-		members.Addresses = append(members.Addresses, resolver.Address{Addr: endpoint})
-	}
-	cluster := manual.NewBuilderWithScheme("quorate")
-	cluster.InitialState(members)
-	plaintext := grpc.WithTransportCredentials(insecure.NewCredentials())
-	connection, err := grpc.NewClient("quorate:///cluster", grpc.WithResolvers(cluster), plaintext)
-	if err != nil {
-		log.Fatal(err)
-	}
-	defer connection.Close()
-
-	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second) // By default, a call has no deadline.
 	defer cancel()
-	count, err := increment(ctx, pb.NewKVClient(connection), []byte("/counters/visits"))
+	count, err := increment(ctx, []byte("/counters/visits"))
 	if err != nil {
 		log.Fatal(err)
 	}
 	fmt.Println("visits:", count)
 }
 
-func increment(ctx context.Context, kv pb.KVClient, key []byte) (int64, error) {
+func increment(ctx context.Context, key []byte) (int64, error) {
+	var connection cluster.Connection
 	for {
-		read, err := kv.Range(ctx, &pb.RangeRequest{Key: key})
+		var read *pb.RangeResponse
+		err := connection.Call(ctx, func(client *clientv3.Client) (err error) {
+			read, err = pb.NewKVClient(client.ActiveConnection()).Range(ctx, &pb.RangeRequest{Key: key})
+			return err
+		})
 		if err != nil {
 			return 0, fmt.Errorf("cannot read the counter: %w", err)
 		}
@@ -62,12 +48,20 @@ func increment(ctx context.Context, kv pb.KVClient, key []byte) (int64, error) {
 		unchanged := &pb.Compare{Key: key, Target: pb.Compare_MOD, Result: pb.Compare_EQUAL,
 			TargetUnion: &pb.Compare_ModRevision{ModRevision: revision}}
 		put := &pb.PutRequest{Key: key, Value: strconv.AppendInt(nil, count+1, 10)}
-		response, err := kv.Txn(ctx, &pb.TxnRequest{
+		txn := &pb.TxnRequest{
 			Compare: []*pb.Compare{unchanged},
 			Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestPut{RequestPut: put}}},
+		}
+		// All attempts have the same request id, so a repetition gets the response of the first.
+		once, cancel := cluster.Once(ctx)
+		var response *pb.TxnResponse
+		err = connection.Call(once, func(client *clientv3.Client) (err error) {
+			response, err = pb.NewKVClient(client.ActiveConnection()).Txn(once, txn)
+			return err
 		})
+		cancel()
 		if err != nil {
-			// After a timeout or a lost connection, starting over could count twice.
+			// Starting over, with another id, could count twice.
 			return 0, fmt.Errorf("the increment may or may not have happened: %w", err)
 		}
 		if response.Succeeded {

@@ -2,56 +2,98 @@
 //
 //	go run -C examples/go ./leader_election
 //
-// Ctrl-C hands over at once. A leader that loses its lease exits with an error, for its supervisor to restart it.
+// Ctrl-C hands over at once. A candidate that loses its lease exits with 75, for its supervisor to restart it.
 // QUORATE_ENDPOINTS=HOST:PORT,... selects other members.
 package main
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"log"
 	"os"
 	"os/signal"
-	"strings"
 	"syscall"
 	"time"
 
+	"examples/cluster"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/client/v3/concurrency"
 )
 
-func main() {
-	endpoints := strings.Split(cmp.Or(os.Getenv("QUORATE_ENDPOINTS"), "127.0.0.1:2379"), ",")
-	client, err := clientv3.New(clientv3.Config{Endpoints: endpoints, DialKeepAliveTime: 10 * time.Second})
-	if err != nil {
-		log.Fatal(err)
-	}
-	log.Print("connecting to ", endpoints)
-	session, err := concurrency.NewSession(client, concurrency.WithTTL(5)) // A lease that is renewed in the background.
-	if err != nil {
-		log.Fatal(err)
-	}
-	interrupted, _ := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	ctx, stop := context.WithCancelCause(interrupted)
-	context.AfterFunc(session.Ctx(), func() { stop(errors.New("the lease is lost")) })
-	// Campaign may block while no member is reachable, even after ctx has ended. Closing the client unblocks it.
-	context.AfterFunc(ctx, func() { time.AfterFunc(5*time.Second, func() { client.Close() }) })
+const (
+	ttlSeconds = 5
+	margin     = 500 * time.Millisecond // Work stops this long before the lease can expire.
+)
 
-	err = lead(ctx, session)
-	session.Close() // Revokes the lease, so that the next candidate need not wait for it to expire.
-	if interrupted.Err() == nil {
-		log.Fatalf("stopped: %v", err)
+func main() {
+	interrupted, _ := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	if err := run(interrupted); interrupted.Err() == nil {
+		log.Printf("stopped: %v", err)
+		os.Exit(75)
 	}
 }
 
+func run(ctx context.Context) error {
+	var connection cluster.Connection
+	var lease *clientv3.LeaseGrantResponse
+	var sent time.Time
+	// Without a request id, each attempt gets a lease with a full TTL. An unused one just expires.
+	err := connection.Call(ctx, func(client *clientv3.Client) (err error) {
+		sent = time.Now()
+		lease, err = client.Grant(ctx, ttlSeconds)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	ctx, stop := context.WithCancelCause(ctx)
+	defer stop(nil)
+	go keepAlive(ctx, lease, sent, func() { stop(errors.New("the lease is lost")) })
+	err = lead(ctx, &connection, lease.ID)
+
+	// If this fails, the next candidate waits for the lease to expire.
+	brief, cancel := context.WithTimeout(context.Background(), ttlSeconds*time.Second)
+	defer cancel()
+	connection.Call(brief, func(client *clientv3.Client) error {
+		_, err := client.Revoke(brief, lease.ID)
+		return err
+	})
+	return err
+}
+
+// keepAlive renews the lease, and calls lost before it can expire. A renewal counts from the time at which it was sent.
+func keepAlive(ctx context.Context, lease *clientv3.LeaseGrantResponse, sent time.Time, lost func()) {
+	defer lost()
+	left := func(ttl int64) time.Duration { return time.Duration(ttl)*time.Second - margin - time.Since(sent) }
+	expiry := time.AfterFunc(left(lease.TTL), lost)
+	new(cluster.Connection).Call(ctx, func(client *clientv3.Client) error {
+		for ; ; time.Sleep(time.Second) {
+			sent = time.Now()
+			renewal, err := client.KeepAliveOnce(ctx, lease.ID)
+			if err != nil {
+				return err
+			}
+			expiry.Reset(left(renewal.TTL))
+		}
+	})
+}
+
 // lead waits to be elected, and then works until ctx ends or a write is refused.
-func lead(ctx context.Context, session *concurrency.Session) error {
-	election := concurrency.NewElection(session, "/elections/reports")
+func lead(ctx context.Context, connection *cluster.Connection, lease clientv3.LeaseID) error {
 	fmt.Println("campaigning")
-	value := fmt.Sprint("go-", os.Getpid())
-	for err := election.Campaign(ctx, value); err != nil; err = election.Campaign(ctx, value) {
+	var election *concurrency.Election
+	campaign := func(client *clientv3.Client) error {
+		// With the same lease, the candidate keeps its place in the queue.
+		session, err := concurrency.NewSession(client, concurrency.WithLease(lease))
+		if err != nil {
+			return err
+		}
+		session.Orphan() // Leaves the renewals to keepAlive.
+		election = concurrency.NewElection(session, "/elections/reports")
+		return election.Campaign(ctx, fmt.Sprint("go-", os.Getpid()))
+	}
+	for err := connection.Call(ctx, campaign); err != nil; err = connection.Call(ctx, campaign) {
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
 		}
@@ -62,12 +104,17 @@ func lead(ctx context.Context, session *concurrency.Session) error {
 	token := election.Rev()
 	fmt.Println("leading with token", token)
 
-	// The session may notice late that its lease has expired, and the process may be paused at any point.
-	// So every write is fenced: it takes effect only if this leader's key still exists.
+	// The process may be paused at any point, so every write is fenced: it requires that this leader's key exists.
 	fence := clientv3.Compare(clientv3.CreateRevision(election.Key()), "=", token)
 	for number := 1; ctx.Err() == nil; number++ {
 		write := clientv3.OpPut("/reports/latest", fmt.Sprintf("report %d, token %d", number, token))
-		response, err := session.Client().Txn(ctx).If(fence).Then(write).Commit()
+		once, cancel := cluster.Once(ctx)
+		var response *clientv3.TxnResponse
+		err := connection.Call(once, func(client *clientv3.Client) (err error) {
+			response, err = client.Txn(once).If(fence).Then(write).Commit()
+			return err
+		})
+		cancel()
 		if err != nil {
 			log.Printf("report %d may not have been written: %v", number, err)
 		} else if !response.Succeeded {

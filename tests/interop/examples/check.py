@@ -123,17 +123,17 @@ def increments_count_once(language: str) -> None:
     example.expect("^visits: 4721$")
     assert example.wait() == 0
 
-    # The write takes effect, but its response is lost.
+    # The write takes effect, but its response is lost. The example repeats it with the same request id.
     network.delay = delay = Delay(b"4722", drops_response=True)
     delay.release.set()
     example = Example(language, "grpc_client", network)
-    if language == "rust":  # Its client repeats the write with a request id.
-        example.expect("^visits: 4722$")
-        assert example.wait() == 0
-    else:
-        example.expect("may or may not have happened")
-        assert example.wait() != 0
+    example.expect("^visits: 4722$")
+    assert example.wait() == 0
     assert ctl("get", "/counters/visits", "--print-value-only") == "4722"
+
+    # The member hangs when it gets the write.
+    network.delay = Delay(b"4723")
+    Example(language, "grpc_client", network).expect("^visits: 4723$")
 
     ctl("put", "/counters/visits", "many")
     example = Example(language, "grpc_client", network)
@@ -146,9 +146,15 @@ def configuration_follows_changes(language: str) -> None:
     ctl("put", "/app/color", "red")
     network = Network(MEMBERS)
     example = Example(language, "configuration", network)
+    previous = ""
 
     def expect(settings: str) -> None:
-        assert (printed := example.expect("^color=.*")[0]) == settings, f"{printed} instead of {settings}"
+        nonlocal previous
+        # An example may read the same settings again when it reconnects.
+        while (printed := example.expect("^color=.*")[0]) == previous:
+            pass
+        assert printed == settings, f"{printed} instead of {settings}"
+        previous = settings
 
     expect("color=red workers=1")
     ctl("put", "/app0", "outside of the prefix")
@@ -175,6 +181,11 @@ def configuration_follows_changes(language: str) -> None:
     expect("color=blue workers=3")
     ctl("put", "/app/workers", "4")
     expect("color=blue workers=4")
+
+    # The member hangs, which only a probe can reveal.
+    network.hang(network.last_used)
+    ctl("put", "/app/workers", "5")
+    expect("color=blue workers=5")
 
 
 def paused_leader_is_fenced(language: str) -> None:

@@ -1,4 +1,4 @@
-"""Proxies between an example and the members, which cut connections and delay a request."""
+"""Proxies between an example and the members, which cut connections, hang, and delay a request."""
 
 import contextlib
 import queue
@@ -35,6 +35,7 @@ class Network:
         self._members = members
         self._lock = threading.Lock()
         self._unreachable: set[str] = set()
+        self._hung = {member: threading.Event() for member in members}
         self._connections: list[tuple[str, socket.socket]] = []
         self._refusing = socket.socket()
         self._refusing.bind(("127.0.0.1", 0))
@@ -50,6 +51,10 @@ class Network:
             for member, connection in self._connections:
                 if member in self._unreachable:
                     shut_down(connection)
+
+    def hang(self, member: str) -> None:
+        """Discards all further responses of this member, and leaves its connections open."""
+        self._hung[member].set()
 
     def heal(self) -> None:
         with self._lock:
@@ -69,7 +74,7 @@ class Network:
                 connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             delayed_streams: dict[bytes, Delay] = {}
             spawn(self._forward_requests, member, client, server, delayed_streams)
-            spawn(forward_responses, server, client, delayed_streams)
+            spawn(forward_responses, server, client, delayed_streams, self._hung[member])
 
     def _forward_requests(
         self, member: str, client: socket.socket, server: socket.socket, delayed_streams: dict[bytes, Delay]
@@ -97,14 +102,17 @@ class Network:
         shut_down(server)
 
 
-def forward_responses(server: socket.socket, client: socket.socket, delayed_streams: dict[bytes, Delay]) -> None:
+def forward_responses(
+    server: socket.socket, client: socket.socket, delayed_streams: dict[bytes, Delay], hung: threading.Event
+) -> None:
     with contextlib.suppress(OSError):
         for header, payload in frames(server):
             if header[3] == DATA and (delay := delayed_streams.get(header[5:])):
                 delay.response.put(payload)
                 if delay.drops_response:
                     break
-            client.sendall(header + payload)
+            if not hung.is_set():
+                client.sendall(header + payload)
     shut_down(client)
 
 
