@@ -1,5 +1,6 @@
 # Restores a snapshot of backup.yaml into a new volume for quorate-0. docs/kubernetes.md has the steps before and after.
 # Replace SNAPSHOT with the name of the file, which the log of each backup job contains.
+# Keep all members stopped for the longest TTL of your locks and elections, or an election can have two leaders.
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:
@@ -27,13 +28,16 @@ spec:
       containers:
         - name: restore
           image: quorate:0.5.0
-          # The flags are those of quorate-0 in quorate.yaml.
-          # If clients remember revisions, as Kubernetes does, add --bump-revision=1000000000 and --mark-compacted.
+          # The first two flags keep fencing tokens growing, and make watchers read their keys again. If the cluster has
+          # been restored since the snapshot, add the amount that was skipped then. The other flags are those of
+          # quorate-0 in quorate.yaml.
           command:
             - quoratectl
             - snapshot
             - restore
             - /backup/SNAPSHOT
+            - --bump-revision=1000000000
+            - --mark-compacted
             - --name=quorate-0
             - --data-dir=/var/lib/quorate/data
             - --initial-advertise-peer-urls=https://quorate-0.quorate:2380

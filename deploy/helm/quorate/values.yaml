@@ -167,7 +167,7 @@ backup:
   nodeSelector: {}
   tolerations: []
 
-# Restores from backup.bucket or backup.volume. Follow the steps in docs/kubernetes.md.
+# Restores from backup.bucket or backup.volume, and raises the revision. Follow the steps in docs/kubernetes.md.
 restore:
   # none; stop, which stops members and backups; or run, which also restores into a new volume for the first member.
   step: none

@@ -311,8 +311,8 @@ fn the_restore_job_creates_the_data_of_the_first_member() {
     let job = text("kubernetes/restore.yaml");
     let command = list(&job, "command:");
     let flags: Vec<_> = command.iter().filter(|word| word.starts_with("--")).collect();
-    assert_eq!(flags.len(), 5);
-    for flag in flags {
+    assert_eq!(flags.len(), 7);
+    for &flag in &flags[2..] {
         assert!(list(&member, "args:").contains(flag), "{flag}");
     }
     let arguments = command[1..].iter().map(|word| {
@@ -321,6 +321,8 @@ fn the_restore_job_creates_the_data_of_the_first_member() {
     });
     output(Command::new(quoratectl()).args(arguments));
     assert!(folder.path().join("data/restore/db").is_file());
+    let plan = fs::read_to_string(folder.path().join("data/restore/restore.json")).unwrap();
+    assert!(plan.contains(r#""bump-revision": 1000000000"#), "{plan}");
 }
 
 /// `--fresh` removes data directories, but never the directories of running members.

@@ -142,6 +142,8 @@ impl Lab {
         }
         let path = format!("{}/bin:{}", self.dir.path().display(), std::env::var("PATH").unwrap());
         command.env("PATH", path).env("LAB", self.dir.path()).env("NET", &self.net);
+        // These clusters have no leases that a restore would have to wait for.
+        command.env("LONGEST_TTL", "0");
         command.current_dir(self.dir.path().join("operator"));
         output(command.args(["-euo", "pipefail", "-c", script]));
     }
@@ -368,7 +370,8 @@ fn restoring_twice_with_tls_and_users() {
     let part = |title| script(&lab, chapters().find(|(it, _)| *it == title).expect("a chapter").1);
     let set_up = [part("Set up three members with TLS"), part("Users and roles"), KEYS.to_owned()];
     let copies = "[ \"$(ls -d \"$LAB\"/m1/var/lib/quorate/data.old-*/member | wc -l)\" = 2 ]\n";
-    lab.run(&(set_up.concat() + &part("Back up, and restore").repeat(2) + copies + CHECK));
+    let raised = "quoratectl get any -w json | grep -E '\"revision\":2[0-9]{9}\\b'\n";
+    lab.run(&(set_up.concat() + &part("Back up, and restore").repeat(2) + copies + raised + CHECK));
 }
 
 #[test]
