@@ -29,9 +29,14 @@ pub(crate) struct Authority {
 
 impl Authority {
     pub(crate) fn new() -> Authority {
+        Authority::named("etcd-ca")
+    }
+
+    /// A CA with this common name.
+    pub(crate) fn named(name: &str) -> Authority {
         let key = KeyPair::generate().unwrap();
         let mut parameters = CertificateParams::default();
-        parameters.distinguished_name.push(DnType::CommonName, "etcd-ca");
+        parameters.distinguished_name.push(DnType::CommonName, name);
         parameters.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         parameters.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         let folder = tempfile::tempdir().unwrap();
@@ -43,10 +48,19 @@ impl Authority {
     /// Issues a certificate with the common name `name` that is valid for localhost. Writes `<name>.crt` and
     /// `<name>.key`, and returns the certificate.
     pub(crate) fn issue(&self, name: &str) -> Vec<u8> {
+        self.issue_for(name, None)
+    }
+
+    /// As [`Authority::issue`]. With a `lifetime`, the certificate expires that long from now.
+    pub(crate) fn issue_for(&self, name: &str, lifetime: Option<Duration>) -> Vec<u8> {
         let hosts = vec!["localhost".to_owned(), Ipv4Addr::LOCALHOST.to_string()];
         let key = KeyPair::generate().unwrap();
         let parameters = CertificateParams::new(hosts);
         let mut parameters = parameters.unwrap();
+        if let Some(lifetime) = lifetime {
+            let now = Duration::from_millis(quorate::clock::unix_ms());
+            parameters.not_after = time::OffsetDateTime::UNIX_EPOCH + now + lifetime;
+        }
         parameters.distinguished_name.push(DnType::CommonName, name);
         let certificate = parameters.signed_by(&key, &self.issuer).unwrap();
         std::fs::write(self.file(&format!("{name}.key")), key.serialize_pem()).unwrap();

@@ -19,6 +19,7 @@ pub(crate) mod power_loss;
 pub(crate) mod program;
 pub(crate) mod purge;
 pub(crate) mod redis;
+pub(crate) mod relay;
 pub(crate) mod script;
 pub(crate) mod server;
 pub(crate) mod settings;

@@ -5,9 +5,13 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::sync::LazyLock;
 
-/// The command-line client. It is a separate package, which cargo builds only on request.
+/// The command-line client: `QUORATE_TEST_CTL` if it is set. It is a separate package, which cargo builds only on
+/// request.
 pub(crate) fn quoratectl() -> &'static Path {
     static PROGRAM: LazyLock<PathBuf> = LazyLock::new(|| {
+        if let Some(program) = env::var_os("QUORATE_TEST_CTL") {
+            return program.into();
+        }
         let program = Path::new(env!("CARGO_BIN_EXE_quorate")).with_file_name("quoratectl");
         // `tests/run.sh` builds it once, because nextest runs each test in a process of its own.
         if env::var_os("QUORATE_TEST_CTL_IS_BUILT").is_some() {

@@ -7,7 +7,7 @@ use quorate_client::{Client, Election, Error, LeaseSession, Lock, Op};
 use tokio::time::{sleep, timeout};
 
 use super::contest::{LONG_TTL, SHORT_TTL, TIMEOUT};
-use super::relay::Relay;
+use crate::support::relay::Relay;
 use crate::support::server::{Server, program_under_test};
 
 const LONG: Duration = Duration::from_secs(LONG_TTL);

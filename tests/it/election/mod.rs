@@ -7,7 +7,6 @@
 //! - [`random_faults`]: five candidates under a random series of faults
 //! - [`library`]: the guards, observers and sessions of `quorate-client`
 //! - [`contest`]: candidates whose programs detect each other
-//! - [`relay`]: TCP connections that can be cut
 
 mod contest;
 mod flags;
@@ -15,5 +14,4 @@ mod library;
 mod program;
 mod random_faults;
 mod recovery;
-mod relay;
 mod succession;

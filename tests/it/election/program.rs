@@ -8,8 +8,8 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
 use super::contest::{Candidate, Contest, LONG_TTL, POLITE, SHORT_TTL, STUBBORN, until};
-use super::relay::Relay;
 use crate::support::program::quoratectl;
+use crate::support::relay::Relay;
 
 /// A program that ignores SIGTERM. One of its children has left the program's process group, and another has left its
 /// session.

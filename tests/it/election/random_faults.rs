@@ -1,7 +1,6 @@
 //! Five candidates compete to run a program while random faults hit candidates, leases and members.
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -9,8 +8,8 @@ use quorate::clock;
 use rustix::process::{Signal, kill_process};
 
 use super::contest::{Candidate, Contest, POLITE, STUBBORN, TIMEOUT, Term, until};
-use super::relay::{Link, Relay};
 use crate::support::cluster::Cluster;
+use crate::support::relay::{Link, Relay, port_owner};
 use crate::support::server::{MemberAddresses, Server, program_under_test};
 use crate::support::{BUSY, is_strict, number, seed};
 
@@ -64,7 +63,7 @@ impl Members {
             let addresses = MemberAddresses::free(&format!("member{target}"));
             let (links, pids) = (links.clone(), Arc::clone(&pids));
             let relay = Relay::start(&addresses.peer_url, move |port| {
-                let source = pids.lock().unwrap().iter().position(|pid| has_port(*pid, port));
+                let source = port_owner(&*pids.lock().unwrap(), port);
                 source.into_iter().chain([target]).map(|at| links[at].clone()).collect()
             });
             flags.push(format!("--listen-peer-urls={}", addresses.peer_url));
@@ -88,17 +87,6 @@ impl Members {
         drop(known);
         self.cluster.members[at].wait_until_ready();
     }
-}
-
-/// Whether the process `pid` has a TCP socket with this local port.
-fn has_port(pid: u32, port: u16) -> bool {
-    let files = fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten();
-    let files: Vec<_> = files.filter_map(|file| fs::read_link(file.path()).ok()).collect();
-    fs::read_to_string("/proc/net/tcp").unwrap().lines().skip(1).any(|line| {
-        let fields: Vec<&str> = line.split_whitespace().collect();
-        fields[1].ends_with(&format!(":{port:04X}"))
-            && files.contains(&format!("socket:[{}]", fields[9]).into())
-    })
 }
 
 struct Run {

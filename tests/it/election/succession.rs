@@ -5,7 +5,7 @@ use std::process::Stdio;
 use rustix::process::{Signal, kill_process};
 
 use super::contest::{Candidate, Contest, LONG_TTL, POLITE, SHORT_TTL, STUBBORN, until};
-use super::relay::Relay;
+use crate::support::relay::Relay;
 use crate::support::server::Server;
 use crate::support::skip::oracle;
 

@@ -1,7 +1,9 @@
 //! A TCP relay that holds back all data while a link is cut, as a network partition does.
 
+use std::fs;
 use std::io::{Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -9,10 +11,10 @@ use std::time::Duration;
 
 /// The network link of one process.
 #[derive(Clone, Default)]
-pub(super) struct Link(Arc<AtomicBool>);
+pub(crate) struct Link(Arc<AtomicBool>);
 
 impl Link {
-    pub(super) fn set_cut(&self, is_cut: bool) {
+    pub(crate) fn set_cut(&self, is_cut: bool) {
         self.0.store(is_cut, Ordering::SeqCst);
     }
 
@@ -22,7 +24,7 @@ impl Link {
 }
 
 /// Forwards connections until it is dropped.
-pub(super) struct Relay {
+pub(crate) struct Relay {
     address: SocketAddr,
     is_dropped: Arc<AtomicBool>,
 }
@@ -30,7 +32,7 @@ pub(super) struct Relay {
 impl Relay {
     /// Forwards to the URL `target`. Given the source port of a connection, `route` returns the links that the
     /// connection passes through.
-    pub(super) fn start(target: &str, route: impl Fn(u16) -> Vec<Link> + Send + 'static) -> Relay {
+    pub(crate) fn start(target: &str, route: impl Fn(u16) -> Vec<Link> + Send + 'static) -> Relay {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let relay = Relay { address: listener.local_addr().unwrap(), is_dropped: Arc::default() };
         let is_dropped = Arc::clone(&relay.is_dropped);
@@ -52,13 +54,13 @@ impl Relay {
     }
 
     /// Forwards to the URL `target` over one link.
-    pub(super) fn with_link(target: &str) -> (Relay, Link) {
+    pub(crate) fn with_link(target: &str) -> (Relay, Link) {
         let link = Link::default();
         let links = vec![link.clone()];
         (Relay::start(target, move |_| links.clone()), link)
     }
 
-    pub(super) fn url(&self) -> String {
+    pub(crate) fn url(&self) -> String {
         format!("http://{}", self.address)
     }
 }
@@ -69,6 +71,18 @@ impl Drop for Relay {
         // Wakes the thread that accepts connections.
         TcpStream::connect(self.address).ok();
     }
+}
+
+/// The index of the process in `pids` that has a TCP socket with this local port.
+pub(crate) fn port_owner(pids: &[u32], port: u16) -> Option<usize> {
+    let table = fs::read_to_string("/proc/net/tcp").unwrap();
+    let local = format!(": 0100007F:{port:04X} ");
+    let inodes = table.split(&local).skip(1).filter_map(|rest| rest.split_whitespace().nth(7));
+    let sockets: Vec<PathBuf> = inodes.map(|inode| format!("socket:[{inode}]").into()).collect();
+    pids.iter().position(|pid| {
+        let mut files = fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten();
+        files.any(|file| fs::read_link(file.path()).is_ok_and(|it| sockets.contains(&it)))
+    })
 }
 
 fn spawn(work: impl FnOnce() + Send + 'static) {
