@@ -5,10 +5,12 @@
 #   tests/long.sh            all other steps, which takes hours: before a release
 #   tests/long.sh STEP...    only these
 #
-#   gate        200 fresh seeds of the simulation, failpoints, power loss, and a rolling upgrade from the last release
+#   gate        200 fresh seeds of the simulation, failpoints, power loss, three minutes of the lifecycle, and a
+#               rolling upgrade from the last release
 #   slow        the slow tests, which `cargo test` leaves out
 #   sim         2,000 fresh seeds of the simulation (QUORATE_SIM_SEEDS=A..B: these)
 #   faults      kills, power loss, replaced machines, elections of programs and failpoints, many rounds of each
+#   lifecycle   elections, configuration and backups keep working through an hour of the runbook's procedures
 #   strict      the limits on downtime and latency, one test at a time; needs an otherwise idle machine
 #   isolation   every command of every API at its largest size costs no other client its lock
 #   fuzz        random input for every decoder, 30 seconds each
@@ -43,7 +45,9 @@ fresh_seeds() {
 }
 
 step_gate() {
-    QUORATE_SIM_SEEDS=$(fresh_seeds 200) run --suite=gate --test-threads=$(($(nproc) + 2))
+    # The lifecycle test shares the CPU with the others here, so its services get longer to recover.
+    QUORATE_SIM_SEEDS=$(fresh_seeds 200) QUORATE_RECOVERY_SECONDS=90 \
+        tests/lifecycle.sh tests/run.sh "${build[@]}" --suite=gate --test-threads=$(($(nproc) + 2))
     tests/releases.sh --last rolling_upgrade
 }
 
@@ -57,6 +61,11 @@ step_faults() {
     QUORATE_KILLS=${QUORATE_KILLS:-50} QUORATE_POWER_CYCLES=${QUORATE_POWER_CYCLES:-60} \
         QUORATE_CHANGES=${QUORATE_CHANGES:-50} QUORATE_FAULT_MINUTES=${QUORATE_FAULT_MINUTES:-20} \
         QUORATE_ELECTION_FAULTS=${QUORATE_ELECTION_FAULTS:-200} run --suite=faults
+}
+
+step_lifecycle() {
+    QUORATE_LIFECYCLE_MINUTES=${QUORATE_LIFECYCLE_MINUTES:-60} \
+        tests/lifecycle.sh tests/run.sh "${build[@]}" --suite=lifecycle --nocapture
 }
 
 step_strict() {
@@ -103,7 +112,8 @@ if [ "${1:-}" = --inner ]; then
     exit
 fi
 steps=("$@")
-[ ${#steps[@]} -gt 0 ] || steps=(slow sim faults strict isolation fuzz sanitizers clients machines mutants releases)
+[ ${#steps[@]} -gt 0 ] ||
+    steps=(slow sim faults lifecycle strict isolation fuzz sanitizers clients machines mutants releases)
 for step in "${steps[@]}"; do
     declare -F "step_$step" >/dev/null || { say "unknown step '$step'; see the header comment of this script"; exit 2; }
 done

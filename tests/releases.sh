@@ -3,6 +3,7 @@
 # mixes members of each release with members of this tree.
 #
 #   tests/releases.sh [--last] [FILTER...]
+#   tests/releases.sh --server               only builds the last release, and prints the path of its server
 #
 #   --last    only with the last release
 #   FILTER    only the tests whose names contain it
@@ -97,6 +98,12 @@ provide_next() {
     rm -f "$programs"/quorate-next-*
     build "$suffix" quorate
 }
+
+if [ "${1:-}" = --server ]; then
+    provide_old "$last" >&2
+    echo "$QUORATE_OLD_SERVER"
+    exit
+fi
 
 # The exit code of nextest if no test is selected.
 no_tests=4

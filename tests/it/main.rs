@@ -13,6 +13,7 @@ mod election;
 mod etcd;
 mod fuzz;
 mod isolation;
+mod lifecycle;
 mod operations;
 mod redis;
 mod sim;

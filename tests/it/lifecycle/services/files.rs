@@ -1,0 +1,80 @@
+//! The services that write files: `quoratectl sync`, and the uploader of a continuous backup.
+
+use std::path::PathBuf;
+use std::{fs, io, slice};
+
+use super::{Access, BACKUP_DIR, Goal, Service, ensure};
+use crate::lifecycle::process::{Kind, Process};
+use crate::lifecycle::store::{PREFIX, Settings};
+
+/// The command of `sync`, which sees every state that is deployed.
+const RELOAD: &str = r#"cd "$QUORATE_SYNC_DIRECTORY" && cmp color workers || echo incomplete"#;
+
+pub(super) struct SyncedFiles {
+    process: Process,
+    directory: PathBuf,
+}
+
+impl SyncedFiles {
+    pub(super) fn start(access: &Access, directory: &str, flags: &str) -> SyncedFiles {
+        let mut command = access.ctl(&format!("sync {PREFIX} {directory} {flags} -- sh -c"));
+        command.arg(RELOAD);
+        let process = access.start(format!("sync {flags}").trim(), Kind::Daemon, command);
+        SyncedFiles { process, directory: access.home.join(directory) }
+    }
+
+    fn read(&self) -> io::Result<Settings> {
+        let mut files = Settings::new();
+        for entry in fs::read_dir(&self.directory)? {
+            let name = entry?.file_name().into_string().unwrap();
+            if !name.starts_with('.') {
+                let content = fs::read_to_string(self.directory.join(&name))?;
+                files.insert(name, content);
+            }
+        }
+        Ok(files)
+    }
+}
+
+impl Service for SyncedFiles {
+    fn processes(&mut self) -> &mut [Process] {
+        slice::from_mut(&mut self.process)
+    }
+
+    fn check_line(&mut self, _process: usize, line: &str) -> Result<(), String> {
+        ensure(line != "incomplete", "it has deployed a state that never existed")
+    }
+
+    fn check_progress(&mut self, goal: &Goal) -> Result<(), String> {
+        let files = self.read().map_err(|error| error.to_string())?;
+        ensure(files == goal.settings, format!("it has {files:?} instead of {:?}", goal.settings))
+    }
+}
+
+pub(super) struct Uploader {
+    process: Process,
+    metrics: PathBuf,
+}
+
+impl Uploader {
+    pub(super) fn start(access: &Access) -> Uploader {
+        let line = format!("backup run --continuous --dir={BACKUP_DIR} --every=1m --retain=2m");
+        let process = access.start("backup run", Kind::Daemon, access.for_root().ctl(&line));
+        Uploader { process, metrics: access.home.join(BACKUP_DIR).join("quorate_backup.prom") }
+    }
+}
+
+impl Service for Uploader {
+    fn processes(&mut self) -> &mut [Process] {
+        slice::from_mut(&mut self.process)
+    }
+
+    fn check_progress(&mut self, goal: &Goal) -> Result<(), String> {
+        let metrics = fs::read_to_string(&self.metrics).map_err(|error| error.to_string())?;
+        let name = "quorate_backup_continuous_timestamp_seconds";
+        let line = metrics.lines().find(|line| line.starts_with(name)).ok_or("it has no metric")?;
+        let saved: f64 = line.rsplit(' ').next().unwrap().parse().unwrap();
+        let behind = goal.unix_ms as f64 / 1000.0 - saved;
+        ensure(behind < 0.0, format!("the backup ends {behind:.1} s before the check began"))
+    }
+}
