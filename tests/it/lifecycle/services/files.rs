@@ -16,7 +16,11 @@ pub(super) struct SyncedFiles {
 }
 
 impl SyncedFiles {
-    pub(super) fn start(access: &Access, directory: &str, flags: &str) -> SyncedFiles {
+    /// With `is_volume`, it uses the flags for production, unless `quoratectl` is of a release without them.
+    pub(super) fn start(access: &Access, directory: &str, is_volume: bool) -> SyncedFiles {
+        let flags = "--layout=volume --latest --check=true --exec-timeout=1m";
+        let help = access.ctl(&format!("sync {flags} --help")).output().unwrap();
+        let flags = if is_volume && help.status.success() { flags } else { "" };
         let mut command = access.ctl(&format!("sync {PREFIX} {directory} {flags} -- sh -c"));
         command.arg(RELOAD);
         let process = access.start(format!("sync {flags}").trim(), Kind::Daemon, command);

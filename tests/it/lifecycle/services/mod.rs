@@ -151,7 +151,7 @@ pub(super) fn start(routes: &[Access; 2]) -> Vec<Box<dyn Service>> {
     ];
     for (at, access) in routes.iter().enumerate() {
         services.push(Box::new(elect::Observer::start(access)));
-        services.push(Box::new(files::SyncedFiles::start(access, &format!("config{at}"), "")));
+        services.push(Box::new(files::SyncedFiles::start(access, &format!("config{at}"), at == 1)));
         services.push(Box::new(library::start_view(access)));
         services.push(Box::new(library::Counter::start(access)));
     }
