@@ -3,6 +3,7 @@
 //! Every wait also supervises the services, so safety is checked throughout.
 
 use std::path::{Path, PathBuf};
+use std::rc::Rc;
 use std::time::Duration;
 use std::{fs, thread};
 
@@ -34,8 +35,9 @@ pub(super) struct Operator {
     pub(super) random: fastrand::Rng,
     /// The role of the user `app`.
     pub(super) role: String,
-    /// Delays the restart of candidates: `elect` fails if it cannot reach the cluster at its start.
+    /// Delays the restart of candidates: `elect` fails if it cannot join the queue at its start.
     pub(super) is_outage: bool,
+    store: Rc<Store>,
     seed: u64,
     applied: Vec<&'static str>,
     last_number: u64,
@@ -48,9 +50,12 @@ impl Operator {
         let (home, ca) = (scratch(), Authority::new());
         pki::trust(home.path(), &[&ca]);
         pki::issue(home.path(), &ca, &pki::HOLDERS, None);
+        let machines = Machines::new(home.path(), server, haproxy);
+        let tls = pki::tls(&pki::directory(home.path(), "root"));
         let mut operator = Operator {
             services: Vec::new(),
-            machines: Machines::new(home.path(), server, haproxy),
+            store: Rc::new(Store::new(&machines.endpoints(0..MACHINES), tls)),
+            machines,
             ca,
             random: fastrand::Rng::with_seed(seed).fork(),
             role: String::new(),
@@ -177,22 +182,24 @@ impl Operator {
         members
     }
 
-    fn endpoints(&self) -> String {
-        self.machines.endpoints(self.machines.members.iter().copied())
-    }
-
     fn root_tls(&self) -> Tls {
         pki::tls(&pki::directory(self.home(), "root"))
     }
 
-    pub(super) fn store(&self) -> Store {
-        Store::new(&self.endpoints(), self.root_tls())
+    pub(super) fn store(&self) -> Rc<Store> {
+        Rc::clone(&self.store)
+    }
+
+    /// A client of only this member.
+    pub(super) fn member(&self, at: usize) -> Store {
+        Store::new(&self.machines.endpoints([at]), self.root_tls())
     }
 
     /// Runs `quoratectl` as root with the words of `line`, and returns its output. Like a person, it repeats a command
     /// that fails, and accepts that an earlier attempt has taken effect.
     pub(super) fn ctl(&mut self, line: &str) -> String {
-        let access = Access::new(self.home(), "operator", self.endpoints()).for_root();
+        let endpoints = self.machines.endpoints(self.machines.members.iter().copied());
+        let access = Access::new(self.home(), "operator", endpoints).for_root();
         let mut is_repeated = false;
         self.until(&format!("`quoratectl {line}` succeeds"), |_| {
             let output = access.ctl(&format!("--command-timeout=30s {line}")).output().unwrap();

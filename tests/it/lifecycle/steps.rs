@@ -193,6 +193,7 @@ fn compact_missed_changes(operator: &mut Operator) {
 /// The leaders exit during the alarm. The other candidates need not take over before it ends, but must keep running.
 fn exhaust_quota(operator: &mut Operator) {
     let (store, mut random) = (operator.store(), operator.random.fork());
+    operator.is_outage = true;
     let mut value = vec![0; 512 * 1024];
     operator.until("the quota is exhausted", |_| {
         random.fill(&mut value);
@@ -208,6 +209,7 @@ fn exhaust_quota(operator: &mut Operator) {
     compact(operator);
     operator.ctl("defrag --cluster");
     operator.ctl("alarm disarm");
+    operator.is_outage = false;
 }
 
 fn restore_backup(operator: &mut Operator) {
@@ -260,15 +262,22 @@ fn restore(operator: &mut Operator, command: &str, kind: Restore) {
     operator.settle("the restore", |_| ());
 }
 
-/// Checks the services while a random member has the fault that `set` turns on and off.
+/// Checks the services while the leader has the fault that `set` turns on and off, and while a follower has it.
 fn with_fault(operator: &mut Operator, set: fn(&Machine, bool)) {
-    let at = operator.members()[0];
-    note(&format!("the fault of m{at} begins"));
-    set(&operator.machines.all[at], true);
-    operator.check();
-    note("the fault ends");
-    set(&operator.machines.all[at], false);
-    operator.until_healthy();
+    let first = operator.random.bool();
+    for leads in [first, !first] {
+        let members = operator.members();
+        let at = operator.until("there is a leader", |operator| {
+            let found = members.iter().find(|&&at| operator.member(at).is_leader() == Ok(leads));
+            found.copied().ok_or_else(String::new)
+        });
+        note(&format!("the fault hits m{at}, {}", if leads { "the leader" } else { "a follower" }));
+        set(&operator.machines.all[at], true);
+        operator.check();
+        note("the fault ends");
+        set(&operator.machines.all[at], false);
+        operator.until_healthy();
+    }
 }
 
 fn hang(machine: &Machine, is_on: bool) {

@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorate_client::raw::Repeat;
-use quorate_client::raw::proto::etcdserverpb::AuthUserChangePasswordRequest;
 use quorate_client::raw::proto::etcdserverpb::auth_client::AuthClient;
+use quorate_client::raw::proto::etcdserverpb::maintenance_client::MaintenanceClient;
+use quorate_client::raw::proto::etcdserverpb::{AuthUserChangePasswordRequest, StatusRequest};
 use quorate_client::{Client, Error, KeyValue, Op, Tls};
 use tokio::runtime::{self, Runtime};
 
@@ -15,7 +16,7 @@ pub(super) const PREFIX: &str = "/app/";
 /// The keys below [`PREFIX`], without it.
 pub(super) type Settings = BTreeMap<String, String>;
 
-/// A short-lived client, so that the checks do not depend on the recovery that they test.
+/// A client whose calls fail soon, so that the caller can supervise the services before it tries again.
 pub(super) struct Store {
     client: Client,
     runtime: Runtime,
@@ -41,6 +42,18 @@ impl Store {
         let mut kvs = self.call(async |client| client.get_prefix(prefix).await)?.kvs;
         kvs.sort_by_key(|kv| kv.create_revision);
         Ok(kvs)
+    }
+
+    /// Whether the member that responds leads the cluster.
+    pub(super) fn is_leader(&self) -> Result<bool, String> {
+        let status = self.call(async |client| {
+            let call =
+                client.call(Repeat::Safe, &StatusRequest {}, |session, request| async move {
+                    MaintenanceClient::new(session.channel).status(request).await
+                });
+            call.await
+        })?;
+        Ok(status.header.is_some_and(|header| header.member_id == status.leader))
     }
 
     pub(super) fn set_password(&self, user: &str, password: &str) -> Result<(), String> {

@@ -13,6 +13,7 @@ mod library;
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::rc::Rc;
 use std::slice;
 use std::time::Duration;
 
@@ -46,7 +47,7 @@ pub(super) struct Goal {
     pub(super) settings: Settings,
     /// A time after the settings were written.
     pub(super) unix_ms: u64,
-    pub(super) store: Store,
+    pub(super) store: Rc<Store>,
 }
 
 /// One or more processes with their checks. An error describes what is wrong.
