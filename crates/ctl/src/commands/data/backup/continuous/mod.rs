@@ -27,6 +27,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::select_ok;
 use quorate_proto::quorate::operate::operate_client::OperateClient;
 use quorate_proto::quorate::operate::{LogCursor, LogEntry, LogPage, ReadLogRequest, StateDigest};
 use tokio::net::TcpListener;
@@ -397,17 +398,15 @@ impl Uploader<'_> {
             Err(error) if code_of(&error) == Some(Code::OutOfRange) => error,
             page => return page,
         };
-        for number in 0..self.client.endpoints().count() {
-            let page = self.client.within_timeout(async {
+        // Ask all at once, because each member that is down takes the whole timeout.
+        let pages = (0..self.client.endpoints().count()).map(|number| {
+            Box::pin(self.client.within_timeout(async move {
                 let session = self.client.session_at(number).await?;
                 let request = session.request(ReadLogRequest { after });
                 Ok::<_, Error>(self.operate(&session).read_log(request).await?.into_inner())
-            });
-            if let Ok(page) = Box::pin(page).await {
-                return Ok(page);
-            }
-        }
-        Err(error)
+            }))
+        });
+        select_ok(pages).await.map(|(page, _)| page).map_err(|_| error)
     }
 
     fn operate(&self, session: &Session) -> OperateClient<Channel> {
