@@ -75,8 +75,7 @@ impl Newest {
         let compacted = self.compact_revision;
         let key = entry.key();
         let oldest = self.retention.oldest_kept(key, compacted).max(self.retention.purged(key));
-        let at_compaction =
-            entry.version_at(compacted).filter(|it| it.is_live() || it.main == compacted);
+        let survives = |at| entry.survives(at, compacted, oldest);
         let mut next = entry.version_at(self.before.main.max(oldest));
         while let Some(version) = next.take() {
             visited += 1;
@@ -87,8 +86,7 @@ impl Newest {
             // them yet.
             let is_recent = version.main > compacted;
             let previous = next.filter(|it| it.is_permanent() || is_recent && it.is_live());
-            let is_retained = version.is_permanent() || !version.is_live() && previous.is_some();
-            if !is_recent && !is_retained && Some(version) != at_compaction {
+            if !is_recent && !entry.position(version.revision()).is_some_and(survives) {
                 continue;
             }
             let found = Found {

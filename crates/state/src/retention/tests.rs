@@ -195,6 +195,30 @@ fn purged_versions_are_neither_shown_nor_restored_nor_stored() {
     assert_eq!(state.stored("r").len(), 3);
 }
 
+/// A purge reaches up to the last listed change, so the list must have the end of each retained version.
+#[test]
+fn write_with_a_lease_is_listed_if_it_ends_a_retained_version() {
+    let mut state = State::latest();
+    let grant = Body::LeaseGrant(LeaseGrantRequest { id: 1, ttl: 60 }).into();
+    let leased =
+        PutRequest { key: "a".into(), value: "held".into(), lease: 1, ..Default::default() };
+    let leased = Command::from(Body::Put(leased));
+    state.run_at(
+        1,
+        &[
+            set("a", 60, 0),
+            grant,
+            put("a", "secret"),
+            leased.clone(),
+            leased,
+            delete("a"),
+            put("b", ""),
+        ],
+    );
+    state.request_compaction(6);
+    assert_eq!(changes(&state, "a"), ["5::", "3:held:", "2:secret:"]);
+}
+
 const PREFIXES: [&str; 4] = ["a", "a/", "a/b/", "c"];
 
 fn random_commands(rng: &mut fastrand::Rng, state: &Store, unix_ms: u64) -> Vec<Command> {
