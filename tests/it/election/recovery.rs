@@ -121,6 +121,19 @@ async fn mirror_copies_again_after_a_restore() {
 }
 
 #[test]
+#[ignore = "slow"]
+fn mirror_copies_a_revision_that_exceeds_a_request() {
+    let ((_server, source), (_other, copy)) = (Contest::alone(), Contest::alone());
+    let settings = (0..120).map(|number| format!("k{number}={}\n", "v".repeat(50_000)));
+    fs::write(source.folder.path().join("large.env"), settings.collect::<String>()).unwrap();
+    let imported = output(&mut source.command(&["import", "large.env", "--yes"]));
+    assert!(String::from_utf8(imported.stderr).unwrap().contains("--split"));
+    let _mirror = logged(&source, "log", &format!("make-mirror --rev=2 {}", copy.endpoints));
+    let count = || copy.ctl(&["get", "k", "--prefix", "--keys-only"]).matches('k').count();
+    until("all keys are copied", || (count() == 120).then_some(()));
+}
+
+#[test]
 fn key_that_blocks_a_queue_is_named() {
     let (_server, contest) = Contest::alone();
     contest.ctl(&["put", "job/color", "blue"]);

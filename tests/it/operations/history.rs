@@ -428,6 +428,23 @@ fn import_warns_of_list_items_that_it_keeps() {
 }
 
 #[test]
+fn import_is_one_revision_unless_it_is_split() {
+    let server = Server::start_alone(&program_under_test());
+    let file = tempfile::NamedTempFile::with_suffix(".yaml").unwrap();
+    fs::write(file.path(), settings(101)).unwrap();
+    for (prefix, flag, expected) in [("/a/", "", json!([2])), ("/b/", " --split", json!([4, 3]))] {
+        output(
+            command(server.endpoint(), &format!("import --yes --prefix={prefix}{flag}"))
+                .arg(file.path()),
+        );
+        assert_eq!(
+            column(&revisions(server.endpoint(), &format!("{prefix} --prefix")), "revision"),
+            expected
+        );
+    }
+}
+
+#[test]
 fn etcd_is_reported_to_lack_the_history() {
     let Some(etcd) = oracle("ETCD_SERVER") else { return };
     let server = Server::start_alone(etcd.as_ref());

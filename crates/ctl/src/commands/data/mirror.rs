@@ -235,9 +235,18 @@ impl Mirror<'_> {
     async fn follow(&self, response: WatchResponse) -> Result<(), ClientError> {
         let revision = |event: &Event| event.kv.as_ref().map(|kv| kv.mod_revision);
         let revisions = response.events.chunk_by(|one, next| revision(one) == revision(next));
-        for events in revisions.flat_map(|events| events.chunks(self.operations_max)) {
+        let mut pending: Vec<_> =
+            revisions.flat_map(|events| events.chunks(self.operations_max)).rev().collect();
+        while let Some(events) = pending.pop() {
             let changes = events.iter().filter_map(|event| self.change(event)).collect();
-            self.write(changes).await?;
+            match self.write(changes).await {
+                // An import or a rollback can be larger than any transaction that the destination accepts.
+                Err(error) if is_too_large(&error) && events.len() > 1 => {
+                    let (first, second) = events.split_at(events.len() / 2);
+                    pending.extend([second, first]);
+                }
+                written => written?,
+            }
         }
         Ok(())
     }
@@ -274,4 +283,10 @@ impl Mirror<'_> {
         self.total.set(self.total.get() + count);
         Ok(())
     }
+}
+
+/// Whether the client or the member has refused a request for its size.
+fn is_too_large(error: &ClientError) -> bool {
+    let text = error.status().map_or("", Status::message);
+    text.contains("message larger than max") || text == "etcdserver: request is too large"
 }

@@ -8,9 +8,10 @@ use quorate_proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetU
 use quorate_proto::etcdserverpb::kv_client::KvClient;
 use quorate_proto::etcdserverpb::request_op::Request;
 use quorate_proto::etcdserverpb::{Compare, DeleteRangeRequest, PutRequest, RequestOp, TxnRequest};
+use quorate_proto::mvccpb::KeyValue;
 use quorate_proto::quorate::operate::bulk_client::BulkClient;
 use quorate_proto::quorate::operate::{ImportRequest, ImportedKey};
-use quorate_state::bulk;
+use quorate_state::{ROLLBACK_BYTES_MAX, bulk};
 
 use crate::client::{Client, Repeat, Session};
 use crate::commands::keys::diff::Difference;
@@ -24,6 +25,12 @@ const TXN_KEYS_MAX: usize = 100;
 
 /// Bytes in a transaction; etcd accepts 1.5 MiB by default.
 const TXN_BYTES_MAX: u64 = 1024 * 1024;
+
+/// The largest response that gRPC clients accept by default.
+const WATCH_BYTES_MAX: u64 = 4 << 20;
+
+/// About what a pair takes besides its key and value.
+const PAIR_OVERHEAD_BYTES: u64 = 32;
 
 /// The timeout allows for a connection that is this slow.
 const BYTES_PER_SECOND_MIN: u64 = 512 * 1024;
@@ -50,8 +57,12 @@ pub(super) struct Batches {
 }
 
 impl Batches {
-    /// Uses one transaction if that suffices, and otherwise `Bulk/Import` if the cluster has it.
-    pub(super) async fn new(client: &Client, changes: &[Difference]) -> Result<Batches, Error> {
+    /// Uses one transaction if that suffices, and otherwise `Bulk/Import` if the cluster has it and `splits` is false.
+    pub(super) async fn new(
+        client: &Client,
+        changes: &[Difference],
+        splits: bool,
+    ) -> Result<Batches, Error> {
         let key = |change: &Difference| ImportedKey {
             key: Bytes::copy_from_slice(change.key()),
             value: change.new.as_ref().map(|new| new.value.clone()).unwrap_or_default(),
@@ -59,7 +70,7 @@ impl Batches {
             mod_revision: change.old.as_ref().map_or(0, |old| old.mod_revision),
         };
         let mut batches = Batches { keys: changes.iter().map(key).collect(), is_bulk: false };
-        if batches.iter().count() > 1 {
+        if !splits && batches.iter().count() > 1 {
             let call = |session: Session, request| async move {
                 BulkClient::new(session.channel).import(request).await
             };
@@ -89,9 +100,26 @@ impl Batches {
         })
     }
 
-    pub(super) fn warn_if_several(&self) {
+    /// Warns of what the size of `changes` implies.
+    pub(super) fn warn(&self, changes: &[Difference], splits: bool) {
+        let size = |kv: &KeyValue| (kv.key.len() + kv.value.len()) as u64 + PAIR_OVERHEAD_BYTES;
+        let deleted = |it: &Difference| it.key().len() as u64 + PAIR_OVERHEAD_BYTES;
+        let events: u64 =
+            changes.iter().map(|it| it.new.as_ref().map_or_else(|| deleted(it), size)).sum();
+        if self.is_bulk && events > WATCH_BYTES_MAX {
+            eprintln!(
+                "Warning: this import ends the watches of clients that accept only 4 MiB. --split avoids that"
+            );
+        }
+        let pairs: u64 = changes.iter().flat_map(|it| it.old.iter().chain(&it.new)).map(size).sum();
+        if pairs + changes.len() as u64 * bulk::key_size(&ImportedKey::default())
+            > ROLLBACK_BYTES_MAX
+        {
+            eprintln!("Warning: this import may be too large to undo with one `rollback`");
+        }
         let reason = match self.is_bulk {
             true => "it exceeds 32 MiB",
+            false if splits => "of --split",
             false => "not all members run Quorate 0.5.0 or later",
         };
         let count = self.iter().count();

@@ -85,6 +85,9 @@ pub(crate) struct ImportArgs {
     /// Delete keys that begin with this and are not in the files, but none outside --prefix
     #[arg(long, value_name = "PREFIX")]
     prune: Option<OsString>,
+    /// Write revisions of up to 100 changes and 1 MiB, instead of one
+    #[arg(long)]
+    split: bool,
     /// Only show what would change
     #[arg(long)]
     dry_run: bool,
@@ -165,8 +168,8 @@ pub(crate) async fn import(
     }
     list_ends.retain(|key| prune.as_ref().is_none_or(|prune| !key.starts_with(prune.as_bytes())));
     plan::warn_of_removed_items(&client, &wanted, &list_ends).await?;
-    let batches = Batches::new(&client, &plan.changes).await?;
-    batches.warn_if_several();
+    let batches = Batches::new(&client, &plan.changes, args.split).await?;
+    batches.warn(&plan.changes, args.split);
     if args.dry_run || plan.changes.is_empty() {
         return Ok(());
     }
@@ -323,8 +326,15 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let keys = |format| -> Result<Vec<Bytes>, String> {
             let files = vec![directory.path().to_owned()];
-            let args =
-                ImportArgs { prefix: None, format, prune: None, dry_run: false, yes: false, files };
+            let args = ImportArgs {
+                split: false,
+                prefix: None,
+                format,
+                prune: None,
+                dry_run: false,
+                yes: false,
+                files,
+            };
             Ok(read_all(&args, &mut Vec::new())
                 .map_err(|error| error.to_string())?
                 .into_keys()
