@@ -1,5 +1,6 @@
 //! Reads keys at an earlier revision: through etcd's API, or from the retained history if the revision is compacted.
 
+use bytes::Bytes;
 use quorate_proto::etcdserverpb::{RangeRequest, RangeResponse};
 use quorate_proto::mvccpb::KeyValue;
 use quorate_proto::quorate::operate::retention_client::RetentionClient;
@@ -33,28 +34,37 @@ pub(crate) fn is_unsupported(error: &Error) -> bool {
         if status.code() == Code::Unimplemented || status.message() == "etcdserver: not capable")
 }
 
+/// Returns whether `revision` is compacted. If so, prints what its retained state lacks. The user may read `key`.
+pub(crate) async fn note_if_compacted(
+    client: &Client,
+    key: Bytes,
+    revision: i64,
+) -> Result<bool, Error> {
+    let probe = RangeRequest { key, revision, count_only: true, ..RangeRequest::default() };
+    match range(client, &probe, false).await {
+        Err(error) if is_refusal(&error, RequestError::Compacted) => {
+            eprintln!(
+                "Revision {revision} is read from the retained history, which has no keys with a lease."
+            );
+            Ok(true)
+        }
+        probed => probed.map(|_| false),
+    }
+}
+
 impl Source {
     /// Finds the source for the range and the revision of `request`. Fails unless one has the complete state.
     pub(crate) async fn find(client: &Client, request: &RangeRequest) -> Result<Source, Error> {
         if request.revision <= 0 {
             return Ok(Source::Store);
         }
-        let mut probe = RangeRequest { count_only: true, ..request.clone() };
+        let probe = RangeRequest { count_only: true, ..request.clone() };
         match Source::Retained.range(client, &probe, false).await {
             Err(error) if is_unsupported(&error) => return Ok(Source::Store),
             probed => probed?,
         };
-        probe.range_end.clear();
-        match range(client, &probe, false).await {
-            Err(error) if is_refusal(&error, RequestError::Compacted) => {
-                let revision = request.revision;
-                eprintln!(
-                    "Revision {revision} is read from the retained history, which has no keys with a lease."
-                );
-                Ok(Source::Retained)
-            }
-            probed => probed.map(|_| Source::Store),
-        }
+        let is_compacted = note_if_compacted(client, probe.key, probe.revision).await?;
+        Ok(if is_compacted { Source::Retained } else { Source::Store })
     }
 
     /// Reads a range. `stream` selects RangeStream where that is available.

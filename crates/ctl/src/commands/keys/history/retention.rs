@@ -177,7 +177,7 @@ async fn execute(command: &RetentionCommand, client: &Client) -> Result<(String,
             }
             let name = readable(prefix.as_bytes());
             return Ok((
-                format!("Deleted the retention rule for {name}"),
+                format!("Deleted the retention rule for {name:?}"),
                 json!({ "deleted": name }),
             ));
         }

@@ -25,7 +25,7 @@ use crate::client::range::key_range;
 use crate::client::{Client, Repeat, Session};
 use crate::commands::client_and_format;
 use crate::commands::keys::diff::{self, Difference};
-use crate::commands::keys::past::is_refusal;
+use crate::commands::keys::past::{is_refusal, note_if_compacted};
 use crate::commands::keys::path::Siblings;
 use crate::error::Error;
 use crate::flags::GlobalFlags;
@@ -106,6 +106,8 @@ pub(crate) async fn run(
     };
     let rollback = Rollback { prefix: &args.prefix, revision, skips_purged: args.skip_purged };
     let plan = rollback.send(&client, None).await?;
+    let (key, _) = key_range(&args.prefix, None, true, false);
+    note_if_compacted(&client, key, revision).await?;
     if !is_json {
         if let Target::Time(time) = args.to {
             writeln!(out, "At {time}, the store was at revision {revision}")?;
