@@ -4,10 +4,13 @@ use std::fs;
 use std::io::{Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::path::PathBuf;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicIsize, Ordering};
+use std::sync::{Arc, LazyLock};
 use std::thread;
 use std::time::Duration;
+
+/// The number of links that are cut in this process.
+static CUTS: AtomicIsize = AtomicIsize::new(0);
 
 /// The network link of one process.
 #[derive(Clone, Default)]
@@ -15,7 +18,8 @@ pub(crate) struct Link(Arc<AtomicBool>);
 
 impl Link {
     pub(crate) fn set_cut(&self, is_cut: bool) {
-        self.0.store(is_cut, Ordering::SeqCst);
+        let was_cut = self.0.swap(is_cut, Ordering::SeqCst);
+        CUTS.fetch_add(isize::from(is_cut) - isize::from(was_cut), Ordering::SeqCst);
     }
 
     fn is_cut(&self) -> bool {
@@ -31,8 +35,13 @@ pub(crate) struct Relay {
 
 impl Relay {
     /// Forwards to the URL `target`. Given the source port of a connection, `route` returns the links that the
-    /// connection passes through.
-    pub(crate) fn start(target: &str, route: impl Fn(u16) -> Vec<Link> + Send + 'static) -> Relay {
+    /// connection passes through. It is called only while some link is cut, because [`port_owner`] can take longer than
+    /// members wait for a new connection.
+    pub(crate) fn start(
+        target: &str,
+        route: impl Fn(u16) -> Vec<Link> + Send + Sync + 'static,
+    ) -> Relay {
+        let route = Arc::new(route);
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let relay = Relay { address: listener.local_addr().unwrap(), is_dropped: Arc::default() };
         let is_dropped = Arc::clone(&relay.is_dropped);
@@ -42,11 +51,17 @@ impl Relay {
                 && !is_dropped.load(Ordering::SeqCst)
             {
                 let Ok(server) = TcpStream::connect(&target) else { continue };
-                let links = route(source.port());
+                let route = Arc::clone(&route);
+                let links = Arc::new(LazyLock::new(move || route(source.port())));
                 for (from, to) in [(&client, &server), (&server, &client)] {
                     let (from, to) = (from.try_clone().unwrap(), to.try_clone().unwrap());
-                    let (links, is_dropped) = (links.clone(), Arc::clone(&is_dropped));
-                    spawn(move || copy(from, to, &links, &is_dropped));
+                    let (links, is_dropped) = (Arc::clone(&links), Arc::clone(&is_dropped));
+                    let is_held = move || {
+                        CUTS.load(Ordering::SeqCst) > 0
+                            && links.iter().any(Link::is_cut)
+                            && !is_dropped.load(Ordering::SeqCst)
+                    };
+                    spawn(move || copy(from, to, is_held));
                 }
             }
         });
@@ -89,12 +104,12 @@ fn spawn(work: impl FnOnce() + Send + 'static) {
     thread::Builder::new().name("relay".to_owned()).spawn(work).unwrap();
 }
 
-fn copy(mut from: TcpStream, mut to: TcpStream, links: &[Link], is_dropped: &AtomicBool) {
+fn copy(mut from: TcpStream, mut to: TcpStream, is_held: impl Fn() -> bool) {
     to.set_nodelay(true).ok();
     let mut buffer = vec![0; 16 * 1024];
     loop {
         let length = from.read(&mut buffer).unwrap_or(0);
-        while links.iter().any(Link::is_cut) && !is_dropped.load(Ordering::SeqCst) {
+        while is_held() {
             thread::sleep(Duration::from_millis(10));
         }
         if length == 0 || to.write_all(&buffer[..length]).is_err() {
