@@ -85,6 +85,9 @@ async fn run(program: &Path, kills: usize) {
     let mut workers = JoinSet::new();
     for number in 0..CLIENTS {
         let builder = Client::builder(proxies.iter().map(|proxy| &proxy.endpoint));
+        // All clients and proxies share one thread. On a busy machine, its delays must not look like failed members.
+        let patience = Duration::from_secs(10);
+        let builder = builder.probe_timeout(patience).connect_timeout(patience);
         let client = builder.timeout(Duration::from_secs(30)).build().unwrap();
         workers.spawn(work(client, number, ended.clone(), Arc::clone(&permits)));
     }

@@ -312,6 +312,8 @@ async fn etcd_3_4_is_taken_over_from_its_log() {
     let ask = |user: &str, words: &[&str]| {
         let mut command = Command::new(quoratectl());
         command.args(["--endpoints", member.endpoint(), "--user", user]).args(words);
+        // The fixture's password hashes have bcrypt's default cost.
+        command.args(["--dial-timeout=60s", "--command-timeout=60s"]);
         command.output().unwrap()
     };
     let output = |user: &str, words: &[&str]| {
