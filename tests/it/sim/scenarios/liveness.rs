@@ -380,15 +380,6 @@ pub(crate) fn clients_learn_of_changes_or_are_disconnected(seed: u64) -> Vec<Str
                 let what = format!("m{victim} is at {seen}, not at {changed:?}");
                 cluster.violated(LEARNS, what);
             }
-            if matches!(trouble, Trouble::LogHangs) {
-                let leader = cluster.leader((0..3).filter(|at| *at != victim)).await;
-                let health =
-                    cluster.hosts[leader].with(|member, _| member.node().fault_tolerance());
-                if health.flatten().is_some_and(|health| health.failures_tolerated > 0) {
-                    let rule = "a member whose log hangs counts as failed (src/raft/appends.rs)";
-                    cluster.violated(rule, format!("m{victim}"));
-                }
-            }
             cluster.set_trouble(trouble, victim, false);
             sleep(TROUBLE_TIME).await;
             if cluster.hosts[victim].with(|member, _| member.node().is_serving()) == Some(false) {
@@ -397,6 +388,25 @@ pub(crate) fn clients_learn_of_changes_or_are_disconnected(seed: u64) -> Vec<Str
         })
     };
     with_each(&troubles, scenario)
+}
+
+/// The follower lacks only one entry, so nothing but its disk keeps it from acknowledging heartbeats.
+pub(crate) fn follower_whose_log_hangs_counts_as_failed(seed: u64) -> Vec<String> {
+    run_scenario(seed, async |cluster| {
+        let leader = cluster.leader(0..3).await;
+        cluster.settle().await;
+        cluster.hosts[(leader + 1) % 3].stall(30 * SECOND);
+        cluster.put(leader, 1, 10).await;
+        sleep(6 * SECOND).await;
+        for second in 6..25 {
+            let health = cluster.hosts[leader].with(|member, _| member.node().fault_tolerance());
+            if health.flatten().expect("it still leads").failures_tolerated > 0 {
+                let rule = "a member whose log hangs counts as failed (src/raft/appends.rs)";
+                cluster.violated(rule, format!("after {second} s"));
+            }
+            sleep(SECOND).await;
+        }
+    })
 }
 
 async fn open_session(

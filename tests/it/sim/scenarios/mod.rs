@@ -690,7 +690,7 @@ fn suspended_leader_answers_for_no_lease(seed: u64) -> Vec<String> {
 type Scenario = fn(u64) -> Vec<String>;
 
 /// All scenarios.
-pub(crate) const SCENARIOS: [(&str, Scenario); 64] = [
+pub(crate) const SCENARIOS: [(&str, Scenario); 65] = [
     ("disk_of_the_leader_hangs", disk_of_the_leader_hangs),
     ("watcher_does_not_read", watcher_does_not_read),
     ("snapshot_comes_below_a_watcher", snapshot_comes_below_a_watcher),
@@ -784,6 +784,10 @@ pub(crate) const SCENARIOS: [(&str, Scenario); 64] = [
     ),
     ("repeated_increments_count_once", request_ids::repeated_increments_count_once),
     ("wrong_wall_clock_dates_no_revision", stamps::wrong_wall_clock_dates_no_revision),
+    (
+        "follower_whose_log_hangs_counts_as_failed",
+        liveness::follower_whose_log_hangs_counts_as_failed,
+    ),
     ("waiters_repeat_their_calls", waiters::repeat_their_calls),
 ];
 
