@@ -147,7 +147,10 @@ fn change_origin(
         return ChangeOrigin::Unknown;
     };
     let is_new = !before.contains(&found.id);
-    if is_new && found.peer_ur_ls == *peer_urls && found.is_learner == *is_learner {
+    if is_new
+        && found.peer_ur_ls == *peer_urls
+        && (found.is_learner == *is_learner || *replaces != 0)
+    {
         ChangeOrigin::ThisRequest { added: found.id }
     } else {
         ChangeOrigin::OtherRequest

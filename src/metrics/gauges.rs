@@ -31,6 +31,8 @@ pub struct Gauges {
     pub entries_behind: Vec<(u64, u64)>,
     /// The writes of each API and user.
     pub writes: Vec<Writes>,
+    /// Each possible problem of the health status, and whether this member has it.
+    pub problems: Vec<(&'static str, bool)>,
     /// Whether applying committed entries has stalled.
     pub is_stalled: bool,
     /// Whether there is a leader.
@@ -159,6 +161,11 @@ fn render_raft(gauges: &Gauges, text: &mut String) {
         "1 while this member does not apply committed entries in time.",
     )
     .single(text, u64::from(gauges.is_stalled));
+    let problems = Family::gauge("quorate_health_problem", "1 while this member has the problem.");
+    problems.header(text);
+    for (reason, is_present) in &gauges.problems {
+        problems.sample(text, format_args!("reason=\"{reason}\""), u64::from(*is_present));
+    }
     Family::gauge(
         "quorate_apply_lag_entries",
         "Committed log entries that this member has not applied yet.",

@@ -12,7 +12,7 @@ use tonic::{Code, Status, Streaming};
 use super::deferred::defer;
 use super::node::Node;
 use super::peers::{Peers, wire};
-use super::types::TypeConfig;
+use super::types::{LogId, TypeConfig, Vote};
 use crate::level::V0_3;
 use crate::pb::quorate::peer::{AppendRequest, AppendResponse};
 
@@ -89,6 +89,11 @@ impl Node {
     }
 }
 
+/// A request of the leader with `vote` that matches any log.
+fn heartbeat(vote: Vote, leader_commit: Option<LogId>) -> AppendEntriesRequest<TypeConfig> {
+    AppendEntriesRequest { vote, prev_log_id: None, entries: Vec::new(), leader_commit }
+}
+
 /// The requests of one append stream.
 struct AppendRequests {
     messages: Streaming<AppendRequest>,
@@ -140,18 +145,21 @@ impl AppendRequests {
         self.node.leader_contact().record();
         self.peers.contacted_by(self.sender);
         if std::mem::take(&mut self.is_first) {
-            // Requests of earlier streams may still be waiting for the disk. Stop reading until they are done.
-            // Otherwise a leader that keeps reconnecting would exhaust this member's memory.
-            self.node.wait_queue_drained().await.ok()?;
-            // openraft acknowledges a heartbeat without waiting for the disk. Withhold it while the disk hangs, or the
-            // leader would count on this member when it reports fault tolerance or changes the membership.
-            if self.node.health().is_stalled
-                && let Some(last) = log.last_index()
-            {
-                log.wait_durable(last).await.ok()?;
-            }
+            self.begin(request.vote).await?;
         }
         Some(request)
+    }
+
+    /// Prepares for the first request, which comes from the leader with `vote`.
+    async fn begin(&mut self, vote: Vote) -> Option<()> {
+        if self.node.replica().log.saved_vote() < Some(vote) {
+            // Accept the new leader before its entries. Otherwise openraft acknowledges no heartbeat until they are
+            // flushed, which takes a slow disk longer than the election timeout.
+            return self.node.raft().append_entries(heartbeat(vote, None)).await.ok().map(drop);
+        }
+        // Requests of earlier streams may still be waiting for the disk. Stop reading until they are done. Otherwise a
+        // leader that keeps reconnecting would exhaust this member's memory.
+        self.node.wait_queue_drained().await.ok()
     }
 
     fn refuse(&self, why: &str) {

@@ -9,10 +9,12 @@ use openraft::ServerState;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::Fatal;
 use openraft::metrics::RaftServerMetrics;
+use openraft::raft::{TransferLeaderRequest, TransferLeaderResponse};
 
 use super::leader_contact::LeaderContact;
 use super::lost_writes::LeaderTerm;
 use super::membership::fault_tolerance::last_acknowledged;
+use super::membership::member_list::established_voters;
 use super::node::{Leadership, Node};
 use super::types::{StoredMembership, TypeConfig};
 use crate::clock;
@@ -29,13 +31,17 @@ impl Leadership {
         let membership = &metrics.membership_config;
         let is_voter = membership.voter_ids().any(|id| id == me);
         let votes_when_ready = membership.get_node(&me).map(|node| node.votes_when_ready);
+        let is_learner = !is_voter && votes_when_ready == Some(false);
+        let committed = &metrics.committed_membership_config;
+        let replaced = committed.get_node(&me).and_then(|node| committed.get_node(&node.replaces));
+        let has_joined = established_voters(committed).contains(&me) && replaced.is_none();
         Leadership {
             term: metrics.vote.leader_id.term,
             leader: metrics.current_leader,
             is_leader: metrics.state == ServerState::Leader,
-            is_learner: !is_voter && votes_when_ready == Some(false),
+            is_learner,
             is_replica: membership.get_node(&me).is_some_and(|node| node.is_replica),
-            is_joining: !is_voter && votes_when_ready == Some(true),
+            is_joining: !is_learner && !has_joined,
         }
     }
 }
@@ -121,7 +127,11 @@ impl Node {
             if role != self.leadership() {
                 (role, role_since) = (self.leadership(), clock::now());
             }
-            self.leader_contact.publish(self.has_leader());
+            let has_leader = self.has_leader();
+            self.leader_contact.publish(has_leader);
+            if has_leader {
+                self.campaigns.ended();
+            }
             self.switch_heartbeats(clock::now().saturating_duration_since(role_since));
             let pause = self.options.election_timeout / 4;
             // An error means that the node is gone.
@@ -163,11 +173,36 @@ impl Node {
     /// election follows.
     pub async fn transfer_leadership_to(&self, target: u64) -> bool {
         tracing::info!(to = format!("{target:x}"), "transferring leadership");
-        if self.raft.trigger().transfer_leader(target).await.is_err() {
+        if !self.begin_transfer(target).await {
             return false;
         }
         let mut leadership = self.leadership.subscribe();
         leadership.wait_for(|now| now.leader == Some(target)).await.is_ok()
+    }
+
+    /// Asks `target` to take over. Returns false if openraft has stopped.
+    pub(super) async fn begin_transfer(&self, target: u64) -> bool {
+        self.campaigns.transfer_began();
+        self.raft.trigger().transfer_leader(target).await.is_ok()
+    }
+
+    /// Handles the leader's announcement of a transfer, to this member or to another.
+    pub(super) async fn accept_transfer(
+        &self,
+        request: TransferLeaderRequest<TypeConfig>,
+    ) -> Result<TransferLeaderResponse<TypeConfig>, Fatal<TypeConfig>> {
+        self.campaigns.transfer_began();
+        if let Some(last) =
+            request.last_log_id().filter(|_| *request.to_node_id() == self.member_id())
+        {
+            // openraft waits for the log, too, but not long enough for a slow disk. It also reports the failure.
+            let log = &self.replica.log;
+            drop(
+                tokio::time::timeout(2 * log.flush_times().typical(), log.wait_durable(last.index))
+                    .await,
+            );
+        }
+        self.raft.handle_transfer_leader(request).await
     }
 
     /// Waits until `follower` has every entry that is in this leader's log now. Until then, the follower cannot win an

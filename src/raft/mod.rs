@@ -51,7 +51,8 @@
 //! - `peers/`: connections to other members, and the identity that every call carries
 //! - `heartbeats`: when a leader sends heartbeats
 //! - `leader_contact`: whether this member has a leader that is alive
-//! - `health`: whether this member makes progress, and what follows if it does not
+//! - `campaigns`: when this member may campaign
+//! - `health/`: the health status, its exchange between members, and what follows from it
 //! - `lost_writes`: when a write of unknown outcome is certainly lost
 //! - `feature_level`: raises the cluster's feature level once every member supports it
 //! - `membership/`: forms clusters, and adds, replaces and removes members
@@ -69,6 +70,7 @@ use crate::storage::Backend;
 mod append_rate;
 mod appends;
 mod backlog_limit;
+mod campaigns;
 mod checkpoints;
 mod cluster_clock;
 pub mod codec;
@@ -104,6 +106,8 @@ pub mod types;
 mod unapplied;
 
 pub use cluster_clock::ClusterClock;
+pub(crate) use health::Candidates;
+pub use health::{Health, Problem};
 pub use lost_writes::{LeaderTerm, SentWrite};
 pub use membership::bootstrap_plan::{BaseSnapshot, BootstrapPlan, BootstrapStatus};
 pub use membership::empty_disk::{InitialData, bootstrap_plan};
@@ -116,7 +120,7 @@ pub use membership::join::{
 };
 pub use membership::member_list::list_members;
 pub use membership::self_repair::SelfRepair;
-pub use node::{AppendedEntry, Health, Leadership, Node, NodeParts};
+pub use node::{AppendedEntry, Leadership, Node, NodeParts};
 pub use options::{NodeOptions, StartError};
 pub use peers::{
     Connector, MeteredBody, MeteredService, PeerConnection, PeerError, PeerVersion, RemovedMembers,

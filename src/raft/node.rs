@@ -15,6 +15,8 @@ use openraft::{Raft, RaftLogReader};
 use tokio::sync::{Notify, mpsc};
 
 use super::append_rate::AppendRate;
+use super::campaigns::Campaigns;
+use super::health::Health;
 use super::leader_contact::LeaderContact;
 use super::log::{LogStore, PurgePoint};
 use super::lost_writes::{LeaderTerm, SentWrite};
@@ -67,18 +69,9 @@ pub struct Leadership {
     pub is_learner: bool,
     /// Whether this member is a read replica, which is also a learner.
     pub is_replica: bool,
-    /// Whether this member was added as a voter but is not promoted yet.
+    /// Whether this member is becoming a voter. That ends once a committed configuration, other than a joint one, has
+    /// it as a voter and no longer lists the member that it replaces.
     pub is_joining: bool,
-}
-
-/// The result of the last check of this member's progress.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Health {
-    /// This member has not applied committed entries within the time limit.
-    pub is_stalled: bool,
-    /// Clients should use another member, because this member has stalled or has had no leader for three election
-    /// timeouts. The only member of a cluster always stays in service, because its state cannot be stale.
-    pub is_out_of_service: bool,
 }
 
 /// This member's openraft instance and the tasks around it.
@@ -92,6 +85,7 @@ pub struct Node {
     pub(super) health: watch::Sender<Health>,
     /// Set during shutdown: errors no longer exit the process.
     pub(super) is_stopping: AtomicBool,
+    pub(super) campaigns: Arc<Campaigns>,
     confirmations: Confirmations,
     forwarder: Forwarder,
     pub(super) leader_contact: LeaderContact,
@@ -159,7 +153,8 @@ impl Node {
         });
         let purge_point = Arc::new(PurgePoint::default());
         let (conflict_reporter, conflicts) = ConflictReporter::new();
-        let network = Network::new(Arc::clone(&peers), Arc::clone(&purge_point), conflict_reporter);
+        let campaigns = Arc::new(Campaigns::new(log.clone(), options.election_timeout));
+        let network = Network::new(&peers, &purge_point, conflict_reporter, &campaigns);
         let skip_entry = options.skip_entry.as_ref();
         let machine = StateMachine::open(Arc::clone(&replica), &entry_status, skip_entry).await?;
         let raft = Raft::new(member_id, config, network, log, machine)
@@ -181,6 +176,7 @@ impl Node {
             leader_changes,
             health: watch::Sender::new(Health::default()),
             is_stopping: AtomicBool::new(false),
+            campaigns,
             confirmations: Confirmations::default(),
             leader_contact,
             membership_change: tokio::sync::Mutex::default(),
@@ -196,7 +192,8 @@ impl Node {
     fn spawn_tasks(self: &Arc<Self>, conflicts: mpsc::UnboundedReceiver<Conflict>) {
         tasks::spawn("raft-status", Arc::clone(self).monitor_raft());
         tasks::spawn("leader-contact", Arc::clone(self).monitor_leader_contact());
-        tasks::spawn("health", Arc::clone(self).monitor_health());
+        tasks::spawn_dedicated("health", Arc::clone(self).monitor_health());
+        tasks::spawn("supervise", Arc::clone(self).supervise());
         tasks::spawn("checkpoints", Arc::clone(self).checkpoint_and_purge());
         tasks::spawn("enable-elections", Arc::clone(self).enable_elections());
         tasks::spawn("stale-disk", Arc::clone(self).stop_on_stale_disk());

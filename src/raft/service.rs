@@ -9,6 +9,7 @@ use futures_util::stream::BoxStream;
 use futures_util::{Stream, StreamExt};
 use tonic::{Request, Response, Status, Streaming};
 
+use super::campaigns::pre_vote_response;
 use super::deferred::defer;
 use super::log::LogStore;
 use super::membership::bootstrap_plan::{BaseSnapshot, BootstrapStatus};
@@ -141,12 +142,14 @@ impl PeerService {
         is_pre_vote: bool,
     ) -> Result<Response<VoteResponse>, Status> {
         let (from, running) = self.check(&request)?;
-        let own = running.node.replica().log.saved_vote();
+        let log = &running.node.replica().log;
+        let own = log.saved_vote();
         let request =
             wire::vote_request_from_pb(request.into_inner(), from, own).map_err(malformed)?;
         let raft = running.node.raft();
         let answer = match running.node.refuse_vote(&request) {
             Some(refusal) => refusal,
+            None if is_pre_vote && log.flush_times().holds_up_raft() => pre_vote_response(false),
             None if is_pre_vote => raft.pre_vote(request).await.map_err(unavailable)?,
             None => raft.vote(request).await.map_err(unavailable)?,
         };
@@ -163,9 +166,11 @@ impl Peer for PeerService {
         request: Request<Streaming<AppendRequest>>,
     ) -> Result<Response<Self::AppendStream>, Status> {
         let (sender, running) = self.check_leader(&request)?;
+        self.peers.health().read_briefing(request.metadata());
         let responses = appends::serve(&running.node, &self.peers, sender, request.into_inner());
         let mut response: Response<Self::AppendStream> = Response::new(responses);
         self.peers.version().write_metadata(response.metadata_mut());
+        self.peers.health().write_report(response.metadata_mut());
         Ok(response)
     }
 
@@ -212,8 +217,7 @@ impl Peer for PeerService {
         let (from, running) = self.check(&request)?;
         let asked =
             wire::transfer_request_from_pb(request.into_inner(), from).map_err(malformed)?;
-        let answer =
-            running.node.raft().handle_transfer_leader(asked).await.map_err(unavailable)?;
+        let answer = running.node.accept_transfer(asked).await.map_err(unavailable)?;
         Ok(Response::new(wire::transfer_reply_to_pb(&answer)))
     }
 

@@ -9,7 +9,6 @@
 //! Each worker thread has a single-threaded runtime and its own share of the client connections. A request stays on
 //! its worker; only batches of commands and replies move between worker threads and the raft thread.
 
-use std::collections::BTreeMap;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -28,14 +27,10 @@ use crate::bootstrap::open::DiskFiles;
 use crate::bootstrap::{
     Boot, BootError, InitialMembership, OpenError, discovery, import, open, resolve,
 };
-use crate::config::{self, ClusterState, Config, Url};
+use crate::config::{self, Config};
 use crate::data_dir::{DataDir, DataDirError};
-use crate::identity::{Identity, MemberId};
-use crate::member::{
-    AuditLog, AuditLogError, AutoCompaction, Member, MemberOptions, RedisPort, WorkerThread,
-    ZooKeeperOptions,
-};
-use crate::memory::{self, Account};
+use crate::member::{AuditLogError, Member, RedisPort, WorkerThread};
+use crate::memory::Account;
 use crate::metrics::Metrics;
 use crate::net::accept::Dispatcher;
 use crate::net::connection::{self, Services};
@@ -43,16 +38,18 @@ use crate::net::handshake::TlsAcceptor;
 use crate::net::listen::{self, ListenError, Listener, Protocol};
 use crate::net::peers::{self, MemberCell};
 use crate::net::starting;
-use crate::raft::{NodeOptions, TcpConnector};
+use crate::raft::{Problem, TcpConnector};
 use crate::tls::{Tls, TlsError};
-use crate::{level, limits, tasks};
+use crate::{level, tasks};
 
 mod auth;
 mod notify;
+mod options;
 mod repair;
 pub mod signals;
 
 pub use auth::AuthSetupError;
+use options::{initial_membership, member_options, node_options};
 use repair::Repair;
 use signals::Signals;
 
@@ -86,7 +83,7 @@ pub enum ExitReason {
     Code(ExitCode),
     /// The server received this signal. The process should be terminated by the same signal.
     Signal(i32),
-    /// The server has set its damaged data aside. The process should start again.
+    /// The server has found its data damaged, or has set it aside. The process should start again.
     Restart,
 }
 
@@ -233,11 +230,12 @@ impl Server {
         ];
         let mut signals = signals.map_or_else(Signals::new, Ok).map_err(ServerError::Runtime)?;
         let reason = tokio::select! {
-            () = accept_clients(&dispatcher, client_listeners, published) => {
+            () = accept_clients(&member, &dispatcher, client_listeners, published) => {
                 ExitReason::Code(ExitCode::FAILURE)
             }
             () = member.wait_removed() => ExitReason::Code(removed().await),
             other = member.wait_lost_cluster(), if is_new => data_lost(&member, other),
+            () = repair::wait_replaceable(member.node()), if config.self_repair => ExitReason::Restart,
             signal = signals.first() => ExitReason::Signal(signal),
             reason = failure(&mut failed) => exit_at_once(&reason),
         };
@@ -340,6 +338,7 @@ fn accept_metrics(
 
 /// Accepts clients once the cluster knows this member's client URLs. Returns only after a failure.
 async fn accept_clients(
+    member: &Member,
     dispatcher: &Arc<Dispatcher>,
     listeners: [(Protocol, Vec<Listener>); 7],
     published: oneshot::Receiver<()>,
@@ -359,7 +358,7 @@ async fn accept_clients(
             }
             dispatcher.accept(listeners, protocol);
         }
-        notify::ready();
+        notify::report(member.node()).await;
         std::future::pending().await
     }
     tracing::error!("the task that publishes the client URLs has failed; exiting");
@@ -384,86 +383,6 @@ async fn failure(failed: &mut watch::Receiver<Option<String>>) -> String {
 
 fn leader_transfer_timeout(config: &Config) -> Duration {
     config.election_timeout + config.election_timeout / 2
-}
-
-/// The initial cluster as configured by flags.
-fn initial_membership(config: &Config) -> InitialMembership {
-    let token = &config.initial_cluster_token;
-    let joins = config.initial_cluster_state == ClusterState::Existing;
-    match InitialMembership::from_flags(&config.initial_cluster, token, &config.name) {
-        Some(membership) => InitialMembership { joins, ..membership },
-        // The flags do not list this member, so use a placeholder identity. A member with data takes its identity from
-        // that data. A member without data will refuse to start.
-        None => InitialMembership {
-            identity: Identity { cluster_id: config.initial_cluster_id(), member_id: MemberId(0) },
-            members: BTreeMap::new(),
-            joins,
-        },
-    }
-}
-
-fn member_options(config: &Config, metrics: &Metrics) -> Result<MemberOptions, ServerError> {
-    let open_audit_log = |path| AuditLog::open(path, &config.name, Arc::clone(&metrics.audit));
-    Ok(MemberOptions {
-        name: config.name.clone(),
-        flags: config.shown_flags.clone(),
-        client_urls: config.advertise_client_urls.iter().map(|url| url.as_str().into()).collect(),
-        preferred_leaders: config.preferred_leaders.clone(),
-        request_bytes_max: config.max_request_bytes,
-        response_bytes_max: crate::state::range::RESPONSE_BYTES_MAX,
-        warning_unary_request_duration: config.warning_unary_request_duration,
-        warning_apply_duration: config.warning_apply_duration,
-        txn_ops_max: config.max_txn_ops,
-        lease_ttl_seconds_min: min_lease_ttl_seconds(config),
-        quota_bytes: config.quota_backend_bytes.map_or(0, u64::cast_signed),
-        process_bytes_max: Some(memory::memory_bytes() as u64),
-        dynamodb_bytes_max: config.dynamodb.memory_bytes_max,
-        dynamodb_stream_bytes_max: config.dynamodb.stream_bytes_max,
-        zookeeper: ZooKeeperOptions {
-            is_enabled: !config.zookeeper.listen_urls.is_empty(),
-            advertised_address: config.zookeeper.advertised_url.as_ref().map(Url::host_port),
-            bytes_max: config.zookeeper.bytes_max,
-            node_check_interval: config.zookeeper.settings.node_check_interval,
-            is_port_open: config
-                .zookeeper
-                .is_port_open(config.tls.clients.requires_client_certificate()),
-        },
-        auto_compaction: match config.auto_compaction {
-            config::AutoCompaction::Periodic(Duration::ZERO)
-            | config::AutoCompaction::Revisions(0) => AutoCompaction::Off,
-            config::AutoCompaction::Periodic(period) => AutoCompaction::Periodic(period),
-            config::AutoCompaction::Revisions(kept) => AutoCompaction::Revisions(kept),
-        },
-        compaction_pace: config.compaction_pace,
-        corruption_checks: config.corruption_checks,
-        auth: auth::options(&config.auth)?,
-        audit_log: config.log.audit_file.as_deref().map(open_audit_log).transpose()?,
-        watch_progress_interval: config.watch_progress_notify_interval,
-        election_timeout: config.election_timeout,
-        // As in etcd: five seconds for disk and network, plus two elections.
-        request_timeout: Duration::from_secs(5) + 2 * config.election_timeout,
-    })
-}
-
-/// As in etcd: 1.5 election timeouts, in whole heartbeats, rounded up to seconds.
-fn min_lease_ttl_seconds(config: &Config) -> i64 {
-    let heartbeat = config.heartbeat_interval.as_millis().max(1);
-    let heartbeats = config.election_timeout.as_millis() / heartbeat * 3 / 2;
-    i64::try_from((heartbeats * heartbeat).div_ceil(1000)).unwrap_or(i64::MAX).max(1)
-}
-
-fn node_options(config: &Config) -> NodeOptions {
-    NodeOptions {
-        heartbeat_interval: config.heartbeat_interval,
-        election_timeout: config.election_timeout,
-        catchup_entries: config.snapshot_catchup_entries,
-        snapshot_count: config.snapshot_count,
-        log_retained_bytes_max: limits::LOG_RETAINED_BYTES_MAX,
-        strict_reconfig_check: config.strict_reconfig_check,
-        learners_max: config.max_learners,
-        skip_entry: config.skip_entry.clone(),
-        state_options: open::state_options(config),
-    }
 }
 
 /// Starts the threads that serve client connections.
@@ -527,7 +446,10 @@ impl WorkerThreads<'_> {
                             member.wait_joined().await;
                             member.node().wait_first_level().await;
                             member.compare_at_start().await;
-                            member.node().wait_healthy().await;
+                            member
+                                .node()
+                                .wait_health(|it| it.problem() < Some(Problem::NoLeader))
+                                .await;
                             member.publish_zookeeper_config(&worker).await;
                             // Fails only if the server is stopping already.
                             ready.send(()).ok();

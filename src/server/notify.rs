@@ -1,4 +1,4 @@
-//! Notifies systemd that the member is ready (`Type=notify`).
+//! Notifies systemd that the member is ready (`Type=notify`), and of its health.
 //!
 //! systemd passes the path of a datagram socket in `NOTIFY_SOCKET`. Without that variable, nothing is sent.
 
@@ -9,11 +9,35 @@ use std::os::linux::net::SocketAddrExt;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 
-/// Reports that the member serves clients. As in etcd, a failure is only logged.
-pub(super) fn ready() {
+use crate::raft::{Node, Problem};
+
+/// Reports that the member serves clients, and from then on its health, which `systemctl status` shows.
+pub(super) async fn report(node: &Node) {
     let Some(socket) = env::var_os("NOTIFY_SOCKET").filter(|name| !name.is_empty()) else { return };
-    if let Err(error) = send(&socket, b"READY=1") {
-        tracing::error!(%error, "failed to notify systemd for readiness");
+    // As in etcd, a failure is only logged.
+    let notify = |message: &str| {
+        if let Err(error) = send(&socket, message.as_bytes()) {
+            tracing::error!(%error, "failed to notify systemd for readiness");
+        }
+    };
+    let mut changes = node.watch_health();
+    let (mut is_ready, mut shown) = (false, None);
+    loop {
+        let health = node.health();
+        // A rollout must not move on from a damaged member.
+        if !is_ready && (!health.has(Problem::Damaged) || node.members().len() == 1) {
+            is_ready = true;
+            notify("READY=1");
+        }
+        if std::mem::replace(&mut shown, health.problem()) != shown {
+            notify(&format!(
+                "STATUS={}",
+                shown.map(|problem| problem.to_string()).unwrap_or_default()
+            ));
+        }
+        if changes.changed().await.is_err() {
+            return;
+        }
     }
 }
 

@@ -7,8 +7,16 @@ use std::sync::Arc;
 
 use crate::bootstrap::{BootError, InitialMembership, OpenError};
 use crate::config::Config;
-use crate::raft::{SelfRepair, TcpConnector};
+use crate::raft::{Node, SelfRepair, TcpConnector};
 use crate::{data_dir, level};
+
+/// Waits until this running member is damaged, and the others can do without its vote. Its next start repairs it.
+pub(super) async fn wait_replaceable(node: &Node) {
+    node.wait_health(|health| health.is_replaceable).await;
+    tracing::error!(
+        "the data is damaged, and the other members have a majority; restarting for self-repair"
+    );
+}
 
 /// Handles a failed start.
 pub(super) struct Repair<'c> {

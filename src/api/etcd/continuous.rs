@@ -40,6 +40,7 @@ impl Api {
         message: Bytes,
     ) -> Result<ResponseQueue, Status> {
         let ReadStateRequest { after } = grpc::decode_in_stream(message)?;
+        self.check_source()?;
         let copy = self.member.copy_state(self.worker(), after).await?;
         let (responses, queue) = self.stream(call, Method::ReadState);
         let interrupted = self.interrupted(call);

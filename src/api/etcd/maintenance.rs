@@ -17,6 +17,7 @@ use crate::pb::etcdserverpb::{
     MoveLeaderResponse, SnapshotRequest, SnapshotResponse, StatusRequest, StatusResponse,
 };
 use crate::pb::quorate::command::command::Body;
+use crate::raft::Problem;
 use crate::release;
 use crate::state::{Access, HashResult, Response};
 use crate::tasks;
@@ -87,7 +88,10 @@ impl Api {
         if leader.is_none() {
             errors.push(Error::NoLeader.to_string());
         }
-        if node.replica().space_low() {
+        let health = node.health();
+        let faults = [Problem::Damaged, Problem::Stalled].into_iter().filter(|it| health.has(*it));
+        errors.extend(faults.map(|problem| problem.to_string()));
+        if health.has(Problem::DiskFull) {
             let name = &self.member.options().name;
             errors.push(format!("the disk of {name} is full: free some space on it"));
         }
@@ -177,6 +181,7 @@ impl Api {
         message: Bytes,
     ) -> Result<ResponseQueue, Status> {
         let _: SnapshotRequest = grpc::decode_in_stream(message)?;
+        self.check_source()?;
         let file = self.member.snapshot_file().await?;
         let (responses, queue) = self.stream(call, Method::Snapshot);
         let api = self.clone();
@@ -191,6 +196,12 @@ impl Api {
             responses.finish(sent.err().unwrap_or_else(Status::ok));
         });
         Ok(queue)
+    }
+
+    /// Refuses to copy the state if the client should ask a healthier member.
+    pub(super) fn check_source(&self) -> Result<(), Status> {
+        let Some(problem) = self.member.node().unfit_as_source() else { return Ok(()) };
+        Err(Status::new(Code::Unavailable, format!("{problem}; use another member")))
     }
 
     async fn send_file(

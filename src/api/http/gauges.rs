@@ -5,12 +5,14 @@ use std::sync::atomic::Ordering::Relaxed;
 use crate::member::Member;
 use crate::metrics::{DynamoDbTables, Gauges, Metrics, RedisKeys, ZooKeeperTree};
 use crate::pb::etcdserverpb::AlarmType;
+use crate::raft::Problem;
 
 /// Reads the current values of the gauges. A leader that has lost its majority is not reported as leader, because an
 /// etcd leader would step down in that situation.
 pub(super) fn read(member: &Member, metrics: &Metrics) -> Gauges {
     let node = member.node();
     let leadership = node.leadership();
+    let health = node.health();
     let size = member.size();
     let revisions = member.revisions();
     let counts = member.counts();
@@ -31,11 +33,12 @@ pub(super) fn read(member: &Member, metrics: &Metrics) -> Gauges {
             .map(|fault_tolerance| fault_tolerance.failures_tolerated as u64),
         entries_behind: others.map(|other| (other.id, other.entries_behind)).collect(),
         writes: counts.usage.writes(),
-        is_stalled: node.health().is_stalled,
+        problems: Problem::ALL.map(|problem| (problem.label(), health.has(problem))).into(),
+        is_stalled: health.has(Problem::Stalled),
         has_leader: node.has_leader(),
-        is_disk_full: node.replica().space_low(),
+        is_disk_full: health.has(Problem::DiskFull),
         is_storage_paused: node.replica().is_storage_paused(),
-        is_storage_damaged: node.replica().is_damaged(),
+        is_storage_damaged: health.has(Problem::Damaged),
         is_leader: leadership.is_leader && node.has_leader(),
         is_learner: leadership.is_learner,
         is_replica: leadership.is_replica,

@@ -12,6 +12,7 @@ use super::{
 use crate::api::grpc::Body;
 use crate::member::Error;
 use crate::pb::etcdserverpb::AlarmType;
+use crate::raft::Problem;
 
 /// The reason that `/health` reports for a member without a leader, as in etcd.
 const NO_LEADER: &str = "RAFT NO LEADER";
@@ -52,9 +53,9 @@ impl Pages {
         }
     }
 
-    /// Serves `/health`. A member is healthy if it has a leader, has not stalled, and can serve a linearizable read. As
-    /// in etcd:
-    /// - `?serializable=true` skips these three checks.
+    /// Serves `/health`. A member is healthy if it has a leader, has joined, has not stalled, and can serve a
+    /// linearizable read. As in etcd:
+    /// - `?serializable=true` skips these checks.
     /// - `?exclude=NOSPACE` ignores the NOSPACE alarm and a full disk.
     /// - The response is JSON, but is served as plain text.
     async fn health(&self, request: &Request<Incoming>) -> Response<Body> {
@@ -63,20 +64,22 @@ impl Pages {
             let name = AlarmType::try_from(alarm.alarm).map_or("UNKNOWN", |it| it.as_str_name());
             (!has(&format!("exclude={name}"))).then(|| format!("ALARM {name}"))
         });
-        let is_disk_full = self.member.node().replica().space_low();
+        let health = self.member.node().health();
         let failed = if alarm.is_some() {
             alarm
-        } else if self.member.node().replica().is_damaged() {
+        } else if health.has(Problem::Damaged) {
             Some("DATA DAMAGED".to_owned())
-        } else if is_disk_full && !has("exclude=NOSPACE") {
+        } else if health.has(Problem::DiskFull) && !has("exclude=NOSPACE") {
             // etcd has no such reason, because it exits when its disk is full.
             Some("DISK FULL".to_owned())
         } else if has("serializable=true") {
             None
         } else if !self.member.node().has_leader() {
             Some(NO_LEADER.to_owned())
-        } else if self.member.node().health().is_stalled {
+        } else if health.has(Problem::Stalled) {
             Some(STALLED.to_owned())
+        } else if health.has(Problem::Joining) {
+            Some("JOINING".to_owned())
         } else {
             let read = self.member.read_barrier(&self.worker).await;
             read.err().map(|error: Error| format!("RANGE ERROR:{error}"))

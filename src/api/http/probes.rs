@@ -9,17 +9,18 @@ use hyper::body::Incoming;
 use super::{Pages, TEXT, forbid_sniffing, with};
 use crate::api::grpc::Body;
 use crate::pb::etcdserverpb::AlarmType;
+use crate::raft::Problem;
 
 /// A single health check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Check {
-    /// There is no alarm about corrupt data.
+    /// There is no alarm about corrupt data, and this member has found no damage.
     DataCorruption,
     /// The local state can be read.
     SerializableRead,
     /// A read quorum is reachable.
     LinearizableRead,
-    /// The member is a voter.
+    /// The member is a voter whose vote counts, or a read replica.
     NonLearner,
 }
 
@@ -46,26 +47,31 @@ impl Check {
                 Check::DataCorruption | Check::SerializableRead | Check::NonLearner => Ok(()),
             };
         };
+        let absent = |problem: Problem| {
+            if member.node().health().has(problem) { Err(problem.to_string()) } else { Ok(()) }
+        };
         match self {
             Check::DataCorruption => {
                 let corrupt = i32::from(AlarmType::Corrupt);
                 let is_raised = member.alarms().iter().any(|alarm| alarm.alarm == corrupt);
-                if is_raised { Err("alarm activated: CORRUPT".to_owned()) } else { Ok(()) }
+                if is_raised {
+                    Err("alarm activated: CORRUPT".to_owned())
+                } else {
+                    absent(Problem::Damaged)
+                }
             }
             Check::SerializableRead => {
                 member.revision();
                 Ok(())
             }
-            Check::LinearizableRead if member.node().health().is_stalled => {
-                Err("the member does not apply committed entries".to_owned())
-            }
             Check::LinearizableRead => {
+                absent(Problem::Stalled)?;
                 member.read_barrier(worker).await.map_err(|error| error.to_string())
             }
             Check::NonLearner if member.node().leadership().is_restricted_learner() => {
                 Err("not supported for learner".to_owned())
             }
-            Check::NonLearner => Ok(()),
+            Check::NonLearner => absent(Problem::Joining),
         }
     }
 }

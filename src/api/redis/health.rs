@@ -42,7 +42,7 @@ impl Session {
     /// Refuses a command and closes the connection if the member is out of service. Commands that set up a connection or
     /// inspect the member are permitted, and so are reads after READONLY.
     pub(super) fn check_service(&mut self, spec: &Spec, arguments: &[Bytes]) -> Result<(), Error> {
-        if !self.api.member.node().health().is_out_of_service {
+        if !self.api.member.node().is_out_of_service() {
             return Ok(());
         }
         let is_permitted = match spec.name {

@@ -2,10 +2,12 @@
 //!
 //! - `store`: openraft's log storage on top of the write-ahead log.
 //! - `cache`: the newest entries and the log's bounds, in memory.
+//! - `flush_times`: how long flushes take.
 //! - `pins`: retains log for members that are receiving a snapshot.
 //! - `PurgePoint`: which followers need a snapshot because the log was purged.
 
 mod cache;
+mod flush_times;
 mod pins;
 mod store;
 

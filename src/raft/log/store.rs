@@ -1,7 +1,7 @@
 //! openraft's log storage on top of [`crate::wal`].
 //!
-//! openraft's core calls the store inline, so only two operations wait for a flush: saving a vote, and truncating the
-//! log. A truncation must be durable, or a crash could restore entries below a snapshot that was installed in the
+//! openraft's core calls the store inline, so only two operations wait for a flush: saving a new vote, and truncating
+//! the log. A truncation must be durable, or a crash could restore entries below a snapshot that was installed in the
 //! meantime. `append` adds entries to the cache and to the queue of the log's writer thread, which later calls
 //! `IOFlushed`. `append` waits only while that queue is full. Reads are in `read`.
 
@@ -18,6 +18,7 @@ use parking_lot::Mutex;
 use prost::Message;
 
 use super::cache::{LogCache, entry_bytes};
+use super::flush_times::FlushTimes;
 use crate::pb::quorate::peer as pb;
 use crate::raft::codec;
 use crate::raft::types::{Entry, LogId, SnapshotMeta, StoredMembership, TypeConfig, Vote};
@@ -45,6 +46,7 @@ pub struct LogStore {
 struct Inner {
     wal: Wal,
     cache: Mutex<LogCache>,
+    flush_times: Arc<FlushTimes>,
     membership_hook: OnceLock<MembershipHook>,
     vote_hook: OnceLock<VoteHook>,
 }
@@ -65,7 +67,13 @@ impl LogStore {
         cache.set_bytes_max(cache_bytes_max);
         let membership_hook = OnceLock::new();
         let vote_hook = OnceLock::new();
-        let inner = Inner { wal, cache: Mutex::new(cache), membership_hook, vote_hook };
+        let inner = Inner {
+            wal,
+            cache: Mutex::new(cache),
+            flush_times: Arc::default(),
+            membership_hook,
+            vote_hook,
+        };
         Ok(Self { inner: Arc::new(inner) })
     }
 
@@ -94,6 +102,39 @@ impl LogStore {
     /// Waits until everything submitted so far is durable on this member.
     pub async fn flush(&self) -> Result<(), WalError> {
         self.inner.wal.flush([]).await
+    }
+
+    /// How long flushes take.
+    pub(crate) fn flush_times(&self) -> &FlushTimes {
+        &self.inner.flush_times
+    }
+
+    /// Measures a flush if the log is idle, by writing the committed position once more.
+    pub(crate) fn probe_disk(&self) {
+        let is_idle = self.flush_times().waiting_for().is_zero();
+        if let Some(committed) = self.committed().filter(|_| is_idle && !self.space_low()) {
+            self.inner.wal.set_committed(encode_log_id(&committed));
+            self.submit(Vec::new(), drop);
+        }
+    }
+
+    /// Queues `ops`, and calls `done` once they are durable.
+    fn submit(&self, ops: Vec<Op>, done: impl FnOnce(Result<(), WalError>) + Send + 'static) {
+        let times = Arc::clone(&self.inner.flush_times);
+        let number = times.submit(false);
+        let done: Callback = Box::new(move |result| {
+            times.complete(number);
+            done(result);
+        });
+        self.inner.wal.submit(ops, Some(done));
+    }
+
+    /// Makes `op` durable while openraft waits.
+    async fn write_now(&self, op: Op) -> Result<(), WalError> {
+        let number = self.flush_times().submit(true);
+        let written = self.inner.wal.flush([op]).await;
+        self.flush_times().complete(number);
+        written
     }
 
     /// The error with which the log has failed, if any.
@@ -217,7 +258,7 @@ impl LogStore {
         }
         let payload = encode_vote(vote, self.min_log_id(), self.had_force_flag());
         fail::fail_point!("vote_before_flush");
-        self.inner.wal.flush([Op::vote(payload)]).await?;
+        self.write_now(Op::vote(payload)).await?;
         fail::fail_point!("vote_after_flush");
         Ok(())
     }
@@ -315,7 +356,14 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
-        self.write_vote(vote).await?;
+        if vote.committed && self.saved_vote() == Some(Vote { committed: false, ..*vote }) {
+            // The vote is durable already, and forgetting that it has won would break no promise. Waiting for a slow
+            // disk would delay the first heartbeats until the next election.
+            let payload = encode_vote(vote, self.min_log_id(), self.had_force_flag());
+            self.submit(vec![Op::vote(payload)], drop);
+        } else {
+            self.write_vote(vote).await?;
+        }
         self.inner.cache.lock().vote = Some(*vote);
         Ok(())
     }
@@ -359,9 +407,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             cache.evict(self.inner.wal.durable_next());
         }
         self.notify_membership_hook(&memberships);
-        let done: Callback =
-            Box::new(move |result| callback.io_completed(result.map_err(io::Error::from)));
-        self.inner.wal.submit(ops, Some(done));
+        self.submit(ops, move |result| callback.io_completed(result.map_err(io::Error::from)));
         self.inner.wal.wait_queue_space().await;
         Ok(())
     }
@@ -371,7 +417,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let membership = self.inner.cache.lock().truncate(index);
         self.notify_membership_hook(&[membership]);
         fail::fail_point!("truncate_before_flush");
-        self.inner.wal.flush([Op::truncate(index)]).await?;
+        self.write_now(Op::truncate(index)).await?;
         fail::fail_point!("truncate_after_flush");
         Ok(())
     }

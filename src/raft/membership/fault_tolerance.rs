@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::{Instant as _, RaftMetrics};
 
+use crate::raft::health::Problem;
 use crate::raft::node::Node;
 use crate::raft::types::{LogId, TypeConfig};
 
@@ -24,7 +25,7 @@ pub struct MemberHealth {
     pub id: u64,
     /// Whether it is a voter.
     pub is_voter: bool,
-    /// Whether it has responded within the last election timeout.
+    /// Whether it has responded within the last election timeout, and writes its log.
     pub is_present: bool,
     /// How many log entries it lacks.
     pub entries_behind: u64,
@@ -48,22 +49,19 @@ fn failures_tolerated(voter_sets: &[BTreeSet<u64>], active: &BTreeSet<u64>) -> u
 }
 
 impl Node {
-    /// The voter with the longest log, preferably among those that have responded recently.
-    pub(in crate::raft) fn best_successor(&self) -> Option<u64> {
-        let metrics = self.raft().metrics();
-        let metrics = metrics.borrow_watched();
-        // In a joint configuration, choose from the new set of voters, because a member that is being removed should
-        // not lead.
-        let voters = metrics.membership_config.get_joint_config().last()?;
-        let active = self.active_members(&metrics);
-        let replication = metrics.replication.iter().flatten();
-        let matched = replication.filter_map(|(id, matched)| Some((*id, matched.as_ref()?.index)));
-        let others = matched.filter(|(id, _)| voters.contains(id) && *id != self.member_id());
-        select_successor(others, &active)
+    /// The members on which this leader can count: they respond, and their logs do not hang.
+    pub(in crate::raft) fn active_members(
+        &self,
+        metrics: &RaftMetrics<TypeConfig>,
+    ) -> BTreeSet<u64> {
+        let mut members = self.responding_members(metrics);
+        members
+            .retain(|id| self.peers().health().report_of(*id).problem != Some(Problem::LogHangs));
+        members
     }
 
     /// The members that have responded to this leader within the last election timeout, and this member.
-    pub(in crate::raft) fn active_members(
+    pub(in crate::raft) fn responding_members(
         &self,
         metrics: &RaftMetrics<TypeConfig>,
     ) -> BTreeSet<u64> {
@@ -101,14 +99,6 @@ impl Node {
     }
 }
 
-/// Selects the next leader among `voters`. Each voter is given with its last log entry.
-fn select_successor(
-    voters: impl Iterator<Item = (u64, u64)>,
-    active: &BTreeSet<u64>,
-) -> Option<u64> {
-    voters.max_by_key(|(id, matched)| (active.contains(id), *matched)).map(|(id, _)| id)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -130,17 +120,5 @@ mod tests {
         assert_eq!(of(&[&[1, 2, 3, 4, 5]], &[1, 2, 3, 4, 5]), 2);
         assert_eq!(of(&[&[1, 2, 3], &[1, 2]], &[1, 2, 3]), 0, "the membership is changing");
         assert_eq!(of(&[&[1, 2, 3]], &[1]), 0);
-    }
-
-    #[test]
-    fn successor_has_longest_log() {
-        let active = BTreeSet::from([1, 2, 3]);
-        assert_eq!(select_successor([(2, 90), (3, 80), (4, 100)].into_iter(), &active), Some(2));
-        assert_eq!(
-            select_successor([(4, 90), (5, 100)].into_iter(), &active),
-            Some(5),
-            "no voter is active"
-        );
-        assert_eq!(select_successor([].into_iter(), &active), None);
     }
 }

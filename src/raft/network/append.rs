@@ -93,11 +93,13 @@ impl NetStreamAppend<TypeConfig> for NetworkClient {
             let closer = WindowCloser(Arc::clone(&window));
             let peers = Arc::clone(&self.peers);
             let requests = encode_appends(input, peers, Arc::clone(&in_flight), window);
-            let call = self.peers.request(self.target, read_ahead(requests));
+            let mut call = self.peers.request(self.target, read_ahead(requests));
+            self.peers.health().write_briefing(self.target, call.metadata_mut());
             let opened = tokio::time::timeout(APPEND_ACK_TIMEOUT, client.append(call)).await;
             let responses = match opened {
                 Ok(Ok(response)) => {
                     self.peers.version().record_response(self.target, response.metadata());
+                    self.peers.health().read_report(self.target, response.metadata());
                     response.into_inner()
                 }
                 Ok(Err(status)) => return Err(self.failed(&status)),

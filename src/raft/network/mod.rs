@@ -14,6 +14,7 @@ use openraft::network::{Backoff, NetBackoff, NetTransferLeader, RPCOption};
 use openraft::raft::{TransferLeaderRequest, TransferLeaderResponse};
 
 use self::failed_transfers::FailedTransfers;
+use super::campaigns::Campaigns;
 use super::log::PurgePoint;
 use super::peers::{PeerChannel, Peers, wire};
 use super::recovery::regression::ConflictReporter;
@@ -30,21 +31,32 @@ mod vote;
 /// The minimum bandwidth between members, for timeouts that depend on the size of a message.
 const PEER_BYTES_PER_SECOND_MIN: u64 = 64 * 1024;
 
+/// Calls that wait for the receiver's disk get this multiple of openraft's timeout: about ten election timeouts.
+const FLUSH_TIMEOUT_FACTOR: u32 = 27;
+
 /// Creates openraft's clients.
 pub(crate) struct Network {
     peers: Arc<Peers>,
     purge_point: Arc<PurgePoint>,
     conflicts: ConflictReporter,
+    campaigns: Arc<Campaigns>,
     failed_transfers: Arc<FailedTransfers>,
 }
 
 impl Network {
     pub(super) fn new(
-        peers: Arc<Peers>,
-        purge_point: Arc<PurgePoint>,
+        peers: &Arc<Peers>,
+        purge_point: &Arc<PurgePoint>,
         conflicts: ConflictReporter,
+        campaigns: &Arc<Campaigns>,
     ) -> Self {
-        Network { peers, purge_point, conflicts, failed_transfers: Arc::default() }
+        Network {
+            peers: Arc::clone(peers),
+            purge_point: Arc::clone(purge_point),
+            conflicts,
+            campaigns: Arc::clone(campaigns),
+            failed_transfers: Arc::default(),
+        }
     }
 }
 
@@ -58,6 +70,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
             purge_point: Arc::clone(&self.purge_point),
             conflicts: self.conflicts.clone(),
             failed_transfers: Arc::clone(&self.failed_transfers),
+            campaigns: Arc::clone(&self.campaigns),
             target,
             metrics: self.peers.metrics_of(target),
             channel: None,
@@ -72,6 +85,7 @@ pub(crate) struct NetworkClient {
     peers: Arc<Peers>,
     purge_point: Arc<PurgePoint>,
     conflicts: ConflictReporter,
+    campaigns: Arc<Campaigns>,
     failed_transfers: Arc<FailedTransfers>,
     target: u64,
     metrics: Arc<PeerMetrics>,
@@ -139,7 +153,7 @@ impl NetTransferLeader<TypeConfig> for NetworkClient {
         let mut client = self.client()?;
         let message = wire::transfer_request_to_pb(&request);
         let mut call = self.peers.request(self.target, message);
-        call.set_timeout(option.hard_ttl());
+        call.set_timeout(option.hard_ttl() * FLUSH_TIMEOUT_FACTOR);
         match client.transfer_leader(call).await {
             Ok(reply) => Ok(wire::transfer_reply_from_pb(reply.into_inner(), &request)),
             Err(status) => Err(self.failed(&status)),

@@ -4,8 +4,9 @@ use openraft::errors::{NetworkError, RPCError, Unreachable};
 use openraft::network::{NetVote, RPCOption};
 use openraft::raft::{VoteRequest, VoteResponse};
 
-use super::NetworkClient;
+use super::{FLUSH_TIMEOUT_FACTOR, NetworkClient};
 use crate::pb::quorate::peer::peer_client::PeerClient;
+use crate::raft::campaigns::pre_vote_response;
 use crate::raft::peers::wire;
 use crate::raft::types::TypeConfig;
 
@@ -20,7 +21,7 @@ impl NetworkClient {
             self.peers.vote_channel(self.target).map_err(|error| Unreachable::new(&error))?;
         let mut client = PeerClient::new(channel);
         let mut call = self.peers.request(self.target, wire::vote_request_to_pb(&request));
-        call.set_timeout(option.hard_ttl());
+        call.set_timeout(option.hard_ttl() * if pre_vote { 1 } else { FLUSH_TIMEOUT_FACTOR });
         let response = if pre_vote { client.pre_vote(call).await } else { client.vote(call).await };
         match response {
             Ok(response) => {
@@ -39,6 +40,7 @@ impl NetVote<TypeConfig> for NetworkClient {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
+        self.campaigns.began(request.vote.leader_id.term);
         self.request_vote(request, option, false).await
     }
 
@@ -47,6 +49,9 @@ impl NetVote<TypeConfig> for NetworkClient {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
+        if !self.campaigns.may_begin() {
+            return Ok(pre_vote_response(false));
+        }
         self.request_vote(request, option, true).await
     }
 }

@@ -39,6 +39,7 @@ use crate::clock;
 use crate::identity::Identity;
 use crate::level::Level;
 use crate::metrics::{Metrics, PeerMetrics};
+use crate::raft::health::HealthExchange;
 use crate::raft::types::MemberRole;
 
 use channel::LastCall;
@@ -77,6 +78,7 @@ pub struct Peers {
     member_id: u64,
     version: PeerVersion,
     removed_members: Arc<RemovedMembers>,
+    health: HealthExchange,
     stale_disk: StaleDisk,
     connector: Arc<dyn Connector>,
     metrics: Arc<Metrics>,
@@ -139,6 +141,7 @@ impl Peers {
             member_id,
             version: PeerVersion::new(supported),
             removed_members: Arc::new(RemovedMembers::new(member_id)),
+            health: HealthExchange::default(),
             stale_disk: StaleDisk::new(member_id),
             connector,
             metrics,
@@ -159,6 +162,11 @@ impl Peers {
     /// The feature levels of all members, and the cluster version that this member reports.
     pub fn version(&self) -> &PeerVersion {
         &self.version
+    }
+
+    /// What the members have told each other about their health.
+    pub(crate) fn health(&self) -> &HealthExchange {
+        &self.health
     }
 
     /// The members that were removed from the cluster.
@@ -214,6 +222,7 @@ impl Peers {
             self.vote_channels.lock().remove(removed);
             self.peer_metrics.write().remove(removed);
             self.reachability.clear(*removed);
+            self.health.remove(*removed);
             self.metrics.remove_member(self.member_id, *removed);
         }
         self.update(members.into_iter());

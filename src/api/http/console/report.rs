@@ -16,6 +16,7 @@ use super::timeline;
 use crate::api::grpc::Body;
 use crate::api::http::{error, gauges, with};
 use crate::member::Member;
+use crate::raft::Problem;
 use crate::{release, tasks};
 
 /// The path of the report on the peer port.
@@ -44,6 +45,7 @@ const REPORTED: &[&str] = &[
     "quorate_dynamodb_memory_max_bytes",
     "quorate_dynamodb_tables",
     "quorate_failures_tolerated",
+    "quorate_health_problem",
     "quorate_redis_connections",
     "quorate_redis_evicted_total",
     "quorate_redis_expired_total",
@@ -85,7 +87,7 @@ pub(super) async fn of(member: &Arc<Member>) -> Report {
     Report {
         release: release::QUORATE_VERSION,
         read_ms: latency.map(|latency| latency.as_secs_f64() * 1000.0),
-        is_disk_full: member.node().replica().space_low(),
+        is_disk_full: member.node().health().has(Problem::DiskFull),
         redis_bytes_max: if redis.bytes_max == u64::MAX { 0 } else { redis.bytes_max },
         redis_keys: redis.keys.iter().map(|(keys, _)| *keys).collect(),
         metrics: metrics.await.expect("a panic ends the process"),

@@ -14,6 +14,7 @@ use quorate::clock;
 use quorate::member::{ConnectionStatus, Member, Registration};
 use quorate::pb::etcdserverpb::{LeaseGrantRequest, LeaseKeepAliveRequest, LeaseRevokeRequest};
 use quorate::pb::quorate::command::{RedisCommand, RedisCommands};
+use quorate::raft::Problem;
 use quorate_redis::reply::Reply as RedisReply;
 use quorate_zookeeper::{Command, Grant, PASSWORD_BYTES};
 use tokio::time::{sleep, timeout};
@@ -27,7 +28,7 @@ use crate::support::workload::ClusterClient;
 
 const SURVIVES: &str = "a lease that is renewed on time survives (docs/limits.md)";
 const EXPIRES: &str = "a lease expires within its TTL plus the stall (docs/limits.md)";
-const LEARNS: &str = "a connected client learns of a change within a bound (src/raft/health.rs)";
+const LEARNS: &str = "a connected client learns of a change within a bound (src/raft/health/)";
 const STALLS: &str = "a large entry delays a stall by up to 30 s (docs/limits.md)";
 
 const LEASE: i64 = 5;
@@ -117,7 +118,7 @@ impl SimCluster {
 
     fn check_stalled(&self, at: usize, expected: bool) {
         let health = self.hosts[at].with(|member, _| member.node().health());
-        if health.map(|health| health.is_stalled) != Some(expected) {
+        if health.map(|health| health.has(Problem::Stalled)) != Some(expected) {
             self.violated(STALLS, format!("m{at}: {health:?}"));
         }
     }
@@ -383,7 +384,7 @@ pub(crate) fn clients_learn_of_changes_or_are_disconnected(seed: u64) -> Vec<Str
             cluster.set_trouble(trouble, victim, false);
             sleep(TROUBLE_TIME).await;
             if cluster.hosts[victim].with(|member, _| member.node().is_serving()) == Some(false) {
-                cluster.violated("a member recovers (src/raft/health.rs)", format!("m{victim}"));
+                cluster.violated("a member recovers (src/raft/health/)", format!("m{victim}"));
             }
         })
     };
@@ -401,7 +402,7 @@ pub(crate) fn follower_whose_log_hangs_counts_as_failed(seed: u64) -> Vec<String
         for second in 6..25 {
             let health = cluster.hosts[leader].with(|member, _| member.node().fault_tolerance());
             if health.flatten().expect("it still leads").failures_tolerated > 0 {
-                let rule = "a member whose log hangs counts as failed (src/raft/appends.rs)";
+                let rule = "a member whose log hangs counts as failed (src/raft/health/)";
                 cluster.violated(rule, format!("after {second} s"));
             }
             sleep(SECOND).await;

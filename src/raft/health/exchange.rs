@@ -1,0 +1,200 @@
+//! The exchange of health between members, in the metadata of heartbeats.
+//!
+//! A follower attaches its [`Report`] to each response. The leader attaches a [`Briefing`] to each request, which
+//! describes the rest of the cluster from that follower's point of view. Both are lists of numbers, to which later
+//! releases may append. Releases before 0.5.0 send neither, and count as healthy while they respond.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use tonic::metadata::MetadataMap;
+
+use super::Problem;
+use crate::clock;
+
+const KEY: &str = "quorate-health";
+
+/// A disk is much slower than another if its flushes take this many times as long, and [`SLOW_MARGIN`] longer.
+const SLOW_FACTOR: u32 = 4;
+const SLOW_MARGIN: Duration = Duration::from_millis(20);
+
+/// What a member tells the leader about its health.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Report {
+    /// The worst problem.
+    pub(crate) problem: Option<Problem>,
+    /// The typical duration of a flush of the log; zero if it is unknown.
+    pub(crate) flush: Duration,
+    /// The longest time that an entry has recently waited to be flushed or applied.
+    pub(crate) delay: Duration,
+}
+
+impl Report {
+    /// Whether this member is clearly better than one on which an entry has been waiting for `waited`. The margin keeps
+    /// equally slow members from looking better to each other in turn.
+    pub(super) fn outpaces(&self, waited: Duration) -> bool {
+        self.problem < Some(Problem::NoLeader) && 3 * self.delay.max(2 * self.flush) < waited
+    }
+
+    /// Whether this member's disk is known to be much faster than one that takes `flush`.
+    pub(super) fn has_faster_disk(&self, flush: Duration) -> bool {
+        !self.flush.is_zero() && flush > (self.flush * SLOW_FACTOR).max(self.flush + SLOW_MARGIN)
+    }
+
+    /// A key that sorts healthier members first. It ignores differences that are probably noise.
+    pub(super) fn rank(&self) -> impl Ord + use<> {
+        let flush_class = (self.flush.as_millis() / SLOW_MARGIN.as_millis()).checked_ilog2();
+        (self.problem, self.delay.as_secs(), self.flush.is_zero(), flush_class)
+    }
+
+    fn encode(&self) -> String {
+        let problem = self.problem.map_or(0, |problem| problem as u8);
+        format!("{problem},{},{}", self.flush.as_micros(), self.delay.as_millis())
+    }
+
+    fn decode(numbers: &mut impl Iterator<Item = u64>) -> Option<Report> {
+        let number = numbers.next()?;
+        // An unknown problem counts as the worst one.
+        let problem = Problem::ALL.into_iter().rfind(|problem| *problem as u64 <= number);
+        let flush = Duration::from_micros(numbers.next()?);
+        Some(Report { problem, flush, delay: Duration::from_millis(numbers.next()?) })
+    }
+}
+
+/// What the leader tells a member about the others.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Briefing {
+    /// The report of the healthiest other voter.
+    pub(crate) best: Report,
+    /// Whether the healthy voters are a majority without this member.
+    pub(crate) is_spare: bool,
+}
+
+/// The reports and briefings that this member sends, and those that it has received.
+#[derive(Debug, Default)]
+pub(crate) struct HealthExchange(Mutex<Inner>);
+
+#[derive(Debug, Default)]
+struct Inner {
+    own: Report,
+    /// How long the oldest entry had been waiting at the last check.
+    waited: Duration,
+    reports: BTreeMap<u64, Report>,
+    to_send: BTreeMap<u64, Briefing>,
+    received: Option<(Briefing, Instant)>,
+}
+
+impl HealthExchange {
+    /// This member's report, and how long its oldest entry has been waiting.
+    pub(super) fn own(&self) -> (Report, Duration) {
+        let inner = self.0.lock();
+        (inner.own, inner.waited)
+    }
+
+    pub(super) fn set_own(&self, own: Report, waited: Duration) {
+        let mut inner = self.0.lock();
+        (inner.own, inner.waited) = (own, waited);
+    }
+
+    /// The last report of `follower`. It is current if the follower responds to this leader's heartbeats.
+    pub(crate) fn report_of(&self, follower: u64) -> Report {
+        self.0.lock().reports.get(&follower).copied().unwrap_or_default()
+    }
+
+    /// This member's briefing, unless it is older than `age_max`.
+    pub(crate) fn briefing(&self, age_max: Duration) -> Option<Briefing> {
+        let (briefing, at) = self.0.lock().received?;
+        (clock::now() <= at + age_max).then_some(briefing)
+    }
+
+    /// Sets the briefings of all members, including this member, `me`. There are none unless it leads.
+    pub(super) fn set_briefings(&self, me: u64, briefings: BTreeMap<u64, Briefing>) {
+        let mut inner = self.0.lock();
+        inner.received = briefings.get(&me).map(|own| (*own, clock::now())).or(inner.received);
+        inner.to_send = briefings;
+    }
+
+    /// Forgets a member that was removed.
+    pub(crate) fn remove(&self, member: u64) {
+        self.0.lock().reports.remove(&member);
+    }
+
+    /// Adds the briefing of `follower` to a request.
+    pub(crate) fn write_briefing(&self, follower: u64, metadata: &mut MetadataMap) {
+        if let Some(briefing) = self.0.lock().to_send.get(&follower) {
+            write(metadata, &format!("{},{}", u8::from(briefing.is_spare), briefing.best.encode()));
+        }
+    }
+
+    /// Records the briefing in a leader's request.
+    pub(crate) fn read_briefing(&self, metadata: &MetadataMap) {
+        let mut numbers = read(metadata);
+        let is_spare = numbers.next() == Some(1);
+        if let Some(best) = Report::decode(&mut numbers) {
+            self.0.lock().received = Some((Briefing { best, is_spare }, clock::now()));
+        }
+    }
+
+    /// Adds this member's report to a response.
+    pub(crate) fn write_report(&self, metadata: &mut MetadataMap) {
+        write(metadata, &self.0.lock().own.encode());
+    }
+
+    /// Records the report in a response of `follower`.
+    pub(crate) fn read_report(&self, follower: u64, metadata: &MetadataMap) {
+        let report = Report::decode(&mut read(metadata)).unwrap_or_default();
+        self.0.lock().reports.insert(follower, report);
+    }
+}
+
+fn write(metadata: &mut MetadataMap, numbers: &str) {
+    metadata.insert(KEY, numbers.parse().expect("digits and commas are ASCII"));
+}
+
+fn read(metadata: &MetadataMap) -> impl Iterator<Item = u64> {
+    let text = metadata.get(KEY).and_then(|value| value.to_str().ok()).unwrap_or_default();
+    // The bound keeps computations with the durations from overflowing.
+    text.split(',').map_while(|number| Some(number.parse::<u64>().ok()?.min(u32::MAX.into())))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MS: Duration = Duration::from_millis(1);
+
+    #[test]
+    fn reports_of_other_releases_are_understood() {
+        let exchange = HealthExchange::default();
+        let received = |metadata: &MetadataMap| {
+            exchange.read_report(2, metadata);
+            exchange.report_of(2)
+        };
+        let mut metadata = MetadataMap::new();
+        for problem in Problem::ALL.map(Some).into_iter().chain([None]) {
+            let report = Report { problem, flush: 2 * MS, delay: 250 * MS };
+            exchange.set_own(report, Duration::ZERO);
+            exchange.write_report(&mut metadata);
+            assert_eq!(received(&metadata), report);
+        }
+        write(&mut metadata, "99,1000,1,7");
+        assert_eq!(
+            received(&metadata),
+            Report { problem: Some(Problem::LogHangs), flush: MS, delay: MS }
+        );
+        assert_eq!(received(&MetadataMap::new()), Report::default());
+    }
+
+    #[test]
+    fn only_a_clearly_faster_member_is_better() {
+        let with = |flush, delay| Report { problem: None, flush: MS * flush, delay: MS * delay };
+        assert!(with(2, 0).has_faster_disk(100 * MS));
+        assert!(!with(1, 0).has_faster_disk(15 * MS), "clients hardly notice the difference");
+        assert!(!with(50, 0).has_faster_disk(100 * MS));
+        assert!(!Report::default().has_faster_disk(100 * MS), "its disk is unknown");
+        assert!(Report::default().outpaces(1000 * MS));
+        assert!(!with(1300, 0).outpaces(6500 * MS), "a new segment takes several flushes");
+        assert!(!with(2, 2750).outpaces(3000 * MS), "it is about to stall, too");
+    }
+}

@@ -1,0 +1,97 @@
+//! Translates the configuration to the options of the member and its raft node.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::{ServerError, auth};
+use crate::bootstrap::{InitialMembership, open};
+use crate::config::{self, ClusterState, Config, Url};
+use crate::identity::{Identity, MemberId};
+use crate::member::{AuditLog, AutoCompaction, MemberOptions, ZooKeeperOptions};
+use crate::metrics::Metrics;
+use crate::raft::NodeOptions;
+use crate::{limits, memory};
+
+/// The initial cluster as configured by flags.
+pub(super) fn initial_membership(config: &Config) -> InitialMembership {
+    let token = &config.initial_cluster_token;
+    let joins = config.initial_cluster_state == ClusterState::Existing;
+    match InitialMembership::from_flags(&config.initial_cluster, token, &config.name) {
+        Some(membership) => InitialMembership { joins, ..membership },
+        // The flags do not list this member, so use a placeholder identity. A member with data takes its identity from
+        // that data. A member without data will refuse to start.
+        None => InitialMembership {
+            identity: Identity { cluster_id: config.initial_cluster_id(), member_id: MemberId(0) },
+            members: BTreeMap::new(),
+            joins,
+        },
+    }
+}
+
+pub(super) fn member_options(
+    config: &Config,
+    metrics: &Metrics,
+) -> Result<MemberOptions, ServerError> {
+    let open_audit_log = |path| AuditLog::open(path, &config.name, Arc::clone(&metrics.audit));
+    Ok(MemberOptions {
+        name: config.name.clone(),
+        flags: config.shown_flags.clone(),
+        client_urls: config.advertise_client_urls.iter().map(|url| url.as_str().into()).collect(),
+        preferred_leaders: config.preferred_leaders.clone(),
+        request_bytes_max: config.max_request_bytes,
+        response_bytes_max: crate::state::range::RESPONSE_BYTES_MAX,
+        warning_unary_request_duration: config.warning_unary_request_duration,
+        warning_apply_duration: config.warning_apply_duration,
+        txn_ops_max: config.max_txn_ops,
+        lease_ttl_seconds_min: min_lease_ttl_seconds(config),
+        quota_bytes: config.quota_backend_bytes.map_or(0, u64::cast_signed),
+        process_bytes_max: Some(memory::memory_bytes() as u64),
+        dynamodb_bytes_max: config.dynamodb.memory_bytes_max,
+        dynamodb_stream_bytes_max: config.dynamodb.stream_bytes_max,
+        zookeeper: ZooKeeperOptions {
+            is_enabled: !config.zookeeper.listen_urls.is_empty(),
+            advertised_address: config.zookeeper.advertised_url.as_ref().map(Url::host_port),
+            bytes_max: config.zookeeper.bytes_max,
+            node_check_interval: config.zookeeper.settings.node_check_interval,
+            is_port_open: config
+                .zookeeper
+                .is_port_open(config.tls.clients.requires_client_certificate()),
+        },
+        auto_compaction: match config.auto_compaction {
+            config::AutoCompaction::Periodic(Duration::ZERO)
+            | config::AutoCompaction::Revisions(0) => AutoCompaction::Off,
+            config::AutoCompaction::Periodic(period) => AutoCompaction::Periodic(period),
+            config::AutoCompaction::Revisions(kept) => AutoCompaction::Revisions(kept),
+        },
+        compaction_pace: config.compaction_pace,
+        corruption_checks: config.corruption_checks,
+        auth: auth::options(&config.auth)?,
+        audit_log: config.log.audit_file.as_deref().map(open_audit_log).transpose()?,
+        watch_progress_interval: config.watch_progress_notify_interval,
+        election_timeout: config.election_timeout,
+        // As in etcd: five seconds for disk and network, plus two elections.
+        request_timeout: Duration::from_secs(5) + 2 * config.election_timeout,
+    })
+}
+
+/// As in etcd: 1.5 election timeouts, in whole heartbeats, rounded up to seconds.
+fn min_lease_ttl_seconds(config: &Config) -> i64 {
+    let heartbeat = config.heartbeat_interval.as_millis().max(1);
+    let heartbeats = config.election_timeout.as_millis() / heartbeat * 3 / 2;
+    i64::try_from((heartbeats * heartbeat).div_ceil(1000)).unwrap_or(i64::MAX).max(1)
+}
+
+pub(super) fn node_options(config: &Config) -> NodeOptions {
+    NodeOptions {
+        heartbeat_interval: config.heartbeat_interval,
+        election_timeout: config.election_timeout,
+        catchup_entries: config.snapshot_catchup_entries,
+        snapshot_count: config.snapshot_count,
+        log_retained_bytes_max: limits::LOG_RETAINED_BYTES_MAX,
+        strict_reconfig_check: config.strict_reconfig_check,
+        learners_max: config.max_learners,
+        skip_entry: config.skip_entry.clone(),
+        state_options: open::state_options(config),
+    }
+}
