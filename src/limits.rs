@@ -53,6 +53,9 @@ pub const COMMAND_OVERHEAD_BYTES: usize = 16;
 /// entry.
 pub const PROPOSALS_IN_FLIGHT_MAX: usize = 4;
 
+/// The maximum number of small entries, read rounds or batches of renewals that a distant member has in flight.
+pub const PIPELINE_DEPTH_MAX: usize = 64;
+
 /// The maximum number of queued commands. Further writes are refused with `too many requests`.
 pub const PROPOSALS_QUEUED_MAX: usize = 100_000;
 

@@ -1,4 +1,5 @@
-//! Batching of proposals: decides when queued commands are written as the next log entry.
+//! Batching of proposals among near members: decides when queued commands are written as the next log entry. Distant
+//! members do not wait; see `pipeline`.
 //!
 //! A log entry has a fixed cost of about fifty times the cost of a command, so commands are batched into shared
 //! entries:

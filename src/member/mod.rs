@@ -31,6 +31,7 @@
 //! | `members` | cluster membership |
 //! | `models`, `model_clocks`, `model_maintenance` | what differs between the data models; their clocks and periodic work |
 //! | `peers` | requests from other members |
+//! | `pipeline` | how many rounds overlap among distant members |
 //! | `preferred_leader` | returning leadership to a preferred member |
 //! | `propose` | writes: queue, log entries, outcomes |
 //! | `quota`, `quota_alarm` | `--quota-backend-bytes` and its alarm |
@@ -92,6 +93,7 @@ mod model_clocks;
 mod model_maintenance;
 mod models;
 mod peers;
+mod pipeline;
 mod preferred_leader;
 mod propose;
 mod quota;

@@ -36,12 +36,13 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use prost::Message;
-use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot};
+use tokio::sync::{Notify, oneshot};
 
 use super::Error;
 use super::batching::Role;
 use super::model_clocks::ModelClocks;
 use super::models;
+use super::pipeline::Pipeline;
 use super::worker::{Reply, ReplySlot, Worker, WorkerMessage};
 use crate::clock;
 use crate::limits;
@@ -51,7 +52,7 @@ use crate::state::{Applied, RequestError};
 use crate::tasks;
 
 use entry::{EntryBuilder, ForwardedGroup, QueuedCommand};
-use queue::Queue;
+use queue::{AttemptSize, Queue};
 pub(crate) use revocations::Revocations;
 use separate::Waiting;
 use share::Share;
@@ -74,7 +75,8 @@ pub(crate) struct Proposer {
     queued: Notify,
     /// Notified when a renewal or an expensive command may be due.
     separate_queued: Notify,
-    in_flight: Arc<Semaphore>,
+    /// Notified when an attempt with ordinary commands no longer counts as in flight.
+    finished: Notify,
     pending: Mutex<BTreeMap<u64, PendingGroup>>,
     workers: Vec<Arc<Worker>>,
     clocks: ModelClocks,
@@ -114,8 +116,9 @@ struct Attempt {
 }
 
 impl Attempt {
-    fn commands(&self) -> usize {
-        self.proposal.groups.iter().map(|group| group.commands.len()).sum()
+    fn size(&self) -> AttemptSize {
+        let commands = self.proposal.groups.iter().map(|group| group.commands.len()).sum();
+        AttemptSize { commands, bytes: self.bytes }
     }
 }
 
@@ -140,7 +143,7 @@ impl Proposer {
             queue: Mutex::default(),
             queued: Notify::new(),
             separate_queued: Notify::new(),
-            in_flight: Arc::new(Semaphore::new(limits::PROPOSALS_IN_FLIGHT_MAX)),
+            finished: Notify::new(),
             pending: Mutex::default(),
             clocks,
             revocations: Arc::default(),
@@ -184,6 +187,7 @@ impl Proposer {
             if queue.closed {
                 return Err(Error::Stopped);
             }
+            let share = queue.effective(share);
             if !queue.has_room(share, bytes) {
                 return Err(Error::TooManyRequests);
             }
@@ -212,7 +216,8 @@ impl Proposer {
         // follower never mixes shares in a group of expensive commands.
         let share = group.commands.first().map(|first| Share::of(first, first.encoded_len()));
         let forwarded = ForwardedGroup { group, term, bytes, done };
-        if let Some(share) = share.filter(|share| share.is_separate()) {
+        if let Some(share) = share.filter(|share| self.queue.lock().effective(*share).is_separate())
+        {
             self.queue.lock().separate.push(share, Waiting::Forwarded(forwarded));
             self.separate_queued.notify_one();
             return receiver;
@@ -242,7 +247,7 @@ impl Proposer {
             if queue.is_due(now) {
                 return;
             }
-            queue.batching.due_at(now)
+            queue.due_at(now)
         };
         match due_at {
             // Timeout or notification: either way, the caller checks the queue.
@@ -255,25 +260,25 @@ impl Proposer {
     pub(crate) async fn run(self: Arc<Self>, node: Arc<Node>) {
         loop {
             self.wait_due().await;
+            self.queue.lock().pipeline = Pipeline::new(node.distance());
             loop {
-                let permit = Arc::clone(&self.in_flight)
-                    .acquire_owned()
-                    .await
-                    .expect("the semaphore is never closed");
+                while !self.queue.lock().may_start() {
+                    self.finished.notified().await;
+                }
                 let term = node.leadership().term;
                 let attempt = self.next_attempt(term, node.replica().state.try_read().as_deref());
                 let Some(attempt) = attempt else { break };
                 let proposer = Arc::clone(&self);
                 let node = Arc::clone(&node);
                 tasks::spawn("proposal", async move {
-                    proposer.write_ordinary(&node, attempt, permit).await;
+                    proposer.write_ordinary(&node, attempt).await;
                 });
             }
         }
     }
 
-    async fn write_ordinary(&self, node: &Node, attempt: Attempt, permit: OwnedSemaphorePermit) {
-        let commands = attempt.commands();
+    async fn write_ordinary(&self, node: &Node, attempt: Attempt) {
+        let size = attempt.size();
         let local_sequence = attempt.local_sequence;
         let is_small = attempt.bytes <= SMALL_ATTEMPT_BYTES;
         let started_at = clock::now();
@@ -285,12 +290,15 @@ impl Proposer {
         };
         let role = role(node);
         let took = clock::now() - started_at;
-        self.queue.lock().finished(commands, local_sequence, took, role);
-        drop(permit);
+        self.queue.lock().finished(size, local_sequence, took, role);
+        self.finished.notify_one();
         self.queued.notify_one();
         let unsettled = match finished {
             Some(unsettled) => unsettled,
-            None => written.await,
+            None => {
+                self.queue.lock().separate.distrust(BUSY_GRACE);
+                written.await
+            }
         };
         if let Some(unsettled) = unsettled {
             self.settle(node, unsettled).await;
@@ -300,6 +308,9 @@ impl Proposer {
     /// Writes renewals and expensive commands until the member stops.
     pub(crate) async fn run_separate(self: Arc<Self>, node: Arc<Node>) {
         loop {
+            self.queue.lock().pipeline = Pipeline::new(node.distance());
+            // The timer of ordinary commands depends on the pipeline.
+            self.queued.notify_one();
             let next =
                 self.next_separate(node.leadership(), node.replica().state.try_read().as_deref());
             let Some((attempt, shares)) = next else {
@@ -316,6 +327,9 @@ impl Proposer {
             let node = Arc::clone(&node);
             tasks::spawn("proposal", async move {
                 let unsettled = proposer.write_attempt(&node, attempt).await;
+                if unsettled.is_none() && !node.replica().state.is_busy() {
+                    proposer.queue.lock().separate.applied(&shares, clock::now());
+                }
                 let timeout = proposer.queue.lock().separate.follower_timeout();
                 if let Some(timeout) = timeout.filter(|_| node.is_leader() && !shares.is_empty()) {
                     node.wait_followers_applied(timeout).await;
@@ -351,7 +365,7 @@ impl Proposer {
         if queue.next().is_some() || !queue.forwarded.is_empty() {
             self.queued.notify_one();
         }
-        queue.batching.started(attempt.commands());
+        queue.started(attempt.size());
         Some(attempt)
     }
 

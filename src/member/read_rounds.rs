@@ -4,8 +4,8 @@
 //! 6.4). Once this member has applied that index, its state is current for all reads that arrived before the round
 //! began.
 //!
-//! Each member has one round in flight. Reads that arrive meanwhile share the next round, which begins as soon as the
-//! current round has ended. A round serves the reads of all worker threads, so a thousand reads cost as much as one.
+//! Reads that arrive while no round may begin share the next one; see `pipeline`. A round serves the reads of all worker
+//! threads, so a thousand reads cost as much as one.
 
 use std::mem;
 use std::sync::Arc;
@@ -19,6 +19,7 @@ use tokio::sync::{Notify, oneshot};
 
 use super::OperationCounts;
 use super::error::{Error, ReadIndexError};
+use super::pipeline::{Pacer, Slot};
 use super::worker::{ReadResult, ReadSender, Worker, WorkerMessage};
 use crate::clock;
 use crate::raft::Node;
@@ -112,44 +113,57 @@ impl ReadRounds {
 
     /// Runs rounds forever. Reads fail if their round takes longer than `timeout`.
     pub(crate) async fn run(self: Arc<Self>, node: Arc<Node>, timeout: Duration) {
+        let mut pacer = Pacer::default();
         loop {
             self.queued.notified().await;
+            pacer.ready(&node).await;
             let Some(round) = self.take_round() else { continue };
             let deadline = clock::now() + timeout;
             let reads: usize = round.reads.iter().map(Vec::len).sum();
             self.counts.read_rounds.fetch_add(1, Relaxed);
             self.counts.reads_in_rounds.fetch_add(reads as u64, Relaxed);
-            match self.request_index(&node, deadline).await {
-                Some(index) => self.complete(&node, round, index, deadline),
-                // As in etcd, reads also time out if there is no leader. Clients can fail faster by setting the
-                // `hasleader` metadata key.
-                None => self.notify(round.reads, Err(ReadIndexError::Timeout)),
-            }
+            let (rounds, node, slot) = (Arc::clone(&self), Arc::clone(&node), pacer.begin());
+            tasks::spawn("read-round", async move {
+                let result = rounds.run_round(&node, slot, round.peers, deadline).await;
+                rounds.notify(round.reads, result);
+            });
         }
     }
 
-    /// Sends the index to other members, and notifies the reads once the index is applied here.
-    fn complete(self: &Arc<Self>, node: &Arc<Node>, round: Round, index: u64, deadline: Instant) {
-        for peer in round.peers {
+    /// Gets a read index, sends it to `peers`, and waits until it is applied here.
+    async fn run_round(
+        &self,
+        node: &Node,
+        slot: Slot,
+        peers: Vec<oneshot::Sender<u64>>,
+        deadline: Instant,
+    ) -> ReadResult {
+        let mut leader = node.leader_term();
+        // As in etcd, reads also time out if there is no leader. Clients can fail faster by setting the `hasleader`
+        // metadata key.
+        let mut index = self.request_index(node, deadline).await.ok_or(ReadIndexError::Timeout)?;
+        drop(slot);
+        for peer in peers {
             // The receiver is gone if the other member gave up.
             peer.send(index).ok();
         }
-        if node.replica().applied_index() >= index {
-            self.notify(round.reads, Ok(()));
-            return;
+        while node.applied_index() < index {
+            let (mut applied, mut leadership) = (node.replica().applied(), node.watch_leadership());
+            if node.leader_term() != leader {
+                // The index may name an entry that the new leader lacks, and its log may never get that long.
+                leader = node.leader_term();
+                index = index
+                    .min(self.request_index(node, deadline).await.ok_or(ReadIndexError::Timeout)?);
+                continue;
+            }
+            tokio::select! {
+                biased;
+                reached = applied.wait_for(|at| *at >= index) => drop(reached.map_err(|_| ReadIndexError::Stopped)?),
+                _ = leadership.changed() => {}
+                () = tokio::time::sleep_until(deadline.into()) => return Err(ReadIndexError::TimeoutApplied),
+            }
         }
-        let reads = Arc::clone(self);
-        let mut applied = node.replica().applied();
-        tasks::spawn("read-wait", async move {
-            let left = deadline.saturating_duration_since(clock::now());
-            let reached = tokio::time::timeout(left, applied.wait_for(|at| *at >= index)).await;
-            let result = match reached {
-                Ok(Ok(_)) => Ok(()),
-                Ok(Err(_)) => Err(ReadIndexError::Stopped),
-                Err(_) => Err(ReadIndexError::TimeoutApplied),
-            };
-            reads.notify(round.reads, result);
-        });
+        Ok(())
     }
 
     /// Requests a read index from the leader, retrying until `deadline`. Unlike writes, these requests are always safe

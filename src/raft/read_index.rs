@@ -100,8 +100,8 @@ impl Node {
         }
         let leader = leadership.leader?;
         let requested = async { self.peers().read_index(leader, timeout).await.ok() };
-        if leadership.is_learner {
-            // A learner's confirmation does not count, so offering it would only add a round trip.
+        if !self.replica().log.is_majority([leader, self.member_id()]) {
+            // This member's confirmation is not enough, so offering it would only add a round trip.
             return requested.await;
         }
         first_index(self.read_index_from(leader), hedge_delay, requested).await

@@ -466,7 +466,7 @@ impl Peer for PeerService {
                 Ok(ForwardReply { sequence, outcome: outcome.into() })
             }
         });
-        let replies = replies.buffer_unordered(limits::PROPOSALS_IN_FLIGHT_MAX);
+        let replies = replies.buffer_unordered(4 * limits::PIPELINE_DEPTH_MAX);
         let is_applied = |reply: &Result<ForwardReply, Status>| {
             reply.as_ref().is_ok_and(|reply| reply.outcome() == ForwardOutcome::Applied)
         };

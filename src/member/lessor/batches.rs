@@ -1,27 +1,33 @@
-//! Takes queued keep-alives in batches, has each batch renewed, and answers it. One batch is in flight at a time.
+//! Takes queued keep-alives in batches, has each batch renewed, and answers it.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::keep_alives::{KeepAliveResults, QueuedKeepAlive};
 use super::{Inner, LEASE_RENEW_FULL, Lessor, TTL_EXPIRING};
 use crate::member::Error;
+use crate::member::pipeline::{Pacer, Slot};
 use crate::raft::Node;
-use crate::{clock, limits};
+use crate::{clock, limits, tasks};
 
 /// Under high load, lease renewals are collected for this long and then written as a single entry.
 const LEASE_RENEW_DELAY: Duration = Duration::from_millis(4);
 
 /// The load is high if an entry has at least this many renewals. At lower load, renewals are written as soon as the
-/// previous entry is complete.
+/// pipeline has room.
 const LEASE_RENEW_HIGH_LOAD: usize = 4;
 
 /// The maximum number of leases in an entry of renewals, and in a request to the leader.
 const LEASE_RENEWALS_MAX: usize = 10_000;
 
+/// The minimum time that a batch waits for its commit before its keep-alives get the TTLs that are guaranteed anyway.
+const COMMIT_WAIT_MIN: Duration = Duration::from_millis(500);
+
 impl Lessor {
-    /// Renews queued keep-alives, one batch after the other.
+    /// Renews queued keep-alives until the member stops.
     pub(super) async fn renew_queued(self: Arc<Self>, node: Arc<Node>) {
+        let mut pacer = Pacer::default();
         loop {
             let woken = self.keep_alives_queued.notified();
             let wake_at = {
@@ -35,6 +41,7 @@ impl Lessor {
                 Some(at) => drop(tokio::time::timeout_at(at.into(), woken).await),
             }
             loop {
+                pacer.ready(&node).await;
                 let started_at = clock::now();
                 self.fail_timed_out(&node, started_at);
                 let batch = self.take_batch(started_at, node.clock_ms());
@@ -42,18 +49,44 @@ impl Lessor {
                     break;
                 }
                 let is_large = batch.len() >= LEASE_RENEW_HIGH_LOAD;
-                let renewed = self.renew_batch(&node, &batch).await;
-                let is_done = renewed.is_some();
-                self.complete_batch(batch, renewed);
-                if !is_done {
-                    node.wait_leader_change(limits::LEASE_ENDING_POLL).await;
-                    break;
-                }
+                tasks::spawn(
+                    "renewals",
+                    Arc::clone(&self).run_batch(Arc::clone(&node), batch, pacer.begin()),
+                );
                 if is_large {
                     self.wait_for_batch(started_at).await;
                 }
             }
         }
+    }
+
+    /// Renews and answers `batch`. If that takes long, it answers what it can, and lets the next batch begin.
+    async fn run_batch(
+        self: Arc<Self>,
+        node: Arc<Node>,
+        mut batch: Vec<QueuedKeepAlive>,
+        slot: Slot,
+    ) {
+        let mut slot = Some(slot);
+        let ids = batch.iter().map(|keep_alive| keep_alive.id).collect();
+        let mut renewal = pin!(self.renew_batch(&node, ids));
+        let renewed = loop {
+            let overdue = async {
+                tokio::time::sleep((self.election_timeout / 2).max(COMMIT_WAIT_MIN)).await;
+                drop(slot.take());
+                self.answer_from_durable(&node, &mut batch).await;
+            };
+            tokio::select! {
+                biased;
+                renewed = &mut renewal => break renewed,
+                () = overdue => {}
+            }
+        };
+        if renewed.is_none() {
+            node.wait_leader_change(limits::LEASE_ENDING_POLL).await;
+        }
+        self.complete_batch(batch, renewed);
+        self.keep_alives_queued.notify_one();
     }
 
     /// Called after a large batch. Waits until enough keep-alives are queued, but no longer than `LEASE_RENEW_DELAY`

@@ -13,7 +13,6 @@ use std::collections::HashSet;
 use std::sync::{Arc, Weak};
 
 use super::known::Removals;
-use super::renewal::Stage;
 use super::{Lessor, TTL_EXPIRING};
 use crate::limits::{LEASE_SLACK, LEASE_STAMP_AGE_MAX};
 use crate::pb::quorate::command::command::Body;
@@ -61,9 +60,9 @@ impl Lessor {
         let groups = vec![self.group(vec![Command::from(renew)])];
         let proposal =
             Proposal { time_unix_ms: timestamp_ms.unwrap_or(0), groups, time_of_day_ms: 0 };
-        let stage = self.write_renewals(node, leader, &proposal).await?;
+        self.write_renewals(node, leader, &proposal).await?;
         // Retry if the table exists by now, because it may have proposed expiries.
-        if stage == Stage::Appended || self.is_primary() || node.leader_term() != Some(leader) {
+        if self.is_primary() || node.leader_term() != Some(leader) {
             return None;
         }
         Some(ids.iter().map(answer).collect())

@@ -3,9 +3,8 @@
 //!
 //! The log contains the time of each lease's grant and last renewal. If the last renewal is at most one second old, the
 //! leader answers a keep-alive from memory. Otherwise it writes all waiting renewals to the log as one entry, and
-//! answers once that entry is applied (`renewal` covers the case where applying is slow). Only one such entry is in
-//! flight at a time. No acknowledged renewal is lost when the leader fails, because the next leader extends every lease
-//! by one second.
+//! answers once that entry is applied (`renewal` covers the case where applying is slow). No acknowledged renewal is
+//! lost when the leader fails, because the next leader extends every lease by one second.
 //!
 //! ```text
 //!   keep-alive ─► renewed recently? ─────► response           (worker thread)
@@ -31,6 +30,7 @@
 //! timestamp in the current term, see [`crate::raft::ClusterClock`]. Its proposals are never forwarded. Renewals and
 //! expiries do not wait in the queue of client writes. A lease does not expire while its keep-alive is waiting.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
@@ -127,7 +127,8 @@ struct Inner {
     waiting: Vec<QueuedKeepAlive>,
     deferred: Deferred,
     last_sequence: u64,
-    last_renewal: LastRenewal,
+    /// The entries of renewals in flight, by sequence number, with their results once they are applied.
+    renewals: BTreeMap<u64, Option<Vec<LeaseInfo>>>,
     known: KnownLeases,
 }
 
@@ -137,13 +138,6 @@ struct Deferred {
     keep_alives: Vec<QueuedKeepAlive>,
     /// When to try them again.
     retry_at: Option<Instant>,
-}
-
-/// The last renewal entry that this member has written and applied.
-#[derive(Default)]
-struct LastRenewal {
-    sequence: u64,
-    leases: Vec<LeaseInfo>,
 }
 
 impl Inner {
@@ -254,7 +248,8 @@ impl Lessor {
         let clock = &node.replica().clock;
         let is_current = !clock.is_paused(now) && clock.is_confirmed(inner.term);
         let renew_now = |inner: &mut Inner, id| {
-            let renewed = if is_current { inner.renew_now(id, worker, now_ms) } else { None };
+            let is_certain = is_current && !self.revocations.contains(id);
+            let renewed = if is_certain { inner.renew_now(id, worker, now_ms) } else { None };
             if renewed.is_none() {
                 inner.table.as_mut()?.extend_unless_expired(id, now_ms);
             }
@@ -326,9 +321,11 @@ impl Lessor {
                     if let Some(table) = &mut inner.table {
                         leases.iter().for_each(|lease| table.renew(lease));
                     }
-                    if group.origin == self.member_id && group.epoch == EPOCH {
-                        inner.last_renewal =
-                            LastRenewal { sequence: group.sequence, leases: leases.clone() };
+                    if group.origin == self.member_id
+                        && group.epoch == EPOCH
+                        && let Some(result) = inner.renewals.get_mut(&group.sequence)
+                    {
+                        *result = Some(leases.clone());
                     }
                 }
                 Ok(Response::LeaseExpire(expiry)) => self.observe_expiry(&mut inner, *expiry),
@@ -394,9 +391,12 @@ impl Lessor {
         }
     }
 
-    /// Writes an entry with this leader's timestamp. If the write fails, sleeps briefly before returning.
+    /// Writes an entry with this leader's timestamp. Sleeps briefly if the write fails, or if the clock is paused,
+    /// because such a timestamp would not confirm the clock.
     async fn write_timestamp(&self, node: &Node) {
-        if self.propose(node, Vec::new()).await.is_err() {
+        if node.replica().clock.is_paused(clock::now())
+            || self.propose(node, Vec::new()).await.is_err()
+        {
             tokio::time::sleep(limits::LEASE_ENDING_POLL).await;
         }
     }
@@ -442,9 +442,6 @@ impl Lessor {
         let before = {
             let mut inner = self.inner.lock();
             inner.term = term;
-            // Forget the last renewal: an entry replayed from before a restart may have the same sequence number as the
-            // next renewal.
-            inner.last_renewal = LastRenewal::default();
             std::mem::replace(&mut inner.table, table)
         };
         drop(before);

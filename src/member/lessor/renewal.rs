@@ -5,15 +5,17 @@
 //!
 //! - The renewal is **committed**. Every later leader will apply it, and the commit proves that this member was still
 //!   the leader. So the keep-alives are answered from the lease table, unless an earlier entry may remove the lease.
-//! - This is the **only member** of the cluster, so it cannot be deposed. While its disk is stuck, it answers without
-//!   waiting for the commit. Instead of the full TTL, it reports the time that the lease would have left after a crash.
-//!   The cluster clock is paused meanwhile, so the lease does not expire.
+//! - The renewal is not committed, but a **majority confirms** this leader. Instead of the full TTL, it reports the time
+//!   that the lease would have left after a crash. The cluster clock is paused meanwhile, so the lease does not expire.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use super::keep_alives::KeepAliveResults;
 use super::{Lessor, QueuedKeepAlive, TTL_EXPIRING};
 use crate::clock;
+use crate::level::V0_4;
+use crate::limits::LEASE_STAMP_AGE_MAX;
 use crate::pb::quorate::command::command::Body;
 use crate::pb::quorate::command::{Command, LeaseRenew, Proposal};
 use crate::raft::{LeaderTerm, Node};
@@ -21,27 +23,14 @@ use crate::raft::{LeaderTerm, Node};
 /// How long to wait for a renewal to be applied. After that, its keep-alives are answered as soon as it is committed.
 const APPLY_WAIT: Duration = Duration::from_millis(50);
 
-/// The minimum time that a single-member cluster waits for its disk before it answers keep-alives whose renewal is not
-/// committed.
-const DISK_WAIT_MIN: Duration = Duration::from_millis(500);
-
-/// The progress of an entry of renewals.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Stage {
-    Appended,
-    Committed,
-    Applied,
-}
-
 impl Lessor {
     /// Renews the leases of a batch, locally or through the leader. Returns their ids and TTLs, ordered by id. Leases
     /// that do not exist are omitted. Returns `None` if the renewal failed.
     pub(super) async fn renew_batch(
         &self,
         node: &Node,
-        batch: &[QueuedKeepAlive],
+        mut ids: Vec<i64>,
     ) -> Option<Vec<(i64, i64)>> {
-        let mut ids: Vec<i64> = batch.iter().map(|keep_alive| keep_alive.id).collect();
         ids.sort_unstable();
         ids.dedup();
         let renewed = if self.is_primary() {
@@ -64,24 +53,53 @@ impl Lessor {
         let sequence = group.sequence;
         let proposal =
             Proposal { time_unix_ms: node.timestamp_ms()?, groups: vec![group], time_of_day_ms: 0 };
-        let stage = self.write_renewals(node, node.leader_term()?, &proposal).await?;
+        let leader = node.leader_term()?;
+        self.inner.lock().renewals.insert(sequence, None);
+        let written = self.write_renewals(node, leader, &proposal).await;
 
         let mut inner = self.inner.lock();
-        let renewed: Vec<(i64, i64)> = if inner.last_renewal.sequence == sequence {
-            let leases = std::mem::take(&mut inner.last_renewal.leases);
-            leases.into_iter().map(|lease| (lease.id, lease.ttl_seconds)).collect()
-        } else {
-            // Ignore the table of an earlier term: it lacks the changes made by the leaders in between.
-            let table = inner.table.as_ref().filter(|_| term == node.leadership().term)?;
-            let now_ms = node.clock_ms();
-            let ttl_of = |id| match stage {
-                _ if self.revocations.contains(id) => None,
-                Stage::Appended => table.durable_seconds(id, now_ms).filter(|ttl| *ttl > 0),
-                Stage::Committed | Stage::Applied => table.ttl_seconds(id),
-            };
-            ids.into_iter().map(|id| (id, ttl_of(id).unwrap_or(TTL_EXPIRING))).collect()
-        };
-        Some(renewed)
+        let applied = inner.renewals.remove(&sequence).flatten();
+        written?;
+        if let Some(leases) = applied {
+            return Some(leases.into_iter().map(|lease| (lease.id, lease.ttl_seconds)).collect());
+        }
+        // Ignore the table of an earlier term: it lacks the changes made by the leaders in between.
+        let table = inner.table.as_ref().filter(|_| term == node.leadership().term)?;
+        let ttl_of = |id| table.ttl_seconds(id).filter(|_| !self.revocations.contains(id));
+        Some(ids.into_iter().map(|id| (id, ttl_of(id).unwrap_or(TTL_EXPIRING))).collect())
+    }
+
+    /// Answers and removes the keep-alives of `batch` whose leases have time left without another renewal. Cancel-safe.
+    pub(super) async fn answer_from_durable(&self, node: &Node, batch: &mut Vec<QueuedKeepAlive>) {
+        let term = self.inner.lock().term;
+        let mut lead = Duration::ZERO;
+        if !node.can_read_locally() {
+            // A successor's clock does not pause with this one, but resumes at most this long after the last timestamp.
+            lead = LEASE_STAMP_AGE_MAX;
+            let is_able =
+                self.is_primary() && node.peers().version().cluster_version().level >= V0_4;
+            if batch.is_empty()
+                || !is_able
+                || node.read_index(self.election_timeout).await.is_none()
+            {
+                return;
+            }
+        }
+        let inner = self.inner.lock();
+        let is_current = node.leader_term() == Some(LeaderTerm { term, member: self.member_id });
+        let Some(table) = inner.table.as_ref().filter(|_| is_current) else { return };
+        let now_ms = node.clock_ms() + lead.as_millis() as u64;
+        let mut answers = KeepAliveResults::new(self.workers.len());
+        for keep_alive in std::mem::take(batch) {
+            match table.durable_seconds(keep_alive.id, now_ms) {
+                Some(ttl @ 1..) if !self.revocations.contains(keep_alive.id) => {
+                    answers.add(keep_alive, Ok(ttl))
+                }
+                _ => batch.push(keep_alive),
+            }
+        }
+        drop(inner);
+        answers.deliver(&self.workers);
     }
 
     /// Writes `proposal`, and waits until its keep-alives may be answered. `None` if the write failed or timed out.
@@ -90,26 +108,19 @@ impl Lessor {
         node: &Node,
         leader: LeaderTerm,
         proposal: &Proposal,
-    ) -> Option<Stage> {
+    ) -> Option<()> {
         let deadline = (clock::now() + self.request_timeout).into();
         let appended = tokio::time::timeout_at(deadline, node.append(leader, proposal));
         let entry = appended.await.ok()?.ok()?;
         let (committed, applied) = entry.into_stages();
-        let disk_wait = (self.election_timeout / 2).max(DISK_WAIT_MIN);
         let unapplied = async {
             tokio::time::sleep(APPLY_WAIT).await;
-            let mut committed = std::pin::pin!(committed);
-            while tokio::time::timeout(disk_wait, &mut committed).await.is_err() {
-                if node.can_read_locally() {
-                    return Stage::Appended;
-                }
-            }
-            Stage::Committed
+            committed.await;
         };
         tokio::select! {
             biased;
-            applied = applied => applied.ok().map(|()| Stage::Applied),
-            stage = unapplied => Some(stage),
+            applied = applied => applied.ok(),
+            () = unapplied => Some(()),
             () = tokio::time::sleep_until(deadline) => None,
         }
     }

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use super::super::batching::{Batching, FinishedAttempt, Role};
+use super::super::pipeline::Pipeline;
 use super::entry::{EntryBuilder, ForwardedGroup, QueuedCommand};
 use super::separate::{SeparateQueue, Waiting};
 use super::share::{Lane, Share};
@@ -19,6 +20,13 @@ const RESERVED_COMMANDS: usize = 256;
 
 /// The maximum size of a command that may use the `RESERVED_COMMANDS` allowance.
 const RESERVED_COMMAND_BYTES: usize = 16 * 1024;
+
+/// The size of the entry that an attempt writes.
+#[derive(Clone, Copy)]
+pub(super) struct AttemptSize {
+    pub(super) commands: usize,
+    pub(super) bytes: usize,
+}
 
 #[derive(Default)]
 pub(super) struct Queue {
@@ -36,7 +44,13 @@ pub(super) struct Queue {
     pub(super) forwarded_first: bool,
     /// The total cost of the commands in `local` and `forwarded`, as computed by the function `weight`.
     pub(super) weight: usize,
-    pub(super) batching: Batching,
+    batching: Batching,
+    pub(super) pipeline: Pipeline,
+    /// The number and the total size of the attempts in flight.
+    attempts: usize,
+    attempt_bytes: usize,
+    /// When the next attempt may overlap the last one.
+    overlap_at: Option<Instant>,
     /// The sequence number of the group that was last answered, and the number of commands queued at that time.
     answered: Option<(u64, usize)>,
     pub(super) separate: SeparateQueue,
@@ -60,6 +74,43 @@ impl Queue {
         !self.urgent.is_empty()
             || fills_entry
             || self.batching.is_due(self.waiting(), self.weight, now)
+            || self.may_overlap() && self.waiting() > 0 && self.overlap_at <= Some(now)
+    }
+
+    /// When to check [`Queue::is_due`] again; `None` if that depends on other events.
+    pub(super) fn due_at(&self, now: Instant) -> Option<Instant> {
+        if self.may_overlap() {
+            self.overlap_at.filter(|at| now < *at)
+        } else {
+            self.batching.due_at(now)
+        }
+    }
+
+    fn may_overlap(&self) -> bool {
+        self.pipeline.overlap >= self.attempts.max(1)
+            && self.attempt_bytes < limits::PROPOSALS_IN_FLIGHT_MAX * limits::PROPOSAL_BYTES_MAX
+    }
+
+    /// Whether the limits on attempts in flight permit another one.
+    pub(super) fn may_start(&self) -> bool {
+        self.attempts < limits::PROPOSALS_IN_FLIGHT_MAX || self.may_overlap()
+    }
+
+    /// Records the start of a write attempt.
+    pub(super) fn started(&mut self, size: AttemptSize) {
+        self.attempts += 1;
+        self.attempt_bytes += size.bytes;
+        self.overlap_at = Some(clock::now() + self.pipeline.gap);
+        self.batching.started(size.commands);
+    }
+
+    /// The share in which commands of `share` are queued now. Among distant members, kinds of expensive commands that
+    /// have proved to be quick, such as the scripts of locks, are pipelined like ordinary ones.
+    pub(super) fn effective(&self, mut share: Share) -> Share {
+        if self.pipeline.overlap > 0 && self.separate.is_quick(share) {
+            share.lane = Lane::Ordinary;
+        }
+        share
     }
 
     /// Number of queued commands.
@@ -72,15 +123,17 @@ impl Queue {
         self.answered = Some((sequence, self.waiting()));
     }
 
-    /// Records the end of a write attempt with `commands` commands. `local_sequence` identifies this member's group in
-    /// it. That group's clients may have queued their next commands already, and must not be counted twice.
+    /// Records the end of a write attempt. `local_sequence` identifies this member's group in it. That group's clients
+    /// may have queued their next commands already, and must not be counted twice.
     pub(super) fn finished(
         &mut self,
-        commands: usize,
+        AttemptSize { commands, bytes }: AttemptSize,
         local_sequence: Option<u64>,
         took: Duration,
         role: Role,
     ) {
+        self.attempts -= 1;
+        self.attempt_bytes -= bytes;
         let waiting = match self.answered {
             Some((sequence, queued)) if local_sequence == Some(sequence) => {
                 queued.min(self.waiting())

@@ -8,11 +8,13 @@
 //!
 //! A follower sends one group for each share, and leaves the scheduling to the leader.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use super::entry::{EntryBuilder, ForwardedGroup, QueuedCommand};
 use super::share::{Lane, Share};
 use super::turns::Turns;
+use crate::{clock, limits};
 
 /// An entry counts as slow if it takes this long to apply. The threshold is below the time budget of an entry. So an
 /// entry always counts as slow if it ran out of budget and had to defer some of its scripts.
@@ -34,6 +36,12 @@ const FOLLOWER_TIMEOUT_MAX: Duration = Duration::from_secs(6);
 /// The maximum number of groups of expensive commands that a follower has in flight.
 const FORWARDED_MAX: usize = 16;
 
+/// The maximum number of shares that are remembered as quick.
+const QUICK_SHARES_MAX: usize = 1024;
+
+/// The longest time for which no share counts as quick after a slow entry.
+const DISTRUST_MAX: Duration = Duration::from_secs(600);
+
 #[expect(clippy::large_enum_variant, reason = "a box would add an allocation to the usual case")]
 pub(super) enum Waiting {
     Local(QueuedCommand),
@@ -51,6 +59,10 @@ pub(super) struct SeparateQueue {
     /// The longest apply time of any entry since the last expensive entry was started.
     longest_apply: Duration,
     paused_until: Option<Instant>,
+    /// The shares of small commands whose last entry was not slow.
+    quick: BTreeSet<Share>,
+    /// No share is added to `quick` before this time.
+    distrusted_until: Option<Instant>,
 }
 
 impl SeparateQueue {
@@ -104,6 +116,34 @@ impl SeparateQueue {
     /// Records how long an entry took to apply.
     pub(super) fn entry_took(&mut self, took: Duration) {
         self.longest_apply = self.longest_apply.max(took);
+        if took >= PAUSE_MAX {
+            self.distrust(took);
+        } else if took >= SLOW {
+            self.quick.clear();
+        }
+    }
+
+    /// Whether the commands of `share` have proved to be quick.
+    pub(super) fn is_quick(&self, share: Share) -> bool {
+        share.is_separate() && self.quick.contains(&share)
+    }
+
+    /// Forgets the quick shares after an entry that `took` long. It may belong to one of them, so they are not trusted
+    /// again for as long as a pipeline of such entries would take.
+    pub(super) fn distrust(&mut self, took: Duration) {
+        self.quick.clear();
+        let time = (took * limits::PIPELINE_DEPTH_MAX as u32).min(DISTRUST_MAX);
+        self.distrusted_until = self.distrusted_until.max(Some(clock::now() + time));
+    }
+
+    /// Records that the commands of `shares` were applied.
+    pub(super) fn applied(&mut self, shares: &[Share], now: Instant) {
+        if self.quick.len() >= QUICK_SHARES_MAX {
+            self.quick.clear();
+        }
+        if self.longest_apply < SLOW && self.distrusted_until <= Some(now) {
+            self.quick.extend(shares.iter().filter(|share| !share.is_large));
+        }
     }
 
     /// When the current pause ends. [`SeparateQueue::fill`] resets this to `None` once that time has passed.

@@ -51,8 +51,9 @@ pub(super) struct Share {
     /// A hash of the user's name. A collision only makes two users share their turns.
     user: u32,
     /// The kind of command. A script is identified by a hash of its text or SHA-1, and an expensive command by a hash
-    /// of its name. The lowest bit is flipped if the command is large.
+    /// of its name.
     kind: u32,
+    pub(super) is_large: bool,
 }
 
 impl Share {
@@ -64,7 +65,8 @@ impl Share {
             lane: if is_huge { Lane::Expensive } else { lane },
             api: Api::of(command),
             user: hash(command.user.as_bytes()),
-            kind: hash(name) ^ u32::from(bytes > LARGE_BYTES),
+            kind: hash(name),
+            is_large: bytes > LARGE_BYTES,
         }
     }
 

@@ -132,7 +132,12 @@ fn clients_that_return_quickly_are_not_counted_twice() {
             proposer
                 .complete(GroupId { origin, epoch, sequence }, (0..clients).map(applied).collect());
             receivers.extend((0..clients).map(submit));
-            proposer.queue.lock().finished(clients, Some(sequence), TOOK, Role::Follower);
+            proposer.queue.lock().finished(
+                AttemptSize { commands: clients, bytes: 0 },
+                Some(sequence),
+                TOOK,
+                Role::Follower,
+            );
         }
     }
 }
@@ -223,6 +228,36 @@ fn apply_separate(proposer: &Proposer, took: Duration) -> Vec<Command> {
     proposer.entry_took(took);
     proposer.queue.lock().separate.finished(&shares, true, clock::now());
     commands_of(attempt)
+}
+
+#[tokio::test(start_paused = true)]
+async fn distant_members_pipeline_entries_up_to_a_limit() {
+    let proposer = proposer();
+    let pipeline = Pipeline::new(Duration::from_millis(32));
+    proposer.queue.lock().pipeline = pipeline;
+    submit_all(&proposer, [put(1)]);
+    for _ in 0..limits::PIPELINE_DEPTH_MAX {
+        assert!(proposer.queue.lock().may_start());
+        assert_eq!(next_group(&proposer).commands, [put(1)]);
+        submit_all(&proposer, [put(1)]);
+        assert!(proposer.next_attempt(TERM, None).is_none(), "a burst shares an entry");
+        tokio::time::advance(pipeline.gap).await;
+    }
+    assert!(!proposer.queue.lock().may_start());
+}
+
+#[test]
+fn scripts_are_pipelined_only_while_they_are_quick() {
+    let proposer = proposer();
+    let share = Share::of(&script("unlock"), 100);
+    let mut queue = proposer.queue.lock();
+    queue.separate.applied(&[share], clock::now());
+    assert!(queue.effective(share).is_separate(), "near members gain nothing");
+    queue.pipeline = Pipeline::new(Duration::from_millis(2));
+    assert!(!queue.effective(share).is_separate());
+    assert!(queue.effective(Share::of(&script("other"), 100)).is_separate());
+    queue.separate.entry_took(Duration::from_secs(1));
+    assert!(queue.effective(share).is_separate());
 }
 
 #[test]

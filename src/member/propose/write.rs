@@ -43,7 +43,9 @@ impl Proposer {
                     complete_forwarded(&mut attempt, Err(WriteError::NotAppended));
                     let sequence = attempt.local_sequence?;
                     self.mark_not_appended(sequence);
-                    node.wait_leader_change(limits::PROPOSE_RETRY).await;
+                    if node.leader_term().unwrap_or_default() == leader {
+                        node.wait_leader_change(limits::PROPOSE_RETRY).await;
+                    }
                     if !self.may_retry(sequence) {
                         return None;
                     }

@@ -69,6 +69,8 @@ pub(crate) struct Briefing {
     pub(crate) best: Report,
     /// Whether the healthy voters are a majority without this member.
     pub(crate) is_spare: bool,
+    /// The longest round trip on the way of this member's requests: to the leader, or from there to a majority.
+    pub(crate) distance: Duration,
 }
 
 /// The reports and briefings that this member sends, and those that it has received.
@@ -123,7 +125,8 @@ impl HealthExchange {
     /// Adds the briefing of `follower` to a request.
     pub(crate) fn write_briefing(&self, follower: u64, metadata: &mut MetadataMap) {
         if let Some(briefing) = self.0.lock().to_send.get(&follower) {
-            write(metadata, &format!("{},{}", u8::from(briefing.is_spare), briefing.best.encode()));
+            let (is_spare, distance) = (u8::from(briefing.is_spare), briefing.distance.as_micros());
+            write(metadata, &format!("{is_spare},{distance},{}", briefing.best.encode()));
         }
     }
 
@@ -131,8 +134,9 @@ impl HealthExchange {
     pub(crate) fn read_briefing(&self, metadata: &MetadataMap) {
         let mut numbers = read(metadata);
         let is_spare = numbers.next() == Some(1);
+        let distance = Duration::from_micros(numbers.next().unwrap_or(0));
         if let Some(best) = Report::decode(&mut numbers) {
-            self.0.lock().received = Some((Briefing { best, is_spare }, clock::now()));
+            self.0.lock().received = Some((Briefing { best, is_spare, distance }, clock::now()));
         }
     }
 

@@ -130,10 +130,12 @@ impl Node {
     }
 
     fn brief(&self, voters: &Voters) {
+        let distances = self.peers().distances();
+        let to_majority = voters.majority_time(|(id, _)| distances.to(*id));
         let briefing = |id| {
             let (_, best) = voters.successors(id).next()?;
             let is_spare = voters.have_majority_without(id, Problem::DiskFull);
-            Some((id, Briefing { best, is_spare }))
+            Some((id, Briefing { best, is_spare, distance: distances.to(id).max(to_majority) }))
         };
         let briefings = self.members().into_iter().filter_map(|member| briefing(member.id));
         self.peers().health().set_briefings(self.member_id(), briefings.collect());

@@ -154,6 +154,12 @@ impl Node {
         self.health().problem().filter(|own| Some(*own) >= unfit && best.problem < unfit)
     }
 
+    /// The time that this member's requests spend on the network per round trip; zero if the members are near.
+    pub fn distance(&self) -> Duration {
+        let briefing = self.peers().health().briefing(self.election_timeout());
+        briefing.map_or(Duration::ZERO, |briefing| briefing.distance)
+    }
+
     /// Waits until a check finds a status that satisfies `condition`.
     pub async fn wait_health(&self, condition: impl Fn(Health) -> bool) {
         // The sender lives as long as `self`.

@@ -180,6 +180,17 @@ impl LogCache {
         !possible.is_empty() && possible.iter().all(|stored| stored.voter_ids().eq([member]))
     }
 
+    /// Whether the last membership is committed and not joint, and `pair` are a majority of its voters.
+    pub(super) fn is_majority(&self, pair: [u64; 2]) -> bool {
+        let Some((last, committed)) = self.memberships.last().zip(self.committed) else {
+            return false;
+        };
+        let [voters] = last.get_joint_config().as_slice() else { return false };
+        index_of(last) <= committed.index
+            && voters.len() <= 3
+            && pair.iter().all(|id| voters.contains(id))
+    }
+
     /// Whether one of the known memberships contains `member`.
     pub(super) fn has_listed(&self, member: u64) -> bool {
         self.memberships.iter().any(|stored| stored.membership().get_node(&member).is_some())

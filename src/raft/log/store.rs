@@ -281,6 +281,11 @@ impl LogStore {
         self.inner.cache.lock().is_sole_voter(member)
     }
 
+    /// Whether `pair` are a majority of the voters. False while the membership changes.
+    pub(crate) fn is_majority(&self, pair: [u64; 2]) -> bool {
+        self.inner.cache.lock().is_majority(pair)
+    }
+
     /// Whether one of the memberships that the log still knows contains `member`.
     pub(crate) fn has_listed(&self, member: u64) -> bool {
         self.inner.cache.lock().has_listed(member)

@@ -16,18 +16,19 @@ use tokio::sync::{Semaphore, mpsc};
 
 use super::{NetworkClient, is_refusal, transfer_time};
 use crate::clock;
-use crate::level;
 use crate::pb::quorate::peer::{AppendRequest, AppendResponse};
 use crate::raft::peers::{Peers, wire};
 use crate::raft::types::TypeConfig;
 use crate::tasks;
+use crate::{level, limits};
 
 /// How long a follower may take to acknowledge entries, in addition to their transmission time. On timeout the stream
 /// is closed, so that a hung follower cannot prevent the log from being purged.
 const APPEND_ACK_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The maximum number of unacknowledged appends per follower. Further appends are queued in openraft.
-const APPENDS_IN_FLIGHT_MAX: usize = 64;
+/// The maximum number of unacknowledged appends per follower. Further appends are queued in openraft. An entry
+/// takes two appends: the second carries its commit.
+const APPENDS_IN_FLIGHT_MAX: usize = 2 * limits::PIPELINE_DEPTH_MAX;
 
 /// The maximum total size of unacknowledged appends. An append that exceeds this size on its own is still sent.
 const APPEND_BYTES_IN_FLIGHT_MAX: usize = 16 * 1024 * 1024;
@@ -227,6 +228,7 @@ impl AppendResponses<'_> {
                         if is_probe {
                             let took = now.saturating_duration_since(since);
                             self.client.metrics.round_trips.observe(took.as_secs_f64());
+                            self.client.peers.distances().record(self.client.target, took);
                         }
                     }
                     self.client.succeeded();

@@ -11,13 +11,14 @@
 //! - `calls`: requests to other members. `forwarding`: the stream of a follower's proposals.
 //! - `wire`: converts openraft's messages and validates incoming ones. `confirmations`: the streams for read rounds.
 //! - `version`: feature levels and the cluster incarnation. `removed_members`: refuses removed members. `stale_disk`:
-//!   detects a restored disk. `reachability`: which members cannot be reached.
+//!   detects a restored disk. `reachability`: which members cannot be reached. `distance`: how far away they are.
 
 mod calls;
 mod channel;
 mod coalesce;
 mod confirmations;
 mod connection;
+mod distance;
 mod forwarding;
 mod metered_service;
 mod page;
@@ -50,6 +51,7 @@ pub(crate) use confirmations::{Confirmations, ConfirmedRound};
 pub use connection::{
     Connector, PeerConnection, PeerError, TcpConnector, Transport, TransportError,
 };
+use distance::Distances;
 pub(crate) use forwarding::Forwarder;
 pub use metered_service::MeteredService;
 use reachability::Reachability;
@@ -79,6 +81,7 @@ pub struct Peers {
     version: PeerVersion,
     removed_members: Arc<RemovedMembers>,
     health: HealthExchange,
+    distances: Distances,
     stale_disk: StaleDisk,
     connector: Arc<dyn Connector>,
     metrics: Arc<Metrics>,
@@ -142,6 +145,7 @@ impl Peers {
             version: PeerVersion::new(supported),
             removed_members: Arc::new(RemovedMembers::new(member_id)),
             health: HealthExchange::default(),
+            distances: Distances::default(),
             stale_disk: StaleDisk::new(member_id),
             connector,
             metrics,
@@ -167,6 +171,11 @@ impl Peers {
     /// What the members have told each other about their health.
     pub(crate) fn health(&self) -> &HealthExchange {
         &self.health
+    }
+
+    /// How far away the followers of this member are.
+    pub(crate) fn distances(&self) -> &Distances {
+        &self.distances
     }
 
     /// The members that were removed from the cluster.
@@ -223,6 +232,7 @@ impl Peers {
             self.peer_metrics.write().remove(removed);
             self.reachability.clear(*removed);
             self.health.remove(*removed);
+            self.distances.remove(*removed);
             self.metrics.remove_member(self.member_id, *removed);
         }
         self.update(members.into_iter());
