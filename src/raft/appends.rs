@@ -24,6 +24,7 @@ pub(super) fn serve(
     messages: Streaming<AppendRequest>,
 ) -> BoxStream<'static, Result<AppendResponse, Status>> {
     let refusal = Arc::<Mutex<Option<Status>>>::default();
+    node.leader_contact().stream_opened(sender);
     let appends = AppendRequests {
         messages,
         sender,
@@ -31,6 +32,7 @@ pub(super) fn serve(
         node: Arc::clone(node),
         refusal: Arc::clone(&refusal),
         is_first: true,
+        is_complete: false,
         has_committed: false,
     };
     let requests = stream::unfold(appends, |mut appends| async move {
@@ -103,15 +105,26 @@ struct AppendRequests {
     /// Why this member ended the stream; `None` if the leader or the network did.
     refusal: Arc<Mutex<Option<Status>>>,
     is_first: bool,
+    /// Whether the leader has ended the stream.
+    is_complete: bool,
     /// Whether the leader's log is known to contain everything that is committed here.
     has_committed: bool,
+}
+
+impl Drop for AppendRequests {
+    fn drop(&mut self) {
+        self.node.leader_contact().stream_ended(self.sender, !self.is_complete);
+    }
 }
 
 impl AppendRequests {
     /// Returns the next request. `None` ends the stream, and the leader then opens a new stream.
     async fn next(&mut self) -> Option<AppendEntriesRequest<TypeConfig>> {
         let message = match self.messages.message().await {
-            Ok(message) => message?,
+            Ok(message) => {
+                self.is_complete = message.is_none();
+                message?
+            }
             Err(status) => {
                 self.peers.metrics_of(self.sender).received_failures.inc();
                 // Report only decoding errors to the leader. A network error can be recognized by its `source` or by a

@@ -8,6 +8,7 @@
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 
 use crate::clock;
 use crate::tasks::watch;
@@ -17,6 +18,9 @@ use crate::tasks::watch;
 pub(crate) struct LeaderContact {
     last_request: Mutex<Instant>,
     has_leader: watch::Sender<bool>,
+    /// The sender of each open append stream.
+    streams: Mutex<Vec<u64>>,
+    broken: Notify,
 }
 
 impl LeaderContact {
@@ -24,6 +28,8 @@ impl LeaderContact {
         LeaderContact {
             last_request: Mutex::new(clock::now()),
             has_leader: watch::Sender::new(false),
+            streams: Mutex::default(),
+            broken: Notify::new(),
         }
     }
 
@@ -35,6 +41,31 @@ impl LeaderContact {
     /// Whether a leader has sent a request within the last `timeout`.
     pub(crate) fn is_recent(&self, timeout: Duration) -> bool {
         clock::now().saturating_duration_since(*self.last_request.lock()) <= timeout
+    }
+
+    pub(crate) fn stream_opened(&self, leader: u64) {
+        self.streams.lock().push(leader);
+    }
+
+    /// Records the end of an append stream. It `is_broken` unless the leader has ended it.
+    pub(crate) fn stream_ended(&self, leader: u64, is_broken: bool) {
+        let mut streams = self.streams.lock();
+        if let Some(at) = streams.iter().position(|sender| *sender == leader) {
+            streams.swap_remove(at);
+        }
+        if is_broken {
+            self.broken.notify_one();
+        }
+    }
+
+    /// Whether an append stream of `leader` is open.
+    pub(crate) fn is_connected(&self, leader: u64) -> bool {
+        self.streams.lock().contains(&leader)
+    }
+
+    /// Waits until an append stream has broken.
+    pub(crate) async fn wait_broken(&self) {
+        self.broken.notified().await;
     }
 
     pub(crate) fn publish(&self, has_leader: bool) {

@@ -52,6 +52,7 @@
 //! - `heartbeats`: when a leader sends heartbeats
 //! - `leader_contact`: whether this member has a leader that is alive
 //! - `campaigns`: when this member may campaign
+//! - `failover`: replaces a crashed leader without waiting for the election timeout
 //! - `health/`: the health status, its exchange between members, and what follows from it
 //! - `lost_writes`: when a write of unknown outcome is certainly lost
 //! - `feature_level`: raises the cluster's feature level once every member supports it
@@ -76,6 +77,7 @@ mod cluster_clock;
 pub mod codec;
 mod committed;
 mod deferred;
+mod failover;
 mod feature_level;
 mod health;
 mod heartbeats;

@@ -150,6 +150,9 @@ impl PeerService {
         let answer = match running.node.refuse_vote(&request) {
             Some(refusal) => refusal,
             None if is_pre_vote && log.flush_times().holds_up_raft() => pre_vote_response(false),
+            None if is_pre_vote && request.leadership_transfer_from.is_some() => {
+                pre_vote_response(running.node.shares_suspicion(&request).await)
+            }
             None if is_pre_vote => raft.pre_vote(request).await.map_err(unavailable)?,
             None => raft.vote(request).await.map_err(unavailable)?,
         };
