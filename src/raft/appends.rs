@@ -10,11 +10,13 @@ use parking_lot::Mutex;
 use tonic::{Code, Status, Streaming};
 
 use super::deferred::defer;
+use super::early_commit::EarlyCommit;
 use super::node::Node;
 use super::peers::{Peers, wire};
 use super::types::{LogId, TypeConfig, Vote};
 use crate::level::V0_3;
 use crate::pb::quorate::peer::{AppendRequest, AppendResponse};
+use crate::tasks;
 
 /// Appends the `messages` of the leader `sender`, and returns the responses in the same order.
 pub(super) fn serve(
@@ -24,6 +26,7 @@ pub(super) fn serve(
     messages: Streaming<AppendRequest>,
 ) -> BoxStream<'static, Result<AppendResponse, Status>> {
     let refusal = Arc::<Mutex<Option<Status>>>::default();
+    let early_commit = Arc::<Mutex<EarlyCommit>>::default();
     node.leader_contact().stream_opened(sender);
     let appends = AppendRequests {
         messages,
@@ -31,6 +34,7 @@ pub(super) fn serve(
         peers: Arc::clone(peers),
         node: Arc::clone(node),
         refusal: Arc::clone(&refusal),
+        early_commit: Arc::clone(&early_commit),
         is_first: true,
         is_complete: false,
         has_committed: false,
@@ -39,7 +43,13 @@ pub(super) fn serve(
         let request = appends.next().await?;
         Some((request, appends))
     });
-    let answers = node.raft().stream_append(requests);
+    let follower = Arc::clone(node);
+    let answers = node.raft().stream_append(requests).inspect(move |answer| {
+        if let Ok(Ok(matched)) = answer {
+            early_commit.lock().flushed = *matched;
+            commit_early(&follower, &early_commit);
+        }
+    });
     // Defer replies that report no progress. They usually acknowledge only a new commit index, and the leader does
     // not wait for them. Below feature level 2, defer nothing, because earlier releases measure the round-trip time
     // with these replies.
@@ -91,6 +101,16 @@ impl Node {
     }
 }
 
+/// Passes a new commit index to openraft, as if the leader had sent it.
+fn commit_early(node: &Node, early_commit: &Mutex<EarlyCommit>) {
+    let Some((vote, entry)) = early_commit.lock().take_committed() else { return };
+    let raft = node.raft().clone();
+    tasks::spawn("early-commit", async move {
+        // If openraft refuses the request, the commit index arrives from the next leader.
+        drop(raft.append_entries(heartbeat(vote, Some(entry))).await);
+    });
+}
+
 /// A request of the leader with `vote` that matches any log.
 fn heartbeat(vote: Vote, leader_commit: Option<LogId>) -> AppendEntriesRequest<TypeConfig> {
     AppendEntriesRequest { vote, prev_log_id: None, entries: Vec::new(), leader_commit }
@@ -104,6 +124,7 @@ struct AppendRequests {
     node: Arc<Node>,
     /// Why this member ended the stream; `None` if the leader or the network did.
     refusal: Arc<Mutex<Option<Status>>>,
+    early_commit: Arc<Mutex<EarlyCommit>>,
     is_first: bool,
     /// Whether the leader has ended the stream.
     is_complete: bool,
@@ -120,22 +141,14 @@ impl Drop for AppendRequests {
 impl AppendRequests {
     /// Returns the next request. `None` ends the stream, and the leader then opens a new stream.
     async fn next(&mut self) -> Option<AppendEntriesRequest<TypeConfig>> {
-        let message = match self.messages.message().await {
-            Ok(message) => {
-                self.is_complete = message.is_none();
-                message?
-            }
-            Err(status) => {
-                self.peers.metrics_of(self.sender).received_failures.inc();
-                // Report only decoding errors to the leader. A network error can be recognized by its `source` or by a
-                // different status code.
-                let is_undecodable = [Code::Internal, Code::OutOfRange].contains(&status.code());
-                if is_undecodable && status.source().is_none() {
-                    self.refuse(status.message());
-                }
-                return None;
-            }
-        };
+        let mut message = self.receive().await?;
+        while let AppendRequest { vote: None, previous: Some(entry), .. } = message
+            && !self.is_first
+        {
+            self.early_commit.lock().announced = Some(wire::log_id_from_pb(entry).ok()?);
+            commit_early(&self.node, &self.early_commit);
+            message = self.receive().await?;
+        }
         let mut request = match wire::append_request_from_pb(message, self.sender) {
             Ok(request) => request,
             Err(error) => {
@@ -149,7 +162,9 @@ impl AppendRequests {
         }
         let log = &self.node.replica().log;
         self.has_committed = self.has_committed || log.is_committed_at_leader(&request);
-        if !self.has_committed {
+        if self.has_committed {
+            self.early_commit.lock().vote.get_or_insert(request.vote);
+        } else {
             // Cap the leader's commit index at this member's own. openraft adopts the index even if it refuses the
             // request's entries. If the leader's disk is old, this member's log may end before the leader's commit
             // index. Without the cap, entries that are later appended up to that index would never be applied.
@@ -161,6 +176,25 @@ impl AppendRequests {
             self.begin(request.vote).await?;
         }
         Some(request)
+    }
+
+    async fn receive(&mut self) -> Option<AppendRequest> {
+        match self.messages.message().await {
+            Ok(message) => {
+                self.is_complete = message.is_none();
+                message
+            }
+            Err(status) => {
+                self.peers.metrics_of(self.sender).received_failures.inc();
+                // Report only decoding errors to the leader. A network error can be recognized by its `source` or by a
+                // different status code.
+                let is_undecodable = [Code::Internal, Code::OutOfRange].contains(&status.code());
+                if is_undecodable && status.source().is_none() {
+                    self.refuse(status.message());
+                }
+                None
+            }
+        }
     }
 
     /// Prepares for the first request, which comes from the leader with `vote`.

@@ -19,7 +19,7 @@
 //!
 //! A leader can make such promises from memory once it has applied an entry with its own timestamp. Its clock is then
 //! *confirmed* ([`ClusterClock::is_confirmed`]). Every later leader applies that entry too, and no sooner than this
-//! leader did, so no later leader's clock can be ahead.
+//! leader took the timestamp, so no later leader's clock can be ahead.
 //!
 //! **Invariants:**
 //! - A leader creates no timestamps until it has applied an entry of its own term, and with it all earlier entries.

@@ -47,6 +47,7 @@
 //! - `network/`: openraft's outgoing calls
 //! - `service`: answers the calls of other members
 //! - `appends`: serves a leader's stream of log entries
+//! - `early_commit`: lets a follower commit an entry one round trip before it would hear so
 //! - `deferred`: sends responses that no member waits for together with later ones
 //! - `peers/`: connections to other members, and the identity that every call carries
 //! - `heartbeats`: when a leader sends heartbeats
@@ -77,6 +78,7 @@ mod cluster_clock;
 pub mod codec;
 mod committed;
 mod deferred;
+mod early_commit;
 mod failover;
 mod feature_level;
 mod health;

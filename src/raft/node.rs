@@ -16,6 +16,7 @@ use tokio::sync::{Notify, mpsc};
 
 use super::append_rate::AppendRate;
 use super::campaigns::Campaigns;
+use super::early_commit::Announcer;
 use super::health::Health;
 use super::leader_contact::LeaderContact;
 use super::log::{LogStore, PurgePoint};
@@ -86,6 +87,7 @@ pub struct Node {
     /// Set during shutdown: errors no longer exit the process.
     pub(super) is_stopping: AtomicBool,
     pub(super) campaigns: Arc<Campaigns>,
+    pub(super) announcer: Arc<Announcer>,
     confirmations: Confirmations,
     forwarder: Forwarder,
     pub(super) leader_contact: LeaderContact,
@@ -154,7 +156,8 @@ impl Node {
         let purge_point = Arc::new(PurgePoint::default());
         let (conflict_reporter, conflicts) = ConflictReporter::new();
         let campaigns = Arc::new(Campaigns::new(log.clone(), options.election_timeout));
-        let network = Network::new(&peers, &purge_point, conflict_reporter, &campaigns);
+        let announcer = Arc::new(Announcer::new(log.clone(), Arc::clone(&peers)));
+        let network = Network::new(&peers, &purge_point, conflict_reporter, &campaigns, &announcer);
         let skip_entry = options.skip_entry.as_ref();
         let machine = StateMachine::open(Arc::clone(&replica), &entry_status, skip_entry).await?;
         let raft = Raft::new(member_id, config, network, log, machine)
@@ -177,6 +180,7 @@ impl Node {
             health: watch::Sender::new(Health::default()),
             is_stopping: AtomicBool::new(false),
             campaigns,
+            announcer,
             confirmations: Confirmations::default(),
             leader_contact,
             membership_change: tokio::sync::Mutex::default(),

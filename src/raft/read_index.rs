@@ -13,6 +13,9 @@
 //!    needs one round trip.
 //! 3. Otherwise the leader confirms its leadership with a round of heartbeats.
 //!
+//! In the last two cases, the index also covers the entries that a follower may have committed before the leader; see
+//! `early_commit`.
+//!
 //! **Invariant:** each voter looks up its vote after the read began. The leader reads the vote and the committed index
 //! from openraft, because only openraft knows which entries are committed. A follower uses its last saved vote. That is
 //! safe because a follower saves a new vote before it sends any response that mentions the new vote.
@@ -29,14 +32,14 @@ use tonic::{Status, Streaming};
 
 use super::node::Node;
 use super::peers::{ConfirmedRound, wire};
-use super::types::{TypeConfig, Vote};
+use super::types::{LogId, TypeConfig, Vote};
 use crate::clock;
 use crate::pb::quorate::peer::{ConfirmReply, ConfirmRequest};
 
 /// A leader's committed index, valid as a read index once a majority of `voters` confirms `vote`.
 struct UnconfirmedIndex {
     vote: Vote,
-    index: u64,
+    committed: LogId,
     voters: BTreeSet<u64>,
 }
 
@@ -52,7 +55,7 @@ impl UnconfirmedIndex {
         let voters = voters.clone();
         (leads && own_term && voters.contains(&member)).then_some(UnconfirmedIndex {
             vote,
-            index: committed.index(),
+            committed: *committed,
             voters,
         })
     }
@@ -114,6 +117,7 @@ impl Node {
         let me = self.member_id();
         let read = self.raft().with_raft_state(move |state| UnconfirmedIndex::of(me, state));
         let unconfirmed = read.await.ok()??;
+        let index = self.announcer.read_index(unconfirmed.committed);
         let needed = unconfirmed.confirmations_needed();
         let mut voters: Vec<u64> =
             unconfirmed.voters.iter().copied().filter(|id| *id != me).collect();
@@ -148,7 +152,7 @@ impl Node {
             }
         }
         self.confirmations().record(round);
-        Some(unconfirmed.index)
+        Some(index)
     }
 
     /// The read index of this leader, confirmed by a round of heartbeats.
@@ -159,7 +163,7 @@ impl Node {
         let option =
             LinearizerOption::new(Some(Duration::ZERO), may_send).with_wait_timeout(timeout);
         match self.raft().get_read_linearizer(option).await {
-            Ok(linearizer) => Some(linearizer.read_log_id().index()),
+            Ok(linearizer) => Some(self.announcer.read_index(*linearizer.read_log_id().log_id())),
             Err(error) => {
                 tracing::debug!(%error, "read round failed");
                 None
@@ -212,10 +216,11 @@ impl Node {
             let is_majority = |index: &UnconfirmedIndex| {
                 index.voters.contains(&from) && index.confirmations_needed() == 1
             };
-            (holds, unconfirmed.filter(is_majority).map(|unconfirmed| unconfirmed.index))
+            (holds, unconfirmed.filter(is_majority).map(|unconfirmed| unconfirmed.committed))
         });
-        let (holds, read_index) =
+        let (holds, committed) =
             read.await.map_err(|fatal| Status::unavailable(fatal.to_string()))?;
+        let read_index = committed.map(|committed| self.announcer.read_index(committed));
         Ok(ConfirmReply { sequence: request.sequence, holds, read_index })
     }
 }

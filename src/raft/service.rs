@@ -419,7 +419,8 @@ impl Peer for PeerService {
         &self,
         request: Request<ProposeRequest>,
     ) -> Result<Response<ProposeReply>, Status> {
-        let (_, running) = self.check(&request)?;
+        let (from, running) = self.check(&request)?;
+        running.node.announcer.forwarded(from);
         let ProposeRequest { group, term } = request.into_inner();
         let group = offload::decode_group(group).await?;
         match running.handler.propose(group, term).await {
@@ -443,12 +444,15 @@ impl Peer for PeerService {
         &self,
         request: Request<Streaming<ForwardRequest>>,
     ) -> Result<Response<Self::ForwardStream>, Status> {
-        let handler = Arc::clone(&self.check(&request)?.1.handler);
+        let (from, running) = self.check(&request)?;
+        let handler = Arc::clone(&running.handler);
+        let announcer = Arc::clone(&running.node.announcer);
         let peers = Arc::clone(&self.peers);
         let (metadata, _, requests) = request.into_parts();
         let replies = requests.map(move |request| {
             // Check each request, because the caller may have been removed since it opened the stream.
             let is_accepted = peers.check(&metadata).is_ok();
+            announcer.forwarded(from);
             let handler = Arc::clone(&handler);
             async move {
                 let ForwardRequest { sequence, group, term, timeout_ms } = request?;

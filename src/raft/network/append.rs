@@ -94,7 +94,9 @@ impl NetStreamAppend<TypeConfig> for NetworkClient {
             let closer = WindowCloser(Arc::clone(&window));
             let peers = Arc::clone(&self.peers);
             let requests = encode_appends(input, peers, Arc::clone(&in_flight), window);
-            let mut call = self.peers.request(self.target, read_ahead(requests));
+            let (announcer, target) = (Arc::clone(&self.announcer), self.target);
+            let requests = read_ahead(requests, move |request| announcer.after(target, request));
+            let mut call = self.peers.request(self.target, requests);
             self.peers.health().write_briefing(self.target, call.metadata_mut());
             let opened = tokio::time::timeout(APPEND_ACK_TIMEOUT, client.append(call)).await;
             let responses = match opened {
@@ -186,18 +188,33 @@ where
     })
 }
 
-/// Polls `requests` in a task of its own. The send window limits how many of them are queued.
+/// Polls `requests` in a task of its own. The send window limits how many of them are queued. A request is
+/// followed by its `announcement`, if it has one, as soon as that is ready.
 ///
 /// hyper stops polling a request stream while the follower does not read, possibly in the middle of a read of the log.
 /// openraft waits for that read before it purges the log, and may hold back all later writes until then.
-fn read_ahead(
+fn read_ahead<F: Future<Output = Option<AppendRequest>> + Send + 'static>(
     requests: impl Stream<Item = AppendRequest> + Send + 'static,
+    announcement: impl Fn(&AppendRequest) -> Option<F> + Send + 'static,
 ) -> impl Stream<Item = AppendRequest> + Send + 'static {
     let (sender, mut receiver) = mpsc::unbounded_channel();
     tasks::spawn("append-requests", async move {
         let mut requests = pin!(requests);
-        while let Some(request) = requests.next().await {
-            if sender.send(request).is_err() {
+        let mut announcements = stream::FuturesOrdered::<F>::new();
+        loop {
+            let message = tokio::select! {
+                biased;
+                Some(announcement) = announcements.next() => announcement,
+                request = requests.next() => {
+                    let Some(request) = request else { return };
+                    // The limit matters while the leader's disk hangs.
+                    if announcements.len() < APPENDS_IN_FLIGHT_MAX {
+                        announcements.extend(announcement(&request));
+                    }
+                    Some(request)
+                }
+            };
+            if message.is_some_and(|message| sender.send(message).is_err()) {
                 return;
             }
         }
@@ -350,10 +367,11 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn log_is_read_while_the_connection_is_blocked() {
         let (done, is_read) = tokio::sync::oneshot::channel();
-        let requests = read_ahead(stream::once(async move {
+        let requests = stream::once(async move {
             done.send(()).unwrap();
             AppendRequest::default()
-        }));
+        });
+        let requests = read_ahead(requests, |_| Some(async { None }));
         tokio::time::timeout(SLACK, is_read).await.unwrap().unwrap();
         assert_eq!(requests.count().await, 1);
     }

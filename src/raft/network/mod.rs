@@ -15,6 +15,7 @@ use openraft::raft::{TransferLeaderRequest, TransferLeaderResponse};
 
 use self::failed_transfers::FailedTransfers;
 use super::campaigns::Campaigns;
+use super::early_commit::Announcer;
 use super::log::PurgePoint;
 use super::peers::{PeerChannel, Peers, wire};
 use super::recovery::regression::ConflictReporter;
@@ -40,6 +41,7 @@ pub(crate) struct Network {
     purge_point: Arc<PurgePoint>,
     conflicts: ConflictReporter,
     campaigns: Arc<Campaigns>,
+    announcer: Arc<Announcer>,
     failed_transfers: Arc<FailedTransfers>,
 }
 
@@ -49,12 +51,14 @@ impl Network {
         purge_point: &Arc<PurgePoint>,
         conflicts: ConflictReporter,
         campaigns: &Arc<Campaigns>,
+        announcer: &Arc<Announcer>,
     ) -> Self {
         Network {
             peers: Arc::clone(peers),
             purge_point: Arc::clone(purge_point),
             conflicts,
             campaigns: Arc::clone(campaigns),
+            announcer: Arc::clone(announcer),
             failed_transfers: Arc::default(),
         }
     }
@@ -71,6 +75,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
             conflicts: self.conflicts.clone(),
             failed_transfers: Arc::clone(&self.failed_transfers),
             campaigns: Arc::clone(&self.campaigns),
+            announcer: Arc::clone(&self.announcer),
             target,
             metrics: self.peers.metrics_of(target),
             channel: None,
@@ -86,6 +91,7 @@ pub(crate) struct NetworkClient {
     purge_point: Arc<PurgePoint>,
     conflicts: ConflictReporter,
     campaigns: Arc<Campaigns>,
+    announcer: Arc<Announcer>,
     failed_transfers: Arc<FailedTransfers>,
     target: u64,
     metrics: Arc<PeerMetrics>,

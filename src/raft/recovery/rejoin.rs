@@ -186,10 +186,16 @@ impl Node {
         last: Option<LogId>,
     ) -> Result<RejoinReply, Status> {
         let log = &self.replica().log;
+        let mut reply = rejoin_reply(log, self.member_id());
+        if reply != RejoinReply::default() {
+            // The member may have committed an entry early, and lost it since.
+            let committed = log.committed().max(self.announcer.announced_to(from));
+            reply.committed = committed.as_ref().map(codec::log_id_to_pb);
+        }
         let term = log.saved_vote().map(|vote| vote.leader_id);
         if self.is_leader() && log.committed().map(|committed| committed.leader_id) < term {
             let text = "this member has just become the leader";
-            let known = rejoin_reply(log, self.member_id()).encode_to_vec();
+            let known = reply.encode_to_vec();
             return Err(Status::with_details(Code::Unavailable, text, known.into()));
         }
         let acknowledged = self.acknowledged_by(from);
@@ -199,7 +205,6 @@ impl Node {
             // will be caused by its lost entries.
             self.allow_shorter_log(from).await;
         }
-        let mut reply = rejoin_reply(log, self.member_id());
         if reply != RejoinReply::default() {
             reply.acknowledged = acknowledged.as_ref().map(codec::log_id_to_pb);
         }
