@@ -17,7 +17,7 @@ use tokio::sync::{Notify, mpsc};
 use super::append_rate::AppendRate;
 use super::campaigns::Campaigns;
 use super::early_commit::Announcer;
-use super::health::Health;
+use super::health::status::Health;
 use super::leader_contact::LeaderContact;
 use super::log::{LogStore, PurgePoint};
 use super::lost_writes::{LeaderTerm, SentWrite};

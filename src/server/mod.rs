@@ -29,7 +29,7 @@ use crate::bootstrap::{
 };
 use crate::config::{self, Config};
 use crate::data_dir::{DataDir, DataDirError};
-use crate::member::{AuditLogError, Member, RedisPort, WorkerThread};
+use crate::member::{AuditLog, AuditLogError, Member, RedisPort, WorkerThread};
 use crate::memory::Account;
 use crate::metrics::Metrics;
 use crate::net::accept::Dispatcher;
@@ -265,12 +265,16 @@ fn boot(
     on_fatal: Arc<dyn Fn(&str) + Send + Sync>,
 ) -> Result<Boot<DiskFiles<'_>>, ServerError> {
     let config = files.config;
+    let auth = auth::options(&config.auth)?;
+    let open_audit_log =
+        |path| AuditLog::open(path, &config.name, Arc::clone(&files.metrics.audit));
+    let audit_log = config.log.audit_file.as_deref().map(open_audit_log).transpose()?;
     Ok(Boot {
         membership,
         known_level: level::LATEST,
         connector,
         metrics: Arc::clone(&files.metrics),
-        options: member_options(config, &files.metrics)?,
+        options: member_options(config, auth, audit_log),
         node_options: node_options(config),
         workers,
         forces_new_cluster: config.force_new_cluster,

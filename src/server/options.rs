@@ -4,12 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{ServerError, auth};
 use crate::bootstrap::{InitialMembership, open};
 use crate::config::{self, ClusterState, Config, Url};
 use crate::identity::{Identity, MemberId};
-use crate::member::{AuditLog, AutoCompaction, MemberOptions, ZooKeeperOptions};
-use crate::metrics::Metrics;
+use crate::member::{AuditLog, AuthOptions, AutoCompaction, MemberOptions, ZooKeeperOptions};
 use crate::raft::NodeOptions;
 use crate::{limits, memory};
 
@@ -31,10 +29,10 @@ pub(super) fn initial_membership(config: &Config) -> InitialMembership {
 
 pub(super) fn member_options(
     config: &Config,
-    metrics: &Metrics,
-) -> Result<MemberOptions, ServerError> {
-    let open_audit_log = |path| AuditLog::open(path, &config.name, Arc::clone(&metrics.audit));
-    Ok(MemberOptions {
+    auth: AuthOptions,
+    audit_log: Option<Arc<AuditLog>>,
+) -> MemberOptions {
+    MemberOptions {
         name: config.name.clone(),
         flags: config.shown_flags.clone(),
         client_urls: config.advertise_client_urls.iter().map(|url| url.as_str().into()).collect(),
@@ -66,13 +64,13 @@ pub(super) fn member_options(
         },
         compaction_pace: config.compaction_pace,
         corruption_checks: config.corruption_checks,
-        auth: auth::options(&config.auth)?,
-        audit_log: config.log.audit_file.as_deref().map(open_audit_log).transpose()?,
+        auth,
+        audit_log,
         watch_progress_interval: config.watch_progress_notify_interval,
         election_timeout: config.election_timeout,
         // As in etcd: five seconds for disk and network, plus two elections.
         request_timeout: Duration::from_secs(5) + 2 * config.election_timeout,
-    })
+    }
 }
 
 /// As in etcd: 1.5 election timeouts, in whole heartbeats, rounded up to seconds.

@@ -11,8 +11,7 @@ use crate::raft::Problem;
 /// etcd leader would step down in that situation.
 pub(super) fn read(member: &Member, metrics: &Metrics) -> Gauges {
     let node = member.node();
-    let leadership = node.leadership();
-    let health = node.health();
+    let (leadership, health) = (node.leadership(), node.health());
     let size = member.size();
     let revisions = member.revisions();
     let counts = member.counts();
@@ -28,9 +27,7 @@ pub(super) fn read(member: &Member, metrics: &Metrics) -> Gauges {
     };
     Gauges {
         alarms: [count(AlarmType::Nospace), count(AlarmType::Corrupt)],
-        failures_tolerated: fault_tolerance
-            .as_ref()
-            .map(|fault_tolerance| fault_tolerance.failures_tolerated as u64),
+        failures_tolerated: fault_tolerance.as_ref().map(|it| it.failures_tolerated as u64),
         entries_behind: others.map(|other| (other.id, other.entries_behind)).collect(),
         writes: counts.usage.writes(),
         problems: Problem::ALL.map(|problem| (problem.label(), health.has(problem))).into(),

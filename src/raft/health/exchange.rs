@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use tonic::metadata::MetadataMap;
 
-use super::Problem;
+use super::status::Problem;
 use crate::clock;
 
 const KEY: &str = "quorate-health";

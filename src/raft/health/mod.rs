@@ -3,6 +3,7 @@
 //! Contact with the leader is not enough. A member whose disk hangs or is damaged still sends and receives heartbeats,
 //! so Raft keeps it in its role.
 //!
+//! - `status`: the possible problems
 //! - `monitor`: determines this member's status, on a thread of its own
 //! - `progress`: how long entries wait
 //! - `exchange`: the reports that members attach to heartbeats
@@ -12,12 +13,12 @@
 //! **Invariant:** a member gives up its leadership or its clients because it is slow only if another voter is better.
 
 mod candidates;
-mod exchange;
+pub(super) mod exchange;
 mod leader;
 mod monitor;
 mod progress;
+pub(super) mod status;
 
-use std::fmt;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -26,100 +27,7 @@ use super::node::Node;
 use crate::tasks::watch;
 
 pub(crate) use candidates::Candidates;
-pub(crate) use exchange::HealthExchange;
-
-/// Why a member is not healthy, from the mildest problem to the worst. Members exchange the numbers.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Problem {
-    /// The log's flushes have taken much longer than those of another voter for some seconds.
-    SlowDisk = 1,
-    /// Too little disk space is left.
-    DiskFull = 2,
-    /// The member was added as a voter, but the cluster cannot rely on its vote yet.
-    Joining = 3,
-    /// A CORRUPT alarm names this member.
-    Corrupt = 4,
-    /// The member has found damage in its state on disk.
-    Damaged = 5,
-    /// The member has had no leader for three election timeouts.
-    NoLeader = 6,
-    /// Committed entries are not applied within the time limit.
-    Stalled = 7,
-    /// The log is not written within the time limit. Such a member has stalled, too.
-    LogHangs = 8,
-}
-
-impl Problem {
-    /// All problems, in ascending order.
-    pub const ALL: [Problem; 8] = [
-        Problem::SlowDisk,
-        Problem::DiskFull,
-        Problem::Joining,
-        Problem::Corrupt,
-        Problem::Damaged,
-        Problem::NoLeader,
-        Problem::Stalled,
-        Problem::LogHangs,
-    ];
-
-    /// The value of the label `reason` in the metrics.
-    pub fn label(self) -> &'static str {
-        match self {
-            Problem::SlowDisk => "slow_disk",
-            Problem::DiskFull => "disk_full",
-            Problem::Joining => "joining",
-            Problem::Corrupt => "corrupt",
-            Problem::Damaged => "damaged",
-            Problem::NoLeader => "no_leader",
-            Problem::Stalled => "stalled",
-            Problem::LogHangs => "log_hangs",
-        }
-    }
-}
-
-impl fmt::Display for Problem {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Problem::SlowDisk => "the member's disk is much slower than that of another member",
-            Problem::DiskFull => "the member's disk is full",
-            Problem::Joining => "the member's vote does not count yet",
-            Problem::Corrupt => "the member's data differs from that of the others",
-            Problem::Damaged => "the member's data is damaged",
-            Problem::NoLeader => "the member has no leader",
-            Problem::Stalled => "the member does not apply committed entries",
-            Problem::LogHangs => "the disk does not write the log",
-        })
-    }
-}
-
-/// The health status of this member.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Health {
-    /// One bit for each [`Problem`].
-    problems: u16,
-    /// Clients should use another member, because this member has no leader, or has stalled while another has not. The
-    /// only member of a cluster always stays in service, because its state cannot be stale.
-    pub is_out_of_service: bool,
-    /// This member is damaged, and the healthy voters are a majority without it.
-    pub is_replaceable: bool,
-}
-
-impl Health {
-    /// Whether the member has `problem`.
-    pub fn has(self, problem: Problem) -> bool {
-        self.problems & (1 << problem as u8) != 0
-    }
-
-    /// The worst problem; `None` if the member is healthy.
-    pub fn problem(self) -> Option<Problem> {
-        Problem::ALL.into_iter().rfind(|problem| self.has(*problem))
-    }
-
-    fn set(&mut self, problem: Problem, is_present: bool) {
-        let bit = 1 << problem as u8;
-        self.problems = if is_present { self.problems | bit } else { self.problems & !bit };
-    }
-}
+pub use status::{Health, Problem};
 
 impl Node {
     /// The health status of this member. What can be looked up is current; the rest is from the last check.

@@ -40,7 +40,7 @@ use crate::clock;
 use crate::identity::Identity;
 use crate::level::Level;
 use crate::metrics::{Metrics, PeerMetrics};
-use crate::raft::health::HealthExchange;
+use crate::raft::health::exchange::HealthExchange;
 use crate::raft::types::MemberRole;
 
 use channel::LastCall;
