@@ -117,7 +117,9 @@ impl MembershipView {
                 if 2 * started <= voters.len() + 1 && (started, voters.len()) != (1, 1) {
                     return Err(ChangeRefusal::NotEnoughStarted);
                 }
-                if !voters.is_subset(&self.active) {
+                // The active voters must be a majority even if the new member never starts.
+                let active = voters.intersection(&self.active).count();
+                if 2 * active <= voters.len() + 1 && voters.len() > 1 {
                     return Err(ChangeRefusal::Unhealthy);
                 }
             }
@@ -569,6 +571,22 @@ mod tests {
         assert_eq!(outcome(&one, &Change::Remove(1)), Err(ChangeRefusal::NotEnoughStarted));
         assert!(outcome(&one, &add(3, false)).is_ok());
         assert!(outcome(&one, &Change::Remove(2)).is_ok());
+    }
+
+    /// The limits are those of `mayAddMember` and `mayRemoveMember` in etcd 3.7.
+    #[test]
+    fn strict_check_tolerates_as_many_failures_as_etcd() {
+        for (size, to_add, to_remove) in [(1, 0, 0), (2, 0, 0), (3, 0, 0), (4, 1, 1), (5, 1, 1)] {
+            for failed in 0..size {
+                let mut all = view(&Vec::from_iter(1..=size), &[]);
+                all.active = (1..=size - failed).collect();
+                let is_accepted = |change| all.check(&change, 1, true).is_ok();
+                assert_eq!(is_accepted(add(9, false)), failed <= to_add, "{failed} of {size}");
+                let is_removable = size > 1 && failed <= to_remove;
+                assert_eq!(is_accepted(Change::Remove(1)), is_removable, "{failed} of {size}");
+                assert!(failed == 0 || is_accepted(Change::Remove(size)), "{failed} of {size}");
+            }
+        }
     }
 
     #[test]
