@@ -8,6 +8,7 @@ use prost::Message;
 use quorate_proto::quorate::operate::{ReadStateRequest, StatePart};
 use tokio::sync::mpsc;
 use tokio::time::sleep;
+use tonic::Streaming;
 
 use super::super::catalog::{self, Point};
 use super::super::frames::Writer;
@@ -15,7 +16,7 @@ use super::super::metrics::Metrics;
 use super::super::store::{Store, blocking};
 use super::retention::Retention;
 use super::{Failures, POLL_INTERVAL, Place, RETRY_DELAY_MAX, Uploader};
-use crate::client::{Repeat, now};
+use crate::client::{Repeat, Session, now};
 use crate::error::Error;
 use crate::go;
 use crate::terminal::progress::StatusLine;
@@ -123,10 +124,10 @@ impl Uploader<'_> {
             let mut operate = self.operate(&session);
             // Remove the deadline, or the member would end the stream after `--command-timeout`.
             let request = session.request(request.into_inner());
-            async move { operate.read_state(request).await }
+            async move { Ok(operate.read_state(request).await?.map(|parts| (parts, session))) }
         });
-        let mut parts = opened.await?;
-        let first = parts.message().await?.unwrap_or_default();
+        let (mut parts, session) = opened.await?;
+        let first = self.next_part(&mut parts, &session).await?.unwrap_or_default();
         let at = first.digest.as_ref().map(Point::of);
         let at = at.ok_or_else(|| Error::General("the member has sent no state".to_owned()))?;
         // Keep the times in order if the clock was set back. Otherwise the base would be due again at once, and pruning
@@ -147,7 +148,7 @@ impl Uploader<'_> {
                 if sender.send(Some(part)).await.is_err() {
                     break;
                 }
-                next = parts.message().await?;
+                next = self.next_part(&mut parts, &session).await?;
             }
             progress.clear();
             sender.send(None).await.ok();
@@ -155,6 +156,21 @@ impl Uploader<'_> {
         };
         let ((), name) = tokio::try_join!(read, written)?;
         Ok((name, at))
+    }
+
+    /// Receives a part from the member of `session`. If the stream fails, the client moves on to another member, because
+    /// this one may be unable to read its state.
+    async fn next_part(
+        &self,
+        parts: &mut Streaming<StatePart>,
+        session: &Session,
+    ) -> Result<Option<StatePart>, Error> {
+        let part = parts.message().await;
+        if part.is_err() {
+            // Ignore the error: the next call connects again, and reports it.
+            self.client.within_timeout(self.client.session(Some(session))).await.ok();
+        }
+        Ok(part?)
     }
 }
 
