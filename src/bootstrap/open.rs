@@ -1,12 +1,13 @@
 //! Opens the log and the state of a member, and checks that they match.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use quorate_space::DiskAccount;
+use rustix::io::Errno;
 
 use super::import::{DataImport, DataImportError};
 use crate::bootstrap::{self, OpenedFiles};
@@ -20,7 +21,7 @@ use crate::raft::log::LogStore;
 use crate::raft::types::MemberNode;
 use crate::raft::{BaseSnapshot, SledStateDir, Store};
 use crate::state::{Options, Position, State};
-use crate::storage::sled::{SledBackend, SledOptions};
+use crate::storage::sled::{DamagedValue, SledBackend, SledOptions};
 use crate::storage::{Backend, StorageError};
 use crate::{memory, tasks, wal};
 
@@ -70,6 +71,20 @@ pub enum OpenError {
         #[source]
         source: StorageError,
     },
+    /// Single values are damaged, and the rest of the state is usable.
+    #[error(
+        "{problem}. The damage affects {values}. Replace this member, or restore a backup. To keep all other data \
+         instead, delete {markers}, start the member, overwrite or delete each key whose current value is damaged, \
+         and compact the history"
+    )]
+    Values {
+        /// What is wrong with the first value.
+        problem: String,
+        /// The keys and revisions.
+        values: String,
+        /// The files that make a start verify the values.
+        markers: String,
+    },
     /// The state could not be read or written, for example because the disk is full.
     #[error(
         "{source}; no data was changed. Check the disk and the owner of the files in {path}, and start the member again"
@@ -115,14 +130,18 @@ impl OpenError {
     pub(crate) fn is_damage(&self) -> bool {
         use wal::WalError::{Damaged, MarkerMissing, Missing, NewestMissing};
         match self {
+            Self::DataDir(DataDirError::Io { source, .. }) => is_unreadable(source),
+            Self::Wal(wal::WalError::Io { source, .. }) => is_unreadable(source),
+            Self::StateUnavailable { source, .. } => is_unreadable(&source.source),
             Self::DataDir(error) => error.is_damage(),
             Self::Wal(
                 Damaged { .. } | Missing { .. } | NewestMissing { .. } | MarkerMissing { .. },
             )
             | Self::State { .. }
+            | Self::Values { .. }
             | Self::StateLost { .. }
             | Self::LogLost { .. } => true,
-            Self::Wal(_) | Self::Import(_) | Self::StateUnavailable { .. } => false,
+            Self::Wal(_) | Self::Import(_) => false,
         }
     }
 
@@ -135,6 +154,28 @@ impl OpenError {
             _ => OpenError::StateUnavailable { path, source },
         }
     }
+}
+
+/// Whether `error` reports a bad sector, or damage that the file system has found.
+fn is_unreadable(error: &io::Error) -> bool {
+    // Compare the texts, because sled keeps no error numbers.
+    let text = error.to_string();
+    [Errno::IO, Errno::BADMSG, Errno::UCLEAN].iter().any(|errno| text.contains(&errno.to_string()))
+}
+
+/// Refuses a state with `damaged` values, and names their keys.
+fn check_no_damage(state: &Store, damaged: &[DamagedValue]) -> Result<(), OpenError> {
+    let Some(first) = damaged.first() else { return Ok(()) };
+    let describe = |value: &DamagedValue| {
+        state.describe_value(&value.key).unwrap_or_else(|| "a value of an unknown key".to_owned())
+    };
+    let markers: BTreeSet<_> =
+        damaged.iter().map(|value| value.marker.display().to_string()).collect();
+    Err(OpenError::Values {
+        problem: first.problem.clone(),
+        values: Vec::from_iter(damaged.iter().map(describe)).join(", "),
+        markers: Vec::from_iter(markers).join(" and "),
+    })
 }
 
 pub(crate) fn state_options(config: &Config) -> Options {
@@ -217,9 +258,11 @@ impl bootstrap::MemberFiles for DiskFiles<'_> {
         let volume = Some(Arc::clone(&account.state));
         let storage =
             SledOptions { cache_bytes: limits::STORAGE_CACHE_BYTES, volume, ..Default::default() };
-        let backend: Box<dyn Backend> =
-            Box::new(SledBackend::open(&path, storage).map_err(failed)?);
+        let backend = SledBackend::open(&path, storage).map_err(failed)?;
+        let damaged = backend.damaged_at_open().to_vec();
+        let backend: Box<dyn Backend> = Box::new(backend);
         let state = State::open(Arc::new(backend), state_options(config)).map_err(failed)?;
+        check_no_damage(&state, &damaged)?;
         // Record the state's cluster version: a restored backup can have a higher feature level than the one recorded
         // when the directory was created.
         data_dir.record_version(state.cluster_version())?;
@@ -314,7 +357,7 @@ impl wal::WalObserver for LogObserver {
     fn space_low(&self, low: bool) {
         if low {
             tracing::warn!(
-                "too little disk space is left, so writes are refused; free some disk space"
+                "too little disk space is left, so writes are refused; free some disk space, and check inodes and quotas"
             );
         } else {
             tracing::info!("there is space for the log again");

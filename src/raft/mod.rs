@@ -36,6 +36,7 @@
 //! - `state_dir`: where the state is stored
 //! - `backlog_limit`: waits while the storage has too much to write
 //! - `large_entry`: whether a large entry is being decoded or stored
+//! - `disk_watch`: whether an entry's reads advance or hang
 //! - `checkpoints`: makes the state durable and purges the log
 //! - `snapshot`: sends, receives and installs snapshots
 //! - `committed`: reads committed entries for continuous backups
@@ -78,6 +79,7 @@ mod cluster_clock;
 pub mod codec;
 mod committed;
 mod deferred;
+mod disk_watch;
 mod early_commit;
 mod failover;
 mod feature_level;

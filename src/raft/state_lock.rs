@@ -28,7 +28,9 @@ use parking_lot::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use tokio::sync::Notify;
 
 use super::Store;
+use super::disk_watch::{DiskProgress, DiskWatch};
 use super::membership::member_list::list_members;
+use crate::clock;
 use crate::pb::etcdserverpb::{AlarmMember, Member};
 use crate::storage::Backend;
 use crate::tasks::Scope;
@@ -46,7 +48,7 @@ pub struct StateLock {
     is_busy: AtomicBool,
     /// The thread that makes the state busy.
     raft_thread: OnceLock<ThreadId>,
-    /// Number of writers on the raft thread that have waited for [`LOCK_TIMEOUT`].
+    /// Number of writers that have waited for [`LOCK_TIMEOUT`].
     starved_writers: AtomicUsize,
     /// Number of calls of [`StateLock::read_long`] that hold the lock.
     long_reads: AtomicUsize,
@@ -55,6 +57,7 @@ pub struct StateLock {
     /// Notified when the state becomes busy.
     busy: Notify,
     summary: Mutex<Option<Arc<StateSummary>>>,
+    pub(super) disk_watch: DiskWatch,
 }
 
 /// The part of the state that remains readable while the state is busy.
@@ -161,6 +164,7 @@ impl StateLock {
             idle: Notify::new(),
             busy: Notify::new(),
             summary: Mutex::default(),
+            disk_watch: DiskWatch::default(),
         }
     }
 
@@ -183,6 +187,16 @@ impl StateLock {
     /// Locks for writing, on a thread that may block.
     pub fn write(&self) -> RwLockWriteGuard<'_, Store> {
         debug_assert!(!self.would_block_raft(), "the raft thread must use `write_async`");
+        // A waiting writer keeps new readers out. Let them in at intervals, or one reader that waits for the disk would
+        // block `summarize`, and with it the probes. While the state is busy, they use the summary.
+        let mut starved = None;
+        while !self.is_busy() {
+            if let Some(state) = self.state.try_write_for(10 * LOCK_TIMEOUT) {
+                return state;
+            }
+            starved.get_or_insert_with(|| StarvedWriter::new(self));
+            thread::sleep(LOCK_TIMEOUT);
+        }
         self.state.write()
     }
 
@@ -249,10 +263,16 @@ impl StateLock {
         self.is_busy.load(Ordering::Acquire)
     }
 
-    /// Whether expensive work delays entries: an entry is being applied on another thread, or is waiting for a long
-    /// read.
+    /// Whether expensive work delays entries: an entry is being applied on another thread, is reading many values, or
+    /// is waiting for a long read. A disk that hangs does not count.
     pub fn is_held_up(&self) -> bool {
-        self.is_busy() || self.long_reads.load(Ordering::Acquire) > 0 && !self.is_readable()
+        match self.disk_watch.sample(clock::now()) {
+            DiskProgress::Hung => false,
+            DiskProgress::Advancing => true,
+            DiskProgress::Unknown => {
+                self.is_busy() || self.long_reads.load(Ordering::Acquire) > 0 && !self.is_readable()
+            }
+        }
     }
 
     /// Waits until no entry is being applied on another thread.
@@ -350,7 +370,7 @@ impl StateLock {
 
     /// Replaces the state and returns the old state. Calls `replaced` before anyone can read the new state.
     pub(super) fn replace(&self, state: Store, replaced: impl FnOnce()) -> Store {
-        let mut current = self.state.write();
+        let mut current = self.write();
         *self.backend.lock() = Arc::clone(state.backend());
         self.revision.store(state.revision(), Ordering::Release);
         state.redis(0, 0, 0).record_like(&current.redis(0, 0, 0));

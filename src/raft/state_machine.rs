@@ -4,6 +4,8 @@
 //! - An entry is applied only after it is durable on this member's disk, so the state is never ahead of the log.
 //! - Applying waits for this member's disk and for reads in progress, but never for clients, watchers or other members.
 //! - The raft thread continues while an entry takes long to apply; see [`state_lock`](super::state_lock).
+//! - The raft thread never reads from the storage. Another thread loads the values that an entry needs, or applies the
+//!   entry.
 
 use std::io;
 use std::pin::pin;
@@ -28,7 +30,7 @@ use super::types::{LogId, SnapshotMeta, StoredMembership, TypeConfig};
 use super::{GroupId, Store, codec, offload, proposal};
 use crate::config::SkipEntry;
 use crate::pb::quorate::command::{Command, Group, Proposal, RaiseLevel};
-use crate::state::{Api, Event, Position};
+use crate::state::{Api, ApplyPlan, DiskCalls, EntryReads, Event, Position, Preloaded, Revision};
 use crate::{clock, limits, tasks};
 
 /// How long an expensive entry waits for worker threads that may be about to read the state.
@@ -130,23 +132,49 @@ impl StateMachine {
         if let Some(raise) = proposal::find_raise_level(&proposal) {
             self.prepare_version(raise).await?;
         }
-        let long_apply = {
-            let state = self.replica.state.write_async().await;
-            if !state.is_expensive(commands_of(&self.replica, &proposal)) {
-                return apply_commands(&self.replica, state, at, &proposal, &report);
-            }
-            self.replica.state.begin_long_apply(&state)
+        let has_slow_markers = self.markers.as_ref().is_some_and(|markers| markers.are_slow());
+        let mut preloaded = None;
+        let long_apply = loop {
+            let revisions = {
+                let mut state = self.replica.state.write_async().await;
+                let is_first_plan = preloaded.is_none();
+                let records: Preloaded = preloaded.take().unwrap_or_default();
+                match state.plan(commands_of(&self.replica, &proposal), &records) {
+                    ApplyPlan::Inline if !has_slow_markers => {
+                        state.set_entry_reads(EntryReads::Preloaded(records));
+                        return apply_commands(&self.replica, state, at, &proposal, &report);
+                    }
+                    // Preload only once: a read may have failed, or clients may keep evicting values.
+                    ApplyPlan::Preload(revisions) if is_first_plan => revisions,
+                    _ => break self.replica.state.begin_long_apply(&state),
+                }
+            };
+            preloaded = Some(self.preload(revisions).await?);
         };
         // Let tasks that have just found the state idle finish their reads. Otherwise they would block on the lock
         // until the entry is applied. That would stall their worker threads, and all keep-alives on those threads.
         drop(tokio::time::timeout(WORKERS_TIMEOUT, self.replica.observer.workers_yielded()).await);
         let replica = Arc::clone(&self.replica);
+        let calls = DiskCalls::default();
+        let _watching = self.replica.state.disk_watch.begin(&calls);
         let applied = tasks::spawn_blocking(move || {
-            apply_commands(&replica, replica.state.write(), at, &proposal, &report)
+            let mut state = replica.state.write();
+            state.set_entry_reads(EntryReads::Counted(calls.clone()));
+            let report = |progress| calls.count(|| report(progress));
+            apply_commands(&replica, state, at, &proposal, &report)
         });
         let applied = applied.await.map_err(io::Error::other)?;
         drop(long_apply);
         applied
+    }
+
+    /// Reads records on another thread. The state is not locked meanwhile, so clients can read it.
+    async fn preload(&self, revisions: Vec<Revision>) -> io::Result<Preloaded> {
+        let backend = self.replica.state.backend();
+        let calls = DiskCalls::default();
+        let _watching = self.replica.state.disk_watch.begin(&calls);
+        let read = tasks::spawn_blocking(move || Preloaded::read(&*backend, &revisions, &calls));
+        read.await.map_err(io::Error::other)
     }
 
     /// Applies the first entry of a leader's term.

@@ -19,6 +19,7 @@
 //!
 //! **Invariant:** every write checks for free space first. A write that fails despite the check is never retried.
 
+mod file_system;
 mod volume;
 
 use std::fs;
@@ -41,6 +42,11 @@ const COMMAND_OVERHEAD_BYTES: u64 = 128;
 /// rounds up the size of each leaf, by at most 50%.
 pub fn stored_bytes(bytes: u64) -> u64 {
     bytes.saturating_add(bytes / 2)
+}
+
+/// Whether `error` reports a full disk or an exhausted quota.
+pub fn is_full(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
 /// The disk space of a member. Clones share it.

@@ -4,7 +4,6 @@
 //! **Invariant:** the free space is measured again before a claim shrinks, so bytes that were written never count as
 //! free.
 
-use std::fs::File;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
@@ -13,9 +12,7 @@ use std::{fmt, io};
 
 use parking_lot::Mutex;
 
-/// The fixed part of the reserve on a real file system. `Volume::set_upkeep_bytes` adds a part that grows with the
-/// state.
-const RESERVE_BYTES: u64 = 16 << 20;
+use crate::file_system::{FileSystem, RESERVE_BYTES};
 
 type Measure = Box<dyn Fn() -> io::Result<u64> + Send>;
 
@@ -49,13 +46,8 @@ pub enum Writer {
 impl Volume {
     /// The file system that contains `dir`.
     pub fn open(dir: &Path) -> io::Result<Arc<Volume>> {
-        let dir = File::open(dir)?;
-        Ok(Volume::new(RESERVE_BYTES, move || {
-            let space = rustix::fs::fstatvfs(&dir)?;
-            // A file system that reports no size counts as unlimited.
-            let free_bytes = space.f_bavail.saturating_mul(space.f_frsize);
-            Ok(if space.f_blocks == 0 { u64::MAX } else { free_bytes })
-        }))
+        let file_system = FileSystem::open(dir)?;
+        Ok(Volume::new(RESERVE_BYTES, move || file_system.free_bytes()))
     }
 
     /// A volume that is never full.
@@ -175,7 +167,7 @@ impl Volume {
         tracing::error!(
             needed_bytes = needed_bytes.saturating_add(self.floor_bytes(Writer::Storage)),
             free_bytes = self.free_bytes(),
-            "the state does not fit on the disk, so writing it is paused; free some disk space"
+            "the state does not fit on the disk, so writing it is paused; free some disk space, and check inodes and quotas"
         );
         Pause(Arc::clone(self))
     }

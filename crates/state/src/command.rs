@@ -171,6 +171,15 @@ pub(crate) fn required_access(command: &Body) -> Option<Access<'_>> {
 /// for commands that are always fast.
 pub(crate) fn cost<'c, B: Backend>(kv: &mut KvEstimate<'_, 'c, B>, command: &'c Body) -> u64 {
     let state = kv.state;
+    // These commands change keys that the estimate does not look up.
+    kv.has_unknown_changes |= matches!(
+        command,
+        Body::Rollback(_)
+            | Body::Import(_)
+            | Body::LeaseRevoke(_)
+            | Body::LeaseExpire(_)
+            | Body::QueueCall(_)
+    );
     match command {
         Body::Put(request) => kv.put(request),
         Body::DeleteRange(request) => kv.delete_range(request),

@@ -66,12 +66,14 @@ pub use auth::{Access, Auth, AuthError, Caller, Credential};
 pub use command::{Api, CommandProperties, properties, requests_in};
 pub use compact::CompactStep;
 pub use compact::pins::Pin;
+pub use cost::ApplyPlan;
 pub use cost::scans::has_many_scans;
 pub use cost::space::Space;
 pub use error::RequestError;
 pub use kv::change_list::ChangeList;
 pub use kv::creation::CreatedKey;
 pub use kv::encoded_kvs::FetchedPair;
+pub use kv::entry_reads::{DiskCalls, EntryReads, Preloaded};
 pub use kv::event::{Event, EventKind};
 pub use kv::hash::{HashJob, HashResult};
 pub use kv::history::{History, HistoryLimits};
@@ -150,6 +152,8 @@ pub struct State<B> {
     result_bytes_max: usize,
     /// See [`State::set_time_of_day`].
     time_of_day_ms: u64,
+    /// See [`State::set_entry_reads`].
+    entry_reads: EntryReads,
 }
 
 impl<B: Backend> State<B> {
@@ -302,6 +306,7 @@ impl<B: Backend> State<B> {
         let progress = self.progress().expect("an entry is being applied");
         pending.metadata.put(schema::POSITION, progress.encode());
         self.time_of_day_ms = 0;
+        self.entry_reads = EntryReads::Direct;
         self.stamps.finish(&mut pending.metadata);
         self.requests.finish(&mut pending.metadata);
         self.models.finish(&mut pending.metadata);

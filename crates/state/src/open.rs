@@ -20,7 +20,7 @@ use super::mvcc::record::{self, Pair};
 use super::records::{self, Layout, Stored};
 use super::revision::Revision;
 use super::schema::{self, Progress, damaged};
-use super::{Options, State};
+use super::{EntryReads, Options, State};
 use crate::compact::pins::Pins;
 use crate::kv::event::EventKind;
 use crate::kv::partial;
@@ -86,8 +86,25 @@ impl<B: Backend> State<B> {
             queue_calls: QueueCalls::read(&*backend)?,
             result_bytes_max: usize::MAX,
             time_of_day_ms: 0,
+            entry_reads: EntryReads::Direct,
             backend,
         })
+    }
+
+    /// Names the key and the revision of the long value at `storage_key`, for operators. Does not read the value.
+    pub fn describe_value(&self, storage_key: &[u8]) -> Option<String> {
+        let mut at = schema::record_key(Revision::default());
+        at[1..].copy_from_slice(storage_key.get(1..schema::RECORD_KEY_BYTES)?);
+        let revision = schema::record_revision(&at)?;
+        let head = self.backend.get(&at).ok()??;
+        let key = read_record(revision, &Stored::of(&at, &head)?)?.key;
+        let is_current = self.index.get(key).is_some_and(|it| it.latest().revision() == revision);
+        let age = if is_current { "the current" } else { "an earlier" };
+        Some(format!(
+            "{age} value of the key '{}' (revision {})",
+            key.escape_ascii(),
+            revision.main
+        ))
     }
 }
 

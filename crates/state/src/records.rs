@@ -278,7 +278,7 @@ pub(super) enum Stored<'r> {
 
 impl Stored<'_> {
     /// Interprets the short entry at `key`.
-    fn of<'r>(key: &[u8], entry: &'r [u8]) -> Option<Stored<'r>> {
+    pub(super) fn of<'r>(key: &[u8], entry: &'r [u8]) -> Option<Stored<'r>> {
         let Some(rest) = entry.strip_prefix(&[IS_SEPARATE]).filter(|_| schema::is_record(key))
         else {
             return Some(Stored::Whole(entry));

@@ -123,7 +123,8 @@ impl DiskFile for RealFile {
     }
 
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
-        self.0.read_exact_at(buffer, offset)
+        // Read again after an error, which may be transient. Unlike a flush, a read is safe to repeat.
+        self.0.read_exact_at(buffer, offset).or_else(|_| self.0.read_exact_at(buffer, offset))
     }
 
     fn write_at(&self, data: &[u8], offset: u64) -> io::Result<()> {

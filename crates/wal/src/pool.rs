@@ -421,9 +421,7 @@ impl SegmentPool {
         let wanted_bytes = state.wanted_bytes;
         drop(state);
         let bytes_min = self.segment_bytes.min(SMALL_FILE_BYTES).max(wanted_bytes);
-        let is_full = |result: &io::Result<()>| {
-            result.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::StorageFull)
-        };
+        let is_full = |result: &io::Result<()>| result.as_ref().is_err_and(quorate_space::is_full);
         let mut created = self.create_spare(bytes_min.max(self.segment_bytes), Writer::Optional);
         if is_full(&created) && bytes_min < self.segment_bytes {
             created = self.create_spare(bytes_min.max(self.segment_bytes / 8), Writer::Optional);

@@ -9,8 +9,11 @@ use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+use std::time::Duration;
 
 use super::applied_marker::{AppliedMarker, Past};
+use crate::clock;
 use crate::state::Position;
 
 /// The size of the file. It is overwritten in place, which also works on a full disk.
@@ -22,11 +25,18 @@ const TRACKED: &str = "tracked";
 /// See [`Crash::is_flagged`].
 const FLAGGED: &str = "flagged";
 
+/// A write to the page cache takes microseconds. One that takes this long has probably waited for the disk.
+const SLOW_WRITE: Duration = Duration::from_millis(20);
+
+/// After a slow write, the files count as slow until this many writes in a row were fast.
+const FAST_WRITES_MIN: u32 = 32;
+
 /// The files that tell the next start how far this process got.
 #[derive(Debug)]
 pub struct Markers {
     pub(crate) replay: ReplayMarker,
     applied: Option<AppliedMarker>,
+    fast_writes_due: AtomicU32,
 }
 
 impl Markers {
@@ -34,7 +44,7 @@ impl Markers {
     pub(crate) fn open(replay: &Path, applied: &Path, last_index: u64) -> Option<Markers> {
         let markers = ReplayMarker::open(replay).ok().map(|replay| {
             let applied = AppliedMarker::open(applied, last_index, replay.is_tracked).ok();
-            Markers { replay, applied }
+            Markers { replay, applied, fast_writes_due: AtomicU32::new(0) }
         });
         if markers.as_ref().is_none_or(|markers| markers.applied.is_none()) {
             // The next start must not trust a file that this process does not maintain.
@@ -60,9 +70,17 @@ impl Markers {
 
     /// See [`AppliedMarker::record`].
     pub(crate) fn record_applied(&self, index: u64) {
-        if let Some(applied) = &self.applied {
-            applied.record(index);
-        }
+        let Some(applied) = &self.applied else { return };
+        let began = clock::now();
+        applied.record(index);
+        let is_slow = clock::now() >= began + SLOW_WRITE;
+        let due = self.fast_writes_due.load(Relaxed).saturating_sub(1);
+        self.fast_writes_due.store(if is_slow { FAST_WRITES_MIN } else { due }, Relaxed);
+    }
+
+    /// Whether writing the files has recently waited for the disk, so that the raft thread must leave it to another.
+    pub(crate) fn are_slow(&self) -> bool {
+        self.fast_writes_due.load(Relaxed) > 0
     }
 }
 

@@ -41,7 +41,8 @@ pub(crate) async fn receive_snapshot(
         _ => return Err(Status::invalid_argument("a snapshot must start with a header")),
     };
     let space = Arc::clone(&replica.snapshot_space);
-    if !space.begin(clock::now()) {
+    let measured = Arc::clone(&space);
+    if !blocking(replica, move || Ok(measured.begin(clock::now()))).await? {
         return Err(Status::resource_exhausted("the receiver has too little disk space"));
     }
     tracing::info!(revision = header.revision, "receiving database snapshot");
@@ -128,7 +129,7 @@ async fn blocking<T: Send + 'static>(
             tracing::error!(%error, "cannot receive the database snapshot");
             // Report a full disk as `ResourceExhausted`, which makes the leader pause. After any other error, the
             // leader retries at once.
-            let is_full = error.source.kind() == io::ErrorKind::StorageFull;
+            let is_full = quorate_space::is_full(&error.source);
             let code = if is_full { Code::ResourceExhausted } else { Code::Internal };
             Err(Status::new(code, error.to_string()))
         }

@@ -1,5 +1,6 @@
 //! No acknowledged write is lost in a crash, a disk failure or a power loss.
 
+mod bad_disks;
 pub(crate) mod broken_environment;
 mod crash;
 mod crashing_entry;

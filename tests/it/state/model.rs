@@ -5,6 +5,7 @@
 //! - responses, events and errors match the model;
 //! - states that apply the same log have the same bytes and the same hash, regardless of how they compact, cache or
 //!   restart in between;
+//! - the plan of an entry lists all of its reads from the storage;
 //! - a state that is opened from a snapshot equals the original state.
 
 use std::collections::BTreeMap;
@@ -13,7 +14,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use fastrand::Rng;
 use prost::Message;
-use quorate::pb::etcdserverpb::compare::TargetUnion;
+use quorate::pb::etcdserverpb::compare::{CompareTarget, TargetUnion};
 use quorate::pb::etcdserverpb::request_op::Request;
 use quorate::pb::etcdserverpb::{
     CompactionRequest, Compare, DeleteRangeRequest, LeaseGrantRequest, LeaseRevokeRequest,
@@ -23,9 +24,9 @@ use quorate::pb::mvccpb::KeyValue;
 use quorate::pb::quorate::command::command::Body;
 use quorate::pb::quorate::command::{Command, LeaseExpire, LeaseRenew};
 use quorate::state::{
-    CompactStep, EventKind, Export, HashJob, HashResult, LeaseInfo, OpResult, Options, Position,
-    RangeResult, RecordSizes, RequestError, Response, SizesStep, SnapshotReader, SnapshotWriter,
-    State,
+    ApplyPlan, CompactStep, DiskCalls, EntryReads, EventKind, Export, HashJob, HashResult,
+    LeaseInfo, OpResult, Options, Position, Preloaded, RangeResult, RecordSizes, RequestError,
+    Response, SizesStep, SnapshotReader, SnapshotWriter, State,
 };
 use quorate::storage::memory::Memory;
 
@@ -488,9 +489,25 @@ fn draw_command(random: &mut Rng, model: &Model) -> Command {
     Command::from(body)
 }
 
+fn plan(state: &State<Memory>, commands: &[Command]) -> ApplyPlan {
+    state.plan(commands.iter().map(|command| (command, true)), &Preloaded::default())
+}
+
+/// Follows the plan for `commands`, so that any other read fails an assertion.
+fn preload(state: &mut State<Memory>, commands: &[Command]) {
+    let revisions = match plan(state, commands) {
+        ApplyPlan::Inline => Vec::new(),
+        ApplyPlan::Preload(revisions) => revisions,
+        ApplyPlan::Offload => return,
+    };
+    let records = Preloaded::read(&**state.backend(), &revisions, &DiskCalls::default());
+    state.set_entry_reads(EntryReads::Preloaded(records));
+}
+
 /// Applies an entry and returns the result of each command.
 fn apply(state: &mut State<Memory>, index: u64, commands: &[Command]) -> Vec<Applied> {
     let position = Position { index, term: 1, leader: 1 };
+    preload(state, commands);
     let applied = state.apply(position, index, commands).unwrap();
     let tell = |applied: &quorate::state::Applied| {
         let outcome = applied.outcome.as_ref().map(|response| {
@@ -638,4 +655,27 @@ pub(crate) fn states_agree_with_the_model_and_each_other() {
         [&mut one, &mut two].map(|state| through_snapshot(state, &mut random));
     assert_eq!(copy_of_one.backend().pairs(), copy_of_two.backend().pairs());
     assert_eq!(hash(&one, 0), hash(&two, 0));
+}
+
+#[test]
+fn conditional_update_of_an_uncached_key_reads_only_if_it_may_fail() {
+    let put = PutRequest { key: key(1), ..Default::default() };
+    let update = |revision| {
+        let target_union = Some(TargetUnion::ModRevision(revision));
+        let target = CompareTarget::Mod.into();
+        let get = RangeRequest { key: key(1), ..Default::default() };
+        Command::from(Body::Txn(TxnRequest {
+            compare: vec![Compare { key: key(1), target, target_union, ..Default::default() }],
+            success: vec![RequestOp { request: Some(Request::RequestPut(put.clone())) }],
+            failure: vec![RequestOp { request: Some(Request::RequestRange(get)) }],
+        }))
+    };
+    let [uncached, cached] = [0, 1 << 20].map(|cache_bytes| {
+        let mut state = open(Arc::default(), cache_bytes);
+        apply(&mut state, 1, &[update(0)]);
+        state
+    });
+    assert_eq!(plan(&uncached, &[update(2), Body::Put(put.clone()).into()]), ApplyPlan::Inline);
+    assert!(matches!(plan(&uncached, &[update(1)]), ApplyPlan::Preload(_)));
+    assert_eq!(plan(&cached, &[update(1)]), ApplyPlan::Inline);
 }

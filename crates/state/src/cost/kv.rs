@@ -3,6 +3,9 @@
 //!
 //! Keys are counted in O(log n). The sizes of pairs are looked up only if there are few keys, and only until the
 //! request is known to be expensive.
+//!
+//! **Invariant:** unless an entry is expensive, the estimate lists every read from the storage that the entry may do.
+//! It relies on the cache, which evicts nothing during an entry.
 
 use std::ops::ControlFlow;
 
@@ -13,12 +16,12 @@ use quorate_proto::etcdserverpb::{
 use quorate_proto::quorate::command::Rollback;
 use quorate_storage::Backend;
 
-use crate::State;
 use crate::kv::key_range::KeyRange;
 use crate::kv::range::Query;
 use crate::kv::rollback::KEY_OVERHEAD_BYTES;
-use crate::kv::txn::needs_pair;
+use crate::kv::txn::{CompareScan, needs_pair};
 use crate::mvcc::index::Traversal;
+use crate::{Revision, State};
 
 /// The maximum number of keys that a log entry may delete or read on the raft thread, where applying it delays
 /// heartbeats. Deleting this many keys takes about ten milliseconds.
@@ -41,6 +44,22 @@ const SEARCHED_PUTS_PER_KEY: u64 = 100;
 /// the entry's earlier Puts.
 const SMALL_VALUE_BYTES: usize = 16 * 1024;
 
+/// After this many Puts or deletions in an entry, they are no longer searched: every key counts as changed.
+const SEARCHED_CHANGES_MAX: usize = 1000;
+
+/// The maximum number of keys that are compared to predict the branch of a Txn.
+const PREDICTION_KEYS_MAX: usize = 16;
+
+/// A possible read from the storage.
+enum Read {
+    Record {
+        revision: Revision,
+        bytes: u32,
+    },
+    /// Records that only the execution can determine.
+    Unknown,
+}
+
 /// Estimates the costs of the requests of one log entry, in order. The unit of cost is the time it takes to delete one
 /// key.
 pub(crate) struct KvEstimate<'s, 'c, B> {
@@ -53,6 +72,11 @@ pub(crate) struct KvEstimate<'s, 'c, B> {
     puts: Vec<&'c PutRequest>,
     /// The size of the largest value in `puts`.
     value_bytes_max: usize,
+    /// The ranges that the entry may have deleted so far.
+    deletions: Vec<KeyRange<'c>>,
+    /// Whether the entry may have written or deleted any other key.
+    pub(crate) has_unknown_changes: bool,
+    reads: Vec<Read>,
 }
 
 /// The pairs that a request reads.
@@ -96,7 +120,29 @@ impl PairCosts {
 
 impl<'s, 'c, B: Backend> KvEstimate<'s, 'c, B> {
     pub(crate) fn new(state: &'s State<B>) -> Self {
-        KvEstimate { state, is_awaited: true, puts: Vec::new(), value_bytes_max: 0 }
+        KvEstimate {
+            state,
+            is_awaited: true,
+            puts: Vec::new(),
+            value_bytes_max: 0,
+            deletions: Vec::new(),
+            has_unknown_changes: false,
+            reads: Vec::new(),
+        }
+    }
+
+    /// The records that the entry may read, in order; `None` if they are unknown, or too many to keep in memory.
+    pub(super) fn into_reads(self) -> Option<Vec<Revision>> {
+        let mut costs = PairCosts::default();
+        let mut revisions = Vec::new();
+        for read in self.reads {
+            let Read::Record { revision, bytes } = read else { return None };
+            costs.add(KEYS_PER_PAIR, bytes.into());
+            revisions.push(revision);
+        }
+        revisions.sort_unstable();
+        revisions.dedup();
+        (costs.sum <= KEYS_MAX).then_some(revisions)
     }
 
     pub(crate) fn put(&mut self, request: &'c PutRequest) -> u64 {
@@ -108,9 +154,10 @@ impl<'s, 'c, B: Backend> KvEstimate<'s, 'c, B> {
         1 + read
     }
 
-    pub(crate) fn delete_range(&self, request: &DeleteRangeRequest) -> u64 {
+    pub(crate) fn delete_range(&mut self, request: &'c DeleteRangeRequest) -> u64 {
         let range = KeyRange::new(&request.key, &request.range_end);
         let deleted = self.live_keys(range) + self.search_cost(range);
+        self.deletions.push(range);
         if !request.prev_kv || !self.is_awaited || deleted > KEYS_MAX {
             return deleted;
         }
@@ -120,13 +167,51 @@ impl<'s, 'c, B: Backend> KvEstimate<'s, 'c, B> {
     /// The cost of a Txn, assuming that its more expensive branch is executed.
     pub(crate) fn txn(&mut self, request: &'c TxnRequest) -> u64 {
         let compares = sum(&request.compare, |compare| self.compare(compare));
+        let (puts, deletions) = (self.puts.len(), self.deletions.len());
+        let success_at = self.reads.len();
         let success = sum(&request.success, |operation| self.operation(operation));
+        let failure_at = self.reads.len();
         let failure = sum(&request.failure, |operation| self.operation(operation));
+        // Drop the reads of the branch that is not taken. Every update by Kubernetes has a read in case of failure.
+        if self.reads.len() > success_at {
+            match self.predict(&request.compare, puts, deletions) {
+                Some(true) => self.reads.truncate(failure_at),
+                Some(false) => drop(self.reads.drain(success_at..failure_at)),
+                None => {}
+            }
+        }
         compares.saturating_add(success.max(failure))
     }
 
+    /// Whether `compares` hold after the entry's first `puts` and `deletions`; `None` if the index cannot tell.
+    fn predict(&self, compares: &[Compare], puts: usize, deletions: usize) -> Option<bool> {
+        let view = self.state.view();
+        let mut keys_left = PREDICTION_KEYS_MAX;
+        for compare in compares {
+            let range = KeyRange::new(&compare.key, &compare.range_end);
+            if self.may_change(range, puts, deletions) {
+                return None;
+            }
+            let holds =
+                CompareScan::at(view.revision).step(view, compare, &mut keys_left, |_, _| Err(()));
+            if !holds.ok()?? {
+                return Some(false);
+            }
+        }
+        Some(true)
+    }
+
+    /// Whether a key in `range` may have changed after the entry's first `puts` and `deletions`.
+    fn may_change(&self, range: KeyRange<'_>, puts: usize, deletions: usize) -> bool {
+        self.has_unknown_changes
+            || puts + deletions > SEARCHED_CHANGES_MAX
+            || self.puts[..puts].iter().any(|put| range.contains(&put.key))
+            || self.deletions[..deletions].iter().any(|deleted| may_overlap(*deleted, range))
+    }
+
     /// The cost of a rollback, which scans its range and reads two pairs of each key that it may change.
-    pub(crate) fn rollback(&self, request: &Rollback) -> u64 {
+    pub(crate) fn rollback(&mut self, request: &Rollback) -> u64 {
+        self.reads.push(Read::Unknown);
         let scanned = self.keys_with_history(KeyRange::new(&request.key, &request.range_end));
         let changed = request.bytes_max / KEY_OVERHEAD_BYTES;
         1 + scanned / SCANNED_PER_KEY + changed * (1 + 2 * KEYS_PER_PAIR)
@@ -142,7 +227,7 @@ impl<'s, 'c, B: Backend> KvEstimate<'s, 'c, B> {
         }
     }
 
-    fn compare(&self, compare: &Compare) -> u64 {
+    fn compare(&mut self, compare: &Compare) -> u64 {
         let range = KeyRange::new(&compare.key, &compare.range_end);
         let compared = if needs_pair(compare) {
             self.pairs(range, &Pairs::ALL)
@@ -152,7 +237,7 @@ impl<'s, 'c, B: Backend> KvEstimate<'s, 'c, B> {
         compared + self.search_cost(range)
     }
 
-    fn range(&self, request: &RangeRequest) -> u64 {
+    fn range(&mut self, request: &RangeRequest) -> u64 {
         if !self.is_awaited {
             return 1;
         }
@@ -160,7 +245,7 @@ impl<'s, 'c, B: Backend> KvEstimate<'s, 'c, B> {
         let range = KeyRange::new(&request.key, &request.range_end);
         // A read at an earlier revision has to scan the keys to count them. The scan also visits keys that have been
         // deleted since.
-        let revision = Some(request.revision).filter(|&revision| revision != 0);
+        let revision = Some(request.revision).filter(|&revision| revision > 0);
         let scanned = match revision {
             Some(_) => self.keys_with_history(range),
             None if query.count_only => 1,
@@ -180,9 +265,13 @@ impl<'s, 'c, B: Backend> KvEstimate<'s, 'c, B> {
         scan + self.pairs(range, &pairs)
     }
 
-    /// The cost of reading `pairs` in `range`.
-    fn pairs(&self, range: KeyRange<'_>, pairs: &Pairs) -> u64 {
+    /// The cost of reading `pairs` in `range`. Lists those that are not cached.
+    fn pairs(&mut self, range: KeyRange<'_>, pairs: &Pairs) -> u64 {
         let mut costs = PairCosts::default();
+        let (puts, deletions) = (self.puts.len(), self.deletions.len());
+        // Only the latest pair of a key is cached, so a change removes the pair of an earlier revision.
+        let may_be_replaced = pairs.revision.is_some() && self.may_change(range, puts, deletions);
+        let reads_before = self.reads.len();
         let traversal =
             Traversal { backwards: pairs.backwards, live_only: pairs.revision.is_none() };
         self.state.index.visit(range, traversal, |entry| {
@@ -191,11 +280,22 @@ impl<'s, 'c, B: Backend> KvEstimate<'s, 'c, B> {
             };
             let is_cached = entry.is_cached() && entry.latest().revision() == version.revision();
             costs.add(if is_cached { 1 } else { KEYS_PER_PAIR }, u64::from(version.len));
+            if !is_cached || may_be_replaced {
+                self.reads.push(Read::Record { revision: version.revision(), bytes: version.len });
+            }
             if costs.count == pairs.scanned_max || costs.total(pairs.read_max) > KEYS_MAX {
                 return ControlFlow::Break(());
             }
             ControlFlow::Continue(())
         });
+        // After a deletion, a scan with a limit reaches further keys.
+        let may_go_further = costs.count == pairs.scanned_max
+            && matches!(range, KeyRange::Span { .. })
+            && self.may_change(range, 0, deletions);
+        if may_go_further || self.reads.len() - reads_before > pairs.read_max {
+            self.reads.truncate(reads_before);
+            self.reads.push(Read::Unknown);
+        }
         self.puts_in(range).for_each(|put| costs.add(1, put.value.len() as u64));
         costs.total(pairs.read_max)
     }
@@ -229,6 +329,14 @@ impl<'s, 'c, B: Backend> KvEstimate<'s, 'c, B> {
     fn searches_puts(&self, range: KeyRange<'_>) -> bool {
         matches!(range, KeyRange::Span { .. }) || self.value_bytes_max > SMALL_VALUE_BYTES
     }
+}
+
+/// False only if no key is in both ranges.
+fn may_overlap(one: KeyRange<'_>, other: KeyRange<'_>) -> bool {
+    let starts_in = |range: KeyRange<'_>, outer: KeyRange<'_>| match range {
+        KeyRange::Key(start) | KeyRange::Span { start, .. } => outer.contains(start),
+    };
+    starts_in(one, other) || starts_in(other, one)
 }
 
 /// Adds up the `cost` of each item, and stops early once the sum exceeds `KEYS_MAX`.

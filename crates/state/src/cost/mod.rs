@@ -9,7 +9,7 @@ pub(crate) mod scans;
 pub(crate) mod space;
 
 use super::command;
-use super::{Backend, State};
+use super::{Backend, Preloaded, Revision, State};
 use crate::cost::kv::{KEYS_MAX, KvEstimate};
 use quorate_proto::quorate::command::{Command, RedisCommand, RedisCommands};
 
@@ -36,22 +36,55 @@ const ACL_ENTRIES_PER_KEY: u64 = 8;
 /// The time it takes to delete one key. Converts the estimates for Redis commands from nanoseconds to keys.
 const NANOS_PER_KEY: u64 = 1000;
 
+/// How to apply an entry without delaying heartbeats.
+#[derive(Debug, PartialEq, Eq)]
+pub enum ApplyPlan {
+    /// The entry is short, and reads nothing from the storage.
+    Inline,
+    /// The entry is short once these records are [`Preloaded`].
+    Preload(Vec<Revision>),
+    /// The entry may take long, or its reads are not known in advance. It needs a thread that may block.
+    Offload,
+}
+
 impl<B: Backend> State<B> {
-    /// Whether applying `commands` could delay heartbeats. As in [`State::apply_awaited`], each command comes with a
-    /// flag: whether a client awaits its result.
-    pub fn is_expensive<'c>(
+    /// Plans the next entry, which consists of `commands`. As in [`State::apply_awaited`], each command comes with a
+    /// flag: whether a client awaits its result. The plan is valid until the state or its cache changes.
+    pub fn plan<'c>(
+        &self,
+        commands: impl IntoIterator<Item = (&'c Command, bool)>,
+        preloaded: &Preloaded,
+    ) -> ApplyPlan {
+        let Some(mut reads) = self.estimate(commands).and_then(KvEstimate::into_reads) else {
+            return ApplyPlan::Offload;
+        };
+        reads.retain(|revision| !preloaded.contains(*revision));
+        if reads.is_empty() { ApplyPlan::Inline } else { ApplyPlan::Preload(reads) }
+    }
+
+    #[cfg(test)]
+    pub(crate) fn is_expensive<'c>(
         &self,
         commands: impl IntoIterator<Item = (&'c Command, bool)>,
     ) -> bool {
+        self.estimate(commands).is_none()
+    }
+
+    /// The estimate for `commands`; `None` if applying them could delay heartbeats.
+    fn estimate<'c>(
+        &self,
+        commands: impl IntoIterator<Item = (&'c Command, bool)>,
+    ) -> Option<KvEstimate<'_, 'c, B>> {
         let mut kv = KvEstimate::new(self);
         let mut keys = 0_u64;
-        commands.into_iter().any(|(command, is_awaited)| {
+        let is_expensive = commands.into_iter().any(|(command, is_awaited)| {
             // A request with an id always counts as awaited, because every member computes its response.
             kv.is_awaited = is_awaited || !command.request.is_empty();
             let cost = command.body.as_ref().map_or(0, |body| command::cost(&mut kv, body));
             keys = keys.saturating_add(cost);
             keys > KEYS_MAX
-        })
+        });
+        (!is_expensive).then_some(kv)
     }
 
     /// Returns how many of the leading `commands` fit into the time budget of a log entry. Scripts do not count: their

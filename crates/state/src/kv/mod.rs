@@ -8,6 +8,7 @@
 //! - `partial`: large deletions, whose records are committed in several batches.
 //! - `range`, `encoded_kvs`: reads in bounded steps.
 //! - `prefetch`: announces reads of uncached values.
+//! - `entry_reads`: the reads from the storage that an entry needs.
 //! - `creation`: the first and the last created key of a range.
 //! - `history`: events of past revisions, for watchers.
 //! - `change_list`: lists the changes of a range with their authors. `rollback`: undoes changes. Both use `key_scan`.
@@ -18,6 +19,7 @@ pub(crate) mod change_list;
 pub mod check;
 pub(crate) mod creation;
 pub(crate) mod encoded_kvs;
+pub(crate) mod entry_reads;
 pub(crate) mod event;
 pub mod hash;
 pub mod history;

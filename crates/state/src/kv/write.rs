@@ -19,7 +19,7 @@ use crate::level;
 use crate::mvcc::entry::KeyVersion;
 use crate::mvcc::index::{IndexWrite, Traversal};
 use crate::mvcc::record::{self, Pair, Record};
-use crate::records::{self, Layout};
+use crate::records::Layout;
 use crate::response::{DeleteRangeResult, LeaseExpireResult, PutResult, RangeResult};
 use crate::revision::Revision;
 use crate::schema;
@@ -332,7 +332,7 @@ impl<'a, B: Backend> WriteTxn<'a, B> {
     pub(crate) fn record(&self, revision: Revision) -> Result<Bytes, StorageError> {
         match self.pending.record(revision) {
             Some(record) => Ok(record),
-            None => records::read(&**self.state.backend(), revision),
+            None => self.state.stored_record(revision),
         }
     }
 

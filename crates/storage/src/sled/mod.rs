@@ -86,7 +86,7 @@ pub use self::block::FileBlock;
 pub use self::export::FileExport;
 pub use self::import::FileImport;
 pub use self::options::SledOptions;
-pub use self::values::{KeptFiles, kept_files};
+pub use self::values::{DamagedValue, KeptFiles, kept_files};
 
 /// A scan copies about this many bytes of pairs, then visits them without a lock.
 const SCAN_CHUNK_BYTES: usize = 256 * 1024;
@@ -189,6 +189,11 @@ impl SledBackend {
             writer: Some(writer),
             dir: dir.to_owned(),
         })
+    }
+
+    /// The first damaged values of each file in which an earlier process has found damage.
+    pub fn damaged_at_open(&self) -> &[DamagedValue] {
+        &self.values.damaged_at_open
     }
 
     fn failed(&self, error: io::Error) -> StorageError {

@@ -185,8 +185,11 @@ fn flipped_bit_is_found_and_never_served_or_copied() {
         put_all(&store, 300..301);
         assert!(store.get(&value_key(200)).unwrap().unwrap() == random_value(200), "{finder}");
         drop(store);
-        let error = SledBackend::open(dir.path(), lazy()).err().expect("the damage is remembered");
-        assert_eq!(error.source.kind(), std::io::ErrorKind::InvalidData, "{error}");
+        let store = SledBackend::open(dir.path(), lazy()).unwrap();
+        let [damaged] = store.damaged_at_open() else { panic!("the damage is remembered") };
+        assert!(
+            store.is_damaged() && damaged.key[..] == value_key(100)[..] && damaged.marker.exists()
+        );
     }
 }
 

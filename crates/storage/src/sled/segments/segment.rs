@@ -16,6 +16,7 @@ use std::sync::Arc;
 use roaring::RoaringTreemap;
 
 use super::id::Id;
+use crate::sled::error::read_with_retries;
 
 /// A block is written once it has this many bytes.
 const BLOCK_BYTES: usize = 64 * 1024;
@@ -170,7 +171,7 @@ impl Segment {
         let mut at = 0;
         while at < entry.bytes {
             let mut head = [0; HEAD_BYTES + ID_BYTES];
-            file.read_exact_at(&mut head, at).map_err(|_| damaged("is damaged"))?;
+            read_with_retries(&file, &mut head, at).map_err(|_| damaged("is damaged"))?;
             let [a, b, c, d, _, _, _, _, first @ ..] = head;
             blocks.push((Id(u128::from_be_bytes(first)), at));
             at += HEAD_BYTES as u64 + u64::from(u32::from_le_bytes([a, b, c, d]));
@@ -306,7 +307,7 @@ impl Block {
     ) -> io::Result<ControlFlow<B>> {
         let damaged = || io::Error::new(io::ErrorKind::InvalidData, "a block in rows/ is damaged");
         buffer.resize(self.len, 0);
-        self.file.read_exact_at(buffer, self.at)?;
+        read_with_retries(&self.file, buffer, self.at)?;
         let (head, mut pairs) = buffer.split_at_checked(HEAD_BYTES).ok_or_else(damaged)?;
         if head[4..] != crc32c::crc32c(pairs).to_le_bytes() {
             return Err(damaged());

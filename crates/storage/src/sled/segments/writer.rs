@@ -261,7 +261,7 @@ impl SegmentWriter {
         let written = match copied {
             Ok(Some(written)) => written,
             // A full disk is not fatal here: the new file was removed, so nothing depends on what was written to it.
-            Err(error) if error.kind() == io::ErrorKind::StorageFull => return Ok(None),
+            Err(error) if quorate_space::is_full(&error) => return Ok(None),
             Err(error) if error.kind() == io::ErrorKind::InvalidData => {
                 self.segments.report_damage(&error);
                 let merged = &mut self.segments.list.write()[merge.segments.clone()];

@@ -9,6 +9,7 @@ use std::sync::atomic::Ordering;
 
 use super::format::{self, CatalogEntry, Extent, Id, Name, TABLE_ROW_BYTES};
 use super::reader::Handle;
+use crate::sled::error::read_with_retries;
 use crate::sled::manifest::invalid_data;
 
 /// The maximum number of values in a file, which bounds the size of its catalog entry.
@@ -167,7 +168,9 @@ pub(super) fn read_table(
 ) -> io::Result<Vec<u8>> {
     let mut table = vec![0; entry.table_bytes() - unwritten.len()];
     let path = name.table_path(dir);
-    File::open(&path).and_then(|file| file.read_exact_at(&mut table, 0)).map_err(at(&path))?;
+    File::open(&path)
+        .and_then(|file| read_with_retries(&file, &mut table, 0))
+        .map_err(at(&path))?;
     table.extend_from_slice(unwritten);
     if crc32c::crc32c(&table) != entry.table_checksum {
         return Err(invalid_data(format!("{} has a wrong checksum", path.display())));

@@ -40,6 +40,7 @@ pub(super) use export::ValueExport;
 pub(super) use format::{END, FIRST, VALUE_OVERHEAD_BYTES, is_value_key};
 pub(super) use import::ValueImport;
 pub use import::{KeptFiles, kept_files};
+pub use reader::DamagedValue;
 pub(super) use reader::Values;
 pub(super) use scrub::Scrubber;
 pub(super) use writer::ValueWriter;

@@ -5,7 +5,6 @@ use std::fs::File;
 use std::io;
 use std::num::NonZeroU64;
 use std::ops::{Bound, ControlFlow};
-use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -15,6 +14,7 @@ use parking_lot::RwLock;
 use rustix::fs::Advice;
 
 use super::format::{self, Extent, Id, Name};
+use crate::sled::error::read_with_retries;
 use crate::sled::manifest::invalid_data;
 use crate::sled::segments::{Visit, log_damage};
 
@@ -46,18 +46,31 @@ pub(super) struct Index {
     pub(super) files: BTreeMap<u32, Arc<Handle>>,
 }
 
+/// A long value that cannot be read.
+#[derive(Debug, Clone)]
+pub struct DamagedValue {
+    /// Its key in the storage.
+    pub key: Vec<u8>,
+    /// The error of the read.
+    pub problem: String,
+    /// The file that makes each start verify the value.
+    pub marker: PathBuf,
+}
+
 /// The value files, shared by the writer and all readers.
 pub(crate) struct Values {
     pub(super) dir: PathBuf,
     pub(super) index: RwLock<Index>,
     pub(super) live_bytes: AtomicU64,
     is_damaged: AtomicBool,
+    /// The damage that was confirmed when the store was opened.
+    pub(crate) damaged_at_open: Vec<DamagedValue>,
 }
 
 impl Values {
     pub(super) fn new(dir: PathBuf) -> Values {
         let (index, live_bytes, is_damaged) = Default::default();
-        Values { dir, index, live_bytes, is_damaged }
+        Values { dir, index, live_bytes, is_damaged, damaged_at_open: Vec::new() }
     }
 
     /// The disk space that the live values take.
@@ -132,7 +145,7 @@ impl Values {
         extent: Extent,
     ) -> io::Result<Vec<u8>> {
         let mut frame = vec![0; extent.len as usize];
-        let problem = match handle.file.read_exact_at(&mut frame, extent.offset.into()) {
+        let problem = match read_with_retries(&handle.file, &mut frame, extent.offset.into()) {
             Ok(()) if format::is_intact(id, &frame) => return Ok(frame),
             Ok(()) => "has a wrong checksum".to_owned(),
             Err(error) => format!("cannot be read: {error}"),

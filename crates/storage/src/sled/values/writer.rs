@@ -12,7 +12,7 @@ use bytes::Bytes;
 use super::export::ValueExport;
 use super::file::{self, FRAMES_MAX, ValueFile};
 use super::format::{CATALOG, CatalogEntry, Encoder, Extent, Id, Name, TABLE_ROW_BYTES};
-use super::reader::{Index, Location, Values};
+use super::reader::{DamagedValue, Index, Location, Values};
 use super::rewrite::{self, Candidate};
 use crate::sled::backlog::Backlog;
 use crate::sled::database::Database;
@@ -29,6 +29,9 @@ const BATCH_BYTES: usize = 256 * 1024;
 /// The bytes that one step of a rewrite moves. That is twice the size of a group of commits, so one step per group
 /// keeps up with any load.
 const STEP_BYTES: u64 = 4 << 20;
+
+/// The verification of a suspect file ends after this many damaged values.
+const DAMAGED_VALUES_MAX: usize = 16;
 
 /// New values and moved values go to different files, because values that have survived a rewrite tend to be
 /// long-lived.
@@ -94,7 +97,7 @@ impl ValueWriter {
         database: &Database,
         backlog: Backlog,
     ) -> io::Result<ValueWriter> {
-        let values = Values::new(dir);
+        let mut values = Values::new(dir);
         let mut files = BTreeMap::new();
         let mut locations = Vec::new();
         for (number, pair) in (0..).zip(database.range(CATALOG..)) {
@@ -103,7 +106,7 @@ impl ValueWriter {
             let entry = CatalogEntry::decode(&stored);
             let damaged = || invalid_data(format!("the catalog entry of {name} is damaged"));
             let (file, live) = ValueFile::open(&values.dir, name, entry.ok_or_else(damaged)?)?;
-            verify_if_suspect(&values, &file, &live)?;
+            verify_if_suspect(&mut values, &file, &live)?;
             locations.extend(
                 live.into_iter().map(|(id, extent)| (id, Location { file: number, extent })),
             );
@@ -304,7 +307,7 @@ impl ValueWriter {
             // The file is marked as damaged, so the next step chooses another one.
             Err(error) if error.kind() == io::ErrorKind::InvalidData => Ok(Some(0)),
             // A full disk is not fatal here, because the values that were not moved are still in their old file.
-            Err(error) if error.kind() == io::ErrorKind::StorageFull => {
+            Err(error) if quorate_space::is_full(&error) => {
                 if let Some(number) = self.open[Age::Moved as usize].take() {
                     let file = self.file(number);
                     file.handle.file.set_len(file.bytes)?;
@@ -410,13 +413,20 @@ impl ValueWriter {
 
 /// Verifies the `live` values of a file that an earlier process has found damaged. Without this, a member that has
 /// exited because of the damage would start as if it were healthy.
-fn verify_if_suspect(values: &Values, file: &ValueFile, live: &[(Id, Extent)]) -> io::Result<()> {
+fn verify_if_suspect(
+    values: &mut Values,
+    file: &ValueFile,
+    live: &[(Id, Extent)],
+) -> io::Result<()> {
     let marker = file.handle.name.suspect_path(&values.dir);
     if !marker.exists() {
         return Ok(());
     }
-    for &(id, extent) in live {
-        values.read_frame(&file.handle, id, extent)?;
-    }
-    fs::remove_file(marker)
+    let damaged = live.iter().filter_map(|&(id, extent)| {
+        let problem = values.read_frame(&file.handle, id, extent).err()?.to_string();
+        Some(DamagedValue { key: id.key().to_vec(), problem, marker: marker.clone() })
+    });
+    let damaged: Vec<_> = damaged.take(DAMAGED_VALUES_MAX).collect();
+    values.damaged_at_open.extend(damaged);
+    if file.is_damaged() { Ok(()) } else { fs::remove_file(marker) }
 }
