@@ -33,6 +33,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 pub use error::DataDirError;
+use error::at;
 use rustix::fs::FlockOperation;
 pub(crate) use self_repair::set_aside;
 
@@ -590,11 +591,6 @@ fn replace_file(dir: &Path, name: &str, text: &str) -> Result<(), DataDirError> 
 /// Makes the names in a directory durable.
 fn sync_dir(dir: &Path) -> Result<(), DataDirError> {
     File::open(dir).and_then(|d| d.sync_all()).map_err(at(dir))
-}
-
-fn at(path: &Path) -> impl FnOnce(io::Error) -> DataDirError + use<> {
-    let path = path.to_owned();
-    move |source| DataDirError::Io { path, source }
 }
 
 #[cfg(test)]

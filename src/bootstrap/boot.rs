@@ -239,6 +239,9 @@ pub enum BootError<E: std::error::Error + 'static> {
          must be removed"
     )]
     Removed,
+    /// Its disk is older than the cluster.
+    #[error(transparent)]
+    Stale(StartError),
     /// `--force-new-cluster` is refused.
     #[error(transparent)]
     Force(#[from] ForceNewClusterError),
@@ -315,7 +318,9 @@ impl<P: MemberFiles> Boot<P> {
         tokio::select! {
             biased;
             () = peers.removed_members().wait_removed() => return Err(BootError::Removed),
-            checked = rejoin_check(&peers, &files.log, &files.state, timeout) => checked?,
+            checked = rejoin_check(&peers, &files.log, &files.state, timeout) => {
+                checked.map_err(if files.log.is_stale() { BootError::Stale } else { BootError::Raft })?;
+            }
         }
         if peers.removed_members().is_removed() {
             return Err(BootError::Removed);

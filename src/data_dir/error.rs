@@ -1,7 +1,7 @@
 //! The reasons why a data directory cannot be used.
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use thiserror::Error;
 
@@ -91,5 +91,15 @@ impl DataDirError {
     /// Whether files of the member are damaged or lost.
     pub(crate) fn is_damage(&self) -> bool {
         matches!(self, Self::Damaged { .. } | Self::LogMoved { reason: NO_LOG, .. })
+    }
+}
+
+/// Adds `path` to an error of the file system.
+pub(super) fn at(path: &Path) -> impl FnOnce(io::Error) -> DataDirError + use<> {
+    let path = path.to_owned();
+    move |source| match source.kind() {
+        // Only `read_to_string` fails with this kind.
+        io::ErrorKind::InvalidData => DataDirError::Damaged { path, reason: "it is not text" },
+        _ => DataDirError::Io { path, source },
     }
 }

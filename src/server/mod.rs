@@ -28,7 +28,7 @@ use crate::bootstrap::{
     Boot, BootError, InitialMembership, OpenError, discovery, import, open, resolve,
 };
 use crate::config::{self, Config};
-use crate::data_dir::{DataDir, DataDirError};
+use crate::data_dir::DataDir;
 use crate::member::{AuditLog, AuditLogError, Member, RedisPort, WorkerThread};
 use crate::memory::Account;
 use crate::metrics::Metrics;
@@ -43,18 +43,17 @@ use crate::tls::{Tls, TlsError};
 use crate::{level, tasks};
 
 mod auth;
+mod exit;
 mod notify;
 mod options;
 mod repair;
 pub mod signals;
 
 pub use auth::AuthSetupError;
+pub use exit::ExitReason;
 use options::{initial_membership, member_options, node_options};
 use repair::Repair;
 use signals::Signals;
-
-/// How long a removed member continues to run, so that its clients get their responses.
-const REMOVED_PAUSE: Duration = Duration::from_secs(1);
 
 /// How long a stopping member waits for client connections to close. The member waits twice: once before it starts to
 /// refuse writes, and once before it exits. Watches never end on their own, so an open watch delays a shutdown by twice
@@ -68,23 +67,12 @@ const BLOCKING_THREADS_MAX: usize = 16;
 pub struct Server {
     config: Config,
     membership: InitialMembership,
-    /// An error only if the directory is damaged and the member repairs itself.
-    data_dir: Result<DataDir, DataDirError>,
+    /// An error only if the directory is unusable and the member may repair itself.
+    data_dir: Result<DataDir, OpenError>,
     data_import: Option<DataImport>,
     listeners: listen::Listeners,
     metrics: Arc<Metrics>,
     tls: Tls,
-}
-
-/// Why a running server has stopped.
-#[derive(Debug, Clone, Copy)]
-pub enum ExitReason {
-    /// The process should exit with this code.
-    Code(ExitCode),
-    /// The server received this signal. The process should be terminated by the same signal.
-    Signal(i32),
-    /// The server has found its data damaged, or has set it aside. The process should start again.
-    Restart,
 }
 
 /// Why a server cannot start.
@@ -151,9 +139,9 @@ impl Server {
         let (data_dir, wal_dir) = staging.unwrap_or((&config.data_dir, config.wal_dir.as_deref()));
         // Data that is about to be imported is no damaged member. After a restore, no majority exists that could help.
         let is_repairable = config.self_repair && data_import.is_none();
-        let data_dir = match DataDir::open(data_dir, wal_dir) {
-            Err(error) if is_repairable && error.is_damage() => Err(error),
-            opened => Ok(opened.map_err(OpenError::from)?),
+        let data_dir = match DataDir::open(data_dir, wal_dir).map_err(OpenError::from) {
+            Err(error) if is_repairable && repair::may_help(&error) => Err(error),
+            opened => Ok(opened?),
         };
         open::check_permissions(&config.data_dir);
         let membership = match &data_import {
@@ -184,12 +172,13 @@ impl Server {
         let tls_acceptor = start_tls_acceptor(&tls, workers, &metrics)?;
         let (on_fatal, mut failed) = fatal_errors();
         let connector = Arc::new(TcpConnector { tls: tls.calls });
-        let repair = Repair::new(&config, &membership, Arc::clone(&connector));
+        let owner = data_dir.as_ref().ok().and_then(DataDir::identity);
+        let repair = Repair::new(&config, &membership, Arc::clone(&connector), owner);
         let starting = starting::serve(&listeners.metrics, tls_acceptor.as_ref());
         let data_dir = match data_dir {
             Ok(data_dir) => data_dir,
             Err(error) => {
-                return restart_after(BootError::Files(error.into()), repair, signals).await;
+                return Ok(repair.after_failure(BootError::Files(error), signals).await?);
             }
         };
         let files =
@@ -205,8 +194,7 @@ impl Server {
         };
         let prepared = match prepared {
             Ok(prepared) => prepared,
-            Err(BootError::Removed) => return Ok(ExitReason::Code(removed().await)),
-            Err(error) => return restart_after(error, repair, signals).await,
+            Err(error) => return Ok(repair.after_failure(error, signals).await?),
         };
         let is_new = prepared.is_new();
         let (member, worker_threads) = Box::pin(prepared.start()).await?;
@@ -233,26 +221,14 @@ impl Server {
             () = accept_clients(&member, &dispatcher, client_listeners, published) => {
                 ExitReason::Code(ExitCode::FAILURE)
             }
-            () = member.wait_removed() => ExitReason::Code(removed().await),
+            reason = Box::pin(repair.until_removed(&member)) => reason,
             other = member.wait_lost_cluster(), if is_new => data_lost(&member, other),
-            () = repair::wait_replaceable(member.node()), if config.self_repair => ExitReason::Restart,
+            () = repair.until_replaceable(member.node()) => ExitReason::Restart,
             signal = signals.first() => ExitReason::Signal(signal),
             reason = failure(&mut failed) => exit_at_once(&reason),
         };
         shut_down(&member, &stop, leader_transfer_timeout(&config)).await;
         Ok(reason)
-    }
-}
-
-/// Requests a restart if `repair` can remove the cause of `error`.
-async fn restart_after(
-    error: BootError<OpenError>,
-    repair: Repair<'_>,
-    mut signals: Option<Signals>,
-) -> Result<ExitReason, ServerError> {
-    tokio::select! {
-        result = repair.set_aside(error) => Ok(result.map(|()| ExitReason::Restart)?),
-        signal = Signals::first_of(&mut signals) => Ok(ExitReason::Signal(signal)),
     }
 }
 
@@ -366,15 +342,6 @@ async fn accept_clients(
         std::future::pending().await
     }
     tracing::error!("the task that publishes the client URLs has failed; exiting");
-}
-
-/// Logs, with etcd's messages, that this member was removed from its cluster. Then pauses, so that the response to the
-/// removal request can still be sent. If a supervisor restarts the member, the member exits in the same way.
-async fn removed() -> ExitCode {
-    tracing::warn!("the member has been permanently removed from the cluster");
-    tracing::warn!("the data-dir used by this member must be removed");
-    tokio::time::sleep(REMOVED_PAUSE).await;
-    ExitCode::SUCCESS
 }
 
 /// Waits for an error that the member cannot recover from.

@@ -1,27 +1,39 @@
-//! Self-repair of a member whose files are damaged: it sets them aside, and starts again as a member without data.
+//! Self-repair of a member whose files are damaged or outdated: it sets them aside, and starts again without data.
 //!
 //! The files move only once the other members have shown that they have a majority. Until then, the files may be the
 //! best copy of the data that is left.
 
+use std::process::ExitCode;
 use std::sync::Arc;
+use std::time::Duration;
 
+use super::exit::ExitReason;
+use super::signals::Signals;
 use crate::bootstrap::{BootError, InitialMembership, OpenError};
 use crate::config::Config;
+use crate::data_dir::{self, DataDirError};
+use crate::identity::Identity;
+use crate::level;
+use crate::member::Member;
 use crate::raft::{Node, SelfRepair, TcpConnector};
-use crate::{data_dir, level};
 
-/// Waits until this running member is damaged, and the others can do without its vote. Its next start repairs it.
-pub(super) async fn wait_replaceable(node: &Node) {
-    node.wait_health(|health| health.is_replaceable).await;
-    tracing::error!(
-        "the data is damaged, and the other members have a majority; restarting for self-repair"
-    );
+/// How long a removed member continues to run, so that its clients get their responses.
+const REMOVED_PAUSE: Duration = Duration::from_secs(1);
+
+/// The interval at which a member looks for a leader and other members, before it checks its settings.
+const CLUSTER_POLL: Duration = Duration::from_secs(1);
+
+/// Whether self-repair may be able to remove the cause of `error`.
+pub(super) fn may_help(error: &OpenError) -> bool {
+    error.is_damage() || matches!(error, OpenError::DataDir(DataDirError::OtherOwner { .. }))
 }
 
-/// Handles a failed start.
+/// Handles a failed start, and the removal of the member.
 pub(super) struct Repair<'c> {
     config: &'c Config,
     cluster: SelfRepair,
+    /// The owner of the data directory at the start; `None` if it was empty or could not be opened.
+    owner: Option<Identity>,
 }
 
 impl<'c> Repair<'c> {
@@ -29,31 +41,113 @@ impl<'c> Repair<'c> {
         config: &'c Config,
         membership: &InitialMembership,
         connector: Arc<TcpConnector>,
+        owner: Option<Identity>,
     ) -> Repair<'c> {
         let name = config.name.clone();
         let listed = membership.peer_urls_by_name();
         Repair {
             config,
             cluster: SelfRepair { connector, known_level: level::LATEST, name, listed },
+            owner,
         }
     }
 
-    /// Sets the files aside if `error` reports damage and self-repair is on. Otherwise returns the error.
-    pub(super) async fn set_aside(
-        self,
-        error: BootError<OpenError>,
-    ) -> Result<(), BootError<OpenError>> {
-        let Config { self_repair, force_new_cluster, data_dir, wal_dir, .. } = self.config;
-        let is_damage = matches!(&error, BootError::Files(error) if error.is_damage());
+    fn is_on(&self) -> bool {
         // `--force-new-cluster` declares that no other member can help.
-        if !is_damage || !self_repair || *force_new_cluster {
-            return Err(error);
+        self.config.self_repair && !self.config.force_new_cluster
+    }
+
+    /// Sets the files aside and requests a restart, if that removes the cause of `error`.
+    pub(super) async fn after_failure(
+        &self,
+        error: BootError<OpenError>,
+        mut signals: Option<Signals>,
+    ) -> Result<ExitReason, BootError<OpenError>> {
+        let is_repairable = tokio::select! {
+            is_repairable = Box::pin(self.is_repairable(&error)) => is_repairable,
+            signal = Signals::first_of(&mut signals) => return Ok(ExitReason::Signal(signal)),
+        };
+        if !is_repairable {
+            return match error {
+                BootError::Removed => Ok(ExitReason::Code(removed().await)),
+                error => Err(error),
+            };
         }
-        tracing::error!(%error, "the data is damaged; self-repair replaces this member");
-        self.cluster.wait_for_majority().await;
+        let Config { data_dir, wal_dir, .. } = self.config;
         let kept = data_dir::set_aside(data_dir, wal_dir.as_deref());
         let kept = kept.map_err(|error| BootError::Files(error.into()))?;
         tracing::warn!(path = %kept.display(), "the damaged files are kept; delete them when you no longer need them");
-        Ok(())
+        Ok(ExitReason::Restart)
     }
+
+    /// Whether the member should give up its files. Waits while that depends on members without a majority.
+    async fn is_repairable(&self, error: &BootError<OpenError>) -> bool {
+        let owners = match (error, self.owner) {
+            _ if !self.is_on() => return false,
+            (BootError::Files(error), _) if error.is_damage() => {
+                tracing::error!(%error, "the data is damaged; self-repair replaces this member");
+                self.cluster.wait_for_majority().await;
+                return true;
+            }
+            // A volume that was missing at an earlier start returns with the files of a former self.
+            (BootError::Removed | BootError::Stale(_), Some(owner)) => vec![owner],
+            // The same has happened to only one of the data directory and `--wal-dir`.
+            (
+                BootError::Files(OpenError::DataDir(DataDirError::OtherOwner {
+                    found,
+                    expected,
+                    ..
+                })),
+                None,
+            ) => {
+                vec![*found, *expected]
+            }
+            _ => return false,
+        };
+        let is_expected = self.cluster.is_expected_without(&owners).await;
+        if is_expected {
+            tracing::error!(%error, "the data is outdated; self-repair replaces this member");
+        }
+        is_expected
+    }
+
+    /// Waits until the running `member` learns that it was removed. Meanwhile, checks that it could repair itself.
+    pub(super) async fn until_removed(&self, member: &Member) -> ExitReason {
+        tokio::select! {
+            () = member.wait_removed() => {}
+            () = self.check_settings(member), if self.is_on() => member.wait_removed().await,
+        }
+        // A former self gets this far if the others were down when it started. Its next start sets the files aside.
+        if self.is_on() && self.cluster.is_expected_without(&[member.identity()]).await {
+            tracing::warn!(
+                "this member was replaced at its own peer URLs; it restarts for self-repair"
+            );
+            return ExitReason::Restart;
+        }
+        ExitReason::Code(removed().await)
+    }
+
+    /// Waits until this running member is damaged, and the others can do without its vote. Its next start repairs it.
+    pub(super) async fn until_replaceable(&self, node: &Node) {
+        node.wait_health(|health| health.is_replaceable && self.is_on()).await;
+        tracing::error!(
+            "the data is damaged, and the other members have a majority; restarting for self-repair"
+        );
+    }
+
+    async fn check_settings(&self, member: &Member) {
+        while !member.node().has_leader() || member.node().members().len() < 2 {
+            tokio::time::sleep(CLUSTER_POLL).await;
+        }
+        self.cluster.check_settings(member.identity()).await;
+    }
+}
+
+/// Logs, with etcd's messages, that this member was removed from its cluster. Then pauses, so that the response to the
+/// removal request can still be sent. If a supervisor restarts the member, the member exits in the same way.
+async fn removed() -> ExitCode {
+    tracing::warn!("the member has been permanently removed from the cluster");
+    tracing::warn!("the data-dir used by this member must be removed");
+    tokio::time::sleep(REMOVED_PAUSE).await;
+    ExitCode::SUCCESS
 }

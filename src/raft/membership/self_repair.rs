@@ -23,6 +23,9 @@ use crate::pb::quorate::peer::{AddMember, ChangeRefusal, Standing};
 use crate::raft::peers::{Connector, Peers};
 use crate::{clock, limits};
 
+/// [`SelfRepair::settled_listing`] gives up once no listed member has responded this many times.
+const UNANSWERED_MAX: usize = 3;
+
 /// A member with `--quorate-self-repair` and without usable data.
 pub struct SelfRepair {
     /// Connects to other members.
@@ -43,6 +46,12 @@ enum Obstacle {
          --data-dir=DIR` once for every member. If all members have lost their data, restore a backup"
     )]
     NoCluster,
+    #[error(
+        "--initial-cluster lists no other member. If the cluster has others, add them to the list and restart this \
+         member. Only if the cluster is new, run `quoratectl member init --data-dir=DIR`. If its only member has lost \
+         its data, restore a backup"
+    )]
+    NoOthers,
     #[error(
         "the other members have no majority. If they cannot regain it, start the one with the newest data once with \
          --force-new-cluster, and add this member again"
@@ -75,6 +84,7 @@ impl SelfRepair {
         loop {
             let joined = match self.listing().await {
                 Ok(listing) => self.take_place(listing).await,
+                Err(Obstacle::NoOthers) if may_form() => return None,
                 Err(Obstacle::NoCluster | Obstacle::NoMajority) if may_form() => return None,
                 Err(obstacle) => Err(obstacle),
             };
@@ -96,6 +106,55 @@ impl SelfRepair {
         }
     }
 
+    /// Whether the cluster expects a member at this member's URLs, and has no other use for the files of `owners`. False
+    /// for a member that was removed for good, and for the files of another cluster or another current member.
+    pub async fn is_expected_without(&self, owners: &[Identity]) -> bool {
+        let Ok(Listing { cluster, replacement }) = self.settled_listing().await else {
+            return false;
+        };
+        let Identity { cluster_id, member_id } = cluster.identity;
+        for url in &replacement.peer_urls {
+            if has_leader(&*self.connector, url, cluster_id.0).await {
+                return false;
+            }
+        }
+        let is_elsewhere = |id: MemberId| {
+            let is_own = id == member_id || id.0 == cluster.members[&member_id.0].replaces;
+            !is_own && cluster.members.contains_key(&id.0)
+        };
+        owners.iter().all(|owner| owner.cluster_id == cluster_id && !is_elsewhere(owner.member_id))
+    }
+
+    /// Warns if the running member `identity` would not find itself in its cluster after a loss of its data.
+    pub async fn check_settings(&self, identity: Identity) {
+        let problem = match self.settled_listing().await {
+            Ok(listing) if listing.cluster.identity == identity => return,
+            Ok(_) | Err(Obstacle::NotListed(_)) => {
+                "does not list this member with its current peer URLs"
+            }
+            Err(_) => "lists no other member that is running",
+        };
+        tracing::warn!(
+            "self-repair could not replace this member: --initial-cluster {problem}; list all current members"
+        );
+    }
+
+    /// Like [`SelfRepair::listing`], but waits while the other members run without a majority.
+    async fn settled_listing(&self) -> Result<Listing, Obstacle> {
+        let mut log = WaitLog::new("self-repair waits for the list of members");
+        // Do not report an ordinary election.
+        log.due_at += limits::JOIN_LOG_INTERVAL;
+        let mut unanswered = 0;
+        loop {
+            match self.listing().await {
+                Err(Obstacle::NoMajority) => log.report(&Obstacle::NoMajority),
+                Err(Obstacle::NoCluster) if unanswered < UNANSWERED_MAX => unanswered += 1,
+                settled => return settled,
+            }
+            tokio::time::sleep(limits::JOIN_RETRY).await;
+        }
+    }
+
     fn own_urls(&self) -> &[String] {
         self.listed.get(&self.name).map_or(&[], Vec::as_slice)
     }
@@ -104,6 +163,9 @@ impl SelfRepair {
     async fn listing(&self) -> Result<Listing, Obstacle> {
         let newest = request_newest(&*self.connector, &others(&self.name, &self.listed)).await;
         let (cluster_id, members) = newest.map_err(|problem| match problem {
+            NoMembership::Unreachable if self.listed.keys().all(|name| *name == self.name) => {
+                Obstacle::NoOthers
+            }
             NoMembership::Unreachable => Obstacle::NoCluster,
             NoMembership::NoLeader => Obstacle::NoMajority,
         })?;

@@ -144,6 +144,83 @@ async fn damaged_files_are_kept_and_replaced() {
     assert_same_data(&cluster.endpoints()).await;
 }
 
+/// Repairs `member` without `volume`, and returns a function that brings the volume back.
+async fn start_without(member: &mut Server, volume: PathBuf) -> impl FnOnce() + use<> {
+    let away = volume.with_extension("away");
+    assert_repairs(member, |_| fs::rename(&volume, &away).unwrap()).await;
+    move || {
+        wipe(&volume);
+        fs::rename(away, volume).unwrap();
+    }
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn files_of_a_former_self_are_replaced_unless_it_was_removed() {
+    let logs = tempfile::tempdir().unwrap();
+    let wal_dir =
+        |name: &str| (name == "m3").then(|| format!("--wal-dir={}/m3", logs.path().display()));
+    let mut cluster = form(|name| wal_dir(name).into_iter().collect()).await;
+    for (at, volume) in [(0, data_dir(&cluster.members[0])), (2, logs.path().join("m3"))] {
+        let mount = start_without(&mut cluster.members[at], volume).await;
+        assert_repairs(&mut cluster.members[at], |_| mount()).await;
+    }
+    let [m1, m2, _] = &mut cluster.members[..] else { unreachable!() };
+    for file in ["member/IDENTITY", "member/state/CURRENT"] {
+        assert_repairs(m2, |dir| fs::write(dir.join(file), b"\xff").unwrap()).await;
+    }
+    assert_eq!(m1.line("could not replace"), None);
+
+    let (removed, kept_before) = (format!("{:x}", id(m2).await), kept(&data_dir(m2)).len());
+    ctl(&["--endpoints", m1.endpoint(), "member", "remove", &removed]);
+    assert!(m2.until_exit(TIMEOUT).await.success());
+    m2.restart();
+    assert!(m2.until_exit(TIMEOUT).await.success());
+    assert_eq!(kept(&data_dir(m2)).len(), kept_before);
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn former_self_that_starts_before_the_others_is_replaced() {
+    let mut cluster = form(|_| Vec::new()).await;
+    let [m1, m2, m3] = &mut cluster.members[..] else { unreachable!() };
+    let mount = start_without(m1, data_dir(m1)).await;
+    kv(channel(m1.endpoint(), TIMEOUT)).put(put("key", "value")).await.unwrap();
+    for member in [&mut *m1, m2, m3] {
+        member.kill().await;
+    }
+    mount();
+    let mut launch = m1.launched().clone();
+    launch.extra.push("--listen-metrics-urls=http://127.0.0.1:0".to_owned());
+    let mut former = Server::launch(launch);
+    former.until_line("serving metrics", TIMEOUT).await;
+    m2.restart();
+    m3.restart();
+    former.until_line("restarts for self-repair", TIMEOUT).await;
+    former.until_ready().await;
+}
+
+#[tokio::test]
+async fn member_that_lists_only_itself_warns_once_the_cluster_grows() {
+    let all = [MemberAddresses::free("first")];
+    let mut first = Server::spawn(&program_under_test(), &all[0], &all, &[FLAG]);
+    first.until_line("If the cluster has others, add them to the list", TIMEOUT).await;
+    init(&first);
+    first.until_ready().await;
+    let url = MemberAddresses::free("second").peer_url;
+    ctl(&[
+        "--endpoints",
+        first.endpoint(),
+        "member",
+        "add",
+        "second",
+        "--learner",
+        "--peer-urls",
+        &url,
+    ]);
+    first.until_line("self-repair could not replace this member", TIMEOUT).await;
+}
+
 #[tokio::test]
 async fn members_wait_without_a_majority_and_keep_their_files() {
     let mut cluster = form(|_| Vec::new()).await;
