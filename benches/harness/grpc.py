@@ -74,8 +74,8 @@ class Client:
             self.socket.settimeout(timeout)
             self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             self.socket.sendall(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
-                                + _frame(SETTINGS, 0, 0, struct.pack(">HI", INITIAL_WINDOW_SIZE, WINDOW_BYTES))
-                                + _frame(WINDOW_UPDATE, 0, 0, struct.pack(">I", WINDOW_BYTES)))
+                                + frame(SETTINGS, 0, 0, struct.pack(">HI", INITIAL_WINDOW_SIZE, WINDOW_BYTES))
+                                + frame(WINDOW_UPDATE, 0, 0, struct.pack(">I", WINDOW_BYTES)))
         except OSError as error:
             raise CallFailed(str(error)) from error
 
@@ -90,11 +90,11 @@ class Client:
         self.stream += 2
         if timeout is not None:
             self.socket.settimeout(timeout)
-        head = _headers(path, self.address)
+        head = headers(path, self.address)
         body = b"\0" + struct.pack(">I", len(message)) + message
         try:
-            self.socket.sendall(_frame(HEADERS, END_HEADERS, self.stream, head)
-                                + _frame(DATA, END_STREAM, self.stream, body))
+            self.socket.sendall(frame(HEADERS, END_HEADERS, self.stream, head)
+                                + frame(DATA, END_STREAM, self.stream, body))
             answer = self._answer()
         except OSError as error:
             raise CallFailed(str(error)) from error
@@ -107,9 +107,9 @@ class Client:
         while True:
             kind, flags, stream, payload = self._read_frame()
             if kind == SETTINGS and not flags & ACK:
-                self.socket.sendall(_frame(SETTINGS, ACK, 0, b""))
+                self.socket.sendall(frame(SETTINGS, ACK, 0, b""))
             elif kind == PING and not flags & ACK:
-                self.socket.sendall(_frame(PING, ACK, 0, payload))
+                self.socket.sendall(frame(PING, ACK, 0, payload))
             elif kind == GOAWAY or (kind == RST_STREAM and stream == self.stream):
                 raise CallFailed("the server ended the call")
             elif stream == self.stream and kind in (DATA, HEADERS):
@@ -154,12 +154,14 @@ def _count_and_revision(answer):
     return answer.get(4, 0), decode(answer.get(1, b"")).get(3, 0)
 
 
-def _frame(kind, flags, stream, payload):
+def frame(kind, flags, stream, payload):
+    """Encodes an HTTP/2 frame."""
     head = len(payload).to_bytes(3, "big") + bytes([kind, flags]) + stream.to_bytes(4, "big")
     return head + payload
 
 
-def _headers(path, authority):
+def headers(path, authority):
+    """Encodes the headers of a call."""
     def text(value):
         # Lengths up to 126 fit the 7-bit length prefix.
         return bytes([len(value)]) + value.encode()

@@ -6,13 +6,15 @@ import signal
 import socket
 import subprocess
 import tempfile
+import threading
 import time
 from contextlib import closing
 from http.client import HTTPConnection
 
 from .grpc import CallFailed, Client
 
-TICKS_PER_SECOND = os.sysconf("SC_CLK_TCK")
+_assigned_ports: set[int] = set()
+_ports_lock = threading.Lock()
 
 
 class Cluster:
@@ -23,6 +25,7 @@ class Cluster:
         self.directory = tempfile.mkdtemp(prefix=f"compare-{name}-")
         ports = free_ports(2 * members)
         self.clients, self.peers = ports[:members], ports[members:]
+        self.advertised_peers = self.peers
         self.processes = [None] * members
 
     def __enter__(self):
@@ -44,17 +47,21 @@ class Cluster:
 
     def followers_first(self) -> list[str]:
         """The endpoints with the leader last, so that a single client takes the same path in every cluster."""
-        return sorted(self.endpoints, key=_is_leader)
+        return sorted(self.endpoints, key=is_leader)
 
     @property
     def pids(self):
         """The processes of all members."""
         return [process.pid for process in self.processes if process]
 
+    def program(self, member: int) -> list[str]:
+        """The start of a member's command line."""
+        return [self.binary]
+
     def start(self, wait=True, seconds=60.0):
         """Starts all members. With `wait` it returns once each responds to a linearizable read."""
         names = [f"m{number + 1}" for number in range(len(self.clients))]
-        peers = [f"http://127.0.0.1:{port}" for port in self.peers]
+        peers = [f"http://127.0.0.1:{port}" for port in self.advertised_peers]
         initial = ",".join(f"{name}={peer}" for name, peer in zip(names, peers))
         # Variables of the calling shell would otherwise configure both servers.
         clean = {k: v for k, v in os.environ.items() if not k.startswith(("ETCD_", "QUORATE_"))}
@@ -62,9 +69,9 @@ class Cluster:
             client = f"http://127.0.0.1:{self.clients[number]}"
             log = open(os.path.join(self.directory, f"{name}.log"), "ab")
             command = [
-                self.binary, "--name", name, "--data-dir", os.path.join(self.directory, name),
+                *self.program(number), "--name", name, "--data-dir", os.path.join(self.directory, name),
                 "--listen-client-urls", client, "--advertise-client-urls", client,
-                "--listen-peer-urls", peers[number],
+                "--listen-peer-urls", f"http://127.0.0.1:{self.peers[number]}",
                 "--initial-advertise-peer-urls", peers[number],
                 "--initial-cluster", initial, *self.flags,
             ]
@@ -112,7 +119,7 @@ class Cluster:
 
     def cpu_seconds(self):
         """The user and system CPU time of all members so far."""
-        return sum(_cpu_ticks(pid) for pid in self.pids) / TICKS_PER_SECOND
+        return sum(_cpu_seconds(pid) for pid in self.pids)
 
     def rss_mib(self, kind="VmRSS"):
         """The resident memory of all members. `kind` is a line of /proc/PID/status."""
@@ -144,17 +151,24 @@ class Cluster:
             return time.monotonic() - began
 
 
-def _is_leader(endpoint: str) -> bool:
-    with closing(HTTPConnection(endpoint, timeout=10)) as connection:
+def metric(endpoint: str, name: str) -> float:
+    """The value of a member's metric that has no labels."""
+    with closing(HTTPConnection(endpoint, timeout=30)) as connection:
         connection.request("GET", "/metrics")
-        return b"\netcd_server_is_leader 1" in connection.getresponse().read()
+        for line in connection.getresponse().read().decode().splitlines():
+            if line.startswith(name + " "):
+                return float(line.split()[1])
+    raise CallFailed(f"{endpoint} does not report {name}")
 
 
-def _cpu_ticks(pid):
-    with open(f"/proc/{pid}/stat", encoding="utf-8") as stat:
-        # The name in parentheses may contain spaces; utime and stime are fields 14 and 15.
-        fields = stat.read().rsplit(")", 1)[1].split()
-    return int(fields[11]) + int(fields[12])
+def is_leader(endpoint: str) -> bool:
+    """Whether the member considers itself the leader."""
+    return metric(endpoint, "etcd_server_is_leader") == 1
+
+
+def _cpu_seconds(pid: int) -> float:
+    # The clock that clock_getcpuclockid(3) returns. /proc counts in steps of 10 ms, too coarse for short runs.
+    return time.clock_gettime(~pid << 3 | 2)
 
 
 def _proc_number(pid: int, file: str, kind: str) -> int:
@@ -172,13 +186,16 @@ def steal_and_total_ticks():
     return ticks[7], sum(ticks)
 
 
-def free_ports(count):
-    """Finds free ports."""
-    sockets = [socket.socket() for _ in range(count)]
-    try:
-        for one in sockets:
-            one.bind(("127.0.0.1", 0))
-        return [one.getsockname()[1] for one in sockets]
-    finally:
-        for one in sockets:
-            one.close()
+def free_ports(count: int) -> list[int]:
+    """Finds free ports. No port is returned twice, because its server may not have bound it yet."""
+    ports: list[int] = []
+    for _ in range(1000 * count):
+        with _ports_lock, socket.socket() as probe:
+            probe.bind(("127.0.0.1", 0))
+            port = probe.getsockname()[1]
+            if port not in _assigned_ports:
+                _assigned_ports.add(port)
+                ports.append(port)
+        if len(ports) == count:
+            return ports
+    raise RuntimeError("there are no free ports")
