@@ -8,7 +8,7 @@ use prost::Message;
 use quorate_proto::quorate::operate::{ReadStateRequest, StatePart};
 use tokio::sync::mpsc;
 use tokio::time::sleep;
-use tonic::Streaming;
+use tonic::{Request, Streaming};
 
 use super::super::catalog::{self, Point};
 use super::super::frames::Writer;
@@ -115,19 +115,34 @@ impl Uploader<'_> {
         }
     }
 
+    /// Requests the state of a member. After a failed base, the endpoints take turns, because the member that the client
+    /// prefers may be unable to read its state.
+    async fn open_state(&self, request: &ReadStateRequest) -> Result<Streaming<StatePart>, Error> {
+        let open = |session: Session, request: Request<ReadStateRequest>| {
+            let mut operate = self.operate(&session);
+            // Remove the deadline, or the member would end the stream after `--command-timeout`.
+            let request = session.request(request.into_inner());
+            async move { operate.read_state(request).await }
+        };
+        if let Ok(turn @ 1..) = usize::try_from(self.metrics.get().base_failures) {
+            let opened = self.client.within_timeout(async {
+                let session = self.client.session_at(turn).await?;
+                Ok::<_, Error>(open(session, Request::new(*request)).await?)
+            });
+            if let Ok(response) = Box::pin(opened).await {
+                return Ok(response.into_inner());
+            }
+        }
+        self.client.call(Repeat::Safe, request, open).await
+    }
+
     /// Streams the state of a member into a new base of `chain`.
     async fn upload_base(&self, chain: &str) -> Result<(String, Point), Error> {
         let place = self.read.borrow().clone().filter(|place| &*place.chain == chain);
         let after = place.ok_or_else(|| Error::General("the chain has ended".to_owned()))?;
         let request = ReadStateRequest { after: Some(after.cursor) };
-        let opened = self.client.call(Repeat::Safe, &request, |session, request| {
-            let mut operate = self.operate(&session);
-            // Remove the deadline, or the member would end the stream after `--command-timeout`.
-            let request = session.request(request.into_inner());
-            async move { Ok(operate.read_state(request).await?.map(|parts| (parts, session))) }
-        });
-        let (mut parts, session) = opened.await?;
-        let first = self.next_part(&mut parts, &session).await?.unwrap_or_default();
+        let mut parts = self.open_state(&request).await?;
+        let first = parts.message().await?.unwrap_or_default();
         let at = first.digest.as_ref().map(Point::of);
         let at = at.ok_or_else(|| Error::General("the member has sent no state".to_owned()))?;
         // Keep the times in order if the clock was set back. Otherwise the base would be due again at once, and pruning
@@ -148,7 +163,7 @@ impl Uploader<'_> {
                 if sender.send(Some(part)).await.is_err() {
                     break;
                 }
-                next = self.next_part(&mut parts, &session).await?;
+                next = parts.message().await?;
             }
             progress.clear();
             sender.send(None).await.ok();
@@ -156,21 +171,6 @@ impl Uploader<'_> {
         };
         let ((), name) = tokio::try_join!(read, written)?;
         Ok((name, at))
-    }
-
-    /// Receives a part from the member of `session`. If the stream fails, the client moves on to another member, because
-    /// this one may be unable to read its state.
-    async fn next_part(
-        &self,
-        parts: &mut Streaming<StatePart>,
-        session: &Session,
-    ) -> Result<Option<StatePart>, Error> {
-        let part = parts.message().await;
-        if part.is_err() {
-            // Ignore the error: the next call connects again, and reports it.
-            self.client.within_timeout(self.client.session(Some(session))).await.ok();
-        }
-        Ok(part?)
     }
 }
 
