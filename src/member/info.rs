@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use super::range::run_blocking;
-use super::{Client, Error, Member};
+use super::{Client, Error, Member, Worker};
 use crate::limits;
 use crate::pb::etcdserverpb::ResponseHeader;
 use crate::raft::Store;
@@ -53,6 +53,14 @@ impl Member {
             // Boxed, because it would enlarge the future of every call.
             Box::pin(state.wait_readable()).await;
         }
+    }
+
+    /// [`Member::read_barrier`] for probes, which must respond even while an entry hangs in a read from the disk.
+    ///
+    /// # Errors
+    /// [`Error::Timeout`] or [`Error::TimeoutApplied`].
+    pub async fn probe_read(&self, worker: &Worker) -> Result<(), Error> {
+        self.read_rounds.wait_current(&self.node, worker.id).await
     }
 
     /// A response header with the current revision on this member.

@@ -137,8 +137,8 @@ async fn hung_read_is_a_stall_and_probes_respond() {
     for end in ["k0001", "l"] {
         members.begin("hang");
         let observe = async {
-            until_page(follower, "/metrics", "stalled 1").await;
             until_page(follower, "/health", "false").await;
+            until_page(follower, "/metrics", "\nquorate_apply_stalled 1").await;
             until_page(follower, "/readyz", "failed").await;
             until_page(follower, "/livez", "ok").await;
             fs::remove_file(members.dir.path().join("hang")).unwrap();
