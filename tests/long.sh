@@ -9,6 +9,7 @@
 #               rolling upgrade from the last release
 #   slow        the slow tests, which `cargo test` leaves out
 #   sim         2,000 fresh seeds of the simulation (QUORATE_SIM_SEEDS=A..B: these)
+#   model       the model check of early commits, and its planted bugs
 #   faults      kills, power loss, replaced machines, elections of programs and failpoints, many rounds of each
 #   lifecycle   elections, configuration and backups keep working through an hour of the runbook's procedures
 #   strict      the limits on downtime and latency, one test at a time; needs an otherwise idle machine
@@ -56,6 +57,8 @@ step_slow() {
 }
 
 step_sim() { QUORATE_SIM_SEEDS=$(fresh_seeds 2000) run --suite=sim; }
+
+step_model() { tests/model/check.sh; }
 
 step_faults() {
     QUORATE_KILLS=${QUORATE_KILLS:-50} QUORATE_POWER_CYCLES=${QUORATE_POWER_CYCLES:-60} \
@@ -113,7 +116,7 @@ if [ "${1:-}" = --inner ]; then
 fi
 steps=("$@")
 [ ${#steps[@]} -gt 0 ] ||
-    steps=(slow sim faults lifecycle strict isolation fuzz sanitizers clients machines mutants releases)
+    steps=(slow sim model faults lifecycle strict isolation fuzz sanitizers clients machines mutants releases)
 for step in "${steps[@]}"; do
     declare -F "step_$step" >/dev/null || { say "unknown step '$step'; see the header comment of this script"; exit 2; }
 done

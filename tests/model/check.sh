@@ -1,0 +1,116 @@
+#!/usr/bin/env bash
+# Checks the model of early commits with Spin, which it installs. See "The model check" in docs/testing.md.
+#
+#   tests/model/check.sh                          all checks
+#   tests/model/check.sh CONFIGURATION [VARIANT]  one search; prints its counterexample, and fails if there is one
+set -euo pipefail
+cd "$(dirname "${BASH_SOURCE[0]}")/../.."
+# shellcheck source=tests/tools.sh
+. tests/tools.sh
+
+# OLD and NEW are the voters before and after a membership change, as bit masks; member 0 leads first. WRITES does not
+# count blank and membership entries. RESTORES=1 lets a crash restore an older log. Without TICKS, there is no lease.
+bounds=(MEMBERS OLD NEW TERMS WRITES CRASHES RESTORES TICKS PAUSES)
+declare -A configurations=(
+    [elections]="3 7 7 3 1 1 0 0 0"
+    [restores]="3 7 7 2 2 2 1 0 0"
+    [replace]="4 7 11 2 1 0 0 0 0"
+    [remove_leader]="3 7 6 2 1 1 0 0 0"
+    [grow]="4 7 15 2 1 0 0 0 0"
+    [shrink]="5 31 7 1 2 1 0 0 0"
+    [clock]="3 7 7 2 1 1 0 2 1"
+    [leases]="3 7 7 2 2 0 0 2 0"
+    [combined]="3 3 7 2 1 1 0 1 0"
+)
+
+# Each row has a configuration, a variant, and the property that it must violate, or `safe`.
+variants=(
+    # Planted bugs.
+    "elections announce_unflushed durable"
+    "elections count_earlier_term durable"
+    "elections count_after_later_vote durable"
+    "replace announce_to_learner durable"
+    "replace announce_in_joint durable"
+    "shrink announce_to_five durable"
+    "elections leader_read_ignores fresh_read"
+    "elections follower_read_ignores fresh_read"
+    "elections heartbeat_read_ignores fresh_read"
+    "restores rejoin_ignores durable"
+    "restores preliminary_rejoin_ignores durable"
+    "restores deposed_rejoin_ignores durable"
+    "clock renew_while_revoking revocation_holds"
+    "clock own_entry_sets_clock_back lease_lasts"
+    "clock old_timestamp_confirms lease_lasts"
+    "combined no_extension lease_lasts"
+    # Weaker rules that are still safe.
+    "grow announce_to_four safe"
+    "replace announce_in_uncommitted safe"
+    "elections announce_when_deposed safe"
+    # Guarantees that the design does not give.
+    "restores restore_after_leader_restart durable"
+    "restores elect_without_leader electable"
+    "clock revoked_by_successor revocation_holds"
+)
+
+# Searches the states of the configuration $1 with the variant $2, expecting $3. Writes the file `output`.
+search() {
+    local values i defines=("-DVARIANT=$2")
+    read -ra values <<<"${configurations[$1]:?unknown configuration}"
+    for i in "${!bounds[@]}"; do defines+=("-D${bounds[i]}=${values[i]}"); done
+    rm -f ./*.trail
+    spin "${defines[@]}" -a early_commit.pml
+    # Optimizing pays only for complete searches. States are stored in full, so no hash collision can hide one.
+    local level=0
+    [ "$3" != safe ] || level=1
+    gcc -w "-O$level" -DSAFETY -DNOREDUCE -DNOFAIR -DNOCOMP -DMEMLIM=2048 -o pan pan.c
+    # With -b, exceeding the depth limit is an error.
+    ./pan -b -n -w22 >output || echo "Search not completed" >>output
+}
+
+# Prints `safe`, the violated property, or why the search proves nothing.
+outcome() {
+    if grep -q 'assertion violated' output; then
+        sed -nE 's/^pan:.* assertion violated (.*) \(at depth.*/\1/p' output
+    elif grep -qE 'Search not completed|too small|MEMLIM|out of memory' output || ! grep -q 'errors: 0$' output; then
+        echo "incomplete search"
+    elif ! grep -q '^reached an early commit' output; then
+        echo "no early commit"
+    else
+        echo safe
+    fi
+}
+
+# Requires the outcome $3 of the configuration $1 with the variant $2.
+check() {
+    search "$@"
+    local found
+    found=$(outcome)
+    printf '%-14s %-29s %-17s %8s states\n' "$1" "$2" "$found" "$(awk '/states, stored/ { print $1 }' output)"
+    "$root/tests/report.sh" ran 1
+    [ "$found" != "$3" ] || return 0
+    echo "FAILED: expected $3"
+    status=1
+    if [ -f early_commit.pml.trail ]; then ./pan -S | grep -E '^([0-9] |the time|pan:)'; else cat output; fi
+}
+
+if ! need_debian spin spin || ! need_debian gcc gcc; then
+    tests/report.sh skipped "model check: spin or gcc cannot be installed"
+    exit
+fi
+root=$PWD
+scratch=$(mktemp -d)
+trap 'rm -rf "$scratch"' EXIT
+cp tests/model/*.pml "$scratch"
+cd "$scratch"
+
+status=0
+if [ $# -gt 0 ]; then
+    check "$1" "${2:-none}" safe
+else
+    for configuration in "${!configurations[@]}"; do check "$configuration" none safe; done
+    for row in "${variants[@]}"; do
+        read -r configuration variant expected <<<"$row"
+        check "$configuration" "$variant" "$expected"
+    done
+fi
+exit "$status"
