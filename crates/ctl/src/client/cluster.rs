@@ -231,12 +231,12 @@ impl Client {
     }
 
     /// Reads `/metrics` from all endpoints, omitting endpoints that do not respond in time.
-    async fn metrics(&self) -> Vec<MetricsPage> {
+    pub(crate) async fn metrics(&self) -> Vec<MetricsPage> {
         metrics::read_all(self.dialers().cloned()).await
     }
 
     /// The endpoints with a full disk, one per line; `None` if there are none.
-    pub(crate) async fn full_disks(&self) -> Option<String> {
+    async fn full_disks(&self) -> Option<String> {
         let pages = self.metrics().await;
         let full: Vec<String> = pages.iter().filter_map(MetricsPage::full_disk).collect();
         (!full.is_empty()).then(|| full.join("\n"))

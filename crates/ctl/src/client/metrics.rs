@@ -21,6 +21,14 @@ pub(crate) const TIMEOUT: Duration = Duration::from_millis(500);
 /// Maximum size of an HTTP response in bytes; the rest is cut off.
 const PAGE_BYTES_MAX: u64 = 16 * 1024 * 1024;
 
+/// Problems of a member's health, in the server's words.
+pub(crate) const SLOW_DISK: &str = "the member's disk is much slower than that of another member";
+pub(crate) const STALLED: &str = "the member does not apply committed entries";
+const DAMAGED: &str = "the member's data is damaged";
+
+/// The errors of a status that concern only the member that reports them, and do not name it.
+pub(crate) const FAULTS: [&str; 2] = [DAMAGED, STALLED];
+
 /// The text of a page: lines of `name{labels} value`, with one line for each set of labels.
 pub(crate) struct MetricsPage(pub(crate) String);
 
@@ -74,6 +82,25 @@ impl MetricsPage {
         is_full.then(|| format!("the disk of {name} is full: free some space on it"))
     }
 
+    /// Those of [`FAULTS`] that the member has. Release 0.4.0 has these gauges, too.
+    fn faults(&self) -> impl Iterator<Item = String> {
+        let gauges = [("quorate_storage_damaged", DAMAGED), ("quorate_apply_stalled", STALLED)];
+        gauges.into_iter().filter(|(name, _)| self.is_set(name)).map(|(_, text)| text.to_owned())
+    }
+
+    /// The problems of the member's health, except for a missing leader, a full disk and alarms.
+    pub(crate) fn problems(&self) -> Vec<String> {
+        let present = self.samples("quorate_health_problem").filter(|(_, value)| *value > 0.0);
+        let others = present.filter_map(|(labels, _)| match label_in(labels, "reason")?.as_str() {
+            "no_leader" | "disk_full" | "corrupt" | "damaged" | "stalled" => None,
+            "slow_disk" => Some(SLOW_DISK.to_owned()),
+            "joining" => Some("the member's vote does not count yet".to_owned()),
+            "log_hangs" => Some("the disk does not write the log".to_owned()),
+            unknown => Some(format!("the member reports the problem {unknown:?}")),
+        });
+        self.faults().chain(others).collect()
+    }
+
     /// The member's status, reconstructed from the page. The status lacks the cluster's id and the term. If the member
     /// is a follower, it also lacks the leader's id.
     pub(crate) fn status(&self) -> StatusResponse {
@@ -84,7 +111,7 @@ impl MetricsPage {
             self.is_set(&name)
         });
         let errors = no_leader.then(|| NO_LEADER.to_owned()).into_iter();
-        let errors = errors.chain(self.full_disk());
+        let errors = errors.chain(self.faults()).chain(self.full_disk());
         let errors = errors.chain(alarms.map(|alarm| format!("alarm:{alarm}")));
         let is_leader = self.is_set("etcd_server_is_leader");
         StatusResponse {
@@ -105,6 +132,11 @@ impl MetricsPage {
             ..StatusResponse::default()
         }
     }
+}
+
+/// Whether this error of a status reports a full disk.
+pub(crate) fn is_full_disk(error: &str) -> bool {
+    error.starts_with("the disk of ")
 }
 
 /// The value of `label` in the `labels` of a line.

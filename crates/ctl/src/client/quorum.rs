@@ -9,7 +9,7 @@ use quorate_proto::etcdserverpb::{MemberListRequest, StatusRequest, StatusRespon
 use tokio::time::timeout;
 
 use crate::client::Session;
-use crate::client::metrics::{MetricsPage, TIMEOUT};
+use crate::client::metrics::{MetricsPage, STALLED, TIMEOUT, is_full_disk};
 use crate::error::NO_LEADER;
 
 /// What one member reports.
@@ -39,7 +39,7 @@ impl Report {
     }
 
     fn full_disk(&self) -> Option<&String> {
-        self.status.errors.iter().find(|error| error.starts_with("the disk of "))
+        self.status.errors.iter().find(|error| is_full_disk(error))
     }
 }
 
@@ -77,6 +77,9 @@ async fn count_voters(session: &Session) -> Option<usize> {
 /// Why the cluster may not serve requests. `voters` is `None` if the members could not be listed.
 fn reasons(reports: &[Report], voters: Option<usize>) -> Vec<String> {
     let mut reasons: Vec<String> = reports.iter().filter_map(Report::full_disk).cloned().collect();
+    let stalled =
+        reports.iter().filter(|report| report.status.errors.iter().any(|it| it == STALLED));
+    reasons.extend(stalled.map(|report| format!("{}: {STALLED}; check its disk", report.name)));
     let Some(alone) = reports.iter().find(|report| !report.has_leader()) else { return reasons };
     if let Some(other) = reports.iter().find(|report| report.has_leader()) {
         reasons.push(format!(

@@ -2,6 +2,7 @@
 
 use std::ffi::OsString;
 use std::io::{IsTerminal, Write};
+use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use futures_util::future::join_all;
@@ -24,6 +25,9 @@ use crate::print::{EndpointHash, EndpointHealth, EndpointStatus, Output};
 
 /// Members that lag by more log entries than this are reported; a healthy member may lag a little for a moment.
 const BEHIND: u64 = 1000;
+
+/// How long a member gets to update its health status after it has caught up.
+const STATUS_DELAY: Duration = Duration::from_secs(1);
 
 /// `endpoint` and its subcommand.
 #[derive(Args, Clone, Debug)]
@@ -212,10 +216,41 @@ async fn health(endpoint: String, client: &Client) -> EndpointHealth {
     };
     let took = Some(start.elapsed());
     let error = if error.is_empty() { alarms(client).await } else { error };
+    let error = if error.is_empty() { faults(&endpoint, client).await } else { error };
     EndpointHealth { endpoint, healthy: error.is_empty(), took, error }
 }
 
-/// Describes the active alarms or, if there are none, the full disks. Returns an empty string if there is no problem.
+/// Describes what makes a member unhealthy although it has served a read. A slow disk only causes a warning.
+async fn faults(endpoint: &str, client: &Client) -> String {
+    let mut found = problems(client).await;
+    if found.iter().any(|problem| problem == metrics::STALLED) {
+        // The read may have waited for the end of the stall.
+        tokio::time::sleep(STATUS_DELAY).await;
+        found = problems(client).await;
+    }
+    for problem in found.extract_if(.., |problem| problem == metrics::SLOW_DISK) {
+        eprintln!("Warning: {endpoint}: {problem}");
+    }
+    found.join("; ")
+}
+
+/// The problems that a member reports in `/metrics` or, if that page is not available, in its status.
+async fn problems(client: &Client) -> Vec<String> {
+    if let Some(page) = client.metrics().await.pop() {
+        return page.problems().into_iter().chain(page.full_disk()).collect();
+    }
+    // Ignore a failure, because etcd may refuse the call to users other than root.
+    client.set_explains(false);
+    let status = client.call(Repeat::Safe, &StatusRequest {}, |session, request| async move {
+        MaintenanceClient::new(session.channel).status(request).await
+    });
+    let mut errors = status.await.unwrap_or_default().errors;
+    errors
+        .retain(|error| metrics::FAULTS.contains(&error.as_str()) || metrics::is_full_disk(error));
+    errors
+}
+
+/// Describes the active alarms. Returns an empty string if there are none.
 async fn alarms(client: &Client) -> String {
     let request = AlarmRequest::default();
     let answer = client.call(Repeat::Safe, &request, |session, request| async move {
@@ -223,8 +258,7 @@ async fn alarms(client: &Client) -> String {
     });
     let Ok(response) = answer.await else { return "Unable to fetch the alarm list".to_owned() };
     if response.alarms.is_empty() {
-        // Check the disks, too: a member with a full disk refuses writes without raising an alarm.
-        return client.full_disks().await.unwrap_or_default();
+        return String::new();
     }
     let names = response.alarms.iter().map(|member| match AlarmType::try_from(member.alarm) {
         Ok(AlarmType::Nospace) => "NOSPACE ",

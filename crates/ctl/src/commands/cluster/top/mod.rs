@@ -172,7 +172,7 @@ impl<'a> Top<'a> {
         self.members.retain(|id, _| list.members.iter().any(|member| member.id == *id));
         for member in list.members {
             let announced = member.client_ur_ls.first();
-            // Skip a member that has not started yet: it has no URLs.
+            // Skip a member that has not joined yet: it has no URLs.
             let Some(endpoint) = self.endpoints.get(&member.id).or(announced).cloned() else {
                 continue;
             };
@@ -202,14 +202,19 @@ impl<'a> Top<'a> {
         state.problems.extend(failure.map(|error| error.to_string()));
         for (watched, reading) in self.members.values_mut().zip(readings) {
             let last = watched.last.as_ref();
+            let row = Row::new(&watched.member, &watched.endpoint, &reading, last, newest);
             if let Ok(answer) = &reading.answer {
-                state.take(answer, last.and_then(|last| revisions_per_second(last, &reading)));
+                state.take(
+                    &row.name,
+                    answer,
+                    last.and_then(|last| revisions_per_second(last, &reading)),
+                );
             }
             if let Some(last) = last.filter(|_| state.writers.is_empty()) {
                 // Every member applies all writes, so one member's figures suffice.
                 state.writers = reading.writers_since(last);
             }
-            state.rows.push(Row::new(&watched.member, &watched.endpoint, &reading, last, newest));
+            state.rows.push(row);
             watched.last = Some(reading);
         }
         state.rows.sort_by(|one, other| one.name.cmp(&other.name));

@@ -51,6 +51,8 @@ pub(super) struct Metrics {
     pub(super) release: Option<String>,
     pub(super) name: Option<String>,
     pub(super) data_dir: Option<String>,
+    /// See [`MetricsPage::problems`].
+    pub(super) problems: Vec<String>,
     writes: Totals,
 }
 
@@ -65,6 +67,7 @@ impl Metrics {
             release: page.label(INFO, "release"),
             name: page.label(INFO, "name"),
             data_dir: page.label(INFO, "data_dir"),
+            problems: page.problems(),
             writes: Totals::of(page),
         }
     }
@@ -151,6 +154,10 @@ grpc_server_handled_total{grpc_code=\"OK\",grpc_method=\"Range\"} 1.5e+01
 grpc_server_handled_total_of_others 100
 quorate_zookeeper_requests_total 3
 quorate_is_replica 1
+quorate_apply_stalled 1
+quorate_health_problem{reason=\"slow_disk\"} 1
+quorate_health_problem{reason=\"joining\"} 0
+quorate_health_problem{reason=\"stalled\"} 1
 process_resident_memory_bytes 3.5942400e+07
 quorate_member_info{release=\"0.3.0\",name=\"m1\",data_dir=\"/a \\\"b\\\"\"} 1
 ";
@@ -163,6 +170,7 @@ quorate_member_info{release=\"0.3.0\",name=\"m1\",data_dir=\"/a \\\"b\\\"\"} 1
             release: Some("0.3.0".to_owned()),
             name: Some("m1".to_owned()),
             data_dir: Some("/a \"b\"".to_owned()),
+            problems: [metrics::STALLED, metrics::SLOW_DISK].map(str::to_owned).into(),
             writes: Totals::default(),
         };
         assert_eq!(Metrics::of(&MetricsPage(page.to_owned())), expected);

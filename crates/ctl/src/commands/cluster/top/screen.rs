@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use super::apis;
 use super::reading::{Answer, Reading};
 use super::writers::{self, Writer};
+use crate::client::metrics::FAULTS;
 use crate::go;
 use crate::print::aligned;
 use crate::terminal::paint::{self, Paint};
@@ -174,17 +175,21 @@ fn rounded(number: f64) -> f64 {
 }
 
 impl ClusterState {
-    /// Adds what a member reports about the cluster. The highest revision that any member reports is shown as the
+    /// Adds what the member `name` reports. The highest revision that any member reports is shown as the
     /// cluster's revision.
-    pub(super) fn take(&mut self, answer: &Answer, revisions_per_second: Option<f64>) {
+    pub(super) fn take(&mut self, name: &str, answer: &Answer, revisions_per_second: Option<f64>) {
         if answer.revision() >= self.revision {
             self.cluster = answer.status.header.map_or(0, |header| header.cluster_id);
             self.revision = answer.revision();
             self.revisions_per_second = revisions_per_second;
         }
-        for problem in &answer.status.errors {
-            if !self.problems.contains(problem) {
-                self.problems.push(problem.clone());
+        let named = |problem: &String| format!("{name}: {problem}");
+        let errors = answer.status.errors.iter();
+        let errors =
+            errors.map(|it| if FAULTS.contains(&it.as_str()) { named(it) } else { it.clone() });
+        for problem in errors.chain(answer.metrics.problems.iter().map(named)) {
+            if !self.problems.contains(&problem) {
+                self.problems.push(problem);
             }
         }
     }
