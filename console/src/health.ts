@@ -106,6 +106,70 @@ function diskFull(overview: Overview): Health | undefined {
   return { level: "bad", sentence, steps: [{ text: "Free some space there:", command: "df -h" }] };
 }
 
+interface Problem {
+  /** The label of the metric `quorate_health_problem`. */
+  reason: string;
+  /** Continues a sentence that begins with the member's name. */
+  text: string;
+  level: Health["level"];
+  step?: (member: Member) => Step;
+}
+
+const checkDisk = (): Step => ({ text: "Check its disk, and what else uses it:", command: "iostat -x 1" });
+
+/** The problems of a member's health status, worst first. */
+const PROBLEMS: Problem[] = [
+  { reason: "log_hangs", text: "cannot write its log", level: "bad", step: checkDisk },
+  { reason: "stalled", text: "does not apply committed entries", level: "bad", step: checkDisk },
+  {
+    reason: "no_leader",
+    text: "has no leader",
+    level: "bad",
+    step: () => ({ text: "Check its network:", command: "quoratectl endpoint status --cluster" }),
+  },
+  {
+    reason: "damaged",
+    text: "has damaged data",
+    level: "bad",
+    step: (member) => ({ text: "Unless self-repair is on, replace it:", command: replacement(member) }),
+  },
+  { reason: "corrupt", text: "has different data than the others", level: "bad" },
+  { reason: "joining", text: "is joining; its vote does not count yet", level: "warning" },
+  { reason: "disk_full", text: "has a full disk", level: "bad" },
+  {
+    reason: "slow_disk",
+    text: "has a much slower disk than another member",
+    level: "warning",
+    step: checkDisk,
+  },
+];
+
+const has = (member: Member, { reason }: Problem): boolean =>
+  figure(member, `quorate_health_problem{reason="${reason}"}`) === 1;
+
+const describe = (member: Member, { text }: Problem): string => `${nameOf(member)} ${text}.`;
+
+/** A sentence on the worst problem of `member`. Releases before 0.5.0 report none. */
+export function problemOf(member: Member): string | undefined {
+  const problem = PROBLEMS.find((it) => has(member, it));
+  return problem && describe(member, problem);
+}
+
+/** The worst problem of this level that any member reports. */
+function reported(overview: Overview, level: Health["level"]): Health | undefined {
+  for (const problem of PROBLEMS.filter((it) => it.level === level)) {
+    const member = overview.members.find((it) => has(it, problem));
+    if (member) {
+      return {
+        level,
+        sentence: describe(member, problem),
+        steps: problem.step ? [problem.step(member)] : [],
+      };
+    }
+  }
+  return undefined;
+}
+
 const disarm: Step = { text: "Then disarm the alarm:", command: "quoratectl alarm disarm" };
 
 function alarmed(overview: Overview): Health | undefined {
@@ -201,8 +265,10 @@ export function healthOf(overview: Overview): Health {
     unavailable(overview, away) ??
     diskFull(overview) ??
     alarmed(overview) ??
+    reported(overview, "bad") ??
     degraded(overview, away) ??
-    nearLimits(overview);
+    nearLimits(overview) ??
+    reported(overview, "warning");
   if (problem) {
     return problem;
   }

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { Member, Overview } from "../src/cluster";
-import { freeDiskBytes, healthOf, leaderOf, outageOf } from "../src/health";
+import { freeDiskBytes, healthOf, leaderOf, outageOf, problemOf } from "../src/health";
 
 function member(id: number, metrics: Record<string, number> = {}): Member {
   const healthy = {
@@ -132,4 +132,18 @@ test("the login form explains an outage", () => {
   assert.equal(outageOf({ cluster_id: "1", name: "n0", voters: null }), undefined);
   assert.match(outage(true, true, false) ?? "", /electing a leader/);
   assert.match(outage(true, false, false) ?? "", /only n0 responds\. .* start n1 and n2 again/);
+});
+
+test("the worst problem of the members' health is named", () => {
+  const having = (id: number, ...reasons: string[]) =>
+    member(id, Object.fromEntries(reasons.map((it) => [`quorate_health_problem{reason="${it}"}`, 1])));
+  const slow = having(2, "slow_disk");
+  assert.match(health([member(1), slow]), /^warning: n2 has a much slower disk/);
+  assert.match(health([member(1), slow, down(3)]), /^warning: n3 does not respond/);
+  assert.match(
+    health([member(1), slow, having(3, "damaged")]),
+    /^bad: n3 has damaged data.*member replace 3/,
+  );
+  assert.equal(problemOf(having(1, "stalled", "log_hangs")), "n1 cannot write its log.");
+  assert.equal(problemOf(member(1, { 'quorate_health_problem{reason="joining"}': 0 })), undefined);
 });

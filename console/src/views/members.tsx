@@ -3,7 +3,15 @@ import { post } from "../api";
 import { APIS, serves } from "../apis";
 import { figure, isEditing, type Member, type Overview, overview } from "../cluster";
 import * as format from "../format";
-import { certificateSeconds, entriesBehind, freeDiskBytes, isSilent, leaderOf, nameOf } from "../health";
+import {
+  certificateSeconds,
+  entriesBehind,
+  freeDiskBytes,
+  isSilent,
+  leaderOf,
+  nameOf,
+  problemOf,
+} from "../health";
 import { sum, timeline } from "../timeline";
 import { Command, Facts, Section } from "./parts";
 
@@ -59,6 +67,7 @@ function MakeLeader({ member, found }: { member: Member; found: Overview }) {
 
 function Card({ member, found }: { member: Member; found: Overview }) {
   const role = roleOf(member, found);
+  const problem = problemOf(member);
   const requests = timeline.value.get(member.id)?.[0]?.requests;
   const facts: [string, string][] = [
     ["Release", member.report?.release ?? "older"],
@@ -95,6 +104,7 @@ function Card({ member, found }: { member: Member; found: Overview }) {
         {member.client_urls.join(", ") || member.peer_urls.join(", ")}
         {member.id === found.member_id && " · serves this page"}
       </p>
+      {problem && <p class="error">{problem}</p>}
       {member.error === null ? <Facts facts={facts} class="grid" /> : <p class="error">{member.error}</p>}
       <MakeLeader member={member} found={found} />
     </li>
