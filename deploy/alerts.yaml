@@ -113,6 +113,13 @@ groups:
         annotations:
           summary: "Writing the log to disk takes {{ $value | humanizeDuration }} on {{ $labels.instance }}."
           action: "Move the log to a faster disk, or one of its own, with --wal-dir."
+      - alert: QuorateDiskSlowerThanOthers
+        expr: quorate_health_problem{job="quorate",reason="slow_disk"} > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} is much slower than that of another member."
+          action: "Check the disk. It delays this member's clients, and all writes if another member fails."
       - alert: QuorateApplyLag
         expr: quorate_apply_lag_entries{job="quorate"} > 5000
         for: 1m
