@@ -1,5 +1,6 @@
 //! Clients of members that may be down: lazy connections with short deadlines.
 
+use std::io::{Read, Write};
 use std::time::Duration;
 
 use quorate::pb::etcdserverpb::kv_client::KvClient;
@@ -126,6 +127,18 @@ pub(crate) async fn assert_same_data(endpoints: &[String]) -> i64 {
 /// The Watch service behind `channel`.
 pub(crate) fn watch(channel: Channel) -> WatchClient<Channel> {
     WatchClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX)
+}
+
+/// Probes `/readyz` at this local port, on which nothing may listen yet. Blocks the thread.
+pub(crate) fn check_ready(port: u16) -> Result<(), String> {
+    let mut response = String::new();
+    let read = std::net::TcpStream::connect(("127.0.0.1", port)).and_then(|mut stream| {
+        stream.set_read_timeout(Some(Duration::from_secs(20)))?;
+        stream.write_all(b"GET /readyz HTTP/1.0\r\n\r\n")?;
+        stream.read_to_string(&mut response)
+    });
+    read.map_err(|error| error.to_string())?;
+    if response.split(' ').nth(1) == Some("200") { Ok(()) } else { Err(response) }
 }
 
 /// The response of the member at `endpoint` to an HTTP GET of `path`.

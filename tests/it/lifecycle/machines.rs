@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 
 use super::pki;
 use super::process::{AS_SERVICE, Kind, Process, command};
+use crate::support::faults::page::Page;
 use crate::support::ports::free_port;
 use crate::support::relay::{Link, Relay, port_owner};
 use crate::support::server::{Launch, MemberAddresses, Server};
@@ -46,9 +47,11 @@ pub(super) struct Machine {
     pub(super) inbound: Link,
     /// Carries the connections that this member opens.
     pub(super) outbound: Link,
+    /// Delays the flushes of this member.
+    pub(super) page: Page,
+    pub(super) metrics_port: u16,
     client_address: String,
     peer_port: u16,
-    metrics_port: u16,
     _relay: Relay,
 }
 
@@ -61,6 +64,7 @@ pub(super) struct Machines {
     pub(super) balancer: Process,
     pub(super) balancer_address: String,
     certificates: PathBuf,
+    page_library: PathBuf,
     pids: Arc<Mutex<[u32; MACHINES]>>,
 }
 
@@ -86,6 +90,7 @@ impl Machines {
             let peer_url = relay.url().replace("http:", "https:");
             Machine {
                 data_dir: home.join(&name),
+                page: Page::new(&home.join("pages").join(&name)),
                 addresses: MemberAddresses { name, client_url, peer_url },
                 server: None,
                 inbound,
@@ -109,6 +114,7 @@ impl Machines {
             balancer,
             balancer_address,
             certificates,
+            page_library: Page::library(home),
             pids,
         }
     }
@@ -135,7 +141,8 @@ impl Machines {
         let mut pids = self.pids.lock();
         let server = Server::launch(Launch {
             program: self.program.clone(),
-            within: AS_SERVICE.map(Into::into).to_vec(),
+            within: [AS_SERVICE.map(Into::into).to_vec(), machine.page.within(&self.page_library)]
+                .concat(),
             addresses: machine.addresses.clone(),
             all: self.members.iter().map(|&at| self.all[at].addresses.clone()).collect(),
             data_dir: machine.data_dir.clone(),

@@ -19,11 +19,15 @@ use super::services::{self, Access, Goal, PASSWORD, Service, TTL};
 use super::steps::Step;
 use super::store::Store;
 use crate::support::certificates::Authority;
+use crate::support::client::check_ready;
 use crate::support::faults::machine::scratch;
 use crate::support::number;
 use crate::support::server::ended_well;
 
 const POLL: Duration = Duration::from_millis(250);
+
+/// The interval at which a signal of readiness is polled.
+const SIGNAL_POLL: Duration = Duration::from_millis(5);
 
 /// Timeout of the operator's own actions.
 const TIMEOUT: Duration = Duration::from_secs(120);
@@ -87,6 +91,7 @@ impl Operator {
         self.applied.push(step.name);
         eprintln!("{} step {}: {}", timestamp(), self.applied.len(), step.name);
         (step.run)(self);
+        self.until_healthy();
         self.check();
         // The next step should also meet connections that have been idle.
         let idle = Duration::from_secs(self.random.u64(..8));
@@ -136,7 +141,7 @@ impl Operator {
     pub(super) fn pause(&mut self, time: Duration) {
         let end = clock::now() + time;
         while clock::now() < end {
-            thread::sleep(POLL);
+            thread::sleep(POLL.min(time));
             self.machines.check_exits();
             for service in &mut self.services {
                 if let Err(problem) = service.supervise(!self.is_outage) {
@@ -162,6 +167,24 @@ impl Operator {
             assert!(waited < TIMEOUT, "timed out waiting until {what}: {problem}");
             self.pause((waited / 4).clamp(POLL, 4 * POLL));
         }
+    }
+
+    /// Returns as soon as `signal` succeeds, so that a signal that comes too early has consequences.
+    pub(super) fn until_signal(
+        &mut self,
+        what: &str,
+        signal: impl Fn(&mut Operator) -> Result<(), String>,
+    ) {
+        let deadline = clock::now() + TIMEOUT;
+        while let Err(problem) = signal(self) {
+            assert!(clock::now() < deadline, "timed out waiting until {what}: {problem}");
+            self.pause(SIGNAL_POLL);
+        }
+    }
+
+    pub(super) fn until_ready(&mut self, at: usize) {
+        let port = self.machines.all[at].metrics_port;
+        self.until_signal(&format!("m{at} is ready"), |_| check_ready(port));
     }
 
     /// The directory of all files, in which `quoratectl` and the services run.
@@ -278,7 +301,7 @@ impl Operator {
         note(&format!("restarting m{at}"));
         self.stop(at);
         self.machines.launch(at, "existing");
-        self.until_healthy();
+        self.until_ready(at);
     }
 
     pub(super) fn wipe(&self, at: usize) {

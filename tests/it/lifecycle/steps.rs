@@ -38,6 +38,7 @@ pub(super) const STEPS: &[Step] = &[
     Step { name: "restore-at-once", run: |it| restore_snapshot(it, Restore::AtOnce) },
     Step { name: "restore-unraised", run: |it| restore_snapshot(it, Restore::Unraised) },
     Step { name: "hang", run: |it| with_fault(it, hang) },
+    Step { name: "slow-disk", run: |it| with_fault(it, slow_down_disk) },
     Step { name: "cut", run: |it| with_fault(it, cut) },
     Step { name: "cut-inbound", run: |it| with_fault(it, |at, is_on| at.inbound.set_cut(is_on)) },
     Step { name: "cut-outbound", run: |it| with_fault(it, |at, is_on| at.outbound.set_cut(is_on)) },
@@ -106,9 +107,9 @@ fn replace_all(operator: &mut Operator) {
         let has_failed = operator.random.bool();
         note(&format!("replacing m{old}, which {}", if has_failed { "is killed" } else { "runs" }));
         let server = operator.machines.all[old].server.take().filter(|_| !has_failed);
-        join(operator, &format!("member replace {id} --no-wait --name"));
+        let new = join(operator, &format!("member replace {id} --no-wait --name"));
         operator.machines.members.retain(|&at| at != old);
-        until_membership_is_committed(operator);
+        until_voter(operator, new);
         drop(server);
         operator.wipe(old);
     }
@@ -122,8 +123,8 @@ fn resize_and_return(operator: &mut Operator, size: usize) {
 
 fn resize(operator: &mut Operator, size: usize) {
     while operator.machines.members.len() < size {
-        join(operator, "member add");
-        until_membership_is_committed(operator);
+        let new = join(operator, "member add");
+        until_voter(operator, new);
     }
     for old in operator.members().split_off(size) {
         note(&format!("removing m{old}"));
@@ -132,14 +133,13 @@ fn resize(operator: &mut Operator, size: usize) {
         let mut server = operator.machines.all[old].server.take().unwrap();
         operator.machines.members.retain(|&at| at != old);
         operator.ctl(&format!("member remove {id}"));
-        until_membership_is_committed(operator);
         operator.until("it exits", |_| server.ended().ok_or_else(|| server.recent_log()));
         operator.wipe(old);
     }
 }
 
-/// Announces a member on a spare machine with `command`, to which its name is appended, and starts it.
-fn join(operator: &mut Operator, command: &str) {
+/// Announces a member on a spare machine with `command`, to which its name is appended, and starts it there.
+fn join(operator: &mut Operator, command: &str) -> usize {
     let spare: Vec<_> =
         (0..MACHINES).filter(|at| !operator.machines.members.contains(at)).collect();
     let at = operator.random.choice(spare).unwrap();
@@ -148,6 +148,7 @@ fn join(operator: &mut Operator, command: &str) {
     operator.ctl(&format!("{command} m{at} --peer-urls={url}"));
     operator.machines.members.push(at);
     operator.machines.launch(at, "existing");
+    at
 }
 
 fn member_id(operator: &mut Operator, at: usize) -> String {
@@ -156,19 +157,25 @@ fn member_id(operator: &mut Operator, at: usize) -> String {
     line.unwrap_or_else(|| panic!("m{at} is missing:\n{list}")).split(',').next().unwrap().into()
 }
 
-fn until_membership_is_committed(operator: &mut Operator) {
-    operator.until_healthy();
-    operator.until("the members are listed as voters", |operator| {
+/// Waits for only one of the signals that the `new` member votes. Each must make the next step safe.
+fn until_voter(operator: &mut Operator, new: usize) {
+    let is_upgraded = operator.machines.program == program_under_test();
+    if is_upgraded && operator.random.bool() {
+        return operator.until_ready(new);
+    }
+    operator.until_signal(&format!("m{new} is listed as a voter"), |operator| {
         let list = operator.ctl("member list");
-        let are_voters = list.lines().all(|it| it.contains(", started,") && it.ends_with("false"));
-        let is_complete = list.lines().count() == operator.machines.members.len();
-        if are_voters && is_complete { Ok(()) } else { Err(list) }
+        let started = format!(", started, m{new},");
+        let is_voter = list.lines().any(|it| it.contains(&started) && it.ends_with("false"));
+        if is_voter { Ok(()) } else { Err(list) }
     });
-    // Members report a voter while the configuration is still joint. The leader appends the final one once that is
-    // committed, and a later write commits the final one.
-    operator.change_settings();
-    operator.pause(Duration::from_secs(1));
-    operator.change_settings();
+    if !is_upgraded {
+        // Release 0.4.0 reports a voter before the final configuration is committed.
+        operator.until_healthy();
+        operator.change_settings();
+        operator.pause(Duration::from_secs(1));
+        operator.change_settings();
+    }
 }
 
 fn compact(operator: &mut Operator) {
@@ -282,6 +289,10 @@ fn with_fault(operator: &mut Operator, set: fn(&Machine, bool)) {
 
 fn hang(machine: &Machine, is_on: bool) {
     machine.server.as_ref().unwrap().signal(if is_on { Signal::STOP } else { Signal::CONT });
+}
+
+fn slow_down_disk(machine: &Machine, is_on: bool) {
+    machine.page.slow_flushes(Duration::from_millis(if is_on { 100 } else { 0 }));
 }
 
 fn cut(machine: &Machine, is_on: bool) {

@@ -78,8 +78,7 @@ impl Fleet {
     pub(crate) async fn start(count: usize) -> Fleet {
         sweep();
         let scratch = scratch();
-        let shared = ["-shared", "-fPIC"];
-        let library = compile(scratch.path(), "interpose.so", include_str!("interpose.c"), &shared);
+        let library = Page::library(scratch.path());
         let network = build_network(count, scratch.path());
         let addresses = |at| match &network {
             Some(network) => addresses_inside(network, at),

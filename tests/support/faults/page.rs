@@ -7,6 +7,8 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use super::machine::compile;
+
 /// Offsets of the numbers in the page.
 const CLOCK_AT: u64 = 0;
 const FLUSH_AT: u64 = 8;
@@ -21,8 +23,14 @@ pub(crate) struct Page {
 }
 
 impl Page {
+    /// Compiles the library into `dir`.
+    pub(crate) fn library(dir: &Path) -> PathBuf {
+        compile(dir, "interpose", include_str!("interpose.c"), &["-shared", "-fPIC"])
+    }
+
     /// Creates a page with no clock shift and no flush delay.
     pub(crate) fn new(dir: &Path) -> Page {
+        std::fs::create_dir_all(dir).expect("make a directory");
         let path = dir.join("page");
         let file = File::create(&path).expect("make a file");
         file.set_len(PAGE_BYTES).expect("make a file longer");
