@@ -1,7 +1,9 @@
 //! Clusters of real processes: starting, membership, snapshots, TLS and faults.
 
 mod discovery;
+mod failover;
 mod faults;
+mod health;
 pub(crate) mod members;
 mod preferred_leader;
 mod replacement;

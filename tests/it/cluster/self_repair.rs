@@ -28,7 +28,7 @@ fn data_dir(member: &Server) -> PathBuf {
     member.launched().data_dir.clone()
 }
 
-fn init(member: &Server) -> String {
+pub(super) fn init(member: &Server) -> String {
     ctl(&["member", "init", "--data-dir", data_dir(member).to_str().unwrap()])
 }
 
