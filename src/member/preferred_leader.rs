@@ -34,7 +34,7 @@ impl Member {
     }
 
     /// Whether this member is preferred, healthy, and has applied all committed entries.
-    pub(crate) async fn can_lead(&self) -> bool {
+    pub async fn can_lead(&self) -> bool {
         self.is_preferred_leader()
             && self.node.health().problem().is_none()
             && self.read_latency(POLL).await.is_some()
