@@ -326,8 +326,12 @@ impl Proposer {
             let proposer = Arc::clone(&self);
             let node = Arc::clone(&node);
             tasks::spawn("proposal", async move {
+                let sequence = attempt.local_sequence;
                 let unsettled = proposer.write_attempt(&node, attempt).await;
-                if unsettled.is_none() && !node.replica().state.is_busy() {
+                // The state is still busy for a moment after it has delivered the outcomes.
+                let is_applying = node.replica().state.is_busy()
+                    && sequence.is_some_and(|own| proposer.pending.lock().contains_key(&own));
+                if unsettled.is_none() && !is_applying {
                     proposer.queue.lock().separate.applied(&shares, clock::now());
                 }
                 let timeout = proposer.queue.lock().separate.follower_timeout();
