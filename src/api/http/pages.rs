@@ -81,7 +81,7 @@ impl Pages {
         } else if health.has(Problem::Joining) {
             Some("JOINING".to_owned())
         } else {
-            let read = self.member.read_barrier(&self.worker).await;
+            let read = self.member.probe_read(&self.worker).await;
             read.err().map(|error: Error| format!("RANGE ERROR:{error}"))
         };
         self.metrics.health_checks[usize::from(failed.is_some())].fetch_add(1, Relaxed);

@@ -66,7 +66,7 @@ impl Check {
             }
             Check::LinearizableRead => {
                 absent(Problem::Stalled)?;
-                member.read_barrier(worker).await.map_err(|error| error.to_string())
+                member.probe_read(worker).await.map_err(|error| error.to_string())
             }
             Check::NonLearner if member.node().leadership().is_restricted_learner() => {
                 Err("not supported for learner".to_owned())
