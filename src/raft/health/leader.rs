@@ -27,6 +27,9 @@ const CLOCK_GRACE_MIN: Duration = Duration::from_millis(500);
 /// How long a voter must have been healthier before the first transfer that is not urgent.
 const STABLE_MIN: Duration = Duration::from_secs(2);
 
+/// Flushes that take this long count as a distance of this length.
+const SLOW_FLUSH: Duration = Duration::from_millis(15);
+
 /// The voters as their leader sees them.
 struct Voters {
     /// Two sets while the membership changes.
@@ -132,6 +135,9 @@ impl Node {
     fn brief(&self, voters: &Voters) {
         let distances = self.peers().distances();
         let to_majority = voters.majority_time(|(id, _)| distances.to(*id));
+        // On slow disks, the log batches entries by itself, and waiting before it would add flushes to each request.
+        let has_slow_disks = voters.majority_time(|(_, report)| report.flush) >= SLOW_FLUSH;
+        let to_majority = if has_slow_disks { to_majority.max(SLOW_FLUSH) } else { to_majority };
         let briefing = |id| {
             let (_, best) = voters.successors(id).next()?;
             let is_spare = voters.have_majority_without(id, Problem::DiskFull);
