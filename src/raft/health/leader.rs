@@ -34,6 +34,8 @@ const SLOW_FLUSH: Duration = Duration::from_millis(15);
 struct Voters {
     /// Two sets while the membership changes.
     sets: Vec<BTreeSet<u64>>,
+    /// Whether no change of the voters is in progress.
+    is_settled: bool,
     /// The voters that respond, including the leader. The healthiest come first, and among equals the longest logs.
     ranked: Vec<(u64, Report)>,
 }
@@ -119,17 +121,22 @@ impl Node {
     fn voters(&self) -> Voters {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
-        let sets = metrics.membership_config.get_joint_config().clone();
+        let membership = &metrics.membership_config;
+        let sets = membership.get_joint_config().clone();
         let exchange = self.peers().health();
         let report =
             |id| if id == self.member_id() { exchange.own().0 } else { exchange.report_of(id) };
         let responding = self.responding_members(&metrics).into_iter();
+        // A crash shows in a failed call long before the last response is too old.
+        let responding = responding.filter(|id| !self.peers().is_unreachable(*id));
         let voters = responding.filter(|id| sets.iter().any(|voters| voters.contains(id)));
         let mut ranked: Vec<_> = voters.map(|id| (id, report(id))).collect();
         ranked.sort_by_key(|(id, report)| {
             (report.rank(), Reverse((last_acknowledged(&metrics, *id), *id)))
         });
-        Voters { sets, ranked }
+        let is_settled =
+            sets.len() == 1 && membership.log_id() == metrics.committed_membership_config.log_id();
+        Voters { sets, is_settled, ranked }
     }
 
     fn brief(&self, voters: &Voters) {
@@ -140,7 +147,7 @@ impl Node {
         let to_majority = if has_slow_disks { to_majority.max(SLOW_FLUSH) } else { to_majority };
         let briefing = |id| {
             let (_, best) = voters.successors(id).next()?;
-            let is_spare = voters.have_majority_without(id, Problem::DiskFull);
+            let is_spare = voters.is_settled && voters.have_majority_without(id, Problem::DiskFull);
             Some((id, Briefing { best, is_spare, distance: distances.to(id).max(to_majority) }))
         };
         let briefings = self.members().into_iter().filter_map(|member| briefing(member.id));

@@ -34,6 +34,8 @@ struct Monitor {
     backlog: Backlog,
     leaderless_for: Duration,
     stalled_for: Duration,
+    /// How long the others have had a majority since this member found damage.
+    spare_for: Duration,
     slow_checks: u32,
     /// See [`Report::delay`].
     delay: Duration,
@@ -71,7 +73,10 @@ impl Monitor {
         let is_outpaced = is_stalled && best.is_none_or(|best| best.outpaces(waited));
         health.is_out_of_service = (is_cut_off || is_outpaced) && node.members().len() > 1;
         let is_spare = has_leader && briefing.is_some_and(|briefing| briefing.is_spare);
-        health.is_replaceable = health.has(Problem::Damaged) && is_spare && !node.is_leader();
+        let may_leave = health.has(Problem::Damaged) && is_spare && !node.is_leader();
+        self.spare_for = if may_leave { self.spare_for + interval } else { Duration::ZERO };
+        // Wait for a fresh briefing: damage is often found because another member has just failed and needs a snapshot.
+        health.is_replaceable = self.spare_for > 2 * timeout;
 
         let problem = health.problem();
         node.peers().health().set_own(Report { problem, flush, delay: self.delay }, waited);

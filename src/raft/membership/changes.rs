@@ -490,7 +490,7 @@ impl Node {
         let mut leadership = self.watch_leadership();
         loop {
             let leads = leadership.borrow_and_update().is_leader;
-            let has_more = leads && self.maintain_membership_once().await;
+            let has_more = leads && (!self.has_leader() || self.maintain_membership_once().await);
             let changed = leadership.changed();
             let pause = if has_more { limits::MEMBERS_POLL } else { Duration::MAX };
             if let Ok(Err(_)) = tokio::time::timeout(pause, changed).await {
