@@ -182,6 +182,10 @@ impl Api {
     ) -> Result<ResponseQueue, Status> {
         let _: SnapshotRequest = grpc::decode_in_stream(message)?;
         self.check_source()?;
+        if self.member.node().has_leader() {
+            // Include the writes that other members have acknowledged, if possible. A snapshot needs no majority.
+            self.member.read_latency(self.member.options().election_timeout).await;
+        }
         let file = self.member.snapshot_file().await?;
         let (responses, queue) = self.stream(call, Method::Snapshot);
         let api = self.clone();

@@ -188,8 +188,9 @@ impl Node {
         let log = &self.replica().log;
         let mut reply = rejoin_reply(log, self.member_id());
         if reply != RejoinReply::default() {
-            // The member may have committed an entry early, and lost it since.
-            let committed = log.committed().max(self.announcer.announced_to(from));
+            // The member may have committed an entry early, and lost it since. An entry that was truncated here was not.
+            let announced = self.announcer.announced_to(from).min(log.last_log_id());
+            let committed = log.committed().max(announced);
             reply.committed = committed.as_ref().map(codec::log_id_to_pb);
         }
         let term = log.saved_vote().map(|vote| vote.leader_id);
