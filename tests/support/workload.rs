@@ -133,13 +133,6 @@ pub(crate) struct Mix {
     pub(crate) value_bytes_max: usize,
 }
 
-impl Mix {
-    /// The longest interval between compactions. The compacting client notices a stop only after its interval.
-    pub(crate) fn compaction_interval_max(&self) -> Duration {
-        self.pause_max * COMPACTION_PAUSES.end
-    }
-}
-
 impl Default for Mix {
     /// A mixed workload on three members.
     fn default() -> Mix {

@@ -3,7 +3,8 @@
 //!
 //! A run injects crashes, power loss, partitions, pauses, and slow, full and failing disks. It checks that no invariant
 //! is violated (`invariants`), and that the checkers accept the client history (`support/checkers`). It also checks
-//! that the cluster works again within a bounded time after the faults have ended.
+//! that the cluster works again within a bounded time after the faults have ended, and that a healthy majority
+//! serves while the other members stay slow, hung or damaged (`minority`).
 //!
 //! `tests/run.sh sim_seeds` runs fresh seeds for 20 seconds. With `QUORATE_SIM_SEEDS=5000..7000` it runs that range of
 //! seeds on all cores. With `QUORATE_SIM_SEEDS=5003` it runs only that seed. A seed that fails writes its log to
@@ -12,6 +13,7 @@
 mod clients;
 mod invariants;
 mod machines;
+mod minority;
 mod mutants;
 mod nemesis;
 mod operators;

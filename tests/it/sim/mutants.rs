@@ -41,7 +41,7 @@ const MUTANTS: &[(&str, &str)] = &[
     ),
     ("mutant_forget_vote", "A vote is not saved."),
     ("mutant_truncate_too_little", "A conflicting entry is left in the log."),
-    ("mutant_present_without_disk", "A member whose log hangs keeps acknowledging heartbeats."),
+    ("mutant_present_without_disk", "A member whose log hangs counts as present."),
     ("mutant_purge_beyond_checkpoint", "The log is purged beyond the last checkpoint."),
     ("mutant_reply_before_commit", "A write is answered when it is queued."),
     ("mutant_forward_twice", "A forwarded group of unknown outcome is proposed again."),
@@ -110,6 +110,33 @@ const MUTANTS: &[(&str, &str)] = &[
         "mutant_late_cleanup",
         "A canceled Lock or Campaign call deletes an entry that a later call has taken over.",
     ),
+    (
+        "mutant_read_ignores_announced",
+        "A read index omits the entries that a follower may have committed early.",
+    ),
+    ("mutant_announce_before_flush", "The leader announces an entry before it has flushed it."),
+    (
+        "mutant_announce_to_a_minority",
+        "The leader also announces entries to replicas, and among five voters.",
+    ),
+    (
+        "mutant_rejoin_ignores_announced",
+        "A restarting follower is not told what it may have committed early.",
+    ),
+    (
+        "mutant_suspect_alone",
+        "A follower that suspects the leader campaigns without asking the others.",
+    ),
+    (
+        "mutant_ready_when_joint",
+        "A new voter is ready before the final configuration is committed.",
+    ),
+    ("mutant_hand_over_blindly", "A leader hands over to a member that is no healthier."),
+    (
+        "mutant_ignore_flushing_votes",
+        "Pre-votes are requested and granted while a vote is being flushed.",
+    ),
+    ("mutant_renew_while_revoking", "A lease is renewed from memory while it is being revoked."),
 ];
 
 /// How a mutant was caught.

@@ -12,10 +12,9 @@ use std::time::Duration;
 use fastrand::Rng;
 use futures_util::future::join_all;
 use quorate::level::{self, Level};
-use quorate::member::{Error, Member};
+use quorate::member::Error;
 use quorate::pb::quorate::peer::change_request::Change;
 use quorate::pb::quorate::peer::{AddMember, ChangeRefusal};
-use quorate::raft::codec::decode_stored_membership;
 use quorate::tasks;
 use tokio::time::Instant;
 
@@ -24,6 +23,8 @@ use crate::sim::machines::host::{
 };
 use crate::sim::machines::log::now;
 use crate::sim::machines::net::{Link, peer_urls};
+use crate::sim::operators::wait_signal;
+use crate::sim::plan::slow_flush;
 
 /// The number of faults per kind.
 pub(crate) type FaultCounts = BTreeMap<&'static str, u64>;
@@ -52,6 +53,7 @@ enum Remedy {
     Links,
     Space(usize),
     StateDisk(usize),
+    FastDisk(usize),
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -70,7 +72,9 @@ enum Fault {
     Slow,
     Cut,
     Stall,
+    SlowDisks,
     HungState,
+    DamagedState,
     Full,
     FlushFails,
     BitFlip,
@@ -101,6 +105,8 @@ impl Fault {
             Fault::Cut => "connection cut",
             Fault::Stall => "disk stall",
             Fault::HungState => "hung state disk",
+            Fault::SlowDisks => "slow disks",
+            Fault::DamagedState => "damaged state",
             Fault::Full => "full disk",
             Fault::FlushFails => "flush error",
             Fault::BitFlip => "bit flip",
@@ -134,6 +140,12 @@ impl<'w> Nemesis<'w> {
         &self.counts
     }
 
+    /// Whether every member has all entries that it has acknowledged.
+    pub(crate) fn are_logs_intact(&mut self) -> bool {
+        self.release_recovered();
+        self.damaged.is_empty()
+    }
+
     /// Injects faults until `until`.
     pub(crate) async fn run(&mut self, until: Instant) {
         let mut next = now() + self.random_duration(self.world.plan.fault_pause_max);
@@ -162,10 +174,7 @@ impl<'w> Nemesis<'w> {
         self.world.net.heal();
         for host in self.hosts {
             host.pause(false);
-            host.stall(Duration::ZERO);
-            host.hang_state(false);
-            host.disk().limit_bytes(None);
-            host.disk().fail_flush_at(u64::MAX);
+            host.heal_disk();
         }
         // Upgrade all remaining members, including those that are running. A member with an older release may still be
         // running even though it has received the new feature level.
@@ -194,9 +203,9 @@ impl<'w> Nemesis<'w> {
         add(faults.clocks, &[Fault::Jump]);
         add(faults.network, &[Fault::Split, Fault::Isolate, Fault::OneWay, Fault::Pair]);
         add(faults.network, &[Fault::Slow, Fault::Cut]);
-        add(faults.slow_disks, &[Fault::Stall, Fault::Stall, Fault::HungState]);
+        add(faults.slow_disks, &[Fault::Stall, Fault::Stall, Fault::SlowDisks, Fault::HungState]);
         add(faults.full_disks, &[Fault::Full]);
-        add(faults.bad_disks, &[Fault::FlushFails, Fault::BitFlip]);
+        add(faults.bad_disks, &[Fault::FlushFails, Fault::BitFlip, Fault::DamagedState]);
         add(faults.restored_disks, &[Fault::Copy, Fault::Restore, Fault::Restore]);
         add(faults.restored_disks, &[Fault::TearEnd, Fault::LoseSegment]);
         add(faults.releases, &[Fault::Release, Fault::Release]);
@@ -232,6 +241,7 @@ impl<'w> Nemesis<'w> {
                 Remedy::Resume(host) => self.hosts[host].pause(false),
                 Remedy::Links => self.world.net.heal(),
                 Remedy::StateDisk(host) => self.hosts[host].hang_state(false),
+                Remedy::FastDisk(host) => self.hosts[host].set_flush_time(Duration::ZERO),
                 Remedy::Space(host) => self.hosts[host].disk().limit_bytes(None),
             }
         }
@@ -290,10 +300,7 @@ impl<'w> Nemesis<'w> {
                 self.disrupt_links(fault, victim);
                 self.schedule(world.plan.election_timeout * 12, Remedy::Links);
             }
-            Fault::Cut => {
-                let other = self.random_host();
-                world.net.cut(victim, other);
-            }
+            Fault::Cut => world.net.cut(victim, self.random_host()),
             // Skips a member that is down: its start would block on the hung disk, and so block the nemesis.
             Fault::HungState if !self.hosts[victim].is_up() => {}
             Fault::HungState => {
@@ -304,6 +311,8 @@ impl<'w> Nemesis<'w> {
                 let time = self.random_duration(world.plan.election_timeout * 4);
                 self.hosts[victim].stall(time);
             }
+            Fault::SlowDisks => self.slow_down_disks(victim),
+            Fault::DamagedState => self.hosts[victim].set_damaged(true),
             Fault::Full => self.fill_disk(victim),
             Fault::FlushFails => {
                 self.hosts[victim].allow_error(FLUSH_FAILED);
@@ -447,8 +456,10 @@ impl<'w> Nemesis<'w> {
         self.hosts[victim].allow_error(NOT_ADDED);
         self.hosts[victim].replace_machine();
         self.start(victim).await;
+        let (hosts, election_timeout) = (self.hosts, self.world.plan.election_timeout);
+        let is_ready = || hosts[victim].is_ready();
         loop {
-            tokio::time::sleep(self.world.plan.election_timeout).await;
+            wait_signal(election_timeout, is_ready).await;
             if !self.hosts[victim].is_starting() {
                 break;
             }
@@ -457,22 +468,12 @@ impl<'w> Nemesis<'w> {
                 self.start(other).await;
             }
         }
-        // Wait until the new member is a voter in a committed configuration that is not joint. Until then, a quorum
-        // also depends on the old members.
-        let votes = |hosts: &[Arc<Host>]| {
-            let id = hosts[victim].id();
-            let votes = |member: &Arc<Member>| {
-                let applied = member.node().replica().state.read().membership();
-                let applied = decode_stored_membership(applied).expect("the member wrote it");
-                let is_voter = applied.voter_ids().any(|it| Some(it) == id);
-                is_voter && applied.get_joint_config().len() == 1
-            };
-            hosts
-                .iter()
-                .any(|host| host.leads() && host.with(|member, _| votes(member)) == Some(true))
-        };
-        if self.wait_for(votes).await {
+        if wait_signal(Duration::from_secs(10), is_ready).await {
             self.damaged.remove(&victim);
+            // The operator goes on to the next machine at once.
+            if let Some(leader) = hosts.iter().position(|host| host.leads()) {
+                self.crash(leader, Crash::Kill, election_timeout * 4).await;
+            }
         }
     }
 
@@ -540,6 +541,19 @@ impl<'w> Nemesis<'w> {
                     self.world.net.change(from, to, change);
                 }
             }
+        }
+    }
+
+    /// Slows down every flush on one, two or all machines, beginning with `victim`.
+    fn slow_down_disks(&mut self, victim: usize) {
+        let machines = self.hosts.len();
+        let count = [1, 2, machines][self.rng.usize(..3)];
+        let time = slow_flush(&mut self.rng);
+        let until = now() + self.random_duration(Duration::from_secs(20));
+        self.world.log.record("nemesis", format_args!("{count} disks take {time:?}"));
+        for host in (victim..victim + count).map(|host| host % machines) {
+            self.hosts[host].set_flush_time(time);
+            self.remedies.push((until, Remedy::FastDisk(host)));
         }
     }
 

@@ -31,7 +31,7 @@ use crate::sim::machines::net::peer_urls;
 /// The number of operators.
 const OPERATORS: u64 = 2;
 
-/// How often to check whether a membership change is half finished.
+/// How often to check how far a membership change has come.
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// After all faults have ended, the membership must match the machines within this time.
@@ -80,8 +80,13 @@ impl<'w> Operators<'w> {
     /// Runs one operator.
     async fn operate(&self, number: u64, until: Instant) {
         let mut rng = self.rng(number);
+        let mut joining: Option<&Arc<Host>> = None;
         while now() < until {
-            sleep(random_duration(&mut rng, self.world.plan.fault_pause_max)).await;
+            let pause = random_duration(&mut rng, self.world.plan.fault_pause_max);
+            match joining.take() {
+                Some(host) => _ = wait_signal(pause, || host.is_ready()).await,
+                None => sleep(pause).await,
+            }
             self.restart_removed_members(&mut rng).await;
             let up: Vec<_> = self.hosts.iter().filter(|host| host.is_up()).collect();
             let Some(contact) = rng.choice(&up) else { continue };
@@ -95,7 +100,9 @@ impl<'w> Operators<'w> {
             if let Change::Add(add) = &change
                 && rng.u8(..4) > 0
             {
-                self.start_new_machine(self.machine_at(&add.peer_urls));
+                let host = self.machine_at(&add.peer_urls);
+                self.start_new_machine(host);
+                joining = (!add.is_learner).then_some(host);
             }
         }
     }
@@ -302,6 +309,18 @@ impl<'w> Operators<'w> {
         let all = listed.len();
         (voters.flatten() != Some(all)).then(|| format!("{voters:?} of {all} vote"))
     }
+}
+
+/// Waits for `signal` like an operator that acts on it without delay. Returns false after `limit`.
+pub(crate) async fn wait_signal(limit: Duration, signal: impl Fn() -> bool) -> bool {
+    let deadline = now() + limit;
+    while !signal() {
+        if now() >= deadline {
+            return false;
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+    true
 }
 
 /// Whether the last membership entry in `log` is after the index `committed`, or is the first of two.

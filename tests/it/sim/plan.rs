@@ -6,6 +6,7 @@ use fastrand::Rng;
 use quorate::level::{self, Level};
 
 use crate::sim::machines::net::Link;
+use crate::sim::minority;
 use crate::support::workload::Mix;
 
 /// Seeds at or above this value select short runs with fewer calls, for quick tests.
@@ -38,6 +39,10 @@ pub(crate) struct Plan {
     pub(crate) flush_max: Duration,
     pub(crate) blocking_max: Duration,
     pub(crate) link: Link,
+    /// A steady one-way delay between members, but not to their clients. Members do not count jitter as distance.
+    pub(crate) distance: Duration,
+    /// The member that `--quorate-preferred-leaders` names.
+    pub(crate) preferred_leader: Option<usize>,
     pub(crate) mix: Mix,
     /// The number of Redis clients.
     pub(crate) redis: usize,
@@ -73,6 +78,8 @@ pub(crate) struct Faults {
     /// The cluster grows from one member. At the end, that member's disk is restored from a copy; see the module
     /// `restoration`. No other disk is damaged, lost or restored in such a run.
     pub(crate) restoration: bool,
+    /// After the other faults, a minority stays impaired; see the module `minority`.
+    pub(crate) minority: bool,
 }
 
 impl Plan {
@@ -86,6 +93,8 @@ impl Plan {
             flush_max: Duration::from_micros(300),
             blocking_max: Duration::from_micros(500),
             link: healthy_link(seed),
+            distance: Duration::ZERO,
+            preferred_leader: None,
             call_timeout: Duration::from_secs(2),
             release: level::LATEST,
             redis: 0,
@@ -134,6 +143,7 @@ impl Plan {
             members: later.u8(..10) < 4 && seed < FIRST_SHORT_SEED,
             operators,
             restoration,
+            minority: later.u8(..10) < 4,
         };
         if operators || restoration {
             // Turn these faults off, because an operator's change may leave a single disk with the last intact copy of
@@ -169,6 +179,8 @@ impl Plan {
             flush_max: Duration::from_micros([300, 1_000, 5_000, 20_000][rng.usize(..4)]),
             blocking_max: Duration::from_micros([0, 500, 5_000][rng.usize(..3)]),
             link: link(rng, faults.noise),
+            distance: Duration::ZERO,
+            preferred_leader: (later.u8(..10) < 1).then_some(0),
             mix: mix(rng, members, is_short),
             // Runs with release faults begin with the oldest release, which supports only etcd's API.
             redis: if faults.releases { 0 } else { redis },
@@ -176,10 +188,28 @@ impl Plan {
             zookeeper: if faults.releases { 0 } else { zookeeper },
             call_timeout: Duration::from_millis(rng.u64(1_000..8_000)),
         };
-        // Use healthy links for a restoration, because the other members must reach the restored first member as soon
-        // as it listens.
-        if restoration { Plan { link: healthy_link(seed), ..plan } } else { plan }
+        plan.adjusted(&mut later)
     }
+
+    /// Fits the links and the duration to the faults.
+    fn adjusted(mut self, rng: &mut Rng) -> Plan {
+        if self.faults.minority {
+            self.fault_duration -= minority::ONSET;
+        }
+        if self.faults.restoration {
+            // The other members must reach the restored first member as soon as it listens.
+            self.link = healthy_link(self.seed);
+        } else if rng.u8(..10) < 3 {
+            self.distance = Duration::from_millis(rng.u64(3..=20));
+            self.link.delay_max = self.link.delay_max.min(self.distance / 4);
+        }
+        self
+    }
+}
+
+/// Draws the time that each flush of a slow disk takes.
+pub(crate) fn slow_flush(rng: &mut Rng) -> Duration {
+    Duration::from_millis(rng.u64(100..=1300))
 }
 
 fn healthy_link(seed: u64) -> Link {

@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use quorate::pb::quorate::peer::AddMember;
 use quorate::pb::quorate::peer::change_request::Change;
-use quorate::raft::codec::decode_stored_membership;
 use quorate::tasks;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
@@ -18,6 +17,7 @@ use crate::sim::machines::host::{
     Crash, DiskCopy, Host, NOT_ADDED, OLD_DISK, REMOVED, World, member_id,
 };
 use crate::sim::machines::net::peer_urls;
+use crate::sim::operators::wait_signal;
 
 /// After all faults have ended, the cluster must have grown to three members within this time.
 const GROWN_MAX: Duration = Duration::from_secs(60);
@@ -119,25 +119,13 @@ impl<'w> Restoration<'w> {
             }
             sleep(self.world.plan.heartbeat_interval).await;
         }
-        while !self.votes(at) {
+        let is_ready = || self.hosts[at].is_ready();
+        while !is_ready() {
             if !self.hosts[at].is_up() && !self.hosts[at].is_starting() {
                 let host = Arc::clone(&self.hosts[at]);
                 drop(tasks::spawn("start", async move { host.start().await }));
             }
-            sleep(self.world.plan.heartbeat_interval).await;
+            wait_signal(self.world.plan.heartbeat_interval, is_ready).await;
         }
-    }
-
-    /// Whether the member on the machine `at` is a voter in the configuration that the leader has applied. A joint
-    /// configuration does not count.
-    fn votes(&self, at: usize) -> bool {
-        let id = self.hosts[at].id();
-        let Some(leader) = self.hosts.iter().find(|host| host.leads()) else { return false };
-        let votes = leader.with(|member, _| {
-            let applied = decode_stored_membership(member.state().membership());
-            let applied = applied.expect("the member wrote it");
-            applied.get_joint_config().len() == 1 && applied.voter_ids().any(|it| Some(it) == id)
-        });
-        votes == Some(true)
     }
 }

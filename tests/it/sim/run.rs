@@ -14,6 +14,7 @@ use quorate::raft::log::LogStore;
 use tokio::time::{sleep, timeout};
 
 use super::invariants::{Checks, LoggedEntry};
+use super::minority::{self, Split};
 use super::nemesis::{FaultCounts, Nemesis};
 use super::operators::Operators;
 use super::plan::Plan;
@@ -34,7 +35,7 @@ use crate::support::workload::{Client, Workload};
 /// Limit for bootstrapping a new cluster.
 const BOOTSTRAP_TIME_MAX: Duration = Duration::from_secs(120);
 
-/// Limit for the recovery after the faults and for the last calls of the clients, not counting their pauses.
+/// Limit for the recovery after the faults and for the last calls of the clients.
 const END_TIME_MAX: Duration = Duration::from_secs(200);
 
 /// Interval at which the monitor samples the members.
@@ -94,7 +95,7 @@ pub(crate) fn in_simulation<T>(
         let log = EventLog::new();
         let _capture = log.capture();
         log.record("plan", format_args!("{plan:?}"));
-        let net = Net::new(plan.seed);
+        let net = Net::new(plan.seed, plan.distance);
         net.set_default(plan.link);
         let checks = Checks::new(log.clone());
         let world = Arc::new(World { plan, log, net, checks });
@@ -132,7 +133,12 @@ async fn simulate(world: &Arc<World>, hosts: &Rc<[Arc<Host>]>) -> Report {
         operators.settle().await;
         restoration.settle().await;
         is_healed.set(true);
-        check_liveness(world, hosts, workload.history()).await;
+        let mut probes = Probes { world, hosts, history: workload.history(), next: FIRST_PROBE };
+        probes.check_all().await;
+        // A member with a damaged log may still exit, and would then be missing from the majority.
+        if world.plan.faults.minority && nemesis.are_logs_intact() {
+            probes.check_majority().await;
+        }
         workload.stop();
         redis_clients.stop();
         dynamodb_clients.stop();
@@ -149,7 +155,7 @@ async fn simulate(world: &Arc<World>, hosts: &Rc<[Arc<Host>]>) -> Report {
     let all = async {
         tokio::join!(biased; clients, redis_clients.run(), dynamodb_clients.run(), zookeeper_clients.run(), schedule)
     };
-    let limit = world.plan.fault_duration + END_TIME_MAX + world.plan.mix.compaction_interval_max();
+    let limit = world.plan.fault_duration + END_TIME_MAX;
     tokio::select! {
         biased;
         _ = all => {}
@@ -240,28 +246,52 @@ async fn check_log(checks: &Checks, member: usize, mut log: LogStore, seen: &mut
     checks.logged(member, &entries.collect::<Vec<_>>());
 }
 
-/// Liveness: a put and a linearizable read succeed on every member, soon after all faults have ended.
+/// Liveness: a put and a linearizable read soon succeed on every healthy member.
 ///
 /// Source: Raft, section 5.6: as long as a majority is up and messages take less than the election timeout, there is a
 /// steady leader.
-async fn check_liveness(world: &Arc<World>, hosts: &Rc<[Arc<Host>]>, history: &RefCell<History>) {
-    let limit = world.plan.election_timeout * 20 + Duration::from_secs(15);
-    for host in hosts.iter().filter(|host| !host.is_lost()) {
-        let number = FIRST_PROBE + host.number;
+struct Probes<'w> {
+    world: &'w Arc<World>,
+    hosts: &'w Rc<[Arc<Host>]>,
+    history: &'w RefCell<History>,
+    /// The number of the next client.
+    next: usize,
+}
+
+impl Probes<'_> {
+    async fn check_all(&mut self) {
+        for host in self.hosts.iter().filter(|host| !host.is_lost()) {
+            self.check(host, "progress after the faults (Raft, section 5.6)").await;
+        }
+    }
+
+    /// Probes a bare majority while the other voters are impaired.
+    async fn check_majority(&mut self) {
+        let Some(split) = Split::impair(self.world, self.hosts) else { return };
+        sleep(minority::ONSET).await;
+        for host in &split.healthy {
+            self.check(host, "a healthy majority serves (src/raft/health/)").await;
+        }
+        split.heal().await;
+        self.check_all().await;
+    }
+
+    async fn check(&mut self, host: &Arc<Host>, rule: &str) {
+        let Probes { world, hosts, history, next: number } = *self;
+        self.next += 1;
+        let limit = world.plan.election_timeout * 20 + Duration::from_secs(15);
         let connection =
             SimClient { member: Cell::new(host.number), ..connection(world, hosts, number) };
         let probe = Client { number, connection, history };
-        let worked = timeout(limit, put_and_get(&probe, host)).await;
-        if worked.is_err() {
-            let text = format!("{} does not serve within {limit:?}", host.name());
-            world.checks.violated("progress after the faults (Raft, section 5.6)", text);
+        if timeout(limit, put_and_get(&probe, host)).await.is_err() {
+            world.checks.violated(rule, format!("{} does not serve within {limit:?}", host.name()));
         }
     }
 }
 
 /// Retries until a put and a read have succeeded.
 async fn put_and_get(probe: &Client<'_, SimClient>, host: &Arc<Host>) {
-    let key = bytes::Bytes::from(format!("probe/{}", host.number));
+    let key = bytes::Bytes::from(format!("probe/{}", probe.number));
     let put = |attempt| {
         let key = key.clone();
         let value = format!("probe-{attempt}").into();

@@ -27,7 +27,7 @@ use quorate::pb::quorate::peer::change_request::Change;
 use quorate::pb::quorate::peer::snapshot_frame::Body as Frame;
 use quorate::pb::quorate::peer::{
     AddMember, AppendRequest, AppendResponse, ConfirmReply, Entry, ForwardRequest, ProposeRequest,
-    SnapshotFrame, VoteResponse, entry,
+    SnapshotFrame, VoteRequest, VoteResponse, entry,
 };
 use quorate::raft::proposal;
 use tokio::time::sleep;
@@ -35,7 +35,7 @@ use tokio::time::sleep;
 use super::plan::Plan;
 use super::run::connection;
 use crate::sim::machines::host::Crash;
-use crate::sim::machines::net::peer_urls;
+use crate::sim::machines::net::{Link, peer_urls};
 use crate::sim::scenarios::{SimCluster, run_scenario_in};
 use crate::support::history::Op;
 use crate::support::workload::{ClusterClient, WatchStream};
@@ -132,6 +132,10 @@ fn description(
     Some(match (name, is_request) {
         ("Append", true) => {
             let append = AppendRequest::decode(message).ok()?;
+            if append.vote.is_none() {
+                let entry = append.previous?.index.saturating_sub(trace.before);
+                return Some(format!("Append: entry {entry} is on my disk"));
+            }
             let committed = append.committed.map_or(0, |id| id.index);
             let is_new = trace.is_new(route, "is committed", committed);
             let mut entries: Vec<_> =
@@ -197,6 +201,9 @@ fn description(
 /// Describes a message of an election or of a snapshot.
 fn recovery(name: &str, is_request: bool, message: Bytes) -> Option<String> {
     let what = match (name, is_request) {
+        ("PreVote", true) if VoteRequest::decode(message.clone()).ok()?.leadership_transfer => {
+            "has the leader crashed, and would you vote for me?"
+        }
         ("PreVote", true) => "would you vote for me?",
         ("Vote", true) => "vote for me",
         ("PreVote" | "Vote", false) if VoteResponse::decode(message.clone()).ok()?.granted => "yes",
@@ -404,9 +411,10 @@ async fn trace_of_a_replacement(cluster: &SimCluster) -> String {
 #[test]
 fn traces_match_their_golden_files() {
     type Scenario = fn(u64) -> String;
-    let scenarios: [(&str, Scenario); 8] = [
-        ("put", |seed| run(seed, trace_of_a_put)),
-        ("busy_follower", |seed| run(seed, trace_of_a_busy_follower)),
+    let scenarios: [(&str, Scenario); 9] = [
+        ("put", |seed| run_in(near(seed), trace_of_a_put)),
+        ("distant_put", |seed| run_in(distant(seed), trace_of_a_put)),
+        ("busy_follower", |seed| run_in(near(seed), trace_of_a_busy_follower)),
         ("read", |seed| run(seed, trace_of_a_read)),
         ("failover", |seed| run(seed, trace_of_a_failover)),
         ("snapshot", |seed| run_in(Plan::without_faults(seed), trace_of_a_snapshot)),
@@ -427,6 +435,16 @@ fn traces_match_their_golden_files() {
             assert_eq!(before, after, "the trace of {name} has changed");
         }
     }
+}
+
+/// Timers round any delay up to a millisecond, which members already count as a distance.
+fn near(seed: u64) -> Plan {
+    let link = Link { delay_min: Duration::ZERO, delay_max: Duration::ZERO, ..Link::default() };
+    Plan { link, snapshot_count: 10_000, ..Plan::without_faults(seed) }
+}
+
+fn distant(seed: u64) -> Plan {
+    Plan { distance: Duration::from_millis(15), ..near(seed) }
 }
 
 fn run(seed: u64, scenario: impl AsyncFnOnce(&SimCluster) -> String) -> String {

@@ -145,7 +145,10 @@ impl Workload {
     /// compacted.
     pub(super) async fn compacts<D: ClusterClient>(&self, client: Client<'_, D>, mut rng: Rng) {
         while !self.stopped.get() {
-            client.connection.sleep(self.mix.pause_max * rng.u32(COMPACTION_PAUSES)).await;
+            // Sleep in steps, or a cluster would idle for minutes after the workload has stopped.
+            for _ in (0..rng.u32(COMPACTION_PAUSES)).take_while(|_| !self.stopped.get()) {
+                client.connection.sleep(self.mix.pause_max).await;
+            }
             let seen = self.floors.borrow().values().min().copied().unwrap_or(0);
             let revision = seen - rng.i64(0..300);
             if revision > self.compacted.get() {

@@ -21,7 +21,7 @@ use quorate::pb::quorate::peer::peer_server::PeerServer;
 use quorate::raft::log::LogStore;
 use quorate::raft::peers::Peers;
 use quorate::raft::types::MemberNode;
-use quorate::raft::{BaseSnapshot, NodeOptions, PeerService, Store};
+use quorate::raft::{BaseSnapshot, Node, NodeOptions, PeerService, Problem, Store};
 use quorate::state::{Options, State};
 use quorate::tasks::{self, Environment, Scope};
 use quorate::wal::sim::{Loss, SimDisk};
@@ -154,6 +154,7 @@ impl Host {
             forces_new_cluster: AtomicBool::new(false),
             repairs_itself: AtomicBool::new(false),
             suspended: Mutex::default(),
+            flush_min: Mutex::default(),
             stalled_until: Mutex::new(None),
             blocking_time: Mutex::new(None),
             allowed_errors: Mutex::default(),
@@ -186,6 +187,23 @@ impl Host {
     /// Whether the member is the leader.
     pub(crate) fn leads(&self) -> bool {
         self.with(|member, _| member.node().is_leader()) == Some(true)
+    }
+
+    /// Whether the member reports that it is a working voter, which lets an operator take the next step.
+    pub(crate) fn is_ready(&self) -> bool {
+        let is_ready = |node: &Node| {
+            node.health().problem() < Some(Problem::Joining)
+                && !node.leadership().is_learner
+                && node.has_leader()
+        };
+        self.with(|member, _| is_ready(member.node())) == Some(true)
+    }
+
+    /// Whether this member's list shows the member on `other` as a voter that has started.
+    pub(crate) fn lists_as_voter(&self, other: &Host) -> bool {
+        let Some(id) = other.id() else { return false };
+        let listed = self.with(|member, _| member.members()).unwrap_or_default();
+        listed.iter().any(|it| it.id == id && !it.is_learner && !it.name.is_empty())
     }
 
     /// Whether no member can be started here until the machine is replaced.
@@ -504,6 +522,26 @@ impl Host {
         *self.machine.blocking_time.lock() = time;
     }
 
+    /// Makes every flush of the log take at least `time`, also after a restart.
+    pub(crate) fn set_flush_time(&self, time: Duration) {
+        *self.machine.flush_min.lock() = time;
+    }
+
+    /// Sets whether the storage of the state reports damage. Its reads still succeed.
+    pub(crate) fn set_damaged(&self, is_damaged: bool) {
+        self.inner.lock().state_dir.set_damaged(is_damaged);
+    }
+
+    /// Ends all faults of the disks. A flush in progress still takes its time.
+    pub(crate) fn heal_disk(&self) {
+        self.stall(Duration::ZERO);
+        self.set_flush_time(Duration::ZERO);
+        self.hang_state(false);
+        self.set_damaged(false);
+        self.disk().limit_bytes(None);
+        self.disk().fail_flush_at(u64::MAX);
+    }
+
     /// Stalls the disk for `time`. A flush that begins during the stall completes only after the stall has ended.
     pub(crate) fn stall(&self, time: Duration) {
         *self.machine.stalled_until.lock() = Some(now() + time);
@@ -526,6 +564,7 @@ pub(crate) struct Machine {
     /// Whether the member is started with `--quorate-self-repair`.
     repairs_itself: AtomicBool,
     suspended: Mutex<Duration>,
+    flush_min: Mutex<Duration>,
     stalled_until: Mutex<Option<Instant>>,
     blocking_time: Mutex<Option<Duration>>,
     /// Error texts that injected faults may cause.
@@ -555,7 +594,9 @@ impl Machine {
     fn flush_time(&self) -> Duration {
         traces::flushes(self.number);
         let stall = self.stalled_until.lock().map(|until| until - now());
-        self.draw(self.world.plan.flush_max).max(stall.unwrap_or_default())
+        self.draw(self.world.plan.flush_max)
+            .max(stall.unwrap_or_default())
+            .max(*self.flush_min.lock())
     }
 }
 
@@ -723,7 +764,8 @@ async fn boot(
         let peer = PeerServer::from_arc(Arc::clone(service))
             .max_decoding_message_size(limits::PEER_MESSAGE_BYTES_MAX)
             .max_encoding_message_size(limits::PEER_MESSAGE_BYTES_MAX);
-        let starting = Services { scope: scope.clone(), peer: peer.clone(), api: None };
+        let starting =
+            Services { scope: scope.clone(), peer: peer.clone(), api: None, member: None };
         world.net.serve(number, starting);
         served = Some(peer);
     };
@@ -742,7 +784,8 @@ async fn boot(
     let worker = Arc::clone(&worker_thread.worker);
     drop(tasks::spawn("deliver", worker_thread.deliver(Arc::clone(&member))));
     let api = Api::new(Arc::clone(&member), Arc::clone(&worker), Arc::default());
-    let services = Services { scope, peer, api: Some(Arc::new(api)) };
+    let services =
+        Services { scope, peer, api: Some(Arc::new(api)), member: Some(Arc::clone(&member)) };
     Ok((member, worker, log, services))
 }
 
@@ -805,7 +848,7 @@ fn member_options(plan: &Plan, number: usize) -> MemberOptions {
     MemberOptions {
         audit_log: None,
         flags: Vec::new(),
-        preferred_leaders: Vec::new(),
+        preferred_leaders: plan.preferred_leader.iter().map(|at| format!("m{at}")).collect(),
         name: format!("m{number}"),
         client_urls: vec![format!("http://member-{number}:2379")],
         request_bytes_max: limits::REQUEST_BYTES_MAX_DEFAULT,

@@ -25,6 +25,7 @@ use http_body::{Body as _, Frame};
 use http_body_util::BodyExt;
 use parking_lot::Mutex;
 use quorate::api::etcd::Api;
+use quorate::member::Member;
 use quorate::pb::quorate::peer::peer_server::PeerServer;
 use quorate::raft::PeerError;
 use quorate::raft::{Connector, PeerConnection, PeerService, Transport, TransportError};
@@ -95,6 +96,7 @@ pub(crate) struct Services {
     pub(crate) peer: PeerServer<PeerService>,
     /// `None` while the member starts.
     pub(crate) api: Option<Arc<Api>>,
+    pub(crate) member: Option<Arc<Member>>,
 }
 
 enum Endpoint {
@@ -122,6 +124,8 @@ struct State {
     rng: Rng,
     links: BTreeMap<(usize, usize), LinkState>,
     default: Link,
+    /// A steady delay between any two members, in addition to that of their link.
+    distance: Duration,
     endpoints: BTreeMap<usize, Endpoint>,
     /// Whether the first peer URL of every member is unreachable.
     is_first_down: bool,
@@ -138,11 +142,12 @@ struct LinkState {
 }
 
 impl Net {
-    pub(crate) fn new(seed: u64) -> Net {
+    pub(crate) fn new(seed: u64, distance: Duration) -> Net {
         let state = State {
             rng: Rng::with_seed(seed),
             links: BTreeMap::new(),
             default: Link::default(),
+            distance,
             endpoints: BTreeMap::new(),
             is_first_down: false,
             counts: Counts::default(),
@@ -238,6 +243,9 @@ impl Net {
         state.counts.stragglers += u64::from(is_straggler);
         let span = (link.delay_max - link.delay_min).as_micros() as u64;
         let mut delay = link.delay_min + Duration::from_micros(state.rng.u64(0..=span));
+        if from.max(to) < FIRST_CLIENT {
+            delay += state.distance;
+        }
         if is_straggler {
             delay += Duration::from_millis(state.rng.u64(50..3000));
         }
@@ -314,7 +322,12 @@ impl Net {
 
     /// Connects, and returns the services at the other end.
     async fn connect(&self, from: usize, to: usize) -> Result<Services, TransportError> {
-        let there = timeout(CONNECT_TIME, self.wait_delivery((from, to), 100, Duration::MAX)).await;
+        let deadline = now() + CONNECT_TIME;
+        let there = timeout_at(deadline, self.wait_delivery((from, to), 100, Duration::MAX)).await;
+        if matches!(self.inner.state.lock().endpoints.get(&to), Some(Endpoint::Silent)) {
+            // An immediate error would tell the caller that the machine is off.
+            sleep_until(deadline).await;
+        }
         let services = match self.inner.state.lock().endpoints.get(&to) {
             Some(Endpoint::Serves(services)) => Some(services.clone()),
             Some(Endpoint::Refuses) => None,
@@ -616,6 +629,10 @@ fn deliver(
 }
 
 async fn answer(services: &mut Services, request: Request<ReceivedBody>) -> Response<Body> {
+    if let ("/candidacy", Some(member)) = (request.uri().path(), &services.member) {
+        let page = if member.can_lead().await { "ready\n" } else { "" };
+        return Response::new(Body::new(page.to_owned()));
+    }
     if !request.uri().path().starts_with("/quorate.peer.Peer/") {
         return match &services.api {
             Some(api) => Arc::clone(api).call(request).await.map(Body::new),

@@ -29,6 +29,7 @@ pub(crate) struct Volume {
     disk: Mutex<Written>,
     /// The backlog that the storage reports. Above the member's limit, the member makes no further commits.
     backlog_bytes: AtomicUsize,
+    is_damaged: AtomicBool,
     on_drain: Mutex<Option<Box<dyn Fn() + Send + Sync>>>,
 }
 
@@ -142,6 +143,11 @@ impl SimStateDir {
         }
     }
 
+    /// Sets whether the current state reports damage. A restart or a snapshot clears it.
+    pub(crate) fn set_damaged(&self, is_damaged: bool) {
+        self.current.lock().is_damaged.store(is_damaged, Ordering::Relaxed);
+    }
+
     /// A separate copy of the durable files.
     pub(crate) fn durable_copy(&self) -> SimStateDir {
         let volume = self.current.lock().durable_copy();
@@ -243,6 +249,10 @@ impl Backend for SimBackend {
 
     fn backlog_bytes(&self) -> usize {
         self.volume.backlog_bytes.load(Ordering::Relaxed)
+    }
+
+    fn is_damaged(&self) -> bool {
+        self.volume.is_damaged.load(Ordering::Relaxed)
     }
 
     fn on_drain(&self, _: usize, wake: Box<dyn Fn() + Send + Sync>) {

@@ -44,6 +44,23 @@ impl SimCluster {
         self.violated("scenarios go on", format!("not within two minutes: {what}"));
     }
 
+    /// Crashes the `leader`, and drops what it has sent. Reads must find `count` keys or fail until it is back.
+    pub(super) async fn check_keys_outlast(&self, leader: usize, crash: Crash, count: i64) {
+        let rule = "acknowledged writes stay (src/raft/recovery/rejoin.rs)";
+        self.hosts[leader].crash(crash).await;
+        self.others(leader).for_each(|at| self.world.net.cut(leader, at));
+        for at in self.others(leader) {
+            if let Some(keys) = self.keys(at, false).await {
+                self.check(keys == count, rule, format!("{keys} keys of {count}"));
+            }
+        }
+        self.world.net.heal();
+        self.hosts[leader].start().await;
+        self.settled_leader().await;
+        let keys = self.keys(leader, false).await;
+        self.check(keys == Some(count), rule, format!("{keys:?} keys of {count}"));
+    }
+
     pub(crate) async fn replace_disk(&self, at: usize, replace: impl AsyncFnOnce(usize)) {
         self.hosts[at].crash(Crash::Kill).await;
         replace(at).await;

@@ -22,7 +22,7 @@ use tokio::time::{sleep, timeout};
 use crate::sim::machines::host::{Crash, Host, NO_ROOM};
 use crate::sim::plan::Plan;
 use crate::sim::run::connection;
-use crate::sim::scenarios::{SimCluster, run_scenario, run_scenario_in};
+use crate::sim::scenarios::{MS, SECOND, SimCluster, run_scenario, run_scenario_in};
 use crate::support::history::{Op, Outcome, Reply};
 use crate::support::workload::ClusterClient;
 
@@ -37,8 +37,6 @@ const TTL: Duration = Duration::from_secs(5);
 
 /// How long a [`Trouble`] lasts: much longer than the TTL.
 const TROUBLE_TIME: Duration = Duration::from_secs(20);
-
-const SECOND: Duration = Duration::from_secs(1);
 
 /// A fault that affects some of the members.
 #[derive(Debug, Clone, Copy)]
@@ -68,11 +66,11 @@ impl SimCluster {
         }
     }
 
-    async fn call(&self, at: usize, op: Op) -> Outcome {
+    pub(super) async fn call(&self, at: usize, op: Op) -> Outcome {
         connection(&self.world, &self.hosts, at).call(op).await
     }
 
-    async fn grant(&self, at: usize) {
+    pub(super) async fn grant(&self, at: usize) {
         let grant = LeaseGrantRequest { id: LEASE, ttl: TTL.as_secs().cast_signed() };
         let granted = self.call(at, Op::Grant(grant)).await;
         assert!(matches!(granted, Outcome::Ok(_)), "{granted:?}");
@@ -88,7 +86,7 @@ impl SimCluster {
 
     /// Keeps renewing the lease for `time`, the way etcd's clientv3 does. That client gives up when the last TTL that
     /// it received has elapsed.
-    async fn renew_for(&self, at: usize, time: Duration) {
+    pub(super) async fn renew_for(&self, at: usize, time: Duration) {
         let end = clock::now() + time;
         while clock::now() < end {
             match self.keep_alive(at).await {
@@ -127,7 +125,7 @@ impl SimCluster {
         self.hosts[at].with(|member, _| member.state().lease(LEASE).is_some()) != Some(false)
     }
 
-    async fn check_expiry(&self, at: usize, limit: Duration) {
+    pub(super) async fn check_expiry(&self, at: usize, limit: Duration) {
         sleep(limit).await;
         if self.has_lease(at) {
             self.violated(EXPIRES, format!("it exists {limit:?} after its last renewal"));
@@ -135,7 +133,7 @@ impl SimCluster {
     }
 }
 
-async fn redis(host: &Host, words: &[&str]) -> Option<RedisReply> {
+pub(super) async fn redis(host: &Host, words: &[&str]) -> Option<RedisReply> {
     let arguments = words.iter().map(|word| Bytes::copy_from_slice(word.as_bytes())).collect();
     let commands = vec![RedisCommand { database: 0, arguments }];
     let commands = RedisCommands { commands, ..RedisCommands::default() };
@@ -356,6 +354,42 @@ pub(crate) fn only_member_renews_leases_without_its_disk(seed: u64) -> Vec<Strin
     })
 }
 
+/// While all logs hang, the leader promises the time that a lease has left anyway. Its successor keeps the promise.
+pub(crate) fn leader_renews_leases_without_any_disk(seed: u64) -> Vec<String> {
+    run_scenario(seed, async |cluster| {
+        let leader = cluster.settled_leader().await;
+        let survivor = (leader + 1) % 3;
+        cluster.call_until_ok(leader, Op::Grant(LeaseGrantRequest { id: LEASE, ttl: 10 })).await;
+        cluster.hosts.iter().for_each(|host| host.stall(TROUBLE_TIME));
+        let stall = sleep(TROUBLE_TIME - SECOND);
+        join(cluster.renew_for((leader + seed as usize % 2) % 3, TROUBLE_TIME * 3 / 4), stall)
+            .await;
+        let asked_at = clock::now();
+        let promised = cluster.keep_alive(leader).await.unwrap_or_default();
+        // If all members lose power, the renewals are lost with it.
+        let crashed = if seed.is_multiple_of(2) { leader..leader + 1 } else { 0..3 };
+        join_all(cluster.hosts[crashed].iter().map(|host| host.crash(Crash::PowerLoss))).await;
+        join_all(cluster.others(leader).map(|at| cluster.hosts[at].start())).await;
+        sleep((asked_at + promised).saturating_duration_since(clock::now())).await;
+        let is_kept = !promised.is_zero() && cluster.has_lease(survivor);
+        cluster.check(is_kept, SURVIVES, format!("it ended within the promised {promised:?}"));
+        cluster.check_expiry(survivor, 10 * SECOND).await;
+    })
+}
+
+/// Regression: a leader with a slow disk renewed a lease from memory after a follower had acknowledged its revocation.
+pub(crate) fn revoked_lease_is_not_renewed(seed: u64) -> Vec<String> {
+    run_scenario(seed, async |cluster| {
+        let leader = cluster.settled_leader().await;
+        let grant = LeaseGrantRequest { id: OTHER_LEASE, ttl: 60 };
+        cluster.call_until_ok(leader, Op::Grant(grant)).await;
+        cluster.hosts[leader].set_flush_time(300 * MS);
+        let revoke = LeaseRevokeRequest { id: OTHER_LEASE };
+        cluster.call_until_ok((leader + 1) % 3, Op::Revoke(revoke)).await;
+        cluster.check_other_lease_is_not_renewed(leader).await;
+    })
+}
+
 /// Regression: a follower that still received messages from the leader, but had stopped applying entries, kept its
 /// clients connected. A leader that had stopped applying entries kept its leadership.
 pub(crate) fn clients_learn_of_changes_or_are_disconnected(seed: u64) -> Vec<String> {
@@ -391,7 +425,7 @@ pub(crate) fn clients_learn_of_changes_or_are_disconnected(seed: u64) -> Vec<Str
     with_each(&troubles, scenario)
 }
 
-/// The follower lacks only one entry, so nothing but its disk keeps it from acknowledging heartbeats.
+/// The follower lacks only one entry, and acknowledges heartbeats. Only its report shows that its log hangs.
 pub(crate) fn follower_whose_log_hangs_counts_as_failed(seed: u64) -> Vec<String> {
     run_scenario(seed, async |cluster| {
         let leader = cluster.leader(0..3).await;

@@ -2,7 +2,10 @@
 
 mod calls;
 mod disks;
+mod distance;
+mod failover;
 mod grown;
+mod health;
 mod links;
 mod liveness;
 mod membership;
@@ -27,6 +30,7 @@ use quorate::pb::etcdserverpb::{
 };
 use quorate::pb::quorate::peer::peer_client::PeerClient;
 use quorate::pb::quorate::peer::{AppendRequest, ConfirmRequest, Entry, LogId, Vote};
+use quorate::raft::Health;
 use quorate::{clock, limits};
 use tokio::time::{sleep, timeout};
 use tonic::{Code, Request};
@@ -41,6 +45,9 @@ use crate::support::workload::{ClusterClient, WatchStream};
 
 /// Upper bound of a scenario, in simulated time.
 const SCENARIO_TIME_MAX: Duration = Duration::from_secs(600);
+
+const MS: Duration = Duration::from_millis(1);
+const SECOND: Duration = Duration::from_secs(1);
 
 /// A cluster of three members with fast disks, a fast network and a short log.
 pub(crate) struct SimCluster {
@@ -87,7 +94,7 @@ impl SimCluster {
     async fn move_leader(&self, to: usize) {
         let id = member_id(to);
         while !self.hosts[to].leads() {
-            let leader = &self.hosts[self.leader(0..3).await];
+            let leader = &self.hosts[self.leader(0..self.hosts.len()).await];
             leader.call(|member, _| async move { member.move_leader(id).await }).await;
             sleep(Duration::from_millis(20)).await;
         }
@@ -101,6 +108,51 @@ impl SimCluster {
 
     pub(crate) fn violated(&self, rule: &str, what: String) {
         self.world.checks.violated(rule, what);
+    }
+
+    fn check(&self, holds: bool, rule: &str, what: impl std::fmt::Display) {
+        if !holds {
+            self.world.checks.violated(rule, what);
+        }
+    }
+
+    /// Returns the leader, once the members have raised the feature level and know each other's health and distance.
+    async fn settled_leader(&self) -> usize {
+        self.leader(0..self.hosts.len()).await;
+        sleep(3 * SECOND).await;
+        self.leader(0..self.hosts.len()).await
+    }
+
+    fn others(&self, member: usize) -> impl Iterator<Item = usize> {
+        (0..self.hosts.len()).filter(move |at| *at != member)
+    }
+
+    fn health(&self, at: usize) -> Health {
+        self.hosts[at].with(|member, _| member.node().health()).expect("it is up")
+    }
+
+    /// The highest term of any running member.
+    fn term(&self) -> u64 {
+        let term = |host: &Arc<Host>| host.with(|member, _| member.node().leadership().term);
+        self.hosts.iter().filter_map(term).max().expect("a member is up")
+    }
+
+    fn check_term(&self, term_max: u64, rule: &str) {
+        let term = self.term();
+        self.check(term <= term_max, rule, format!("term {term} instead of {term_max}"));
+    }
+
+    /// Checks that a client that retries can put a key at the member `at` within `limit`.
+    async fn check_put(&self, at: usize, limit: Duration, rule: &str) {
+        let is_done = timeout(limit, self.put(at, 1, 10)).await.is_ok();
+        self.check(is_done, rule, format!("no put at m{at} within {limit:?}"));
+    }
+
+    /// How long one attempt to put a key at the member `at` takes; `None` if it fails.
+    async fn timed_put(&self, at: usize) -> Option<Duration> {
+        let began = clock::now();
+        let put = Op::Put(PutRequest { key: "k0".into(), ..PutRequest::default() });
+        matches!(self.call(at, put).await, Outcome::Ok(_)).then(|| clock::now() - began)
     }
 
     /// Blocks or unblocks the links between two members, in both directions.
@@ -690,7 +742,7 @@ fn suspended_leader_answers_for_no_lease(seed: u64) -> Vec<String> {
 type Scenario = fn(u64) -> Vec<String>;
 
 /// All scenarios.
-pub(crate) const SCENARIOS: [(&str, Scenario); 65] = [
+pub(crate) const SCENARIOS: [(&str, Scenario); 80] = [
     ("disk_of_the_leader_hangs", disk_of_the_leader_hangs),
     ("watcher_does_not_read", watcher_does_not_read),
     ("snapshot_comes_below_a_watcher", snapshot_comes_below_a_watcher),
@@ -789,6 +841,24 @@ pub(crate) const SCENARIOS: [(&str, Scenario); 65] = [
         liveness::follower_whose_log_hangs_counts_as_failed,
     ),
     ("waiters_repeat_their_calls", waiters::repeat_their_calls),
+    ("slow_disks_elect_a_leader", health::slow_disks_elect_a_leader),
+    ("two_stalled_members_of_five_do_not_lead", health::two_stalled_members_of_five_do_not_lead),
+    (
+        "slow_cluster_keeps_leader_clients_and_leases",
+        health::slow_cluster_keeps_leader_clients_and_leases,
+    ),
+    ("slow_leader_hands_over_once", health::slow_leader_hands_over_once),
+    ("damaged_leader_hands_over", health::damaged_leader_hands_over),
+    ("killed_leader_is_replaced_at_once", failover::killed_leader_is_replaced_at_once),
+    ("false_suspicions_do_not_add_up", failover::false_suspicions_do_not_add_up),
+    ("restored_disk_prevents_a_fast_failover", failover::restored_disk_prevents_a_fast_failover),
+    ("requests_take_one_round_trip", distance::requests_take_one_round_trip),
+    ("reads_see_an_early_commit", distance::reads_see_an_early_commit),
+    ("early_commit_needs_a_majority_of_disks", distance::early_commit_needs_a_majority_of_disks),
+    ("early_commit_outlasts_its_leader", distance::early_commit_outlasts_its_leader),
+    ("repairs_follow_each_other_at_once", self_repair::repairs_follow_each_other_at_once),
+    ("revoked_lease_is_not_renewed", liveness::revoked_lease_is_not_renewed),
+    ("leader_renews_leases_without_any_disk", liveness::leader_renews_leases_without_any_disk),
 ];
 
 #[test]

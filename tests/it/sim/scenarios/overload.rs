@@ -1,62 +1,32 @@
 //! Clients whose load must not starve other clients or members.
 
-use std::time::Duration;
-
 use bytes::Bytes;
 use futures_util::future::join_all;
-use quorate::pb::etcdserverpb::PutRequest;
+use quorate::limits;
 use quorate::pb::quorate::command::{RedisCommand, RedisCommands};
 use quorate_redis::reply::Reply;
 use tokio::time::sleep;
 
 use crate::sim::plan::Plan;
-use crate::sim::run::connection;
-use crate::sim::scenarios::{run_scenario, run_scenario_in};
-use crate::support::history::{Op, Outcome};
-use crate::support::workload::ClusterClient;
+use crate::sim::scenarios::{MS, run_scenario, run_scenario_in};
 
-/// Small writes at a follower must succeed while other clients write large values. Each large value fills a whole log
-/// entry, and another large value is always queued.
+/// A small write at a follower overtakes the large values that the leader's clients have queued. Each of those fills a
+/// whole log entry.
 pub(crate) fn large_values_starve_no_follower(seed: u64) -> Vec<String> {
-    const WRITERS: usize = 6;
-    const LARGE: usize = 600 << 10;
-    // The number of large writes per client. The limit bounds the memory of the run. The large writes still outlast the
-    // small writes, because each small write waits for only a few entries.
-    const WRITES_MAX: usize = 30;
+    const WRITERS: usize = 4 * limits::PROPOSALS_IN_FLIGHT_MAX;
     run_scenario(seed, async |cluster| {
-        let leader = cluster.leader(0..3).await;
-        cluster.settle().await;
-        let put = |key: String, bytes: usize| {
-            let key = key.into();
-            let value = vec![b'v'; bytes].into();
-            Op::Put(PutRequest { key, value, ..PutRequest::default() })
-        };
-        let large = (0..WRITERS).map(|number| async move {
-            let connection = connection(&cluster.world, &cluster.hosts, leader);
-            for _ in 0..WRITES_MAX {
-                connection.call(put(format!("large{number}"), LARGE)).await;
-            }
-        });
+        let leader = cluster.settled_leader().await;
+        cluster.hosts.iter().for_each(|host| host.set_flush_time(50 * MS));
+        let large = (0..WRITERS).map(|_| cluster.put(leader, 1, limits::PROPOSAL_BYTES_MAX));
         let small = async {
-            // Wait until the large writes are in flight.
-            sleep(Duration::from_millis(100)).await;
-            let connection = connection(&cluster.world, &cluster.hosts, (leader + 1) % 3);
-            for number in 0..5 {
-                let outcome = connection.call(put(format!("small{number}"), 1)).await;
-                if !matches!(outcome, Outcome::Ok(_)) {
-                    let what = format!("write {number}: {outcome:?}");
-                    cluster.violated("followers may write beside large values", what);
-                }
-            }
+            // Wait until the large writes are queued.
+            sleep(20 * MS).await;
+            cluster.put((leader + 1) % 3, 1, 1).await
         };
-        tokio::select! {
-            biased;
-            () = small => {}
-            _ = join_all(large) => {
-                let what = "the small writes waited for all large ones".to_owned();
-                cluster.violated("followers may write beside large values", what);
-            }
-        }
+        let (large, small) = tokio::join!(biased; join_all(large), small);
+        let earlier = large.iter().filter(|revisions| revisions.first() < small.first()).count();
+        let what = format!("it waited for {earlier} of {WRITERS}");
+        cluster.check(earlier <= WRITERS / 2, "followers may write beside large values", what);
     })
 }
 

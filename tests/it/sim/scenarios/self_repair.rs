@@ -13,9 +13,10 @@ use tokio::time::sleep;
 
 use crate::sim::machines::host::{Crash, member_id};
 use crate::sim::machines::net::peer_urls;
+use crate::sim::operators::wait_signal;
 use crate::sim::plan::Plan;
 use crate::sim::run::{check_convergence, connection};
-use crate::sim::scenarios::{SimCluster, run_scenario, run_scenario_in};
+use crate::sim::scenarios::{MS, SECOND, SimCluster, run_scenario, run_scenario_in};
 use crate::support::history::{Op, Outcome, Reply};
 use crate::support::workload::ClusterClient;
 
@@ -108,6 +109,30 @@ pub(crate) fn three_disks_are_repaired_in_turn(seed: u64) -> Vec<String> {
             }
         };
         cluster.check_writes_during(faults).await;
+    })
+}
+
+/// Regression: a repaired member was ready while the configuration still needed its former id. If the leader was wiped
+/// at that moment, the cluster stopped.
+pub(crate) fn repairs_follow_each_other_at_once(seed: u64) -> Vec<String> {
+    run_scenario_in(Plan { distance: 3 * MS, ..Plan::without_faults(seed) }, async |cluster| {
+        let mut at = (cluster.settled_leader().await + 1) % 3;
+        cluster.put(at, 10, 10).await;
+        for repair in 0..8 {
+            cluster.wipe(&[at]).await;
+            let host = &cluster.hosts[at];
+            let signal = || match repair % 2 {
+                0 => host.is_ready(),
+                _ => cluster.hosts.iter().any(|other| other.lists_as_voter(host)),
+            };
+            if !wait_signal(20 * SECOND, signal).await {
+                let rule = "ready means that the next step is safe (src/raft/leadership.rs)";
+                return cluster.violated(rule, format!("repair {repair} does not end"));
+            }
+            at = cluster.leader(0..3).await;
+        }
+        let keys = cluster.keys(at, false).await;
+        cluster.check(keys == Some(10), RULE, format!("{keys:?} keys of 10"));
     })
 }
 

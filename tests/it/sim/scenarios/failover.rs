@@ -1,0 +1,71 @@
+//! Scenarios in which followers suspect that their leader has crashed.
+
+use futures_util::future::join_all;
+use tokio::time::sleep;
+
+use crate::sim::machines::host::Crash;
+use crate::sim::plan::Plan;
+use crate::sim::scenarios::{MS, SECOND, run_scenario_in};
+
+const AT_ONCE: &str = "a crashed leader is replaced at once (src/raft/failover.rs)";
+const MAJORITY: &str = "only a majority deposes a leader (src/raft/failover.rs)";
+
+/// After a kill of the leader, a put through each other member succeeds within 250 ms, without a retry.
+pub(crate) fn killed_leader_is_replaced_at_once(seed: u64) -> Vec<String> {
+    let scenario = |members| {
+        run_scenario_in(Plan { members, ..Plan::without_faults(seed) }, async |cluster| {
+            for _ in 0..3 {
+                let leader = cluster.settled_leader().await;
+                cluster.hosts[leader].crash(Crash::Kill).await;
+                let puts = cluster.others(leader).map(|at| cluster.timed_put(at));
+                for took in join_all(puts).await {
+                    let is_quick = took.is_some_and(|took| took <= 250 * MS);
+                    cluster.check(is_quick, AT_ONCE, format!("{took:?} with {members} members"));
+                }
+                cluster.hosts[leader].start().await;
+            }
+        })
+    };
+    [3, 5].into_iter().flat_map(scenario).collect()
+}
+
+/// A firewall rejects the connections between the leader and one minority after the other.
+pub(crate) fn false_suspicions_do_not_add_up(seed: u64) -> Vec<String> {
+    let scenario = |members| {
+        run_scenario_in(Plan { members, ..Plan::without_faults(seed) }, async |cluster| {
+            let leader = cluster.settled_leader().await;
+            let (term, net) = (cluster.term(), &cluster.world.net);
+            let followers: Vec<usize> = cluster.others(leader).collect();
+            for minority in followers.chunks(members / 2).cycle().take(6) {
+                for &at in minority {
+                    net.change(at, leader, |link| link.breaks_ppm = 1_000_000);
+                    net.change(leader, at, |link| link.breaks_ppm = 1_000_000);
+                    net.cut(at, leader);
+                }
+                sleep(300 * MS).await;
+                net.heal();
+                cluster.check_put(minority[0], SECOND, MAJORITY).await;
+            }
+            cluster.check_term(term, MAJORITY);
+        })
+    };
+    [3, 5].into_iter().flat_map(scenario).collect()
+}
+
+/// Both followers see the leader crash. One lags, and the other has a restored disk and is still catching up.
+pub(crate) fn restored_disk_prevents_a_fast_failover(seed: u64) -> Vec<String> {
+    let plan = Plan { snapshot_count: 10_000, ..Plan::without_faults(seed) };
+    run_scenario_in(plan, async |cluster| {
+        let leader = cluster.settled_leader().await;
+        let restored = (leader + 1 + seed as usize % 2) % 3;
+        let net = &cluster.world.net;
+        let throttle = |to| net.change(leader, to, |link| link.bytes_per_second = Some(10_000));
+        let copy = cluster.hosts[restored].copy();
+        throttle(3 - leader - restored);
+        cluster.put(leader, 1, 50_000).await;
+        throttle(restored);
+        cluster.replace_disk(restored, async |at| cluster.hosts[at].restore(&copy)).await;
+        sleep(500 * MS).await;
+        cluster.check_keys_outlast(leader, Crash::Kill, 1).await;
+    })
+}
