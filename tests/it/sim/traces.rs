@@ -437,10 +437,8 @@ fn traces_match_their_golden_files() {
     }
 }
 
-/// Timers round any delay up to a millisecond, which members already count as a distance.
 fn near(seed: u64) -> Plan {
-    let link = Link { delay_min: Duration::ZERO, delay_max: Duration::ZERO, ..Link::default() };
-    Plan { link, snapshot_count: 10_000, ..Plan::without_faults(seed) }
+    Plan { link: Link::near(), snapshot_count: 10_000, ..Plan::without_faults(seed) }
 }
 
 fn distant(seed: u64) -> Plan {

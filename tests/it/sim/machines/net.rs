@@ -65,6 +65,13 @@ pub(crate) struct Link {
     pub(crate) bytes_per_second: Option<u64>,
 }
 
+impl Link {
+    /// A link without delay. Timers round any delay up to a millisecond, which members already count as a distance.
+    pub(crate) fn near() -> Link {
+        Link { delay_min: Duration::ZERO, delay_max: Duration::ZERO, ..Link::default() }
+    }
+}
+
 impl Default for Link {
     fn default() -> Link {
         Link {

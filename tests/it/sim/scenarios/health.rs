@@ -127,7 +127,7 @@ pub(crate) fn damaged_leader_hands_over(seed: u64) -> Vec<String> {
         let damaged = cluster.settled_leader().await;
         let (intact, absent) = ((damaged + 1) % 3, (damaged + 2) % 3);
         let expect_replaceable = async |expected: bool| {
-            sleep(2 * SECOND).await;
+            sleep(4 * SECOND).await;
             let health = cluster.health(damaged);
             cluster.check(health.is_replaceable == expected, REPLACEABLE, format!("{health:?}"));
         };

@@ -20,6 +20,7 @@ use quorate_zookeeper::{Command, Grant, PASSWORD_BYTES};
 use tokio::time::{sleep, timeout};
 
 use crate::sim::machines::host::{Crash, Host, NO_ROOM};
+use crate::sim::machines::net::Link;
 use crate::sim::plan::Plan;
 use crate::sim::run::connection;
 use crate::sim::scenarios::{MS, SECOND, SimCluster, run_scenario, run_scenario_in};
@@ -146,7 +147,8 @@ pub(super) async fn redis(host: &Host, words: &[&str]) -> Option<RedisReply> {
 pub(crate) fn leases_outlast_expensive_entries(seed: u64) -> Vec<String> {
     // A script takes up to this long.
     let script_time = TTL;
-    let plan = Plan { blocking_max: script_time, ..with_log_in_memory(seed) };
+    // A simulated script spends its time before the member starts measuring, so distant members would pipeline it.
+    let plan = Plan { blocking_max: script_time, link: Link::near(), ..with_log_in_memory(seed) };
     run_scenario_in(plan, async |cluster| {
         let leader = cluster.leader(0..3).await;
         // Wait until the feature level has risen, because applying that change may take as long as running a script.
@@ -259,7 +261,7 @@ pub(crate) fn storing_a_large_entry_is_no_stall(seed: u64) -> Vec<String> {
 
 /// A plan that keeps the whole log in memory. A read from disk would take as long as a script, which would look like a
 /// hung disk.
-fn with_log_in_memory(seed: u64) -> Plan {
+pub(super) fn with_log_in_memory(seed: u64) -> Plan {
     Plan { ring_bytes: 1 << 20, snapshot_count: 10_000, ..Plan::without_faults(seed) }
 }
 

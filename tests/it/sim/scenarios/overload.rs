@@ -7,6 +7,7 @@ use quorate::pb::quorate::command::{RedisCommand, RedisCommands};
 use quorate_redis::reply::Reply;
 use tokio::time::sleep;
 
+use super::liveness::with_log_in_memory;
 use crate::sim::plan::Plan;
 use crate::sim::scenarios::{MS, run_scenario, run_scenario_in};
 
@@ -33,7 +34,7 @@ pub(crate) fn large_values_starve_no_follower(seed: u64) -> Vec<String> {
 /// Scripts are applied on a separate thread. In this scenario, each script takes up to three election timeouts.
 pub(crate) fn long_scripts_cost_no_leadership(seed: u64) -> Vec<String> {
     const SCRIPTS: usize = 6;
-    let defaults = Plan::without_faults(seed);
+    let defaults = with_log_in_memory(seed);
     let plan = Plan { blocking_max: 3 * defaults.election_timeout, ..defaults };
     run_scenario_in(plan, async |cluster| {
         let leader = cluster.leader(0..3).await;
