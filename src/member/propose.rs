@@ -57,7 +57,7 @@ pub(crate) use revocations::Revocations;
 use separate::Waiting;
 use share::Share;
 
-/// A write attempt counts as held up if the state is still busy after this time.
+/// A write attempt counts as held up if the state is busy with one entry for this long.
 const BUSY_GRACE: Duration = Duration::from_millis(25);
 
 /// A write attempt up to this size stops counting as in flight if it has to wait for an expensive entry. Otherwise it
@@ -521,8 +521,9 @@ impl Proposer {
 async fn wait_busy(node: &Node) {
     loop {
         node.replica().state.wait_busy().await;
+        let applied = node.applied_index();
         tokio::time::sleep(BUSY_GRACE).await;
-        if node.replica().state.is_busy() {
+        if node.replica().state.is_busy() && node.applied_index() == applied {
             return;
         }
     }
