@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 const SAMPLES: usize = 15;
 
 /// A shorter distance counts as none. Waiting for so short a round trip costs less than further messages do.
-const DISTANCE_MIN: Duration = Duration::from_millis(1);
+const DISTANCE_MIN: Duration = Duration::from_micros(1500);
 
 /// The recent round trips to each follower.
 #[derive(Debug, Default)]
