@@ -443,7 +443,10 @@ impl SegmentPool {
         }
         let unfinished = format!("{number}{SUFFIX_UNFINISHED}");
         let name = format!("{number}{SUFFIX_READY}");
-        let file = match self.zero_filled(&unfinished, bytes, claim) {
+        // Sync in small portions, so that the log's own flushes do not queue behind one long sync of this file. If the
+        // log is waiting for the file, that would only multiply the latency of a slow disk.
+        let sync_bytes = if matches!(writer, Writer::Log) { bytes } else { SYNC_BYTES };
+        let file = match self.zero_filled(&unfinished, bytes, sync_bytes, claim) {
             Ok(file) => file,
             Err(error) => {
                 // Release the allocated blocks for other files.
@@ -467,6 +470,7 @@ impl SegmentPool {
         &self,
         name: &str,
         bytes: u64,
+        sync_bytes: u64,
         mut claim: Claim,
     ) -> io::Result<Arc<dyn DiskFile>> {
         fail::fail_point!("spare_before_create");
@@ -479,8 +483,7 @@ impl SegmentPool {
             let count = (bytes - at).min(zeroes.len() as u64);
             file.write_at(&zeroes[..count as usize], at)?;
             at += count;
-            // Sync in small portions, so that the log's own flushes do not queue behind one long sync of this file.
-            if at % SYNC_BYTES == 0 || at == bytes {
+            if at % sync_bytes == 0 || at == bytes {
                 file.sync()?;
                 if !claim.try_resize(bytes - at) {
                     return Err(io::ErrorKind::StorageFull.into());
