@@ -13,6 +13,7 @@
 //! |---|---|
 //! | `share`, `turns` | the lane of a command; APIs and users take turns |
 //! | `queue`, `separate` | the queue of ordinary commands; that of renewals and expensive commands |
+//! | `brief` | expensive kinds of commands that may be pipelined |
 //! | `entry` | what fits into one entry |
 //! | `write` | writing an entry, here or through the leader |
 //! | `revocations` | revocations of leases in flight |
@@ -21,6 +22,7 @@
 //! its entry was certainly lost when its leader failed; see [`SentWrite`]. In case of doubt, the command is left to be
 //! applied or to time out. So no command is ever applied twice.
 
+mod brief;
 mod entry;
 mod queue;
 mod revocations;
@@ -31,7 +33,7 @@ mod write;
 
 use std::collections::BTreeMap;
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
@@ -51,11 +53,12 @@ use crate::raft::{GroupId, Leadership, Node, Store, WriteError};
 use crate::state::{Applied, RequestError};
 use crate::tasks;
 
+use brief::BriefCommands;
 use entry::{EntryBuilder, ForwardedGroup, QueuedCommand};
 use queue::{AttemptSize, Queue};
 pub(crate) use revocations::Revocations;
 use separate::Waiting;
-use share::Share;
+use share::{Lane, Share};
 
 /// A write attempt counts as held up if the state is busy with one entry for this long.
 const BUSY_GRACE: Duration = Duration::from_millis(25);
@@ -79,6 +82,9 @@ pub(crate) struct Proposer {
     finished: Notify,
     pending: Mutex<BTreeMap<u64, PendingGroup>>,
     workers: Vec<Arc<Worker>>,
+    /// Weak, because the node refers to the proposer.
+    node: OnceLock<Weak<Node>>,
+    brief: BriefCommands,
     clocks: ModelClocks,
     revocations: Arc<Revocations>,
 }
@@ -145,6 +151,8 @@ impl Proposer {
             separate_queued: Notify::new(),
             finished: Notify::new(),
             pending: Mutex::default(),
+            node: OnceLock::new(),
+            brief: BriefCommands::default(),
             clocks,
             revocations: Arc::default(),
             workers,
@@ -181,13 +189,12 @@ impl Proposer {
         }
         let (sender, receiver) = oneshot::channel();
         let deadline = clock::now() + self.request_timeout;
-        let share = Share::of(&command, bytes);
+        let share = self.share_of(&command, bytes);
         let is_due = {
             let mut queue = self.queue.lock();
             if queue.closed {
                 return Err(Error::Stopped);
             }
-            let share = queue.effective(share);
             if !queue.has_room(share, bytes) {
                 return Err(Error::TooManyRequests);
             }
@@ -203,6 +210,21 @@ impl Proposer {
         Ok(receiver)
     }
 
+    /// The share in which `command` is queued. Among distant members, a brief command counts as ordinary.
+    fn share_of(&self, command: &Command, bytes: usize) -> Share {
+        let mut share = Share::of(command, bytes);
+        if matches!(share.lane, Lane::Expensive | Lane::Script)
+            && !share.is_large
+            && let Some(node) = self.node.get().and_then(Weak::upgrade)
+            && !node.distance().is_zero()
+            && self.queue.lock().separate.is_trusting()
+            && self.brief.contains(command, &node.replica().state)
+        {
+            share.lane = Lane::Ordinary;
+        }
+        share
+    }
+
     /// Queues a follower's group, to be written in `term`. The receiver gets a result once the group is applied on this
     /// member, or once it is certain that the group will not be applied.
     pub(crate) fn submit_forwarded(
@@ -213,11 +235,14 @@ impl Proposer {
         let (done, receiver) = oneshot::channel();
         let bytes = group.encoded_len();
         // The group's share (one API, user and kind of command) is that of its first command. From release 0.4.0 on, a
-        // follower never mixes shares in a group of expensive commands.
-        let share = group.commands.first().map(|first| Share::of(first, first.encoded_len()));
+        // follower never mixes shares in a group of expensive commands. But only some of them may be brief.
+        let first = group.commands.first().map(|first| Share::of(first, first.encoded_len()));
+        let is_separate =
+            |command: &Command| self.share_of(command, command.encoded_len()).is_separate();
+        let share =
+            first.filter(|first| first.is_separate() && group.commands.iter().any(is_separate));
         let forwarded = ForwardedGroup { group, term, bytes, done };
-        if let Some(share) = share.filter(|share| self.queue.lock().effective(*share).is_separate())
-        {
+        if let Some(share) = share {
             self.queue.lock().separate.push(share, Waiting::Forwarded(forwarded));
             self.separate_queued.notify_one();
             return receiver;
@@ -258,6 +283,7 @@ impl Proposer {
 
     /// Writes ordinary commands until the member stops.
     pub(crate) async fn run(self: Arc<Self>, node: Arc<Node>) {
+        self.node.get_or_init(|| Arc::downgrade(&node));
         loop {
             self.wait_due().await;
             self.queue.lock().pipeline = Pipeline::new(node.distance());
@@ -308,9 +334,6 @@ impl Proposer {
     /// Writes renewals and expensive commands until the member stops.
     pub(crate) async fn run_separate(self: Arc<Self>, node: Arc<Node>) {
         loop {
-            self.queue.lock().pipeline = Pipeline::new(node.distance());
-            // The timer of ordinary commands depends on the pipeline.
-            self.queued.notify_one();
             let next =
                 self.next_separate(node.leadership(), node.replica().state.try_read().as_deref());
             let Some((attempt, shares)) = next else {
@@ -326,14 +349,7 @@ impl Proposer {
             let proposer = Arc::clone(&self);
             let node = Arc::clone(&node);
             tasks::spawn("proposal", async move {
-                let sequence = attempt.local_sequence;
                 let unsettled = proposer.write_attempt(&node, attempt).await;
-                // The state is still busy for a moment after it has delivered the outcomes.
-                let is_applying = node.replica().state.is_busy()
-                    && sequence.is_some_and(|own| proposer.pending.lock().contains_key(&own));
-                if unsettled.is_none() && !is_applying {
-                    proposer.queue.lock().separate.applied(&shares, clock::now());
-                }
                 let timeout = proposer.queue.lock().separate.follower_timeout();
                 if let Some(timeout) = timeout.filter(|_| node.is_leader() && !shares.is_empty()) {
                     node.wait_followers_applied(timeout).await;

@@ -104,15 +104,6 @@ impl Queue {
         self.batching.started(size.commands);
     }
 
-    /// The share in which commands of `share` are queued now. Among distant members, kinds of expensive commands that
-    /// have proved to be quick, such as the scripts of locks, are pipelined like ordinary ones.
-    pub(super) fn effective(&self, mut share: Share) -> Share {
-        if self.pipeline.overlap > 0 && self.separate.is_quick(share) {
-            share.lane = Lane::Ordinary;
-        }
-        share
-    }
-
     /// Number of queued commands.
     pub(super) fn waiting(&self) -> usize {
         self.local.len() + self.forwarded_commands

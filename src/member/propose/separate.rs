@@ -8,7 +8,6 @@
 //!
 //! A follower sends one group for each share, and leaves the scheduling to the leader.
 
-use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use super::entry::{EntryBuilder, ForwardedGroup, QueuedCommand};
@@ -36,10 +35,7 @@ const FOLLOWER_TIMEOUT_MAX: Duration = Duration::from_secs(6);
 /// The maximum number of groups of expensive commands that a follower has in flight.
 const FORWARDED_MAX: usize = 16;
 
-/// The maximum number of shares that are remembered as quick.
-const QUICK_SHARES_MAX: usize = 1024;
-
-/// The longest time for which no share counts as quick after a slow entry.
+/// The longest time for which no command counts as brief after a slow entry.
 const DISTRUST_MAX: Duration = Duration::from_secs(600);
 
 #[expect(clippy::large_enum_variant, reason = "a box would add an allocation to the usual case")]
@@ -59,9 +55,7 @@ pub(super) struct SeparateQueue {
     /// The longest apply time of any entry since the last expensive entry was started.
     longest_apply: Duration,
     paused_until: Option<Instant>,
-    /// The shares of small commands whose last entry was not slow.
-    quick: BTreeSet<Share>,
-    /// No share is added to `quick` before this time.
+    /// No command counts as brief before this time.
     distrusted_until: Option<Instant>,
 }
 
@@ -118,32 +112,19 @@ impl SeparateQueue {
         self.longest_apply = self.longest_apply.max(took);
         if took >= PAUSE_MAX {
             self.distrust(took);
-        } else if took >= SLOW {
-            self.quick.clear();
         }
     }
 
-    /// Whether the commands of `share` have proved to be quick.
-    pub(super) fn is_quick(&self, share: Share) -> bool {
-        share.is_separate() && self.quick.contains(&share)
+    /// Whether commands that look brief may be pipelined.
+    pub(super) fn is_trusting(&self) -> bool {
+        self.distrusted_until <= Some(clock::now())
     }
 
-    /// Forgets the quick shares after an entry that `took` long. It may belong to one of them, so they are not trusted
-    /// again for as long as a pipeline of such entries would take.
+    /// Called after an entry that `took` long. Its commands may have looked brief, so none is trusted for as long as a
+    /// pipeline of such entries would take.
     pub(super) fn distrust(&mut self, took: Duration) {
-        self.quick.clear();
         let time = (took * limits::PIPELINE_DEPTH_MAX as u32).min(DISTRUST_MAX);
         self.distrusted_until = self.distrusted_until.max(Some(clock::now() + time));
-    }
-
-    /// Records that the commands of `shares` were applied.
-    pub(super) fn applied(&mut self, shares: &[Share], now: Instant) {
-        if self.quick.len() >= QUICK_SHARES_MAX {
-            self.quick.clear();
-        }
-        if self.longest_apply < SLOW && self.distrusted_until <= Some(now) {
-            self.quick.extend(shares.iter().filter(|share| !share.is_large));
-        }
     }
 
     /// When the current pause ends. [`SeparateQueue::fill`] resets this to `None` once that time has passed.

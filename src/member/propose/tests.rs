@@ -247,20 +247,6 @@ async fn distant_members_pipeline_entries_up_to_a_limit() {
 }
 
 #[test]
-fn scripts_are_pipelined_only_while_they_are_quick() {
-    let proposer = proposer();
-    let share = Share::of(&script("unlock"), 100);
-    let mut queue = proposer.queue.lock();
-    queue.separate.applied(&[share], clock::now());
-    assert!(queue.effective(share).is_separate(), "near members gain nothing");
-    queue.pipeline = Pipeline::new(Duration::from_millis(2));
-    assert!(!queue.effective(share).is_separate());
-    assert!(queue.effective(Share::of(&script("other"), 100)).is_separate());
-    queue.separate.entry_took(Duration::from_secs(1));
-    assert!(queue.effective(share).is_separate());
-}
-
-#[test]
 fn users_take_turns() {
     let proposer = proposer();
     submit_all(&proposer, vec![by("greedy", put(10)); 5000]);

@@ -100,7 +100,7 @@ impl SimCluster {
     /// Sends a script to the member `at`. The `slow` members take [`TROUBLE_TIME`] to apply it.
     async fn begin_long_script(&self, at: usize, slow: impl Iterator<Item = usize> + Clone) {
         slow.clone().for_each(|at| self.hosts[at].set_blocking_time(Some(TROUBLE_TIME)));
-        drop(timeout(SECOND / 4, redis(&self.hosts[at], &["eval", "return 1", "0"])).await);
+        drop(timeout(SECOND / 4, redis(&self.hosts[at], &["eval", "repeat until 1", "0"])).await);
         sleep(SECOND / 4).await;
         for host in slow.map(|at| &self.hosts[at]) {
             assert_eq!(host.with(|member, _| member.node().replica().state.is_busy()), Some(true));
@@ -157,7 +157,7 @@ pub(crate) fn leases_outlast_expensive_entries(seed: u64) -> Vec<String> {
         let is_over = Cell::new(false);
         let scripts = join_all(cluster.hosts.iter().map(async |host| {
             while !is_over.get() {
-                redis(host, &["eval", "return 1", "0"]).await;
+                redis(host, &["eval", "repeat until 1", "0"]).await;
             }
         }));
         let holder = async {

@@ -1,0 +1,124 @@
+//! Recognises commands of the expensive lanes that are in fact brief, such as the scripts and transactions of locks.
+//!
+//! Among distant members, these are pipelined like ordinary commands. Past durations cannot decide that: a script may
+//! turn slow with other arguments, and a whole pipeline of it would be in the log before the first one runs.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use quorate_redis::cost::Cost;
+
+use crate::pb::quorate::command::Command;
+use crate::pb::quorate::command::command::Body;
+use crate::raft::StateLock;
+use crate::state::{ApplyPlan, Preloaded};
+
+/// The maximum length of a brief script.
+const SCRIPT_BYTES_MAX: usize = 2048;
+
+/// The maximum number of checksums that are remembered.
+const CHECKSUMS_MAX: usize = 1024;
+
+/// The commands that a brief script may call.
+const BRIEF_CALLS: &str = "decr decrby del exists expire get hdel hexists hget hincrby hset incr incrby lpush persist \
+    pexpire pexpireat psetex pttl publish rpush set setex setnx spublish time ttl unlink";
+
+/// The words of Lua with which a short script can run for long.
+const SLOW_WORDS: &str = "_G cjson cmsgpack find format function getfenv gmatch gsub load loadstring match rep repeat \
+    server string struct table unpack while";
+
+/// Decides which commands are brief.
+#[derive(Default)]
+pub(super) struct BriefCommands {
+    /// The checksums of brief scripts. They are remembered because the state is locked while any script runs.
+    checksums: Mutex<BTreeSet<Vec<u8>>>,
+}
+
+impl BriefCommands {
+    /// Whether `command` is known to be brief. Never waits for the `state`.
+    pub(super) fn contains(&self, command: &Command, state: &StateLock) -> bool {
+        if let Some(Body::Redis(redis)) = &command.body
+            && redis.commands.iter().all(|it| self.is_brief_call(&it.arguments, state))
+        {
+            return true;
+        }
+        state.try_read().is_some_and(|state| {
+            state.plan([(command, true)], &Preloaded::default()) != ApplyPlan::Offload
+        })
+    }
+
+    fn is_brief_call(&self, arguments: &[Bytes], state: &StateLock) -> bool {
+        match arguments {
+            [name, source, ..] if name.eq_ignore_ascii_case(b"eval") => is_brief_script(source),
+            [name, checksum, ..] if name.eq_ignore_ascii_case(b"evalsha") => {
+                self.is_brief_checksum(checksum.to_ascii_lowercase(), state)
+            }
+            _ => Cost::fixed(arguments).is_some_and(|cost| !cost.is_script && cost.micros == 0),
+        }
+    }
+
+    fn is_brief_checksum(&self, checksum: Vec<u8>, state: &StateLock) -> bool {
+        let mut known = self.checksums.lock();
+        if known.contains(&checksum) {
+            return true;
+        }
+        if known.len() == CHECKSUMS_MAX {
+            known.clear();
+        }
+        let source = state.try_read().and_then(|state| state.redis(0, 0, 0).script(&checksum));
+        source.is_some_and(|source| is_brief_script(&source)) && known.insert(checksum)
+    }
+}
+
+/// Whether a script loops at most over its keys, and only calls [`BRIEF_CALLS`]. Words in comments and strings count,
+/// too, which errs on the safe side.
+fn is_brief_script(source: &[u8]) -> bool {
+    let Some(source) = str::from_utf8(source).ok().filter(|it| it.len() <= SCRIPT_BYTES_MAX) else {
+        return false;
+    };
+    let is_separator = |char: char| !char.is_ascii_alphanumeric() && char != '_';
+    let words: Vec<&str> = source.split(is_separator).filter(|word| !word.is_empty()).collect();
+    let is_in = |list: &str, word: &str| list.split(' ').any(|it| it.eq_ignore_ascii_case(word));
+    let is_brief = |at: usize| match words[at..] {
+        ["redis", "call" | "pcall", name, ..] => is_in(BRIEF_CALLS, name),
+        ["redis", "error_reply" | "status_reply", ..]
+        | ["for", _, _, "in", "ipairs" | "pairs", "KEYS", "do", ..] => true,
+        ["redis" | "for", ..] => false,
+        _ => !is_in(SLOW_WORDS, words[at]),
+    };
+    // Each concatenation can double a string, and each loop can multiply the work.
+    source.matches("..").count() <= 4
+        && words.iter().filter(|word| **word == "for").count() <= 2
+        && (0..words.len()).all(is_brief)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn scripts_of_locks_are_brief() {
+        for source in [
+            "if redis.call('get', KEYS[1]) == ARGV[1] then return redis.call('del', KEYS[1]) end",
+            "for i, key in ipairs(KEYS) do redis.pcall(\"PEXPIRE\", key, tonumber(ARGV[2])) end",
+        ] {
+            assert!(is_brief_script(source.as_bytes()), "{source}");
+        }
+    }
+
+    #[test]
+    fn script_whose_time_depends_on_its_input_is_not_brief() {
+        for source in [
+            "for i = 1, tonumber(ARGV[1]) do end",
+            "while redis.call('decr', KEYS[1]) > 0 do end",
+            "local function f(n) return n > 0 and f(n - 1) end return f(ARGV[1] + 0)",
+            "return ('x'):rep(ARGV[1])",
+            "return redis.call('keys', ARGV[1])",
+            "return redis.call(ARGV[1], KEYS[1])",
+            "local r = redis return r.call('sort', KEYS[1])",
+        ] {
+            assert!(!is_brief_script(source.as_bytes()), "{source}");
+        }
+    }
+}
