@@ -23,6 +23,10 @@ use crate::raft::{LeaderTerm, Node};
 /// How long to wait for a renewal to be applied. After that, its keep-alives are answered as soon as it is committed.
 const APPLY_WAIT: Duration = Duration::from_millis(50);
 
+/// The shortest TTL in a response that allows for a successor. With less, clients would give up before their next
+/// keep-alive is answered, and sooner than without any response.
+const CAUTIOUS_SECONDS_MIN: i64 = 3;
+
 impl Lessor {
     /// Renews the leases of a batch, locally or through the leader. Returns their ids and TTLs, ordered by id. Leases
     /// that do not exist are omitted. Returns `None` if the renewal failed.
@@ -72,10 +76,11 @@ impl Lessor {
     /// Answers and removes the keep-alives of `batch` whose leases have time left without another renewal. Cancel-safe.
     pub(super) async fn answer_from_durable(&self, node: &Node, batch: &mut Vec<QueuedKeepAlive>) {
         let term = self.inner.lock().term;
-        let mut lead = Duration::ZERO;
+        let (mut lead, mut ttl_min) = (Duration::ZERO, 1);
         if !node.can_read_locally() {
             // A successor's clock does not pause with this one, but resumes at most this long after the last timestamp.
             lead = LEASE_STAMP_AGE_MAX;
+            ttl_min = CAUTIOUS_SECONDS_MIN;
             let is_able =
                 self.is_primary() && node.peers().version().cluster_version().level >= V0_4;
             if batch.is_empty()
@@ -92,7 +97,7 @@ impl Lessor {
         let mut answers = KeepAliveResults::new(self.workers.len());
         for keep_alive in std::mem::take(batch) {
             match table.durable_seconds(keep_alive.id, now_ms) {
-                Some(ttl @ 1..) if !self.revocations.contains(keep_alive.id) => {
+                Some(ttl) if ttl >= ttl_min && !self.revocations.contains(keep_alive.id) => {
                     answers.add(keep_alive, Ok(ttl))
                 }
                 _ => batch.push(keep_alive),
