@@ -11,10 +11,11 @@ use tonic::{Code, Status, Streaming};
 
 use super::deferred::defer;
 use super::early_commit::EarlyCommit;
+use super::health::Problem;
 use super::node::Node;
 use super::peers::{Peers, wire};
 use super::types::{LogId, TypeConfig, Vote};
-use crate::level::V0_3;
+use crate::level::{V0_3, V0_5};
 use crate::pb::quorate::peer::{AppendRequest, AppendResponse};
 use crate::tasks;
 
@@ -206,7 +207,16 @@ impl AppendRequests {
         }
         // Requests of earlier streams may still be waiting for the disk. Stop reading until they are done. Otherwise a
         // leader that keeps reconnecting would exhaust this member's memory.
-        self.node.wait_queue_drained().await.ok()
+        self.node.wait_queue_drained().await.ok()?;
+        // A leader before 0.5.0 reads no health reports. Withhold its heartbeats while the log hangs, or it would count on
+        // this member when it changes the membership.
+        if self.peers.version().supported_by(self.sender) < Some(V0_5)
+            && self.node.health().has(Problem::LogHangs)
+        {
+            let log = &self.node.replica().log;
+            log.wait_durable(log.last_index()?).await.ok()?;
+        }
+        Some(())
     }
 
     fn refuse(&self, why: &str) {
