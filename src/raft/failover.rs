@@ -5,7 +5,8 @@
 //! with the flag `leadership_transfer`. Each of them probes the leader itself. If a majority suspects it, the follower
 //! campaigns as if the leader had handed over, which makes the voters ignore the leader's lease.
 //!
-//! A leader that hangs or is cut off is replaced after the election timeout.
+//! A leader that hangs or is cut off is replaced after the election timeout. One that still sends heartbeats, but
+//! accepts no connections, hands over once a majority reports that.
 //!
 //! **Invariants:**
 //! - A suspicion leaves no trace, so false suspicions at different times never add up to a majority.
@@ -61,6 +62,24 @@ impl Node {
         }
     }
 
+    /// Finds out whether the leader accepts connections, whenever a call to it has failed.
+    pub(super) async fn check_access_to_leader(self: Arc<Self>) {
+        let timeout = self.election_timeout();
+        loop {
+            tokio::time::sleep(timeout).await;
+            let mut is_locked_out = false;
+            if let Some(leader) =
+                self.leader().filter(|leader| self.peers().has_failed_call(*leader))
+                && let Ok(urls) = self.peers().urls(leader)
+            {
+                let refusals = (0..urls.len()).map(|url| self.is_refused(leader, url, 2 * timeout));
+                is_locked_out =
+                    !join_all(refusals).await.contains(&false) && self.leader() == Some(leader);
+            }
+            self.peers().health().set_locked_out(is_locked_out);
+        }
+    }
+
     /// Answers the pre-vote of a member that suspects the leader.
     pub(super) async fn shares_suspicion(&self, request: &VoteRequest<TypeConfig>) -> bool {
         let log = &self.replica.log;
@@ -104,7 +123,8 @@ impl Node {
             if probe > 0 {
                 tokio::time::sleep(PROBE_PAUSE).await;
             }
-            let refusals = (0..urls.len()).map(|url| self.is_refused(leader, url));
+            let refusals = (0..urls.len())
+                .map(|url| self.is_refused(leader, url, self.election_timeout() / 4));
             if !self.is_disconnected(vote) || join_all(refusals).await.contains(&false) {
                 return false;
             }
@@ -112,12 +132,12 @@ impl Node {
         self.is_disconnected(vote)
     }
 
-    /// Whether a call on a new connection to the `url`th URL of `leader` fails at once. Silence proves nothing.
-    async fn is_refused(&self, leader: u64, url: usize) -> bool {
+    /// Whether a call on a new connection to the `url`th URL of `leader` fails within `timeout`. Silence proves nothing.
+    async fn is_refused(&self, leader: u64, url: usize, timeout: Duration) -> bool {
         let Ok(channel) = self.peers().connect(leader, url) else { return false };
         let request = self.peers().request(leader, AwaitAppliedRequest { index: 0 });
         let call = async { PeerClient::new(channel).await_applied(request).await };
-        matches!(tokio::time::timeout(self.election_timeout() / 4, call).await, Ok(Err(_)))
+        matches!(tokio::time::timeout(timeout, call).await, Ok(Err(_)))
     }
 
     /// Whether a majority, including this member, suspects the leader with `vote` and would vote for this member.

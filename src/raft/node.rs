@@ -199,6 +199,7 @@ impl Node {
         tasks::spawn_dedicated("health", Arc::clone(self).monitor_health());
         tasks::spawn("supervise", Arc::clone(self).supervise());
         tasks::spawn("failover", Arc::clone(self).fail_over());
+        tasks::spawn("leader-access", Arc::clone(self).check_access_to_leader());
         tasks::spawn("checkpoints", Arc::clone(self).checkpoint_and_purge());
         tasks::spawn("enable-elections", Arc::clone(self).enable_elections());
         tasks::spawn("stale-disk", Arc::clone(self).stop_on_stale_disk());

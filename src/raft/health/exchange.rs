@@ -28,6 +28,8 @@ pub(crate) struct Report {
     pub(crate) flush: Duration,
     /// The longest time that an entry has recently waited to be flushed or applied.
     pub(crate) delay: Duration,
+    /// The member cannot connect to its leader, so it can forward no requests.
+    pub(crate) is_locked_out: bool,
 }
 
 impl Report {
@@ -50,7 +52,8 @@ impl Report {
 
     fn encode(&self) -> String {
         let problem = self.problem.map_or(0, |problem| problem as u8);
-        format!("{problem},{},{}", self.flush.as_micros(), self.delay.as_millis())
+        let is_locked_out = u8::from(self.is_locked_out);
+        format!("{problem},{},{},{is_locked_out}", self.flush.as_micros(), self.delay.as_millis())
     }
 
     fn decode(numbers: &mut impl Iterator<Item = u64>) -> Option<Report> {
@@ -58,7 +61,8 @@ impl Report {
         // An unknown problem counts as the worst one.
         let problem = Problem::ALL.into_iter().rfind(|problem| *problem as u64 <= number);
         let flush = Duration::from_micros(numbers.next()?);
-        Some(Report { problem, flush, delay: Duration::from_millis(numbers.next()?) })
+        let delay = Duration::from_millis(numbers.next()?);
+        Some(Report { problem, flush, delay, is_locked_out: numbers.next()? == 1 })
     }
 }
 
@@ -94,9 +98,15 @@ impl HealthExchange {
         (inner.own, inner.waited)
     }
 
+    /// Sets what the health check determines: all but [`Report::is_locked_out`].
     pub(super) fn set_own(&self, own: Report, waited: Duration) {
         let mut inner = self.0.lock();
-        (inner.own, inner.waited) = (own, waited);
+        inner.own = Report { is_locked_out: inner.own.is_locked_out, ..own };
+        inner.waited = waited;
+    }
+
+    pub(crate) fn set_locked_out(&self, is_locked_out: bool) {
+        self.0.lock().own.is_locked_out = is_locked_out;
     }
 
     /// The last report of `follower`. It is current if the follower responds to this leader's heartbeats.
@@ -177,22 +187,23 @@ mod tests {
         };
         let mut metadata = MetadataMap::new();
         for problem in Problem::ALL.map(Some).into_iter().chain([None]) {
-            let report = Report { problem, flush: 2 * MS, delay: 250 * MS };
+            let report = Report { problem, flush: 2 * MS, delay: 250 * MS, is_locked_out: false };
             exchange.set_own(report, Duration::ZERO);
             exchange.write_report(&mut metadata);
             assert_eq!(received(&metadata), report);
         }
-        write(&mut metadata, "99,1000,1,7");
+        write(&mut metadata, "99,1000,1,1,7");
         assert_eq!(
             received(&metadata),
-            Report { problem: Some(Problem::LogHangs), flush: MS, delay: MS }
+            Report { problem: Some(Problem::LogHangs), flush: MS, delay: MS, is_locked_out: true }
         );
         assert_eq!(received(&MetadataMap::new()), Report::default());
     }
 
     #[test]
     fn only_a_clearly_faster_member_is_better() {
-        let with = |flush, delay| Report { problem: None, flush: MS * flush, delay: MS * delay };
+        let with =
+            |flush, delay| Report { flush: MS * flush, delay: MS * delay, ..Report::default() };
         assert!(with(2, 0).has_faster_disk(100 * MS));
         assert!(!with(1, 0).has_faster_disk(15 * MS), "clients hardly notice the difference");
         assert!(!with(50, 0).has_faster_disk(100 * MS));

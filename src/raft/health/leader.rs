@@ -57,6 +57,16 @@ impl Voters {
         })
     }
 
+    /// The healthy voters that cannot connect to the leader, provided that they are a majority.
+    fn locked_out_majority(&self) -> Vec<u64> {
+        let locked_out = self
+            .ranked
+            .iter()
+            .filter(|(_, it)| it.is_locked_out && it.problem < Some(Problem::Joining));
+        let ids: Vec<u64> = locked_out.map(|(id, _)| *id).collect();
+        if self.is_settled && ids.len() > self.sets[0].len() / 2 { ids } else { Vec::new() }
+    }
+
     /// The time within which the leader's majority does what takes each voter `time_of`; zero without a majority.
     fn majority_time(&self, time_of: impl Fn(&(u64, Report)) -> Duration) -> Duration {
         let mut times: Vec<Duration> = self.ranked.iter().map(time_of).collect();
@@ -72,6 +82,7 @@ impl Node {
         let grace = (timeout / 2).max(CLOCK_GRACE_MIN);
         let mut commits = Progress::new(clock::now());
         let mut candidates = Candidates::new(STABLE_MIN);
+        let mut locked_out = Candidates::new(STABLE_MIN.max(2 * timeout));
         let mut transfer_at = clock::now();
         loop {
             tokio::time::sleep(timeout / 4).await;
@@ -82,6 +93,7 @@ impl Node {
                 clock.run_until(None, now);
                 self.peers().health().set_briefings(self.member_id(), BTreeMap::new());
                 candidates.choose(&[], now);
+                locked_out.choose(&[], now);
                 continue;
             }
             let voters = self.voters();
@@ -103,6 +115,13 @@ impl Node {
                 }
                 tracing::warn!(to = format!("{target:x}"), "{reason}; transferring leadership");
                 // Do not wait for the result. This member cannot save its vote until its disk works again.
+                self.begin_transfer(target).await;
+            } else if let Some(target) = locked_out.choose(&voters.locked_out_majority(), now) {
+                let to = format!("{target:x}");
+                tracing::warn!(
+                    to,
+                    "a majority cannot connect to this member's peer URLs; transferring leadership"
+                );
                 self.begin_transfer(target).await;
             }
         }

@@ -79,7 +79,8 @@ impl Monitor {
         health.is_replaceable = self.spare_for > 2 * timeout;
 
         let problem = health.problem();
-        node.peers().health().set_own(Report { problem, flush, delay: self.delay }, waited);
+        let report = Report { problem, flush, delay: self.delay, ..Report::default() };
+        node.peers().health().set_own(report, waited);
         if has_leader && best.is_some_and(|best| best.problem < problem) {
             // Give healthier members a head start if the leader fails now.
             node.campaigns.postpone(timeout);

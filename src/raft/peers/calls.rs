@@ -9,6 +9,7 @@ use tonic::Code;
 use super::super::WriteError;
 use super::super::lost_writes::LeaderTerm;
 use super::super::membership::bootstrap_plan::{BaseSnapshot, BootstrapPlan};
+use super::channel::LastCall;
 use super::{NOT_APPENDED, Peers, unavailable, wire};
 use crate::config::SkipEntry;
 use crate::limits;
@@ -40,6 +41,14 @@ impl Peers {
             _ => self.mark_reachable(target),
         }
         result
+    }
+
+    /// Whether the last of these calls to `target` got no response, or is still waiting for its connection.
+    pub(crate) fn has_failed_call(&self, target: u64) -> bool {
+        self.channels
+            .read()
+            .get(&target)
+            .is_some_and(|(_, channel)| channel.last_call() != LastCall::Answered)
     }
 
     /// Requests a read index from `leader`.

@@ -52,6 +52,17 @@ pub(crate) fn false_suspicions_do_not_add_up(seed: u64) -> Vec<String> {
     [3, 5].into_iter().flat_map(scenario).collect()
 }
 
+/// The leader keeps sending heartbeats, but its port refuses connections, so followers cannot forward requests.
+pub(crate) fn leader_with_a_closed_port_hands_over(seed: u64) -> Vec<String> {
+    run_scenario_in(Plan::without_faults(seed), async |cluster| {
+        let leader = cluster.settled_leader().await;
+        cluster.world.net.process_ended(leader, true);
+        sleep(20 * SECOND).await;
+        let rule = "a leader that accepts no connections hands over (src/raft/failover.rs)";
+        cluster.check_put((leader + 1) % 3, SECOND, rule).await;
+    })
+}
+
 /// Both followers see the leader crash. One lags, and the other has a restored disk and is still catching up.
 pub(crate) fn restored_disk_prevents_a_fast_failover(seed: u64) -> Vec<String> {
     let plan = Plan { snapshot_count: 10_000, ..Plan::without_faults(seed) };

@@ -742,7 +742,7 @@ fn suspended_leader_answers_for_no_lease(seed: u64) -> Vec<String> {
 type Scenario = fn(u64) -> Vec<String>;
 
 /// All scenarios.
-pub(crate) const SCENARIOS: [(&str, Scenario); 80] = [
+pub(crate) const SCENARIOS: [(&str, Scenario); 81] = [
     ("disk_of_the_leader_hangs", disk_of_the_leader_hangs),
     ("watcher_does_not_read", watcher_does_not_read),
     ("snapshot_comes_below_a_watcher", snapshot_comes_below_a_watcher),
@@ -850,6 +850,7 @@ pub(crate) const SCENARIOS: [(&str, Scenario); 80] = [
     ("slow_leader_hands_over_once", health::slow_leader_hands_over_once),
     ("damaged_leader_hands_over", health::damaged_leader_hands_over),
     ("killed_leader_is_replaced_at_once", failover::killed_leader_is_replaced_at_once),
+    ("leader_with_a_closed_port_hands_over", failover::leader_with_a_closed_port_hands_over),
     ("false_suspicions_do_not_add_up", failover::false_suspicions_do_not_add_up),
     ("restored_disk_prevents_a_fast_failover", failover::restored_disk_prevents_a_fast_failover),
     ("requests_take_one_round_trip", distance::requests_take_one_round_trip),
