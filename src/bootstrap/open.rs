@@ -260,7 +260,6 @@ impl bootstrap::MemberFiles for DiskFiles<'_> {
             SledOptions { cache_bytes: limits::STORAGE_CACHE_BYTES, volume, ..Default::default() };
         let backend = SledBackend::open(&path, storage).map_err(failed)?;
         let damaged = backend.damaged_at_open().to_vec();
-        let backend: Box<dyn Backend> = Box::new(backend);
         let state = State::open(Arc::new(backend), state_options(config)).map_err(failed)?;
         check_no_damage(&state, &damaged)?;
         // Record the state's cluster version: a restored backup can have a higher feature level than the one recorded

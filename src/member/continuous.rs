@@ -49,7 +49,7 @@ pub struct StateCopy {
     /// Describes the state.
     pub digest: StateDigest,
     reader: SnapshotReader,
-    backend: Arc<Box<dyn Backend>>,
+    backend: Arc<dyn Backend>,
 }
 
 impl StateCopy {

@@ -215,7 +215,7 @@ impl Member {
         mut read: TxnRead,
         request: &TxnRequest,
         bytes_max: usize,
-        (backend, memory): (&impl Backend, &mut Charge),
+        (backend, memory): (&dyn Backend, &mut Charge),
     ) -> Result<Result<TxnPlan, Retry>, Error> {
         loop {
             if let Err(retry) = reserve(memory, read.memory_bytes()) {

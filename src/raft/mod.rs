@@ -144,7 +144,7 @@ pub use state_dir::{Adopt, SledStateDir, StagedFiles, StagedStore, StateDir};
 pub use state_lock::{RedisTotals, StateLock, StateSummary, ZooKeeperTotals};
 
 /// The replicated state on the storage backend that this member uses.
-pub type Store = State<Box<dyn Backend>>;
+pub type Store = State;
 
 /// Identifies a group of commands, so that the member that batched the commands can recognise their results.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -49,7 +49,7 @@ pub struct Replica {
     pub(crate) snapshot_space: Arc<SnapshotSpace>,
     pub(crate) kept_files_expiry: KeptFilesExpiry,
     /// The storage that a snapshot replaced, until its files are removed.
-    pub(crate) replaced_backend: Mutex<Option<Weak<Box<dyn Backend>>>>,
+    pub(crate) replaced_backend: Mutex<Option<Weak<dyn Backend>>>,
     backlog_limit: BacklogLimit,
     pub(super) large_entry_work: LargeEntryWork,
     /// Keeps log entries from being purged while members that are receiving a snapshot still need them.

@@ -55,7 +55,7 @@ pub(crate) type Snapshot = openraft::type_config::alias::SnapshotOf<TypeConfig, 
 /// A view of the state to send.
 pub struct OutgoingSnapshot {
     reader: SnapshotReader,
-    backend: Arc<Box<dyn Backend>>,
+    backend: Arc<dyn Backend>,
     replica: Arc<Replica>,
 }
 

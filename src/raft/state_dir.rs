@@ -66,7 +66,7 @@ pub trait StateDir: Send + Sync + 'static {
 /// A storage that is not current yet. It is deleted on restart unless it was adopted.
 pub struct StagedStore {
     /// The storage to fill.
-    pub backend: Box<dyn Backend>,
+    pub backend: Arc<dyn Backend>,
     /// Makes the storage the current one.
     pub adopt: Adopt,
 }
@@ -130,7 +130,7 @@ impl StateDir for SledStateDir {
     fn stage(&self) -> Result<StagedStore, StorageError> {
         self.discard_kept_files();
         let (path, adopt) = self.new_directory()?;
-        Ok(StagedStore { backend: Box::new(SledBackend::open(path, self.options())?), adopt })
+        Ok(StagedStore { backend: Arc::new(SledBackend::open(path, self.options())?), adopt })
     }
 
     fn stage_files(&self) -> Result<StagedFiles, StorageError> {

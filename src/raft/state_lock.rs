@@ -43,7 +43,7 @@ const LOCK_TIMEOUT: Duration = Duration::from_millis(5);
 /// background work.
 pub struct StateLock {
     state: RwLock<Store>,
-    backend: Mutex<Arc<Box<dyn Backend>>>,
+    backend: Mutex<Arc<dyn Backend>>,
     revision: AtomicI64,
     is_busy: AtomicBool,
     /// The thread that makes the state busy.
@@ -326,7 +326,7 @@ impl StateLock {
     }
 
     /// The current storage. Never waits.
-    pub fn backend(&self) -> Arc<Box<dyn Backend>> {
+    pub fn backend(&self) -> Arc<dyn Backend> {
         Arc::clone(&self.backend.lock())
     }
 
@@ -420,7 +420,7 @@ mod tests {
     use crate::storage::memory::Memory;
 
     fn empty() -> StateLock {
-        let backend = Arc::new(Box::new(Memory::new()) as Box<dyn Backend>);
+        let backend = Arc::new(Memory::new());
         StateLock::new(State::open(backend, Options { value_cache_bytes: 0 }).unwrap())
     }
 

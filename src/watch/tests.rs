@@ -21,7 +21,7 @@ use crate::storage::StorageError;
 use crate::storage::memory::Memory;
 
 struct Member {
-    state: Mutex<State<Memory>>,
+    state: Mutex<State>,
     feed: Arc<Feed>,
     hub: Arc<Hub>,
     inbox: Mutex<VecDeque<FeedUpdate>>,

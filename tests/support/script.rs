@@ -51,11 +51,11 @@ pub(crate) fn run(script: &str) -> String {
     output
 }
 
-fn open(backend: Arc<Memory>) -> State<Memory> {
+fn open(backend: Arc<Memory>) -> State {
     State::open(backend, Options { value_cache_bytes: 64 }).unwrap()
 }
 
-fn execute(state: &mut State<Memory>, line: &str) -> String {
+fn execute(state: &mut State, line: &str) -> String {
     let mut words = line.split_whitespace().peekable();
     let number = |words: &mut Words<'_>| words.nth(1).map_or(0, |word| word.parse().unwrap());
     match *words.peek().unwrap() {
@@ -93,7 +93,7 @@ fn execute(state: &mut State<Memory>, line: &str) -> String {
     }
 }
 
-fn apply(state: &mut State<Memory>, body: Body) -> String {
+fn apply(state: &mut State, body: Body) -> String {
     let index = state.applied().map_or(1, |position| position.index + 1);
     let command = Command::from(body);
     let applied = state.apply(Position { index, term: 1, leader: 1 }, 0, [&command]).unwrap();
@@ -121,7 +121,7 @@ fn lease_command(words: &mut Words<'_>) -> Body {
     }
 }
 
-fn leases(state: &State<Memory>) -> String {
+fn leases(state: &State) -> String {
     let mut output = String::new();
     for lease in state.leases() {
         let keys: String = state
@@ -245,7 +245,7 @@ fn answer(range: &RangeResult, indent: &str) -> String {
     output
 }
 
-fn range(state: &mut State<Memory>, request: Request) -> String {
+fn range(state: &mut State, request: Request) -> String {
     let Request::RequestRange(request) = request else { unreachable!("called for a range") };
     let mut plan = match state.range(&request) {
         Ok(plan) => plan,
@@ -259,7 +259,7 @@ fn range(state: &mut State<Memory>, request: Request) -> String {
     answer(&range, "")
 }
 
-fn records(state: &State<Memory>) -> Vec<String> {
+fn records(state: &State) -> Vec<String> {
     let pairs = state.backend().pairs();
     let records = pairs.iter().filter(|(key, _)| key[0] == b'r');
     records
@@ -272,7 +272,7 @@ fn records(state: &State<Memory>) -> Vec<String> {
         .collect()
 }
 
-fn hash(state: &State<Memory>, revision: i64) -> String {
+fn hash(state: &State, revision: i64) -> String {
     let mut job = match HashJob::new(state, revision) {
         Ok(job) => job,
         Err(refusal) => return format!("refused  {refusal}\n"),
@@ -285,7 +285,7 @@ fn hash(state: &State<Memory>, revision: i64) -> String {
     }
 }
 
-fn history(state: &State<Memory>, start: i64) -> String {
+fn history(state: &State, start: i64) -> String {
     let mut history = match History::new(state, start) {
         Ok(history) => history,
         Err(refusal) => return format!("refused  {refusal}\n"),

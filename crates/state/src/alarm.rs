@@ -10,7 +10,6 @@ use crate::level::{V0_3, V0_4};
 use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_proto::etcdserverpb::{AlarmMember, AlarmRequest, AlarmType};
 use quorate_proto::quorate::command::command::Body;
-use quorate_storage::Backend;
 
 /// Whether `command` does nothing but expire Redis keys. An alarm must not refuse such a command, because a read of an
 /// expired key waits until the command has been applied.
@@ -18,7 +17,7 @@ fn only_expires(command: &Body) -> bool {
     matches!(command, Body::Redis(it) if it.commands.is_empty() && it.evicted.is_empty())
 }
 
-impl<B: Backend> State<B> {
+impl State {
     /// The active alarms, ordered by type and member.
     pub fn alarms(&self) -> &[AlarmMember] {
         &self.cluster.alarms

@@ -12,9 +12,8 @@ use super::{RequestError, State};
 use crate::kv::write::PendingWrites;
 use crate::level::{ClusterVersion, Level, V0_3};
 use quorate_proto::quorate::command::{Cluster, HoldLevel, PublishMember, RaiseLevel};
-use quorate_storage::Backend;
 
-impl<B: Backend> State<B> {
+impl State {
     /// The current feature level.
     pub fn level(&self) -> Level {
         Level(self.cluster.level)

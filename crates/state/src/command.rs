@@ -7,7 +7,7 @@ use quorate_proto::etcdserverpb::request_op::Request;
 use quorate_proto::etcdserverpb::{DeleteRangeRequest, LeaseRevokeRequest, PutRequest, RequestOp};
 use quorate_proto::quorate::command::command::Body;
 use quorate_proto::quorate::command::{Command, LeaseRenew};
-use quorate_storage::{Backend, StorageError};
+use quorate_storage::{StorageError};
 
 use crate::auth::Access;
 use crate::cost::kv::KvEstimate;
@@ -169,7 +169,7 @@ pub(crate) fn required_access(command: &Body) -> Option<Access<'_>> {
 
 /// An estimate of the time to apply `command`, expressed as the number of keys that could be deleted in that time. 0
 /// for commands that are always fast.
-pub(crate) fn cost<'c, B: Backend>(kv: &mut KvEstimate<'_, 'c, B>, command: &'c Body) -> u64 {
+pub(crate) fn cost<'c>(kv: &mut KvEstimate<'_, 'c>, command: &'c Body) -> u64 {
     let state = kv.state;
     // These commands change keys that the estimate does not look up.
     kv.has_unknown_changes |= matches!(
@@ -207,8 +207,8 @@ pub(crate) fn cost<'c, B: Backend>(kv: &mut KvEstimate<'_, 'c, B>, command: &'c 
 
 /// Executes `command`, whose [`required_access`] has been checked. The command's changes to etcd keys are stored in
 /// `changes`.
-pub(crate) fn execute<B: Backend>(
-    state: &mut State<B>,
+pub(crate) fn execute(
+    state: &mut State,
     command: &Command,
     pending: &mut PendingWrites,
     changes: &mut Changes,
@@ -269,8 +269,8 @@ pub(crate) fn unknown_command() -> StorageError {
     StorageError::new("applying an entry of the log", io::Error::other(text))
 }
 
-fn apply_put<B: Backend>(
-    txn: &mut WriteTxn<'_, B>,
+fn apply_put(
+    txn: &mut WriteTxn<'_>,
     request: &PutRequest,
 ) -> Result<Result<OpResult, RequestError>, StorageError> {
     if let Err(refusal) = check::put(request).and_then(|()| txn.check_put(request)) {
@@ -279,8 +279,8 @@ fn apply_put<B: Backend>(
     Ok(Ok(OpResult::Put(txn.put(request)?)))
 }
 
-fn apply_delete_range<B: Backend>(
-    txn: &mut WriteTxn<'_, B>,
+fn apply_delete_range(
+    txn: &mut WriteTxn<'_>,
     request: &DeleteRangeRequest,
 ) -> Result<Result<OpResult, RequestError>, StorageError> {
     if let Err(refusal) = check::delete_range(request) {

@@ -127,8 +127,8 @@ pub struct Options {
 
 /// The replicated state of one member.
 #[derive(Debug)]
-pub struct State<B> {
-    backend: Arc<B>,
+pub struct State {
+    backend: Arc<dyn Backend>,
     index: Index,
     revision: i64,
     applied: Option<Position>,
@@ -156,9 +156,9 @@ pub struct State<B> {
     entry_reads: EntryReads,
 }
 
-impl<B: Backend> State<B> {
+impl State {
     /// The storage.
-    pub fn backend(&self) -> &Arc<B> {
+    pub fn backend(&self) -> &Arc<dyn Backend> {
         &self.backend
     }
 
@@ -360,7 +360,7 @@ impl<B: Backend> State<B> {
         &mut self,
         pending: &mut PendingWrites,
         changes: &mut Changes,
-        work: impl FnOnce(&mut WriteTxn<'_, B>) -> T,
+        work: impl FnOnce(&mut WriteTxn<'_>) -> T,
     ) -> T {
         let mut txn = WriteTxn::new(self, pending);
         let result = work(&mut txn);

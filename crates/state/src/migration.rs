@@ -22,15 +22,15 @@ const STEP_BYTES: usize = 256 * 1024;
 /// One step of the migration: [`State::begin_migration`], [`Migration::read`], then [`State::finish_migration`]. No
 /// [`State::compact_step`] may run in between, or the step would bring deleted records back.
 #[derive(Debug)]
-pub struct Migration<B> {
-    backend: Arc<B>,
+pub struct Migration {
+    backend: Arc<dyn Backend>,
     /// The first record that has not been read; `None` after the last one.
     next: Option<Revision>,
     end: Revision,
     batch: Batch,
 }
 
-impl<B: Backend> Migration<B> {
+impl Migration {
     /// Reads the records of this step. May block on the storage; the state does not have to be locked.
     pub fn read(&mut self) -> Result<(), StorageError> {
         let Migration { backend, next, end, batch } = self;
@@ -56,9 +56,9 @@ impl<B: Backend> Migration<B> {
     }
 }
 
-impl<B: Backend> State<B> {
+impl State {
     /// Begins the next step of the migration; `None` if there is nothing to migrate at this feature level.
-    pub fn begin_migration(&self) -> Option<Migration<B>> {
+    pub fn begin_migration(&self) -> Option<Migration> {
         let next = self.unmigrated.filter(|_| Layout::at(self.level()) == Layout::Separate)?;
         Some(Migration {
             backend: Arc::clone(self.backend()),
@@ -70,7 +70,7 @@ impl<B: Backend> State<B> {
 
     /// Stores what `step` has read. Returns false if a reader holds a pin, in which case the caller must retry. The
     /// step is ignored if a snapshot has replaced the state since the step began.
-    pub fn finish_migration(&mut self, step: &mut Migration<B>) -> Result<bool, StorageError> {
+    pub fn finish_migration(&mut self, step: &mut Migration) -> Result<bool, StorageError> {
         if !Arc::ptr_eq(&step.backend, self.backend()) {
             return Ok(true);
         }
@@ -98,11 +98,11 @@ mod tests {
 
     const KEYS: u8 = 100;
 
-    fn open(backend: Memory) -> State<Memory> {
+    fn open(backend: Memory) -> State {
         State::open(Arc::new(backend), Options { value_cache_bytes: 0 }).unwrap()
     }
 
-    fn apply(state: &mut State<Memory>, body: Body) {
+    fn apply(state: &mut State, body: Body) {
         let index = state.applied().map_or(1, |at| at.index + 1);
         let command = Command { body: Some(body), ..Command::default() };
         let applied = state.apply(Position { index, term: 1, leader: 1 }, 0, [&command]).unwrap();
@@ -110,7 +110,7 @@ mod tests {
     }
 
     /// Puts long values. Every tenth key is too long for a value file.
-    fn put_all(state: &mut State<Memory>) {
+    fn put_all(state: &mut State) {
         for number in 0..KEYS {
             let key = vec![number + 1; if number % 10 == 0 { 600 } else { 5 }].into();
             let value = vec![number; 600 + 100 * usize::from(number)].into();
@@ -118,12 +118,12 @@ mod tests {
         }
     }
 
-    fn raise(state: &mut State<Memory>) {
+    fn raise(state: &mut State) {
         apply(state, Body::RaiseLevel(RaiseLevel { level: V0_4.0, ..RaiseLevel::default() }));
     }
 
     /// All pairs, and the hash of the history.
-    fn content(state: &State<Memory>) -> (Bytes, u32) {
+    fn content(state: &State) -> (Bytes, u32) {
         let (key, range_end) = (vec![0].into(), vec![0].into());
         let plan = state.range(&RangeRequest { key, range_end, ..RangeRequest::default() });
         let kvs = plan.unwrap().finish(&**state.backend()).unwrap().kvs;
@@ -132,11 +132,11 @@ mod tests {
         (kvs, hash.unwrap().hash)
     }
 
-    fn separate_records(state: &State<Memory>) -> usize {
+    fn separate_records(state: &State) -> usize {
         state.backend().pairs().keys().filter(|key| key[0] == b'v').count()
     }
 
-    fn migrate_one_step(state: &mut State<Memory>) -> Option<bool> {
+    fn migrate_one_step(state: &mut State) -> Option<bool> {
         let mut step = state.begin_migration()?;
         step.read().unwrap();
         Some(state.finish_migration(&mut step).unwrap())
@@ -164,7 +164,7 @@ mod tests {
         let mut fresh = open(Memory::new());
         raise(&mut fresh);
         put_all(&mut fresh);
-        let records = |state: &State<Memory>| state.backend().pairs().split_off(&b"r"[..]);
+        let records = |state: &State| state.backend().pairs().split_off(&b"r"[..]);
         assert!(records(&state) == records(&fresh), "no chunk is left behind");
     }
 

@@ -36,9 +36,9 @@ use quorate_storage::{Backend, Batch, StorageError};
 /// The revision of an empty store, as in etcd.
 const REVISION_FRESH: i64 = 1;
 
-impl<B: Backend> State<B> {
+impl State {
     /// Opens the state in `backend`, or an empty one.
-    pub fn open(backend: Arc<B>, options: Options) -> Result<Self, StorageError> {
+    pub fn open(backend: Arc<dyn Backend>, options: Options) -> Result<Self, StorageError> {
         ensure_format(&*backend)?;
         let progress = backend.get(schema::POSITION)?;
         let progress = progress.map(|value| Progress::decode(&value)).transpose()?;
@@ -108,7 +108,7 @@ impl<B: Backend> State<B> {
     }
 }
 
-fn ensure_format<B: Backend>(backend: &B) -> Result<(), StorageError> {
+fn ensure_format(backend: &dyn Backend) -> Result<(), StorageError> {
     match backend.get(schema::FORMAT)? {
         Some(format) if *format == [schema::FORMAT_NUMBER] => Ok(()),
         Some(format) => Err(damaged(format!(
@@ -124,12 +124,12 @@ fn ensure_format<B: Backend>(backend: &B) -> Result<(), StorageError> {
     }
 }
 
-fn read_cluster<B: Backend>(backend: &B) -> Result<Cluster, StorageError> {
+fn read_cluster(backend: &dyn Backend) -> Result<Cluster, StorageError> {
     let Some(stored) = backend.get(schema::CLUSTER)? else { return Ok(Cluster::default()) };
     Cluster::decode(stored).map_err(|_| damaged("mcluster is malformed"))
 }
 
-fn read_members<B: Backend>(backend: &B) -> Result<BTreeMap<u64, PublishMember>, StorageError> {
+fn read_members(backend: &dyn Backend) -> Result<BTreeMap<u64, PublishMember>, StorageError> {
     let (start, end) = schema::member_keys();
     let mut members = BTreeMap::new();
     let mut is_malformed = false;
@@ -158,8 +158,8 @@ struct LoadedRecord<'s> {
     lease: i64,
 }
 
-fn load_index<B: Backend>(
-    backend: &B,
+fn load_index(
+    backend: &dyn Backend,
     options: Options,
     revision: i64,
     compact_revision: i64,
@@ -193,8 +193,8 @@ fn load_index<B: Backend>(
 }
 
 /// Checks the record at `at` in a state at `revision`.
-fn load_record<'s, B: Backend>(
-    backend: &B,
+fn load_record<'s>(
+    backend: &dyn Backend,
     at: Revision,
     stored: &Stored<'s>,
     revision: i64,

@@ -44,7 +44,7 @@ fn storage_key(key: &[u8]) -> Bytes {
 }
 
 impl QueueCalls {
-    pub(crate) fn read<B: Backend>(backend: &B) -> Result<QueueCalls, StorageError> {
+    pub(crate) fn read(backend: &dyn Backend) -> Result<QueueCalls, StorageError> {
         let mut entries = BTreeMap::new();
         backend.scan(QUEUE_PREFIX, QUEUE_END, &mut |key, calls| {
             entries.insert(key[QUEUE_PREFIX.len()..].into(), calls.as_chunks().0.to_vec());
@@ -66,7 +66,7 @@ impl QueueCalls {
     }
 }
 
-impl<B: Backend> State<B> {
+impl State {
     /// Applies `call`. Returns false if its entry no longer existed.
     pub(crate) fn apply_queue_call(
         &mut self,

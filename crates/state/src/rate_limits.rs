@@ -1,12 +1,11 @@
 //! The rate limits of users. The state only stores them: members enforce them before they propose a write.
 
 use quorate_proto::quorate::command::RateLimit;
-use quorate_storage::Backend;
 
 use crate::kv::write::PendingWrites;
 use crate::{AuthError, RequestError, Response, State};
 
-impl<B: Backend> State<B> {
+impl State {
     /// All rate limits, ordered by user.
     pub fn rate_limits(&self) -> &[RateLimit] {
         &self.cluster.rate_limits

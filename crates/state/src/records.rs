@@ -132,8 +132,8 @@ pub(super) fn is_short(len: u32) -> bool {
 
 /// Removes the record at `revision`, whose pair has `len` bytes. Returns the size of its entries in the storage's
 /// leaves.
-pub(super) fn remove<B: Backend>(
-    backend: &B,
+pub(super) fn remove(
+    backend: &dyn Backend,
     batch: &mut Batch,
     revision: Revision,
     len: u32,
@@ -243,8 +243,8 @@ impl PartialRecord {
 /// Visits the records with storage keys in `start..end` in order, until `visit` breaks.
 ///
 /// `start` must not be between a head and its chunks.
-pub(super) fn scan<B: Backend>(
-    backend: &B,
+pub(super) fn scan(
+    backend: &dyn Backend,
     start: &[u8],
     end: &[u8],
     visit: &mut dyn FnMut(Revision, &[u8]) -> ControlFlow<()>,
@@ -289,8 +289,8 @@ impl Stored<'_> {
 }
 
 /// Like [`scan`], but reads no value file.
-pub(super) fn scan_leaves<B: Backend>(
-    backend: &B,
+pub(super) fn scan_leaves(
+    backend: &dyn Backend,
     start: &[u8],
     end: &[u8],
     visit: &mut dyn FnMut(Revision, Stored<'_>) -> ControlFlow<()>,
@@ -335,8 +335,8 @@ pub(super) fn scan_leaves<B: Backend>(
 }
 
 /// The record at `revision`: its kind and encoded pair. `None` if it does not exist or is being removed.
-pub(super) fn get<B: Backend>(
-    backend: &B,
+pub(super) fn get(
+    backend: &dyn Backend,
     revision: Revision,
 ) -> Result<Option<Bytes>, StorageError> {
     let at = schema::record_key(revision);
@@ -373,8 +373,8 @@ pub(super) fn missing_value(revision: Revision) -> StorageError {
 
 /// Reads a data model's records at the storage keys `wanted`, which must be sorted. A record that does not exist or is
 /// being removed is returned as `None`. Records that are close to each other are read by one scan.
-pub(super) fn get_all<B: Backend>(
-    backend: &B,
+pub(super) fn get_all(
+    backend: &dyn Backend,
     wanted: &[[u8; RECORD_KEY_BYTES]],
 ) -> Result<Vec<Option<Bytes>>, StorageError> {
     let mut found = vec![None; wanted.len()];
@@ -424,7 +424,7 @@ pub(super) fn get_all<B: Backend>(
 }
 
 /// The record at `revision`, which must exist.
-pub(super) fn read<B: Backend>(backend: &B, revision: Revision) -> Result<Bytes, StorageError> {
+pub(super) fn read(backend: &dyn Backend, revision: Revision) -> Result<Bytes, StorageError> {
     let record = get(backend, revision)?;
     record.ok_or_else(|| damaged(format!("no record at revision {}", revision.main)))
 }

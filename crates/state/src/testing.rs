@@ -13,7 +13,6 @@ use quorate_proto::quorate::command::auth_change::Change;
 use quorate_proto::quorate::command::command::Body;
 use quorate_proto::quorate::command::{AuthChange, Command, RaiseLevel};
 use quorate_proto::quorate::operate::{ListChangesRequest, ListChangesResponse};
-use quorate_storage::Backend;
 use quorate_storage::memory::Memory;
 
 use crate::level::{LATEST, Level};
@@ -41,14 +40,14 @@ pub(crate) fn own(body: Body) -> Command {
     Command { is_own: true, ..body.into() }
 }
 
-impl State<Memory> {
-    pub(crate) fn at_level(level: Level) -> State<Memory> {
+impl State {
+    pub(crate) fn at_level(level: Level) -> State {
         let mut state = State::open(Arc::new(Memory::new()), OPTIONS).unwrap();
         state.run(own(Body::RaiseLevel(RaiseLevel { level: level.0, ..Default::default() })));
         state
     }
 
-    pub(crate) fn latest() -> State<Memory> {
+    pub(crate) fn latest() -> State {
         State::at_level(LATEST)
     }
 
@@ -122,12 +121,12 @@ impl State<Memory> {
     }
 
     /// The state after a restart.
-    pub(crate) fn reopened(self) -> State<Memory> {
+    pub(crate) fn reopened(self) -> State {
         State::open(Arc::clone(self.backend()), OPTIONS).unwrap()
     }
 
     /// The state of a member that has received a snapshot.
-    pub(crate) fn copied(&self) -> State<Memory> {
+    pub(crate) fn copied(&self) -> State {
         let mut reader = SnapshotReader::new(self);
         let copy = Memory::new();
         let mut writer = SnapshotWriter::new(&copy);

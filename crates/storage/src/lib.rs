@@ -179,67 +179,8 @@ pub trait Backend: Send + Sync + 'static {
     }
 }
 
-/// Lets callers choose the backend at run time. A real member uses [`sled`], and a simulated member uses a simulated
-/// disk.
-impl Backend for Box<dyn Backend> {
-    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
-        (**self).get(key)
-    }
-
-    fn contains(&self, key: &[u8]) -> Result<bool, StorageError> {
-        (**self).contains(key)
-    }
-
-    fn prefetch(&self, key: &[u8]) {
-        (**self).prefetch(key);
-    }
-
-    fn scan(
-        &self,
-        start: &[u8],
-        end: &[u8],
-        visit: &mut dyn FnMut(&[u8], &[u8]) -> ControlFlow<()>,
-    ) -> Result<(), StorageError> {
-        (**self).scan(start, end, visit)
-    }
-
-    fn commit(&self, batch: Batch) -> Result<(), StorageError> {
-        (**self).commit(batch)
-    }
-
-    fn wait_applied(&self) -> Result<(), StorageError> {
-        (**self).wait_applied()
-    }
-
-    fn checkpoint(&self) -> Result<(), StorageError> {
-        (**self).checkpoint()
-    }
-
-    fn backlog_bytes(&self) -> usize {
-        (**self).backlog_bytes()
-    }
-
-    fn background_bytes(&self) -> usize {
-        (**self).background_bytes()
-    }
-
-    fn is_damaged(&self) -> bool {
-        (**self).is_damaged()
-    }
-
-    fn on_drain(&self, below_bytes: usize, wake: Box<dyn Fn() + Send + Sync>) {
-        (**self).on_drain(below_bytes, wake);
-    }
-
-    fn size_bytes(&self) -> u64 {
-        (**self).size_bytes()
-    }
-
-    fn reclaim(&self) -> Result<(), StorageError> {
-        (**self).reclaim()
-    }
-
-    fn export_files(&self, bytes_min: u64) -> Option<sled::FileExport> {
-        (**self).export_files(bytes_min)
+impl std::fmt::Debug for dyn Backend {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Backend")
     }
 }

@@ -1,5 +1,6 @@
 //! Data that is about to be imported.
 
+use std::sync::Arc;
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -56,7 +57,7 @@ impl DataImport {
             let storage =
                 SledOptions { cache_bytes: limits::STORAGE_CACHE_BYTES, ..Default::default() };
             let backend = SledBackend::open(state, storage)?;
-            Backup::open(&self.file)?.restore(backend, members, options, &self.tail)
+            Backup::open(&self.file)?.restore(Arc::new(backend), members, options, &self.tail)
         };
         let restored =
             restored().map_err(|error: BackupError| DataImportError::new(&self.file, error))?;

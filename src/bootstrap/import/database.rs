@@ -147,20 +147,19 @@ impl Backup {
     ///
     /// # Errors
     /// When the file is damaged, or the disk fails.
-    pub fn restore<B: Backend>(
+    pub fn restore(
         &self,
-        backend: B,
+        backend: Arc<dyn Backend>,
         members: &BTreeMap<u64, MemberNode>,
         options: ImportOptions,
         tail: &LogTail,
     ) -> Result<Restored, BackupError> {
-        let (revision, records) = self.import(&backend, members, options)?;
+        let (revision, records) = self.import(&*backend, members, options)?;
         let commands = &tail.commands;
         if commands.is_empty() {
             return Ok(Restored { revision, records, replayed: 0 });
         }
-        let backend = Arc::new(backend);
-        let mut state = State::open(Arc::clone(&backend), Options { value_cache_bytes: 0 })?;
+        let mut state = State::open(backend.clone(), Options { value_cache_bytes: 0 })?;
         // Restore the alarms before the replay. etcd logs writes even while an alarm is active and refuses them only
         // when it applies them, so the replay has to refuse the same writes.
         let alarms = self.alarms_before(tail);
@@ -185,9 +184,9 @@ impl Backup {
         }
     }
 
-    fn import<B: Backend>(
+    fn import(
         &self,
-        backend: &B,
+        backend: &dyn Backend,
         members: &BTreeMap<u64, MemberNode>,
         options: ImportOptions,
     ) -> Result<(i64, u64), BackupError> {
@@ -223,7 +222,7 @@ impl Backup {
 }
 
 /// Applies `commands` and discards their results, because no client is waiting for them.
-fn replay<B: Backend>(state: &mut State<B>, commands: &[Command]) -> Result<(), StorageError> {
+fn replay(state: &mut State, commands: &[Command]) -> Result<(), StorageError> {
     let time_unix_ms = state.time_unix_ms();
     // Apply the commands in small batches, because the changes of a batch are held in memory.
     for commands in commands.chunks(COMMAND_BATCH) {
@@ -273,7 +272,7 @@ mod tests {
             let backup = Backup::open(file.path()).unwrap();
             let members = BTreeMap::from([(1, MemberNode::default())]);
             let options = ImportOptions::default();
-            backup.restore(Memory::new(), &members, options, &tail).unwrap().revision
+            backup.restore(Arc::new(Memory::new()), &members, options, &tail).unwrap().revision
         };
         assert_eq!(revision_after(2, 4), 2);
         assert_eq!(revision_after(0, 0), 2);

@@ -149,7 +149,7 @@ pub(super) struct SnapshotReceiver {
 
 /// Where the frames are written.
 pub(super) enum Target {
-    Records(Box<dyn Backend>),
+    Records(Arc<dyn Backend>),
     Files(FileImport),
 }
 
@@ -182,7 +182,7 @@ impl SnapshotReceiver {
         fail::fail_point!("snapshot_before_chunk");
         match (&mut self.target, frame) {
             (Target::Records(backend), Body::Records(records)) => {
-                SnapshotWriter::new(backend).write_chunk(read_pairs(records, &mut self.footer)?)?;
+                SnapshotWriter::new(&**backend).write_chunk(read_pairs(records, &mut self.footer)?)?;
             }
             (Target::Files(import), Body::Block(block)) => {
                 import.write(read_block(block, &mut self.footer)?)?;
@@ -205,15 +205,15 @@ impl SnapshotReceiver {
             return Err(damaged("the footer"));
         }
         fail::fail_point!("snapshot_before_flush");
-        let backend: Box<dyn Backend> = match self.target {
+        let backend: Arc<dyn Backend> = match self.target {
             Target::Records(backend) => {
-                SnapshotWriter::new(&backend).finish()?;
+                SnapshotWriter::new(&*backend).finish()?;
                 backend
             }
-            Target::Files(import) => Box::new(import.finish()?),
+            Target::Files(import) => Arc::new(import.finish()?),
         };
         fail::fail_point!("snapshot_after_flush");
-        let state = State::open(Arc::new(backend), options)?;
+        let state = State::open(backend, options)?;
         // Compare the header with the state, because the checksums do not cover the header.
         if !meta_of(&state).is_ok_and(|meta| meta == *expected) {
             return Err(damaged("the header"));

@@ -153,7 +153,7 @@ pub(super) struct FrameReader {
     /// Kept even while files are sent, because it pins the history. Without the pin, a compaction could replace many
     /// blocks of the files during the transfer.
     pub(super) reader: SnapshotReader,
-    pub(super) backend: Arc<Box<dyn Backend>>,
+    pub(super) backend: Arc<dyn Backend>,
     /// If set, these files are sent instead of the records of `reader`.
     pub(super) files: Option<FileExport>,
     pub(super) footer: SnapshotFooter,

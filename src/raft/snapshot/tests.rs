@@ -47,11 +47,11 @@ fn commands() -> Vec<Command> {
 }
 
 fn store() -> Store {
-    store_in(Box::new(Memory::new()))
+    store_in(Arc::new(Memory::new()))
 }
 
-fn store_in(backend: Box<dyn Backend>) -> Store {
-    let mut state = State::open(Arc::new(backend), OPTIONS).unwrap();
+fn store_in(backend: Arc<dyn Backend>) -> Store {
+    let mut state = State::open(backend, OPTIONS).unwrap();
     let stored = codec::encode_stored_membership(&StoredMembership::default());
     state.apply_membership(Position { index: 0, term: 0, leader: 0 }, stored, &[]).unwrap();
     for (command, index) in commands().iter().zip(1..) {
@@ -88,7 +88,7 @@ fn sent(state: &Store) -> Vec<u8> {
 }
 
 fn receive(mut bytes: Bytes, expected: &SnapshotMeta) -> Result<Store, StorageError> {
-    let target = Target::Records(Box::new(Memory::new()));
+    let target = Target::Records(Arc::new(Memory::new()));
     let adopt = Box::new(|| Ok(()));
     let mut receiver = SnapshotReceiver { target, adopt, footer: SnapshotFooter::default() };
     loop {
@@ -163,7 +163,7 @@ fn failed_transfer_of_records_leaves_no_files() {
 #[test]
 fn failed_transfer_of_blocks_leaves_no_files() {
     let dir = tempfile::TempDir::new().unwrap();
-    let state = store_in(Box::new(SledBackend::open(dir.path(), SledOptions::default()).unwrap()));
+    let state = store_in(Arc::new(SledBackend::open(dir.path(), SledOptions::default()).unwrap()));
     check_transfers(&state, Some(state.backend().export_files(0).unwrap()));
 }
 

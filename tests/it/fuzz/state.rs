@@ -138,12 +138,12 @@ fn logs() -> Vec<Vec<u8>> {
     vec![apart.encode_to_vec(), together.encode_to_vec()]
 }
 
-fn open(backend: Arc<Memory>, value_cache_bytes: usize) -> State<Memory> {
+fn open(backend: Arc<Memory>, value_cache_bytes: usize) -> State {
     State::open(backend, Options { value_cache_bytes }).unwrap()
 }
 
 /// A textual dump of everything that a state can be queried for.
-fn contents(state: &State<Memory>) -> String {
+fn contents(state: &State) -> String {
     let all = RangeRequest { key: "\0".into(), range_end: "\0".into(), ..Default::default() };
     let mut plan = state.range(&all).unwrap();
     while !plan.is_complete() {
@@ -170,7 +170,7 @@ fn contents(state: &State<Memory>) -> String {
     )
 }
 
-fn through_snapshot(state: &State<Memory>) -> State<Memory> {
+fn through_snapshot(state: &State) -> State {
     let mut reader = SnapshotReader::new(state);
     let fresh = Arc::new(Memory::default());
     let mut writer = SnapshotWriter::new(&*fresh);
@@ -181,7 +181,7 @@ fn through_snapshot(state: &State<Memory>) -> State<Memory> {
     open(fresh, 100)
 }
 
-fn read_history(state: &State<Memory>) {
+fn read_history(state: &State) {
     let Ok(mut history) = History::new(state, state.compact_revision().max(1)) else { return };
     let step = HistoryLimits { events_max: 10, bytes_max: 1000 };
     while history.next() <= history.last() {
@@ -192,7 +192,7 @@ fn read_history(state: &State<Memory>) {
 }
 
 /// Applies `log` and returns the results; an error if the member would stop.
-fn apply_all(state: &mut State<Memory>, log: &Log) -> Result<String, String> {
+fn apply_all(state: &mut State, log: &Log) -> Result<String, String> {
     let mut contents = String::new();
     for bytes in &log.proposals {
         let Ok(proposal) = Proposal::decode(bytes.clone()) else { continue };
@@ -272,7 +272,7 @@ fn fuzz_stored_pairs() {
 
 /// Reads from a state that was opened successfully, and applies commands to it. These operations may fail, but must not
 /// panic.
-fn use_state(state: &mut State<Memory>, random: &mut Rng) {
+fn use_state(state: &mut State, random: &mut Rng) {
     let all = RangeRequest { key: "\0".into(), range_end: "\0".into(), ..Default::default() };
     if let Ok(mut plan) = state.range(&all) {
         while !plan.is_complete() {

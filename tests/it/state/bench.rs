@@ -107,7 +107,7 @@ fn write(delivery: Delivery, out: &mut Vec<u8>) -> u64 {
 }
 
 /// Puts `count` keys of 8 bytes, 64 per entry; `scatter` spreads them over the key space.
-fn put_all(state: &mut State<Nothing>, count: u64, scatter: u64) {
+fn put_all(state: &mut State, count: u64, scatter: u64) {
     let value = Bytes::from(vec![7; 256]);
     let last = state.applied().map_or(0, |position| position.index);
     let mut nanos = 0;
@@ -138,7 +138,7 @@ fn resident_bytes() -> u64 {
     statm.split(' ').nth(1).unwrap().parse::<u64>().unwrap() * 4096
 }
 
-fn get_all(state: &State<Nothing>, count: u64, scatter: u64) {
+fn get_all(state: &State, count: u64, scatter: u64) {
     let key = |number: u64| Bytes::from((number * 7919 % count * scatter).to_be_bytes().to_vec());
     let request = |number| RangeRequest { key: key(number), ..Default::default() };
     let requests: Vec<_> = (0..100_000).map(request).collect();

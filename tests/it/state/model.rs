@@ -489,12 +489,12 @@ fn draw_command(random: &mut Rng, model: &Model) -> Command {
     Command::from(body)
 }
 
-fn plan(state: &State<Memory>, commands: &[Command]) -> ApplyPlan {
+fn plan(state: &State, commands: &[Command]) -> ApplyPlan {
     state.plan(commands.iter().map(|command| (command, true)), &Preloaded::default())
 }
 
 /// Follows the plan for `commands`, so that any other read fails an assertion.
-fn preload(state: &mut State<Memory>, commands: &[Command]) {
+fn preload(state: &mut State, commands: &[Command]) {
     let revisions = match plan(state, commands) {
         ApplyPlan::Inline => Vec::new(),
         ApplyPlan::Preload(revisions) => revisions,
@@ -505,7 +505,7 @@ fn preload(state: &mut State<Memory>, commands: &[Command]) {
 }
 
 /// Applies an entry and returns the result of each command.
-fn apply(state: &mut State<Memory>, index: u64, commands: &[Command]) -> Vec<Applied> {
+fn apply(state: &mut State, index: u64, commands: &[Command]) -> Vec<Applied> {
     let position = Position { index, term: 1, leader: 1 };
     preload(state, commands);
     let applied = state.apply(position, index, commands).unwrap();
@@ -528,12 +528,12 @@ fn apply(state: &mut State<Memory>, index: u64, commands: &[Command]) -> Vec<App
     applied.iter().map(tell).collect()
 }
 
-fn open(backend: Arc<Memory>, value_cache_bytes: usize) -> State<Memory> {
+fn open(backend: Arc<Memory>, value_cache_bytes: usize) -> State {
     State::open(backend, Options { value_cache_bytes }).unwrap()
 }
 
 /// Panics unless the record lengths in the index match the storage.
-fn lengths_agree(state: &State<Memory>) {
+fn lengths_agree(state: &State) {
     let mut export = Export::new(state);
     let mut outline = RecordSizes::default();
     while outline.step(&export, state, 50) == SizesStep::More {}
@@ -544,7 +544,7 @@ fn lengths_agree(state: &State<Memory>) {
     assert_eq!(applied, stored);
 }
 
-fn hash(state: &State<Memory>, revision: i64) -> HashResult {
+fn hash(state: &State, revision: i64) -> HashResult {
     let mut job = HashJob::new(state, revision).unwrap();
     loop {
         if let Some(answer) = job.step(state, 50).unwrap() {
@@ -553,7 +553,7 @@ fn hash(state: &State<Memory>, revision: i64) -> HashResult {
     }
 }
 
-fn through_snapshot(state: &mut State<Memory>, random: &mut Rng) -> State<Memory> {
+fn through_snapshot(state: &mut State, random: &mut Rng) -> State {
     let mut reader = SnapshotReader::new(state);
     let fresh = Arc::new(Memory::default());
     let mut writer = SnapshotWriter::new(&*fresh);
@@ -572,12 +572,12 @@ fn through_snapshot(state: &mut State<Memory>, random: &mut Rng) -> State<Memory
     copy
 }
 
-fn finish_compaction(state: &mut State<Memory>) {
+fn finish_compaction(state: &mut State) {
     while state.compact_step(7).unwrap() == CompactStep::More {}
     assert!(!state.compaction_pending());
 }
 
-fn check_leases(state: &State<Memory>, model: &Model) {
+fn check_leases(state: &State, model: &Model) {
     let ends: BTreeMap<_, _> =
         state.leases().map(|term| (term.id, (term.ttl_seconds, term.expires_at_ms))).collect();
     assert_eq!(ends, model.leases);
@@ -588,7 +588,7 @@ fn check_leases(state: &State<Memory>, model: &Model) {
     }
 }
 
-fn check_reads(state: &State<Memory>, model: &Model, random: &mut Rng) {
+fn check_reads(state: &State, model: &Model, random: &mut Rng) {
     let request = draw_range(random, state.revision());
     let rev = request.revision;
     match state.range(&request) {

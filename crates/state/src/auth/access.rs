@@ -13,7 +13,6 @@ use crate::{KeyRange, State};
 use quorate_proto::etcdserverpb::request_op::Request;
 use quorate_proto::etcdserverpb::{DeleteRangeRequest, PutRequest, RequestOp, TxnRequest};
 use quorate_proto::quorate::command::Command;
-use quorate_storage::Backend;
 
 /// The originator of a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -82,7 +81,7 @@ pub enum Access<'a> {
     SeeRole(&'a str),
 }
 
-impl<B: Backend> State<B> {
+impl State {
     /// Users, roles and permissions.
     pub fn auth(&self) -> &Auth {
         &self.auth
@@ -250,13 +249,13 @@ pub(crate) fn requester(command: &Command) -> Option<(&str, Credential)> {
 }
 
 /// The permissions of a user who does not have the role `root`.
-struct Permissions<'a, B> {
-    state: &'a State<B>,
+struct Permissions<'a> {
+    state: &'a State,
     /// `None` if the user does not exist, and so has no permissions.
     account: Option<&'a Account>,
 }
 
-impl<B: Backend> Permissions<'_, B> {
+impl Permissions<'_> {
     fn read(&self, range: KeyRange<'_>) -> bool {
         self.account.is_some_and(|account| account.reads.contains_range(self.corrected(range)))
     }

@@ -217,7 +217,7 @@ impl Auth {
     }
 
     /// The inverse of [`Auth::stored`].
-    pub(super) fn read<B: Backend>(backend: &B) -> Result<Self, StorageError> {
+    pub(super) fn read(backend: &dyn Backend) -> Result<Self, StorageError> {
         let mut auth = Auth::default();
         let mut is_torn = false;
         let (start, end) = schema::auth_keys();

@@ -21,7 +21,7 @@ use quorate_storage::memory::Memory;
 
 struct Fixture {
     backend: Arc<Memory>,
-    state: State<Memory>,
+    state: State,
     index: u64,
 }
 
@@ -30,7 +30,7 @@ type Outcome = Result<(), RequestError>;
 impl Fixture {
     fn new() -> Fixture {
         let backend: Arc<Memory> = Arc::default();
-        let state = State::open(Arc::clone(&backend), Options { value_cache_bytes: 0 });
+        let state = State::open(backend.clone(), Options { value_cache_bytes: 0 });
         Fixture { backend, state: state.unwrap(), index: 0 }
     }
 

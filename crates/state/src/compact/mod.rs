@@ -24,7 +24,7 @@ use super::records;
 use super::schema::{self, COMPACT, damaged};
 use crate::compact::pins::Pin;
 use crate::kv::write::PendingWrites;
-use quorate_storage::{Backend, Batch, StorageError};
+use quorate_storage::{Batch, StorageError};
 
 /// A step ends once it has deleted this many bytes from leaves. The limit is needed because the storage rewrites the
 /// affected leaves in one flush, which must fit even on a full disk.
@@ -108,7 +108,7 @@ pub enum CompactStep {
     Pinned,
 }
 
-impl<B: Backend> State<B> {
+impl State {
     /// Applies a compaction.
     pub(super) fn compact(
         &mut self,
@@ -257,7 +257,7 @@ mod tests {
     use quorate_proto::quorate::command::{Command, command::Body};
     use quorate_storage::memory::Memory;
 
-    fn state_of_overwrites() -> State<Memory> {
+    fn state_of_overwrites() -> State {
         let memory = Arc::new(Memory::new());
         let mut state = State::open(memory, Options { value_cache_bytes: 0 }).unwrap();
         let put = PutRequest { key: "a".into(), value: "1".into(), ..PutRequest::default() };
@@ -268,7 +268,7 @@ mod tests {
         state
     }
 
-    fn steps(state: &mut State<Memory>) -> CompactStep {
+    fn steps(state: &mut State) -> CompactStep {
         loop {
             match state.compact_step(2).unwrap() {
                 CompactStep::More => {}

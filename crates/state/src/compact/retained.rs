@@ -62,7 +62,7 @@ impl RecordReader {
     }
 
     /// Prefetches the next records without the state's lock, if they are safe to read without it.
-    pub(crate) fn read_ahead<B: Backend>(&mut self, backend: &B) -> Result<(), StorageError> {
+    pub(crate) fn read_ahead(&mut self, backend: &dyn Backend) -> Result<(), StorageError> {
         // Prefetch only above the compact revision. At or below that revision, a concurrent compaction may have deleted
         // some chunks of a long record.
         let settled = schema::record_key(Revision::first(self.compact_revision + 1));
@@ -71,7 +71,7 @@ impl RecordReader {
     }
 
     /// Reads the next records, unless some are still buffered.
-    fn fill<B: Backend>(&mut self, backend: &B, bytes_max: usize) -> Result<(), StorageError> {
+    fn fill(&mut self, backend: &dyn Backend, bytes_max: usize) -> Result<(), StorageError> {
         if self.returned < self.records.len() {
             return Ok(());
         }
@@ -107,9 +107,9 @@ impl RecordReader {
 impl RetainedRecords {
     /// Reads up to `records_max` records and visits those that are retained. Returns whether there are more records.
     /// `visit` returns `None` if a record is malformed.
-    pub(crate) fn step<B: Backend>(
+    pub(crate) fn step(
         &self,
-        state: &State<B>,
+        state: &State,
         reader: &mut RecordReader,
         records_max: usize,
         visit: &mut dyn FnMut(Revision, &[u8]) -> Option<()>,

@@ -14,7 +14,6 @@ use quorate_proto::etcdserverpb::{
     Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest,
 };
 use quorate_proto::quorate::command::Rollback;
-use quorate_storage::Backend;
 
 use crate::kv::key_range::KeyRange;
 use crate::kv::range::Query;
@@ -62,8 +61,8 @@ enum Read {
 
 /// Estimates the costs of the requests of one log entry, in order. The unit of cost is the time it takes to delete one
 /// key.
-pub(crate) struct KvEstimate<'s, 'c, B> {
-    pub(crate) state: &'s State<B>,
+pub(crate) struct KvEstimate<'s, 'c> {
+    pub(crate) state: &'s State,
     /// Whether a client awaits the result of the current command. If not, the command returns no pairs, and does not
     /// read them.
     pub(crate) is_awaited: bool,
@@ -118,8 +117,8 @@ impl PairCosts {
     }
 }
 
-impl<'s, 'c, B: Backend> KvEstimate<'s, 'c, B> {
-    pub(crate) fn new(state: &'s State<B>) -> Self {
+impl<'s, 'c> KvEstimate<'s, 'c> {
+    pub(crate) fn new(state: &'s State) -> Self {
         KvEstimate {
             state,
             is_awaited: true,
@@ -372,7 +371,7 @@ mod tests {
     }
 
     /// The keys from `k00000` to `k19999`, and ten values of 2 MiB.
-    fn state_with_keys() -> State<Memory> {
+    fn state_with_keys() -> State {
         let options = Options { value_cache_bytes: 1 << 20 };
         let mut state = State::open(Arc::new(Memory::new()), options).unwrap();
         let keys = (0..KEYS).map(|number| put(format!("k{number:05}"), 1));
@@ -395,12 +394,12 @@ mod tests {
         TxnRequest { success: operations.collect(), ..TxnRequest::default() }
     }
 
-    fn is_expensive<const N: usize>(state: &State<Memory>, bodies: [Body; N]) -> bool {
+    fn is_expensive<const N: usize>(state: &State, bodies: [Body; N]) -> bool {
         let commands = bodies.map(Command::from);
         state.is_expensive(commands.iter().map(|command| (command, true)))
     }
 
-    fn reads_much(state: &State<Memory>, request: RangeRequest) -> bool {
+    fn reads_much(state: &State, request: RangeRequest) -> bool {
         is_expensive(state, [Body::Txn(txn([Request::RequestRange(request)]))])
     }
 

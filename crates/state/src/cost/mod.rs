@@ -9,7 +9,7 @@ pub(crate) mod scans;
 pub(crate) mod space;
 
 use super::command;
-use super::{Backend, Preloaded, Revision, State};
+use super::{Preloaded, Revision, State};
 use crate::cost::kv::{KEYS_MAX, KvEstimate};
 use quorate_proto::quorate::command::{Command, RedisCommand, RedisCommands};
 
@@ -47,7 +47,7 @@ pub enum ApplyPlan {
     Offload,
 }
 
-impl<B: Backend> State<B> {
+impl State {
     /// Plans the next entry, which consists of `commands`. As in [`State::apply_awaited`], each command comes with a
     /// flag: whether a client awaits its result. The plan is valid until the state or its cache changes.
     pub fn plan<'c>(
@@ -74,7 +74,7 @@ impl<B: Backend> State<B> {
     fn estimate<'c>(
         &self,
         commands: impl IntoIterator<Item = (&'c Command, bool)>,
-    ) -> Option<KvEstimate<'_, 'c, B>> {
+    ) -> Option<KvEstimate<'_, 'c>> {
         let mut kv = KvEstimate::new(self);
         let mut keys = 0_u64;
         let is_expensive = commands.into_iter().any(|(command, is_awaited)| {

@@ -12,7 +12,6 @@ use quorate_proto::etcdserverpb::TxnRequest;
 use quorate_proto::etcdserverpb::range_request::SortTarget;
 use quorate_proto::etcdserverpb::request_op::Request;
 use quorate_proto::quorate::command::command::Body;
-use quorate_storage::Backend;
 
 use super::kv::{KEYS_MAX, KEYS_PER_PAIR, PAIR_BYTES_PER_KEY};
 use crate::State;
@@ -66,7 +65,7 @@ pub fn has_many_scans(command: &Body) -> bool {
     count > SCANS_MAX
 }
 
-impl<B: Backend> State<B> {
+impl State {
     /// Whether `command` has to be refused because it scans the same keys again and again. The check itself visits each
     /// key at most once, and stops as soon as the limit is exceeded.
     pub fn scans_too_often(&self, command: &Body) -> bool {

@@ -5,7 +5,6 @@ use quorate_proto::etcdserverpb::request_op::Request;
 use quorate_proto::etcdserverpb::{PutRequest, TxnRequest};
 use quorate_proto::quorate::command::command::Body;
 use quorate_redis::stored::{is_open_ended, reserved_bytes};
-use quorate_storage::Backend;
 
 use crate::{KEPT_RESPONSE_BYTES_MAX, State, bulk, properties};
 
@@ -40,7 +39,7 @@ impl Space {
 
     /// The space for `command`, given the current data. Returns `None` if the space depends on the data and `state` is
     /// `None`.
-    pub fn of<B: Backend>(command: &Body, state: Option<&State<B>>) -> Option<Space> {
+    pub fn of(command: &Body, state: Option<&State>) -> Option<Space> {
         let contained = || command.encoded_len() as u64;
         let (mut has_open_end, mut has_fixed) = (false, false);
         let stored_bytes = match command {
@@ -129,7 +128,7 @@ impl Space {
 }
 
 /// The size of the existing value that a Put with `ignore_value` stores again.
-fn kept_bytes<B: Backend>(put: &PutRequest, state: Option<&State<B>>) -> Option<u64> {
+fn kept_bytes(put: &PutRequest, state: Option<&State>) -> Option<u64> {
     if !put.ignore_value {
         return Some(0);
     }
@@ -137,7 +136,7 @@ fn kept_bytes<B: Backend>(put: &PutRequest, state: Option<&State<B>>) -> Option<
 }
 
 /// The sum of [`kept_bytes`] for the Puts in both branches of a Txn.
-fn txn_kept_bytes<B: Backend>(txn: &TxnRequest, state: Option<&State<B>>) -> Option<u64> {
+fn txn_kept_bytes(txn: &TxnRequest, state: Option<&State>) -> Option<u64> {
     let operations = txn.success.iter().chain(&txn.failure);
     let kept = operations.map(|operation| match &operation.request {
         Some(Request::RequestPut(put)) => kept_bytes(put, state),
@@ -166,7 +165,7 @@ mod tests {
     }
 
     fn fixed(command: &Body) -> Option<Space> {
-        Space::of::<Memory>(command, None)
+        Space::of(command, None)
     }
 
     #[test]

@@ -5,7 +5,7 @@
 use quorate_proto::etcdserverpb::PutRequest;
 use quorate_proto::quorate::command::Command;
 use quorate_proto::quorate::operate::{ImportRequest, ImportedKey};
-use quorate_storage::{Backend, StorageError};
+use quorate_storage::{StorageError};
 
 use super::key_range::KeyRange;
 use super::rollback::{KEY_OVERHEAD_BYTES, ROLLBACK_BYTES_MAX};
@@ -40,8 +40,8 @@ pub fn check(request: &ImportRequest) -> Result<(), RequestError> {
 }
 
 /// Executes `request`, the body of `command`. Returns false, and writes nothing, if a key has changed.
-pub(crate) fn execute<B: Backend>(
-    txn: &mut WriteTxn<'_, B>,
+pub(crate) fn execute(
+    txn: &mut WriteTxn<'_>,
     command: &Command,
     request: &ImportRequest,
 ) -> Result<Result<bool, RequestError>, StorageError> {

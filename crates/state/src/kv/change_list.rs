@@ -111,7 +111,7 @@ impl Newest {
 
 impl ChangeList {
     /// Starts the list for `request`. Revisions that are written after this call are not included.
-    pub fn new<B: Backend>(state: &State<B>, request: &ListChangesRequest) -> ChangeList {
+    pub fn new(state: &State, request: &ListChangesRequest) -> ChangeList {
         let mut before = Revision::first(state.revision() + 1);
         if request.before_revision > 0 {
             before =
@@ -137,12 +137,12 @@ impl ChangeList {
     }
 
     /// Whether the list was started on `state`. False once a snapshot has replaced the state.
-    pub fn belongs_to<B: Backend>(&self, state: &State<B>) -> bool {
+    pub fn belongs_to(&self, state: &State) -> bool {
         self.pin.belongs_to(&state.pins)
     }
 
     /// Scans more keys. Returns whether the list is complete.
-    pub fn step<B: Backend>(&mut self, state: &State<B>) -> bool {
+    pub fn step(&mut self, state: &State) -> bool {
         let newest = &mut self.newest;
         let Ok(()) = self.scan.step(&state.index, |it| Ok::<_, Infallible>(1 + newest.add(it)));
         if !self.scan.is_done() {
@@ -165,7 +165,7 @@ impl ChangeList {
     }
 
     /// Reads the pairs. `backend` is the state's storage; no lock is needed. The response has no header.
-    pub fn finish<B: Backend>(self, backend: &B) -> Result<ListChangesResponse, StorageError> {
+    pub fn finish(self, backend: &dyn Backend) -> Result<ListChangesResponse, StorageError> {
         let read = |revision| decode_record(records::read(backend, revision)?);
         let more = self.newest.heap.len() > self.page.len();
         let changes = self.page.into_iter().map(|(change, found)| {
@@ -181,7 +181,7 @@ impl ChangeList {
 }
 
 /// The change at `revision` without its event.
-fn stamped<B: Backend>(state: &State<B>, revision: Revision) -> Change {
+fn stamped(state: &State, revision: Revision) -> Change {
     let (time_unix_ms, author) = state.stamps.get(revision.main).unwrap_or((0, Author::Anonymous));
     Change {
         revision: revision.main,

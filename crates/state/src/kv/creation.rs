@@ -6,7 +6,6 @@
 use super::key_range::KeyRange;
 use crate::State;
 use crate::mvcc::creation_bounds::ByCreation;
-use quorate_storage::Backend;
 
 /// A live key and its create revision.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -17,7 +16,7 @@ pub struct CreatedKey {
     pub create_revision: i64,
 }
 
-impl<B: Backend> State<B> {
+impl State {
     /// The create revision of `key`; `None` if the key does not exist.
     pub fn create_revision(&self, key: &[u8]) -> Option<i64> {
         let latest = self.index.get(key)?.latest();

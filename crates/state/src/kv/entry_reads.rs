@@ -48,7 +48,7 @@ impl Preloaded {
     /// Reads the records at `revisions`. `backend` is the state's storage; no lock is needed.
     ///
     /// Stops at the first record that cannot be read. The entry may not need it, and otherwise reads it again.
-    pub fn read<B: Backend>(backend: &B, revisions: &[Revision], calls: &DiskCalls) -> Preloaded {
+    pub fn read(backend: &dyn Backend, revisions: &[Revision], calls: &DiskCalls) -> Preloaded {
         let mut prefetcher = Prefetcher::start(backend, revisions.iter().copied());
         let mut read = |revision| {
             prefetcher.advance();
@@ -74,7 +74,7 @@ pub enum EntryReads {
     Preloaded(Preloaded),
 }
 
-impl<B: Backend> State<B> {
+impl State {
     /// Sets where the next entry gets its records. This does not influence any result.
     pub fn set_entry_reads(&mut self, reads: EntryReads) {
         self.entry_reads = reads;

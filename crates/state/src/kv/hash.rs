@@ -43,7 +43,7 @@ pub struct HashJob {
 impl HashJob {
     /// Starts a checksum up to `revision`; 0 means the current one. As in etcd, negative revisions are valid and have
     /// no records.
-    pub fn new<B: Backend>(state: &State<B>, revision: i64) -> Result<Self, RequestError> {
+    pub fn new(state: &State, revision: i64) -> Result<Self, RequestError> {
         if revision > state.revision() {
             return Err(RequestError::FutureRev);
         }
@@ -67,7 +67,7 @@ impl HashJob {
     }
 
     /// Whether the job was started on `state`. False once a snapshot has replaced the state.
-    pub fn belongs_to<B: Backend>(&self, state: &State<B>) -> bool {
+    pub fn belongs_to(&self, state: &State) -> bool {
         self.pin.belongs_to(&state.pins)
     }
 
@@ -75,14 +75,14 @@ impl HashJob {
     ///
     /// # Errors
     /// When the storage fails.
-    pub fn read_ahead<B: Backend>(&mut self, backend: &B) -> Result<(), StorageError> {
+    pub fn read_ahead(&mut self, backend: &dyn Backend) -> Result<(), StorageError> {
         self.reader.read_ahead(backend)
     }
 
     /// Adds up to `records_max` more records to the checksum. Returns the result once the last record has been added.
-    pub fn step<B: Backend>(
+    pub fn step(
         &mut self,
-        state: &State<B>,
+        state: &State,
         records_max: usize,
     ) -> Result<Option<HashResult>, StorageError> {
         // As in etcd, exclude a pair at or below the compact revision if it was already overwritten at the hash's

@@ -40,7 +40,7 @@ pub struct HistoryLimits {
 impl History {
     /// Creates an iterator over all events from revision `start` to the current revision. The iterator delays the
     /// deletion of this history while it is being read.
-    pub fn new<B: Backend>(state: &State<B>, start: i64) -> Result<Self, RequestError> {
+    pub fn new(state: &State, start: i64) -> Result<Self, RequestError> {
         if start < state.compact_revision() {
             return Err(RequestError::Compacted);
         }
@@ -50,7 +50,7 @@ impl History {
 
     /// Like [`History::new`], but for a reader that has received all events below `start`. Unlike `new`, this function
     /// accepts a compacted revision as long as its physical deletion has not begun.
-    pub fn resume<B: Backend>(state: &State<B>, start: i64) -> Result<Self, RequestError> {
+    pub fn resume(state: &State, start: i64) -> Result<Self, RequestError> {
         let oldest = state.oldest_revision();
         if start < oldest {
             return Err(RequestError::Compacted);
@@ -80,9 +80,9 @@ impl History {
     /// pairs of the events are not filled in; see [`History::find_prev`].
     ///
     /// `backend` is the state's storage; no lock is needed. May block on the storage.
-    pub fn next_events<B: Backend>(
+    pub fn next_events(
         &mut self,
-        backend: &B,
+        backend: &dyn Backend,
         step: HistoryLimits,
     ) -> Result<Option<Vec<Event>>, StorageError> {
         if self.next > self.last {
@@ -124,9 +124,9 @@ impl History {
     /// events are removed from `events`, and the next step returns them again.
     ///
     /// May block on the storage. The state does not have to be locked.
-    pub fn read_prev<B: Backend>(
+    pub fn read_prev(
         &mut self,
-        backend: &B,
+        backend: &dyn Backend,
         events: &mut Vec<Event>,
         bytes_max: usize,
     ) -> Result<(), StorageError> {
@@ -155,9 +155,9 @@ impl History {
     }
 
     /// Looks up the revisions of the previous pairs of `events`.
-    pub fn find_prev<'e, B: Backend>(
+    pub fn find_prev<'e>(
         &self,
-        state: &State<B>,
+        state: &State,
         events: impl IntoIterator<Item = &'e mut Event>,
     ) {
         for event in events {
@@ -188,7 +188,7 @@ fn read_event(revision: Revision, value: &[u8]) -> Option<Event> {
 }
 
 /// The encoded pair that was put at `revision`; `None` if it has been compacted. May block on the storage.
-fn pair_at<B: Backend>(backend: &B, revision: Revision) -> Result<Option<Bytes>, StorageError> {
+fn pair_at(backend: &dyn Backend, revision: Revision) -> Result<Option<Bytes>, StorageError> {
     let record = records::get(backend, revision)?;
     record.map(|record| put_pair(&record, revision)).transpose()
 }

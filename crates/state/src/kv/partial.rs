@@ -21,8 +21,8 @@ pub(crate) const PART_RECORDS: usize = 50_000;
 
 /// Commits `part`, which holds some of the records of a log entry. `last` is the batch that will complete the entry.
 /// Waits for the previous part first, so that at most two parts are in memory.
-pub(crate) fn commit<B: Backend>(
-    backend: &B,
+pub(crate) fn commit(
+    backend: &dyn Backend,
     mut part: Batch,
     last: &mut Batch,
 ) -> Result<(), StorageError> {
@@ -34,7 +34,7 @@ pub(crate) fn commit<B: Backend>(
 
 /// Removes the records of a partly stored entry, if there is one. `revision` is the revision of the last complete
 /// entry.
-pub(crate) fn roll_back<B: Backend>(backend: &B, revision: i64) -> Result<(), StorageError> {
+pub(crate) fn roll_back(backend: &dyn Backend, revision: i64) -> Result<(), StorageError> {
     if backend.get(schema::PARTIAL)?.is_none() {
         return Ok(());
     }
@@ -160,7 +160,7 @@ mod tests {
         let before = pairs(&storage_after(&filled));
         for kept in 1..parts.len() {
             let memory = storage_after(filled.iter().chain(&parts[..kept]));
-            let state = State::open(Arc::clone(&memory), OPTIONS).unwrap();
+            let state = State::open(memory.clone(), OPTIONS).unwrap();
             assert_eq!(state.key_count(), KEYS as i64);
             assert!(pairs(&memory) == before, "after {kept} parts");
         }

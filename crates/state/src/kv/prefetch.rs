@@ -14,14 +14,14 @@ use crate::schema;
 const DEPTH: usize = 32;
 
 /// Stays [`DEPTH`] records ahead of a reader.
-pub(super) struct Prefetcher<'b, B> {
-    backend: &'b B,
+pub(super) struct Prefetcher<'b> {
+    backend: &'b dyn Backend,
     unannounced: vec::IntoIter<Revision>,
 }
 
-impl<'b, B: Backend> Prefetcher<'b, B> {
+impl<'b> Prefetcher<'b> {
     /// Starts to prefetch `revisions`, which the caller will read in this order.
-    pub(super) fn start(backend: &'b B, revisions: impl Iterator<Item = Revision>) -> Self {
+    pub(super) fn start(backend: &'b dyn Backend, revisions: impl Iterator<Item = Revision>) -> Self {
         // The first record is read at once, so announcing it would gain nothing.
         let unannounced = revisions.skip(1).collect::<Vec<_>>().into_iter();
         let mut prefetcher = Prefetcher { backend, unannounced };

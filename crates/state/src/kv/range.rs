@@ -109,7 +109,7 @@ struct SortItem {
     version: KeyVersion,
 }
 
-impl<B: Backend> State<B> {
+impl State {
     /// Plans the response to `request`; the module documentation describes the next steps.
     ///
     /// The revision for the response's header is [`State::revision`] at the time of this call.
@@ -261,14 +261,14 @@ impl RangePlan {
     }
 
     /// Completes the response with the pairs that are not cached. May block on the storage.
-    pub fn finish<B: Backend>(self, backend: &B) -> Result<RangeResult, StorageError> {
+    pub fn finish(self, backend: &dyn Backend) -> Result<RangeResult, StorageError> {
         self.finish_with_fetched(backend).map(|(result, _)| result)
     }
 
     /// Like [`RangePlan::finish`], and also returns the pairs that were read, for [`State::cache_pairs`].
-    pub fn finish_with_fetched<B: Backend>(
+    pub fn finish_with_fetched(
         self,
-        backend: &B,
+        backend: &dyn Backend,
     ) -> Result<(RangeResult, Vec<FetchedPair>), StorageError> {
         let mut prefetcher = Prefetcher::start(backend, self.kvs.uncached());
         self.finish_with(|revision| {
@@ -584,7 +584,7 @@ mod tests {
     use quorate_proto::quorate::command::{Command, command::Body};
     use quorate_storage::memory::Memory;
 
-    fn state_of_one() -> State<Memory> {
+    fn state_of_one() -> State {
         let options = Options { value_cache_bytes: 0 };
         let mut state = State::open(Arc::new(Memory::new()), options).unwrap();
         let put = PutRequest { key: "a".into(), value: "1".into(), ..PutRequest::default() };
@@ -593,19 +593,19 @@ mod tests {
         state
     }
 
-    fn put(state: &mut State<Memory>, index: u64, key: &str, value_bytes: usize) {
+    fn put(state: &mut State, index: u64, key: &str, value_bytes: usize) {
         let value = vec![b'v'; value_bytes].into();
         let put = PutRequest { key: key.to_owned().into(), value, ..PutRequest::default() };
         apply(state, index, Body::Put(put));
     }
 
-    fn apply(state: &mut State<Memory>, index: u64, body: Body) -> Response {
+    fn apply(state: &mut State, index: u64, body: Body) -> Response {
         let at = Position { index, term: 1, leader: 1 };
         let mut applied = state.apply(at, 0, &[Command::from(body)]).unwrap();
         applied.pop().unwrap().outcome.unwrap()
     }
 
-    fn read(state: &State<Memory>, request: &RangeRequest, limit: SizeLimit) -> RangeResult {
+    fn read(state: &State, request: &RangeRequest, limit: SizeLimit) -> RangeResult {
         let mut plan = state.range_within(request, limit).unwrap();
         while !plan.is_complete() {
             state.continue_plan(&mut plan);

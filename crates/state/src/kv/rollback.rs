@@ -105,7 +105,7 @@ impl RollbackPlan {
     ///
     /// # Errors
     /// If the request has no key, or its revisions cannot be read.
-    pub fn new<B: Backend>(state: &State<B>, request: &Rollback) -> Result<Self, RequestError> {
+    pub fn new(state: &State, request: &Rollback) -> Result<Self, RequestError> {
         let &Rollback { revision, seen_revision, bytes_max, .. } = request;
         if request.key.is_empty() {
             return Err(RequestError::EmptyKey);
@@ -138,7 +138,7 @@ impl RollbackPlan {
     }
 
     /// Whether the plan was started on `state`. False once a snapshot has replaced the state.
-    pub fn belongs_to<B: Backend>(&self, state: &State<B>) -> bool {
+    pub fn belongs_to(&self, state: &State) -> bool {
         self.pin.belongs_to(&state.pins)
     }
 
@@ -146,7 +146,7 @@ impl RollbackPlan {
     ///
     /// # Errors
     /// If the rollback is too large.
-    pub fn step<B: Backend>(&mut self, state: &State<B>) -> Result<bool, RequestError> {
+    pub fn step(&mut self, state: &State) -> Result<bool, RequestError> {
         self.scan.step(&state.index, |entry| self.selection.add(entry).map(|()| 1))?;
         Ok(self.scan.is_done())
     }
@@ -162,7 +162,7 @@ impl RollbackPlan {
     }
 
     /// Reads and compares the pairs of a complete plan. `backend` is the state's storage; no lock is needed.
-    pub fn difference<B: Backend>(&self, backend: &B) -> Result<Difference, StorageError> {
+    pub fn difference(&self, backend: &dyn Backend) -> Result<Difference, StorageError> {
         self.compare(|revision| records::read(backend, revision))
     }
 
@@ -201,8 +201,8 @@ impl Difference {
 }
 
 /// Executes `request`, the body of `command`. All checks come before the first write.
-pub(crate) fn execute<B: Backend>(
-    txn: &mut WriteTxn<'_, B>,
+pub(crate) fn execute(
+    txn: &mut WriteTxn<'_>,
     command: &Command,
     request: &Rollback,
 ) -> Result<Result<RollbackResult, RequestError>, StorageError> {
@@ -229,7 +229,7 @@ pub(crate) fn execute<B: Backend>(
     Ok(Ok(RollbackResult { changed, leased_keys }))
 }
 
-fn plan<B: Backend>(state: &State<B>, request: &Rollback) -> Result<RollbackPlan, RequestError> {
+fn plan(state: &State, request: &Rollback) -> Result<RollbackPlan, RequestError> {
     let mut plan = RollbackPlan::new(state, request)?;
     while !plan.step(state)? {}
     if plan.is_outdated() { Err(RequestError::RollbackOutdated) } else { Ok(plan) }

@@ -19,7 +19,7 @@ use crate::response::{OpResult, TxnOpResult, TxnResult};
 use quorate_proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use quorate_proto::etcdserverpb::request_op::Request;
 use quorate_proto::etcdserverpb::{Compare, RangeRequest, RequestOp, TxnRequest};
-use quorate_storage::{Backend, StorageError};
+use quorate_storage::{StorageError};
 
 /// Whether a Txn contains only reads. As in etcd, a Txn that contains a nested Txn does not count as read-only.
 pub fn is_read_only(request: &TxnRequest) -> bool {
@@ -57,8 +57,8 @@ pub(crate) fn ranges(ops: &[RequestOp]) -> impl Iterator<Item = &RangeRequest> {
 }
 
 /// Executes a Txn that may write.
-pub(crate) fn execute<B: Backend>(
-    txn: &mut WriteTxn<'_, B>,
+pub(crate) fn execute(
+    txn: &mut WriteTxn<'_>,
     request: &TxnRequest,
 ) -> Result<Result<TxnResult, RequestError>, StorageError> {
     if let Err(refusal) = check::txn(request, usize::MAX) {
@@ -71,8 +71,8 @@ pub(crate) fn execute<B: Backend>(
     run(txn, &path).map(Ok)
 }
 
-fn choose<'r, B: Backend>(
-    txn: &WriteTxn<'_, B>,
+fn choose<'r>(
+    txn: &WriteTxn<'_>,
     request: &'r TxnRequest,
 ) -> Result<Path<'r>, StorageError> {
     let mut succeeded = true;
@@ -92,7 +92,7 @@ fn choose<'r, B: Backend>(
     Ok(Path { succeeded, ops, nested })
 }
 
-fn check_path<B: Backend>(txn: &WriteTxn<'_, B>, path: &Path<'_>) -> Result<(), RequestError> {
+fn check_path(txn: &WriteTxn<'_>, path: &Path<'_>) -> Result<(), RequestError> {
     let mut nested = path.nested.iter();
     for op in path.ops {
         match op.request.as_ref().expect("the request was checked") {
@@ -118,7 +118,7 @@ pub(crate) fn check_range(view: View<'_>, range: &RangeRequest) -> Result<(), Re
     Ok(())
 }
 
-fn run<B: Backend>(txn: &mut WriteTxn<'_, B>, path: &Path<'_>) -> Result<TxnResult, StorageError> {
+fn run(txn: &mut WriteTxn<'_>, path: &Path<'_>) -> Result<TxnResult, StorageError> {
     let mut nested = path.nested.iter();
     let mut operations = Vec::with_capacity(path.ops.len());
     for op in path.ops {
@@ -139,7 +139,7 @@ fn run<B: Backend>(txn: &mut WriteTxn<'_, B>, path: &Path<'_>) -> Result<TxnResu
 }
 
 /// Whether every live key in the compare's range satisfies the compare.
-fn holds<B: Backend>(txn: &WriteTxn<'_, B>, compare: &Compare) -> Result<bool, StorageError> {
+fn holds(txn: &WriteTxn<'_>, compare: &Compare) -> Result<bool, StorageError> {
     let view = txn.view();
     let mut no_limit = usize::MAX;
     let mut scan = CompareScan::at(view.revision);

@@ -49,7 +49,7 @@ pub struct TxnPlan {
     pub ranges: Vec<RangePlan>,
 }
 
-impl<B: Backend> State<B> {
+impl State {
     /// Begins a read-only Txn at the current revision.
     ///
     /// # Errors
@@ -156,9 +156,9 @@ impl TxnRead {
     ///
     /// # Errors
     /// When the storage fails.
-    pub fn test_unread<B: Backend>(
+    pub fn test_unread(
         &mut self,
-        backend: &B,
+        backend: &dyn Backend,
         request: &TxnRequest,
     ) -> Result<Vec<FetchedPair>, StorageError> {
         let mut fetched = Vec::new();
@@ -196,7 +196,7 @@ mod tests {
         Command::from(Body::Put(PutRequest { key, value: value.into(), ..PutRequest::default() }))
     }
 
-    fn plan(state: &State<Memory>, request: &TxnRequest) -> TxnPlan {
+    fn plan(state: &State, request: &TxnRequest) -> TxnPlan {
         let mut read = state.begin_txn(request).unwrap();
         loop {
             if let Some(plan) = state.plan_txn(&mut read, request, usize::MAX).unwrap() {
@@ -206,7 +206,7 @@ mod tests {
         }
     }
 
-    fn apply(state: &mut State<Memory>, index: u64, commands: &[Command]) {
+    fn apply(state: &mut State, index: u64, commands: &[Command]) {
         state.apply(Position { index, term: 1, leader: 1 }, 0, commands).unwrap();
     }
 
@@ -214,7 +214,7 @@ mod tests {
     #[test]
     fn compared_value_survives_compaction_until_it_is_read() {
         let memory = Arc::new(Memory::new());
-        let mut state = State::open(Arc::clone(&memory), Options { value_cache_bytes: 0 }).unwrap();
+        let mut state = State::open(memory.clone(), Options { value_cache_bytes: 0 }).unwrap();
         apply(&mut state, 1, &[put("k", "old")]);
         let compare = Compare {
             key: "k".into(),
@@ -241,7 +241,7 @@ mod tests {
     #[test]
     fn failed_compare_is_final() {
         let memory = Arc::new(Memory::new());
-        let mut state = State::open(Arc::clone(&memory), Options { value_cache_bytes: 0 }).unwrap();
+        let mut state = State::open(memory.clone(), Options { value_cache_bytes: 0 }).unwrap();
         let keys: Vec<_> =
             (0..=RANGE_STEP_KEYS_MAX).map(|key| put(&format!("k{key}"), "v")).collect();
         apply(&mut state, 1, &keys);
@@ -271,7 +271,7 @@ mod tests {
     fn steps_see_one_revision() {
         let memory = Arc::new(Memory::new());
         let options = Options { value_cache_bytes: 1 << 20 };
-        let mut state = State::open(Arc::clone(&memory), options).unwrap();
+        let mut state = State::open(memory.clone(), options).unwrap();
         let keys = 3 * RANGE_STEP_KEYS_MAX / 2;
         let puts: Vec<_> = (0..keys).map(|key| put(&format!("k{key:06}"), "v")).collect();
         apply(&mut state, 1, &puts);

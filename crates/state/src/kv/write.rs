@@ -25,7 +25,7 @@ use crate::revision::Revision;
 use crate::schema;
 use quorate_proto::etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest};
 use quorate_proto::quorate::command::LeaseExpire;
-use quorate_storage::{Backend, Batch, StorageError};
+use quorate_storage::{Batch, StorageError};
 
 /// The number of keys that a deletion looks up in the index at a time.
 const DELETE_BATCH_KEYS: usize = 1000;
@@ -102,16 +102,16 @@ impl Changes {
 }
 
 /// A write transaction.
-pub(crate) struct WriteTxn<'a, B> {
-    state: &'a mut State<B>,
+pub(crate) struct WriteTxn<'a> {
+    state: &'a mut State,
     pending: &'a mut PendingWrites,
     changes: Changes,
     /// The number of bytes that still fit into the response.
     response_budget: usize,
 }
 
-impl<'a, B: Backend> WriteTxn<'a, B> {
-    pub(crate) fn new(state: &'a mut State<B>, pending: &'a mut PendingWrites) -> Self {
+impl<'a> WriteTxn<'a> {
+    pub(crate) fn new(state: &'a mut State, pending: &'a mut PendingWrites) -> Self {
         let left_in_entry = state.result_bytes_max.saturating_sub(pending.result_bytes);
         let awaited = if pending.omits_pairs { 0 } else { left_in_entry.min(RESPONSE_BYTES_MAX) };
         let response_budget =
@@ -120,7 +120,7 @@ impl<'a, B: Backend> WriteTxn<'a, B> {
     }
 
     /// The state, for checks before the first write.
-    pub(crate) fn state(&self) -> &State<B> {
+    pub(crate) fn state(&self) -> &State {
         self.state
     }
 

@@ -147,7 +147,7 @@ impl Leases {
     }
 
     /// Loads the leases without their keys.
-    pub(super) fn read<B: Backend>(backend: &B) -> Result<Self, StorageError> {
+    pub(super) fn read(backend: &dyn Backend) -> Result<Self, StorageError> {
         let (start, end) = schema::lease_keys();
         let mut leases = Leases::default();
         let mut is_malformed = false;
@@ -196,7 +196,7 @@ impl Leases {
     }
 }
 
-impl<B: Backend> State<B> {
+impl State {
     /// The lease with this id.
     pub fn lease(&self, lease_id: i64) -> Option<&Lease> {
         self.leases.leases.get(&lease_id)

@@ -209,8 +209,8 @@ impl Renewals {
     }
 
     /// Loads the stored renewals, and calls `renew` with the lease id and the time of each.
-    pub(crate) fn read<B: Backend>(
-        backend: &B,
+    pub(crate) fn read(
+        backend: &dyn Backend,
         mut renew: impl FnMut(i64, u64),
     ) -> Result<Renewals, StorageError> {
         let mut renewals = Renewals::default();
@@ -244,11 +244,11 @@ mod tests {
     use quorate_proto::quorate::command::{Command, LeaseRenew};
     use quorate_storage::memory::Memory;
 
-    fn open(backend: &Arc<Memory>) -> State<Memory> {
+    fn open(backend: &Arc<Memory>) -> State {
         State::open(Arc::clone(backend), Options { value_cache_bytes: 0 }).unwrap()
     }
 
-    fn apply(state: &mut State<Memory>, time_unix_ms: u64, bodies: Vec<Body>) {
+    fn apply(state: &mut State, time_unix_ms: u64, bodies: Vec<Body>) {
         let index = state.applied().map_or(1, |at| at.index + 1);
         let at = Position { index, term: 1, leader: 1 };
         let commands: Vec<Command> = bodies.into_iter().map(Command::from).collect();

@@ -20,7 +20,7 @@ pub(crate) struct Models {
 
 impl Models {
     /// Loads the models of a state at feature level `level`.
-    pub(crate) fn read<B: Backend>(backend: &B, level: Level) -> Result<Models, StorageError> {
+    pub(crate) fn read(backend: &dyn Backend, level: Level) -> Result<Models, StorageError> {
         let mut models = Models {
             dynamodb: ModelStore::read(backend)?,
             redis: ModelStore::read(backend)?,
@@ -52,7 +52,7 @@ impl Models {
     }
 }
 
-impl<B: Backend> State<B> {
+impl State {
     /// Exports all data models for a backup. Returns `None` if no model was ever used.
     pub fn export_models(&self) -> Option<ModelExport> {
         ModelExport::new(self.models.parts(), self.level(), self.time_unix_ms())

@@ -26,14 +26,14 @@ impl StoredModel for Tables {
 ///
 /// # Errors
 /// When the storage fails.
-pub fn read_changes<B: Backend>(
-    backend: &B,
+pub fn read_changes(
+    backend: &dyn Backend,
     page: &ChangePage,
 ) -> Result<Vec<Option<Bytes>>, StorageError> {
-    store::records_in::<Tables, B>(backend, page.slots())
+    store::records_in::<Tables>(backend, page.slots())
 }
 
-impl<B: Backend> State<B> {
+impl State {
     /// The DynamoDB tables.
     pub fn dynamodb(&self) -> &Tables {
         &self.models.dynamodb.model
@@ -150,7 +150,7 @@ mod tests {
         Request::parse(&Call { operation, body: body.as_bytes(), ..Call::default() }).unwrap()
     }
 
-    fn write(state: &mut State<Memory>, operation: &str, body: &str) {
+    fn write(state: &mut State, operation: &str, body: &str) {
         let Request::Write(write) = parse(operation, body) else { panic!("{operation} writes") };
         let (command, _) = write.prepare(state.dynamodb()).unwrap();
         let index = state.applied().map_or(1, |at| at.index + 1);
@@ -160,7 +160,7 @@ mod tests {
         assert!(matches!(applied.outcome, Ok(Response::DynamoDb(Ok(_)))), "{applied:?}");
     }
 
-    fn read(state: &State<Memory>, operation: &str, body: &str) -> String {
+    fn read(state: &State, operation: &str, body: &str) -> String {
         let body = match parse(operation, body) {
             Request::Read(read) => read.answer(state.dynamodb()),
             Request::Changes(changes) => {
@@ -180,7 +180,7 @@ mod tests {
         let id = || str::from_utf8(ID).unwrap().to_owned();
         let name = || "root".to_owned();
         let mut state = State::open(Arc::new(Memory::new()), OPTIONS).unwrap();
-        let apply = |state: &mut State<Memory>, command: command::Command| {
+        let apply = |state: &mut State, command: command::Command| {
             let index = state.applied().map_or(1, |at| at.index + 1);
             let at = Position { index, term: 1, leader: 1 };
             state.apply(at, 1_000_000, [&command]).unwrap().remove(0).outcome
@@ -265,7 +265,7 @@ mod tests {
         let znode =
             quorate_zookeeper::Command::Write { caller: Default::default(), writes: vec![set] }
                 .encode();
-        let size = |state: &State<Memory>| {
+        let size = |state: &State| {
             let mut bytes = 0;
             let mut count = |key: &[u8], value: &[u8]| {
                 bytes += (key.len() + value.len()) as u64;
@@ -292,7 +292,7 @@ mod tests {
     }
 
     /// All records of the stream.
-    fn stream(state: &State<Memory>) -> String {
+    fn stream(state: &State) -> String {
         let table = read(state, "DescribeTable", r#"{"TableName": "things"}"#);
         let arn = member(&table, "LatestStreamArn");
         let described = read(state, "DescribeStream", &format!(r#"{{"StreamArn": "{arn}"}}"#));
@@ -308,7 +308,7 @@ mod tests {
     #[test]
     fn items_and_streams_survive_restart_and_snapshot() {
         let memory = Arc::new(Memory::new());
-        let mut state = State::open(Arc::clone(&memory), OPTIONS).unwrap();
+        let mut state = State::open(memory.clone(), OPTIONS).unwrap();
         let create = r#"{"TableName": "things", "BillingMode": "PAY_PER_REQUEST",
             "AttributeDefinitions": [{"AttributeName": "id", "AttributeType": "S"}],
             "KeySchema": [{"AttributeName": "id", "KeyType": "HASH"}],

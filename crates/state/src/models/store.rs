@@ -67,7 +67,7 @@ pub(crate) struct ModelPart {
 
 impl<M: StoredModel> ModelStore<M> {
     /// Loads the model from the storage.
-    pub(crate) fn read<B: Backend>(backend: &B) -> Result<Self, StorageError> {
+    pub(crate) fn read(backend: &dyn Backend) -> Result<Self, StorageError> {
         let Some(metadata) = backend.get(M::METADATA)? else { return Ok(Self::new(M::default())) };
         let name = M::METADATA.escape_ascii();
         let mut loader =
@@ -139,7 +139,7 @@ impl<M: StoredModel> ModelStore<M> {
     ///
     /// # Errors
     /// When the storage fails.
-    pub(crate) fn clean_up<B: Backend>(&mut self, backend: &B) -> Result<bool, StorageError> {
+    pub(crate) fn clean_up(&mut self, backend: &dyn Backend) -> Result<bool, StorageError> {
         let mut batch = Batch::default();
         self.remove_some(REMOVED_AT_ONCE, &mut batch);
         if !batch.is_empty() {
@@ -211,8 +211,8 @@ pub(crate) fn with_chunk_keys(bytes: u64) -> u64 {
 
 /// Reads the records of a model in `slots`, which must be sorted. A record that was removed is returned as `None`. The
 /// state does not have to be locked.
-pub(crate) fn records_in<M: StoredModel, B: Backend>(
-    backend: &B,
+pub(crate) fn records_in<M: StoredModel>(
+    backend: &dyn Backend,
     slots: impl Iterator<Item = Slot>,
 ) -> Result<Vec<Option<Bytes>>, StorageError> {
     let keys: Vec<_> = slots.map(|slot| schema::model_key(M::PREFIX, slot)).collect();
@@ -246,9 +246,9 @@ impl ModelExport {
     ///
     /// # Errors
     /// When the storage fails.
-    pub fn step<B: Backend>(
+    pub fn step(
         &mut self,
-        backend: &B,
+        backend: &dyn Backend,
         bytes_max: usize,
         visit: &mut dyn FnMut(Vec<u8>, &[u8]),
     ) -> Result<bool, StorageError> {

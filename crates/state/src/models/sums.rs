@@ -59,13 +59,13 @@ mod tests {
 
     struct Member {
         storage: Arc<Memory>,
-        state: State<Memory>,
+        state: State,
     }
 
     impl Member {
         fn new() -> Member {
             let storage = Arc::new(Memory::new());
-            let state = State::open(Arc::clone(&storage), OPTIONS).unwrap();
+            let state = State::open(storage.clone(), OPTIONS).unwrap();
             let mut member = Member { storage, state };
             let raise = RaiseLevel { level: 2, incarnation: 7, ..RaiseLevel::default() };
             member.apply(0, Body::RaiseLevel(raise));
@@ -73,7 +73,7 @@ mod tests {
         }
 
         fn restart(&mut self) {
-            self.state = State::open(Arc::clone(&self.storage), OPTIONS).unwrap();
+            self.state = State::open(self.storage.clone(), OPTIONS).unwrap();
         }
 
         fn apply(&mut self, seconds: u64, body: Body) {

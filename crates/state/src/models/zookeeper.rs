@@ -3,7 +3,7 @@
 //! The crate `crates/zookeeper` contains the nodes, sessions and commands. Permissions are defined by the access
 //! control lists of the nodes, and are checked by the tree itself.
 
-use quorate_storage::{Backend, StorageError};
+use quorate_storage::{StorageError};
 use quorate_zookeeper::{Command, Notice, Tree};
 
 use crate::command::unknown_command;
@@ -15,7 +15,7 @@ impl StoredModel for Tree {
     const KIND: ModelKind = ModelKind::ZooKeeper;
 }
 
-impl<B: Backend> State<B> {
+impl State {
     /// ZooKeeper's tree with its sessions.
     pub fn zookeeper(&self) -> &Tree {
         &self.models.zookeeper.model

@@ -16,7 +16,7 @@ mod tests;
 
 use quorate_data_model::RequestId;
 use quorate_proto::quorate::command::Command;
-use quorate_storage::{Backend, StorageError};
+use quorate_storage::{StorageError};
 
 use crate::kv::write::{Changes, KEPT_RESPONSE_BYTES_MAX, PendingWrites};
 use crate::level::V0_4;
@@ -39,7 +39,7 @@ pub(crate) struct RequestKey {
     user: [u8; 4],
 }
 
-impl<B: Backend> State<B> {
+impl State {
     /// The key of `command`, if it has a request id.
     pub(crate) fn request_key(&self, command: &Command) -> Option<RequestKey> {
         let (id, content) = command.request.split_first_chunk().filter(|_| self.level() >= V0_4)?;

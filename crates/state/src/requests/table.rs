@@ -100,7 +100,7 @@ impl Page {
 
 impl Requests {
     /// Loads the requests from the storage.
-    pub(crate) fn read<B: Backend>(backend: &B) -> Result<Requests, StorageError> {
+    pub(crate) fn read(backend: &dyn Backend) -> Result<Requests, StorageError> {
         let mut pages: BTreeMap<Option<u64>, Vec<u8>> = BTreeMap::new();
         let (start, end) = schema::requests_keys();
         backend.scan(start, end, &mut |key, chunk| {

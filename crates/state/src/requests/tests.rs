@@ -43,7 +43,7 @@ fn repeated(applied: Applied) -> Repeated {
 }
 
 /// Applies `command` on a member that is short of memory and has no client waiting for the result.
-fn run_elsewhere(state: &mut State<Memory>, command: &Command) {
+fn run_elsewhere(state: &mut State, command: &Command) {
     state.limit_results(0);
     state.apply_awaited(state.next_position(), 1, [(command, false)]).unwrap();
 }
@@ -189,7 +189,7 @@ fn large_responses_are_not_kept_but_their_requests_are() {
 #[test]
 fn entries_keep_and_forget_few_bytes() {
     let mut state = State::latest();
-    let stored_bytes = |state: &State<Memory>| -> usize {
+    let stored_bytes = |state: &State| -> usize {
         state.stored("mrequest").iter().map(|(_, chunk)| chunk.len()).sum()
     };
     let swaps = |ids: std::ops::Range<usize>| -> Vec<Command> {

@@ -21,7 +21,6 @@ use std::sync::Arc;
 use quorate_proto::quorate::command::RetentionChange;
 use quorate_proto::quorate::command::retention_change::Change;
 use quorate_proto::quorate::operate::{Moment, RetentionRule};
-use quorate_storage::Backend;
 
 use crate::kv::write::PendingWrites;
 use crate::{KeyRange, Pin, RequestError, Response, State, schema};
@@ -32,7 +31,7 @@ pub use trim::{Trim, TrimPlan};
 /// The bucket of a backup that has the result of [`State::export_retention`]. etcd and earlier releases ignore it.
 pub const RETENTION_BUCKET: &str = "quorate_retention";
 
-impl<B: Backend> State<B> {
+impl State {
     /// The rules, ordered by prefix.
     pub fn retention_rules(&self) -> &[RetentionRule] {
         self.retention.rules()

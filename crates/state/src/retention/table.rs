@@ -79,7 +79,7 @@ fn rule_of<'r>(rules: &'r [RetentionRule], key: &[u8]) -> Option<&'r RetentionRu
 }
 
 impl Retention {
-    pub(crate) fn read<B: Backend>(backend: &B) -> Result<Retention, StorageError> {
+    pub(crate) fn read(backend: &dyn Backend) -> Result<Retention, StorageError> {
         let stored = backend.get(schema::RETENTION)?.unwrap_or_default();
         Retention::decode(&stored).ok_or_else(|| damaged("mretention is malformed"))
     }

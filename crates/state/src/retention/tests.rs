@@ -15,7 +15,7 @@ use crate::{
     SnapshotReader,
 };
 
-type Store = State<Memory>;
+type Store = State;
 
 fn change(change: Change) -> Command {
     own(Body::Retention(RetentionChange { change: Some(change) }))

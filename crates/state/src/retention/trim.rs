@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 
 use quorate_proto::quorate::operate::{Moment, RetentionRule, RetentionStatus};
-use quorate_storage::Backend;
 
 use super::table::prefix_end;
 use crate::State;
@@ -46,7 +45,7 @@ pub struct Trim {
 
 impl Usage {
     /// Adds the versions of `entry`. Returns how many were examined.
-    fn add<B: Backend>(&mut self, state: &State<B>, entry: &Entry) -> usize {
+    fn add(&mut self, state: &State, entry: &Entry) -> usize {
         let main = state.compact_revision();
         if entry.versions().nth(1).is_none() || !state.retention.applies(&self.rule, entry.key()) {
             return 0;
@@ -86,14 +85,14 @@ impl TrimPlan {
     }
 
     /// Scans more keys. Returns whether the plan is complete.
-    pub fn step<B: Backend>(&mut self, state: &State<B>) -> bool {
+    pub fn step(&mut self, state: &State) -> bool {
         let add = |entry: &Entry| Ok::<_, Infallible>(1 + self.usage.add(state, entry));
         let Ok(()) = self.scan.step(&state.index, add);
         self.scan.is_done()
     }
 
     /// The result of a complete plan at the time of day `unix_ms`.
-    pub fn finish<B: Backend>(self, state: &State<B>, unix_ms: u64) -> Trim {
+    pub fn finish(self, state: &State, unix_ms: u64) -> Trim {
         let mut usage = self.usage;
         let start_ms = unix_ms.saturating_sub(usage.rule.keep_seconds.saturating_mul(1000));
         let time_of = |revision| state.stamps.get(revision).map_or(0, |(unix_ms, _)| unix_ms);

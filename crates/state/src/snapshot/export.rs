@@ -26,7 +26,7 @@ pub struct Export {
 
 impl Export {
     /// Creates an export that starts at the first record.
-    pub fn new<B: Backend>(state: &State<B>) -> Export {
+    pub fn new(state: &State) -> Export {
         let compact_revision = state.compact_revision();
         Export {
             retained: RetainedRecords {
@@ -49,12 +49,12 @@ impl Export {
     ///
     /// # Errors
     /// When the storage fails.
-    pub fn read_ahead<B: Backend>(&mut self, backend: &B) -> Result<(), StorageError> {
+    pub fn read_ahead(&mut self, backend: &dyn Backend) -> Result<(), StorageError> {
         self.reader.read_ahead(backend)
     }
 
     /// Whether the export was made from `state`. False once a snapshot has replaced the state.
-    pub fn belongs_to<B: Backend>(&self, state: &State<B>) -> bool {
+    pub fn belongs_to(&self, state: &State) -> bool {
         self.pin.belongs_to(&state.pins)
     }
 
@@ -62,9 +62,9 @@ impl Export {
     ///
     /// # Errors
     /// When the storage fails.
-    pub fn step<B: Backend>(
+    pub fn step(
         &mut self,
-        state: &State<B>,
+        state: &State,
         records_max: usize,
         visit: &mut dyn FnMut(Vec<u8>, &[u8]),
     ) -> Result<bool, StorageError> {
@@ -109,10 +109,10 @@ struct Length {
 
 impl RecordSizes {
     /// Scans up to `keys_max` more keys.
-    pub fn step<B: Backend>(
+    pub fn step(
         &mut self,
         export: &Export,
-        state: &State<B>,
+        state: &State,
         keys_max: usize,
     ) -> SizesStep {
         // Comparing the compact revisions is only a precaution, because the export's pin keeps the exported records in

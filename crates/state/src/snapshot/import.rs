@@ -73,8 +73,8 @@ pub struct ImportOptions {
 
 /// Writes an imported state into an empty storage.
 #[derive(Debug)]
-pub struct Import<'a, B> {
-    backend: &'a B,
+pub struct Import<'a> {
+    backend: &'a dyn Backend,
     batch: Batch,
     batch_bytes: usize,
     newest: i64,
@@ -93,9 +93,9 @@ struct ImportedLease {
     remaining_seconds: i64,
 }
 
-impl<'a, B: Backend> Import<'a, B> {
+impl<'a> Import<'a> {
     /// Starts an import into `backend`, which must be empty.
-    pub fn new(backend: &'a B) -> Self {
+    pub fn new(backend: &'a dyn Backend) -> Self {
         Import {
             backend,
             batch: Batch::default(),
@@ -332,7 +332,7 @@ mod tests {
 
     const OPTIONS: Options = Options { value_cache_bytes: 1 << 20 };
 
-    fn state() -> State<Memory> {
+    fn state() -> State {
         let mut state = State::open(Arc::new(Memory::new()), OPTIONS).unwrap();
         let put = |key: &'static str, lease| {
             Body::Put(PutRequest {
@@ -351,14 +351,14 @@ mod tests {
         state
     }
 
-    fn pairs(state: &State<Memory>) -> Vec<(Vec<u8>, Vec<u8>)> {
+    fn pairs(state: &State) -> Vec<(Vec<u8>, Vec<u8>)> {
         let mut pairs = Vec::new();
         let mut export = Export::new(state);
         while export.step(state, 2, &mut |key, value| pairs.push((key, value.to_vec()))).unwrap() {}
         pairs
     }
 
-    fn imported(pairs: &[(Vec<u8>, Vec<u8>)], options: ImportOptions) -> State<Memory> {
+    fn imported(pairs: &[(Vec<u8>, Vec<u8>)], options: ImportOptions) -> State {
         let backend = Arc::new(Memory::new());
         let mut import = Import::new(&*backend);
         import.lease(7, 30, 20).unwrap();
@@ -442,7 +442,7 @@ mod tests {
             let mut import = Import::new(&*backend);
             pairs(&state()).iter().for_each(|(key, value)| import.record(key, value).unwrap());
             import.finish(ImportOptions::default()).unwrap();
-            let mut state = State::open(Arc::clone(&backend), OPTIONS).unwrap();
+            let mut state = State::open(backend.clone(), OPTIONS).unwrap();
             let commands: Vec<Command> = bodies.into_iter().map(Command::from).collect();
             state.apply(Position { index: 2, term: 1, leader: 1 }, 1_000, &commands).unwrap();
             for state in [state, State::open(backend, OPTIONS).unwrap()] {

@@ -38,7 +38,7 @@ pub struct SnapshotReader {
 
 impl SnapshotReader {
     /// Creates a snapshot of the current state.
-    pub fn new<B: Backend>(state: &State<B>) -> Self {
+    pub fn new(state: &State) -> Self {
         let progress = state.progress();
         let models = state.models.parts();
         let first = schema::record_key(Revision::default());
@@ -86,9 +86,9 @@ impl SnapshotReader {
     /// The next pairs, about `bytes_max` bytes but at least one pair; `None` at the end.
     ///
     /// `backend` is the state's storage; no lock is needed.
-    pub fn next_chunk<B: Backend>(
+    pub fn next_chunk(
         &mut self,
-        backend: &B,
+        backend: &dyn Backend,
         bytes_max: usize,
     ) -> Result<Option<Vec<StoredPair>>, StorageError> {
         let mut chunk: Vec<StoredPair> = Vec::new();
@@ -114,8 +114,8 @@ impl SnapshotReader {
 }
 
 /// Appends pairs of about `bytes_max` bytes to `chunk`. Returns their size, and the key with which to continue.
-fn read_records<B: Backend>(
-    backend: &B,
+fn read_records(
+    backend: &dyn Backend,
     start: &[u8],
     end: &[u8],
     bytes_max: usize,
@@ -136,7 +136,7 @@ fn read_records<B: Backend>(
 }
 
 /// The storage pairs for all data except records, leases and data models.
-fn metadata<B: Backend>(state: &State<B>, progress: Option<Progress>) -> Vec<StoredPair> {
+fn metadata(state: &State, progress: Option<Progress>) -> Vec<StoredPair> {
     let pair = |key: &'static [u8], value| (Bytes::from_static(key), value);
     let mut metadata = vec![pair(schema::FORMAT, Bytes::from(vec![schema::FORMAT_NUMBER]))];
     metadata.extend(progress.map(|progress| pair(schema::POSITION, progress.encode())));
@@ -162,13 +162,13 @@ fn metadata<B: Backend>(state: &State<B>, progress: Option<Progress>) -> Vec<Sto
 
 /// Writes a snapshot into an empty storage.
 #[derive(Debug)]
-pub struct SnapshotWriter<'a, B> {
-    backend: &'a B,
+pub struct SnapshotWriter<'a> {
+    backend: &'a dyn Backend,
 }
 
-impl<'a, B: Backend> SnapshotWriter<'a, B> {
+impl<'a> SnapshotWriter<'a> {
     /// Writes into `backend`, which must be empty.
-    pub fn new(backend: &'a B) -> Self {
+    pub fn new(backend: &'a dyn Backend) -> Self {
         SnapshotWriter { backend }
     }
 

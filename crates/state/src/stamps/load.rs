@@ -24,7 +24,7 @@ pub(crate) struct StampLoader {
 }
 
 impl StampLoader {
-    pub(crate) fn read<B: Backend>(backend: &B) -> Result<StampLoader, StorageError> {
+    pub(crate) fn read(backend: &dyn Backend) -> Result<StampLoader, StorageError> {
         let mut stamps = Stamps::default();
         let mut is_malformed = false;
         let (start, end) = schema::stamps_keys();
@@ -63,9 +63,9 @@ impl StampLoader {
 
     /// Returns the stamps of a state at `revision`. If stamps had to be corrected to match the records, also commits
     /// the corrections.
-    pub(crate) fn finish<B: Backend>(
+    pub(crate) fn finish(
         mut self,
-        backend: &B,
+        backend: &dyn Backend,
         revision: i64,
     ) -> Result<Stamps, StorageError> {
         self.finish_block();

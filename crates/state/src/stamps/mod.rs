@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use quorate_proto::quorate::command::Command;
 use quorate_proto::quorate::command::command::Body;
-use quorate_storage::{Backend, Batch};
+use quorate_storage::{Batch};
 
 use crate::schema;
 use crate::{RequestError, State};
@@ -167,7 +167,7 @@ pub(crate) fn is_block(block: &[u8]) -> bool {
     Block::parse(block).is_some()
 }
 
-impl<B: Backend> State<B> {
+impl State {
     /// The last revision that was written at or before `unix_ms`.
     ///
     /// # Errors

@@ -18,7 +18,7 @@ fn all_keys() -> ListChangesRequest {
 }
 
 /// All changes, read in pages of `limit`.
-fn changes(state: &State<Memory>, limit: u32) -> Vec<Change> {
+fn changes(state: &State, limit: u32) -> Vec<Change> {
     let mut request = ListChangesRequest { limit, ..all_keys() };
     let mut changes: Vec<Change> = Vec::new();
     loop {
@@ -29,7 +29,7 @@ fn changes(state: &State<Memory>, limit: u32) -> Vec<Change> {
     }
 }
 
-fn lines(state: &State<Memory>) -> Vec<String> {
+fn lines(state: &State) -> Vec<String> {
     let line = |change: Change| {
         let Change { revision, time_unix_ms, user, lease_expired, event, .. } = change;
         let event = event.unwrap();
@@ -45,7 +45,7 @@ fn lines(state: &State<Memory>) -> Vec<String> {
     changes(state, 0).into_iter().map(line).collect()
 }
 
-fn restored(state: &State<Memory>) -> State<Memory> {
+fn restored(state: &State) -> State {
     let backend = Arc::new(Memory::new());
     let mut import = Import::new(&*backend);
     let mut export = Export::new(state);

@@ -826,7 +826,7 @@ fn open_state(
     state_dir: &SimStateDir,
 ) -> Result<Store, quorate::storage::StorageError> {
     let options = Options { value_cache_bytes: plan.value_cache_bytes };
-    State::open(Arc::new(state_dir.open()), options)
+    State::open(state_dir.open(), options)
 }
 
 /// Checks that the log and the state fit together, as `src/bootstrap/open.rs` does. Fails if entries are missing

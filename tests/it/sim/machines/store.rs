@@ -105,7 +105,7 @@ impl SimStateDir {
     }
 
     /// Opens the current state.
-    pub(crate) fn open(&self) -> Box<dyn Backend> {
+    pub(crate) fn open(&self) -> Arc<dyn Backend> {
         self.backend(Arc::clone(&self.current.lock()))
     }
 
@@ -174,8 +174,8 @@ impl SimStateDir {
         *current = Arc::new(after);
     }
 
-    fn backend(&self, volume: Arc<Volume>) -> Box<dyn Backend> {
-        Box::new(SimBackend { volume, checks: Arc::clone(&self.checks), member: self.member })
+    fn backend(&self, volume: Arc<Volume>) -> Arc<dyn Backend> {
+        Arc::new(SimBackend { volume, checks: Arc::clone(&self.checks), member: self.member })
     }
 }
 

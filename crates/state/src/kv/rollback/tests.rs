@@ -27,7 +27,7 @@ fn leased(key: &'static str, lease: i64) -> Command {
         .into()
 }
 
-fn content(state: &State<Memory>, revision: i64) -> String {
+fn content(state: &State, revision: i64) -> String {
     let all =
         RangeRequest { key: "a".into(), range_end: "\0".into(), revision, ..Default::default() };
     let mut plan = state.range(&all).unwrap();
@@ -133,7 +133,7 @@ fn every_changed_key_needs_a_permission() {
 #[test]
 fn ten_thousand_keys_fit_and_more_bytes_are_refused() {
     let mut state = State::latest();
-    let fill = |state: &mut State<Memory>, value: &str| {
+    let fill = |state: &mut State, value: &str| {
         let puts: Vec<Command> = (0..10_000).map(|it| put(&format!("key/{it}"), value)).collect();
         state.run_at(1, &puts);
         state.revision()

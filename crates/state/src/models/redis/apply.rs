@@ -9,7 +9,7 @@ use crate::auth::{AuthError, Caller};
 use crate::response::Response;
 use quorate_data_model::Stored;
 use quorate_proto::quorate::command::{Command, RedisCommand, RedisCommands};
-use quorate_storage::{Backend, StorageError};
+use quorate_storage::{StorageError};
 
 /// The reply of EXEC to a transaction that was refused because of `error`.
 fn aborted(error: &Error) -> Reply {
@@ -34,7 +34,7 @@ fn refusal(error: AuthError, arguments: &[Bytes]) -> Error {
     }
 }
 
-impl<B: Backend> State<B> {
+impl State {
     /// A view of a database. `clock_ms` is the caller's estimate of the cluster's clock, and `random` is a random
     /// number for commands like RANDOMKEY.
     pub fn redis(&self, database: usize, clock_ms: u64, random: u64) -> View<'_> {
@@ -279,7 +279,7 @@ mod tests {
         Body::Redis(RedisCommands { commands: vec![command], ..Default::default() }).into()
     }
 
-    fn apply(state: &mut State<Memory>, now_ms: u64, line: &str) -> Reply {
+    fn apply(state: &mut State, now_ms: u64, line: &str) -> Reply {
         let index = state.applied().map_or(1, |at| at.index + 1);
         let at = Position { index, term: 1, leader: 1 };
         let applied = state.apply(at, now_ms, [&redis_command(line)]).unwrap().remove(0);
@@ -289,13 +289,13 @@ mod tests {
         }
     }
 
-    fn read(state: &State<Memory>, line: &str) -> Reply {
+    fn read(state: &State, line: &str) -> Reply {
         let words: Vec<Bytes> =
             line.split(' ').map(|word| Bytes::copy_from_slice(word.as_bytes())).collect();
         state.redis(0, 0, 1).call(&words)
     }
 
-    fn apply_all(state: &mut State<Memory>, commands: &[Command]) -> Vec<Vec<Reply>> {
+    fn apply_all(state: &mut State, commands: &[Command]) -> Vec<Vec<Reply>> {
         let index = state.applied().map_or(1, |at| at.index + 1);
         let at = Position { index, term: 1, leader: 1 };
         let applied = state.apply(at, 1000 + index, commands).unwrap();
@@ -437,7 +437,7 @@ mod tests {
     #[test]
     fn keys_survive_restart_and_snapshot() {
         let memory = Arc::new(Memory::new());
-        let mut state = State::open(Arc::clone(&memory), OPTIONS).unwrap();
+        let mut state = State::open(memory.clone(), OPTIONS).unwrap();
         apply(&mut state, 5, "set a 1");
         let long = "x".repeat(5000);
         apply(&mut state, 6, &format!("set long {long}"));
@@ -464,7 +464,7 @@ mod tests {
         assert_eq!(read(&copied, "get long"), Reply::text(&long));
 
         // Outdated records stay in the storage while the snapshot is read. A restart must not restore their keys.
-        let mut again = State::open(Arc::clone(&memory), OPTIONS).unwrap();
+        let mut again = State::open(memory.clone(), OPTIONS).unwrap();
         assert_eq!(read(&again, "exists a h"), Reply::Integer(0));
         while again.redis_step().unwrap() {}
         drop(reader);

@@ -31,7 +31,7 @@ enum Large {
 
 impl Large {
     /// The large buckets with their names, in file order.
-    fn all(state: &State<SledBackend>) -> impl Iterator<Item = (&'static str, Large)> {
+    fn all(state: &State) -> impl Iterator<Item = (&'static str, Large)> {
         let models = state.export_models().map(|models| ("quorate", Large::Models(models)));
         models.into_iter().chain([("key", Large::History(Export::new(state)))])
     }
@@ -39,7 +39,7 @@ impl Large {
     /// Visits the next pairs. Returns whether there are more.
     fn step(
         &mut self,
-        state: &State<SledBackend>,
+        state: &State,
         visit: &mut dyn FnMut(Vec<u8>, &[u8]),
     ) -> Result<bool, StorageError> {
         match self {
@@ -53,7 +53,7 @@ impl Large {
 }
 
 /// Writes `state` to the new file `path`, followed by the file's checksum.
-pub(super) fn write(state: &State<SledBackend>, path: &Path) -> Result<(), Error> {
+pub(super) fn write(state: &State, path: &Path) -> Result<(), Error> {
     // Read the large buckets twice: the pages can be laid out only once the lengths of all pairs are known.
     let mut layouts = Vec::new();
     for (name, mut bucket) in Large::all(state) {
@@ -90,7 +90,7 @@ pub(super) fn write(state: &State<SledBackend>, path: &Path) -> Result<(), Error
     Ok(())
 }
 
-fn small_buckets(state: &State<SledBackend>) -> Vec<(&'static str, Vec<Pair>)> {
+fn small_buckets(state: &State) -> Vec<(&'static str, Vec<Pair>)> {
     let applied = state.applied().unwrap_or_default();
     let mut meta: Vec<Pair> = vec![
         ("consistent_index".into(), applied.index.to_be_bytes().into()),

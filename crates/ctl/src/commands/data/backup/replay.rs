@@ -53,7 +53,7 @@ enum Stop {
 
 /// A state in a scratch directory.
 pub(super) struct Rebuilt {
-    pub(super) state: State<SledBackend>,
+    pub(super) state: State,
     /// The time of the last entry that was replayed; `None` if no write was replayed on top of the base.
     pub(super) last_write_ms: Option<u64>,
     /// When the base was copied. The time in its name is later if a clock had been set back.
@@ -180,7 +180,7 @@ impl Rebuilt {
         }
         while self.state.compaction_pending() {
             self.state.compact_step(STEP_RECORDS)?;
-            limit_backlog(self.state.backend())?;
+            limit_backlog(&**self.state.backend())?;
         }
         Ok(None)
     }
@@ -213,7 +213,7 @@ impl Rebuilt {
         let applied = self.state.apply_awaited(at, proposal.time_unix_ms, commands)?;
         // Discard the notices, or they would pile up: there are no clients to deliver them to.
         drop((self.state.take_redis_notices(), self.state.take_zookeeper_notices()));
-        limit_backlog(self.state.backend())?;
+        limit_backlog(&**self.state.backend())?;
         if proposal.time_of_day_ms > 0 && !applied.is_empty() {
             self.last_write_ms = Some(proposal.time_of_day_ms);
         }
@@ -253,7 +253,7 @@ impl Rebuilt {
     }
 }
 
-fn limit_backlog(backend: &SledBackend) -> Result<(), StorageError> {
+fn limit_backlog(backend: &dyn Backend) -> Result<(), StorageError> {
     if backend.backlog_bytes() > BACKLOG_BYTES_MAX { backend.checkpoint() } else { Ok(()) }
 }
 
