@@ -158,7 +158,7 @@ impl Node {
         let command = Command::from(Body::RaiseLevel(raise));
         // No caller waits for the result. The default epoch is 0, which no proposer uses.
         let group = Group { origin: self.member_id(), commands: vec![command], ..Group::default() };
-        let proposal = Proposal { time_unix_ms, groups: vec![group], time_of_day_ms: 0 };
+        let proposal = Proposal { time_unix_ms, groups: vec![group], ..Proposal::default() };
         // Encode for at least level 1, so that a member that still runs release 0.1.0 fails to decode the entry and
         // stops.
         let needed = self.level().max(level::V0_2);

@@ -47,28 +47,29 @@ fn encode_with_room(level: Level, proposal: &Proposal, room: usize) -> BytesMut 
     payload
 }
 
-/// An encoded payload without its timestamps. They are added later, so that the clocks can be read right before the
-/// entry is appended.
+/// An encoded payload without timestamps and limits. They are added later, so that the clocks can be read right before
+/// the entry is appended.
 pub(crate) struct EncodedGroups {
     level: Level,
     payload: BytesMut,
 }
 
 impl EncodedGroups {
-    /// Clears the timestamps of `proposal`, and encodes its groups for a cluster at `level`.
+    /// Clears the timestamps and limits of `proposal`, and encodes its groups for a cluster at `level`.
     pub(super) fn new(level: Level, proposal: &mut Proposal) -> EncodedGroups {
-        /// Two varints with their tags.
-        const TIMES_BYTES_MAX: usize = 22;
-        (proposal.time_unix_ms, proposal.time_of_day_ms) = (0, 0);
-        EncodedGroups { level, payload: encode_with_room(level, proposal, TIMES_BYTES_MAX) }
+        /// Room for the timestamps and the limits.
+        const HEADER_BYTES_MAX: usize = 128;
+        (proposal.time_unix_ms, proposal.time_of_day_ms, proposal.limits) = (0, 0, None);
+        EncodedGroups { level, payload: encode_with_room(level, proposal, HEADER_BYTES_MAX) }
     }
 
-    /// Adds the timestamps of `proposal` and returns the complete payload. The groups of `proposal` must not have
-    /// changed since they were encoded. Returns `None` if they were encoded for a level other than `level`.
+    /// Adds the timestamps and limits of `proposal` and returns the complete payload. The groups of `proposal` must
+    /// not have changed since they were encoded. Returns `None` if they were encoded for a level other than `level`.
     pub(super) fn finish(mut self, level: Level, proposal: &Proposal) -> Option<Bytes> {
-        let Proposal { time_unix_ms, time_of_day_ms, groups: _ } = *proposal;
+        let Proposal { time_unix_ms, time_of_day_ms, limits, groups: _ } = *proposal;
         // The timestamps can follow the groups, because protobuf allows fields in any order.
-        Proposal { time_unix_ms, time_of_day_ms, groups: Vec::new() }.encode_raw(&mut self.payload);
+        Proposal { time_unix_ms, time_of_day_ms, limits, groups: Vec::new() }
+            .encode_raw(&mut self.payload);
         (level == self.level).then(|| self.payload.freeze())
     }
 }
@@ -127,7 +128,7 @@ mod tests {
         let raise = RaiseLevel { level, release: "9.1.0".to_owned(), incarnation: 5 };
         let command = Command::from(Body::RaiseLevel(raise));
         let group = Group { commands: vec![command], ..Group::default() };
-        Proposal { time_unix_ms: 7, groups: vec![group], time_of_day_ms: 0 }
+        Proposal { time_unix_ms: 7, groups: vec![group], ..Proposal::default() }
     }
 
     #[test]

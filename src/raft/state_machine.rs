@@ -240,6 +240,7 @@ fn apply_commands(
     let began = clock::now();
     state.limit_results(replica.observer.outcome_bytes_max());
     state.set_time_of_day(proposal.time_of_day_ms);
+    state.set_limits(proposal.limits);
     let commands = commands_of(replica, proposal);
     let before = |position| {
         report(Progress::Before(position));

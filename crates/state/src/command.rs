@@ -7,7 +7,7 @@ use quorate_proto::etcdserverpb::request_op::Request;
 use quorate_proto::etcdserverpb::{DeleteRangeRequest, LeaseRevokeRequest, PutRequest, RequestOp};
 use quorate_proto::quorate::command::command::Body;
 use quorate_proto::quorate::command::{Command, LeaseRenew};
-use quorate_storage::{StorageError};
+use quorate_storage::StorageError;
 
 use crate::auth::Access;
 use crate::cost::kv::KvEstimate;

@@ -17,6 +17,7 @@
 //! | modules | content |
 //! |---|---|
 //! | `command`, `response`, `error` | properties of commands; results; refusals |
+//! | `limits` | what a log entry may use |
 //! | `cost` | estimates of the time and the disk space that a command needs |
 //! | `kv`, `mvcc`, `revision` | etcd's keys: reads, writes, transactions and history; their index |
 //! | `stamps` | the time and the author of each revision |
@@ -45,6 +46,7 @@ pub mod error;
 mod kv;
 mod lease;
 pub mod level;
+mod limits;
 mod migration;
 mod models;
 mod mvcc;
@@ -84,6 +86,7 @@ pub use kv::txn_read::{TxnPlan, TxnRead};
 pub use kv::write::KEPT_RESPONSE_BYTES_MAX;
 pub use kv::{bulk, check, hash, history, key_range, range, txn};
 pub use lease::{Lease, LeaseExpiries};
+pub use limits::{ENTRY_STEPS, Limits};
 pub use migration::Migration;
 pub use models::dynamodb::read_changes;
 pub use models::kind::ModelKind;
@@ -152,6 +155,8 @@ pub struct State {
     result_bytes_max: usize,
     /// See [`State::set_time_of_day`].
     time_of_day_ms: u64,
+    /// See [`State::set_limits`].
+    limits: Option<Limits>,
     /// See [`State::set_entry_reads`].
     entry_reads: EntryReads,
 }
@@ -306,6 +311,7 @@ impl State {
         let progress = self.progress().expect("an entry is being applied");
         pending.metadata.put(schema::POSITION, progress.encode());
         self.time_of_day_ms = 0;
+        self.limits = None;
         self.entry_reads = EntryReads::Direct;
         self.stamps.finish(&mut pending.metadata);
         self.requests.finish(&mut pending.metadata);

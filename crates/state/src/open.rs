@@ -86,6 +86,7 @@ impl State {
             queue_calls: QueueCalls::read(&*backend)?,
             result_bytes_max: usize::MAX,
             time_of_day_ms: 0,
+            limits: None,
             entry_reads: EntryReads::Direct,
             backend,
         })

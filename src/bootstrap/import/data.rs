@@ -1,9 +1,9 @@
 //! Data that is about to be imported.
 
-use std::sync::Arc;
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use super::error::DataImportError;
 use super::takeover::Takeover;

@@ -59,7 +59,7 @@ impl Lessor {
         let renew = Body::LeaseRenew(LeaseRenew { ids: ids.clone() });
         let groups = vec![self.group(vec![Command::from(renew)])];
         let proposal =
-            Proposal { time_unix_ms: timestamp_ms.unwrap_or(0), groups, time_of_day_ms: 0 };
+            Proposal { time_unix_ms: timestamp_ms.unwrap_or(0), groups, ..Proposal::default() };
         self.write_renewals(node, leader, &proposal).await?;
         // Retry if the table exists by now, because it may have proposed expiries.
         if self.is_primary() || node.leader_term() != Some(leader) {

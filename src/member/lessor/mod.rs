@@ -463,7 +463,8 @@ impl Lessor {
     async fn propose(&self, node: &Node, groups: Vec<Group>) -> Result<(), WriteError> {
         let time_unix_ms = node.timestamp_ms().ok_or(WriteError::NotAppended)?;
         let leader = node.leader_term().ok_or(WriteError::NotAppended)?;
-        let proposal = Proposal { time_unix_ms, groups, time_of_day_ms: node.time_of_day_ms() };
+        let proposal =
+            Proposal { time_unix_ms, groups, time_of_day_ms: node.time_of_day_ms(), limits: None };
         let written = node.write(leader, &proposal);
         let written = tokio::time::timeout(self.request_timeout, written).await;
         written.unwrap_or(Err(WriteError::Unknown))

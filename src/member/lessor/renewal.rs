@@ -55,8 +55,11 @@ impl Lessor {
         let renew = Body::LeaseRenew(LeaseRenew { ids: ids.clone() });
         let group = self.group(vec![Command::from(renew)]);
         let sequence = group.sequence;
-        let proposal =
-            Proposal { time_unix_ms: node.timestamp_ms()?, groups: vec![group], time_of_day_ms: 0 };
+        let proposal = Proposal {
+            time_unix_ms: node.timestamp_ms()?,
+            groups: vec![group],
+            ..Proposal::default()
+        };
         let leader = node.leader_term()?;
         self.inner.lock().renewals.insert(sequence, None);
         let written = self.write_renewals(node, leader, &proposal).await;

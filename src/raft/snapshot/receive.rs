@@ -182,7 +182,8 @@ impl SnapshotReceiver {
         fail::fail_point!("snapshot_before_chunk");
         match (&mut self.target, frame) {
             (Target::Records(backend), Body::Records(records)) => {
-                SnapshotWriter::new(&**backend).write_chunk(read_pairs(records, &mut self.footer)?)?;
+                SnapshotWriter::new(&**backend)
+                    .write_chunk(read_pairs(records, &mut self.footer)?)?;
             }
             (Target::Files(import), Body::Block(block)) => {
                 import.write(read_block(block, &mut self.footer)?)?;

@@ -201,7 +201,7 @@ fn member_messages(lines: &mut Lines) {
     for (name, body) in bodies() {
         lines.message(&format!("command_{name}"), &Command::from(body));
     }
-    let proposal = Proposal { time_unix_ms: 1 << 41, groups: vec![group()], time_of_day_ms: 0 };
+    let proposal = Proposal { time_unix_ms: 1 << 41, groups: vec![group()], ..Proposal::default() };
     lines.message("proposal", &proposal);
     lines.message(
         "propose_request",

@@ -122,7 +122,7 @@ impl Cluster {
 
     fn append(&self) -> Vec<u8> {
         let proposal =
-            Proposal { time_unix_ms: 1000, groups: vec![self.group()], time_of_day_ms: 0 };
+            Proposal { time_unix_ms: 1000, groups: vec![self.group()], ..Proposal::default() };
         let proposal = entry::Body::Proposal(proposal.encode_to_vec().into());
         let membership = || Some(entry::Body::Membership(self.membership()));
         let bodies = [membership(), None, Some(proposal), membership()];

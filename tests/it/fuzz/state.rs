@@ -127,7 +127,7 @@ fn bodies() -> Vec<Body> {
 fn proposal(bodies: Vec<Body>, time_unix_ms: u64) -> Proposal {
     let commands = bodies.into_iter().map(Command::from).collect();
     let group = Group { origin: 3, epoch: 4, sequence: 5, commands };
-    Proposal { time_unix_ms, groups: vec![group], time_of_day_ms: 0 }
+    Proposal { time_unix_ms, groups: vec![group], ..Proposal::default() }
 }
 
 fn logs() -> Vec<Vec<u8>> {

@@ -13,6 +13,36 @@ pub struct Proposal {
     /// revisions that the entry creates. 0: unknown.
     #[prost(uint64, tag = "3")]
     pub time_of_day_ms: u64,
+    /// From level 4 on, if the entry has commands of clients.
+    #[prost(message, optional, tag = "4")]
+    pub limits: ::core::option::Option<Limits>,
+}
+/// What the commands of an entry may use. The leader derives the limits from the memory and the disk space of the
+/// members. Every member counts alike, so all of them refuse the same commands. See crates/state/src/limits.rs.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Limits {
+    /// The work of the entry, in steps of about two nanoseconds.
+    #[prost(uint64, tag = "1")]
+    pub steps: u64,
+    /// The memory that is needed only while the entry is applied: for undoing, scripts, replies and new records.
+    #[prost(uint64, tag = "2")]
+    pub scratch_bytes: u64,
+    /// The disk space that the entry's records may take.
+    #[prost(uint64, tag = "3")]
+    pub disk_bytes: u64,
+    /// The shares: the memory to which the data of each API may grow. They are totals, so that entries in flight cannot
+    /// spend the same memory twice.
+    #[prost(uint64, tag = "4")]
+    pub etcd_bytes: u64,
+    #[prost(uint64, tag = "5")]
+    pub redis_bytes: u64,
+    #[prost(uint64, tag = "6")]
+    pub zookeeper_bytes: u64,
+    #[prost(uint64, tag = "7")]
+    pub dynamodb_bytes: u64,
+    /// By how much locks, leases and sessions may exceed the share of their API.
+    #[prost(uint64, tag = "8")]
+    pub reserve_bytes: u64,
 }
 /// The commands that one member batched. The first three fields identify the requests that wait for the results.
 #[derive(Clone, PartialEq, ::prost::Message)]

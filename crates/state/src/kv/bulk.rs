@@ -5,7 +5,7 @@
 use quorate_proto::etcdserverpb::PutRequest;
 use quorate_proto::quorate::command::Command;
 use quorate_proto::quorate::operate::{ImportRequest, ImportedKey};
-use quorate_storage::{StorageError};
+use quorate_storage::StorageError;
 
 use super::key_range::KeyRange;
 use super::rollback::{KEY_OVERHEAD_BYTES, ROLLBACK_BYTES_MAX};

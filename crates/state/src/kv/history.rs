@@ -155,11 +155,7 @@ impl History {
     }
 
     /// Looks up the revisions of the previous pairs of `events`.
-    pub fn find_prev<'e>(
-        &self,
-        state: &State,
-        events: impl IntoIterator<Item = &'e mut Event>,
-    ) {
+    pub fn find_prev<'e>(&self, state: &State, events: impl IntoIterator<Item = &'e mut Event>) {
         for event in events {
             // As in etcd, compacted pairs are omitted.
             let before = event.revision.main - 1;

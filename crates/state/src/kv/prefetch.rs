@@ -21,7 +21,10 @@ pub(super) struct Prefetcher<'b> {
 
 impl<'b> Prefetcher<'b> {
     /// Starts to prefetch `revisions`, which the caller will read in this order.
-    pub(super) fn start(backend: &'b dyn Backend, revisions: impl Iterator<Item = Revision>) -> Self {
+    pub(super) fn start(
+        backend: &'b dyn Backend,
+        revisions: impl Iterator<Item = Revision>,
+    ) -> Self {
         // The first record is read at once, so announcing it would gain nothing.
         let unannounced = revisions.skip(1).collect::<Vec<_>>().into_iter();
         let mut prefetcher = Prefetcher { backend, unannounced };

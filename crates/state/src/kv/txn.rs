@@ -19,7 +19,7 @@ use crate::response::{OpResult, TxnOpResult, TxnResult};
 use quorate_proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use quorate_proto::etcdserverpb::request_op::Request;
 use quorate_proto::etcdserverpb::{Compare, RangeRequest, RequestOp, TxnRequest};
-use quorate_storage::{StorageError};
+use quorate_storage::StorageError;
 
 /// Whether a Txn contains only reads. As in etcd, a Txn that contains a nested Txn does not count as read-only.
 pub fn is_read_only(request: &TxnRequest) -> bool {
@@ -71,10 +71,7 @@ pub(crate) fn execute(
     run(txn, &path).map(Ok)
 }
 
-fn choose<'r>(
-    txn: &WriteTxn<'_>,
-    request: &'r TxnRequest,
-) -> Result<Path<'r>, StorageError> {
+fn choose<'r>(txn: &WriteTxn<'_>, request: &'r TxnRequest) -> Result<Path<'r>, StorageError> {
     let mut succeeded = true;
     for compare in &request.compare {
         if !holds(txn, compare)? {

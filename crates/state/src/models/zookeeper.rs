@@ -3,7 +3,7 @@
 //! The crate `crates/zookeeper` contains the nodes, sessions and commands. Permissions are defined by the access
 //! control lists of the nodes, and are checked by the tree itself.
 
-use quorate_storage::{StorageError};
+use quorate_storage::StorageError;
 use quorate_zookeeper::{Command, Notice, Tree};
 
 use crate::command::unknown_command;

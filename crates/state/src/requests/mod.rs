@@ -16,7 +16,7 @@ mod tests;
 
 use quorate_data_model::RequestId;
 use quorate_proto::quorate::command::Command;
-use quorate_storage::{StorageError};
+use quorate_storage::StorageError;
 
 use crate::kv::write::{Changes, KEPT_RESPONSE_BYTES_MAX, PendingWrites};
 use crate::level::V0_4;

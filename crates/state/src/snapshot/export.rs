@@ -109,12 +109,7 @@ struct Length {
 
 impl RecordSizes {
     /// Scans up to `keys_max` more keys.
-    pub fn step(
-        &mut self,
-        export: &Export,
-        state: &State,
-        keys_max: usize,
-    ) -> SizesStep {
+    pub fn step(&mut self, export: &Export, state: &State, keys_max: usize) -> SizesStep {
         // Comparing the compact revisions is only a precaution, because the export's pin keeps the exported records in
         // the index.
         if state.compact_revision() != export.retained.compact_revision

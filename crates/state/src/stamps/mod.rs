@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use quorate_proto::quorate::command::Command;
 use quorate_proto::quorate::command::command::Body;
-use quorate_storage::{Batch};
+use quorate_storage::Batch;
 
 use crate::schema;
 use crate::{RequestError, State};

@@ -9,7 +9,7 @@ use crate::auth::{AuthError, Caller};
 use crate::response::Response;
 use quorate_data_model::Stored;
 use quorate_proto::quorate::command::{Command, RedisCommand, RedisCommands};
-use quorate_storage::{StorageError};
+use quorate_storage::StorageError;
 
 /// The reply of EXEC to a transaction that was refused because of `error`.
 fn aborted(error: &Error) -> Reply {

@@ -210,6 +210,7 @@ impl Rebuilt {
         let commands = proposal.groups.iter().flat_map(|group| &group.commands);
         let commands = commands.take(limit.unwrap_or(usize::MAX)).map(|command| (command, false));
         self.state.set_time_of_day(proposal.time_of_day_ms);
+        self.state.set_limits(proposal.limits);
         let applied = self.state.apply_awaited(at, proposal.time_unix_ms, commands)?;
         // Discard the notices, or they would pile up: there are no clients to deliver them to.
         drop((self.state.take_redis_notices(), self.state.take_zookeeper_notices()));
