@@ -21,8 +21,8 @@ use crate::raft::log::LogStore;
 use crate::raft::types::MemberNode;
 use crate::raft::{BaseSnapshot, SledStateDir, Store};
 use crate::state::{Options, Position, State};
+use crate::storage::StorageError;
 use crate::storage::sled::{DamagedValue, SledBackend, SledOptions};
-use crate::storage::{Backend, StorageError};
 use crate::{memory, tasks, wal};
 
 /// A member's files in its data directory.

@@ -28,7 +28,7 @@ use crate::clock;
 use crate::limits;
 use crate::raft::{Replica, Store};
 use crate::state::CompactStep;
-use crate::storage::{Backend, StorageError};
+use crate::storage::StorageError;
 use crate::tasks::{self, watch};
 
 /// The pause between the steps of a compaction, during which other threads can lock the state.

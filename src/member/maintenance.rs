@@ -11,7 +11,6 @@ use crate::limits;
 use crate::pb::etcdserverpb::{AlarmMember, CompactionRequest};
 use crate::pb::quorate::command::command::Body;
 use crate::state::RequestError;
-use crate::storage::Backend;
 use crate::tasks;
 
 /// The maximum time between automatic compactions by age, as in etcd.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::raft::Replica;
-use crate::storage::{Backend, StorageError};
+use crate::storage::StorageError;
 use crate::tasks;
 
 /// The pause between two steps, which limits the migration to about 12 MiB per second.

@@ -68,7 +68,6 @@ use futures_util::future::BoxFuture;
 
 use crate::pb::quorate::command::Proposal;
 use crate::state::{Applied, Event, State};
-use crate::storage::Backend;
 
 mod append_rate;
 mod appends;

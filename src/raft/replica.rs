@@ -115,7 +115,7 @@ impl Replica {
 
     /// Subscribes to the write queue of the current storage.
     pub(crate) fn attach_backlog(&self) {
-        self.backlog_limit.attach(&**self.state.backend());
+        self.backlog_limit.attach(&*self.state.backend());
     }
 
     /// Waits while the storage's write queue is too long.

@@ -260,7 +260,7 @@ fn range(state: &mut State, request: Request) -> String {
 }
 
 fn records(state: &State) -> Vec<String> {
-    let pairs = state.backend().pairs();
+    let pairs = state.backend().copy().pairs();
     let records = pairs.iter().filter(|(key, _)| key[0] == b'r');
     records
         .map(|(key, value)| {

@@ -133,7 +133,7 @@ mod tests {
     }
 
     fn separate_records(state: &State) -> usize {
-        state.backend().pairs().keys().filter(|key| key[0] == b'v').count()
+        state.backend().copy().pairs().keys().filter(|key| key[0] == b'v').count()
     }
 
     fn migrate_one_step(state: &mut State) -> Option<bool> {
@@ -164,7 +164,7 @@ mod tests {
         let mut fresh = open(Memory::new());
         raise(&mut fresh);
         put_all(&mut fresh);
-        let records = |state: &State| state.backend().pairs().split_off(&b"r"[..]);
+        let records = |state: &State| state.backend().copy().pairs().split_off(&b"r"[..]);
         assert!(records(&state) == records(&fresh), "no chunk is left behind");
     }
 
@@ -195,7 +195,7 @@ mod tests {
         let mut state = open(Memory::new());
         raise(&mut state);
         put_all(&mut state);
-        let mut pairs = state.backend().pairs();
+        let mut pairs = state.backend().copy().pairs();
         pairs.pop_last();
         let damaged = Memory::from(pairs);
         let scanned = records::scan(&damaged, b"r", b"s", &mut |_, _| ControlFlow::Continue(()));

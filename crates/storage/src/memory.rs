@@ -25,11 +25,6 @@ impl Memory {
         Memory::default()
     }
 
-    /// An independent store with the same pairs.
-    pub fn copy(&self) -> Memory {
-        Memory::from(self.pairs())
-    }
-
     /// A copy of all pairs.
     pub fn pairs(&self) -> BTreeMap<Bytes, Bytes> {
         self.map.read().clone()
@@ -39,6 +34,22 @@ impl Memory {
         let map = self.map.read();
         let range = map.range::<[u8], _>((from, Bound::Excluded(end)));
         range.take(SCAN_CHUNK).map(|(key, value)| (key.clone(), value.clone())).collect()
+    }
+}
+
+impl dyn Backend {
+    /// An independent store in memory with the same pairs, for tests.
+    ///
+    /// # Panics
+    /// If the pairs cannot be read.
+    pub fn copy(&self) -> Memory {
+        let mut pairs = BTreeMap::new();
+        let mut visit = |key: &[u8], value: &[u8]| {
+            pairs.insert(Bytes::copy_from_slice(key), Bytes::copy_from_slice(value));
+            ControlFlow::Continue(())
+        };
+        self.scan(b"", b"\xff", &mut visit).expect("the store is readable");
+        Memory::from(pairs)
     }
 }
 

@@ -231,7 +231,7 @@ fn fuzz_commands() {
             one.compact_step(random.usize(1..9)).unwrap();
         }
         assert_eq!(
-            contents(&open(Arc::clone(one.backend()), 100)),
+            contents(&open(Arc::new(one.backend().copy()), 100)),
             left,
             "it opens as another state"
         );
@@ -249,7 +249,7 @@ fn fuzz_stored_pairs() {
     let end = state.applied().unwrap().index;
     apply_all(&mut state, &Log::decode(&log[..]).unwrap()).unwrap();
     assert!(state.applied().unwrap().index > end);
-    let pairs = state.backend().pairs();
+    let pairs = state.backend().copy().pairs();
     let pairs = pairs.into_iter().map(|(key, value)| StoredPair { key, value }).collect();
     let samples = [Stored { pairs }.encode_to_vec()];
     fuzz("stored_pairs", "--test it fuzz_stored_pairs", &samples, |input, random| {
@@ -302,7 +302,7 @@ fn use_state(state: &mut State, random: &mut Rng) {
 fn storage_with_a_wrong_last_revision_is_refused() {
     let mut state = open(Arc::default(), 0);
     apply_all(&mut state, &Log::decode(&logs()[0][..]).unwrap()).unwrap();
-    let pairs = state.backend().pairs();
+    let pairs = state.backend().copy().pairs();
     for (revision, is_right) in [(-1, false), (0, true), (1, false), (1 << 40, false)] {
         let mut changed = pairs.clone();
         let mut position = pairs[&b"mposition"[..]].to_vec();

@@ -653,7 +653,7 @@ pub(crate) fn states_agree_with_the_model_and_each_other() {
     // snapshot always stores it with its lease.
     let [copy_of_one, copy_of_two] =
         [&mut one, &mut two].map(|state| through_snapshot(state, &mut random));
-    assert_eq!(copy_of_one.backend().pairs(), copy_of_two.backend().pairs());
+    assert_eq!(copy_of_one.backend().copy().pairs(), copy_of_two.backend().copy().pairs());
     assert_eq!(hash(&one, 0), hash(&two, 0));
 }
 

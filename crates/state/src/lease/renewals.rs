@@ -245,7 +245,7 @@ mod tests {
     use quorate_storage::memory::Memory;
 
     fn open(backend: &Arc<Memory>) -> State {
-        State::open(Arc::clone(backend), Options { value_cache_bytes: 0 }).unwrap()
+        State::open(backend.clone(), Options { value_cache_bytes: 0 }).unwrap()
     }
 
     fn apply(state: &mut State, time_unix_ms: u64, bodies: Vec<Body>) {

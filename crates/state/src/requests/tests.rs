@@ -11,7 +11,6 @@ use quorate_proto::etcdserverpb::{
 };
 use quorate_proto::quorate::command::auth_change::Change;
 use quorate_proto::quorate::command::command::Body;
-use quorate_storage::memory::Memory;
 
 use super::table::{PAGE_BYTES_MAX, REQUESTS_MAX, RESPONSES_BYTES_MAX};
 use super::*;

@@ -3,7 +3,6 @@
 use quorate_proto::authpb::permission::Type;
 use quorate_proto::etcdserverpb::{LeaseGrantRequest, LeaseRevokeRequest, RangeRequest};
 use quorate_proto::quorate::command::command::Body;
-use quorate_storage::memory::Memory;
 
 use super::*;
 use crate::testing::{by, delete, put};

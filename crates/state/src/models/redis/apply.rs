@@ -262,7 +262,6 @@ fn database(number: u32) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use std::ops::ControlFlow;
     use std::sync::Arc;
 
     use super::*;
@@ -322,7 +321,7 @@ mod tests {
         };
         let with = Arc::new(Memory::new());
         let without = Arc::new(Memory::new());
-        let mut states = [&with, &without].map(|it| State::open(Arc::clone(it), OPTIONS).unwrap());
+        let mut states = [&with, &without].map(|it| State::open(it.clone(), OPTIONS).unwrap());
         for state in &mut states {
             apply_all(state, &[level(2).into(), redis_command("rpush waiting job other")]);
             state.models.redis.model.set_script_steps(100_000);
@@ -352,16 +351,7 @@ mod tests {
                 plain.models.redis.model.encoded_metadata()
             );
         }
-        let stored = |memory: &Memory| {
-            let mut all = Vec::new();
-            let mut visit = |key: &[u8], value: &[u8]| {
-                all.push((key.to_vec(), value.to_vec()));
-                ControlFlow::Continue(())
-            };
-            memory.scan(b"", b"\xff", &mut visit).unwrap();
-            all
-        };
-        assert_eq!(stored(&with), stored(&without));
+        assert_eq!(with.pairs(), without.pairs());
         let again = State::open(with, OPTIONS).unwrap();
         assert_eq!(read(&again, "mget a"), Reply::Array(vec![Reply::text("8")]));
         assert_eq!(read(&again, "exists active"), Reply::Integer(0));

@@ -12,7 +12,6 @@ use quorate_etcd_files::write::{File, Tree, write_leaf};
 use quorate_state::auth::AUTH_BUCKETS;
 use quorate_state::{Export, ModelExport, RETENTION_BUCKET, State};
 use quorate_storage::StorageError;
-use quorate_storage::sled::SledBackend;
 use sha2::{Digest, Sha256};
 
 use super::replay::STEP_RECORDS;
