@@ -1,6 +1,5 @@
 //! What ZooKeeper clients rely on beyond the data model: the order of replies and events, and how sessions and
-//! connections begin and end. The numbers in the names (`t1`, `t2`, …) match those in
-//! `crates/zookeeper/tests/it/traps.rs`, which covers the data model.
+//! connections begin and end. `crates/zookeeper/tests/it/traps.rs` covers the data model.
 
 use std::time::Duration;
 
@@ -32,25 +31,25 @@ fn events(list: &[(EventKind, &str)]) -> Vec<(EventKind, String)> {
 async fn a_member_answers_as_zookeeper() {
     let member = Server::start_alone_with(&program_under_test(), &[URLS, SUPER]);
     let at = address(&member).await;
-    t1_events_come_before_the_data(&at).await;
-    t2_zxids_rise_over_replies_and_events(&at).await;
-    t3_a_client_from_the_future_is_refused(&at).await;
-    t4_replies_come_in_the_order_of_requests(&at).await;
-    t5_t6_watches_fire_once_for_each_change(&at).await;
-    t7_watches_continue_on_a_new_connection(&at).await;
-    t8_t9_persistent_watches_are_added_and_removed(&at).await;
-    t10_events_need_the_permission_to_read(&at).await;
-    t14_a_failed_multi_has_no_error_in_its_header(&at).await;
-    t17_unknown_sessions_are_refused_in_the_form_of_the_request(&at).await;
-    t18_a_moved_session_leaves_its_old_connection(&at).await;
-    t19_a_session_ends_with_its_ephemeral_nodes(&at).await;
-    t21_authentication_is_answered_by_a_header(&at).await;
+    events_come_before_the_data(&at).await;
+    zxids_rise_over_replies_and_events(&at).await;
+    a_client_from_the_future_is_refused(&at).await;
+    replies_come_in_the_order_of_requests(&at).await;
+    watches_fire_once_for_each_change(&at).await;
+    watches_continue_on_a_new_connection(&at).await;
+    persistent_watches_are_added_and_removed(&at).await;
+    events_need_the_permission_to_read(&at).await;
+    a_failed_multi_has_no_error_in_its_header(&at).await;
+    unknown_sessions_are_refused_in_the_form_of_the_request(&at).await;
+    a_moved_session_leaves_its_old_connection(&at).await;
+    a_session_ends_with_its_ephemeral_nodes(&at).await;
+    authentication_is_answered_by_a_header(&at).await;
     counters_are_raised_by_super_only(&at).await;
-    t24_t25_other_requests_end_the_connection(&at).await;
+    other_requests_end_the_connection(&at).await;
     words_have_what_tools_read(&at).await;
 }
 
-async fn t1_events_come_before_the_data(at: &str) {
+async fn events_come_before_the_data(at: &str) {
     let mut one = ZooKeeper::open(at).await;
     let mut other = ZooKeeper::open(at).await;
     // The expected order is: the reply to the request that sets the watch, then the watch event for the client's own
@@ -81,7 +80,7 @@ async fn t1_events_come_before_the_data(at: &str) {
     }
 }
 
-async fn t2_zxids_rise_over_replies_and_events(at: &str) {
+async fn zxids_rise_over_replies_and_events(at: &str) {
     let mut one = ZooKeeper::open(at).await;
     let mut other = ZooKeeper::open(at).await;
     one.call(Request::AddWatch { path: "/", mode: 1 }).await.unwrap();
@@ -110,7 +109,7 @@ async fn t2_zxids_rise_over_replies_and_events(at: &str) {
     }
 }
 
-async fn t3_a_client_from_the_future_is_refused(at: &str) {
+async fn a_client_from_the_future_is_refused(at: &str) {
     let client = ZooKeeper::open(at).await;
     for request in [new_session(10_000), client.continuation()] {
         let request = quorate_zookeeper::ConnectRequest { last_zxid_seen: i64::MAX, ..request };
@@ -118,7 +117,7 @@ async fn t3_a_client_from_the_future_is_refused(at: &str) {
     }
 }
 
-async fn t4_replies_come_in_the_order_of_requests(at: &str) {
+async fn replies_come_in_the_order_of_requests(at: &str) {
     let mut client = ZooKeeper::open(at).await;
     client.call(create("/t4", flag::PERSISTENT)).await.unwrap();
     let mut requests = Vec::new();
@@ -142,7 +141,7 @@ async fn t4_replies_come_in_the_order_of_requests(at: &str) {
     assert_eq!(client.reply().await.unwrap().result, Ok(Response::Path("/absent".to_owned())));
 }
 
-async fn t5_t6_watches_fire_once_for_each_change(at: &str) {
+async fn watches_fire_once_for_each_change(at: &str) {
     let mut one = ZooKeeper::open(at).await;
     let mut other = ZooKeeper::open(at).await;
     assert_eq!(one.call(get_data("/t5", true)).await, Err(Code::NoNode));
@@ -161,7 +160,7 @@ async fn t5_t6_watches_fire_once_for_each_change(at: &str) {
     assert_eq!(one.take_events().await, expected);
 }
 
-async fn t7_watches_continue_on_a_new_connection(at: &str) {
+async fn watches_continue_on_a_new_connection(at: &str) {
     let mut one = ZooKeeper::open(at).await;
     let mut other = ZooKeeper::open(at).await;
     for path in ["/t7", "/t7/same", "/t7/changed", "/t7/deleted"] {
@@ -189,7 +188,7 @@ async fn t7_watches_continue_on_a_new_connection(at: &str) {
     assert_eq!(one.take_events().await, events(&later));
 }
 
-async fn t8_t9_persistent_watches_are_added_and_removed(at: &str) {
+async fn persistent_watches_are_added_and_removed(at: &str) {
     let mut one = ZooKeeper::open(at).await;
     let mut other = ZooKeeper::open(at).await;
     one.call(Request::AddWatch { path: "/t8", mode: 0 }).await.unwrap();
@@ -221,7 +220,7 @@ async fn t8_t9_persistent_watches_are_added_and_removed(at: &str) {
     assert_eq!(one.take_events().await, []);
 }
 
-async fn t10_events_need_the_permission_to_read(at: &str) {
+async fn events_need_the_permission_to_read(at: &str) {
     let mut one = ZooKeeper::open(at).await;
     let mut other = ZooKeeper::open(at).await;
     let auth = || Request::Auth { scheme: "digest", auth: b"user:password" };
@@ -239,7 +238,7 @@ async fn t10_events_need_the_permission_to_read(at: &str) {
     assert_eq!(root.call(delete("/t10")).await, Ok(Response::Deleted));
 }
 
-async fn t14_a_failed_multi_has_no_error_in_its_header(at: &str) {
+async fn a_failed_multi_has_no_error_in_its_header(at: &str) {
     let mut client = ZooKeeper::open(at).await;
     let Request::Write(create) = create("/t14", flag::PERSISTENT) else { panic!("a write") };
     let check = Write::Check { path: "/absent", version: -1 };
@@ -249,7 +248,7 @@ async fn t14_a_failed_multi_has_no_error_in_its_header(at: &str) {
     assert_eq!(client.call(exists("/t14", false)).await, Err(Code::NoNode));
 }
 
-async fn t17_unknown_sessions_are_refused_in_the_form_of_the_request(at: &str) {
+async fn unknown_sessions_are_refused_in_the_form_of_the_request(at: &str) {
     let known = ZooKeeper::open(at).await;
     assert_eq!((known.session.timeout_ms, known.session.read_only), (10_000, Some(false)));
     let wrong =
@@ -269,7 +268,7 @@ async fn t17_unknown_sessions_are_refused_in_the_form_of_the_request(at: &str) {
     assert_eq!(short.session.timeout_ms, 1000, "two ticks");
 }
 
-async fn t18_a_moved_session_leaves_its_old_connection(at: &str) {
+async fn a_moved_session_leaves_its_old_connection(at: &str) {
     let mut old = ZooKeeper::open(at).await;
     old.call(create("/t18", flag::EPHEMERAL)).await.unwrap();
     let mut new = ZooKeeper::connect(at, &old.continuation()).await.unwrap();
@@ -282,7 +281,7 @@ async fn t18_a_moved_session_leaves_its_old_connection(at: &str) {
     assert_eq!(data.as_deref(), Some(&b"data"[..]));
 }
 
-async fn t19_a_session_ends_with_its_ephemeral_nodes(at: &str) {
+async fn a_session_ends_with_its_ephemeral_nodes(at: &str) {
     let mut one = ZooKeeper::open(at).await;
     let mut other = ZooKeeper::open(at).await;
     for path in ["/t19-a", "/t19-b"] {
@@ -316,7 +315,7 @@ async fn t19_a_session_ends_with_its_ephemeral_nodes(at: &str) {
     assert_eq!(ZooKeeper::connect(at, &request).await.unwrap().session.session, 0);
 }
 
-async fn t21_authentication_is_answered_by_a_header(at: &str) {
+async fn authentication_is_answered_by_a_header(at: &str) {
     let mut client = ZooKeeper::open(at).await;
     client.send(&[Request::Auth { scheme: "digest", auth: b"user:password" }]).await;
     let reply = client.reply().await.unwrap();
@@ -351,7 +350,7 @@ async fn counters_are_raised_by_super_only(at: &str) {
     assert_eq!((stat.version, stat.cversion), (1_000_000, 4_000_000));
 }
 
-async fn t24_t25_other_requests_end_the_connection(at: &str) {
+async fn other_requests_end_the_connection(at: &str) {
     let mut client = ZooKeeper::open(at).await;
     client.call(create("/t24", flag::PERSISTENT)).await.unwrap();
     let largest = vec![0; 1_048_575 - 8 - 4 - 4 - 4 - 4];

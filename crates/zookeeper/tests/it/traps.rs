@@ -40,7 +40,7 @@ fn watch(member: &Member, watches: &mut Watches, connection: u64, read: &Read<'_
 }
 
 #[test]
-fn t1_t2_a_watch_ignores_changes_that_its_reply_showed() {
+fn a_watch_ignores_changes_that_its_reply_showed() {
     let mut member = Member::default();
     let mut watches = Watches::default();
     let caller = member.connect();
@@ -56,7 +56,7 @@ fn t1_t2_a_watch_ignores_changes_that_its_reply_showed() {
 }
 
 #[test]
-fn t3_zxids_rise_by_one_and_never_go_back() {
+fn zxids_rise_by_one_and_never_go_back() {
     let mut member = Member { clock_ms: 1_700_000_000_000, ..Member::default() };
     let caller = member.connect();
     let first = member.tree.zxid();
@@ -78,7 +78,7 @@ fn t3_zxids_rise_by_one_and_never_go_back() {
 }
 
 #[test]
-fn t5_exists_watches_absent_nodes_and_shares_its_table_with_get_data() {
+fn exists_watches_absent_nodes_and_shares_its_table_with_get_data() {
     let mut member = Member::default();
     let mut watches = Watches::default();
     let caller = member.connect();
@@ -101,7 +101,7 @@ fn t5_exists_watches_absent_nodes_and_shares_its_table_with_get_data() {
 }
 
 #[test]
-fn t6_each_change_has_its_events_in_order() {
+fn each_change_has_its_events_in_order() {
     let mut member = Member::default();
     let mut watches = Watches::default();
     let caller = member.connect();
@@ -129,7 +129,7 @@ fn t6_each_change_has_its_events_in_order() {
 }
 
 #[test]
-fn t7_watches_are_restored_against_the_last_zxid_that_the_client_saw() {
+fn watches_are_restored_against_the_last_zxid_that_the_client_saw() {
     let mut member = Member::default();
     let mut watches = Watches::default();
     let caller = member.connect();
@@ -163,7 +163,7 @@ fn t7_watches_are_restored_against_the_last_zxid_that_the_client_saw() {
 }
 
 #[test]
-fn t8_persistent_and_recursive_watches() {
+fn persistent_and_recursive_watches() {
     let mut member = Member::default();
     let mut watches = Watches::default();
     let caller = member.connect();
@@ -186,7 +186,7 @@ fn t8_persistent_and_recursive_watches() {
 }
 
 #[test]
-fn t9_only_watches_that_exist_can_be_checked_and_removed() {
+fn only_watches_that_exist_can_be_checked_and_removed() {
     let mut watches = Watches::default();
     let kinds =
         [(1, Watch::Child), (2, Watch::Data), (4, Watch::Persistent), (5, Watch::Recursive)];
@@ -209,7 +209,7 @@ fn t9_only_watches_that_exist_can_be_checked_and_removed() {
 }
 
 #[test]
-fn t10_events_and_exists_need_the_permission_to_read() {
+fn events_and_exists_need_the_permission_to_read() {
     let mut member = Member::default();
     let caller = member.connect();
     let owner = Caller { ids: vec![Id::new("digest", "a:b")], ..caller.clone() };
@@ -242,7 +242,7 @@ fn created(result: Result<Response<'static>, Code>) -> String {
 }
 
 #[test]
-fn t11_sequence_numbers_count_all_children_that_were_ever_created() {
+fn sequence_numbers_count_all_children_that_were_ever_created() {
     let mut member = Member::default();
     let caller = member.connect();
     member.write_all(&caller, &[create("/q"), create("/q/x"), delete("/q/x")]);
@@ -271,7 +271,7 @@ fn t11_sequence_numbers_count_all_children_that_were_ever_created() {
 }
 
 #[test]
-fn t12_the_parent_counts_creations_and_deletions() {
+fn the_parent_counts_creations_and_deletions() {
     let mut member = Member::default();
     let root = member.stat("/").unwrap();
     assert_eq!((root.cversion, root.num_children, root.czxid, root.ctime_ms), (-1, 1, 0, 0));
@@ -289,7 +289,7 @@ fn t12_the_parent_counts_creations_and_deletions() {
 }
 
 #[test]
-fn t4_a_read_between_writes_sees_only_those_before_it() {
+fn a_read_between_writes_sees_only_those_before_it() {
     let mut member = Member::default();
     let caller = member.connect();
     member.write(&caller, create("/a")).unwrap();
@@ -319,7 +319,7 @@ fn t4_a_read_between_writes_sees_only_those_before_it() {
 }
 
 #[test]
-fn t13_versions_are_checked_after_existence() {
+fn versions_are_checked_after_existence() {
     let mut member = Member::default();
     let caller = member.connect();
     member.write(&caller, create("/a")).unwrap();
@@ -335,7 +335,7 @@ fn t13_versions_are_checked_after_existence() {
 }
 
 #[test]
-fn t14_a_failed_multi_has_an_error_for_each_operation_and_none_in_the_header() {
+fn a_failed_multi_has_an_error_for_each_operation_and_none_in_the_header() {
     let mut member = Member::default();
     let caller = member.connect();
     let figures = member.tree.figures();
@@ -363,7 +363,7 @@ fn t14_a_failed_multi_has_an_error_for_each_operation_and_none_in_the_header() {
 }
 
 #[test]
-fn t15_a_multi_may_use_one_path_twice() {
+fn a_multi_may_use_one_path_twice() {
     let mut member = Member::default();
     let caller = member.connect();
     let set_first = Write::SetData { path: "/broker", data: Some(b"1"), version: 0 };
@@ -384,7 +384,7 @@ fn t15_a_multi_may_use_one_path_twice() {
 }
 
 #[test]
-fn t16_null_and_empty_data_stay_different() {
+fn null_and_empty_data_stay_different() {
     let mut member = Member::default();
     let caller = member.connect();
     member.write(&caller, create("/a")).unwrap();
@@ -398,7 +398,7 @@ fn t16_null_and_empty_data_stay_different() {
 }
 
 #[test]
-fn t17_a_session_needs_its_password_on_every_member() {
+fn a_session_needs_its_password_on_every_member() {
     let mut member = Member::default();
     let caller = member.connect();
     let mut member = member.restarted();
@@ -415,7 +415,7 @@ fn t17_a_session_needs_its_password_on_every_member() {
 }
 
 #[test]
-fn t18_late_writes_of_an_old_connection_are_refused() {
+fn late_writes_of_an_old_connection_are_refused() {
     let mut member = Member::default();
     let old = member.connect();
     let connect =
@@ -431,7 +431,7 @@ fn t18_late_writes_of_an_old_connection_are_refused() {
 }
 
 #[test]
-fn t19_a_session_ends_with_all_its_ephemeral_nodes_at_one_zxid() {
+fn a_session_ends_with_all_its_ephemeral_nodes_at_one_zxid() {
     let mut member = Member::default();
     let caller = member.connect();
     let other = member.connect();
@@ -466,7 +466,7 @@ fn t19_a_session_ends_with_all_its_ephemeral_nodes_at_one_zxid() {
 }
 
 #[test]
-fn t19_a_session_with_very_many_ephemeral_nodes_is_reported_as_ended_after_the_last_one() {
+fn a_session_with_very_many_ephemeral_nodes_is_reported_as_ended_after_the_last_one() {
     let mut member = Member::default();
     let caller = member.connect();
     let writes: Vec<_> =
@@ -496,7 +496,7 @@ fn t19_a_session_with_very_many_ephemeral_nodes_is_reported_as_ended_after_the_l
 
 /// Regression: ending a session with 400 nodes below a path of 900 kB took half a gigabyte of memory on every member.
 #[test]
-fn t19_ephemeral_nodes_with_long_paths_are_deleted_in_steps() {
+fn ephemeral_nodes_with_long_paths_are_deleted_in_steps() {
     let mut member = Member::default();
     let caller = member.connect();
     let parent = format!("/{}", "x".repeat(1 << 20));
@@ -515,7 +515,7 @@ fn t19_ephemeral_nodes_with_long_paths_are_deleted_in_steps() {
 }
 
 #[test]
-fn t21_replies_repeat_the_xid() {
+fn replies_repeat_the_xid() {
     for xid in [-8, -4, -2, 0, i32::MAX] {
         let mut out = Vec::new();
         Request::Ping.encode(xid, &mut out);
@@ -529,7 +529,7 @@ fn t21_replies_repeat_the_xid() {
 }
 
 #[test]
-fn t22_system_nodes_stay() {
+fn system_nodes_stay() {
     let mut member = Member::default();
     let caller = member.connect();
     for path in ["/", "/zookeeper", "/zookeeper/quota", "/zookeeper/config"] {
@@ -548,7 +548,7 @@ fn t22_system_nodes_stay() {
 }
 
 #[test]
-fn t23_containers_and_ttl_nodes() {
+fn containers_and_ttl_nodes() {
     let mut member = Member::default();
     let caller = member.connect();
     let strict = Caller { rules: Rules::default(), ..caller.clone() };
@@ -570,7 +570,7 @@ fn t23_containers_and_ttl_nodes() {
 }
 
 #[test]
-fn t24_requests_above_the_limit_are_refused_and_listings_are_whole() {
+fn requests_above_the_limit_are_refused_and_listings_are_whole() {
     assert_eq!(frame_len([0, 0x10, 0, 0], 0xfffff), None);
     let mut member = Member::default();
     let caller = member.connect();
@@ -589,7 +589,7 @@ fn t24_requests_above_the_limit_are_refused_and_listings_are_whole() {
 }
 
 #[test]
-fn t25_unknown_operations_and_a_check_alone_are_refused() {
+fn unknown_operations_and_a_check_alone_are_refused() {
     for op in [op::CHECK, 10, 20, 23, 99, 108, 500, -10, 0, i32::MIN] {
         let frame = [7i32.to_be_bytes(), op.to_be_bytes()].concat();
         let (header, request) = Request::decode(&frame).unwrap();
