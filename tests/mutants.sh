@@ -2,7 +2,7 @@
 # Applies deliberate bugs (mutants) to a copy of this tree, and checks that the simulation detects each of them.
 #
 #   tests/mutants.sh            QUORATE_MUTANT=NAME tries only that one; QUORATE_BLESS=1 writes
-#                               the table in docs/testing.md
+#                               the table in tests/mutants.md
 #   tests/mutants.sh renew      updates tests/mutants.patch after lines around a mutant have changed;
 #                               if that is ambiguous, it leaves the copy to be resolved by hand
 #
@@ -46,5 +46,5 @@ done
 status=0
 CARGO_TARGET_DIR=$target "$tree/tests/run.sh" --suite=mutants --profile=optimized --features=failpoints --test=it \
     --nocapture "${patched[@]}" || status=$?
-if [ "${QUORATE_BLESS:-0}" = 1 ]; then cp "$tree/docs/testing.md" docs/testing.md; fi
+if [ "${QUORATE_BLESS:-0}" = 1 ]; then cp "$tree/tests/mutants.md" tests/mutants.md; fi
 exit "$status"

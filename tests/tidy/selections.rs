@@ -11,7 +11,7 @@ use crate::source::occurs;
 
 /// The page with the table of tests. The first column lists test files, and the last column has the commands that run
 /// them.
-const TABLE: &str = "docs/testing.md";
+const TABLE: &str = "tests/README.md";
 
 /// Whether and why a test is ignored.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -231,7 +231,7 @@ async fn settings_are_handled_like_etcd() {
     assert!(differences.is_empty(), "{}", differences.join("\n"));
 }
 
-/// Writes the comparison of both servers into docs/etcd.md.
+/// Writes the comparison of both servers into tests/conformance.md.
 #[tokio::test]
 #[ignore = "it writes a page, and checks nothing"]
 async fn manual_write_the_compatibility_table() {
@@ -258,5 +258,5 @@ async fn manual_write_the_compatibility_table() {
         let ours = settings::run(&program_under_test(), &topic).await;
         rows.push(Row::compare(&topic, &theirs, &ours));
     }
-    table::write(&repository("docs/etcd.md"), &rows);
+    table::write(&repository("tests/conformance.md"), &rows);
 }

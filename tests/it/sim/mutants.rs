@@ -3,7 +3,7 @@
 //! The product contains no mutants: `tests/mutants.patch` adds them to a copy of the source, and `tests/mutants.sh`
 //! runs this test in that copy. The test enables one mutant at a time, and runs the simulation until the mutant is
 //! caught. Every mutant must be caught within [`SEEDS_MAX`] seeds. `QUORATE_BLESS=1` writes the results into
-//! `docs/testing.md`; `QUORATE_MUTANT=name` runs only that mutant. Mutants are enabled for the whole process, so no
+//! `tests/mutants.md`; `QUORATE_MUTANT=name` runs only that mutant. Mutants are enabled for the whole process, so no
 //! other test may run at the same time.
 
 use std::fmt::Write as _;
@@ -28,7 +28,7 @@ const SEEDS_FIRST: u64 = 30;
 /// Seeds per scenario.
 const SCENARIO_SEEDS_MAX: u64 = 5;
 
-/// The markers around the table in `docs/testing.md`.
+/// The markers around the table in `tests/mutants.md`.
 const MARKS: [&str; 2] = ["<!-- mutants -->", "<!-- end of mutants -->"];
 
 /// The name of each mutant, and its effect.
@@ -260,7 +260,7 @@ fn rule(violation: &str) -> String {
 }
 
 fn page_path() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/testing.md")
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/mutants.md")
 }
 
 fn write_table(table: &str) {

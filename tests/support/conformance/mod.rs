@@ -98,7 +98,7 @@
 //!
 //! `script` reads and writes the files. `scope` and `request` turn lines into messages. `client` sends bytes, `web`
 //! sends text, and `call` holds an open call. `print` formats responses. `session` runs one case, and `run` runs all
-//! cases. `table` writes docs/etcd.md.
+//! cases. `table` writes tests/conformance.md.
 
 pub(crate) mod call;
 pub(crate) mod client;

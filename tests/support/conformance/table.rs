@@ -1,4 +1,4 @@
-//! The compatibility table of docs/etcd.md, generated from two runs: one against etcd and one against Quorate.
+//! The compatibility table of tests/conformance.md, generated from two runs: one against etcd and one against Quorate.
 
 use std::collections::BTreeSet;
 use std::fs;
