@@ -33,7 +33,7 @@
 //! ```text
 //!  worker thread   net     Services::handle             HTTP/2 request
 //!                  api     Api::call → Api::put         decode, authenticate, validate
-//!                  member  Member::propose              queue the command
+//!                  member  Writes::propose              queue the command
 //!  raft thread             Proposer::run                combine all queued commands into one entry
 //!                  raft    Node::write → openraft       (a follower sends them to the leader: Node::forward)
 //!                            ├─ LogStore → wal          write and flush the local log
@@ -51,11 +51,11 @@
 //!
 //! | question | answer |
 //! |---|---|
-//! | How is a Range executed? | `api/etcd/kv.rs` decodes it, [`Member::range`] reads, [`State::range`] selects keys |
-//! | What makes a read linearizable? | [`Member::read_barrier`], which waits until [`Node::read_index`] is applied |
-//! | What orders writes? | the log, which [`Member::propose`] writes to |
+//! | How is a Range executed? | `api/etcd/kv.rs` decodes it, [`Reads::range`] reads, [`State::range`] selects keys |
+//! | What makes a read linearizable? | [`Reads::barrier`], which waits until [`Node::read_index`] is applied |
+//! | What orders writes? | the log, which [`Writes::propose`] writes to |
 //! | What expires a lease? | `Lessor::expire_leases` proposes it, `WriteTxn::expire_lease` applies it |
-//! | What expires a ZooKeeper session? | `member/zookeeper/upkeep.rs`, and `tree/apply.rs` in `crates/zookeeper/src/` |
+//! | What expires a ZooKeeper session? | `api/zookeeper/service/upkeep.rs`, and `tree/apply.rs` in `crates/zookeeper/src/` |
 //! | How does a DynamoDB condition reach the log? | in parsed form; see the header comment of `crates/dynamodb/src/lib.rs` |
 //! | How do I add an RPC or a Redis command? | see `CONTRIBUTING.md` |
 //!
@@ -79,10 +79,10 @@
 //! 9. **When in doubt, a member stops.** If acknowledged data is damaged, it refuses to start and names the file and
 //!    the remedy; if it cannot continue, it exits ([`tasks`], [`data_dir`]).
 //!
-//! [`Member::read_barrier`]: member::Member::read_barrier
-//! [`Member::range`]: member::Member::range
+//! [`Reads::barrier`]: member::Reads::barrier
+//! [`Reads::range`]: member::Reads::range
 //! [`Node::read_index`]: raft::Node::read_index
-//! [`Member::propose`]: member::Member::propose
+//! [`Writes::propose`]: member::Writes::propose
 //! [`State::range`]: state::State::range
 
 pub mod api;

@@ -5,12 +5,37 @@
 //! - `http`: health, metrics and other pages. `redis`, `zookeeper`, `dynamodb`: the protocols of those stores.
 //! - `shutdown`: notifies connections that do not use HTTP when the member stops.
 //!
-//! **Invariant:** front ends do not depend on each other, and never lock the state.
+//! **Invariant:** of another front end, only its `service` may be used, as the console and the operators' RPCs do.
+//! Front ends never block their thread on the state.
 
-pub(crate) mod dynamodb;
+pub mod dynamodb;
 pub mod etcd;
 pub mod grpc;
 pub mod http;
-pub(crate) mod redis;
+pub mod redis;
 pub(crate) mod shutdown;
-pub(crate) mod zookeeper;
+pub mod zookeeper;
+
+use std::sync::Arc;
+
+use crate::member::FrontEnds;
+use dynamodb::service::{DynamoDbOptions, LocalDynamoDbState};
+use redis::service::LocalRedisState;
+use zookeeper::service::{LocalZooKeeperState, ZooKeeperOptions};
+
+/// The front ends of a member with `workers` worker threads.
+pub fn front_ends(
+    zookeeper: ZooKeeperOptions,
+    dynamodb: DynamoDbOptions,
+    workers: usize,
+) -> FrontEnds {
+    let wall_clock = Arc::default();
+    FrontEnds {
+        workers,
+        all: vec![
+            Arc::new(LocalDynamoDbState::new(dynamodb, Arc::clone(&wall_clock))),
+            Arc::new(LocalRedisState::new(wall_clock)),
+            Arc::new(LocalZooKeeperState::new(zookeeper, workers)),
+        ],
+    }
+}

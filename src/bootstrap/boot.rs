@@ -11,7 +11,7 @@ use std::time::Duration;
 use crate::config::InitialCluster;
 use crate::identity::{Identity, MemberId};
 use crate::level::{ClusterVersion, Level, V0_2};
-use crate::member::{Member, MemberBuilder, MemberOptions, WorkerThread};
+use crate::member::{FrontEnds, Member, MemberBuilder, MemberOptions, WorkerThread};
 use crate::metrics::Metrics;
 use crate::raft::codec::Membership;
 use crate::raft::log::LogStore;
@@ -20,9 +20,10 @@ use crate::raft::types::{MemberNode, StoredMembership};
 use crate::raft::{
     BaseSnapshot, BootstrapPlan, Connector, ForceNewClusterError, FoundCluster, InitialData,
     MemberNotAdded, Node, NodeOptions, NodeParts, PeerService, SelfRepair, StartError, StateDir,
-    Store, bootstrap_plan, check_others_stopped, find_cluster, find_members, find_replacement,
+    bootstrap_plan, check_others_stopped, find_cluster, find_members, find_replacement,
     force_new_cluster, record_force_flag, rejoin_check,
 };
+use crate::state::State;
 use crate::{limits, tasks};
 
 /// A restarted member waits this many election timeouts for the other members to report which entries it must have. It
@@ -100,7 +101,7 @@ pub struct OpenedFiles {
     /// The log.
     pub log: LogStore,
     /// The state. No entries are missing between the state and the log.
-    pub state: Store,
+    pub state: State,
     /// The directory of states, for snapshots.
     pub state_dir: Arc<dyn StateDir>,
 }
@@ -194,10 +195,10 @@ pub struct Boot<P> {
     pub metrics: Arc<Metrics>,
     /// Options of the member.
     pub options: MemberOptions,
+    /// The front ends of the data models.
+    pub front_ends: FrontEnds,
     /// Options of raft.
     pub node_options: NodeOptions,
-    /// Number of worker threads.
-    pub workers: usize,
     /// `--force-new-cluster`: the majority is lost, and the member continues alone.
     pub forces_new_cluster: bool,
     /// `--quorate-self-repair`: a member without data replaces its old member id, and forms no cluster unless allowed
@@ -263,8 +264,8 @@ pub struct PreparedMember {
     service: Arc<PeerService>,
     files: OpenedFiles,
     options: MemberOptions,
+    front_ends: FrontEnds,
     node_options: NodeOptions,
-    workers: usize,
     on_fatal: Arc<dyn Fn(&str) + Send + Sync>,
 }
 
@@ -338,8 +339,8 @@ impl<P: MemberFiles> Boot<P> {
             service,
             files,
             options: self.options,
+            front_ends: self.front_ends,
             node_options: self.node_options,
-            workers: self.workers,
             on_fatal: self.on_fatal,
         })
     }
@@ -526,8 +527,13 @@ impl PreparedMember {
         let OpenedFiles { log, state, state_dir } = self.files;
         let revision = state.revision();
         let call_wait = FIRST_CALL_ELECTION_TIMEOUTS * self.options.election_timeout;
-        let builder =
-            MemberBuilder::new(self.identity, self.options, self.workers, revision, self.on_fatal);
+        let builder = MemberBuilder::new(
+            self.identity,
+            self.options,
+            self.front_ends,
+            revision,
+            self.on_fatal,
+        );
         let parts = NodeParts {
             log,
             state,

@@ -15,15 +15,14 @@ use crate::config::{ClusterState, Config};
 use crate::data_dir::{DataDir, DataDirError};
 use crate::identity::Identity;
 use crate::level::{ClusterVersion, V0_2};
-use crate::limits;
 use crate::metrics::Metrics;
 use crate::raft::log::LogStore;
 use crate::raft::types::MemberNode;
-use crate::raft::{BaseSnapshot, SledStateDir, Store};
+use crate::raft::{BaseSnapshot, SledStateDir};
 use crate::state::{Options, Position, State};
 use crate::storage::StorageError;
 use crate::storage::sled::{DamagedValue, SledBackend, SledOptions};
-use crate::{memory, tasks, wal};
+use crate::{limits, memory, tasks, wal};
 
 /// A member's files in its data directory.
 pub(crate) struct DiskFiles<'c> {
@@ -164,7 +163,7 @@ fn is_unreadable(error: &io::Error) -> bool {
 }
 
 /// Refuses a state with `damaged` values, and names their keys.
-fn check_no_damage(state: &Store, damaged: &[DamagedValue]) -> Result<(), OpenError> {
+fn check_no_damage(state: &State, damaged: &[DamagedValue]) -> Result<(), OpenError> {
     let Some(first) = damaged.first() else { return Ok(()) };
     let describe = |value: &DamagedValue| {
         state.describe_value(&value.key).unwrap_or_else(|| "a value of an unknown key".to_owned())
@@ -310,7 +309,7 @@ fn check_same_member(
     config: &Config,
     found: Identity,
     log: &LogStore,
-    state: &Store,
+    state: &State,
 ) -> Result<(), OpenError> {
     let Some(member_id) = config.initial_member_id() else { return Ok(()) };
     let has_changed = log.last_log_id().is_none()

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::error::ConfigError;
 use super::flags::Values;
-use super::values::parse_duration;
+use super::syntax::values::parse_duration;
 
 /// The default lifetime of a JWT, as in etcd.
 const JWT_TTL: Duration = Duration::from_secs(300);

@@ -6,8 +6,8 @@ use std::path::Path;
 use thiserror::Error;
 
 use super::help;
+use super::syntax::yaml::YamlError;
 use super::url::{Url, UrlError};
-use super::yaml::YamlError;
 use crate::release;
 
 /// An invalid configuration. If etcd has the same error, the text is etcd's.

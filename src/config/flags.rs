@@ -10,11 +10,12 @@ use std::ffi::{OsStr, OsString};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use super::apis::zoo_cfg::{self, Protection};
+use super::syntax::values::{self, Kind, Value};
+use super::syntax::{file, suggest};
 use super::table::{self, Flag, Support};
 use super::url::Url;
-use super::values::{self, Kind, Value};
-use super::zoo_cfg::{self, Protection};
-use super::{ConfigError, ConfigExit, feature_gates, file, help, suggest};
+use super::{ConfigError, ConfigExit, feature_gates, help};
 use crate::logging::LogLevel;
 
 /// The environment variable in which a package, such as the container image, passes its default flags. A package cannot

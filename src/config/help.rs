@@ -2,8 +2,8 @@
 
 use std::fmt::Write;
 
+use super::syntax::values::Kind;
 use super::table::{Flag, GROUPS, Support};
-use super::values::Kind;
 use crate::release::ETCD_VERSION;
 
 /// Printed after the error if the flags cannot be parsed, and at the start of `--help`.

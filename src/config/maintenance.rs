@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::error::ConfigError;
 use super::feature_gates::{GATES, Gate};
 use super::flags::Values;
-use super::values;
+use super::syntax::values;
 use crate::metrics::Feature;
 
 pub(super) fn features(values: &Values) -> Vec<Feature> {

@@ -23,38 +23,30 @@
 //! | `table` | all flags: type, default, support, help text |
 //! | `flags` | Go's flag syntax, the environment, and the resulting values |
 //! | `checks` | values that are out of bounds or contradict each other |
-//! | `file`, `yaml` | `--config-file` |
-//! | `zoo_cfg` | `--quorate-zookeeper-config` |
+//! | `syntax/` | values in Go's syntax, and `--config-file` |
 //! | `feature_gates` | `--feature-gates` |
-//! | `values` | values in Go's syntax: numbers, durations, booleans, feature gates |
 //! | `url`, `cluster`, `advertised_urls` | URLs; `--initial-cluster`, and its comparison with the advertised URLs |
 //! | `discovery` | the alternatives to `--initial-cluster` |
-//! | `tls`, `auth`, `redis`, `zookeeper`, `dynamodb`, `log`, `maintenance` | groups of related flags |
+//! | `tls`, `auth`, `apis/`, `log`, `maintenance` | groups of related flags |
 //! | `error`, `help` | errors; the output of `--help` and `--version` |
 
 mod advertised_urls;
+mod apis;
 mod auth;
 mod checks;
 mod cluster;
 mod discovery;
-mod dynamodb;
 mod error;
 mod feature_gates;
-mod file;
 mod flags;
 mod help;
 mod log;
 mod maintenance;
-mod redis;
 mod skip_entry;
-mod suggest;
+mod syntax;
 mod table;
 mod tls;
 mod url;
-mod values;
-mod yaml;
-mod zoo_cfg;
-mod zookeeper;
 
 use std::ffi::OsString;
 use std::io;
@@ -62,15 +54,15 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 pub use advertised_urls::Resolve;
+pub use apis::dynamodb::DynamoDbFlags;
+pub use apis::zookeeper::{ZooKeeperFlags, ZooKeeperSettings};
 pub use auth::{AuthFlags, AuthToken};
 pub use cluster::{InitialCluster, InitialMember};
 pub use discovery::{Discovery, DiscoveryCluster};
-pub use dynamodb::DynamoDbFlags;
 pub use error::{ConfigError, ConfigExit};
 pub use skip_entry::SkipEntry;
 pub use tls::{KeyPair, TlsInfo, TlsSettings, TlsVersion};
 pub use url::{Scheme, Url, UrlError};
-pub use zookeeper::{ZooKeeperFlags, ZooKeeperSettings};
 
 use crate::identity::{ClusterId, MemberId};
 use crate::limits::{
@@ -79,11 +71,11 @@ use crate::limits::{
 };
 use crate::logging::LogSettings;
 use crate::metrics::Feature;
+pub use apis::redis::RedisFlags;
 use flags::{PACKAGED_FLAGS, Values};
 use log::log_settings;
 pub use maintenance::{AutoCompaction, CompactionPace, CorruptionChecks};
 use maintenance::{auto_compaction, compaction_pace, corruption_checks, features};
-pub use redis::RedisFlags;
 
 /// The settings of a member. Fields are named after their flags.
 #[derive(Debug, Clone, PartialEq)]
@@ -281,7 +273,11 @@ impl Config {
         if !zoo_cfg.as_os_str().is_empty() {
             let text = read(&zoo_cfg).map_err(|error| ConfigError::unreadable(&zoo_cfg, &error))?;
             let accepts = ZooKeeperSettings::accepts;
-            values.fill_from_zoo_cfg(&zoo_cfg::File { path: &zoo_cfg, text: &text, accepts })?;
+            values.fill_from_zoo_cfg(&apis::zoo_cfg::File {
+                path: &zoo_cfg,
+                text: &text,
+                accepts,
+            })?;
         }
         values.check_support()?;
         let mut config = Self::from_values(&values)?;

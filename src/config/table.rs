@@ -3,8 +3,8 @@
 //! To support a flag, change its entry to `Works`, add a field to `Config` and read the value there. Names, types
 //! and defaults are those of etcd 3.7.1.
 
-use super::values::Kind;
-use super::values::Kind::{
+use super::syntax::values::Kind;
+use super::syntax::values::Kind::{
     Bool, Duration, FeatureGates, Int, Level, OneOf, OneOfRepeated, Text, Uint, Uint32, Urls,
     Valueless,
 };

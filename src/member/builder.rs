@@ -4,30 +4,28 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use futures_util::future::{BoxFuture, FutureExt, join_all};
 use tokio::sync::mpsc;
 
-use super::auth::Authenticator;
-use super::compact::Compactor;
-use super::defragmentation::PendingDefragmentation;
-use super::dynamodb::LocalDynamoDbState;
-use super::history::StateHistory;
-use super::lessor::{self, Lessor};
-use super::model_clocks::ModelClocks;
-use super::propose::{Proposer, ProposerOptions};
-use super::quota::Quota;
-use super::rate_limiter::RateLimiter;
-use super::read_rounds::ReadRounds;
-use super::redis::{LocalRedisState, PubSub, RedisClock, TrackingTable};
-use super::wall_clock::{self, WallClock};
+use super::access::Authenticator;
+use super::hooks::Hooks;
+use super::leases::lessor::{self, Lessor};
+use super::maintenance::compact::Compactor;
+use super::maintenance::defragmentation::PendingDefragmentation;
+use super::reads::history::StateHistory;
+use super::reads::read_rounds::ReadRounds;
 use super::worker::WorkerMessage;
-use super::zookeeper::LocalZooKeeperState;
-use super::{Client, Member, MemberOptions, OperationCounts, Worker};
+use super::writes::propose::{Proposer, ProposerOptions};
+use super::writes::quota::Quota;
+use super::writes::rate_limiter::RateLimiter;
+use super::{
+    AccessControl, Auditor, Backups, Client, Cluster, FrontEnds, KeyHistory, Leases, Maintenance,
+    Member, MemberOptions, OperationCounts, Reads, Worker, Writes, wall_clock,
+};
 use crate::identity::Identity;
 use crate::memory::ProcessMemory;
 use crate::pb::quorate::command::Proposal;
 use crate::raft::{GroupId, Node, Observer};
-use crate::state::{Applied, Event, Response};
+use crate::state::{Applied, Event, Notices, Response};
 use crate::watch::{Feed, Hub};
 use crate::{limits, tasks};
 
@@ -38,7 +36,7 @@ const OUTCOME_BYTES_MIN: usize = 16 << 20;
 /// member needs raft.
 pub struct MemberBuilder {
     identity: Identity,
-    options: MemberOptions,
+    options: Arc<MemberOptions>,
     counts: Arc<OperationCounts>,
     proposer: Arc<Proposer>,
     compactor: Arc<Compactor>,
@@ -46,23 +44,23 @@ pub struct MemberBuilder {
     compactor_woken: mpsc::UnboundedReceiver<()>,
     feed: Arc<Feed>,
     memory: Arc<ProcessMemory>,
-    wall_clock: Arc<WallClock>,
-    redis: LocalRedisState,
-    zookeeper: Arc<LocalZooKeeperState>,
+    front_ends: FrontEnds,
+    hooks: Hooks,
     workers: Vec<Arc<Worker>>,
     messages: Vec<mpsc::UnboundedReceiver<WorkerMessage>>,
     on_fatal: Arc<dyn Fn(&str) + Send + Sync>,
 }
 
 impl MemberBuilder {
-    /// Prepares a member with `workers` worker threads and a state at `revision`. `on_fatal` must exit the process.
+    /// Prepares a member with a state at `revision`. `on_fatal` must exit the process.
     pub fn new(
         identity: Identity,
         options: MemberOptions,
-        workers: usize,
+        front_ends: FrontEnds,
         revision: i64,
         on_fatal: Arc<dyn Fn(&str) + Send + Sync>,
     ) -> MemberBuilder {
+        let workers = front_ends.workers;
         let feed = Feed::new(workers, revision, limits::WATCH_WINDOW_BYTES_MAX);
         let hubs = (0..workers).map(|number| (number, Hub::new(&feed, number)));
         let (workers, messages): (Vec<_>, Vec<_>) =
@@ -72,10 +70,8 @@ impl MemberBuilder {
             request_bytes_max: options.request_bytes_max,
             request_timeout: options.request_timeout,
         };
-        let wall_clock = Arc::new(WallClock::default());
-        let redis = LocalRedisState::new(Arc::new(RedisClock::new(Arc::clone(&wall_clock))));
-        let clocks = ModelClocks::new(Arc::clone(&redis.clock));
-        let proposer = Arc::new(Proposer::new(proposer_options, workers.clone(), clocks));
+        let hooks = Hooks(front_ends.all.iter().map(|it| Arc::clone(it) as _).collect());
+        let proposer = Arc::new(Proposer::new(proposer_options, workers.clone(), hooks.clone()));
         let lessor = Lessor::new(
             identity.member_id.0,
             options.request_timeout,
@@ -89,16 +85,15 @@ impl MemberBuilder {
         MemberBuilder {
             memory: ProcessMemory::new(options.process_bytes_max),
             identity,
-            options,
+            options: Arc::new(options),
             counts,
             proposer,
             compactor,
             lessor,
             compactor_woken,
             feed,
-            wall_clock,
-            redis,
-            zookeeper: Arc::new(LocalZooKeeperState::new(workers.len())),
+            front_ends,
+            hooks,
             workers,
             messages,
             on_fatal,
@@ -114,9 +109,7 @@ impl MemberBuilder {
             lessor: Arc::clone(&self.lessor),
             feed: Arc::clone(&self.feed),
             memory: Arc::clone(&self.memory),
-            pubsub: Arc::clone(&self.redis.pubsub),
-            tracking: Arc::clone(&self.redis.tracking),
-            zookeeper: Arc::clone(&self.zookeeper),
+            hooks: self.hooks.clone(),
             workers: self.workers.clone(),
             warning_apply_duration: self.options.warning_apply_duration,
             on_fatal: Arc::clone(&self.on_fatal),
@@ -133,6 +126,7 @@ impl MemberBuilder {
         tasks::spawn("separate", Arc::clone(&self.proposer).run_separate(Arc::clone(&node)));
         tasks::spawn("reader", Arc::clone(&read_rounds).run(Arc::clone(&node), timeout));
         self.lessor.start(&node);
+        let member = Arc::new(self.assemble(&node, read_rounds));
         let on_fatal = Arc::clone(&self.on_fatal);
         let replica = Arc::clone(node.replica());
         let quota_bytes = self.options.quota_bytes.cast_unsigned();
@@ -150,42 +144,100 @@ impl MemberBuilder {
             compactor: Arc::clone(&self.compactor),
             on_fatal: Arc::clone(&self.on_fatal),
         });
-        let authenticator = Authenticator::new(&self.options.auth);
-        let member = Arc::new(Member {
-            identity: self.identity,
-            options: self.options,
-            feed: self.feed,
-            history,
-            node,
-            counts: self.counts,
-            proposer: self.proposer,
-            compactor: self.compactor,
-            lessor: self.lessor,
-            read_rounds,
-            memory: self.memory,
-            wall_clock: self.wall_clock,
-            redis: self.redis,
-            zookeeper: self.zookeeper,
-            dynamodb: LocalDynamoDbState::default(),
-            shared_coordination: Arc::default(),
-            authenticator,
+        spawn_periodic_tasks(&member, Client::internal(&self.workers[0]));
+        let thread =
+            |(worker, messages)| WorkerThread { worker, messages, history: Arc::clone(&history) };
+        (member, self.workers.into_iter().zip(self.messages).map(thread).collect())
+    }
+
+    /// Creates the parts of the member, each from those before it.
+    fn assemble(&self, node: &Arc<Node>, read_rounds: Arc<ReadRounds>) -> Member {
+        let (identity, front_ends) = (self.identity, self.front_ends.clone());
+        let (node, options) = (|| Arc::clone(node), || Arc::clone(&self.options));
+        let feed = Arc::clone(&self.feed);
+        let reads = Arc::new(Reads { identity, node: node(), read_rounds, feed });
+        let reads = || Arc::clone(&reads);
+        let hooks = self.hooks.clone();
+        let audit = Arc::new(Auditor { options: options(), node: node(), hooks });
+        let writes = Arc::new(Writes {
+            options: options(),
+            node: node(),
+            reads: reads(),
+            audit: Arc::clone(&audit),
+            hooks: self.hooks.clone(),
+            counts: Arc::clone(&self.counts),
+            proposer: Arc::clone(&self.proposer),
+            memory: Arc::clone(&self.memory),
             rate_limiter: RateLimiter::default(),
             quota: Quota::default(),
-            defragmentation: PendingDefragmentation::default(),
         });
-        let client = Client::internal(&self.workers[0]);
-        tasks::spawn("periodic-tasks", Arc::clone(&member).run_periodic_tasks(client.clone()));
-        tasks::spawn("time-of-day", wall_clock::follow_majority(Arc::clone(&member.node)));
-        tasks::spawn("preferred-leader", Arc::clone(&member).defer_to_preferred_leaders());
-        tasks::spawn("quota", Arc::clone(&member).monitor_quota(client.clone()));
-        tasks::spawn("corruption", Arc::clone(&member).compare_members(client.clone()));
-        tasks::spawn("retention", Arc::clone(&member).enforce_retention(client.clone()));
-        tasks::spawn("auto-compaction", Arc::clone(&member).auto_compact(client));
-        let worker_threads = self.workers.into_iter().zip(self.messages);
-        let worker_threads =
-            worker_threads.map(|(worker, messages)| WorkerThread { worker, messages }).collect();
-        (member, worker_threads)
+        let writes = || Arc::clone(&writes);
+        let authenticator = Authenticator::new(&self.options.auth);
+        let access = Arc::new(AccessControl {
+            node: node(),
+            reads: reads(),
+            writes: writes(),
+            authenticator,
+        });
+        Member {
+            leases: Arc::new(Leases {
+                options: options(),
+                node: node(),
+                reads: reads(),
+                writes: writes(),
+                access: Arc::clone(&access),
+                lessor: Arc::clone(&self.lessor),
+                shared_coordination: Arc::default(),
+            }),
+            history: Arc::new(KeyHistory { node: node(), reads: reads(), writes: writes() }),
+            maintenance: Arc::new(self.maintenance(node(), reads(), writes())),
+            backups: Arc::new(Backups { node: node(), reads: reads() }),
+            cluster: Arc::new(Cluster {
+                identity,
+                options: options(),
+                node: node(),
+                reads: reads(),
+                writes: writes(),
+                audit: Arc::clone(&audit),
+            }),
+            reads: reads(),
+            writes: writes(),
+            options: options(),
+            node: node(),
+            audit,
+            access,
+            identity,
+            front_ends,
+        }
     }
+
+    fn maintenance(&self, node: Arc<Node>, reads: Arc<Reads>, writes: Arc<Writes>) -> Maintenance {
+        Maintenance {
+            identity: self.identity,
+            options: Arc::clone(&self.options),
+            node,
+            reads,
+            writes,
+            compactor: Arc::clone(&self.compactor),
+            defragmentation: PendingDefragmentation::default(),
+            on_fatal: Arc::clone(&self.on_fatal),
+        }
+    }
+}
+
+fn spawn_periodic_tasks(member: &Arc<Member>, client: Client) {
+    let maintain = {
+        let (member, client) = (Arc::clone(member), client.clone());
+        move || member.front_ends.all.iter().for_each(|it| it.maintain(&member, &client))
+    };
+    let maintenance = || Arc::clone(&member.maintenance);
+    tasks::spawn("periodic-tasks", Arc::clone(&member.writes).run_periodic_tasks(maintain));
+    tasks::spawn("time-of-day", wall_clock::follow_majority(Arc::clone(&member.node)));
+    tasks::spawn("preferred-leader", Arc::clone(&member.cluster).defer_to_preferred_leaders());
+    tasks::spawn("quota", maintenance().monitor_quota(client.clone()));
+    tasks::spawn("corruption", maintenance().compare_members(client.clone()));
+    tasks::spawn("retention", Arc::clone(&member.history).enforce_retention(client.clone()));
+    tasks::spawn("auto-compaction", maintenance().auto_compact(client));
 }
 
 /// The member's connection to a worker thread.
@@ -193,15 +245,15 @@ pub struct WorkerThread {
     /// Passed to the member with requests of this thread.
     pub worker: Arc<Worker>,
     messages: mpsc::UnboundedReceiver<WorkerMessage>,
+    history: Arc<StateHistory>,
 }
 
 impl WorkerThread {
     /// Delivers results and watch events on this thread; runs until the member is gone.
     pub async fn deliver(self, member: Arc<Member>) {
         let hub = Arc::clone(self.worker.hub());
-        tasks::spawn("watch-catch-up", hub.catch_up(Arc::clone(&member.history) as _));
-        let worker = Arc::clone(&self.worker);
-        tasks::spawn("zookeeper-events", member.deliver_zookeeper_events(worker));
+        tasks::spawn("watch-catch-up", hub.catch_up(self.history));
+        member.front_ends.all.iter().for_each(|it| it.start_worker(&member, &self.worker));
         self.worker.process_messages(self.messages).await;
     }
 }
@@ -214,9 +266,7 @@ struct MemberObserver {
     lessor: Arc<Lessor>,
     feed: Arc<Feed>,
     memory: Arc<ProcessMemory>,
-    pubsub: Arc<PubSub>,
-    tracking: Arc<TrackingTable>,
-    zookeeper: Arc<LocalZooKeeperState>,
+    hooks: Hooks,
     workers: Vec<Arc<Worker>>,
     warning_apply_duration: Duration,
     on_fatal: Arc<dyn Fn(&str) + Send + Sync>,
@@ -239,10 +289,6 @@ impl Observer for MemberObserver {
         // Allow a quarter of the available memory, because an outcome can need four times its size. The outcome is
         // copied into a response, so there are two buffers, and each may have grown to twice the size of its content.
         usize::try_from(self.memory.room_bytes() / 4).unwrap_or(usize::MAX).max(OUTCOME_BYTES_MIN)
-    }
-
-    fn workers_yielded(&self) -> BoxFuture<'static, ()> {
-        join_all(self.workers.iter().filter_map(|worker| worker.barrier())).map(drop).boxed()
     }
 
     fn applied(&self, group: GroupId, outcomes: Vec<Applied>) {
@@ -270,13 +316,12 @@ impl Observer for MemberObserver {
         self.resync_watchers(revision);
     }
 
-    fn redis_notices(&self, notices: Vec<quorate_redis::Notice>) {
-        notices.iter().for_each(|notice| self.tracking.deliver(notice));
-        self.pubsub.deliver(notices);
+    fn models_changed(&self, notices: &Notices) {
+        self.hooks.0.iter().for_each(|hooks| hooks.changed(notices));
     }
 
-    fn zookeeper_notices(&self, notices: Vec<quorate_zookeeper::Notice>) {
-        self.zookeeper.report(&notices);
+    fn deliver_notices(&self, mut notices: Notices) {
+        self.hooks.0.iter().for_each(|hooks| hooks.deliver(&mut notices));
     }
 
     /// Records how long an entry took to apply. A slow entry is logged with etcd's message, because operators search
@@ -299,19 +344,14 @@ impl Observer for MemberObserver {
     }
 
     fn state_replaced(&self) {
-        self.zookeeper.reset();
+        self.hooks.0.iter().for_each(|hooks| hooks.state_replaced());
         self.lessor.state_replaced();
     }
 
     fn snapshot_installed(&self, revision: i64) {
         self.resync_watchers(revision);
         self.lessor.load_known_leases();
-        // Make all blocked clients recheck their keys, because a snapshot does not say which keys have changed.
-        self.pubsub.wake_all();
-        self.tracking.invalidate_all();
-        // Disconnect subscribers, because they may have missed messages. This member never applies the entries that the
-        // snapshot covers, and entries can publish messages (from scripts, transactions and keyspace events).
-        self.pubsub.disconnect_subscribers();
+        self.hooks.0.iter().for_each(|hooks| hooks.snapshot_installed());
         self.compactor.wake();
     }
 

@@ -4,14 +4,13 @@ use std::net::{IpAddr, Ipv6Addr};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_redis::Tracker;
 use sha2::{Digest, Sha256};
 
 use super::Worker;
 use super::audit::Note;
 use crate::pb::quorate::command::Command;
 use crate::pb::quorate::command::command::Body;
-use crate::state::{Caller, Credential};
+use crate::state::{Caller, Credential, Tracker};
 
 /// A client of a member, or the member itself.
 #[derive(Clone)]
@@ -23,7 +22,7 @@ pub struct Client {
     note: Option<Arc<Note>>,
     /// See [`Command::request`]; empty unless the current request has an id.
     request: Bytes,
-    /// Identifies a Redis connection that uses CLIENT TRACKING. All other clients have the default value.
+    /// Identifies a connection whose client caches keys. All other clients have the default value.
     tracker: Tracker,
     /// Whether the current request has passed the rate limit already.
     is_admitted: bool,
@@ -46,7 +45,7 @@ impl Client {
     }
 
     /// The member itself, for commands of its background tasks.
-    pub(super) fn internal(worker: &Arc<Worker>) -> Client {
+    pub(crate) fn internal(worker: &Arc<Worker>) -> Client {
         Client { caller: Caller::Member, ..Client::new(Arc::clone(worker)) }
     }
 
@@ -61,12 +60,12 @@ impl Client {
         Client { address: address.map(|address| address.to_canonical()), ..self.clone() }
     }
 
-    /// The same client, whose Redis commands are attributed to `tracker`.
+    /// The same client, whose commands are attributed to `tracker`.
     pub fn with_tracker(&self, tracker: Tracker) -> Client {
         Client { tracker, ..self.clone() }
     }
 
-    pub(super) fn tracker(&self) -> Tracker {
+    pub(crate) fn tracker(&self) -> Tracker {
         self.tracker
     }
 
@@ -80,7 +79,7 @@ impl Client {
     }
 
     /// The same client, for a request that `note` describes.
-    pub(super) fn with_note(&self, note: Note) -> Client {
+    pub(crate) fn with_note(&self, note: Note) -> Client {
         Client { note: Some(Arc::new(note)), ..self.clone() }
     }
 
@@ -99,7 +98,7 @@ impl Client {
         !self.request.is_empty()
     }
 
-    pub(super) fn note(&self) -> Option<&Note> {
+    pub(crate) fn note(&self) -> Option<&Note> {
         self.note.as_deref()
     }
 

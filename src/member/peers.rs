@@ -6,11 +6,8 @@ use futures_util::future::BoxFuture;
 
 use super::Member;
 use crate::pb::quorate::command::Group;
-use crate::pb::quorate::peer::{
-    HashReply, LeaseTimeToLiveReply, LeaseTimeToLiveRequest, PublishRequest, RedisStatusReply,
-    Subscriptions,
-};
-use crate::raft::{PeerRequestHandler, WriteError};
+use crate::pb::quorate::peer::{HashReply, LeaseTimeToLiveReply, LeaseTimeToLiveRequest};
+use crate::raft::{Broker, PeerRequestHandler, WriteError};
 
 impl PeerRequestHandler for Member {
     fn propose(&self, group: Group, term: u64) -> BoxFuture<'_, Result<(), WriteError>> {
@@ -19,7 +16,8 @@ impl PeerRequestHandler for Member {
             if !leadership.is_leader || (term != 0 && term != leadership.term) {
                 return Err(WriteError::NotAppended);
             }
-            self.proposer
+            self.writes
+                .proposer
                 .submit_forwarded(group, leadership.term)
                 .await
                 .unwrap_or(Err(WriteError::Unknown))
@@ -31,42 +29,30 @@ impl PeerRequestHandler for Member {
             if !self.node.is_leader() {
                 return None;
             }
-            self.read_rounds.add_peer().await.ok()
+            self.reads.read_rounds.add_peer().await.ok()
         })
     }
 
     fn renew_leases(&self, ids: Vec<i64>) -> BoxFuture<'_, Option<Vec<i64>>> {
-        Box::pin(self.renew_for_peer(ids))
+        Box::pin(self.leases.renew_for_peer(ids))
     }
 
     fn lease_time_to_live(
         &self,
         request: LeaseTimeToLiveRequest,
     ) -> BoxFuture<'_, Option<LeaseTimeToLiveReply>> {
-        Box::pin(self.time_to_live_for_peer(request))
+        Box::pin(self.leases.time_to_live_for_peer(request))
     }
 
-    fn publish(&self, request: PublishRequest) -> BoxFuture<'_, u64> {
-        Box::pin(self.publish_for_peer(request))
-    }
-
-    fn missed_messages(&self) {
-        self.pubsub().disconnect_subscribers();
-    }
-
-    fn record_reads(&self, read: &[u32]) {
-        self.record_remote_reads(read);
-    }
-
-    fn subscriptions(&self) -> Subscriptions {
-        self.local_subscriptions()
-    }
-
-    fn redis_status(&self) -> RedisStatusReply {
-        self.local_redis_status()
+    fn broker(self: Arc<Self>) -> Arc<dyn Broker> {
+        self.front_ends
+            .all
+            .iter()
+            .find_map(|it| it.broker(&self))
+            .expect("a front end has a broker")
     }
 
     fn hash(self: Arc<Self>, revision: i64) -> BoxFuture<'static, Option<HashReply>> {
-        Box::pin(self.hash_at(revision))
+        Box::pin(Arc::clone(&self.maintenance).hash_at(revision))
     }
 }

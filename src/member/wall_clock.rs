@@ -8,8 +8,9 @@ use std::time::Duration;
 use futures_util::future::join_all;
 
 use crate::clock;
+use crate::raft::Node;
 use crate::raft::types::MemberRole;
-use crate::raft::{Node, Store};
+use crate::state::State;
 
 /// How long other members may take to report their time.
 const PEER_TIMEOUT: Duration = Duration::from_millis(300);
@@ -43,7 +44,7 @@ impl WallClock {
     }
 
     /// Determines the time of the majority of the members that respond.
-    pub(super) async fn poll_peers(&self, node: &Node) {
+    pub(crate) async fn poll_peers(&self, node: &Node) {
         let others = poll(node, node.members()).await;
         self.others_ahead_ms.store(median_ahead_ms(node, others, None).await, Relaxed);
     }
@@ -89,7 +90,7 @@ async fn poll(node: &Node, members: Vec<MemberRole>) -> Vec<i64> {
     let others = node.peers().responsive(members);
     let ahead_ms = others.into_iter().map(|id| async move {
         let began = clock::now();
-        let unix_ms = node.peers().redis_status(id, PEER_TIMEOUT).await.ok()?.unix_ms;
+        let unix_ms = node.peers().status(id, PEER_TIMEOUT).await.ok()?.unix_ms;
         let on_arrival_ms = unix_ms.wrapping_sub(clock::unix_ms()).cast_signed();
         Some(estimate_ahead_ms(on_arrival_ms, clock::now() - began))
     });
@@ -127,15 +128,15 @@ fn median(mut ahead_ms: Vec<i64>) -> i64 {
     ahead_ms.get(ahead_ms.len() / 2).copied().unwrap_or(0)
 }
 
-/// The time of day of the Redis keys, according to the entries that `node` has applied.
-pub(super) async fn applied_unix_ms(node: &Node) -> u64 {
+/// The time of day according to the entries that `node` has applied.
+pub(crate) async fn applied_unix_ms(node: &Node) -> u64 {
     // Lock asynchronously: this runs on the raft thread, which must not block while a long entry is being applied.
     unix_ms_in(&*node.replica().state.read_async().await, node)
 }
 
-/// The time of day according to `state`. It is stored with the Redis keys.
-pub(super) fn unix_ms_in(state: &Store, node: &Node) -> u64 {
-    state.redis(0, node.clock_ms(), 0).unix_ms()
+/// The time of day according to `state`.
+pub(crate) fn unix_ms_in(state: &State, node: &Node) -> u64 {
+    state.stored_unix_ms(node.clock_ms())
 }
 
 #[cfg(test)]

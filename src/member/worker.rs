@@ -5,7 +5,6 @@
 //! requests, which only wakes tasks on the same thread.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use tokio::sync::{mpsc, oneshot};
 
@@ -41,8 +40,6 @@ pub(crate) enum WorkerMessage {
     Reads(Vec<ReadSender>, ReadResult),
     /// An update for the thread's watchers.
     Watch(FeedUpdate),
-    /// Asks the thread to confirm that it has reached this message.
-    Barrier(oneshot::Sender<()>),
 }
 
 /// A worker thread, as seen by the rest of the member.
@@ -51,7 +48,6 @@ pub struct Worker {
     pub(crate) id: usize,
     inbox: mpsc::UnboundedSender<WorkerMessage>,
     hub: Arc<Hub>,
-    is_running: AtomicBool,
 }
 
 impl Worker {
@@ -61,7 +57,7 @@ impl Worker {
         hub: Arc<Hub>,
     ) -> (Arc<Worker>, mpsc::UnboundedReceiver<WorkerMessage>) {
         let (inbox, messages) = mpsc::unbounded_channel();
-        (Arc::new(Worker { id, inbox, hub, is_running: AtomicBool::new(false) }), messages)
+        (Arc::new(Worker { id, inbox, hub }), messages)
     }
 
     /// Sends a message to the thread. It wakes the thread once, no matter how many replies the message has.
@@ -71,16 +67,6 @@ impl Worker {
     pub(crate) fn send(&self, message: WorkerMessage) {
         // Fails only if the worker thread has exited, and then no request is waiting.
         self.inbox.send(message).ok();
-    }
-
-    /// Returns a receiver that completes once the thread has finished the task that it is running now. Returns `None`
-    /// if the thread has not started yet, for example while the log is being replayed.
-    pub(crate) fn barrier(&self) -> Option<oneshot::Receiver<()>> {
-        self.is_running.load(Ordering::Acquire).then(|| {
-            let (reached, barrier) = oneshot::channel();
-            self.send(WorkerMessage::Barrier(reached));
-            barrier
-        })
     }
 
     /// The watchers of this thread.
@@ -93,7 +79,6 @@ impl Worker {
         self: Arc<Self>,
         mut messages: mpsc::UnboundedReceiver<WorkerMessage>,
     ) {
-        self.is_running.store(true, Ordering::Release);
         while let Some(message) = messages.recv().await {
             match message {
                 WorkerMessage::Replies(replies) => {
@@ -109,8 +94,6 @@ impl Worker {
                     }
                 }
                 WorkerMessage::Watch(update) => self.hub.receive(update),
-                // The receiver is gone if it has timed out.
-                WorkerMessage::Barrier(reached) => _ = reached.send(()).ok(),
                 WorkerMessage::Reads(reads, result) => {
                     for sender in reads {
                         // The receiver is gone if the client disconnected.

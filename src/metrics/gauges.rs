@@ -1,11 +1,8 @@
 //! Metrics whose values are read from the member at each scrape.
 
-use super::dynamodb::DynamoDbTables;
 use super::histogram::HistogramSnapshot;
-use super::redis::RedisKeys;
 use super::text::Family;
 use super::writes::Writes;
-use super::zookeeper::ZooKeeperTree;
 
 /// A histogram that is maintained elsewhere.
 #[derive(Debug, Clone)]
@@ -101,12 +98,6 @@ pub struct Gauges {
     pub leases_expired: u64,
     /// Open watch streams.
     pub watch_streams: u64,
-    /// The number and size of Redis keys.
-    pub redis: RedisKeys,
-    /// The size of the ZooKeeper tree.
-    pub zookeeper: ZooKeeperTree,
-    /// The number and size of DynamoDB tables.
-    pub dynamodb: DynamoDbTables,
     /// Watchers.
     pub watchers: u64,
     /// Watchers that have fallen behind.
@@ -125,8 +116,7 @@ pub struct Gauges {
     pub distributions: Vec<Distribution>,
 }
 
-/// Appends the gauges in Prometheus's text format. The gauges for `writes`, Redis, ZooKeeper and DynamoDB are rendered
-/// by other modules.
+/// Appends the gauges in Prometheus's text format. The module `writes` renders its own.
 pub(super) fn render(gauges: &Gauges, text: &mut String) {
     render_raft(gauges, text);
     render_reads(gauges, text);

@@ -12,11 +12,11 @@ pub struct Family {
 }
 
 impl Family {
-    pub(super) fn counter(name: &'static str, help: &'static str) -> Family {
+    pub(crate) fn counter(name: &'static str, help: &'static str) -> Family {
         Family { name, kind: "counter", help }
     }
 
-    pub(super) fn gauge(name: &'static str, help: &'static str) -> Family {
+    pub(crate) fn gauge(name: &'static str, help: &'static str) -> Family {
         Family { name, kind: "gauge", help }
     }
 
@@ -37,7 +37,7 @@ impl Family {
     }
 
     /// Appends the header and a single sample without labels.
-    pub(super) fn single(self, text: &mut String, value: impl Display) {
+    pub(crate) fn single(self, text: &mut String, value: impl Display) {
         self.header(text);
         push(text, format_args!("{} {value}\n", self.name));
     }

@@ -1,7 +1,6 @@
 //! The load of this member in the last hour, for the charts of the console. It is kept in memory only.
 
 use std::collections::VecDeque;
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -62,14 +61,9 @@ impl Timeline {
 }
 
 impl Metrics {
-    /// The number of requests since the start, in the order of [`Sample::requests`].
-    pub fn requests_by_api(&self) -> [u64; 4] {
-        [
-            self.calls.started(),
-            self.redis.commands.load(Relaxed),
-            self.zookeeper.received.load(Relaxed),
-            self.dynamodb.total(),
-        ]
+    /// The number of calls to etcd's API since the start.
+    pub fn calls_started(&self) -> u64 {
+        self.calls.started()
     }
 
     /// For each bucket of the latencies of log flushes, its upper bound in seconds and its cumulative count. The last

@@ -94,7 +94,7 @@ impl Services {
             metrics: Arc::clone(metrics),
             worker: Arc::clone(worker),
         };
-        let zookeeper = Arc::new(ZooKeeperApi::new(config, member, worker, metrics));
+        let zookeeper = Arc::new(ZooKeeperApi::new(config, member, worker));
         let console = (config.has_console && config.enable_grpc_gateway).then(|| {
             let api = Arc::clone(&zookeeper);
             let rules =
@@ -112,7 +112,7 @@ impl Services {
             },
             redis: Arc::new(redis),
             zookeeper,
-            dynamodb: Arc::new(DynamoDbApi::new(config, member, worker, metrics)),
+            dynamodb: Arc::new(DynamoDbApi::new(config, member, worker)),
             builder: builder(config),
         }
     }
@@ -178,7 +178,7 @@ impl Services {
                 None => self.pages.handle(port, &request).await,
             };
         }
-        let needs_auth = self.has_gateway && self.pages.member.is_auth_enabled();
+        let needs_auth = self.has_gateway && self.pages.member.access.is_auth_enabled();
         let cors = match self.access.check(&request, is_secure, needs_auth) {
             Ok(cors) => cors,
             Err(response) => return *response,
@@ -362,7 +362,7 @@ async fn serve(
         // Attach the client's address, which access rules and limits need. gRPC calls without authentication do not
         // need it, and skip the cost.
         let is_plain = port == Port::DynamoDb || request.version() != Version::HTTP_2;
-        if is_plain || services.pages.member.is_auth_enabled() || console::serves(&request) {
+        if is_plain || services.pages.member.access.is_auth_enabled() || console::serves(&request) {
             request.extensions_mut().insert(from);
         }
         services.handle(Arc::clone(&api), port, is_secure, request)

@@ -10,8 +10,9 @@ use tokio::sync::Semaphore;
 use super::bind::{self, Bound};
 use super::handshake::{ListenerPolicy, PREFACE};
 use crate::api::http::Port;
+use crate::api::redis::service::{RedisAddresses, RedisPort, RedisService};
 use crate::config::{Config, Scheme, Url};
-use crate::member::{Member, RedisAddresses, RedisPort};
+use crate::member::Member;
 use crate::memory::ClientKind;
 use crate::pb::quorate::peer::RedisEndpoint;
 use crate::tls::Tls;
@@ -131,11 +132,11 @@ impl Listener {
 
 /// Tells the member which Redis addresses and master names to advertise. `bound` holds two lists: the ports that serve
 /// all commands, and the Sentinel ports.
-pub(crate) fn set_redis_addresses(member: &Member, config: &Config, bound: [&[Listener]; 2]) {
+pub(crate) fn set_redis_addresses(member: &Arc<Member>, config: &Config, bound: [&[Listener]; 2]) {
     let (redis, [ports, sentinel_ports]) = (&config.redis, bound);
     let host = config.advertise_client_urls.first().map_or("127.0.0.1", Url::host);
     let sentinel_host = redis.advertised_urls.first().map_or(host, Url::host);
-    member.set_redis_addresses(RedisAddresses {
+    RedisService::of(member).set_addresses(RedisAddresses {
         endpoints: redis_endpoints(&redis.advertised_urls, ports, host),
         sentinel_endpoints: redis_endpoints(
             &redis.advertised_sentinel_urls,

@@ -11,7 +11,7 @@ use openraft::vote::leader_id_adv::LeaderId;
 use prost::Message;
 use prost::encoding::{WireType, encode_key, encode_varint, message};
 
-use super::lost_writes::LeaderTerm;
+use super::replication::lost_writes::LeaderTerm;
 use super::types::{Entry, LogId, MemberNode, ProposalBytes, StoredMembership, Vote};
 use crate::pb::quorate::peer as pb;
 use crate::state::Position;

@@ -14,27 +14,28 @@ use openraft::type_config::alias::OneshotReceiverOf;
 use openraft::{Raft, RaftLogReader};
 use tokio::sync::{Notify, mpsc};
 
-use super::append_rate::AppendRate;
-use super::campaigns::Campaigns;
-use super::early_commit::Announcer;
+use super::apply::state_machine::StateMachine;
+use super::election::campaigns::Campaigns;
+use super::election::leader_contact::LeaderContact;
 use super::health::status::Health;
-use super::leader_contact::LeaderContact;
 use super::log::{LogStore, PurgePoint};
-use super::lost_writes::{LeaderTerm, SentWrite};
+use super::membership::append_rate::AppendRate;
 use super::network::Network;
 use super::options::{NodeOptions, StartError, raft_config};
 use super::peers::{Confirmations, Forwarder, Peers};
 use super::recovery::crashing_entry::EntryStatus;
 use super::recovery::regression::{Conflict, ConflictReporter};
 use super::replica::{Replica, ReplicaParts};
-use super::sole_member::SoleMember;
-use super::state_machine::StateMachine;
+use super::replication::early_commit::Announcer;
+use super::replication::lost_writes::{LeaderTerm, SentWrite};
+use super::replication::sole_member::SoleMember;
 use super::types::{LogId, MemberNode, MemberRole, ProposalBytes, TypeConfig};
-use super::{Observer, StateDir, Store, WriteError, codec, proposal};
+use super::{Observer, StateDir, WriteError, codec, proposal};
 use crate::clock;
 use crate::level::{Level, V0_3};
 use crate::pb::quorate::command::Proposal;
 use crate::pb::quorate::peer::{LeaseTimeToLiveReply, LeaseTimeToLiveRequest};
+use crate::state::State;
 use crate::tasks::{self, watch};
 
 type OurRaft = Raft<TypeConfig, StateMachine>;
@@ -44,7 +45,7 @@ pub struct NodeParts {
     /// The opened log.
     pub log: LogStore,
     /// The opened state.
-    pub state: Store,
+    pub state: State,
     /// Holds the state on disk, and stages snapshots.
     pub state_dir: Arc<dyn StateDir>,
     /// The other members.

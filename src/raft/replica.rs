@@ -7,24 +7,23 @@ use std::sync::{Arc, Weak};
 use parking_lot::Mutex;
 use quorate_space::{DiskAccount, DiskReservation, SMALL_COMMAND_BYTES};
 
-use super::backlog_limit::BacklogLimit;
-use super::cluster_clock::ClusterClock;
-use super::large_entry::LargeEntryWork;
+use super::apply::backlog_limit::BacklogLimit;
+use super::apply::large_entry::LargeEntryWork;
+use super::apply::state_lock::StateLock;
 use super::log::{LogPins, LogStore};
-use super::lost_writes::AppliedLeaders;
 use super::peers::Peers;
+use super::replication::lost_writes::AppliedLeaders;
+use super::replication::sole_member::SoleMember;
 use super::snapshot::{KeptFilesExpiry, SnapshotSpace};
-use super::sole_member::SoleMember;
-use super::state_lock::StateLock;
-use super::time_of_day::TimeOfDay;
+use super::time::cluster_clock::ClusterClock;
+use super::time::time_of_day::TimeOfDay;
 use super::types::StoredMembership;
-use super::{Observer, StateDir, Store};
-use crate::clock;
+use super::{Observer, StateDir};
 use crate::level::{self, ClusterVersion};
-use crate::limits;
-use crate::state::{Options, Position};
+use crate::state::{Options, Position, State};
 use crate::storage::{Backend, StorageError};
 use crate::tasks::{self, watch};
+use crate::{clock, limits};
 
 /// A write queue above this size holds the changes of a large entry. Ordinary entries exceed the limit by much less.
 const LARGE_BACKLOG_BYTES: usize =
@@ -67,7 +66,7 @@ pub struct Replica {
 
 /// What a [`Replica`] is built from.
 pub(crate) struct ReplicaParts {
-    pub(crate) state: Store,
+    pub(crate) state: State,
     pub(crate) state_options: Options,
     pub(crate) log: LogStore,
     pub(crate) observer: Arc<dyn Observer>,

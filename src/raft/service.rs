@@ -9,8 +9,7 @@ use futures_util::stream::BoxStream;
 use futures_util::{Stream, StreamExt};
 use tonic::{Request, Response, Status, Streaming};
 
-use super::campaigns::pre_vote_response;
-use super::deferred::defer;
+use super::election::campaigns::pre_vote_response;
 use super::log::LogStore;
 use super::membership::bootstrap_plan::{BaseSnapshot, BootstrapStatus};
 use super::membership::empty_disk::is_blank;
@@ -18,8 +17,10 @@ use super::node::Node;
 use super::peers::{NOT_APPENDED, Peers, wire};
 use super::recovery::crashing_entry::EntryStatus;
 use super::recovery::rejoin::rejoin_reply;
+use super::replication::deferred::defer;
+use super::replication::{appends, offload};
 use super::snapshot::receive_snapshot;
-use super::{WriteError, appends, codec, offload};
+use super::{WriteError, codec};
 use crate::config::SkipEntry;
 use crate::limits;
 use crate::pb::quorate::command::Group;
@@ -51,18 +52,24 @@ pub trait PeerRequestHandler: Send + Sync + 'static {
         &self,
         request: LeaseTimeToLiveRequest,
     ) -> BoxFuture<'_, Option<LeaseTimeToLiveReply>>;
-    /// Delivers a pub/sub message to this member's Redis clients and returns how many received it.
-    fn publish(&self, request: PublishRequest) -> BoxFuture<'_, u64>;
-    /// Reports that this member's Redis clients have missed messages that were published on another member.
-    fn missed_messages(&self);
-    /// The channels and patterns to which this member's Redis clients are subscribed.
-    fn subscriptions(&self) -> Subscriptions;
-    /// Records that Redis keys were read on another member.
-    fn record_reads(&self, read: &[u32]);
-    /// The status of this member's Redis clients and keys, as reported to other members.
-    fn redis_status(&self) -> RedisStatusReply;
     /// The checksum of the history up to `revision`, if it can be computed.
     fn hash(self: Arc<Self>, revision: i64) -> BoxFuture<'static, Option<HashReply>>;
+    /// The handler of the requests that front ends send to each other.
+    fn broker(self: Arc<Self>) -> Arc<dyn Broker>;
+}
+
+/// Handles what the front ends of different members exchange outside of the log.
+pub trait Broker: Send + Sync {
+    /// Delivers a pub/sub message to this member's clients and returns how many received it.
+    fn publish(&self, request: PublishRequest) -> BoxFuture<'_, u64>;
+    /// Reports that this member's clients have missed messages that were published on another member.
+    fn missed_messages(&self);
+    /// The channels and patterns to which this member's clients are subscribed.
+    fn subscriptions(&self) -> Subscriptions;
+    /// Records that keys were read on another member.
+    fn record_reads(&self, read: &[u32]);
+    /// This member's wall clock and addresses, as reported to other members.
+    fn status(&self) -> RedisStatusReply;
 }
 
 /// The gRPC service `Peer` of one member.
@@ -82,6 +89,7 @@ pub struct PeerService {
 struct Running {
     node: Arc<Node>,
     handler: Arc<dyn PeerRequestHandler>,
+    broker: Arc<dyn Broker>,
 }
 
 impl PeerService {
@@ -117,7 +125,8 @@ impl PeerService {
     /// # Panics
     /// If it is called twice.
     pub fn set_node(&self, node: Arc<Node>, handler: Arc<dyn PeerRequestHandler>) {
-        let is_first = self.running.set(Running { node, handler }).is_ok();
+        let broker = Arc::clone(&handler).broker();
+        let is_first = self.running.set(Running { node, handler, broker }).is_ok();
         assert!(is_first, "the node is set once");
     }
 
@@ -280,7 +289,7 @@ impl Peer for PeerService {
         request: Request<PublishRequest>,
     ) -> Result<Response<PublishReply>, Status> {
         let (_, running) = self.check(&request)?;
-        let receivers = running.handler.publish(request.into_inner()).await;
+        let receivers = running.broker.publish(request.into_inner()).await;
         Ok(Response::new(PublishReply { receivers }))
     }
 
@@ -289,19 +298,20 @@ impl Peer for PeerService {
         request: Request<RecordReadsRequest>,
     ) -> Result<Response<RecordReadsReply>, Status> {
         let (_, running) = self.check(&request)?;
-        running.handler.record_reads(&request.into_inner().read);
+        running.broker.record_reads(&request.into_inner().read);
         Ok(Response::new(RecordReadsReply {}))
     }
 
+    // The name is part of the released protocol. The call also compares wall clocks, whichever APIs are enabled.
     async fn redis_status(
         &self,
         request: Request<RedisStatusRequest>,
     ) -> Result<Response<RedisStatusReply>, Status> {
         let (_, running) = self.check(&request)?;
         if request.get_ref().has_missed {
-            running.handler.missed_messages();
+            running.broker.missed_messages();
         }
-        Ok(Response::new(running.handler.redis_status()))
+        Ok(Response::new(running.broker.status()))
     }
 
     async fn await_applied(
@@ -318,7 +328,7 @@ impl Peer for PeerService {
         request: Request<SubscriptionsRequest>,
     ) -> Result<Response<Subscriptions>, Status> {
         let (_, running) = self.check(&request)?;
-        Ok(Response::new(running.handler.subscriptions()))
+        Ok(Response::new(running.broker.subscriptions()))
     }
 
     async fn standing(

@@ -17,11 +17,14 @@ use std::time::Duration;
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::{oneshot, watch};
 
+use crate::api::dynamodb::service::DynamoDbService;
 use crate::api::etcd::METHODS;
 use crate::api::http::Port;
 use crate::api::http::console::timeline;
+use crate::api::redis::service::{RedisPort, RedisService};
 use crate::api::redis::{ClientRegistry, disconnect_when_out_of_service};
 use crate::api::zookeeper::check_mechanism;
+use crate::api::zookeeper::service::ZooKeeperService;
 use crate::bootstrap::import::DataImport;
 use crate::bootstrap::open::DiskFiles;
 use crate::bootstrap::{
@@ -29,7 +32,7 @@ use crate::bootstrap::{
 };
 use crate::config::{self, Config};
 use crate::data_dir::DataDir;
-use crate::member::{AuditLog, AuditLogError, Member, RedisPort, WorkerThread};
+use crate::member::{AuditLog, AuditLogError, Member, WorkerThread};
 use crate::memory::Account;
 use crate::metrics::Metrics;
 use crate::net::accept::Dispatcher;
@@ -222,7 +225,7 @@ impl Server {
                 ExitReason::Code(ExitCode::FAILURE)
             }
             reason = Box::pin(repair.until_removed(&member)) => reason,
-            other = member.wait_lost_cluster(), if is_new => data_lost(&member, other),
+            other = member.cluster.wait_lost_cluster(), if is_new => data_lost(&member, other),
             () = repair.until_replaceable(member.node()) => ExitReason::Restart,
             signal = signals.first() => ExitReason::Signal(signal),
             reason = failure(&mut failed) => exit_at_once(&reason),
@@ -251,8 +254,8 @@ fn boot(
         connector,
         metrics: Arc::clone(&files.metrics),
         options: member_options(config, auth, audit_log),
+        front_ends: options::front_ends(config, workers),
         node_options: node_options(config),
-        workers,
         forces_new_cluster: config.force_new_cluster,
         repairs_itself: config.self_repair,
         on_fatal,
@@ -276,7 +279,7 @@ async fn shut_down(member: &Member, stop: &watch::Sender<bool>, transfer_timeout
     connections_ended(stop).await;
     member.stop(transfer_timeout).await;
     connections_ended(stop).await;
-    member.close_audit_log().await;
+    member.audit.close().await;
 }
 
 /// Waits until all client connections have closed, at most for [`CONNECTIONS_PAUSE`]. A connection closes once its last
@@ -378,7 +381,7 @@ impl WorkerThreads<'_> {
         let registry = ClientRegistry::new(
             self.config.redis.is_protected,
             dispatcher.descriptor_limit(),
-            &self.metrics.redis,
+            RedisService::of(self.member).counts(),
         );
         let account = Account::new(
             usize::try_from(self.config.client_memory_bytes).ok().filter(|bytes| *bytes > 0),
@@ -413,18 +416,18 @@ impl WorkerThreads<'_> {
                         let health = disconnect_when_out_of_service(Arc::clone(&member), registry);
                         tasks::spawn("redis-health", health);
                         tasks::spawn("publish", async move {
-                            member.publish(&worker).await;
-                            member.wait_joined().await;
+                            member.cluster.publish(&worker).await;
+                            member.cluster.wait_joined().await;
                             member.node().wait_first_level().await;
-                            member.compare_at_start().await;
+                            member.maintenance.compare_at_start().await;
                             member
                                 .node()
                                 .wait_health(|it| it.problem() < Some(Problem::NoLeader))
                                 .await;
-                            member.publish_zookeeper_config(&worker).await;
+                            ZooKeeperService::of(&member).publish_config(&worker).await;
                             // Fails only if the server is stopping already.
                             ready.send(()).ok();
-                            member.report_empty_passwords().await;
+                            member.access.report_empty_passwords().await;
                         });
                     }
                     connection::serve_all(Arc::new(services), &account, connections, stopped).await;
@@ -436,11 +439,11 @@ impl WorkerThreads<'_> {
 
     fn enable_api_metrics(&self) {
         let is_enabled = !self.config.redis.listen_urls.is_empty();
-        self.metrics.redis.is_enabled.store(is_enabled, Relaxed);
+        RedisService::of(self.member).counts().is_enabled.store(is_enabled, Relaxed);
         let is_enabled = !self.config.zookeeper.listen_urls.is_empty();
-        self.metrics.zookeeper.is_enabled.store(is_enabled, Relaxed);
+        ZooKeeperService::of(self.member).counts().is_enabled.store(is_enabled, Relaxed);
         let dynamodb = &self.config.dynamodb;
-        let requests = &self.metrics.dynamodb;
+        let requests = Arc::clone(DynamoDbService::of(self.member).counts());
         requests.is_enabled.store(!dynamodb.listen_urls.is_empty(), Relaxed);
         requests.bytes_max.store(dynamodb.memory_bytes_max, Relaxed);
     }

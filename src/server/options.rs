@@ -4,10 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::api::dynamodb::service::DynamoDbOptions;
+use crate::api::zookeeper::service::ZooKeeperOptions;
 use crate::bootstrap::{InitialMembership, open};
 use crate::config::{self, ClusterState, Config, Url};
 use crate::identity::{Identity, MemberId};
-use crate::member::{AuditLog, AuthOptions, AutoCompaction, MemberOptions, ZooKeeperOptions};
+use crate::member::{AuditLog, AuthOptions, AutoCompaction, FrontEnds, MemberOptions};
 use crate::raft::NodeOptions;
 use crate::{limits, memory};
 
@@ -45,17 +47,6 @@ pub(super) fn member_options(
         lease_ttl_seconds_min: min_lease_ttl_seconds(config),
         quota_bytes: config.quota_backend_bytes.map_or(0, u64::cast_signed),
         process_bytes_max: Some(memory::memory_bytes() as u64),
-        dynamodb_bytes_max: config.dynamodb.memory_bytes_max,
-        dynamodb_stream_bytes_max: config.dynamodb.stream_bytes_max,
-        zookeeper: ZooKeeperOptions {
-            is_enabled: !config.zookeeper.listen_urls.is_empty(),
-            advertised_address: config.zookeeper.advertised_url.as_ref().map(Url::host_port),
-            bytes_max: config.zookeeper.bytes_max,
-            node_check_interval: config.zookeeper.settings.node_check_interval,
-            is_port_open: config
-                .zookeeper
-                .is_port_open(config.tls.clients.requires_client_certificate()),
-        },
         auto_compaction: match config.auto_compaction {
             config::AutoCompaction::Periodic(Duration::ZERO)
             | config::AutoCompaction::Revisions(0) => AutoCompaction::Off,
@@ -92,4 +83,21 @@ pub(super) fn node_options(config: &Config) -> NodeOptions {
         skip_entry: config.skip_entry.clone(),
         state_options: open::state_options(config),
     }
+}
+
+pub(super) fn front_ends(config: &Config, workers: usize) -> FrontEnds {
+    let zookeeper = ZooKeeperOptions {
+        is_enabled: !config.zookeeper.listen_urls.is_empty(),
+        advertised_address: config.zookeeper.advertised_url.as_ref().map(Url::host_port),
+        bytes_max: config.zookeeper.bytes_max,
+        node_check_interval: config.zookeeper.settings.node_check_interval,
+        is_port_open: config
+            .zookeeper
+            .is_port_open(config.tls.clients.requires_client_certificate()),
+    };
+    let dynamodb = DynamoDbOptions {
+        bytes_max: config.dynamodb.memory_bytes_max,
+        stream_bytes_max: config.dynamodb.stream_bytes_max,
+    };
+    crate::api::front_ends(zookeeper, dynamodb, workers)
 }

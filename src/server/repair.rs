@@ -114,8 +114,8 @@ impl<'c> Repair<'c> {
     /// Waits until the running `member` learns that it was removed. Meanwhile, checks that it could repair itself.
     pub(super) async fn until_removed(&self, member: &Member) -> ExitReason {
         tokio::select! {
-            () = member.wait_removed() => {}
-            () = self.check_settings(member), if self.is_on() => member.wait_removed().await,
+            () = member.cluster.wait_removed() => {}
+            () = self.check_settings(member), if self.is_on() => member.cluster.wait_removed().await,
         }
         // A former self gets this far if the others were down when it started. Its next start sets the files aside.
         if self.is_on() && self.cluster.is_expected_without(&[member.identity()]).await {

@@ -1,8 +1,7 @@
 //! Which module may import which, and which directories may name an external crate.
 
-use crate::Finding;
 use crate::source::paths_in;
-use crate::{finds, passes};
+use crate::{Finding, finds, passes};
 
 /// Modules that may import only each other. Every module may use them.
 const LEAVES: &[&str] = &["pb", "limits", "identity", "level"];
@@ -86,17 +85,18 @@ fn check_imports(path: &str, code: &str) -> Vec<Finding> {
     findings
 }
 
-/// Checks that the front ends do not depend on each other. They may share only `grpc` and `shutdown`. Also checks that
-/// only the member locks the state.
+/// Checks that the front ends do not depend on each other. They may share only `grpc`, `shutdown` and their services.
+/// Also checks that they do not block on the state.
 fn check_front_ends(path: &str, code: &str) -> Vec<Finding> {
     let Some(own) = path.strip_prefix("src/api/").and_then(|rest| rest.split('/').next()) else {
         return Vec::new();
     };
     let mut findings = Vec::new();
     for (line, segments) in paths_in(code) {
-        if let ["crate", "api", other, ..] =
+        if let ["crate", "api", other, ref rest @ ..] =
             segments.iter().map(String::as_str).collect::<Vec<_>>()[..]
             && other != own
+            && rest.first() != Some(&"service")
             && !["grpc", "shutdown"].contains(&other)
         {
             findings.push(Finding::new(
@@ -107,8 +107,8 @@ fn check_front_ends(path: &str, code: &str) -> Vec<Finding> {
         }
     }
     for (number, line) in code.lines().enumerate() {
-        if line.contains(".state()") {
-            findings.push(Finding::new(path, number + 1, "only the member locks the state"));
+        if line.contains(".blocking_state()") {
+            findings.push(Finding::new(path, number + 1, "front ends must await the state"));
         }
     }
     findings
@@ -235,7 +235,7 @@ fn front_ends_that_use_each_other_or_lock_the_state_are_found() {
     finds("src/api/http/a.rs", other, "2: the front end `http` must not use `etcd`");
     passes("src/api/etcd/a.rs", other);
     passes("src/api/http/a.rs", "//! Header.\nuse crate::api::grpc::Body;\n");
-    let lock = "//! Header.\nfn f(member: &Member) {\n    member.state();\n}\n";
+    let lock = "//! Header.\nfn f(member: &Member) {\n    member.reads.blocking_state();\n}\n";
     finds("src/api/etcd/a.rs", lock, "3: only the member locks");
     passes("src/member/a.rs", lock);
 }

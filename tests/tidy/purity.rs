@@ -1,9 +1,8 @@
 //! Checks that pure crates use nothing nondeterministic. A crate has to be pure if members use it to apply the log,
 //! because all members must compute the same result.
 
-use crate::Finding;
 use crate::source::{paths_in, words};
-use crate::{finds, passes};
+use crate::{Finding, finds, passes};
 
 /// Crates whose results may depend on more than their input. All others are pure.
 const IMPURE_PACKAGES: &[&str] = &[
@@ -66,7 +65,7 @@ const CLOCK_READERS: &[&str] = &[
     "crates/storage/src/sled/writer.rs",
     "crates/tasks/src/clock.rs",
     "crates/wal/src/writer.rs",
-    "src/logging.rs",
+    "src/logging/mod.rs",
 ];
 
 pub(crate) fn is_pure(path: &str) -> bool {

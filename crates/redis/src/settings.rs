@@ -6,12 +6,11 @@
 use Kind::{Events, Fixed, Memory, Number, Policy, Text, YesOrNo};
 use bytes::Bytes;
 
-use crate::Rules;
 use crate::cost::Meter;
-use crate::glob;
 use crate::keyspace::{Keyspace, Work, events, policy};
 use crate::reply::{Answer, Error, Reply};
 use crate::spec::Args;
+use crate::{Rules, glob};
 
 /// The possible values of a setting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -240,6 +239,10 @@ impl Keyspace {
     }
 }
 
+/// The names of all settings.
+pub fn names() -> impl Iterator<Item = &'static str> {
+    ALL.iter().map(|(name, ..)| *name)
+}
 #[cfg(test)]
 mod tests {
     use super::*;

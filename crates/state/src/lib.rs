@@ -90,7 +90,9 @@ pub use limits::{ENTRY_STEPS, Limits};
 pub use migration::Migration;
 pub use models::dynamodb::read_changes;
 pub use models::kind::ModelKind;
+pub use models::reports::{ModelTotals, Notices, RedisTotals, ZooKeeperTotals};
 pub use models::store::ModelExport;
+pub use quorate_redis::Tracker;
 pub use requests::REQUEST_ID_SECONDS;
 pub use response::{
     Applied, DeleteRangeResult, LeaseExpireResult, LeaseInfo, OpResult, PutResult, RangeResult,

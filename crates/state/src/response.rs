@@ -63,6 +63,12 @@ pub enum Response {
 }
 
 impl Response {
+    /// The name of the error, if a data model has refused the whole command.
+    pub fn refusal_name(&self) -> Option<&str> {
+        let Response::DynamoDb(Err(refusal)) = self else { return None };
+        Some(refusal.kind.name())
+    }
+
     /// The response to a conditional command, which is that of a Txn without operations.
     pub(super) fn succeeded(succeeded: bool) -> Response {
         Response::Operation(OpResult::Txn(TxnResult { succeeded, operations: Vec::new() }))

@@ -2,7 +2,8 @@
 
 use quorate_dynamodb::{Error, ErrorKind};
 
-use crate::member::{DynamoDbError, Error as MemberError};
+use super::service::DynamoDbError;
+use crate::member::Error as MemberError;
 use crate::state::RequestError;
 
 /// This member is overloaded. The request was not executed.

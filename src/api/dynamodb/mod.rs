@@ -11,6 +11,7 @@
 //! call have the same id; see `quorate_dynamodb`. For example, a retried update increments a number only once.
 //! Responses are not compressed, because SDKs do not request compression.
 //!
+//! - `service/`: everything behind the protocol, including background work.
 //! - `access`: rules for clients on other machines and for web pages. `body`: receiving requests. `errors`: AWS's
 //!   errors.
 //! - `signing_keys`: verifying signatures.
@@ -29,6 +30,7 @@ use quorate_dynamodb::{Call, Error, Request};
 mod access;
 mod body;
 mod errors;
+pub mod service;
 mod signing_keys;
 
 use super::grpc::{Body, IncomingBody, ReceiveError, is_inline, offload};
@@ -36,11 +38,11 @@ use crate::clock;
 use crate::config::Config;
 use crate::member::{Client, Member, Worker};
 use crate::memory::Charge;
-use crate::metrics::{DynamoDbRequests, Metrics};
 use crate::state::{Caller, Credential};
 use access::AccessRules;
 use body::{BodyError, DISCARDED_BYTES_MAX};
 use errors::{from_member, to_aws_error};
+use service::{DynamoDbRequests, DynamoDbService};
 use signing_keys::SigningKeys;
 
 const CHECKSUM: HeaderName = HeaderName::from_static("x-amz-crc32");
@@ -68,6 +70,7 @@ const UNKNOWN: &[u8] = b"<UnknownOperationException/>\n";
 /// The API as served by one worker thread.
 pub(crate) struct DynamoDbApi {
     member: Arc<Member>,
+    service: Arc<DynamoDbService>,
     /// A client without a user.
     client: Client,
     access: AccessRules,
@@ -76,18 +79,15 @@ pub(crate) struct DynamoDbApi {
 }
 
 impl DynamoDbApi {
-    pub(crate) fn new(
-        config: &Config,
-        member: &Arc<Member>,
-        worker: &Arc<Worker>,
-        metrics: &Arc<Metrics>,
-    ) -> Self {
+    pub(crate) fn new(config: &Config, member: &Arc<Member>, worker: &Arc<Worker>) -> Self {
+        let service = DynamoDbService::of(member);
         DynamoDbApi {
             member: Arc::clone(member),
             client: Client::new(Arc::clone(worker)),
             access: AccessRules::new(config),
             signing_keys: Arc::default(),
-            requests: Arc::clone(&metrics.dynamodb),
+            requests: Arc::clone(service.counts()),
+            service,
         }
     }
 
@@ -100,7 +100,7 @@ impl DynamoDbApi {
         mut memory: Charge,
     ) -> Response<Body> {
         let (head, body) = request.into_parts();
-        let cors = match self.access.check(&head, self.member.is_auth_enabled()) {
+        let cors = match self.access.check(&head, self.member.access.is_auth_enabled()) {
             Ok(cors) => cors,
             Err(refusal) => return self.refuse(&head, body, refusal).await,
         };
@@ -134,7 +134,7 @@ impl DynamoDbApi {
     ) -> Response<Body> {
         let is_large = body.size_hint().upper().is_none_or(|size| size > UNVERIFIED_BYTES_MAX);
         if is_large
-            && self.member.is_auth_enabled()
+            && self.member.access.is_auth_enabled()
             && let Err(refusal) = self.check_signer(head).await
         {
             return self.refuse(head, body, refusal).await;
@@ -165,7 +165,7 @@ impl DynamoDbApi {
         let signed = signed_request(head, &headers);
         let signature = Signature::parse(&signed)?;
         signature.check_time(clock::unix_ms() / 1000)?;
-        let key = self.member.access_key(&self.client, signature.access_key()).await;
+        let key = self.service.access_key(&self.client, signature.access_key()).await;
         let key = key.map_err(|error| from_member(&error))?;
         key.map(|_| ()).ok_or_else(Error::unknown_access_key)
     }
@@ -178,7 +178,7 @@ impl DynamoDbApi {
         body: Bytes,
         memory: &mut Charge,
     ) -> Result<Vec<u8>, Error> {
-        let (client, secret) = match self.member.is_auth_enabled() {
+        let (client, secret) = match self.member.access.is_auth_enabled() {
             true => self.signer(head).await.map(|(client, secret)| (client, Some(secret)))?,
             false => {
                 // Check the access rules again, because authentication may have been disabled since the first check.
@@ -188,7 +188,7 @@ impl DynamoDbApi {
         };
         let client = client.with_address(head.extensions.get().map(SocketAddr::ip));
         let source =
-            self.member.has_audit_log().then(|| (operation(head).to_owned(), body.clone()));
+            self.service.has_audit_log().then(|| (operation(head).to_owned(), body.clone()));
         let request = if is_inline(body.len()) {
             parse(head, body, is_secure, secret.as_deref(), &self.signing_keys)?
         } else {
@@ -196,7 +196,7 @@ impl DynamoDbApi {
             offload(body.len(), move || parse(&head, body, is_secure, secret.as_deref(), &keys))
                 .await?
         };
-        self.member.audited_dynamodb(&client, &request, source, memory).await.map_err(to_aws_error)
+        self.service.call_audited(&client, &request, source, memory).await.map_err(to_aws_error)
     }
 
     /// Looks up the access key of the request. Returns a client that acts as the key's user, and the key's secret. The
@@ -205,7 +205,7 @@ impl DynamoDbApi {
         let headers = headers(head);
         let signed = signed_request(head, &headers);
         let signature = Signature::parse(&signed)?;
-        let key = self.member.access_key(&self.client, signature.access_key()).await;
+        let key = self.service.access_key(&self.client, signature.access_key()).await;
         let key = key.map_err(|error| from_member(&error))?;
         let key = key.ok_or_else(Error::unknown_access_key)?;
         // Identify the caller by its access key. An access key stays valid after a password change, and is deleted

@@ -61,13 +61,13 @@ impl Api {
             return Ok(Api { client, ..api });
         }
         let api = Api { client: api.current_client().await?, ..api };
-        api.check_permission(method)?;
+        api.check_permission(method).await?;
         Ok(api)
     }
 
     /// Whether the client has no valid login, although authentication is enabled.
     pub(super) fn needs_login(&self) -> bool {
-        matches!(self.client.caller(), Caller::Anonymous) && self.member.is_auth_enabled()
+        matches!(self.client.caller(), Caller::Anonymous) && self.member.access.is_auth_enabled()
     }
 
     /// The maximum size of this client's requests.
@@ -104,46 +104,46 @@ impl Api {
             }
             _ => api.request_limit(),
         };
-        if !self.member.is_auth_enabled() {
+        if !self.member.access.is_auth_enabled() {
             return Ok(limit(self));
         }
-        self.wait_apply_idle(method).await;
         let api = self.authenticated(&Call::read(head, clock::now)?, method).await?;
         Ok(limit(&api))
     }
 
     /// Checks the permissions that do not depend on the request.
-    pub(super) fn check_permission(&self, method: Method) -> Result<(), Status> {
+    pub(super) async fn check_permission(&self, method: Method) -> Result<(), Status> {
         let access = match method.auth_level() {
             AuthLevel::Public | AuthLevel::PerRequest => return Ok(()),
             AuthLevel::User => Access::Any,
             AuthLevel::Root => Access::Root,
         };
-        Ok(self.member.permits(&self.client, access)?)
+        Ok(self.member.access.permits(&self.client, access).await?)
     }
 
     /// Authenticates the client by its token or certificate, against the current users.
     pub(super) async fn current_client(&self) -> Result<Client, Status> {
         let token = self.credentials.token();
         let common_name = self.credentials.common_name();
-        let caller = self.member.caller(&self.client, token, common_name).await?;
+        let caller = self.member.access.caller(&self.client, token, common_name).await?;
         Ok(self.client.with_caller(caller))
     }
 
     /// Authenticate: returns a token for a valid password.
     pub(super) async fn authenticate(&self, message: Bytes) -> Result<Bytes, Status> {
         let AuthenticateRequest { name, password } = grpc::decode(message)?;
-        let token = self.member.authenticate(&self.client, &name, &password).await?;
-        let header = Some(self.member.latest_header());
+        let token = self.member.access.authenticate(&self.client, &name, &password).await?;
+        let header = Some(self.member.reads.latest_header());
         Ok(grpc::encode(&AuthenticateResponse { header, token }))
     }
 
     /// Whether authentication is enabled. Needs no permission.
     pub(super) async fn auth_status(&self, message: Bytes) -> Result<Bytes, Status> {
         let _: AuthStatusRequest = grpc::decode(message)?;
-        self.member.log_barrier(self.client.worker()).await?;
-        let AuthStatus { is_enabled: enabled, auth_revision, revision } = self.member.auth_status();
-        let header = Some(self.member.header(revision));
+        self.member.reads.log_barrier(self.client.worker()).await?;
+        let AuthStatus { is_enabled: enabled, auth_revision, revision } =
+            self.member.access.auth_status();
+        let header = Some(self.member.reads.header(revision));
         Ok(grpc::encode(&AuthStatusResponse { header, enabled, auth_revision }))
     }
 
@@ -167,9 +167,9 @@ impl Api {
             Method::RoleRevokePermission => Change::RoleRevokePermission(grpc::decode(message)?),
             _ => unreachable!("{method:?} changes no user or role"),
         };
-        let applied = self.member.change_auth(&self.client, change).await?;
+        let applied = self.member.access.change_auth(&self.client, change).await?;
         let response = applied.outcome?;
-        let header = self.member.header(applied.revision);
+        let header = self.member.reads.header(applied.revision);
         encode::response(&header, &response, self.response_bytes_max())
     }
 
@@ -206,7 +206,7 @@ impl Api {
         access: Access<'_>,
         read: impl FnOnce(&Auth) -> Result<T, AuthError>,
     ) -> Result<(T, Option<ResponseHeader>), Status> {
-        let (found, revision) = self.member.read_auth(&self.client, access, read).await?;
-        Ok((found, Some(self.member.header(revision))))
+        let (found, revision) = self.member.access.read_auth(&self.client, access, read).await?;
+        Ok((found, Some(self.member.reads.header(revision))))
     }
 }

@@ -22,7 +22,7 @@ use crate::pb::quorate::peer::{AddMember, ChangeRefusal, ChangeReply, MoveMember
 impl Api {
     /// As in etcd: headers of this service have no revision.
     fn cluster_header(&self) -> Option<ResponseHeader> {
-        Some(self.member.header(0))
+        Some(self.member.reads.header(0))
     }
 
     /// Lists the members according to this member's applied state. A linearizable request first waits until all
@@ -30,10 +30,10 @@ impl Api {
     pub(super) async fn member_list(&self, message: Bytes) -> Result<Bytes, Status> {
         let request: MemberListRequest = grpc::decode(message)?;
         if request.linearizable {
-            self.member.read_barrier(self.client.worker()).await?;
+            self.member.reads.barrier(self.client.worker()).await?;
         }
         let header = self.cluster_header();
-        let members = self.member.members();
+        let members = self.member.cluster.members();
         Ok(grpc::encode(&MemberListResponse { header, members }))
     }
 
@@ -58,7 +58,7 @@ impl Api {
         let AddReplicaRequest { peer_urls: urls } = grpc::decode(message)?;
         let peer_urls = peer_urls(&urls)?;
         // Check the level here, too, because a leader of an earlier release would add an ordinary learner.
-        self.member.read_barrier(self.client.worker()).await?;
+        self.member.reads.barrier(self.client.worker()).await?;
         if self.member.node().peers().version().cluster_version().level < V0_4 {
             let text = "read replicas require release 0.4.0 on all members";
             return Err(Status::new(Code::FailedPrecondition, text));
@@ -77,7 +77,7 @@ impl Api {
             entries_behind: it.entries_behind,
         });
         Ok(grpc::encode(&OutlookResponse {
-            header: Some(self.member.latest_header()),
+            header: Some(self.member.reads.latest_header()),
             failures_tolerated: fault_tolerance.failures_tolerated as u64,
             members: members.collect(),
         }))
@@ -86,16 +86,16 @@ impl Api {
     pub(super) fn flags(&self, message: Bytes) -> Result<Bytes, Status> {
         let FlagsRequest {} = grpc::decode(message)?;
         let flags = self.member.options().flags.clone();
-        Ok(grpc::encode(&FlagsResponse { header: Some(self.member.latest_header()), flags }))
+        Ok(grpc::encode(&FlagsResponse { header: Some(self.member.reads.latest_header()), flags }))
     }
 
-    /// Makes `change` through the leader, then waits until this member has applied it, so that the client's next request
-    /// sees it. A removed member does not wait, because it receives no further entries.
+    /// Makes `change` through the leader, then waits until this member has applied it, so that the client's next
+    /// request sees it. A removed member does not wait, because it receives no further entries.
     async fn change_members(&self, change: Change) -> Result<ChangeReply, Error> {
         let is_own_removal = change == Change::Remove(self.member.identity().member_id.0);
-        let reply = self.member.change_members_as(&self.client, change).await?;
+        let reply = self.member.cluster.change_members_as(&self.client, change).await?;
         if !is_own_removal && !self.member.node().is_leader() {
-            let applied = self.member.read_barrier(self.client.worker());
+            let applied = self.member.reads.barrier(self.client.worker());
             // The change is committed, so it is reported as a success even if the wait fails.
             drop(tokio::time::timeout(self.member.options().election_timeout, applied).await);
         }
@@ -124,10 +124,10 @@ impl Api {
         let MemberUpdateRequest { id, peer_ur_ls } = grpc::decode(message)?;
         // As in etcd, check that the member exists before validating the URLs. For an existing member, an invalid URL
         // can crash etcd, whereas Quorate refuses it.
-        let is_known = || self.member.members().iter().any(|member| member.id == id);
+        let is_known = || self.member.cluster.members().iter().any(|member| member.id == id);
         if !is_known() {
             // It may just have been added through another member.
-            self.member.log_barrier(self.client.worker()).await?;
+            self.member.reads.log_barrier(self.client.worker()).await?;
             if !is_known() {
                 return Err(Error::Members(ChangeRefusal::NotFound).into());
             }

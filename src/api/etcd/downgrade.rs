@@ -21,9 +21,9 @@ impl Api {
         let request: DowngradeRequest = grpc::decode(message)?;
         match DowngradeAction::try_from(request.action) {
             Ok(DowngradeAction::Validate) => {
-                self.member.read_barrier(self.client.worker()).await?;
+                self.member.reads.barrier(self.client.worker()).await?;
                 target(&request.version)?;
-                if self.member.downgrade_target().is_some() {
+                if self.member.reads.downgrade_target().is_some() {
                     return Err(RequestError::DowngradeInProcess.into());
                 }
             }
@@ -39,19 +39,19 @@ impl Api {
         }
         let version =
             cluster_version().map_or(String::new(), |(major, minor)| format!("{major}.{minor}"));
-        let header = Some(self.member.latest_header());
+        let header = Some(self.member.reads.latest_header());
         Ok(grpc::encode(&DowngradeResponse { header, version }))
     }
 
     async fn set_downgrade_target(&self, target: String) -> Result<(), Status> {
         let set_downgrade_target = Body::HoldLevel(HoldLevel { target });
-        let applied = self.member.propose(&self.client, set_downgrade_target).await?;
+        let applied = self.member.writes.propose(&self.client, set_downgrade_target).await?;
         applied.outcome.map(drop).map_err(Status::from)
     }
 
     /// The downgrade state that Status reports.
     pub(super) fn downgrade_info(&self) -> DowngradeInfo {
-        let target_version = self.member.downgrade_target().unwrap_or_default();
+        let target_version = self.member.reads.downgrade_target().unwrap_or_default();
         DowngradeInfo { enabled: !target_version.is_empty(), target_version }
     }
 }

@@ -5,7 +5,6 @@ use bytes::Bytes;
 use super::grpc::{Call, Code, Disconnected, ResponseQueue, ResponseSender, Status};
 use super::methods::Method;
 use super::{Api, encode, grpc};
-use crate::limits;
 use crate::memory::Charge;
 use crate::pb::etcdserverpb::range_request::{SortOrder, SortTarget};
 use crate::pb::etcdserverpb::{
@@ -13,7 +12,7 @@ use crate::pb::etcdserverpb::{
 };
 use crate::pb::quorate::command::command::Body;
 use crate::state::{AuthError, Caller, Credential, RequestError, SizeLimit, check, txn};
-use crate::tasks;
+use crate::{limits, tasks};
 
 /// The number of keys in the first response of a RangeStream, as in etcd.
 const STREAM_FIRST_PART_KEYS: i64 = 10;
@@ -38,7 +37,7 @@ impl Api {
         let physical = request.physical;
         let result = self.write(Body::Compact(request)).await?;
         if physical {
-            self.member.compaction_finished(revision).await;
+            self.member.maintenance.compaction_finished(revision).await;
         }
         Ok(result)
     }
@@ -55,17 +54,17 @@ impl Api {
         }
         let bytes_max = self.response_bytes_max();
         // Box this future, because it is large and would otherwise enlarge the future of every call.
-        let read = Box::pin(self.member.read_txn(&self.client, &request, bytes_max, memory));
+        let read = Box::pin(self.member.reads.read_txn(&self.client, &request, bytes_max, memory));
         let (result, revision) = read.await?;
         self.check_auth_revision()?;
         self.member.counts().txn_read(&result);
-        encode::txn(&self.member.header(revision), &result, bytes_max)
+        encode::txn(&self.member.reads.header(revision), &result, bytes_max)
     }
 
     pub(super) async fn write(&self, command: Body) -> Result<Bytes, Status> {
-        let applied = self.member.propose(&self.client, command).await?;
+        let applied = self.member.writes.propose(&self.client, command).await?;
         let response = applied.outcome?;
-        let header = self.member.header(applied.revision);
+        let header = self.member.reads.header(applied.revision);
         encode::response(&header, &response, self.response_bytes_max())
     }
 
@@ -75,10 +74,10 @@ impl Api {
         let bytes_max = self.response_bytes_max();
         let size_limit = SizeLimit::Refuse(bytes_max);
         let (result, revision) =
-            self.member.range(&self.client, &request, size_limit, memory).await?;
+            self.member.reads.range(&self.client, &request, size_limit, memory).await?;
         self.check_auth_revision()?;
         self.member.counts().range_read();
-        encode::range(&self.member.header(revision), &result, bytes_max)
+        encode::range(&self.member.reads.header(revision), &result, bytes_max)
     }
 
     /// As in etcd, refuses a read if users or roles have changed since the client's JWT was issued. Also refuses the
@@ -89,7 +88,7 @@ impl Api {
             return Ok(());
         };
         // Skip the comparison while authentication is disabled, in which case `permissions_version` is 0.
-        let own = self.member.permissions_version();
+        let own = self.member.access.permissions_version();
         match own == 0 || own == *revision {
             true => Ok(()),
             false => Err(RequestError::from(AuthError::OldRevision).into()),
@@ -106,7 +105,7 @@ impl Api {
         check::range(&request)?;
         check_streamable(&request)?;
         if !request.serializable {
-            self.member.read_barrier(self.client.worker()).await?;
+            self.member.reads.barrier(self.client.worker()).await?;
         }
         self.check_auth_revision()?;
         let (responses, queue) = self.stream(call, Method::RangeStream);
@@ -130,7 +129,7 @@ impl Api {
         mut request: RangeRequest,
         responses: &ResponseSender,
     ) -> Result<(), Status> {
-        let header = self.member.latest_header();
+        let header = self.member.reads.latest_header();
         if request.revision <= 0 {
             request.revision = header.revision;
         }
@@ -151,7 +150,7 @@ impl Api {
             responses.ready().await.map_err(canceled)?;
             let mut memory = Charge::new(&self.memory);
             let (mut result, _) =
-                self.member.range_local(&self.client, &request, part, &mut memory).await?;
+                self.member.reads.range_local(&self.client, &request, part, &mut memory).await?;
             sent += i64::try_from(result.len).unwrap_or(i64::MAX);
             // Only the read of the first part counts all keys of the range. Later parts reuse that count.
             result.count = *total.get_or_insert(result.count);
@@ -178,7 +177,7 @@ impl Api {
         let size_limit = SizeLimit::Refuse(bytes_max);
         let mut memory = Charge::new(&self.memory);
         let (mut result, _) =
-            self.member.range_local(&self.client, request, size_limit, &mut memory).await?;
+            self.member.reads.range_local(&self.client, request, size_limit, &mut memory).await?;
         memory.fill(result.kvs.len());
         grpc::check_stream_message_size(result.kvs.len() + result.omitted_bytes, bytes_max)?;
         let mut rest = std::mem::take(&mut result.kvs);

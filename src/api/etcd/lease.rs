@@ -29,10 +29,10 @@ const LEASE_STREAM_PENDING_MAX: usize = 4096;
 impl Api {
     pub(super) async fn lease_grant(&self, message: Bytes) -> Result<Bytes, Status> {
         let request: LeaseGrantRequest = grpc::decode(message)?;
-        let applied = self.member.grant_lease(&self.client, &request).await?;
+        let applied = self.member.leases.grant(&self.client, &request).await?;
         let response = applied.outcome?;
         encode::response(
-            &self.member.header(applied.revision),
+            &self.member.reads.header(applied.revision),
             &response,
             self.response_bytes_max(),
         )
@@ -46,8 +46,8 @@ impl Api {
     pub(super) async fn lease_time_to_live(&self, message: Bytes) -> Result<Bytes, Status> {
         let LeaseTimeToLiveRequest { id, keys } = grpc::decode(message)?;
         let request = peer::LeaseTimeToLiveRequest { id, keys };
-        let time = self.member.lease_time_to_live(&self.client, request).await?;
-        let header = Some(self.member.latest_header());
+        let time = self.member.leases.time_to_live(&self.client, request).await?;
+        let header = Some(self.member.reads.latest_header());
         Ok(grpc::encode(&match time {
             Some(peer::LeaseTime { remaining_seconds, granted_seconds, keys }) => {
                 let ttl = remaining_seconds;
@@ -62,9 +62,9 @@ impl Api {
     /// As in etcd: the leases known to this member, sorted by expiry.
     pub(super) async fn lease_leases(&self, message: Bytes) -> Result<Bytes, Status> {
         let _: LeaseLeasesRequest = grpc::decode(message)?;
-        let (ids, revision) = self.member.lease_ids(&self.client).await?;
+        let (ids, revision) = self.member.leases.ids(&self.client).await?;
         Ok(grpc::encode(&LeaseLeasesResponse {
-            header: Some(self.member.header(revision)),
+            header: Some(self.member.reads.header(revision)),
             leases: ids.into_iter().map(|id| LeaseStatus { id }).collect(),
         }))
     }
@@ -185,7 +185,7 @@ impl KeepAliveStream {
             }
             next = requests.next().now_or_never();
         };
-        if self.api.member.is_auth_enabled() {
+        if self.api.member.access.is_auth_enabled() {
             // Box this future, so that it does not enlarge the future of streams without authentication.
             match Box::pin(self.api.current_client()).await {
                 Ok(client) => self.api.client = client,
@@ -193,8 +193,8 @@ impl KeepAliveStream {
             }
         }
         let member = &self.api.member;
-        let header = member.latest_header();
-        let (taken, refusal) = member.keep_alive(&self.api.client, &ids).await;
+        let header = member.reads.latest_header();
+        let (taken, refusal) = member.leases.keep_alive(&self.api.client, &ids).await;
         let pending = |(id, keep_alive)| PendingResponse { header, id, keep_alive };
         self.pending.extend(ids.into_iter().zip(taken).map(pending));
         refusal.map(Status::from).or(ended)

@@ -13,14 +13,14 @@ use crate::state::{Access, AuthError, Caller, KeyRange, RequestError};
 
 impl Api {
     /// Checks that the client of a running call may still read `keys`.
-    pub(super) fn recheck(&mut self, keys: KeyRange<'_>) -> Result<(), Error> {
+    pub(super) async fn recheck(&mut self, keys: KeyRange<'_>) -> Result<(), Error> {
         // Authentication may have been enabled since the call began, and the client may have a certificate.
         if *self.client.caller() == Caller::Anonymous
             && let Some(Ok(client)) = self.current_client().now_or_never()
         {
             self.client = client;
         }
-        self.member.permits(&self.client, Access::Watched(keys))
+        self.member.access.permits(&self.client, Access::Watched(keys)).await
     }
 }
 

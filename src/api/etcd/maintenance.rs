@@ -18,9 +18,8 @@ use crate::pb::etcdserverpb::{
 };
 use crate::pb::quorate::command::command::Body;
 use crate::raft::Problem;
-use crate::release;
 use crate::state::{Access, HashResult, Response};
-use crate::tasks;
+use crate::{release, tasks};
 
 /// A client that stops reading its snapshot for this long is disconnected, because a snapshot blocks compaction.
 pub(super) const SNAPSHOT_READ_TIMEOUT: Duration = Duration::from_secs(300);
@@ -83,7 +82,7 @@ impl Api {
         let node = self.member.node();
         let leadership = node.leadership();
         let leader = node.leader();
-        let size = self.member.size().disk_bytes;
+        let size = self.member.reads.size().disk_bytes;
         let mut errors = Vec::new();
         if leader.is_none() {
             errors.push(Error::NoLeader.to_string());
@@ -95,7 +94,7 @@ impl Api {
             let name = &self.member.options().name;
             errors.push(format!("the disk of {name} is full: free some space on it"));
         }
-        errors.extend(self.member.alarms().iter().map(|AlarmMember { member_id, alarm }| {
+        errors.extend(self.member.reads.alarms().iter().map(|AlarmMember { member_id, alarm }| {
             let name = AlarmType::try_from(*alarm).map_or("", |alarm| alarm.as_str_name());
             // Omit a field whose value is zero, as Go does when it prints a message.
             let member =
@@ -103,7 +102,7 @@ impl Api {
             format!("{member}alarm:{name}")
         }));
         Ok(grpc::encode(&StatusResponse {
-            header: Some(self.member.latest_header()),
+            header: Some(self.member.reads.latest_header()),
             version: release::ETCD_VERSION.to_owned(),
             db_size: size.cast_signed(),
             // The storage frees unused space by itself, so its whole size is reported as in use.
@@ -125,10 +124,10 @@ impl Api {
         let request: HashKvRequest = grpc::decode(message)?;
         let result = {
             let _timer = self.metrics.hashes.start_timer();
-            self.member.hash(request.revision).await?
+            self.member.reads.hash(request.revision).await?
         };
         Ok(grpc::encode(&HashKvResponse {
-            header: Some(self.member.latest_header()),
+            header: Some(self.member.reads.latest_header()),
             hash: result.hash,
             compact_revision: result.compact_revision,
             hash_revision: result.hash_revision,
@@ -140,15 +139,18 @@ impl Api {
         let _: HashRequest = grpc::decode(message)?;
         let HashResult { hash, hash_revision, .. } = {
             let _timer = self.metrics.full_hashes.start_timer();
-            self.member.hash(0).await?
+            self.member.reads.hash(0).await?
         };
-        Ok(grpc::encode(&HashResponse { header: Some(self.member.header(hash_revision)), hash }))
+        Ok(grpc::encode(&HashResponse {
+            header: Some(self.member.reads.header(hash_revision)),
+            hash,
+        }))
     }
 
     /// Transfers leadership to another member.
     pub(super) async fn move_leader(&self, message: Bytes) -> Result<Bytes, Status> {
         let request: MoveLeaderRequest = grpc::decode(message)?;
-        self.member.move_leader(request.target_id).await?;
+        self.member.cluster.move_leader(request.target_id).await?;
         // As in etcd: no header.
         Ok(grpc::encode(&MoveLeaderResponse { header: None }))
     }
@@ -157,21 +159,24 @@ impl Api {
     pub(super) async fn alarm(&self, message: Bytes) -> Result<Bytes, Status> {
         let request: AlarmRequest = grpc::decode(message)?;
         let (alarms, revision) = if request.action == i32::from(AlarmAction::Get) {
-            self.member.permits(&self.client, Access::Any)?;
-            self.member.log_barrier(self.client.worker()).await?;
+            self.member.access.permits(&self.client, Access::Any).await?;
+            self.member.reads.log_barrier(self.client.worker()).await?;
             let is_wanted = |alarm: &AlarmMember| {
                 request.alarm == i32::from(AlarmType::None) || request.alarm == alarm.alarm
             };
-            let alarms = self.member.alarms().into_iter().filter(is_wanted).collect();
-            (alarms, self.member.revision())
+            let alarms = self.member.reads.alarms().into_iter().filter(is_wanted).collect();
+            (alarms, self.member.reads.revision())
         } else {
-            let applied = self.member.propose(&self.client, Body::Alarm(request)).await?;
+            let applied = self.member.writes.propose(&self.client, Body::Alarm(request)).await?;
             match applied.outcome? {
                 Response::Alarm(alarms) => (alarms, applied.revision),
                 _ => unreachable!("the result is a list of alarms"),
             }
         };
-        Ok(grpc::encode(&AlarmResponse { header: Some(self.member.header(revision)), alarms }))
+        Ok(grpc::encode(&AlarmResponse {
+            header: Some(self.member.reads.header(revision)),
+            alarms,
+        }))
     }
 
     /// Sends the state of this member as an etcd snapshot file, followed by its SHA-256.
@@ -184,9 +189,9 @@ impl Api {
         self.check_source()?;
         if self.member.node().has_leader() {
             // Include the writes that other members have acknowledged, if possible. A snapshot needs no majority.
-            self.member.read_latency(self.member.options().election_timeout).await;
+            self.member.reads.read_latency(self.member.options().election_timeout).await;
         }
-        let file = self.member.snapshot_file().await?;
+        let file = self.member.backups.snapshot_file().await?;
         let (responses, queue) = self.stream(call, Method::Snapshot);
         let api = self.clone();
         let interrupted = self.interrupted(call);
@@ -240,7 +245,7 @@ impl Api {
     /// Makes the storage free its unused space immediately. As in etcd, the response has no header.
     pub(super) async fn defragment(&self, message: Bytes) -> Result<Bytes, Status> {
         let _: DefragmentRequest = grpc::decode(message)?;
-        self.member.defragment().await?;
+        self.member.maintenance.defragment().await?;
         Ok(grpc::encode(&DefragmentResponse { header: None }))
     }
 

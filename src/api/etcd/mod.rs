@@ -5,11 +5,8 @@
 //!
 //! - `serve`: the steps that all calls share. `request_id`: writes that are safe to repeat. `long_lived`:
 //!   credentials that change during a call.
-//! - `history`, `retention`, `bulk`: Quorate's services for changes and rollbacks, long history, and imports.
-//! - `kv`, `watch`, `lease`, `auth`, `cluster`, `maintenance`, `lock`, `election`: the services of the same names.
-//!   `observe` is part of `election`, and `downgrade` is part of `maintenance`. `lock` and `election` share
-//!   `wait_queue`.
-//! - `tables` (DynamoDB access keys and tables), `rate_limits`, `continuous` (backups): RPCs for `quoratectl`.
+//! - `kv`, `watch`, `lease`, `auth`, `cluster`, `maintenance` with `downgrade`: the services of the same names.
+//! - `coordination/`: locks and elections. `operate/`: Quorate's own services.
 //! - `reflection`: gRPC reflection.
 //! - `encode`: responses of KV, encoded without intermediate messages. `errors`: codes. `gateway`: JSON over HTTP.
 //!
@@ -25,29 +22,21 @@ use crate::memory::Consumer;
 use crate::metrics::Metrics;
 
 mod auth;
-mod bulk;
 mod cluster;
-mod continuous;
+mod coordination;
 mod downgrade;
-mod election;
 mod encode;
 mod errors;
 pub(crate) mod gateway;
-mod history;
 mod kv;
 mod lease;
-mod lock;
 mod long_lived;
 mod maintenance;
 mod methods;
-mod observe;
-mod rate_limits;
+mod operate;
 mod reflection;
 mod request_id;
-mod retention;
 mod serve;
-mod tables;
-mod wait_queue;
 mod watch;
 
 pub use methods::METHODS;

@@ -59,8 +59,7 @@ impl Api {
                 let method = method?;
                 let memory = &mut memory;
                 let is_authenticated = call.credentials.are_given() && method.is_long_lived();
-                if self.member.is_auth_enabled() || is_authenticated {
-                    self.wait_apply_idle(method).await;
+                if self.member.access.is_auth_enabled() || is_authenticated {
                     // Box this future, so that it does not enlarge the future of calls without authentication.
                     let authenticated = async {
                         let api = self.authenticated(call, method).await?;
@@ -184,25 +183,6 @@ impl Api {
         }
     }
 
-    /// Waits while the state is locked because an expensive entry is being applied. The wait is asynchronous, so this
-    /// thread's other clients are not blocked.
-    pub(super) async fn wait_apply_idle(&self, method: Method) {
-        // These methods need not wait, because they never lock the state synchronously. Waiting would even be harmful
-        // for writes: a write that waited here could end up queued behind the next expensive entry.
-        let needs_no_lock = matches!(
-            method,
-            Method::Status
-                | Method::Features
-                | Method::LeaseKeepAlive
-                | Method::Put
-                | Method::DeleteRange
-                | Method::Txn
-        );
-        if !needs_no_lock {
-            self.member.wait_apply_idle().await;
-        }
-    }
-
     /// Handles a call to `method`. Its request and response are charged to `memory`.
     async fn handle<B: RequestBody>(
         &self,
@@ -230,10 +210,9 @@ impl Api {
             received?.message
         };
         self.metrics.received(method.number(), message.len());
-        self.wait_apply_idle(method).await;
         // Check the permission again. A client can take arbitrarily long to send its request, and permissions may have
         // changed in the meantime.
-        self.check_permission(method)?;
+        self.check_permission(method).await?;
         self.check_learner(method, &message)?;
         self.check_leader(call, is_stream)?;
         if is_stream {

@@ -15,15 +15,13 @@ use super::grpc::{Call, Code, RequestBody, RequestStream, ResponseQueue, Respons
 use super::long_lived::login_status;
 use super::methods::Method;
 use super::{Api, encode, grpc};
-use crate::clock;
-use crate::limits;
 use crate::memory::Charge;
 use crate::pb::etcdserverpb::watch_create_request::FilterType;
 use crate::pb::etcdserverpb::watch_request::RequestUnion;
 use crate::pb::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
 use crate::state::Access;
-use crate::tasks;
 use crate::watch::{self, Delivery, Frame, Keys, SharedEvent, WatchStream};
+use crate::{clock, limits, tasks};
 
 /// The watch id in the response if a watcher could not be created, as in etcd.
 const INVALID_ID: i64 = -1;
@@ -39,9 +37,9 @@ impl Api {
         body: B,
     ) -> Result<ResponseQueue, Status> {
         let (requests, responses, queue) = self.open(call, Method::Watch, body)?;
-        let stream = self.member.watch(self.client.worker());
+        let stream = self.member.reads.watch(self.client.worker());
         let header = Header { revision: -1, bytes: Vec::new() };
-        let permissions_version = self.member.permissions_version();
+        let permissions_version = self.member.access.permissions_version();
         let prefix = Vec::new();
         let client = WatchHandler {
             api: self.clone(),
@@ -60,7 +58,8 @@ impl Api {
 /// A client's stream.
 struct WatchHandler {
     api: Api,
-    /// The [version](crate::member::Member::permissions_version) of the permissions at the time of the last check.
+    /// The [version](crate::member::AccessControl::permissions_version) of the permissions at the time of the last
+    /// check.
     permissions_version: u64,
     stream: WatchStream,
     responses: ResponseSender,
@@ -105,7 +104,7 @@ impl WatchHandler {
                 never = requests.pause() => match never {},
                 never = self.stream.charge_while_paused(&mut self.memory) => match never {},
             }
-            if self.send_waiting()? {
+            if self.send_waiting().await? {
                 // Handle a pending request here too, so that sending to a slow client does not starve its requests.
                 if is_open && let Some(request) = requests.next().now_or_never() {
                     is_open = self.handle_request(request).await?;
@@ -119,7 +118,7 @@ impl WatchHandler {
             tokio::select! {
                 biased;
                 request = requests.next(), if is_open => is_open = self.handle_request(request).await?,
-                delivery = self.stream.next() => self.send(delivery)?,
+                delivery = self.stream.next() => self.send(delivery).await?,
                 _ = progress_ticks.tick() => self.stream.tick(),
                 () = self.responses.disconnected() => return Err(canceled()),
                 status = &mut interrupted => return Err(status),
@@ -141,10 +140,10 @@ impl WatchHandler {
     }
 
     /// Sends pending deliveries. Returns whether it had to stop because the response buffer is full.
-    fn send_waiting(&mut self) -> Result<bool, Status> {
+    async fn send_waiting(&mut self) -> Result<bool, Status> {
         while self.responses.is_ready() {
             let Some(delivery) = self.stream.try_next() else { return Ok(false) };
-            self.send(delivery)?;
+            self.send(delivery).await?;
         }
         Ok(true)
     }
@@ -156,7 +155,7 @@ impl WatchHandler {
         match request.request_union {
             Some(RequestUnion::CreateRequest(request)) => {
                 // Box the future, so that its size does not add to the memory of streams without authentication.
-                let refusal = if self.api.member.is_auth_enabled() {
+                let refusal = if self.api.member.access.is_auth_enabled() {
                     Box::pin(self.authorize(&request)).await.err()
                 } else {
                     None
@@ -168,7 +167,7 @@ impl WatchHandler {
             }
             Some(RequestUnion::CancelRequest(request)) => self.cancel(request.watch_id),
             Some(RequestUnion::ProgressRequest(_)) => {
-                self.stream.request_progress(self.api.member.revisions().current);
+                self.stream.request_progress(self.api.member.reads.revisions().current);
             }
             None => {}
         }
@@ -178,7 +177,8 @@ impl WatchHandler {
     /// Cancels a watcher. As in etcd, an unknown id gets no response.
     fn cancel(&self, watch_id: i64) {
         if self.stream.cancel(watch_id) {
-            let header = Some(self.api.member.header(self.api.member.revisions().current));
+            let header =
+                Some(self.api.member.reads.header(self.api.member.reads.revisions().current));
             self.respond(WatchResponse { header, watch_id, canceled: true, ..Default::default() });
         }
     }
@@ -188,14 +188,13 @@ impl WatchHandler {
         self.api.client = self.api.current_client().await?;
         // Let an empty range pass: it is refused later, with a more specific error.
         let Some(keys) = Keys::new(&request.key, &request.range_end) else { return Ok(()) };
-        self.api.member.wait_apply_idle().await;
-        Ok(self.api.member.permits(&self.api.client, Access::Read(keys.range()))?)
+        Ok(self.api.member.access.permits(&self.api.client, Access::Read(keys.range())).await?)
     }
 
     /// Refuses a watcher that lacks permission. As in etcd, the response reports it as created and canceled, with a
     /// gRPC error as the reason.
     fn refuse(&self, refusal: &Status) {
-        let header = Some(self.api.member.header(self.api.member.revisions().current));
+        let header = Some(self.api.member.reads.header(self.api.member.reads.revisions().current));
         self.respond(WatchResponse {
             header,
             watch_id: INVALID_ID,
@@ -213,17 +212,18 @@ impl WatchHandler {
     /// Fails if the stream's token is missing or outdated. The whole stream then ends with `Unavailable`, which makes
     /// the client log in again and resume its watchers. If the watchers were canceled instead, etcd's Go client
     /// (clientv3) would neither resume them nor report an error.
-    fn recheck_permissions(&mut self, id: i64) -> Result<bool, Status> {
-        self.permissions_version = self.api.member.permissions_version();
+    async fn recheck_permissions(&mut self, id: i64) -> Result<bool, Status> {
+        self.permissions_version = self.api.member.access.permissions_version();
         let mut is_canceled = false;
         for (watch_id, keys) in self.stream.watched() {
-            let Err(refusal) = self.api.recheck(keys.range()) else { continue };
+            let Err(refusal) = self.api.recheck(keys.range()).await else { continue };
             if let Some(status) = login_status(&refusal) {
                 return Err(status);
             }
             is_canceled |= watch_id == id;
             self.stream.cancel(watch_id);
-            let header = Some(self.api.member.header(self.api.member.revisions().current));
+            let header =
+                Some(self.api.member.reads.header(self.api.member.reads.revisions().current));
             let cancel_reason = Status::from(refusal).to_go_string();
             let canceled = true;
             self.respond(WatchResponse {
@@ -246,8 +246,8 @@ impl WatchHandler {
             .with_prev_kv(request.prev_kv)
             .with_progress(request.progress_notify)
             .with_fragments(request.fragment);
-        let now = self.api.member.revisions();
-        let header = Some(self.api.member.header(now.current));
+        let now = self.api.member.reads.revisions();
+        let header = Some(self.api.member.reads.header(now.current));
         let response = WatchResponse { header, created: true, ..Default::default() };
         // Respond right away. Any events of the new watcher are sent after this response.
         self.respond(match self.stream.create(wanted, now) {
@@ -266,9 +266,9 @@ impl WatchHandler {
     }
 
     /// Sends a delivery. If it exceeds the size limit, the stream ends with an error; etcd's stream stalls instead.
-    fn send(&mut self, delivery: Delivery) -> Result<(), Status> {
-        let has_changed = self.permissions_version != self.api.member.permissions_version();
-        if has_changed && self.recheck_permissions(delivery.watch_id())? {
+    async fn send(&mut self, delivery: Delivery) -> Result<(), Status> {
+        let has_changed = self.permissions_version != self.api.member.access.permissions_version();
+        if has_changed && self.recheck_permissions(delivery.watch_id()).await? {
             return Ok(());
         }
         match delivery {
@@ -282,12 +282,12 @@ impl WatchHandler {
                 };
             }
             Delivery::Progress { watch_id, revision } => {
-                let header = Some(self.api.member.header(revision));
+                let header = Some(self.api.member.reads.header(revision));
                 self.respond(WatchResponse { header, watch_id, ..Default::default() });
             }
             Delivery::Compacted { watch_id, compact_revision } => {
                 // As in etcd: the header has no revision.
-                let header = Some(self.api.member.header(0));
+                let header = Some(self.api.member.reads.header(0));
                 self.respond(WatchResponse {
                     header,
                     watch_id,
@@ -365,7 +365,7 @@ impl WatchHandler {
         if *revision != parts.revision {
             *revision = parts.revision;
             bytes.clear();
-            encode::put_header(bytes, &self.api.member.header(parts.revision));
+            encode::put_header(bytes, &self.api.member.reads.header(parts.revision));
         }
         self.prefix.clear();
         self.prefix.extend_from_slice(bytes);

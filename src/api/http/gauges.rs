@@ -1,27 +1,40 @@
 //! Reads the values for `/metrics` from the member.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
+use crate::api::dynamodb::service::DynamoDbService;
+use crate::api::redis::service::RedisService;
+use crate::api::zookeeper::service::ZooKeeperService;
 use crate::member::Member;
-use crate::metrics::{DynamoDbTables, Gauges, Metrics, RedisKeys, ZooKeeperTree};
+use crate::metrics::{Gauges, Metrics};
 use crate::pb::etcdserverpb::AlarmType;
 use crate::raft::Problem;
 
+/// All metrics in Prometheus's text format.
+pub(super) fn render(member: &Arc<Member>, metrics: &Metrics) -> String {
+    let mut text = metrics.render(&read(member, metrics));
+    RedisService::of(member).render_metrics(&mut text);
+    ZooKeeperService::of(member).render_metrics(&mut text);
+    DynamoDbService::of(member).render_metrics(&mut text);
+    text
+}
+
 /// Reads the current values of the gauges. A leader that has lost its majority is not reported as leader, because an
 /// etcd leader would step down in that situation.
-pub(super) fn read(member: &Member, metrics: &Metrics) -> Gauges {
+fn read(member: &Member, metrics: &Metrics) -> Gauges {
     let node = member.node();
     let (leadership, health) = (node.leadership(), node.health());
-    let size = member.size();
-    let revisions = member.revisions();
+    let size = member.reads.size();
+    let revisions = member.reads.revisions();
     let counts = member.counts();
-    let leases = member.lease_counts();
-    let watches = member.watch_totals();
+    let leases = member.leases.counts();
+    let watches = member.reads.watch_totals();
     metrics.leader_changes.store(node.leader_changes(), Relaxed);
     let fault_tolerance = node.fault_tolerance();
     let members = fault_tolerance.iter().flat_map(|fault_tolerance| &fault_tolerance.members);
     let others = members.filter(|other| other.id != member.identity().member_id.0);
-    let alarms = member.alarms();
+    let alarms = member.reads.alarms();
     let count = |kind: AlarmType| {
         alarms.iter().filter(|alarm| alarm.alarm == i32::from(kind)).count() as u64
     };
@@ -41,14 +54,14 @@ pub(super) fn read(member: &Member, metrics: &Metrics) -> Gauges {
         is_replica: leadership.is_replica,
         committed: node.committed_index(),
         applied: node.applied_index(),
-        pending: member.pending_proposals(),
+        pending: member.writes.pending_proposals(),
         db_bytes: size.disk_bytes,
         db_bytes_in_use: size.disk_bytes,
         quota_bytes: member.options().quota_bytes.max(0).cast_unsigned(),
         keys: size.keys.max(0).cast_unsigned(),
         revision: revisions.current.cast_unsigned(),
         compact_revision: revisions.compact.max(0).cast_unsigned(),
-        auth_revision: member.auth_status().auth_revision,
+        auth_revision: member.access.auth_status().auth_revision,
         member_id: member.identity().member_id.0,
         ranges: counts.ranges.load(Relaxed),
         puts: counts.puts.load(Relaxed),
@@ -65,9 +78,6 @@ pub(super) fn read(member: &Member, metrics: &Metrics) -> Gauges {
         leases_renewed: leases.renewed.load(Relaxed),
         leases_expired: leases.expired.load(Relaxed),
         watch_streams: watches.streams,
-        redis: redis_keys(member),
-        zookeeper: zookeeper_tree(member, metrics),
-        dynamodb: dynamodb_tables(member, metrics),
         watchers: watches.watchers,
         slow_watchers: watches.slow_watchers,
         watch_events: watches.events,
@@ -76,49 +86,5 @@ pub(super) fn read(member: &Member, metrics: &Metrics) -> Gauges {
         slow_read_rounds: counts.slow_read_rounds.load(Relaxed),
         reads_in_rounds: counts.reads_in_rounds.load(Relaxed),
         distributions: counts.histograms.distributions(),
-    }
-}
-
-/// The number and size of Redis keys.
-fn redis_keys(member: &Member) -> RedisKeys {
-    let redis = member.redis_stats();
-    RedisKeys {
-        count: redis.keys.iter().map(|(keys, _)| *keys as u64).sum(),
-        bytes: redis.bytes,
-        bytes_max: if redis.bytes_max == u64::MAX { 0 } else { redis.bytes_max },
-        expired: redis.expired,
-        evicted: redis.evicted,
-    }
-}
-
-/// The size of the ZooKeeper tree, if that API is enabled.
-fn zookeeper_tree(member: &Member, metrics: &Metrics) -> ZooKeeperTree {
-    if !metrics.zookeeper.is_enabled.load(Relaxed) {
-        return ZooKeeperTree::default();
-    }
-    let figures = member.zookeeper_totals().figures;
-    ZooKeeperTree {
-        nodes: figures.nodes,
-        ephemerals: figures.ephemerals,
-        bytes: figures.memory_bytes,
-        used_bytes: figures.size_bytes,
-        quota_bytes: member.options().zookeeper.bytes_max,
-        sessions: figures.sessions,
-        watches: member.zookeeper_watches() as u64,
-    }
-}
-
-/// The size of DynamoDB tables, if their API is enabled.
-fn dynamodb_tables(member: &Member, metrics: &Metrics) -> DynamoDbTables {
-    if !metrics.dynamodb.is_enabled.load(Relaxed) {
-        return DynamoDbTables::default();
-    }
-    let totals = member.dynamodb_totals();
-    DynamoDbTables {
-        count: totals.tables as u64,
-        items: totals.items as u64,
-        bytes: totals.memory_bytes as u64,
-        stream_bytes: totals.stream_bytes,
-        stream_bytes_max: member.dynamodb_stream_bytes_max(),
     }
 }

@@ -33,7 +33,7 @@ impl Pages {
         match request.uri().path() {
             // As in etcd: any method.
             "/metrics" => {
-                let text = self.metrics.render(&gauges::read(&self.member, &self.metrics));
+                let text = gauges::render(&self.member, &self.metrics);
                 with(StatusCode::OK, "text/plain; version=0.0.4; charset=utf-8", text)
             }
             "/health" if is_get => self.health(request).await,
@@ -60,7 +60,7 @@ impl Pages {
     /// - The response is JSON, but is served as plain text.
     async fn health(&self, request: &Request<Incoming>) -> Response<Body> {
         let has = |parameter: &str| has_parameter(request, parameter);
-        let alarm = self.member.alarms().into_iter().find_map(|alarm| {
+        let alarm = self.member.reads.alarms().into_iter().find_map(|alarm| {
             let name = AlarmType::try_from(alarm.alarm).map_or("UNKNOWN", |it| it.as_str_name());
             (!has(&format!("exclude={name}"))).then(|| format!("ALARM {name}"))
         });
@@ -81,7 +81,7 @@ impl Pages {
         } else if health.has(Problem::Joining) {
             Some("JOINING".to_owned())
         } else {
-            let read = self.member.probe_read(&self.worker).await;
+            let read = self.member.reads.barrier(&self.worker).await;
             read.err().map(|error: Error| format!("RANGE ERROR:{error}"))
         };
         self.metrics.health_checks[usize::from(failed.is_some())].fetch_add(1, Relaxed);

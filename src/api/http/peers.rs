@@ -49,7 +49,7 @@ pub(crate) async fn candidacy(member: Option<&Member>, headers: HeaderMap) -> Re
     if let Err(refusal) = member.node().peers().check(&MetadataMap::from_headers(headers)) {
         return error(StatusCode::FORBIDDEN, refusal.message());
     }
-    if member.can_lead().await {
+    if member.cluster.can_lead().await {
         with(StatusCode::OK, TEXT, CAN_LEAD)
     } else {
         error(StatusCode::SERVICE_UNAVAILABLE, "the member is not preferred, or not healthy")
@@ -57,7 +57,7 @@ pub(crate) async fn candidacy(member: Option<&Member>, headers: HeaderMap) -> Re
 }
 
 fn members(member: &Member) -> Response<Body> {
-    let mut members = member.members();
+    let mut members = member.cluster.members();
     members.sort_unstable_by_key(|member| member.id);
     let members: Vec<MemberJson> = members
         .into_iter()

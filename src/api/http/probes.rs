@@ -53,7 +53,7 @@ impl Check {
         match self {
             Check::DataCorruption => {
                 let corrupt = i32::from(AlarmType::Corrupt);
-                let is_raised = member.alarms().iter().any(|alarm| alarm.alarm == corrupt);
+                let is_raised = member.reads.alarms().iter().any(|alarm| alarm.alarm == corrupt);
                 if is_raised {
                     Err("alarm activated: CORRUPT".to_owned())
                 } else {
@@ -61,12 +61,12 @@ impl Check {
                 }
             }
             Check::SerializableRead => {
-                member.revision();
+                member.reads.revision();
                 Ok(())
             }
             Check::LinearizableRead => {
                 absent(Problem::Stalled)?;
-                member.probe_read(worker).await.map_err(|error| error.to_string())
+                member.reads.barrier(worker).await.map_err(|error| error.to_string())
             }
             Check::NonLearner if member.node().leadership().is_restricted_learner() => {
                 Err("not supported for learner".to_owned())

@@ -20,8 +20,9 @@ use quorate_redis::{View, declares_reads_only};
 
 use super::connection::Connection;
 use super::output::memory_bytes;
+use super::service::WrittenPart;
 use super::session::{Call, Session};
-use crate::member::{Error, WrittenPart};
+use crate::member::Error;
 use crate::memory::{Charge, SMALL_BYTES_MAX};
 use crate::pb::quorate::command::{RedisCommand, RedisCommands};
 use crate::state::RequestError;
@@ -188,12 +189,28 @@ fn recorded(command: &RedisCommand, reply: Reply, began: Instant) -> Reply {
 }
 
 impl Session {
+    /// Waits while CLIENT PAUSE applies to one of `calls`.
+    pub(super) fn wait_while_paused<'a, I: Iterator<Item = &'a Call>>(
+        &'a self,
+        calls: I,
+    ) -> impl Future<Output = ()> + use<'a, I> {
+        let calls = self.api.registry.is_paused().then(|| calls.collect::<Vec<_>>());
+        async move {
+            let Some(calls) = calls else { return };
+            let mut writes = false;
+            for call in calls {
+                writes = writes || self.is_paused_write(call).await;
+            }
+            self.api.registry.wait_while_paused(writes).await;
+        }
+    }
+
     /// Whether CLIENT PAUSE WRITE applies to a command.
-    pub(super) fn is_paused_write(&self, call: &Call) -> bool {
+    async fn is_paused_write(&self, call: &Call) -> bool {
         match call.spec.name {
             "eval_ro" | "evalsha_ro" | "script" | "config" => false,
             "eval" => !declares_reads_only(&call.arguments[1]),
-            "evalsha" => !self.api.member.has_read_only_script(&call.arguments[1]),
+            "evalsha" => !self.api.service.has_read_only_script(&call.arguments[1]).await,
             _ => writes(call),
         }
     }
@@ -247,7 +264,7 @@ impl Session {
             };
             calls.iter().flat_map(keys_of).collect()
         };
-        self.api.member.pubsub().yield_to_woken(keys).await;
+        self.api.service.pubsub().yield_to_woken(keys).await;
         let began = clock::now();
         self.trace_scripts(names.iter().copied()).await;
         let mut replies = self.execute_in_parts(calls, connection).await;
@@ -279,12 +296,7 @@ impl Session {
         connection: Option<&mut Connection>,
     ) -> Vec<Reply> {
         let first_write = calls.iter().position(|(call, _)| writes(call)).unwrap_or(calls.len());
-        if self.api.registry.is_paused() {
-            // Wait until the state is unlocked, because `is_paused_write` locks it to read the flags of stored scripts.
-            self.api.member.wait_apply_idle().await;
-        }
-        let writes = || calls.iter().any(|(call, _)| self.is_paused_write(call));
-        self.api.registry.wait_while_paused(writes).await;
+        self.wait_while_paused(calls.iter().map(|(call, _)| call)).await;
         let mut commands: Vec<RedisCommand> = calls
             .into_iter()
             .map(|(call, database)| RedisCommand {
@@ -309,7 +321,7 @@ impl Session {
             return PipelineReplies::default();
         }
         self.reply_memory = None;
-        let parts = self.api.member.split_pipeline(commands);
+        let parts = self.api.service.split_pipeline(commands);
         let mut memory = Charge::new(self.memory.consumer());
         loop {
             if let Some(replies) = self.try_read(&parts, &mut memory).await {
@@ -360,7 +372,7 @@ impl Session {
     ) {
         let began = connection.is_some().then(clock::now);
         let mut left = commands.len();
-        let mut parts = VecDeque::from(self.api.member.split_pipeline(commands));
+        let mut parts = VecDeque::from(self.api.service.split_pipeline(commands));
         while let Some(part) = parts.pop_front() {
             if replies.is_full() {
                 return replies.refuse(left);
@@ -388,7 +400,7 @@ impl Session {
     /// Executes as many commands of a part as fit into one entry.
     async fn write_part(&self, part: Vec<RedisCommand>) -> Result<WrittenPart, WriteFailure> {
         if part.len() > 1 {
-            return Ok(self.api.member.redis_write_part(&self.client, part).await?);
+            return Ok(self.api.service.write_part(&self.client, part).await?);
         }
         let replies = self.write(part).await?.unwrap_or_default();
         Ok(WrittenPart { replies, ..WrittenPart::default() })
@@ -407,7 +419,7 @@ impl Session {
             return Ok(Some(vec![recorded(command, reply, began)]));
         }
         let commands = RedisCommands { commands, ..RedisCommands::default() };
-        Ok(self.api.member.redis_write(&self.client, commands).await?)
+        Ok(self.api.service.write(&self.client, commands).await?)
     }
 
     /// Executes read-only commands. Returns `None` if `reserve` refuses the memory for some of their replies.
@@ -426,9 +438,11 @@ impl Session {
             return Ok(replies.map(|all| all.into_iter().map(record).collect()));
         }
         let touches_keys = |at: usize| touches_keys(is_no_touch, &commands[at].arguments);
-        let member = &self.api.member;
-        let replies =
-            member.redis_read_all(&self.client, self.allows_stale, commands, touches_keys).await?;
+        let replies = self
+            .api
+            .service
+            .read_all(&self.client, self.allows_stale, commands, touches_keys)
+            .await?;
         Ok(reserve(&replies).then_some(replies))
     }
 
@@ -444,7 +458,7 @@ impl Session {
         }
         let set = |view: &View<'_>| view.trace_scripts(is_on);
         // Ignore an error here: if this read fails, the script fails as well.
-        drop(self.api.member.redis_read(&self.client, 0, true, set).await);
+        drop(self.api.service.read(&self.client, 0, true, set).await);
     }
 
     /// Takes the records of executed commands that are attached to `reply`, and passes them on. Commands called by a

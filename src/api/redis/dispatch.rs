@@ -7,7 +7,7 @@ use bytes::Bytes;
 use quorate_redis::command::{Run, Spec, flag};
 use quorate_redis::reply::{Error, Reply};
 
-use super::catalog;
+use super::commands::catalog;
 use super::connection::Connection;
 use super::session::{Call, ServerMode, Session};
 use crate::{clock, release};
@@ -60,9 +60,6 @@ impl Session {
         connection: &mut Connection,
     ) -> Vec<Reply> {
         let arguments = &call.arguments;
-        // Many commands read the state, so wait until it is unlocked. `execute_pipeline` has waited already, but
-        // another client's script may have locked the state since then.
-        self.api.member.wait_apply_idle().await;
         let began = clock::now();
         let replies = match call.spec.name {
             _ if call.spec.is(flag::BLOCKING) => {
@@ -93,11 +90,11 @@ impl Session {
     async fn dispatch_one(&mut self, call: &Call, connection: &mut Connection) -> Reply {
         let arguments = &call.arguments;
         match call.spec.name {
-            "acl" => self.acl(arguments).into(),
+            "acl" => self.acl(arguments).await.into(),
             "auth" => self.auth(arguments).await,
             "bgrewriteaof" => Reply::Status("Background append only file rewriting started".into()),
             "bgsave" => Reply::Status("Background saving started".into()),
-            "client" => self.client_command(arguments).into(),
+            "client" => self.client_command(arguments).await.into(),
             "cluster" => self.cluster(arguments).await.into(),
             "command" => catalog::command(arguments),
             "config" => self.config(arguments).await,
@@ -108,28 +105,28 @@ impl Session {
             "function" => function(arguments),
             "hello" => self.hello(arguments).await,
             "info" if self.mode == ServerMode::Sentinel => self.sentinel_info(arguments).await,
-            "info" => self.info(arguments),
+            "info" => self.info(arguments).await,
             "lastsave" => Reply::Integer((clock::unix_ms() / 1000).cast_signed()),
             "latency" => self.api.registry.stats.latency(arguments).into(),
             "lolwut" => lolwut(),
             "memory" => self.memory(arguments).into(),
             "module" if arguments[1].eq_ignore_ascii_case(b"list") => Reply::Array(Vec::new()),
             "module" => Reply::Error(Error::new("ERR modules are not supported")),
-            "monitor" => self.monitor().into(),
+            "monitor" => self.monitor().await.into(),
             "multi" => self.multi(),
             "ping" => self.ping(arguments),
             "publish" | "spublish" => self.publish(call).await,
             "pubsub" => self.pubsub(arguments).await,
             "quit" => self.quit(),
             name @ ("readonly" | "readwrite") => self.set_allows_stale(name == "readonly"),
-            "replicaof" | "slaveof" => self.replicaof(arguments).into(),
+            "replicaof" | "slaveof" => self.replicaof(arguments).await.into(),
             "reset" => self.reset(),
             "role" if self.mode == ServerMode::Sentinel => self.sentinel_role(),
             "role" => self.role(),
             "save" => Reply::OK,
             "select" => self.select(&arguments[1]),
             "sentinel" => self.sentinel(arguments).await.into(),
-            "slowlog" => self.slowlog(arguments).into(),
+            "slowlog" => self.slowlog(arguments).await.into(),
             "time" => self.time().await,
             "unwatch" => self.unwatch(),
             "wait" => self.wait(arguments, connection).await.into(),

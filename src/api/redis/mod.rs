@@ -9,35 +9,25 @@
 //!  └────────────────────────────┴─────────────── replies ◀─────────────────┘
 //! ```
 //!
+//! - `service/`: everything behind the protocol, including background work.
 //! - `connection`: buffered socket. `session`: the state of a connection. `registry`: what connections share.
 //! - `batch`: commands on keys. `dispatch`: the table of all other commands. `output`: memory for replies.
 //! - `health`: sends clients elsewhere while the member is out of service.
-//! - `transaction`, `blocking`, `pubsub`: MULTI, BLPOP, SUBSCRIBE and related commands.
+//! - `commands/`: the commands of that table. `stats`: their statistics.
 //! - `subscriptions`: what a connection is subscribed to.
-//! - `auth`, `client`, `server`, `catalog`, `info`, `stats`: AUTH, CLIENT, CONFIG, COMMAND and INFO.
-//! - `tracking`: client-side caching. `sentinel`, `cluster`: how clients find the members.
 
-mod auth;
 mod batch;
-mod blocking;
-mod catalog;
-mod client;
-mod cluster;
+mod commands;
 mod connection;
 mod dispatch;
 mod health;
-mod info;
 mod output;
-mod pubsub;
 mod registry;
-mod sentinel;
-mod server;
+pub mod service;
 mod session;
 mod split;
 mod stats;
 mod subscriptions;
-mod tracking;
-mod transaction;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -49,14 +39,15 @@ use quorate_redis::reply::{Error, Reply};
 use quorate_redis::resp::{Bounds, Reader, Received, command_bytes};
 use tokio::io::AsyncWriteExt;
 
-use crate::member::RedisPort;
 use crate::tls::Socket;
 use crate::{clock, limits};
 use batch::Batch;
-use blocking::sleep_until;
+use commands::blocking::sleep_until;
+use commands::sentinel;
 use connection::Connection;
 pub(crate) use health::disconnect_when_out_of_service;
 pub(crate) use registry::{ClientRegistry, RedisApi};
+use service::RedisPort;
 use session::{Call, ReplyMode, ServerMode, Session};
 
 /// The maximum size of an argument of a Redis command, and therefore of a string value.
@@ -82,7 +73,7 @@ pub(crate) async fn serve(
     let is_secure = connection.is_secure();
     let is_loopback = from.ip().to_canonical().is_loopback();
     let is_protected = api.registry.is_protected && !is_loopback && user.is_none();
-    if is_protected && !api.member.is_auth_enabled() {
+    if is_protected && !api.member.access.is_auth_enabled() {
         return refuse(&api, &mut connection, DENIED).await;
     }
     api.reload_settings().await;
@@ -155,7 +146,7 @@ impl Session {
             }
             connection.charge_input();
             self.charge_requests(reader.pending_bytes() + received_bytes(&commands));
-            if self.is_protected && !self.api.member.is_auth_enabled() {
+            if self.is_protected && !self.api.member.access.is_auth_enabled() {
                 // Deny the client: authentication was disabled after it had connected.
                 connection.output.extend_from_slice(DENIED);
                 return connection.send().await;
@@ -211,8 +202,6 @@ impl Session {
     /// Executes commands in the order of their arrival.
     async fn execute_pipeline(&mut self, commands: Vec<Received>, connection: &mut Connection) {
         let mut batch = Batch::default();
-        // Wait asynchronously while a script has the state locked, so that this thread's other clients can run.
-        self.api.member.wait_apply_idle().await;
         for received in commands {
             if self.is_closing {
                 break;
@@ -242,7 +231,7 @@ impl Session {
             };
             self.entry.info.lock().last_command = call.full_name;
             if self.transaction.is_some() && !dispatch::is_immediate_in_multi(&call) {
-                let reply = self.enqueue(call);
+                let reply = self.enqueue(call).await;
                 batch.push_reply(reply, is_wanted);
             } else if dispatch::is_on_keys(&call) {
                 // While MONITOR is active, end the batch after a script, so that MONITOR shows the script's commands
@@ -278,7 +267,7 @@ impl Session {
         // CLIENT and SENTINEL are exempt from CLIENT PAUSE: CLIENT is needed to end the pause, and Sentinel clients
         // must still be able to find a master.
         if !matches!(call.spec.name, "client" | "sentinel") {
-            self.api.registry.wait_while_paused(|| self.is_paused_write(call)).await;
+            self.wait_while_paused([call].into_iter()).await;
         }
         // In MONITOR's output, EXEC follows the queued commands.
         let is_exec = call.spec.name == "exec";
@@ -325,7 +314,7 @@ impl Session {
 
     /// Refuses a command that some members might not know yet.
     fn check_level(&self, spec: &Spec, arguments: &[Bytes]) -> Result<(), Error> {
-        if command::needs_level_3(spec, arguments) && !self.api.member.has_redis_level_3() {
+        if command::needs_level_3(spec, arguments) && !self.api.service.has_level_3() {
             return Err(Error::new(
                 "ERR the expiry of hash fields needs feature level 3; upgrade all members to 0.4.0",
             ));
@@ -382,10 +371,10 @@ impl Session {
     /// `call` runs. If any client is blocked and `call` has many arguments, returns true without checking the keys,
     /// because that check would block the thread.
     fn has_waiters(&self, call: &Call) -> bool {
-        let pubsub = self.api.member.pubsub();
+        let pubsub = self.api.service.pubsub();
         let has_blocked = |key: &Bytes| pubsub.has_blocked(self.database, key);
         pubsub.blocked() > 0
-            && (call.arguments.len() > crate::member::KEYS_AT_ONCE
+            && (call.arguments.len() > service::KEYS_AT_ONCE
                 || call.spec.keys_of(&call.arguments).into_iter().any(has_blocked))
     }
 }

@@ -13,20 +13,21 @@ use quorate_redis::resp::Version;
 use tokio::sync::Notify;
 
 use super::connection::{Connection, Traffic};
+use super::service::{
+    InvalidationQueue, PubSub, RedisClients, RedisService, SWITCH_CHANNEL, Subscriber, Subscription,
+};
 use super::stats::Stats;
 use crate::api::shutdown::Shutdown;
 use crate::clock;
 use crate::config::Config;
-use crate::member::{
-    Client, InvalidationQueue, Member, PubSub, SWITCH_CHANNEL, Subscriber, Subscription, Worker,
-};
+use crate::member::{Client, Member, Worker};
 use crate::memory::Consumer;
-use crate::metrics::RedisClients;
 use crate::tls::Socket;
 
 /// The Redis API on one worker thread.
 pub(crate) struct RedisApi {
     pub(super) member: Arc<Member>,
+    pub(super) service: Arc<RedisService>,
     pub(super) worker: Arc<Worker>,
     pub(super) registry: Arc<ClientRegistry>,
     /// `--quorate-redis-cluster-mode`.
@@ -40,7 +41,13 @@ impl RedisApi {
         worker: Arc<Worker>,
         registry: Arc<ClientRegistry>,
     ) -> RedisApi {
-        RedisApi { member, worker, registry, is_cluster: config.redis.is_cluster }
+        RedisApi {
+            service: RedisService::of(&member),
+            member,
+            worker,
+            registry,
+            is_cluster: config.redis.is_cluster,
+        }
     }
 
     /// The buffers for a client's socket.
@@ -56,15 +63,15 @@ impl RedisApi {
     /// Reloads the settings that concern connections. A change made through another member takes effect here when the
     /// next client connects.
     pub(super) async fn reload_settings(&self) {
-        self.member.wait_apply_idle().await;
+        let state = self.member.reads.state().await;
         let number = |name, default| {
-            let value = self.member.redis_setting(name).and_then(|text| text.parse().ok());
+            let value = state.redis_setting(name).and_then(|text| text.parse().ok());
             value.unwrap_or(default)
         };
         let slow_us = number("slowlog-log-slower-than", SLOW_US);
         self.registry.slow_us.store(slow_us, Relaxed);
         let slow_us = u64::try_from(slow_us).unwrap_or(u64::MAX);
-        self.member.record_slow_redis(slow_us, stopwatch);
+        state.redis(0, 0, 0).record_slow(slow_us, stopwatch);
         self.registry.set_slowlog_len_max(number("slowlog-max-len", SLOW_LEN));
         // Invalid values, which release 0.2.0 accepted, are ignored.
         let clients_max = usize::try_from(number("maxclients", 0)).unwrap_or(0);
@@ -72,7 +79,8 @@ impl RedisApi {
         self.registry.set_clients_max(clients_max);
         self.registry.set_idle_timeout(u32::try_from(number("timeout", 0)).unwrap_or(0).into());
         let keys_max = number("tracking-table-max-keys", TRACKED_KEYS_MAX);
-        self.member.tracking().set_keys_max(usize::try_from(keys_max).unwrap_or(0));
+        drop(state);
+        self.service.tracking().set_keys_max(usize::try_from(keys_max).unwrap_or(0));
     }
 
     /// A client that is not authenticated.
@@ -447,12 +455,12 @@ impl ClientRegistry {
     }
 
     /// Waits while CLIENT PAUSE is in effect. If only writes are paused, waits only if `writes` returns true.
-    pub(super) async fn wait_while_paused(&self, writes: impl Fn() -> bool) {
+    pub(super) async fn wait_while_paused(&self, writes: bool) {
         loop {
             let resumed = self.resumed.notified();
             let pause = *self.pause.lock();
             let pause = pause
-                .filter(|pause| pause.until > clock::now() && (!pause.is_for_writes || writes()));
+                .filter(|pause| pause.until > clock::now() && (!pause.is_for_writes || writes));
             let Some(pause) = pause else { return };
             tokio::select! {
                 () = resumed => {}
@@ -568,12 +576,12 @@ mod tests {
         let long = Duration::from_millis(800);
         registry.pause(long, false);
         registry.pause(Duration::from_millis(10), true);
-        registry.wait_while_paused(|| false).await;
+        registry.wait_while_paused(false).await;
         assert!(clock::now() - began >= long);
         // An expired pause does not affect later ones.
         registry.pause(long, true);
         let began = clock::now();
-        registry.wait_while_paused(|| false).await;
+        registry.wait_while_paused(false).await;
         assert_eq!(clock::now(), began);
     }
 

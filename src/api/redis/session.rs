@@ -11,11 +11,11 @@ use quorate_redis::resp::{Version, command_bytes};
 
 use super::connection::Connection;
 use super::registry::{ClientEntry, RedisApi, is_public};
-use super::subscriptions::Subscriptions;
-use crate::member::{
-    AwaitedKeys, Client, Invalidation, Message, PubSub, REDIS_PUBSUB_BYTES_MAX, Subscriber,
-    Subscription,
+use super::service::{
+    AwaitedKeys, Invalidation, Message, PubSub, REDIS_PUBSUB_BYTES_MAX, Subscriber, Subscription,
 };
+use super::subscriptions::Subscriptions;
+use crate::member::Client;
 use crate::memory::{Charge, Consumer};
 use crate::pb::quorate::command::RedisVersion;
 use crate::state::Caller;
@@ -225,7 +225,8 @@ pub(super) struct Session {
     anonymous_since: Instant,
     /// Receives pub/sub messages and notifications for blocking commands.
     pub(super) subscriber: Option<Subscriber>,
-    /// The [version](crate::member::Member::permissions_version) of the permissions at the time of the last check.
+    /// The [version](crate::member::AccessControl::permissions_version) of the permissions at the time of the last
+    /// check.
     permissions_version: u64,
     pub(super) subscriptions: Subscriptions,
     /// The subscriptions of a transaction that is being executed. They receive messages, but are not confirmed yet.
@@ -328,7 +329,7 @@ impl Session {
 
     /// Whether authentication is required before other commands.
     pub(super) fn is_unauthenticated(&self) -> bool {
-        *self.client.caller() == Caller::Anonymous && self.api.member.is_auth_enabled()
+        *self.client.caller() == Caller::Anonymous && self.api.member.access.is_auth_enabled()
     }
 
     /// Whether the client uses RESP2 and has subscriptions. Only a few other commands are allowed then.
@@ -338,11 +339,10 @@ impl Session {
 
     /// The broker that has the connection's subscriptions.
     pub(super) fn broker(&self) -> Arc<PubSub> {
-        let member = &self.api.member;
         Arc::clone(if self.mode == ServerMode::Sentinel {
-            member.sentinel_events()
+            self.api.service.sentinel_events()
         } else {
-            member.pubsub()
+            self.api.service.pubsub()
         })
     }
 
@@ -379,13 +379,15 @@ impl Session {
 
     /// If the permissions have changed, checks the client's subscriptions and its use of MONITOR again. Marks the
     /// connection for closing if any of them is no longer allowed.
-    pub(super) fn recheck_permissions(&mut self) {
-        let mark = self.api.member.permissions_version();
+    pub(super) async fn recheck_permissions(&mut self) {
+        let mark = self.api.member.access.permissions_version();
         if std::mem::replace(&mut self.permissions_version, mark) == mark
             || self.mode == ServerMode::Sentinel
         {
             return;
         }
+        let may_monitor = self.monitor.is_none() || self.needs_root().await.is_ok();
+        let state = self.api.member.reads.state().await;
         let is_allowed = |subscription: &Subscription| {
             if matches!(subscription, Subscription::Channel(name) if is_public(name)) {
                 return true;
@@ -394,9 +396,8 @@ impl Session {
             let word = if is_pattern { "psubscribe" } else { "subscribe" };
             let command =
                 [Bytes::from_static(word.as_bytes()), subscription.name().to_vec().into()];
-            self.api.member.permits_redis(&self.client, 0, &command).is_ok()
+            state.permits_redis(self.client.caller(), 0, &command).is_ok()
         };
-        let may_monitor = self.monitor.is_none() || self.needs_root().is_ok();
         self.is_closing |= !may_monitor || !self.subscriptions.iter().all(is_allowed);
     }
 
@@ -420,7 +421,7 @@ impl Session {
     ) -> std::io::Result<bool> {
         let reply = match message {
             Incoming::Invalidation(message) => self.invalidation_reply(message).await,
-            message => self.message_reply(message),
+            message => self.message_reply(message).await,
         };
         if let Some(reply) = reply {
             let bytes = self.write_replies(vec![reply], connection).await;
@@ -448,8 +449,8 @@ impl Session {
     }
 
     /// Encodes a message. `None` if the client is no longer subscribed to its channel.
-    fn message_reply(&mut self, message: Incoming) -> Option<Reply> {
-        self.recheck_permissions();
+    async fn message_reply(&mut self, message: Incoming) -> Option<Reply> {
+        self.recheck_permissions().await;
         if self.is_closing {
             return None;
         }
@@ -550,7 +551,7 @@ async fn next_of(subscriber: &mut Option<Subscriber>) -> Option<Message> {
 impl Drop for Session {
     fn drop(&mut self) {
         if let (Some(keys), Some(subscriber)) = (self.awaited.take(), &self.subscriber) {
-            self.api.member.pubsub().unblock_closed(subscriber, keys);
+            self.api.service.pubsub().unblock_closed(subscriber, keys);
         }
         self.unsubscribe_all();
         self.disable_tracking();

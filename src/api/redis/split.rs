@@ -1,7 +1,7 @@
 //! Splits a command that removes or returns many elements into parts, so that other clients are served in between.
 //!
-//! **Invariant:** a write is split only if it is too long for one log entry. If one of its parts fails or has an unknown
-//! outcome, the client gets an error that says so.
+//! **Invariant:** a write is split only if it is too long for one log entry. If one of its parts fails or has an
+//! unknown outcome, the client gets an error that says so.
 
 use std::time::Duration;
 
@@ -30,26 +30,24 @@ impl Session {
             return Ok(None);
         }
         let number = command.database as usize;
-        let member = &self.api.member;
         let look = |view: &quorate_redis::View<'_>| {
-            if is_write && view.fits_entry(&command.arguments, member.redis_micros_max()) {
+            if is_write && view.fits_entry(&command.arguments, self.api.service.micros_max()) {
                 return None;
             }
             view.split(&command.arguments)
         };
         // A possibly stale read is enough to tell whether the command is long.
-        let split = member.redis_read(&self.client, number, true, look).await?;
+        let split = self.api.service.read(&self.client, number, true, look).await?;
         if split.is_none() || !is_write {
             return Ok(split);
         }
-        member.wait_apply_idle().await;
         // The parts may not cover every key, so check the whole command: it must be refused if any of its keys is not
         // permitted.
-        if member.permits_redis(&self.client, number, &command.arguments).is_err() {
+        if self.api.service.permits(&self.client, number, &command.arguments).await.is_err() {
             return Ok(None);
         }
         // Split again with a linearizable read: the parts depend on which keys exist, and on their sizes.
-        member.redis_read(&self.client, number, false, look).await
+        self.api.service.read(&self.client, number, false, look).await
     }
 
     /// Executes each part through the log. Returns `None` if another client has emptied the key in the meantime. The
@@ -63,7 +61,7 @@ impl Session {
             let commands = vec![RedisCommand { database, arguments }];
             let part = RedisCommands { commands, ..RedisCommands::default() };
             let written = match split.has_begun() {
-                false => self.api.member.redis_write(&self.client, part).await,
+                false => self.api.service.write(&self.client, part).await,
                 true => self.write_later_part(part).await,
             };
             match written {
@@ -84,7 +82,7 @@ impl Session {
         let client = self.client.admitted();
         let deadline = clock::now() + QUEUE_TIMEOUT;
         loop {
-            match self.api.member.redis_write(&client, part.clone()).await {
+            match self.api.service.write(&client, part.clone()).await {
                 Err(Error::TooManyRequests) if clock::now() < deadline => {
                     tokio::time::sleep(QUEUE_POLL).await;
                 }
@@ -105,9 +103,8 @@ impl Session {
         while let Some(arguments) = split.next_part() {
             let part = [RedisCommand { database, arguments }];
             let touches_keys = |_| touches_keys(is_no_touch, &part[0].arguments);
-            let member = &self.api.member;
             let replies =
-                member.redis_read_all(&self.client, self.allows_stale, &part, touches_keys);
+                self.api.service.read_all(&self.client, self.allows_stale, &part, touches_keys);
             let replies = replies.await?;
             if !reserve(&replies) {
                 return Ok(None);

@@ -6,14 +6,13 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use quorate_redis::command;
 use quorate_redis::reply::{Error, Reply};
 use quorate_redis::{
-    ScriptCalls, ScriptStats, find_subcommand, full_name, full_names, subcommands_of,
+    ScriptCalls, ScriptStats, command, find_subcommand, full_name, full_names, subcommands_of,
 };
 
+use super::service::RedisStats;
 use crate::clock;
-use crate::member::RedisStats;
 
 /// The maximum number of distinct error codes that are counted, as in Redis. Scripts can return any code.
 const ERRORS_MAX: usize = 128;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::member::Subscription;
+use super::service::Subscription;
 
 /// The memory that a subscription takes in addition to its name: in the connection, in the pub/sub broker, and in the
 /// reply that confirms it.

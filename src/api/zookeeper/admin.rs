@@ -85,17 +85,16 @@ impl ZooKeeperApi {
         if !self.member.node().is_serving() {
             return answer(name, json!({ "error": words::NOT_SERVING.trim_end() }));
         }
-        self.member.wait_apply_idle().await;
-        let is_restricted = self.member.is_auth_enabled() || self.config.restricts_clients();
+        let is_restricted = self.member.access.is_auth_enabled() || self.config.restricts_clients();
         if is_restricted && !is_allowed_without_login(command, from) {
             let error = "This command lists paths. While clients need a login, only this machine may use it.";
             return answer(command, json!({ "error": error }));
         }
-        answer(command, self.describe(command))
+        answer(command, self.describe(command).await)
     }
 
     /// The fields of the response to a command.
-    fn describe(&self, command: &str) -> Value {
+    async fn describe(&self, command: &str) -> Value {
         match command {
             "configuration" => status::with_configuration(self, configuration),
             "connections" => status::with_status(self, |_, all| connections(all, details)),
@@ -103,7 +102,7 @@ impl ZooKeeperApi {
                 let bytes = status::directory_bytes(&self.config.data_dir);
                 json!({ "datadir_size": bytes, "logdir_size": bytes })
             }
-            "dump" => self.dump(),
+            "dump" => self.dump().await,
             "is_read_only" => json!({ "read_only": false }),
             "leader" => self.leader(),
             "monitor" => status::with_status(self, |status, _| monitor(status)),
@@ -117,7 +116,7 @@ impl ZooKeeperApi {
                 fields
             }),
             "watch_summary" => {
-                let watched = Watched::of(&self.member);
+                let watched = Watched::of(self);
                 json!({
                     "num_connections": watched.by_session().len(),
                     "num_paths": watched.by_path().len(),
@@ -125,19 +124,19 @@ impl ZooKeeperApi {
                 })
             }
             "watches" => {
-                json!({ "session_id_to_watched_paths": Watched::of(&self.member).by_session() })
+                json!({ "session_id_to_watched_paths": Watched::of(self).by_session() })
             }
             "watches_by_path" => {
-                json!({ "path_to_session_ids": Watched::of(&self.member).by_path() })
+                json!({ "path_to_session_ids": Watched::of(self).by_path() })
             }
             _ => json!({}),
         }
     }
 
-    fn dump(&self) -> Value {
+    async fn dump(&self) -> Value {
         let mut ends = BTreeMap::new();
         let mut ephemerals = BTreeMap::new();
-        for (session, paths) in self.member.zookeeper_sessions() {
+        for (session, paths) in self.service.sessions().await {
             ends.entry(session.end_ms).or_insert_with(BTreeSet::new).insert(session.id);
             if !paths.is_empty() {
                 ephemerals.insert(session.id, paths);

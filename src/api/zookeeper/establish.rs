@@ -13,10 +13,11 @@ use ring::rand::{SecureRandom, SystemRandom};
 
 use super::connection::Connection;
 use super::server::ZooKeeperApi;
+use super::service::{ConnectionStatistics, Registration, Rejection};
 use super::session::{End, Session};
 use super::words;
 use crate::clock;
-use crate::member::{ConnectionStatistics, Error, Registration, Rejection};
+use crate::member::Error;
 
 /// How long a client may take to send its first message, as in ZooKeeper.
 const FIRST_MESSAGE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -67,7 +68,7 @@ pub(super) async fn open_session(
         statistics: Arc::clone(&statistics),
     };
     let last_zxid = request.last_zxid_seen;
-    let opened = api.member.open_zookeeper_session(&client, command, last_zxid, register);
+    let opened = api.service.open_session(&client, command, last_zxid, register);
     let opened = tokio::select! {
         biased;
         opened = tokio::time::timeout(open_timeout, opened) => opened.ok(),

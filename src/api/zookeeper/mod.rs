@@ -10,6 +10,7 @@
 //!  └──────── in the order of their zxids ◀── member: watch events ◀───────┘
 //! ```
 //!
+//! - `service/`: everything behind the protocol, including background work.
 //! - `connection`: buffered socket. `establish`: the first message, which opens a session. `session`: its requests.
 //! - `requests`: requests other than writes and plain reads. `auth`, `sasl`, `jaas`: identities of clients.
 //! - `server`: the state that connections share. `sessionless`: the identities with which the console reads.
@@ -24,6 +25,7 @@ mod jaas;
 mod requests;
 mod sasl;
 mod server;
+pub mod service;
 mod session;
 mod sessionless;
 mod status;
@@ -35,10 +37,10 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use futures_util::FutureExt;
 
-use crate::metrics::ZooKeeperClients;
 use connection::Connection;
 pub(crate) use jaas::check_mechanism;
 pub(crate) use server::ZooKeeperApi;
+use service::ZooKeeperClients;
 use session::End;
 
 /// Counts an open connection.
@@ -53,7 +55,7 @@ impl Drop for OpenConnection<'_> {
 /// Serves a connection until it ends, or until the member is stopping and no request is in progress.
 pub(crate) async fn serve(api: Arc<ZooKeeperApi>, mut connection: Connection, from: SocketAddr) {
     let connections_max = api.config.settings.connections_max;
-    let Some(_admission) = api.member.admit_zookeeper_client(from.ip(), connections_max) else {
+    let Some(_admission) = api.service.admit_client(from.ip(), connections_max) else {
         return;
     };
     api.metrics.connections.fetch_add(1, Relaxed);

@@ -5,8 +5,9 @@ use std::pin::pin;
 use quorate_zookeeper::{Code, Command, Outcome, Reply, Request, Response, Watch};
 
 use super::connection::Connection;
+use super::service::ConnectionStatus;
 use super::session::{End, Next, Session};
-use crate::member::ConnectionStatus;
+use crate::state::State;
 
 impl Session {
     pub(super) async fn execute(
@@ -17,11 +18,14 @@ impl Session {
     ) -> Result<Next, End> {
         let result = match request {
             Request::Sync { path } => {
-                let barrier = self.api.member.read_barrier(self.client.worker());
+                let barrier = self.api.member.reads.barrier(self.client.worker());
                 self.until(connection, barrier).await??;
                 Ok(Response::Path(path.to_owned()))
             }
-            Request::Ping => Ok(Response::Empty),
+            Request::Ping => {
+                self.answer_ping(xid, &mut connection.output);
+                return Ok(Next::Request);
+            }
             Request::CloseSession => {
                 let zxid = self.close(connection).await?;
                 self.take_events(zxid, &mut connection.output);
@@ -48,14 +52,23 @@ impl Session {
             }
             Request::WhoAmI => Ok(Response::who_am_i(&self.caller.ids)),
             Request::Reconfig => Err(Code::ReconfigDisabled),
-            request => return Ok(self.change_watches(xid, &request, &mut connection.output)),
+            request => {
+                let state = self.read_state(connection).await?;
+                return Ok(self.change_watches(&state, xid, &request, &mut connection.output));
+            }
         };
-        self.reply(xid, result, &mut connection.output);
+        self.reply(xid, result, connection).await?;
         Ok(Next::Request)
     }
 
-    fn change_watches(&self, xid: i32, request: &Request<'_>, out: &mut Vec<u8>) -> Next {
-        self.link.read(|tree, watches, number| {
+    fn change_watches(
+        &self,
+        state: &State,
+        xid: i32,
+        request: &Request<'_>,
+        out: &mut Vec<u8>,
+    ) -> Next {
+        self.link.read(state, |tree, watches, number| {
             let zxid = tree.zxid();
             self.take_events(zxid, out);
             let result = match request {
@@ -86,7 +99,7 @@ impl Session {
         let session = self.caller.session;
         let epoch = self.caller.epoch;
         let close = Command::CloseSession { session, epoch };
-        let mut closing = pin!(self.api.member.zookeeper_write(&self.client, &close));
+        let mut closing = pin!(self.api.service.write(&self.client, &close));
         let mut is_applied = false;
         loop {
             tokio::select! {

@@ -4,34 +4,32 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use super::connection::Connection;
+use super::service::{ZooKeeperClients, ZooKeeperService};
 use crate::api::shutdown::Shutdown;
 use crate::clock;
 use crate::config::{Config, Url, ZooKeeperSettings};
 use crate::member::{Client, Member, Worker};
 use crate::memory::Consumer;
-use crate::metrics::{Metrics, ZooKeeperClients};
 use crate::tls::Socket;
 
 /// The state that the connections of one worker thread share.
 pub(crate) struct ZooKeeperApi {
     pub(super) member: Arc<Member>,
+    pub(super) service: Arc<ZooKeeperService>,
     worker: Arc<Worker>,
     pub(super) config: ServerConfig,
     pub(super) metrics: Arc<ZooKeeperClients>,
 }
 
 impl ZooKeeperApi {
-    pub(crate) fn new(
-        config: &Config,
-        member: &Arc<Member>,
-        worker: &Arc<Worker>,
-        metrics: &Arc<Metrics>,
-    ) -> Self {
+    pub(crate) fn new(config: &Config, member: &Arc<Member>, worker: &Arc<Worker>) -> Self {
+        let service = ZooKeeperService::of(member);
         ZooKeeperApi {
             member: Arc::clone(member),
             worker: Arc::clone(worker),
             config: ServerConfig::of(config),
-            metrics: Arc::clone(&metrics.zookeeper),
+            metrics: Arc::clone(service.counts()),
+            service,
         }
     }
 

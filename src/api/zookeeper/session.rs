@@ -26,10 +26,9 @@ use quorate_zookeeper::{
 use super::connection::Connection;
 use super::sasl::Exchange;
 use super::server::ZooKeeperApi;
+use super::service::{ConnectionStatistics, ConnectionStatus, Rejection, ZooKeeperConnection};
 use crate::clock;
-use crate::member::{
-    Client, ConnectionStatistics, ConnectionStatus, Error, Rejection, ZooKeeperConnection,
-};
+use crate::member::{Client, Error, StateGuard};
 use crate::memory::{Charge, OutOfMemory};
 use crate::state::RequestError;
 
@@ -163,8 +162,6 @@ impl Session {
             if self.frames.is_empty() {
                 continue;
             }
-            // Wait while an expensive entry is applied: a read locks the state, and would block this thread.
-            self.until(connection, self.api.member.wait_apply_idle()).await?;
             if self.skip_answered_ping(connection) {
                 continue;
             }
@@ -220,7 +217,7 @@ impl Session {
         if self.arrived_at > self.renewed_until {
             let due = self.arrived_at.max(self.renewed_until + self.timeout / 6);
             self.renewed_until = due;
-            self.api.member.renew_zookeeper_session(self.caller.session, due);
+            self.api.service.renew_session(self.caller.session, due);
         }
     }
 
@@ -271,7 +268,7 @@ impl Session {
                     poll.set(tokio::time::sleep(PING_POLL));
                     self.answer_pings(connection);
                     if std::mem::replace(&mut buffered, connection.buffered()) != buffered {
-                        self.api.member.renew_zookeeper_session(self.caller.session, clock::now());
+                        self.api.service.renew_session(self.caller.session, clock::now());
                     }
                 }
                 never = connection.receive_ahead() => match never {},
@@ -313,9 +310,9 @@ impl Session {
             let adding = writes.iter().filter(|write| write.may_grow()).count();
             let is_mixed = adding > 0 && adding < writes.len();
             let mut caller = self.caller.clone();
-            caller.rules.bytes_max = self.api.member.zookeeper_bytes_max();
+            caller.rules.bytes_max = self.api.service.bytes_max();
             let command = Command::Write { caller, writes };
-            let outcome = self.api.member.zookeeper_write(&self.client, &command);
+            let outcome = self.api.service.write(&self.client, &command);
             drop(command);
             let outcome = self.until(connection, outcome).await?;
             let is_refused =
@@ -342,7 +339,7 @@ impl Session {
                     Error::TooManyRequests => Code::Throttled,
                     error => return Err(error.into()),
                 };
-                let zxid = self.api.member.zookeeper_totals().last_zxid;
+                let zxid = self.api.service.totals().last_zxid;
                 xids.iter().map(|_| Reply { zxid, result: Err(code) }).collect()
             }
         };
@@ -407,12 +404,12 @@ impl Session {
             // Writes get here only if they are refused.
             Ok(Request::Write(write)) => {
                 let checked = self.check_write(&write, frame.len());
-                self.reply(header.xid, checked.and(Err(Code::NoAuth)), &mut connection.output);
+                self.reply(header.xid, checked.and(Err(Code::NoAuth)), connection).await?;
                 Ok(Next::Request)
             }
             Ok(Request::Read(read)) => {
                 let mut memory = Charge::new(connection.consumer());
-                while !self.read(header.xid, &read, &mut connection.output, &mut memory) {
+                while !self.read(header.xid, &read, connection, &mut memory).await? {
                     self.until(connection, memory.wait_for_retry()).await??;
                 }
                 connection.appended(memory);
@@ -420,7 +417,7 @@ impl Session {
             }
             Ok(request) => self.execute(connection, header.xid, request).await,
             Err(code) => {
-                self.reply(header.xid, Err(code), &mut connection.output);
+                self.reply(header.xid, Err(code), connection).await?;
                 let is_unknown = code == Code::Unimplemented;
                 Ok(if is_unknown { Next::Close } else { Next::Request })
             }
@@ -429,9 +426,17 @@ impl Session {
 
     /// Answers a read request from the tree, and sets the requested watch. If `memory` cannot reserve space for the
     /// reply, does neither and returns false.
-    fn read(&self, xid: i32, read: &Read<'_>, out: &mut Vec<u8>, memory: &mut Charge) -> bool {
+    async fn read(
+        &self,
+        xid: i32,
+        read: &Read<'_>,
+        connection: &mut Connection,
+        memory: &mut Charge,
+    ) -> Result<bool, End> {
+        let state = self.read_state(connection).await?;
+        let out = &mut connection.output;
         let mut fits = true;
-        let listing = self.link.read(|tree, watches, number| {
+        let listing = self.link.read(&state, |tree, watches, number| {
             let zxid = tree.zxid();
             let result = tree.read(&self.caller, read);
             let bytes = result.as_ref().map_or(0, reply_bytes);
@@ -453,17 +458,47 @@ impl Session {
                 }
             }
         });
+        drop(state);
         if let Some(reply) = listing {
             reply.encode(xid, out);
         }
-        fits
+        Ok(fits)
     }
 
     /// Replies with the current zxid.
-    pub(super) fn reply(&self, xid: i32, result: Result<Response<'_>, Code>, out: &mut Vec<u8>) {
-        let zxid = self.link.read(|tree, _, _| tree.zxid());
+    pub(super) async fn reply(
+        &self,
+        xid: i32,
+        result: Result<Response<'_>, Code>,
+        connection: &mut Connection,
+    ) -> Result<(), End> {
+        let zxid = self.link.read(&*self.read_state(connection).await?, |tree, _, _| tree.zxid());
+        self.take_events(zxid, &mut connection.output);
+        Reply { zxid, result }.encode(xid, &mut connection.output);
+        Ok(())
+    }
+
+    /// Locks the state, and keeps the session alive if that takes long.
+    pub(super) async fn read_state(
+        &self,
+        connection: &mut Connection,
+    ) -> Result<StateGuard<'_>, End> {
+        loop {
+            if let Some(state) = self.api.member.reads.state().now_or_never() {
+                return Ok(state);
+            }
+            self.until(connection, self.api.member.reads.state().map(drop)).await?;
+        }
+    }
+
+    /// Answers a ping. It never waits for the state: while that is busy, it repeats the zxid of the last reply.
+    pub(super) fn answer_ping(&self, xid: i32, out: &mut Vec<u8>) {
+        let zxid = match self.api.member.reads.state().now_or_never() {
+            Some(state) => self.link.read(&state, |tree, _, _| tree.zxid()),
+            None => self.statistics.requests.lock().last_zxid,
+        };
         self.take_events(zxid, out);
-        Reply { zxid, result }.encode(xid, out);
+        Reply { zxid, result: Ok(Response::Empty) }.encode(xid, out);
     }
 
     fn record_request(&self, op: i32, xid: i32) {

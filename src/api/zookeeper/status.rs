@@ -8,9 +8,10 @@ use quorate_zookeeper::{op, words};
 use rustix::process::{Resource, getrlimit};
 
 use super::server::{ServerConfig, ZooKeeperApi};
+use super::service::Registration;
 use crate::clock;
 use crate::config::Url;
-use crate::member::{Member, Registration};
+use crate::member::Member;
 use crate::metrics::open_files;
 use crate::release::{QUORATE_VERSION, ZOOKEEPER};
 
@@ -27,9 +28,9 @@ pub(super) fn with_status<T>(
 ) -> T {
     let member = &api.member;
     let metrics = &api.metrics;
-    let registrations = member.zookeeper_connections();
+    let registrations = api.service.connections();
     let connections: Vec<_> = registrations.iter().map(connection).collect();
-    let totals = member.zookeeper_totals();
+    let totals = api.service.totals();
     let health = member.node().fault_tolerance();
     let is_alone = member.node().members().len() == 1;
     let followers = health.filter(|_| !is_alone).map(|health| words::Followers {
@@ -58,7 +59,7 @@ pub(super) fn with_status<T>(
         outstanding: connections.iter().map(|it| it.queued).sum(),
         zxid: totals.last_zxid,
         tree: totals.figures,
-        watches: member.zookeeper_watches() as u64,
+        watches: api.service.watches() as u64,
         files: (open_files().unwrap_or(0), getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX)),
         uptime_ms: clock::unix_ms().saturating_sub(api.config.started_ms),
         followers,
@@ -117,8 +118,8 @@ pub(super) struct Watched {
 }
 
 impl Watched {
-    pub(super) fn of(member: &Member) -> Watched {
-        let (pairs, count) = member.zookeeper_watched();
+    pub(super) fn of(api: &ZooKeeperApi) -> Watched {
+        let (pairs, count) = api.service.watched();
         Watched { pairs, count }
     }
 
@@ -164,7 +165,7 @@ pub(super) struct Server {
 
 /// All members in the order of their numbers.
 pub(super) fn servers(member: &Member) -> Vec<Server> {
-    let mut members = member.members();
+    let mut members = member.cluster.members();
     members.sort_by_key(|member| member.id);
     let server = |(number, member): (u64, &crate::pb::etcdserverpb::Member)| {
         let url = member.peer_ur_ls.first().and_then(|url| Url::parse(url).ok());

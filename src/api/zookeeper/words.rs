@@ -32,9 +32,8 @@ pub(super) async fn answer(
         _ if !is_serving => return words::NOT_SERVING.to_owned(),
         _ => {}
     }
-    member.wait_apply_idle().await;
     let config = &api.config;
-    let is_restricted = member.is_auth_enabled() || config.restricts_clients();
+    let is_restricted = member.access.is_auth_enabled() || config.restricts_clients();
     if matches!(word, "dump" | "wchc" | "wchp") && !is_known && is_restricted {
         return words::refuse(word);
     }
@@ -44,11 +43,11 @@ pub(super) async fn answer(
             let bytes = status::directory_bytes(&api.config.data_dir);
             words::dirs(bytes, bytes)
         }
-        "dump" => member.zookeeper_dump(),
-        "wchc" => words::wchc(&Watched::of(member).escaped().by_session()),
-        "wchp" => words::wchp(&Watched::of(member).escaped().by_path()),
+        "dump" => api.service.dump().await,
+        "wchc" => words::wchc(&Watched::of(api).escaped().by_session()),
+        "wchp" => words::wchp(&Watched::of(api).escaped().by_path()),
         "wchs" => {
-            let watched = Watched::of(member);
+            let watched = Watched::of(api);
             words::wchs(watched.by_session().len(), watched.by_path().len(), watched.count)
         }
         "mntr" => status::with_status(api, |status, _| words::mntr(status)),

@@ -1,4 +1,5 @@
-//! Imports an etcd database or snapshot file as the initial state of a cluster. The counterpart of `member/export.rs`.
+//! Imports an etcd database or snapshot file as the initial state of a cluster. The counterpart of
+//! `member/backups/export.rs`.
 
 use std::collections::BTreeMap;
 use std::fs::File;

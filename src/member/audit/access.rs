@@ -4,19 +4,12 @@
 //! If etcd logs the same change, the record uses etcd's message and fields, because operators have alerts that match
 //! them.
 
-use std::sync::Arc;
-
-use super::super::{Client, Error, Member};
 use super::fields::Fields;
-use super::record::{Note, Outcome, Record};
-use crate::pb::etcdserverpb;
+use super::record::Record;
 use crate::pb::quorate::command::auth_change::Change;
 use crate::pb::quorate::command::{RateLimit, retention_change};
-use crate::pb::quorate::peer::ChangeReply;
-use crate::pb::quorate::peer::change_request::Change as MemberChange;
 use crate::raft::Replica;
 use crate::state::{Api, Auth};
-use crate::tasks;
 
 /// The user whose roles are logged with a change.
 pub(super) struct Roles {
@@ -56,7 +49,8 @@ impl Roles {
     }
 }
 
-fn record(api: Api, operation: &str, message: &'static str, details: Fields) -> Record {
+/// The record of a change that is logged with `message`.
+pub(crate) fn record(api: Api, operation: &str, message: &'static str, details: Fields) -> Record {
     let mut record = Record::new(api, operation);
     record.message = Some(message);
     record.details = details;
@@ -140,103 +134,4 @@ pub(super) fn of_retention(change: &retention_change::Change) -> Option<Record> 
         retention_change::Change::Trim(_) => return None,
     };
     Some(record(Api::Etcd, operation, message, fields))
-}
-
-impl Note {
-    /// The note that records the creation of the access key `id`.
-    pub(in crate::member) fn access_key_created(id: &str, user: &str) -> Note {
-        Note::access_key("CreateAccessKey", "created an access key", id, user)
-    }
-
-    /// The note that records the deletion of the access key `id`.
-    pub(in crate::member) fn access_key_deleted(id: &str, user: &str) -> Note {
-        Note::access_key("DeleteAccessKey", "deleted an access key", id, user)
-    }
-
-    fn access_key(operation: &str, message: &'static str, id: &str, user: &str) -> Note {
-        let mut fields = Fields::default();
-        // An empty `user` means that no key has this id. Do not log the id then: it might be a secret that an operator
-        // has passed by mistake.
-        if !user.is_empty() {
-            fields.text("user-name", user).text("access-key-id", id);
-        }
-        Note::new(record(Api::DynamoDb, operation, message, fields))
-    }
-}
-
-impl Member {
-    /// Like [`Member::change_members`], but also records that `client` made the change. Dropping the future cancels
-    /// neither the change nor its record.
-    ///
-    /// # Errors
-    /// See [`Member::change_members`].
-    pub async fn change_members_as(
-        self: &Arc<Self>,
-        client: &Client,
-        change: MemberChange,
-    ) -> Result<ChangeReply, Error> {
-        let recorder = self.recorder(client);
-        let mut record = self.member_record(&change);
-        record.log_request(&recorder.author);
-        let member = Arc::clone(self);
-        let changed = tasks::spawn("change-members", async move {
-            let is_addition = matches!(change, MemberChange::Add(_));
-            let result = member.change_members(change).await;
-            match &result {
-                Ok(reply) if is_addition => _ = record.details.id("added-peer-id", reply.added),
-                Ok(_) => {}
-                // For an ordinary command, this error means failure. For a membership change, the outcome is unknown,
-                // because an earlier attempt may have reached a leader.
-                Err(error @ Error::TimeoutNoLeader) => {
-                    record.outcome = Outcome::Unknown(error.to_string());
-                }
-                Err(error) => record.outcome = error.into(),
-            }
-            recorder.record(&record);
-            result
-        });
-        changed.await.unwrap_or(Err(Error::Stopped))
-    }
-
-    fn member_record(&self, change: &MemberChange) -> Record {
-        let known = |id: u64| -> etcdserverpb::Member {
-            self.members().into_iter().find(|member| member.id == id).unwrap_or_default()
-        };
-        let mut fields = Fields::default();
-        fields.id("cluster-id", self.identity.cluster_id.0);
-        fields.id("local-member-id", self.identity.member_id.0);
-        let (operation, message) = match change {
-            MemberChange::Add(add) => {
-                fields.texts("added-peer-peer-urls", &add.peer_urls);
-                fields.plain("added-peer-is-learner", add.is_learner);
-                if add.replaces != 0 {
-                    fields.id("replaced-member-id", add.replaces);
-                }
-                let operation = match add {
-                    _ if add.is_replica => "AddReplica",
-                    _ if add.replaces != 0 => "Replace",
-                    _ => "MemberAdd",
-                };
-                (operation, "added member")
-            }
-            MemberChange::Remove(id) => {
-                let removed = known(*id);
-                fields.id("removed-remote-peer-id", *id);
-                fields.texts("removed-remote-peer-urls", &removed.peer_ur_ls);
-                fields.plain("removed-remote-peer-is-learner", removed.is_learner);
-                ("MemberRemove", "removed member")
-            }
-            MemberChange::Move(moved) => {
-                fields.id("updated-remote-peer-id", moved.id);
-                fields.texts("updated-remote-peer-urls", &moved.peer_urls);
-                fields.plain("updated-remote-peer-is-learner", known(moved.id).is_learner);
-                ("MemberUpdate", "updated member")
-            }
-            MemberChange::Promote(id) => {
-                fields.id("promoted-member-id", *id);
-                ("MemberPromote", "promote member")
-            }
-        };
-        record(Api::Etcd, operation, message, fields)
-    }
 }

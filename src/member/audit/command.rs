@@ -1,18 +1,15 @@
 //! Selects the information that is recorded for each command, and builds the records for etcd's API.
 
-use bytes::Bytes;
-
 use super::super::{Client, Error};
 use super::access::{self, Roles};
 use super::fields::List;
-use super::record::{Note, Outcome, Record};
-use super::{redis, zookeeper};
+use super::record::{Outcome, Record};
+use crate::member::hooks::{Describe, Hooks};
 use crate::pb::etcdserverpb::request_op::Request;
 use crate::pb::etcdserverpb::{DeleteRangeRequest, PutRequest, RequestOp, TxnRequest};
-use crate::pb::quorate::command::RedisCommand;
 use crate::pb::quorate::command::command::Body;
 use crate::raft::Replica;
-use crate::state::{Api, Applied, OpResult, Response, TxnResult};
+use crate::state::{Api, Applied, OpResult, Response, TxnResult, model_command};
 
 /// The parts of a command that are kept until its outcome is known.
 pub(super) enum Write {
@@ -21,15 +18,19 @@ pub(super) enum Write {
     /// A change of a user, which is logged with the user's roles.
     OfUser(Record, Roles),
     Txn(TxnRequest),
-    Redis(Vec<RedisCommand>),
-    /// An encoded command.
-    ZooKeeper(Bytes),
+    /// A command of a data model, which its front end describes.
+    Model(Describe),
 }
 
 impl Write {
     /// Extracts the information to record from `command`. Returns `None` for commands that are not recorded: renewals,
     /// and commands that members propose on their own.
-    pub(super) fn of(command: &Body, client: &Client, replica: &Replica) -> Option<Write> {
+    pub(super) fn of(
+        command: &Body,
+        client: &Client,
+        replica: &Replica,
+        hooks: &Hooks,
+    ) -> Option<Write> {
         let etcd = |operation: &str, fill: &dyn Fn(&mut Record)| {
             let mut record = Record::new(Api::Etcd, operation);
             fill(&mut record);
@@ -81,9 +82,10 @@ impl Write {
                 }
             }
             Body::RateLimit(limit) => Write::Single(access::of_rate_limit(limit)),
-            Body::Redis(redis) => Write::Redis(redis.commands.clone()),
-            Body::Zookeeper(encoded) => Write::ZooKeeper(encoded.clone()),
-            Body::Dynamodb(_) => Write::Single(client.note().map(Note::record)?),
+            model_command!() => match client.note() {
+                Some(note) => Write::Single(note.record()),
+                None => Write::Model(hooks.of(Api::of_body(command))?.audit(command)?),
+            },
             Body::LeaseRenew(_)
             | Body::LeaseExpire(_)
             | Body::QueueCall(_)
@@ -110,8 +112,7 @@ impl Write {
                 add_txn(&mut record.keys, &txn, result);
                 record
             }
-            Write::Redis(commands) => return redis::records(&commands, &response, emit),
-            Write::ZooKeeper(encoded) => return zookeeper::records(&encoded, &response, emit),
+            Write::Model(describe) => return describe(&response, emit),
         };
         let revision = reply.map_or(0, |applied| applied.revision);
         match response {
@@ -123,10 +124,10 @@ impl Write {
 }
 
 fn add_response(record: &mut Record, response: &Response, revision: i64) {
+    if let Some(refusal) = response.refusal_name() {
+        record.outcome = Outcome::Failed(refusal.to_owned());
+    }
     match response {
-        Response::DynamoDb(Err(refusal)) => {
-            record.outcome = Outcome::Failed(refusal.kind.name().to_owned());
-        }
         Response::Operation(result) => {
             record.details.plain("revision", revision);
             match result {

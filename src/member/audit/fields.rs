@@ -15,11 +15,11 @@ const LIST_BYTES_MAX: usize = 64 * 1024;
 
 /// Members of a JSON object, each as `,"name":value`.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Fields(String);
+pub(crate) struct Fields(String);
 
 /// Elements of a JSON array, each with a leading comma.
 #[derive(Debug, Clone, Default)]
-pub(super) struct List {
+pub(crate) struct List {
     json: String,
     len: usize,
     omitted: usize,
@@ -28,7 +28,7 @@ pub(super) struct List {
 impl Fields {
     /// Adds a string field. If the bytes are not UTF-8, the field `NAME_base64` is added instead. If the string is
     /// truncated, the field `NAME_bytes` gives its full length.
-    pub(super) fn text(&mut self, name: &str, bytes: impl AsRef<[u8]>) -> &mut Self {
+    pub(crate) fn text(&mut self, name: &str, bytes: impl AsRef<[u8]>) -> &mut Self {
         let bytes = bytes.as_ref();
         match str::from_utf8(bytes) {
             Ok(text) => {
@@ -48,18 +48,18 @@ impl Fields {
 
     /// Adds an id as a hexadecimal string, as etcd prints it. A number would not do, because many JSON parsers round
     /// 64-bit numbers.
-    pub(super) fn id(&mut self, name: &str, id: u64) -> &mut Self {
+    pub(crate) fn id(&mut self, name: &str, id: u64) -> &mut Self {
         self.plain(name, format_args!("\"{id:x}\""))
     }
 
     /// Adds a value whose `Display` output is already valid JSON, such as a number.
-    pub(super) fn plain(&mut self, name: &str, value: impl Display) -> &mut Self {
+    pub(crate) fn plain(&mut self, name: &str, value: impl Display) -> &mut Self {
         write!(self.0, ",\"{name}\":{value}").expect("writing to a String cannot fail");
         self
     }
 
     /// Adds an array, and `NAME_omitted` if it is incomplete.
-    pub(super) fn list(&mut self, name: &str, list: &List) -> &mut Self {
+    pub(crate) fn list(&mut self, name: &str, list: &List) -> &mut Self {
         self.plain(name, format_args!("[{}]", list.json.trim_start_matches(',')));
         if list.omitted > 0 {
             self.plain(&format!("{name}_omitted"), list.omitted);
@@ -68,7 +68,7 @@ impl Fields {
     }
 
     /// Adds an array of strings.
-    pub(super) fn texts(&mut self, name: &str, texts: &[String]) -> &mut Self {
+    pub(crate) fn texts(&mut self, name: &str, texts: &[String]) -> &mut Self {
         let mut list = List::default();
         for text in texts {
             list.push(|json| push_string(json, text));
@@ -76,19 +76,19 @@ impl Fields {
         self.list(name, &list)
     }
 
-    pub(super) fn extend(&mut self, other: &Fields) -> &mut Self {
+    pub(crate) fn extend(&mut self, other: &Fields) -> &mut Self {
         self.0.push_str(&other.0);
         self
     }
 
-    pub(super) fn as_str(&self) -> &str {
+    pub(crate) fn as_str(&self) -> &str {
         &self.0
     }
 }
 
 impl List {
     /// Adds an object, and calls `fill` to add its fields.
-    pub(super) fn object(&mut self, fill: impl FnOnce(&mut Fields) -> &mut Fields) {
+    pub(crate) fn object(&mut self, fill: impl FnOnce(&mut Fields) -> &mut Fields) {
         self.push(|json| {
             let mut fields = Fields::default();
             json.extend(["{", fill(&mut fields).0.trim_start_matches(','), "}"]);

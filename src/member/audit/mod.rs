@@ -9,7 +9,6 @@
 //! |---|---|
 //! | `command` | what is recorded of each command |
 //! | `access` | changes of users, roles, access keys, rate limits and members, with etcd's messages |
-//! | `redis`, `zookeeper`, `dynamodb` | the writes of these APIs |
 //! | `record`, `fields` | a record and its lines; bounded JSON |
 //! | `log`, `file` | the queue of the audit log; its thread and its file |
 //!
@@ -17,28 +16,28 @@
 
 mod access;
 mod command;
-mod dynamodb;
 mod fields;
 mod file;
 mod log;
 mod record;
-mod redis;
-mod zookeeper;
 
 use std::sync::Arc;
 
 use tokio::sync::oneshot;
 
+pub(crate) use access::record as access_record;
+pub(crate) use fields::{Fields, List};
 pub use log::{AuditLog, AuditLogError};
-pub(super) use record::Note;
+pub(crate) use record::{Note, Outcome, Record};
 
-use super::{Client, Error, Member, Reply};
+use super::hooks::Hooks;
+use super::{Client, Error, MemberOptions, Reply};
 use crate::pb::quorate::command::command::Body;
-use crate::raft::Replica;
+use crate::raft::{Node, Replica};
 use crate::state::{Applied, Caller};
 use crate::tasks;
 use command::Write;
-use record::{Author, Record};
+use record::Author;
 
 /// A write that is recorded once its outcome is known.
 pub(super) struct AuditedWrite {
@@ -48,14 +47,14 @@ pub(super) struct AuditedWrite {
 }
 
 /// Writes the records of one request.
-struct Recorder {
-    author: Author,
+pub(crate) struct Recorder {
+    pub(super) author: Author,
     /// The audit log if it is enabled, and the token by which it counts the requests in flight.
     log: Option<(Arc<AuditLog>, Arc<()>)>,
 }
 
 impl Recorder {
-    fn record(&self, record: &Record) {
+    pub(crate) fn record(&self, record: &Record) {
         record.log_outcome(&self.author);
         if let Some((log, _)) = &self.log {
             log.append(&record.audit_fields(&self.author));
@@ -63,9 +62,16 @@ impl Recorder {
     }
 }
 
-impl Member {
+/// Records the requests of this member's clients.
+pub struct Auditor {
+    pub(super) options: Arc<MemberOptions>,
+    pub(super) node: Arc<Node>,
+    pub(super) hooks: Hooks,
+}
+
+impl Auditor {
     /// Starts to record `command`; `None` if it is not recorded.
-    pub(super) fn audit(&self, client: &Client, command: &Body) -> Option<Box<AuditedWrite>> {
+    pub(super) fn begin(&self, client: &Client, command: &Body) -> Option<Box<AuditedWrite>> {
         let is_wanted = self.options.audit_log.is_some()
             || client.note().is_some()
             || matches!(command, Body::Auth(_) | Body::RateLimit(_) | Body::Retention(_));
@@ -73,7 +79,7 @@ impl Member {
             return None;
         }
         let replica = Arc::clone(self.node.replica());
-        let write = Write::of(command, client, &replica)?;
+        let write = Write::of(command, client, &replica, &self.hooks)?;
         let recorder = self.recorder(client);
         if let Write::Single(record) | Write::OfUser(record, _) = &write {
             record.log_request(&recorder.author);
@@ -81,7 +87,7 @@ impl Member {
         Some(Box::new(AuditedWrite { recorder, write, replica }))
     }
 
-    fn recorder(&self, client: &Client) -> Recorder {
+    pub(crate) fn recorder(&self, client: &Client) -> Recorder {
         let log = self.options.audit_log.as_ref().map(|log| (Arc::clone(log), log.in_flight()));
         let user = match client.caller() {
             Caller::User { name, .. } => Arc::clone(name),
@@ -91,7 +97,7 @@ impl Member {
     }
 
     /// Ends the audit log, and waits briefly until its records are in the file. Call it after [`Member::stop`].
-    pub async fn close_audit_log(&self) {
+    pub async fn close(&self) {
         if let Some(log) = &self.options.audit_log {
             log.close().await;
         }

@@ -10,15 +10,15 @@ use crate::pb::quorate::peer::ChangeRefusal;
 use crate::state::Api;
 
 /// The client that sent a request.
-pub(super) struct Author {
+pub(crate) struct Author {
     /// Empty without a login.
-    pub(super) user: Arc<str>,
-    pub(super) address: Option<IpAddr>,
+    pub(crate) user: Arc<str>,
+    pub(crate) address: Option<IpAddr>,
 }
 
 /// How an operation ended. The strings are error messages that contain no data from the request.
 #[derive(Debug, Clone)]
-pub(super) enum Outcome {
+pub(crate) enum Outcome {
     Ok,
     Failed(String),
     /// The operation may have taken effect, or may still do so.
@@ -27,22 +27,22 @@ pub(super) enum Outcome {
 
 /// An operation of a client.
 #[derive(Debug, Clone)]
-pub(super) struct Record {
+pub(crate) struct Record {
     api: Api,
     /// The operation's name in its API.
     operation: String,
     /// The user, if the API has its own users instead of the cluster's users.
-    pub(super) user: Option<String>,
-    pub(super) keys: List,
-    pub(super) details: Fields,
+    pub(crate) user: Option<String>,
+    pub(crate) keys: List,
+    pub(crate) details: Fields,
     /// For a change to access rights or to the membership: the message to write to the member's log on success.
-    pub(super) message: Option<&'static str>,
-    pub(super) outcome: Outcome,
+    pub(crate) message: Option<&'static str>,
+    pub(crate) outcome: Outcome,
 }
 
-/// The record for a DynamoDB command. It is built from the request and attached to the client. It cannot be built from
-/// the command later, because decoding a command needs the replicated state.
-pub(in crate::member) struct Note {
+/// A record that a front end builds from a request and attaches to the client, because decoding the command later
+/// would need the replicated state.
+pub(crate) struct Note {
     record: Record,
     is_used: AtomicBool,
 }
@@ -76,24 +76,24 @@ impl From<&Error> for Outcome {
 }
 
 impl Note {
-    pub(super) fn new(record: Record) -> Note {
+    pub(crate) fn new(record: Record) -> Note {
         Note { record, is_used: AtomicBool::new(false) }
     }
 
     /// Returns the record for a command that is being proposed.
-    pub(super) fn record(&self) -> Record {
+    pub(crate) fn record(&self) -> Record {
         self.is_used.store(true, Relaxed);
         self.record.clone()
     }
 
     /// Returns the record if it has not been used for a proposed command.
-    pub(super) fn unused(&self) -> Option<Record> {
+    pub(crate) fn unused(&self) -> Option<Record> {
         (!self.is_used.load(Relaxed)).then(|| self.record.clone())
     }
 }
 
 impl Record {
-    pub(super) fn new(api: Api, operation: impl Into<String>) -> Record {
+    pub(crate) fn new(api: Api, operation: impl Into<String>) -> Record {
         Record {
             api,
             operation: operation.into(),
@@ -107,7 +107,7 @@ impl Record {
 
     /// Logs a change to access rights before it is proposed. That way the change leaves a trace even if this member
     /// crashes before learning the outcome.
-    pub(super) fn log_request(&self, author: &Author) {
+    pub(crate) fn log_request(&self, author: &Author) {
         if self.message.is_some() {
             let fields = self.log_fields(author);
             tracing::info!(json_fields = fields.as_str(), "received a request to change access");
@@ -115,7 +115,7 @@ impl Record {
     }
 
     /// Logs the outcome of a change to access rights.
-    pub(super) fn log_outcome(&self, author: &Author) {
+    pub(crate) fn log_outcome(&self, author: &Author) {
         let Some(message) = self.message else { return };
         let fields = self.log_fields(author);
         let json_fields = fields.as_str();
@@ -140,7 +140,7 @@ impl Record {
     }
 
     /// The fields of this record's line in the audit log.
-    pub(super) fn audit_fields(&self, author: &Author) -> Fields {
+    pub(crate) fn audit_fields(&self, author: &Author) -> Fields {
         let mut fields = Fields::default();
         fields.text("api", self.api.name());
         fields.text("user", self.user.as_deref().unwrap_or(&author.user));

@@ -20,16 +20,15 @@ use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ClientWriteError, RaftError};
 use openraft::raft::Precondition;
 
-use crate::clock;
+use super::append_rate::AppendRate;
 use crate::identity::MemberId;
 use crate::level::{V0_2, V0_3, V0_4};
-use crate::limits;
 use crate::pb::quorate::peer::change_request::Change;
 use crate::pb::quorate::peer::{AddMember, ChangeRefusal, ChangeReply, MoveMember};
-use crate::raft::append_rate::AppendRate;
 use crate::raft::membership::member_list::list_members;
 use crate::raft::node::Node;
 use crate::raft::types::{MemberNode, StoredMembership};
+use crate::{clock, limits};
 
 type Step = ChangeMembers<u64, MemberNode>;
 

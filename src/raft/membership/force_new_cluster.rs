@@ -19,7 +19,6 @@ use openraft::vote::leader_id_adv::LeaderId;
 
 use crate::identity::MemberId;
 use crate::pb::quorate::peer::RejoinRequest;
-use crate::raft::Store;
 use crate::raft::codec::{self, Membership};
 use crate::raft::log::LogStore;
 use crate::raft::membership::join::has_leader;
@@ -27,7 +26,7 @@ use crate::raft::options::StartError;
 use crate::raft::peers::{Connector, Peers};
 use crate::raft::recovery::rejoin::newest_membership;
 use crate::raft::types::{Entry, LogId, Vote};
-use crate::state::Position;
+use crate::state::{Position, State};
 use crate::{clock, limits};
 
 /// How many election timeouts to wait for the running members to elect a leader. They may lack a leader only because
@@ -78,7 +77,7 @@ enum PeerStatus {
 
 /// Advances `log` to the last entry that `state` has applied. The state is ahead of the log after a restore, and after
 /// a crash during the installation of a leader's snapshot. Normally, Raft advances the log itself when it starts.
-async fn skip_to_state(log: &LogStore, state: &Store) -> Result<(), StartError> {
+async fn skip_to_state(log: &LogStore, state: &State) -> Result<(), StartError> {
     let Some(Position { index, term, leader }) = state.applied() else { return Ok(()) };
     if log.last_index().is_some_and(|last| last >= index) {
         return Ok(());
@@ -96,7 +95,7 @@ pub async fn check_others_stopped(
     peers: &Peers,
     connector: &dyn Connector,
     log: &LogStore,
-    state: &Store,
+    state: &State,
     election_timeout: Duration,
 ) -> Result<(), ForceNewClusterError> {
     skip_to_state(log, state).await?;
@@ -166,7 +165,7 @@ async fn peer_status(
 /// If the log cannot be written, or does not contain this member.
 pub async fn force_new_cluster(
     log: &LogStore,
-    state: &Store,
+    state: &State,
     member: u64,
 ) -> Result<(), StartError> {
     let failed = |error: &dyn std::error::Error| StartError(error.to_string());

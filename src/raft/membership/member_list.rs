@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 
 use crate::pb::etcdserverpb::Member;
+use crate::raft::codec;
 use crate::raft::types::{MemberNode, StoredMembership};
-use crate::raft::{Store, codec};
+use crate::state::State;
 
 /// The voters of `membership`, without those that a joint configuration is still adding.
 pub(in crate::raft) fn established_voters(membership: &StoredMembership) -> BTreeSet<u64> {
@@ -15,7 +16,7 @@ pub(in crate::raft) fn established_voters(membership: &StoredMembership) -> BTre
 ///
 /// A member is a started voter only once its vote counts, because operators then take their next step. Until then, a
 /// replacement is listed as a learner. An added voter is listed as unstarted, because etcd's clients expect a voter.
-pub fn list_members(state: &Store) -> Vec<Member> {
+pub fn list_members(state: &State) -> Vec<Member> {
     let membership = codec::decode_stored_membership(state.membership());
     let membership = membership.expect("it was decoded before it was applied");
     let voters = established_voters(&membership);

@@ -14,11 +14,11 @@ use openraft::network::{Backoff, NetBackoff, NetTransferLeader, RPCOption};
 use openraft::raft::{TransferLeaderRequest, TransferLeaderResponse};
 
 use self::failed_transfers::FailedTransfers;
-use super::campaigns::Campaigns;
-use super::early_commit::Announcer;
+use super::election::campaigns::Campaigns;
 use super::log::PurgePoint;
 use super::peers::{PeerChannel, Peers, wire};
 use super::recovery::regression::ConflictReporter;
+use super::replication::early_commit::Announcer;
 use super::types::{MemberNode, TypeConfig};
 use crate::limits;
 use crate::metrics::PeerMetrics;

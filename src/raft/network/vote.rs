@@ -6,7 +6,7 @@ use openraft::raft::{VoteRequest, VoteResponse};
 
 use super::{FLUSH_TIMEOUT_FACTOR, NetworkClient};
 use crate::pb::quorate::peer::peer_client::PeerClient;
-use crate::raft::campaigns::pre_vote_response;
+use crate::raft::election::campaigns::pre_vote_response;
 use crate::raft::peers::wire;
 use crate::raft::types::TypeConfig;
 

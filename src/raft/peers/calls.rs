@@ -7,7 +7,6 @@ use bytes::Bytes;
 use tonic::Code;
 
 use super::super::WriteError;
-use super::super::lost_writes::LeaderTerm;
 use super::super::membership::bootstrap_plan::{BaseSnapshot, BootstrapPlan};
 use super::channel::LastCall;
 use super::{NOT_APPENDED, Peers, unavailable, wire};
@@ -23,6 +22,7 @@ use crate::pb::quorate::peer::{
     RejoinReply, RejoinRequest, SnapshotFrame, Standing, StandingRequest, Subscriptions,
     SubscriptionsRequest,
 };
+use crate::raft::replication::lost_writes::LeaderTerm;
 use crate::storage::sled::KeptFiles;
 
 impl Peers {
@@ -147,7 +147,7 @@ impl Peers {
         Ok(client.hash(request).await?.into_inner())
     }
 
-    /// Sends a pub/sub message to the Redis clients of `target`. Returns how many received it.
+    /// Sends a pub/sub message to the clients of `target`. Returns how many received it.
     ///
     /// # Errors
     /// If the member does not respond in time.
@@ -177,7 +177,7 @@ impl Peers {
         }
     }
 
-    /// Reports to the leader `target` which Redis keys were read on this member.
+    /// Reports to the leader `target` which keys were read on this member.
     ///
     /// # Errors
     /// If the member does not respond in time.
@@ -193,11 +193,11 @@ impl Peers {
         Ok(())
     }
 
-    /// Requests the status of the Redis clients and keys of `target`.
+    /// Requests the wall clock and the addresses of `target`.
     ///
     /// # Errors
     /// If the member does not respond in time, or its release does not support the request.
-    pub async fn redis_status(
+    pub async fn status(
         &self,
         target: u64,
         timeout: Duration,
@@ -229,7 +229,7 @@ impl Peers {
         Ok(files.into_iter().map(|file| (file.name, file.bytes)).collect())
     }
 
-    /// Requests the channels and patterns to which the Redis clients of `target` are subscribed.
+    /// Requests the channels and patterns to which the clients of `target` are subscribed.
     ///
     /// # Errors
     /// If the member does not respond in time.

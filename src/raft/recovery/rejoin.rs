@@ -30,6 +30,7 @@ use tonic::{Code, Status};
 use crate::clock;
 use crate::pb::quorate::peer as pb;
 use crate::pb::quorate::peer::{RejoinReply, RejoinRequest};
+use crate::raft::codec;
 use crate::raft::log::LogStore;
 use crate::raft::membership::fault_tolerance::last_acknowledged;
 use crate::raft::node::Node;
@@ -37,7 +38,7 @@ use crate::raft::options::StartError;
 use crate::raft::peers::{Peers, remedy};
 use crate::raft::recovery::regression::Conflict;
 use crate::raft::types::{LogId, StoredMembership, TypeConfig, Vote};
-use crate::raft::{Store, codec};
+use crate::state::State;
 
 /// The delay before a restarting member retries unanswered requests.
 const REJOIN_RETRY: Duration = Duration::from_millis(20);
@@ -54,7 +55,7 @@ const TERMS_SKIPPED_MAX: u64 = 1 << 16;
 pub async fn rejoin_check(
     peers: &Peers,
     log: &LogStore,
-    state: &Store,
+    state: &State,
     timeout: Duration,
 ) -> Result<(), StartError> {
     let failed = |error: &dyn std::error::Error| StartError(error.to_string());
@@ -76,7 +77,7 @@ pub async fn rejoin_check(
 /// no entry for a membership that arrived in a snapshot.
 pub(in crate::raft) fn newest_membership(
     log: &LogStore,
-    state: &Store,
+    state: &State,
 ) -> Result<StoredMembership, StartError> {
     let applied = codec::decode_stored_membership(state.membership());
     let applied = applied.map_err(|error| StartError(error.to_string()))?;
@@ -188,7 +189,8 @@ impl Node {
         let log = &self.replica().log;
         let mut reply = rejoin_reply(log, self.member_id());
         if reply != RejoinReply::default() {
-            // The member may have committed an entry early, and lost it since. An entry that was truncated here was not.
+            // The member may have committed an entry early, and lost it since. An entry that was truncated here was
+            // not.
             let announced = self.announcer.announced_to(from).min(log.last_log_id());
             let committed = log.committed().max(announced);
             reply.committed = committed.as_ref().map(codec::log_id_to_pb);

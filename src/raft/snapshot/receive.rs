@@ -15,7 +15,7 @@ use crate::pb::quorate::peer::snapshot_frame::Body;
 use crate::pb::quorate::peer::{
     SnapshotBlock, SnapshotFooter, SnapshotFrame, SnapshotHeader, SnapshotRecords,
 };
-use crate::raft::backlog_limit::BacklogLimit;
+use crate::raft::apply::backlog_limit::BacklogLimit;
 use crate::raft::peers::wire;
 use crate::raft::replica::Replica;
 use crate::raft::types::{SnapshotMeta, Vote};

@@ -90,7 +90,7 @@ impl<'w> Operators<'w> {
             self.restart_removed_members(&mut rng).await;
             let up: Vec<_> = self.hosts.iter().filter(|host| host.is_up()).collect();
             let Some(contact) = rng.choice(&up) else { continue };
-            let listed = contact.with(|member, _| member.members()).unwrap_or_default();
+            let listed = contact.with(|member, _| member.cluster.members()).unwrap_or_default();
             let Some((what, change)) = self.draw(&mut rng, &listed) else { continue };
             let added = self.change(contact, &change).await;
             if !matches!(added, Some(Ok(_))) {
@@ -184,7 +184,7 @@ impl<'w> Operators<'w> {
     fn is_removed(&self, host: &Host) -> bool {
         let Some(id) = host.id() else { return false };
         let knows = |other: &Arc<Host>| {
-            other.with(|member, _| member.state().removed_members().contains(&id))
+            other.with(|member, _| member.reads.blocking_state().removed_members().contains(&id))
         };
         self.hosts.iter().any(|other| knows(other) == Some(true))
     }
@@ -251,7 +251,7 @@ impl<'w> Operators<'w> {
     /// description.
     async fn fix_next_mismatch(&self) -> Option<String> {
         let leader = self.hosts.iter().find(|host| host.leads());
-        let listed = leader.and_then(|leader| leader.with(|member, _| member.members()));
+        let listed = leader.and_then(|leader| leader.with(|member, _| member.cluster.members()));
         let (Some(leader), Some(listed)) = (leader, listed) else {
             return Some("no member leads".to_owned());
         };
@@ -263,7 +263,7 @@ impl<'w> Operators<'w> {
             if self.is_removed(host) {
                 // This member was removed. If all members in its own member list have been removed as well, no running
                 // member can tell it about its removal. So stop and retire it here.
-                let known = host.with(|member, _| member.members()).unwrap_or_default();
+                let known = host.with(|member, _| member.cluster.members()).unwrap_or_default();
                 if !known.iter().any(|it| ids.contains(&it.id)) {
                     host.crash(Crash::Kill).await;
                     host.retire();
@@ -303,7 +303,8 @@ impl<'w> Operators<'w> {
         }
         let voters = leader.with(|member, log| {
             // Read the membership from the state, because the log may have been purged since the last change.
-            let applied = decode_stored_membership(member.state().membership()).ok()?;
+            let applied =
+                decode_stored_membership(member.reads.blocking_state().membership()).ok()?;
             (!is_joint(log)).then(|| applied.voter_ids().count())
         });
         let all = listed.len();

@@ -107,7 +107,7 @@ impl<'w> Restoration<'w> {
             let contact = self.hosts.iter().find(|host| host.leads());
             // Check the member list, because an earlier attempt with an unknown outcome may have succeeded.
             let is_listed = |host: &Arc<Host>| {
-                let listed = host.with(|member, _| member.members()).unwrap_or_default();
+                let listed = host.with(|member, _| member.cluster.members()).unwrap_or_default();
                 listed.iter().any(|it| it.id != replaces && it.peer_ur_ls == add.peer_urls)
             };
             if let Some(contact) = contact {

@@ -19,10 +19,8 @@ use super::nemesis::{FaultCounts, Nemesis};
 use super::operators::Operators;
 use super::plan::Plan;
 use super::restoration::Restoration;
-use crate::sim::clients::dynamodb;
-use crate::sim::clients::redis;
 use crate::sim::clients::repeating::RepeatingClient;
-use crate::sim::clients::zookeeper;
+use crate::sim::clients::{dynamodb, redis, zookeeper};
 use crate::sim::machines::connection::SimClient;
 use crate::sim::machines::host::{Crash, Host, World};
 use crate::sim::machines::log::{EventLog, now};
@@ -212,7 +210,7 @@ async fn monitor(world: &World, hosts: &[Arc<Host>]) {
         sleep(SAMPLE_INTERVAL).await;
         for (host, seen) in hosts.iter().zip(&mut seen) {
             let sample = host.with(|member, log| {
-                let applied = member.state().applied().map_or(0, |at| at.index);
+                let applied = member.reads.blocking_state().applied().map_or(0, |at| at.index);
                 // A state installed by snapshot may be ahead of the log.
                 let is_in_log = log.first_index().is_some_and(|first| first <= applied)
                     && log.last_index().is_some_and(|last| last >= applied);
@@ -314,7 +312,8 @@ async fn put_and_get(probe: &Client<'_, SimClient>, host: &Arc<Host>) {
 /// Waits until all members have the same state.
 pub(crate) async fn check_convergence(world: &World, hosts: &[Arc<Host>]) {
     let alive = || hosts.iter().filter(|host| !host.is_lost());
-    let position = |host: &Arc<Host>| host.with(|member, _| member.state().applied());
+    let position =
+        |host: &Arc<Host>| host.with(|member, _| member.reads.blocking_state().applied());
     let deadline = now() + Duration::from_secs(60);
     while now() < deadline {
         let mut positions = alive().map(position);
@@ -348,7 +347,7 @@ fn same_data<'h>(world: &World, hosts: impl Iterator<Item = &'h Arc<Host>>) {
 fn data(host: &Host) -> [(&'static str, String); 5] {
     // Hash the keys as etcd's HashKV does.
     let hash = host.with(|member, _| {
-        let state = member.state();
+        let state = member.reads.blocking_state();
         let mut job = quorate::state::HashJob::new(&state, 0).ok()?;
         loop {
             if let Some(answer) = job.step(&state, 1_000).ok()? {
@@ -356,7 +355,7 @@ fn data(host: &Host) -> [(&'static str, String); 5] {
             }
         }
     });
-    let checksums = host.with(|member, _| member.state().model_checksums());
+    let checksums = host.with(|member, _| member.reads.blocking_state().model_checksums());
     [
         ("equal hashes (etcd, HashKV)", format!("{hash:?}")),
         ("equal checksums of all data models (crates/data-model)", format!("{checksums:?}")),

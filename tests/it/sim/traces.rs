@@ -278,7 +278,7 @@ async fn record(
     // Wait until startup activity is over.
     sleep(Duration::from_secs(10)).await;
     prepare(&members).await;
-    let applied = |member: &quorate::member::Member| member.state().applied();
+    let applied = |member: &quorate::member::Member| member.reads.blocking_state().applied();
     let before = cluster.hosts[leader].with(|member, _| applied(member)).flatten();
     let names = members.into_iter().zip(["leader", "follower A", "follower B"]).collect();
     let before = before.expect("it leads").index;

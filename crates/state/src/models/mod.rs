@@ -2,6 +2,7 @@
 //!
 //! - `kind`: the list of the models.
 //! - `all`: the operations that the state performs on every model.
+//! - `reports`: notices and statistics for the front ends.
 //! - `store`: the records of one model.
 //! - `sums`: the checksums by which members are compared.
 //! - `redis`, `zookeeper`, `dynamodb`: the commands and reads of each model.
@@ -10,6 +11,7 @@ pub(crate) mod all;
 pub(crate) mod dynamodb;
 pub(crate) mod kind;
 pub(crate) mod redis;
+pub(crate) mod reports;
 pub(crate) mod store;
 pub(crate) mod sums;
 pub(crate) mod zookeeper;

@@ -76,7 +76,7 @@ pub(super) fn answer(asset: &Asset, member: &Member, fields: &HeaderMap) -> Resp
 /// The members' client URLs as a list for the `connect-src` directive. The page needs access to these URLs, because it
 /// switches to another member if this member stops responding.
 fn other_members(member: &Member) -> String {
-    let members = member.members();
+    let members = member.cluster.members();
     let urls = members.iter().flat_map(|member| &member.client_ur_ls);
     urls.filter_map(|url| source(url)).map(|source| format!(" {source}")).collect()
 }

@@ -64,7 +64,7 @@ pub(super) async fn handle(
     };
     let address = address(&request);
     let is_local = address.is_loopback();
-    let origin = Origin { is_local, is_secure, has_user: member.is_auth_enabled() };
+    let origin = Origin { is_local, is_secure, has_user: member.access.is_auth_enabled() };
     let browser = Browser { member, rules: &console.rules, client, address, origin };
     match route(&browser, name, request.into_body(), &mut memory).await {
         Ok(page) => json(page).map(|body| body.charged(memory)),

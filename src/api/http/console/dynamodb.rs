@@ -6,8 +6,8 @@ use quorate_dynamodb::{Call, Error, ErrorKind, Request};
 
 use super::browser::Browser;
 use super::refusal::Refusal;
+use crate::api::dynamodb::service::{DynamoDbError, DynamoDbService};
 use crate::clock;
-use crate::member::DynamoDbError;
 use crate::memory::Charge;
 
 /// The operations that the page may use. None of them writes.
@@ -42,8 +42,10 @@ pub(super) async fn read(
     let unix_ms = clock::unix_ms();
     let call = Call { operation, body, region: "us-east-1", unix_ms, ..Call::default() };
     let request = Request::parse(&call)?;
-    browser.member.dynamodb(&browser.client, &request, memory).await.map_err(|error| match error {
-        DynamoDbError::Refused(refusal) => (*refusal).into(),
-        DynamoDbError::Failed(error) => error.into(),
-    })
+    DynamoDbService::of(browser.member).call(&browser.client, &request, memory).await.map_err(
+        |error| match error {
+            DynamoDbError::Refused(refusal) => (*refusal).into(),
+            DynamoDbError::Failed(error) => error.into(),
+        },
+    )
 }

@@ -55,7 +55,8 @@ pub(super) async fn search(
     let mut keys = Vec::new();
     loop {
         let limit = SizeLimit::TruncateUncounted(STEP_BYTES);
-        let (found, _) = browser.member.range_local(&browser.client, &range, limit, memory).await?;
+        let (found, _) =
+            browser.member.reads.range_local(&browser.client, &range, limit, memory).await?;
         let pairs = RangeResponse::decode(found.kvs).expect("the state encodes valid pairs").kvs;
         let Some(last) = pairs.last() else { return Ok(Keys { keys, next: None }) };
         for pair in &pairs {

@@ -67,7 +67,7 @@ pub(super) async fn status(pages: &Pages) -> Status {
     let voters = if own.node().has_leader() {
         None
     } else {
-        let mut voters = own.members();
+        let mut voters = own.cluster.members();
         voters.retain(|member| !member.is_learner);
         voters.sort_by(|one, other| one.name.cmp(&other.name));
         Some(join_all(voters.into_iter().map(|member| voter(pages, member))).await)
@@ -99,13 +99,13 @@ pub(super) async fn overview(pages: &Pages, client: &Client) -> Overview {
         Caller::User { name, .. } => Some(name.to_string()),
         Caller::Anonymous | Caller::Member => None,
     };
-    let mut members = pages.member.members();
+    let mut members = pages.member.cluster.members();
     members.sort_by(|one, other| one.name.cmp(&other.name));
     Overview {
         cluster_id: identity.cluster_id.to_string(),
         member_id: identity.member_id.to_string(),
         user,
-        alarms: pages.member.alarms().iter().map(Alarm::from).collect(),
+        alarms: pages.member.reads.alarms().iter().map(Alarm::from).collect(),
         members: join_all(members.into_iter().map(|member| member_overview(pages, member))).await,
     }
 }

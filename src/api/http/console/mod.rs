@@ -129,7 +129,7 @@ async fn poll(pages: &Pages, name: &str, fields: &HeaderMap) -> Result<Vec<u8>, 
         "cluster" => Ok(text(&members::overview(pages, &client).await)),
         "timeline" => Ok(text(&timeline::of_cluster(&pages.member).await)),
         _ => {
-            let found = pages.member.coordination(&client).await?;
+            let found = pages.member.leases.coordination(&client).await?;
             // Encode on a blocking thread: thousands of locks take milliseconds.
             let text = tasks::spawn_blocking(move || text(&LeasesAndLocks::from(&*found)));
             Ok(text.await.expect("a panic ends the process"))

@@ -13,6 +13,7 @@ use super::refusal::Refusal;
 use super::search::{
     ELEMENT_BYTES_MAX, Excerpt, PAGE_ENTRIES, Search, VALUE_BYTES_MAX, from_base64, search_text,
 };
+use crate::api::redis::service::RedisService;
 use crate::memory::Charge;
 use crate::pb::quorate::command::RedisCommand;
 
@@ -98,7 +99,8 @@ impl<'a> Database<'a> {
     /// Executes `commands` on this member's state, so that they work even without a majority.
     async fn read_all(&self, commands: &[RedisCommand]) -> Result<Vec<Reply>, Refusal> {
         let Browser { member, client, .. } = self.browser;
-        let mut replies = member.redis_read_all(client, true, commands, |_| false).await?;
+        let mut replies =
+            RedisService::of(member).read_all(client, true, commands, |_| false).await?;
         // Unwrap the replies of commands that were slow enough for SLOWLOG.
         for reply in &mut replies {
             reply.take_calls();

@@ -15,6 +15,7 @@ use tonic::metadata::MetadataMap;
 use super::timeline;
 use crate::api::grpc::Body;
 use crate::api::http::{error, gauges, with};
+use crate::api::redis::service::RedisService;
 use crate::member::Member;
 use crate::raft::Problem;
 use crate::{release, tasks};
@@ -75,15 +76,15 @@ pub(super) struct Report {
 
 /// The current report of `member`.
 pub(super) async fn of(member: &Arc<Member>) -> Report {
-    let latency = member.read_latency(READ_TIMEOUT).await;
+    let latency = member.reads.read_latency(READ_TIMEOUT).await;
     let reporter = Arc::clone(member);
     // Use a blocking thread: peer requests are handled on the raft thread, and counting many open files takes
     // milliseconds.
     let metrics = tasks::spawn_blocking(move || {
         let metrics = reporter.node().peers().metrics();
-        selected(&metrics.render(&gauges::read(&reporter, metrics)))
+        selected(&gauges::render(&reporter, metrics))
     });
-    let redis = member.redis_stats();
+    let redis = RedisService::of(member).stats();
     Report {
         release: release::QUORATE_VERSION,
         read_ms: latency.map(|latency| latency.as_secs_f64() * 1000.0),

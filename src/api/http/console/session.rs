@@ -92,14 +92,15 @@ pub(super) async fn client(pages: &Pages, fields: &HeaderMap) -> Result<Client, 
     let member = &pages.member;
     let client = Client::new(Arc::clone(&pages.worker));
     let token = token(fields, member.identity().cluster_id);
-    let caller = member.caller(&client, token.as_ref().map(HeaderValue::as_bytes), None).await?;
+    let caller =
+        member.access.caller(&client, token.as_ref().map(HeaderValue::as_bytes), None).await?;
     if let Caller::User { credential: Credential::Revision(revision), .. } = &caller
-        && *revision < member.permissions_version()
+        && *revision < member.access.permissions_version()
     {
         return Err(Error::Request(AuthError::OldRevision.into()));
     }
     let client = client.with_caller(caller);
-    member.permits(&client, Access::Any)?;
+    member.access.permits(&client, Access::Any).await?;
     Ok(client)
 }
 
@@ -132,7 +133,7 @@ pub(super) async fn log_in(
         return error(StatusCode::BAD_REQUEST, "a login is JSON with name and password");
     };
     let client = Client::new(Arc::clone(&pages.worker)).with_address(from);
-    match pages.member.authenticate(&client, &name, &password).await {
+    match pages.member.access.authenticate(&client, &name, &password).await {
         Ok(token) => with_cookie(pages, &token, if is_secure { "; Secure" } else { "" }),
         Err(refusal) => refuse(&refusal),
     }
@@ -141,7 +142,11 @@ pub(super) async fn log_in(
 /// Removes the cookie, and makes this member refuse its token.
 pub(super) async fn log_out(pages: &Pages, fields: &HeaderMap) -> Response<Body> {
     if let Some(token) = cookie(fields, pages.member.identity().cluster_id) {
-        pages.member.log_out(&Client::new(Arc::clone(&pages.worker)), token.as_bytes()).await;
+        pages
+            .member
+            .access
+            .log_out(&Client::new(Arc::clone(&pages.worker)), token.as_bytes())
+            .await;
     }
     with_cookie(pages, "", "; Max-Age=0")
 }

@@ -10,6 +10,9 @@ use serde::Serialize;
 use tokio::time::MissedTickBehavior;
 
 use super::json::text;
+use crate::api::dynamodb::service::DynamoDbService;
+use crate::api::redis::service::RedisService;
+use crate::api::zookeeper::service::ZooKeeperService;
 use crate::clock;
 use crate::member::Member;
 use crate::metrics::{Metrics, Process, SAMPLE_INTERVAL, Sample};
@@ -31,12 +34,18 @@ struct Counters {
 }
 
 impl Counters {
-    fn read(member: &Member, metrics: &Metrics, at: Duration) -> Counters {
+    fn read(member: &Arc<Member>, metrics: &Metrics, at: Duration) -> Counters {
+        let zookeeper = ZooKeeperService::of(member);
         Counters {
             at,
-            requests: metrics.requests_by_api(),
+            requests: [
+                metrics.calls_started(),
+                RedisService::of(member).counts().commands.load(Relaxed),
+                zookeeper.counts().received.load(Relaxed),
+                DynamoDbService::of(member).counts().total(),
+            ],
             writes: member.counts().usage.client_writes(),
-            events: member.watch_totals().events + metrics.zookeeper.events.load(Relaxed),
+            events: member.reads.watch_totals().events + zookeeper.counts().events.load(Relaxed),
             flushes: metrics.flush_buckets(),
         }
     }
@@ -118,7 +127,7 @@ pub(super) async fn of_cluster(member: &Member) -> Vec<MemberTimeline> {
         let samples = String::from_utf8(json).ok().filter(|json| !json.is_empty());
         MemberTimeline { id: format!("{id:x}"), samples }
     };
-    let ids: Vec<u64> = member.members().iter().map(|other| other.id).collect();
+    let ids: Vec<u64> = member.cluster.members().iter().map(|other| other.id).collect();
     join_all(ids.into_iter().map(fetch)).await
 }
 

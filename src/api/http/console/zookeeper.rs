@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::browser::Browser;
 use super::refusal::Refusal;
 use super::search::{Excerpt, Search, VALUE_BYTES_MAX, search_text};
+use crate::api::zookeeper::service::ZooKeeperService;
 use crate::state::Access;
 
 /// A search descends this many levels at most, because each request opens all levels above its cursor again.
@@ -203,7 +204,7 @@ impl Walk<'_> {
     /// Continues with the children of `path`.
     async fn open(&mut self, path: &str) -> Result<(), Code> {
         let read = |tree: &Tree| children_of(tree, &self.caller, path);
-        let children = self.browser.member.read_znodes(read).await?;
+        let children = ZooKeeperService::of(self.browser.member).read_znodes(read).await?;
         self.search.count(children.len() / CHILDREN_PER_NAME, 0);
         let prefix = if path == "/" { path.to_owned() } else { format!("{path}/") };
         self.levels.push(Level { prefix, children, last: String::new() });
@@ -270,7 +271,9 @@ pub(super) async fn children(
         let relative = &path[prefix_len..];
         walk.search.count(0, prefix_len);
         if walk.search.matches(relative.as_bytes()) {
-            let stat = browser.member.read_znodes(|tree| stat_of(tree, &walk.caller, &path)).await;
+            let stat = ZooKeeperService::of(browser.member)
+                .read_znodes(|tree| stat_of(tree, &walk.caller, &path))
+                .await;
             znodes.push(Entry { path: path.clone(), stat });
         }
         if is_recursive {
@@ -287,7 +290,7 @@ pub(super) async fn children(
 /// A znode with the beginning of its data.
 pub(super) async fn znode(browser: &Browser<'_>, request: ZnodeRequest) -> Result<Znode, Refusal> {
     let caller = caller(browser, request.login.as_ref())?;
-    let is_root = browser.member.permits(&browser.client, Access::Root).is_ok();
+    let is_root = browser.member.access.permits(&browser.client, Access::Root).await.is_ok();
     let path = &*request.path;
     let read = |tree: &Tree| -> Result<Znode, Code> {
         let Response::Acl { acl, stat } = tree.read(&caller, &Read::GetAcl { path })? else {
@@ -317,7 +320,7 @@ pub(super) async fn znode(browser: &Browser<'_>, request: ZnodeRequest) -> Resul
             session: session.map(Session::from),
         })
     };
-    Ok(browser.member.read_znodes(read).await?)
+    Ok(ZooKeeperService::of(browser.member).read_znodes(read).await?)
 }
 
 /// The first sessions by id. The paths of their znodes are left out, because ACLs apply even to root.
@@ -326,12 +329,12 @@ pub(super) async fn sessions(
     request: SessionsRequest,
 ) -> Result<Sessions, Refusal> {
     caller(browser, request.login.as_ref())?;
-    if browser.member.permits(&browser.client, Access::Root).is_err() {
+    if browser.member.access.permits(&browser.client, Access::Root).await.is_err() {
         return Err(Refusal::denied("Only root may list sessions."));
     }
     let read = |tree: &Tree| Sessions {
         count: tree.figures().sessions,
         sessions: tree.sessions().take(SESSIONS_MAX).map(Session::from).collect(),
     };
-    Ok(browser.member.read_znodes(read).await)
+    Ok(ZooKeeperService::of(browser.member).read_znodes(read).await)
 }

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use fastrand::Rng;
 use futures_util::future::join_all;
-use quorate::member::DynamoDbError;
+use quorate::api::dynamodb::service::{DynamoDbError, DynamoDbService};
 use quorate::memory::{Charge, Consumer};
 use quorate_dynamodb::{Call, Error, ErrorKind, Request};
 use serde_json::{Value as Json, json};
@@ -145,7 +145,7 @@ impl<'w> Clients<'w> {
             let request = Request::parse(&call).expect("the simulation's requests are valid");
             let execute = |member: Arc<quorate::member::Member>, client| async move {
                 let mut memory = Charge::new(&Consumer::unlimited());
-                Ok(member.dynamodb(&client, &request, &mut memory).await)
+                Ok(DynamoDbService::of(&member).call(&client, &request, &mut memory).await)
             };
             match self.hosts[rng.usize(..self.hosts.len())].call(execute).await {
                 Some(Ok(body)) => return Some(Ok(serde_json::from_slice(&body).unwrap())),
@@ -323,7 +323,7 @@ pub(crate) fn own_items(host: &Host) -> String {
     let body = json!({"TableName": TABLE}).to_string();
     let call = Call { operation: "Scan", body: body.as_bytes(), ..Call::default() };
     let Ok(Request::Read(scan)) = Request::parse(&call) else { unreachable!("a scan is a read") };
-    let items = host.with(|member, _| scan.answer(member.state().dynamodb()));
+    let items = host.with(|member, _| scan.answer(member.reads.blocking_state().dynamodb()));
     match items {
         Some(Ok(items)) => items.escape_ascii().to_string(),
         other => format!("{other:?}"),

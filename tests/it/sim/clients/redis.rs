@@ -13,6 +13,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use fastrand::Rng;
 use futures_util::future::join_all;
+use quorate::api::redis::service::RedisService;
 use quorate::clock;
 use quorate::pb::quorate::command::{RedisCommand, RedisCommands, RedisVersion};
 use quorate_redis::reply::Reply;
@@ -128,8 +129,10 @@ impl<'w> Clients<'w> {
     /// changed.
     async fn write(&self, rng: &mut Rng, commands: RedisCommands) -> Option<Option<Vec<Reply>>> {
         let call = async |host: &Arc<Host>| {
-            host.call(|member, client| async move { member.redis_write(&client, commands).await })
-                .await
+            host.call(|member, client| async move {
+                RedisService::of(&member).write(&client, commands).await
+            })
+            .await
         };
         call(self.any(rng)).await
     }
@@ -144,7 +147,7 @@ impl<'w> Clients<'w> {
         let read = |member: Arc<quorate::member::Member>, client| async move {
             let read =
                 |view: &quorate_redis::View<'_>| (view.call(&words), view.version(&words[1]));
-            member.redis_read(&client, 0, false, read).await
+            RedisService::of(&member).read(&client, 0, false, read).await
         };
         self.any(rng).call(read).await
     }
@@ -316,7 +319,7 @@ pub(crate) fn time_does_not_jump_at_the_first_write(seed: u64) -> Vec<String> {
             }
             for host in cluster.hosts.iter() {
                 let off_by_ms = |member: Arc<quorate::member::Member>, _| async move {
-                    let time_ms = member.redis_unique_us().await / 1000;
+                    let time_ms = RedisService::of(&member).unique_us().await / 1000;
                     Ok(time_ms.abs_diff(clock::unix_ms()))
                 };
                 let off_by_ms = host.call(off_by_ms).await;
@@ -332,7 +335,7 @@ pub(crate) fn time_does_not_jump_at_the_first_write(seed: u64) -> Vec<String> {
 pub(crate) fn own_answers(host: &Host) -> Option<Vec<Reply>> {
     let questions = ["get counter", "get sum", "get lock", "lrange queue 0 -1", "keys *"];
     host.with(|member, _| {
-        let state = member.state();
+        let state = member.reads.blocking_state();
         questions.iter().map(|question| state.redis(0, 0, 0).call(&words(question))).collect()
     })
 }
@@ -391,7 +394,7 @@ pub(crate) fn expiring_keys_do_not_repeat_a_read(seed: u64) -> Vec<String> {
                     count.fetch_add(1, Relaxed);
                     view.call(&words("keys *"))
                 };
-                member.redis_read(&client, 0, false, read).await
+                RedisService::of(&member).read(&client, 0, false, read).await
             };
             host.call(read).await;
             let reads = reads.load(Relaxed);
@@ -420,7 +423,7 @@ pub(crate) fn wrong_wall_clocks_move_no_lock(seed: u64) -> Vec<String> {
         let wrong = (first + 1) % 3;
         cluster.hosts[wrong].shift_clock(if seed.is_multiple_of(2) { DAY_MS } else { -DAY_MS });
         let hand_over = |member: Arc<quorate::member::Member>, _| async move {
-            member.move_leader(member_id(wrong)).await
+            member.cluster.move_leader(member_id(wrong)).await
         };
         cluster.hosts[first].call(hand_over).await;
         cluster.leader(std::iter::once(wrong)).await;

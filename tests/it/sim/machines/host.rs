@@ -21,7 +21,7 @@ use quorate::pb::quorate::peer::peer_server::PeerServer;
 use quorate::raft::log::LogStore;
 use quorate::raft::peers::Peers;
 use quorate::raft::types::MemberNode;
-use quorate::raft::{BaseSnapshot, Node, NodeOptions, PeerService, Problem, Store};
+use quorate::raft::{BaseSnapshot, Node, NodeOptions, PeerService, Problem};
 use quorate::state::{Options, State};
 use quorate::tasks::{self, Environment, Scope};
 use quorate::wal::sim::{Loss, SimDisk};
@@ -202,7 +202,7 @@ impl Host {
     /// Whether this member's list shows the member on `other` as a voter that has started.
     pub(crate) fn lists_as_voter(&self, other: &Host) -> bool {
         let Some(id) = other.id() else { return false };
-        let listed = self.with(|member, _| member.members()).unwrap_or_default();
+        let listed = self.with(|member, _| member.cluster.members()).unwrap_or_default();
         listed.iter().any(|it| it.id == id && !it.is_learner && !it.name.is_empty())
     }
 
@@ -268,7 +268,10 @@ impl Host {
                 process.scope.enter(|| {
                     let member = Arc::clone(&process.member);
                     let worker = Arc::clone(&process.worker);
-                    drop(tasks::spawn("publish", async move { member.publish(&worker).await }));
+                    drop(tasks::spawn(
+                        "publish",
+                        async move { member.cluster.publish(&worker).await },
+                    ));
                 });
                 self.inner.lock().process = Some(process);
             }
@@ -426,7 +429,8 @@ impl Host {
     pub(crate) async fn change_members(&self, change: Change) -> Option<Result<u64, Error>> {
         let member = self.with(|member, _| Arc::clone(member))?;
         let scope = self.inner.lock().process.as_ref().map(|process| process.scope.clone())?;
-        let changing = async move { member.change_members(change).await.map(|reply| reply.added) };
+        let changing =
+            async move { member.cluster.change_members(change).await.map(|reply| reply.added) };
         let changing = scope.enter(|| tasks::spawn("operator", changing));
         tokio::time::timeout(Duration::from_secs(15), changing).await.ok()?.ok()
     }
@@ -754,7 +758,7 @@ async fn boot(
         metrics: Arc::default(),
         options: member_options(plan, number),
         node_options: node_options(plan),
-        workers: 1,
+        front_ends: quorate::api::front_ends(Default::default(), Default::default(), 1),
         forces_new_cluster: machine.forces_new_cluster.load(Ordering::Relaxed),
         repairs_itself: machine.repairs_itself.load(Ordering::Relaxed),
         on_fatal: Arc::new(move |reason: &str| at_fatal.exit(reason)),
@@ -777,7 +781,7 @@ async fn boot(
     let removed = Arc::clone(&member);
     let ends = scope.clone();
     drop(tasks::spawn("removed", async move {
-        removed.wait_removed().await;
+        removed.cluster.wait_removed().await;
         ends.exit(REMOVED);
     }));
     let worker_thread = worker_threads.into_iter().next().expect("there is one serving thread");
@@ -824,7 +828,7 @@ fn open_log(
 fn open_state(
     plan: &Plan,
     state_dir: &SimStateDir,
-) -> Result<Store, quorate::storage::StorageError> {
+) -> Result<State, quorate::storage::StorageError> {
     let options = Options { value_cache_bytes: plan.value_cache_bytes };
     State::open(state_dir.open(), options)
 }
@@ -859,9 +863,6 @@ fn member_options(plan: &Plan, number: usize) -> MemberOptions {
         lease_ttl_seconds_min: 1,
         quota_bytes: 0,
         process_bytes_max: None,
-        dynamodb_bytes_max: u64::MAX,
-        dynamodb_stream_bytes_max: u64::MAX,
-        zookeeper: Default::default(),
         auto_compaction: AutoCompaction::Off,
         compaction_pace: CompactionPace::default(),
         corruption_checks: CorruptionChecks::default(),

@@ -27,8 +27,7 @@ use parking_lot::Mutex;
 use quorate::api::etcd::Api;
 use quorate::member::Member;
 use quorate::pb::quorate::peer::peer_server::PeerServer;
-use quorate::raft::PeerError;
-use quorate::raft::{Connector, PeerConnection, PeerService, Transport, TransportError};
+use quorate::raft::{Connector, PeerConnection, PeerError, PeerService, Transport, TransportError};
 use quorate::tasks::{self, Scope, watch};
 use tokio::sync::{Notify, mpsc};
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
@@ -637,7 +636,7 @@ fn deliver(
 
 async fn answer(services: &mut Services, request: Request<ReceivedBody>) -> Response<Body> {
     if let ("/candidacy", Some(member)) = (request.uri().path(), &services.member) {
-        let page = if member.can_lead().await { "ready\n" } else { "" };
+        let page = if member.cluster.can_lead().await { "ready\n" } else { "" };
         return Response::new(Body::new(page.to_owned()));
     }
     if !request.uri().path().starts_with("/quorate.peer.Peer/") {

@@ -29,8 +29,9 @@ impl SimCluster {
 
     /// Whether the cluster has reached feature level 1, according to any member.
     fn has_risen(&self) -> bool {
-        let level =
-            |at: usize| self.hosts[at].with(|member, _| member.state().cluster_version().level);
+        let level = |at: usize| {
+            self.hosts[at].with(|member, _| member.reads.blocking_state().cluster_version().level)
+        };
         (0..3).any(|at| level(at).is_some_and(|level| level >= V0_2))
     }
 
@@ -216,7 +217,7 @@ pub(crate) fn releases_change_one_by_one(seed: u64) -> Vec<String> {
             if leader != at {
                 let id = member_id(at);
                 cluster.hosts[leader]
-                    .call(|member, _| async move { member.move_leader(id).await })
+                    .call(|member, _| async move { member.cluster.move_leader(id).await })
                     .await;
             }
             sleep(Duration::from_secs(8)).await;

@@ -8,7 +8,7 @@ use crate::sim::machines::host::Crash;
 use crate::sim::plan::Plan;
 use crate::sim::scenarios::{MS, SECOND, SimCluster, run_scenario, run_scenario_in};
 
-const ELECTS: &str = "slow disks elect a leader (src/raft/campaigns.rs)";
+const ELECTS: &str = "slow disks elect a leader (src/raft/election/campaigns.rs)";
 const HANDS_OVER: &str = "a leader hands over to a healthier member (src/raft/health/leader.rs)";
 const KEEPS: &str = "a member keeps its role unless another is better (src/raft/health/)";
 const REPLACEABLE: &str = "a damaged member stays while the majority needs it (src/raft/health/)";

@@ -3,8 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate::api::redis::service::{RedisService, Subscription};
+use quorate::api::zookeeper::service::ZooKeeperService;
 use quorate::clock;
-use quorate::member::{Member, Subscription};
+use quorate::member::Member;
 use quorate::pb::etcdserverpb::{PutRequest, RangeRequest};
 use quorate::pb::quorate::peer::AddMember;
 use quorate::pb::quorate::peer::change_request::Change;
@@ -136,18 +138,22 @@ pub(crate) fn messages_reach_a_member_that_is_back(seed: u64) -> Vec<String> {
         cluster.hosts[restarted].crash(Crash::Kill).await;
         sleep(Duration::from_secs(4)).await;
         let id = member_id(next);
-        cluster.hosts[first].call(|member, _| async move { member.move_leader(id).await }).await;
+        cluster.hosts[first]
+            .call(|member, _| async move { member.cluster.move_leader(id).await })
+            .await;
         cluster.leader(std::iter::once(next)).await;
         cluster.hosts[restarted].start().await;
         sleep(Duration::from_secs(1)).await;
         let channel = Subscription::in_channel(Data::from(&b"news"[..]), false);
         let _subscriber = cluster.hosts[restarted].with(|member, _| {
-            let subscriber = member.pubsub().subscriber(&quorate::memory::Consumer::unlimited());
-            member.pubsub().subscribe(&subscriber, channel.clone());
+            let subscriber = RedisService::of(member)
+                .pubsub()
+                .subscriber(&quorate::memory::Consumer::unlimited());
+            RedisService::of(member).pubsub().subscribe(&subscriber, channel.clone());
             subscriber
         });
         let publish = |member: Arc<Member>, _| async move {
-            Ok(member.publish_message(&channel, &Data::from(&b"x"[..])).await)
+            Ok(RedisService::of(&member).publish_message(&channel, &Data::from(&b"x"[..])).await)
         };
         let received = cluster.hosts[first].call(publish).await;
         if received != Some(1) {
@@ -172,7 +178,7 @@ pub(crate) fn zookeeper_sessions_outlast_a_lost_majority(seed: u64) -> Vec<Strin
         let timeout_ms = timeout.as_millis() as i32;
         let command = Command::CreateSession { password: [1; PASSWORD_BYTES], timeout_ms };
         let create = |member: Arc<Member>, client| async move {
-            member.zookeeper_write(&client, &command).await
+            ZooKeeperService::of(&member).write(&client, &command).await
         };
         let created = cluster.hosts[leader].call(create).await;
         let Some(ZooKeeperOutcome::Connected(grant)) = created else {
@@ -184,7 +190,7 @@ pub(crate) fn zookeeper_sessions_outlast_a_lost_majority(seed: u64) -> Vec<Strin
         followers().for_each(|host| host.pause(false));
         let is_open = || {
             let exists = |member: &Arc<Member>, _: &_| {
-                member.state().zookeeper().session(grant.session).is_some()
+                member.reads.blocking_state().zookeeper().session(grant.session).is_some()
             };
             cluster.hosts[leader].with(exists) == Some(true)
         };

@@ -10,8 +10,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::{join, join_all};
+use quorate::api::redis::service::RedisService;
+use quorate::api::zookeeper::service::{ConnectionStatus, Registration, ZooKeeperService};
 use quorate::clock;
-use quorate::member::{ConnectionStatus, Member, Registration};
+use quorate::member::Member;
 use quorate::pb::etcdserverpb::{LeaseGrantRequest, LeaseKeepAliveRequest, LeaseRevokeRequest};
 use quorate::pb::quorate::command::{RedisCommand, RedisCommands};
 use quorate::raft::Problem;
@@ -123,7 +125,8 @@ impl SimCluster {
     }
 
     fn has_lease(&self, at: usize) -> bool {
-        self.hosts[at].with(|member, _| member.state().lease(LEASE).is_some()) != Some(false)
+        self.hosts[at].with(|member, _| member.reads.blocking_state().lease(LEASE).is_some())
+            != Some(false)
     }
 
     pub(super) async fn check_expiry(&self, at: usize, limit: Duration) {
@@ -138,9 +141,11 @@ pub(super) async fn redis(host: &Host, words: &[&str]) -> Option<RedisReply> {
     let arguments = words.iter().map(|word| Bytes::copy_from_slice(word.as_bytes())).collect();
     let commands = vec![RedisCommand { database: 0, arguments }];
     let commands = RedisCommands { commands, ..RedisCommands::default() };
-    host.call(|member, client| async move { member.redis_write(&client, commands).await })
-        .await??
-        .pop()
+    host.call(
+        |member, client| async move { RedisService::of(&member).write(&client, commands).await },
+    )
+    .await??
+    .pop()
 }
 
 /// Regression: keep-alives waited for expensive entries, and the lease expired meanwhile.
@@ -411,7 +416,7 @@ pub(crate) fn clients_learn_of_changes_or_are_disconnected(seed: u64) -> Vec<Str
             let seen = cluster.hosts[victim].with(|member, _| {
                 let is_connected = session.events().status() == ConnectionStatus::Open
                     || !member.node().health().is_out_of_service;
-                is_connected.then(|| member.revision())
+                is_connected.then(|| member.reads.revision())
             });
             if let Some(Some(seen)) = seen.filter(|seen| *seen < changed) {
                 let what = format!("m{victim} is at {seen}, not at {changed:?}");
@@ -449,7 +454,7 @@ pub(crate) fn follower_whose_log_hangs_counts_as_failed(seed: u64) -> Vec<String
 async fn open_session(
     member: Arc<Member>,
     client: quorate::member::Client,
-) -> Result<quorate::member::ZooKeeperConnection, quorate::member::Error> {
+) -> Result<quorate::api::zookeeper::service::ZooKeeperConnection, quorate::member::Error> {
     let timeout_ms = 6000;
     let command = Command::CreateSession { password: [1; PASSWORD_BYTES], timeout_ms };
     let register = |grant: &Grant| Registration {
@@ -460,6 +465,6 @@ async fn open_session(
         sees_all: false,
         statistics: Arc::default(),
     };
-    let opened = member.open_zookeeper_session(&client, command, 0, register).await;
+    let opened = ZooKeeperService::of(&member).open_session(&client, command, 0, register).await;
     Ok(opened.expect("the cluster is healthy").1)
 }

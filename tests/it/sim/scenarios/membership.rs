@@ -202,7 +202,7 @@ pub(crate) fn members_are_replaced_during_a_join(seed: u64) -> Vec<String> {
         tokio::join!(biased; join(1, true, 0), replace);
         let written = cluster.put(2, 1, 10).await.pop_last();
         sleep(Duration::from_secs(5)).await;
-        let applied = cluster.hosts[1].with(|member, _| member.revision());
+        let applied = cluster.hosts[1].with(|member, _| member.reads.revision());
         if applied != written {
             let text = format!("it has revision {applied:?} instead of {written:?}");
             cluster.violated("a joining member catches up (src/bootstrap/boot.rs)", text);

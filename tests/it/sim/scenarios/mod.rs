@@ -23,7 +23,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::stream;
-use quorate::level;
 use quorate::pb::etcdserverpb::{
     CompactionRequest, DeleteRangeRequest, LeaseGrantRequest, LeaseKeepAliveRequest, PutRequest,
     RangeRequest, WatchCreateRequest,
@@ -31,7 +30,7 @@ use quorate::pb::etcdserverpb::{
 use quorate::pb::quorate::peer::peer_client::PeerClient;
 use quorate::pb::quorate::peer::{AppendRequest, ConfirmRequest, Entry, LogId, Vote};
 use quorate::raft::Health;
-use quorate::{clock, limits};
+use quorate::{clock, level, limits};
 use tokio::time::{sleep, timeout};
 use tonic::{Code, Request};
 
@@ -95,7 +94,7 @@ impl SimCluster {
         let id = member_id(to);
         while !self.hosts[to].leads() {
             let leader = &self.hosts[self.leader(0..self.hosts.len()).await];
-            leader.call(|member, _| async move { member.move_leader(id).await }).await;
+            leader.call(|member, _| async move { member.cluster.move_leader(id).await }).await;
             sleep(Duration::from_millis(20)).await;
         }
     }
@@ -478,7 +477,9 @@ fn idle_time_counts_towards_ttls(seed: u64) -> Vec<String> {
         sleep(Duration::from_secs(3)).await;
         let old = cluster.leader(0..3).await;
         let id = member_id(next);
-        cluster.hosts[old].call(|member, _| async move { member.move_leader(id).await }).await;
+        cluster.hosts[old]
+            .call(|member, _| async move { member.cluster.move_leader(id).await })
+            .await;
         cluster.leader(std::iter::once(next)).await;
         cut_off(leader);
         loop {
@@ -617,7 +618,7 @@ fn slow_snapshot_restores_the_majority(seed: u64) -> Vec<String> {
         let written = timeout(Duration::from_secs(30), cluster.put(leader, 1, 10)).await;
         if written.is_err() || cluster.world.checks.installs() == 0 {
             cluster.violated(
-                "a snapshot needs no majority (src/raft/heartbeats.rs)",
+                "a snapshot needs no majority (src/raft/election/heartbeats.rs)",
                 format!("{written:?}"),
             );
         }
@@ -635,7 +636,7 @@ fn leader_of_a_minority_is_replaced(seed: u64) -> Vec<String> {
         sleep(Duration::from_secs(4)).await;
         if !(1..4).any(|offset| cluster.hosts[at(offset)].leads()) {
             cluster.violated(
-                "a majority elects a leader (src/raft/heartbeats.rs)",
+                "a majority elects a leader (src/raft/election/heartbeats.rs)",
                 format!("m{leader} prevents it"),
             );
         }

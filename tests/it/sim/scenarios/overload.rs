@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use futures_util::future::join_all;
+use quorate::api::redis::service::RedisService;
 use quorate::limits;
 use quorate::pb::quorate::command::{RedisCommand, RedisCommands};
 use quorate_redis::reply::Reply;
@@ -51,9 +52,9 @@ pub(crate) fn long_scripts_cost_no_leadership(seed: u64) -> Vec<String> {
             let host = &cluster.hosts[(leader + number) % 3];
             // The script is applied, whether or not the response arrives in time.
             drop(
-                host.call(
-                    |member, client| async move { member.redis_write(&client, commands).await },
-                )
+                host.call(|member, client| async move {
+                    RedisService::of(&member).write(&client, commands).await
+                })
                 .await,
             );
         }
@@ -63,7 +64,7 @@ pub(crate) fn long_scripts_cost_no_leadership(seed: u64) -> Vec<String> {
         }
         let get = ["get", "n"].map(|word| Bytes::copy_from_slice(word.as_bytes()));
         let count = cluster.hosts[leader].with(|member, _| {
-            let state = member.state();
+            let state = member.reads.blocking_state();
             state.redis(0, 0, 0).call(&get)
         });
         if !matches!(count, Some(Reply::Bulk(_))) {

@@ -152,7 +152,10 @@ impl Clients<'_> {
     /// The highest revision that a running member has applied.
     fn newest_revision(&self) -> i64 {
         let hosts = self.cluster.hosts.iter();
-        hosts.filter_map(|host| host.with(|member, _| member.state().revision())).max().unwrap_or(0)
+        hosts
+            .filter_map(|host| host.with(|member, _| member.reads.blocking_state().revision()))
+            .max()
+            .unwrap_or(0)
     }
 
     /// Checks that each counter at the member `at` equals the number of its acknowledged increments, and that no two

@@ -39,7 +39,7 @@ impl SimCluster {
     /// Waits until the member on each host is a voter, and there are no other members.
     async fn until_repaired(&self) {
         let is_repaired = || {
-            let ids = |at: usize| self.hosts[at].with(|member, _| member.members());
+            let ids = |at: usize| self.hosts[at].with(|member, _| member.cluster.members());
             let are_current = |listed: Vec<Member>| {
                 listed.len() == self.hosts.len()
                     && self
@@ -126,7 +126,8 @@ pub(crate) fn repairs_follow_each_other_at_once(seed: u64) -> Vec<String> {
                 _ => cluster.hosts.iter().any(|other| other.lists_as_voter(host)),
             };
             if !wait_signal(20 * SECOND, signal).await {
-                let rule = "ready means that the next step is safe (src/raft/leadership.rs)";
+                let rule =
+                    "ready means that the next step is safe (src/raft/election/leadership.rs)";
                 return cluster.violated(rule, format!("repair {repair} does not end"));
             }
             at = cluster.leader(0..3).await;

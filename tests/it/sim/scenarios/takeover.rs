@@ -30,7 +30,7 @@ impl EtcdData {
         members: &BTreeMap<u64, MemberNode>,
     ) -> Result<(), ImportError> {
         let stage = state_dir.stage()?;
-        let mut import = Import::new(&stage.backend);
+        let mut import = Import::new(&*stage.backend);
         for revision in 2..self.keys + 2 {
             let pair = KeyValue {
                 key: format!("k{revision}").into(),

@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use fastrand::Rng;
 use parking_lot::Mutex;
-use quorate::clock;
-use quorate::member::{
-    Client, ConnectionStatus, Error, Member, Registration, Rejection, ZooKeeperConnection,
+use quorate::api::zookeeper::service::{
+    ConnectionStatus, Registration, Rejection, ZooKeeperConnection, ZooKeeperService,
 };
+use quorate::clock;
+use quorate::member::{Client, Error, Member};
 use quorate_zookeeper::{
     Caller, Code, Command, Grant, Outcome, Read, Response, Stat, Tree, Watch, Write, flag,
 };
@@ -89,7 +90,7 @@ impl ClientConnection {
             }
             let session = open.caller.session;
             let now = clock::now();
-            open.member.renew_zookeeper_session(session, now);
+            ZooKeeperService::of(&open.member).renew_session(session, now);
             match self.rng.u8(..12) {
                 0..=2 => self.set(&mut open).await?,
                 3..=5 => self.create_ephemeral(&mut open).await?,
@@ -130,7 +131,7 @@ impl ClientConnection {
         let expired = self.known.lock().expired.clone();
         let Some(grant) = self.rng.choice(&expired) else { return Ok(()) };
         let command = move_session(grant);
-        if let Outcome::Connected(_) = member.zookeeper_write(client, &command).await? {
+        if let Outcome::Connected(_) = ZooKeeperService::of(member).write(client, &command).await? {
             self.violated(format_args!("the expired session {:x} is back", grant.session));
         }
         Ok(())
@@ -161,7 +162,8 @@ impl ClientConnection {
             statistics: Arc::default(),
         };
         let begun = self.now();
-        let opened = member.open_zookeeper_session(&client, command, last_zxid, register).await;
+        let opened =
+            ZooKeeperService::of(&member).open_session(&client, command, last_zxid, register).await;
         let (grant, connection) = match opened {
             Ok(opened) => opened,
             Err(Rejection::Expired) => {
@@ -209,15 +211,15 @@ impl ClientConnection {
 
     /// Reads the tree in the same way as the front end does for a client's read request.
     async fn read<T>(&self, open: &mut OpenSession, read: impl FnOnce(&Tree) -> T) -> T {
-        open.member.wait_apply_idle().await;
         let watched = open.watched;
-        let (zxid, version, result) = open.connection.read(|tree, watches, number| {
-            let zxid = tree.zxid();
-            if watched.is_none() {
-                watches.add(number, COUNTER, Watch::Data, zxid);
-            }
-            (zxid, version(tree), read(tree))
-        });
+        let (zxid, version, result) =
+            open.connection.read(&*open.member.reads.state().await, |tree, watches, number| {
+                let zxid = tree.zxid();
+                if watched.is_none() {
+                    watches.add(number, COUNTER, Watch::Data, zxid);
+                }
+                (zxid, version(tree), read(tree))
+            });
         self.check_zxid(open, zxid);
         self.check_events(open, zxid, version);
         result
@@ -250,7 +252,8 @@ impl ClientConnection {
         write: Write<'_>,
     ) -> Result<Option<Result<Response<'static>, Code>>, Error> {
         let command = Command::Write { caller: open.caller.clone(), writes: vec![write] };
-        let outcome = open.member.zookeeper_write(&open.client, &command);
+        let service = ZooKeeperService::of(&open.member);
+        let outcome = service.write(&open.client, &command);
         drop(command);
         let Outcome::Replies(mut replies) = outcome.await? else { return Ok(None) };
         open.connection.update().await;
@@ -328,11 +331,14 @@ impl ClientConnection {
     async fn renew(&self, open: &OpenSession) -> Result<(), Error> {
         let begun = self.now();
         let command = Command::RenewSessions(vec![open.caller.session]);
-        open.member.zookeeper_write(&open.client, &command).await?;
+        ZooKeeperService::of(&open.member).write(&open.client, &command).await?;
         // The renewal counts only if the session still exists. The local state is recent enough for this check: if the
         // session expired before the renewal, this member has applied the expiry by now.
         let session = open.caller.session;
-        if open.connection.read(|tree, _, _| tree.session(session).is_some()) {
+        if open
+            .connection
+            .read(&*open.member.reads.state().await, |tree, _, _| tree.session(session).is_some())
+        {
             self.update_known(|known| known.renewed = Some(begun));
         }
         Ok(())
@@ -363,7 +369,8 @@ impl ClientConnection {
         let command = Command::CloseSession { session, epoch };
         // If the outcome of the close is unknown, the next connection finds out whether the session still exists.
         self.update_known(|known| known.renewed = None);
-        if open.member.zookeeper_write(&open.client, &command).await? != Outcome::Done {
+        if ZooKeeperService::of(&open.member).write(&open.client, &command).await? != Outcome::Done
+        {
             return Ok(());
         }
         let (is_open, orphan) =

@@ -18,6 +18,7 @@ use std::time::Duration;
 use fastrand::Rng;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
+use quorate::api::zookeeper::service::ZooKeeperService;
 use quorate::member::{Client, Member};
 use quorate_zookeeper::{
     Caller, Command, Create, Grant, Outcome, Write, anyone, flag, op, permission,
@@ -99,7 +100,7 @@ impl<'w> Clients<'w> {
         let write = |member: Arc<Member>, client: Client| async move {
             let writes = [COUNTER, QUEUE, LIVE].map(|path| create(path, flag::PERSISTENT)).into();
             let command = Command::Write { caller: Caller::default(), writes };
-            member.zookeeper_write(&client, &command).await
+            ZooKeeperService::of(&member).write(&client, &command).await
         };
         let hosts = self.hosts.iter().cycle();
         for host in hosts {
@@ -139,8 +140,8 @@ impl<'w> Clients<'w> {
     /// Checks what all clients have observed against the final state.
     async fn check(&self) {
         let version = |member: Arc<Member>, client: Client| async move {
-            member.read_barrier(client.worker()).await?;
-            Ok(connection::version(member.state().zookeeper()))
+            member.reads.barrier(client.worker()).await?;
+            Ok(connection::version(member.reads.blocking_state().zookeeper()))
         };
         let mut hosts = self.hosts.iter().cycle();
         let version = loop {
@@ -168,5 +169,5 @@ impl<'w> Clients<'w> {
 
 /// The sessions with their ephemeral nodes in a member's local state.
 pub(crate) fn own_sessions(host: &Host) -> Option<String> {
-    host.with(|member, _| member.zookeeper_dump())
+    host.with(|member, _| quorate_zookeeper::words::dump(member.reads.blocking_state().zookeeper()))
 }

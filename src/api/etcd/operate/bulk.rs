@@ -1,0 +1,69 @@
+//! The Bulk service: imports that are too large for a Txn.
+
+use bytes::Bytes;
+use prost::encoding::{DecodeContext, decode_key, skip_field};
+
+use crate::api::etcd::grpc::{Code, Status};
+use crate::api::etcd::{Api, grpc};
+use crate::level::V0_5;
+use crate::member::Error;
+use crate::pb::quorate::command::command::Body;
+use crate::pb::quorate::operate::{ImportRequest, ImportResponse};
+use crate::state::{Access, KeyRange, RequestError, bulk};
+
+impl Api {
+    pub(crate) async fn import(&self, message: Bytes) -> Result<Bytes, Status> {
+        let pair_bytes_max = self.member.options().request_bytes_max;
+        let request = grpc::offload(message.len(), move || decode(message, pair_bytes_max)).await?;
+        if self.level() < V0_5 {
+            return Err(Error::NotCapable.into());
+        }
+        let Some(first) = request.keys.first() else {
+            let header = Some(self.member.reads.latest_header());
+            return Ok(grpc::encode(&ImportResponse { header, succeeded: true }));
+        };
+        // Keep the imports of users who may not write out of the log. `apply` checks all keys.
+        self.member.reads.barrier(self.client.worker()).await?;
+        self.member.access.permits(&self.client, Access::Write(KeyRange::Key(&first.key))).await?;
+        // An `ImportResponse` is encoded like a `TxnResponse` without operations.
+        self.write(Body::Import(request)).await
+    }
+}
+
+fn decode(message: Bytes, pair_bytes_max: usize) -> Result<ImportRequest, Status> {
+    // Count the keys first: an empty one takes 40 times as much memory once it is decoded.
+    let (mut rest, mut fields) = (&message[..], 0);
+    while !rest.is_empty() {
+        let skipped = decode_key(&mut rest).and_then(|(tag, wire_type)| {
+            skip_field(wire_type, tag, &mut rest, DecodeContext::default())
+        });
+        skipped.map_err(|error| Status::new(Code::InvalidArgument, error.to_string()))?;
+        fields += 1;
+        if fields > bulk::KEYS_MAX {
+            return Err(RequestError::ImportTooLarge.into());
+        }
+    }
+    let request: ImportRequest = grpc::decode(message)?;
+    bulk::check(&request)?;
+    if request.keys.iter().any(|it| it.key.len() + it.value.len() > pair_bytes_max) {
+        return Err(RequestError::RequestTooLarge.into());
+    }
+    Ok(request)
+}
+
+#[cfg(test)]
+mod tests {
+    use prost::Message;
+
+    use super::*;
+    use crate::pb::quorate::operate::ImportedKey;
+
+    #[test]
+    fn too_many_keys_and_too_large_values_are_refused() {
+        let empty_keys = b"\x0a\0".repeat(1 << 20);
+        assert!(decode(empty_keys.into(), 9).unwrap_err().message.contains("import is too large"));
+        let key = ImportedKey { key: "key".into(), value: "value".into(), ..Default::default() };
+        let message = Bytes::from(ImportRequest { keys: vec![key] }.encode_to_vec());
+        assert!(decode(message.clone(), 8).is_ok() && decode(message, 7).is_err());
+    }
+}

@@ -1,0 +1,69 @@
+//! `Operate/ReadLog` and `Operate/ReadState`, with which `quoratectl backup run --continuous` reads the cluster.
+
+use bytes::Bytes;
+
+use crate::api::etcd::grpc::{Call, Code, ResponseQueue, ResponseSender, Status};
+use crate::api::etcd::maintenance::SNAPSHOT_READ_TIMEOUT;
+use crate::api::etcd::methods::Method;
+use crate::api::etcd::{Api, grpc};
+use crate::member::{ContinuousError, Error, StateCopy};
+use crate::memory::Charge;
+use crate::pb::quorate::operate::{ReadLogRequest, ReadStateRequest, StatePart};
+use crate::{limits, tasks};
+
+impl From<ContinuousError> for Status {
+    fn from(error: ContinuousError) -> Status {
+        let code = match error {
+            ContinuousError::Attempt(error) => return error.into(),
+            ContinuousError::Level => Code::FailedPrecondition,
+            ContinuousError::Purged(_) | ContinuousError::OtherHistory(_) => Code::OutOfRange,
+        };
+        Status::new(code, error.to_string())
+    }
+}
+
+impl Api {
+    pub(crate) async fn read_log(
+        &self,
+        message: Bytes,
+        memory: &mut Charge,
+    ) -> Result<Bytes, Status> {
+        let ReadLogRequest { after } = grpc::decode(message)?;
+        // Reserve memory for the entries and for their encoded copy.
+        memory.reserve(2 * limits::LOG_READ_BYTES_MAX).await.map_err(Error::from)?;
+        Ok(grpc::encode(&self.member.backups.read_log(self.worker(), after).await?))
+    }
+
+    pub(crate) async fn read_state(
+        &self,
+        call: &Call,
+        message: Bytes,
+    ) -> Result<ResponseQueue, Status> {
+        let ReadStateRequest { after } = grpc::decode_in_stream(message)?;
+        self.check_source()?;
+        let copy = self.member.backups.copy_state(self.worker(), after).await?;
+        let (responses, queue) = self.stream(call, Method::ReadState);
+        let interrupted = self.interrupted(call);
+        tasks::spawn("state-copy", async move {
+            // Cancel-safe: either branch ends the call.
+            let sent = tokio::select! {
+                biased;
+                sent = send_copy(copy, &responses) => sent,
+                status = interrupted => Err(status),
+            };
+            responses.finish(sent.err().unwrap_or_else(Status::ok));
+        });
+        Ok(queue)
+    }
+}
+
+async fn send_copy(mut copy: StateCopy, responses: &ResponseSender) -> Result<(), Status> {
+    let digest = Some(copy.digest.clone());
+    responses.send(&grpc::encode(&StatePart { digest, pairs: Vec::new() }));
+    while let Some((pairs, rest)) = copy.next().await? {
+        copy = rest;
+        responses.ready_within(SNAPSHOT_READ_TIMEOUT).await?;
+        responses.send(&grpc::encode(&StatePart { digest: None, pairs }));
+    }
+    Ok(())
+}

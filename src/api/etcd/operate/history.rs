@@ -1,0 +1,52 @@
+//! The History service. Also `Operate/Features`, which tells a client whether the cluster's feature level fully
+//! supports the History service.
+
+use bytes::Bytes;
+
+use crate::api::etcd::grpc::Status;
+use crate::api::etcd::{Api, grpc};
+use crate::level::V0_4;
+use crate::memory::Charge;
+use crate::pb::quorate::operate::{
+    FeaturesRequest, FeaturesResponse, RevisionAtRequest, RevisionAtResponse,
+};
+use crate::state::REQUEST_ID_SECONDS;
+
+impl Api {
+    pub(crate) fn features(&self, message: Bytes) -> Result<Bytes, Status> {
+        let FeaturesRequest {} = grpc::decode(message)?;
+        let is_current = self.level() >= V0_4;
+        Ok(grpc::encode(&FeaturesResponse {
+            header: Some(self.member.reads.latest_header()),
+            request_id_seconds: if is_current { REQUEST_ID_SECONDS } else { 0 },
+            history: is_current,
+        }))
+    }
+
+    pub(crate) async fn list_changes(
+        &self,
+        message: Bytes,
+        memory: &mut Charge,
+    ) -> Result<Bytes, Status> {
+        let request = grpc::decode(message)?;
+        Ok(grpc::encode(&self.member.history.list_changes(&self.client, request, memory).await?))
+    }
+
+    pub(crate) async fn revision_at(&self, message: Bytes) -> Result<Bytes, Status> {
+        let RevisionAtRequest { time_unix_ms } = grpc::decode(message)?;
+        let revision = self.member.history.revision_at(&self.client, time_unix_ms).await?;
+        Ok(grpc::encode(&RevisionAtResponse {
+            header: Some(self.member.reads.latest_header()),
+            revision,
+        }))
+    }
+
+    pub(crate) async fn rollback(
+        &self,
+        message: Bytes,
+        memory: &mut Charge,
+    ) -> Result<Bytes, Status> {
+        let request = grpc::decode(message)?;
+        Ok(grpc::encode(&self.member.history.rollback(&self.client, request, false, memory).await?))
+    }
+}

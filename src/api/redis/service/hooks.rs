@@ -1,0 +1,114 @@
+//! What the member calls: when it writes and applies entries, and for background work.
+
+use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
+
+use super::clock::RedisClock;
+use super::{LocalRedisState, RedisService, audit};
+use crate::level::V0_4;
+use crate::limits;
+use crate::member::hooks::{Amendment, Describe, LogHooks};
+use crate::member::{Client, FrontEnd, Member};
+use crate::pb::quorate::command::Proposal;
+use crate::pb::quorate::command::command::Body;
+use crate::pb::quorate::peer::{PublishRequest, RedisStatusReply, Subscriptions};
+use crate::raft::{Broker, Node};
+use crate::state::{Api, Notices};
+
+impl LogHooks for LocalRedisState {
+    fn api(&self) -> Api {
+        Api::Redis
+    }
+
+    fn request_bytes_max(&self) -> usize {
+        limits::REDIS_REQUEST_BYTES_MAX
+    }
+
+    /// The limit that is stored in the command applies to the total size of the data, not to what this command adds.
+    /// That way, concurrent commands cannot each use up `room_bytes`.
+    fn limit_growth(&self, node: &Node, command: &mut Body, room_bytes: u64) -> bool {
+        let Body::Redis(redis) = command else { return false };
+        if node.peers().version().cluster_version().level < V0_4 {
+            return false;
+        }
+        let state = &node.replica().state;
+        let bytes =
+            state.summarize(|summary| summary.models.redis.bytes, |state| state.redis_bytes().0);
+        // If there is no room, set the limit to 0 instead of the current size. A limit that is taken from the current
+        // size would creep up with each command.
+        let bytes_max = if room_bytes == 0 { 0 } else { bytes.saturating_add(room_bytes) };
+        redis.keys_bytes_max = Some(bytes_max);
+        true
+    }
+
+    fn audit(&self, command: &Body) -> Option<Describe> {
+        let Body::Redis(redis) = command else { return None };
+        let commands = redis.commands.clone();
+        Some(Box::new(move |response, emit| audit::records(&commands, response, emit)))
+    }
+
+    fn prepare<'a>(&'a self, node: &'a Node, proposal: &mut Proposal) -> Option<BoxFuture<'a, ()>> {
+        self.clock
+            .needs_poll(node, proposal)
+            .then(|| Box::pin(self.wall_clock.poll_peers(node)) as _)
+    }
+
+    fn amend(&self, node: &Node, proposal: &mut Proposal) -> Option<Amendment<'_>> {
+        let update = self.clock.set_clocks_in(node, proposal)?;
+        Some(Box::new(move |is_written, proposal| match is_written {
+            true => self.clock.mark_set(update),
+            false => RedisClock::unset_clocks_in(proposal),
+        }))
+    }
+
+    fn deliver(&self, notices: &mut Notices) {
+        if !notices.redis.is_empty() {
+            notices.redis.iter().for_each(|notice| self.tracking.deliver(notice));
+            self.pubsub.deliver(std::mem::take(&mut notices.redis));
+        }
+    }
+
+    fn snapshot_installed(&self) {
+        // Make all blocked clients recheck their keys, because a snapshot does not say which keys have changed.
+        self.pubsub.wake_all();
+        self.tracking.invalidate_all();
+        // Disconnect subscribers, because they may have missed messages. This member never applies the entries that the
+        // snapshot covers, and entries can publish messages (from scripts, transactions and keyspace events).
+        self.pubsub.disconnect_subscribers();
+    }
+}
+
+impl FrontEnd for LocalRedisState {
+    fn maintain(&self, member: &Arc<Member>, client: &Client) {
+        let service = RedisService::of(member);
+        service.maintain(client);
+        service.watch_master();
+    }
+
+    fn broker(&self, member: &Arc<Member>) -> Option<Arc<dyn Broker>> {
+        Some(RedisService::of(member))
+    }
+}
+
+impl Broker for RedisService {
+    fn publish(&self, request: PublishRequest) -> BoxFuture<'_, u64> {
+        Box::pin(self.publish_for_peer(request))
+    }
+
+    fn missed_messages(&self) {
+        self.pubsub().disconnect_subscribers();
+    }
+
+    fn record_reads(&self, read: &[u32]) {
+        self.record_remote_reads(read);
+    }
+
+    fn subscriptions(&self) -> Subscriptions {
+        self.local_subscriptions()
+    }
+
+    fn status(&self) -> RedisStatusReply {
+        self.local_status()
+    }
+}

@@ -1,0 +1,231 @@
+//! Admission: the one place that decides whether a command may be proposed.
+//!
+//! Every member applies every entry, and replays it after a crash. A command that would take too much time or space
+//! must therefore be refused here, before it reaches the log.
+
+use std::future::ready;
+use std::sync::atomic::Ordering::Relaxed;
+
+use futures_util::future::{Either, FutureExt};
+use tokio::sync::oneshot;
+
+use crate::clock;
+use crate::level::V0_4;
+use crate::member::audit::AuditedWrite;
+use crate::member::{Client, Error, Writes};
+use crate::memory::MemoryReservation;
+use crate::pb::etcdserverpb::AlarmType;
+use crate::pb::quorate::command::command::Body;
+use crate::raft::{DiskReservation, SMALL_COMMAND_BYTES};
+use crate::state::{
+    Access, Api, Applied, RequestError, Space, State, has_many_scans, properties, requests_in,
+};
+
+/// A pipeline of scripts up to this size is admitted even if the member is out of memory or disk space.
+const SHORT_SCRIPTS_BYTES: u64 = 256 * 1024;
+
+/// A command that was admitted and queued.
+pub(crate) struct Admitted {
+    pub(crate) outcome: oneshot::Receiver<Result<Applied, Error>>,
+    /// Must be held until the command is applied.
+    _reservation: Option<Reservation>,
+}
+
+/// The space for a command that adds data.
+struct Reservation {
+    _disk: DiskReservation,
+    /// `None` for a small command. Boxed, to keep the future of every write small.
+    _memory: Option<Box<MemoryReservation>>,
+}
+
+impl Writes {
+    /// Queues `command` if the cluster supports it, it will not take too long to apply, there is space for it, and
+    /// `client` is within its rate limit.
+    ///
+    /// Most commands are admitted or refused without waiting. For a command that has to wait, the future is boxed, so
+    /// that the future of every write stays small.
+    pub(super) fn admit<'m>(
+        &'m self,
+        client: &'m Client,
+        command: Body,
+    ) -> impl Future<Output = Result<Admitted, Error>> + use<'m> {
+        let audited = self.audit.begin(client, &command);
+        let may_exceed_quota = self.quota.is_exceeded.load(Relaxed)
+            && Api::of_body(&command) == Api::Etcd
+            && properties(&command).adds_data;
+        let may_take_long = has_many_scans(&command);
+        let lease_to_check = match &command {
+            Body::LeaseRevoke(request) if self.node.replica().auth_revision() != 0 => {
+                Some(request.id)
+            }
+            _ => None,
+        };
+        if !may_exceed_quota
+            && !may_take_long
+            && lease_to_check.is_none()
+            && let Some(space) = self.try_space(&command)
+        {
+            let admitted = self.admit_with_space(client, command, space);
+            return Either::Left(ready(record(audited, admitted)));
+        }
+        let admitted = async move {
+            if may_exceed_quota {
+                self.check_quota().await?;
+            }
+            if let Some(id) = lease_to_check {
+                self.check_revocation(client, id).await?;
+            }
+            let space = {
+                let state = self.reads.state().await;
+                if may_take_long && state.scans_too_often(&command) {
+                    return Err(Error::TooExpensive);
+                }
+                Space::of(&command, Some(&*state))
+            };
+            self.admit_with_space(client, command, space.expect("the state is known"))
+        };
+        Either::Right(Box::pin(admitted.map(|admitted| record(audited, admitted))))
+    }
+
+    /// Returns the space that `command` needs. If that depends on the state and the state is locked, returns `None`, or
+    /// an estimate if the command's API must be admitted in order.
+    fn try_space(&self, command: &Body) -> Option<Space> {
+        let of_state = || Space::of(command, Some(&*self.node.replica().state.try_read()?));
+        let is_ordered =
+            || self.hooks.of(Api::of_body(command)).is_some_and(|it| it.admits_in_order());
+        let estimate = || is_ordered().then(|| Space::contained(command));
+        Space::of(command, None::<&State>).or_else(of_state).or_else(estimate)
+    }
+
+    fn admit_with_space(
+        &self,
+        client: &Client,
+        mut command: Body,
+        space: Space,
+    ) -> Result<Admitted, Error> {
+        let level = self.node.peers().version().cluster_version().level;
+        if properties(&command).level > level || client.has_request_id() && level < V0_4 {
+            return Err(Error::NotCapable);
+        }
+        // These commands are exempt, so that a user over the rate limit can still release locks, and root can still
+        // lift a limit on its own writes.
+        let is_exempt = matches!(command, Body::LeaseRevoke(_) | Body::RateLimit(_));
+        if !is_exempt
+            && !client.is_admitted()
+            && !self.rate_limiter.take(client.caller(), requests_in(&command), clock::now)
+        {
+            return Err(Error::TooManyRequests);
+        }
+        let reservation = match client.has_request_id() {
+            false => self.reserve(&mut command, space)?,
+            true => Some(self.reserve_with_request_id(&command, space)?),
+        };
+        let outcome = self.proposer.submit(client.worker().id, client.command(command))?;
+        self.quota.record_admitted(space.stored_bytes, self.options.quota_bytes.cast_unsigned());
+        Ok(Admitted { outcome, _reservation: reservation })
+    }
+
+    /// Reserves `space`. An open-ended command (one whose growth is not known in advance, such as a script) is also
+    /// limited to the memory and disk space that is left.
+    fn reserve(&self, command: &mut Body, space: Space) -> Result<Option<Reservation>, Error> {
+        if space.stored_bytes == 0 {
+            return Ok(None);
+        }
+        let reservation = self.reserve_fixed(space);
+        if space.is_open_ended {
+            let memory_bytes = self.memory.room_bytes() / Space::DATA_COPIES;
+            let room_bytes = memory_bytes.min(self.node.replica().disk_room_bytes());
+            // If the member is out of space, still admit short scripts, so that clients can release their locks. Such
+            // scripts may not add data.
+            let is_short = space.is_only_open_ended && space.stored_bytes <= SHORT_SCRIPTS_BYTES;
+            let hooks = self.hooks.of(Api::of_body(command));
+            let limit_growth = |command: &mut Body, bytes| {
+                hooks.is_some_and(|it| it.limit_growth(&self.node, command, bytes))
+            };
+            match reservation {
+                Ok(_) => _ = limit_growth(command, room_bytes.max(SMALL_COMMAND_BYTES)),
+                Err(_) if is_short && limit_growth(command, 0) => return Ok(None),
+                Err(_) => {}
+            }
+        }
+        reservation.map(Some)
+    }
+
+    /// Reserves `space`. If the request has an id, also reserves room to store its response.
+    fn reserve_with_request_id(&self, command: &Body, space: Space) -> Result<Reservation, Error> {
+        self.reserve_fixed(space.with_request_id(command)).or_else(|_| {
+            // Report `TooManyRequestIds` only if the command would fit without its request id. A deletion always fits.
+            if space.stored_bytes > 0 {
+                self.reserve_fixed(space)?;
+            }
+            Err(RequestError::TooManyRequestIds.into())
+        })
+    }
+
+    fn reserve_fixed(&self, space: Space) -> Result<Reservation, Error> {
+        let disk = self.node.replica().reserve_disk(space.stored_bytes);
+        let disk = disk.ok_or(RequestError::NoSpace)?;
+        if self.memory.admits_small(space.memory_bytes) {
+            return Ok(Reservation { _disk: disk, _memory: None });
+        }
+        let memory = self.memory.reserve(space.memory_bytes, space.stored_bytes);
+        Ok(Reservation { _disk: disk, _memory: Some(Box::new(memory.ok_or(Error::NoMemory)?)) })
+    }
+
+    /// Checks that `client` may revoke the lease `id`.
+    ///
+    /// `apply` checks this again. But a revocation in the log holds up the lease's keep-alives until it is applied,
+    /// which takes seconds behind an expensive entry, so a client without the permission must not get one in.
+    async fn check_revocation(&self, client: &Client, id: i64) -> Result<(), Error> {
+        let access = Access::Lease(id);
+        if self.reads.state().await.permits(client.caller(), access).is_ok() {
+            return Ok(());
+        }
+        // This member may not have applied the entry that grants the permission.
+        self.reads.log_barrier(client.worker()).await?;
+        let permitted = self.reads.state().await.permits(client.caller(), access);
+        permitted.map_err(|refusal| RequestError::from(refusal).into())
+    }
+
+    /// Checks the quota for a command that adds data. If the estimated size exceeds the quota, waits for an exact
+    /// measurement, which either shows that there is room or raises the alarm.
+    ///
+    /// # Errors
+    /// [`RequestError::NoSpace`], or [`Error::Timeout`] if there is no result in time.
+    async fn check_quota(&self) -> Result<(), Error> {
+        let decided = async {
+            loop {
+                let checked = self.quota.checked.notified();
+                if !self.quota.is_exceeded.load(Relaxed) {
+                    return Ok(());
+                }
+                if self
+                    .reads
+                    .alarms()
+                    .iter()
+                    .any(|alarm| alarm.alarm == i32::from(AlarmType::Nospace))
+                {
+                    return Err(RequestError::NoSpace.into());
+                }
+                checked.await;
+            }
+        };
+        let decided = tokio::time::timeout(self.options.request_timeout, decided);
+        decided.await.unwrap_or(Err(Error::Timeout))
+    }
+}
+
+/// If the command is `audited`, records its refusal now or its outcome later.
+fn record(
+    audited: Option<Box<AuditedWrite>>,
+    admitted: Result<Admitted, Error>,
+) -> Result<Admitted, Error> {
+    let Some(audited) = audited else { return admitted };
+    match admitted {
+        Ok(admitted) => Ok(Admitted { outcome: audited.follow(admitted.outcome), ..admitted }),
+        Err(error) => {
+            audited.refused(&error);
+            Err(error)
+        }
+    }
+}

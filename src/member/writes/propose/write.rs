@@ -1,0 +1,185 @@
+//! Writes an entry to the log, locally or through the leader. A write is only retried if that is certainly safe.
+
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Instant;
+
+use prost::Message;
+
+use super::entry::QueuedCommand;
+use super::share::Share;
+use super::{Attempt, Proposer};
+use crate::limits;
+use crate::member::{Error, wall_clock};
+use crate::pb::quorate::command::{Group, Proposal};
+use crate::raft::replication::offload;
+use crate::raft::{LeaderTerm, Node, SentWrite, WriteError};
+
+/// This member's own group of commands, after a write attempt whose outcome is unknown.
+pub(super) struct UnsettledGroup {
+    group: Group,
+    sent: SentWrite,
+    deadline: Instant,
+}
+
+impl Proposer {
+    /// Writes an attempt to the log, here or through the leader. Retries only if that is certainly safe. Returns our
+    /// group if its outcome is unknown.
+    pub(super) async fn write_attempt(
+        &self,
+        node: &Node,
+        mut attempt: Attempt,
+    ) -> Option<UnsettledGroup> {
+        loop {
+            let leader = node.leader_term().unwrap_or_default();
+            if leader.term != attempt.term {
+                complete_forwarded(&mut attempt, Err(WriteError::NotAppended));
+                attempt.term = leader.term;
+            }
+            let sent = node.sending_to(leader);
+            match self.write_once(node, leader, &mut attempt).await {
+                Ok(()) => {
+                    complete_forwarded(&mut attempt, Ok(()));
+                    return None;
+                }
+                Err(WriteError::NotAppended) => {
+                    complete_forwarded(&mut attempt, Err(WriteError::NotAppended));
+                    let sequence = attempt.local_sequence?;
+                    self.mark_not_appended(sequence);
+                    if node.leader_term().unwrap_or_default() == leader {
+                        node.wait_leader_change(limits::PROPOSE_RETRY).await;
+                    }
+                    if !self.may_retry(sequence) {
+                        return None;
+                    }
+                }
+                Err(WriteError::Unknown) => {
+                    complete_forwarded(&mut attempt, Err(WriteError::Unknown));
+                    attempt.local_sequence?;
+                    let group = attempt.proposal.groups.pop()?;
+                    return Some(UnsettledGroup { group, sent, deadline: attempt.deadline });
+                }
+                Err(WriteError::Stopped) => {
+                    complete_forwarded(&mut attempt, Err(WriteError::Stopped));
+                    self.fail(attempt.local_sequence, || Error::Stopped);
+                    return None;
+                }
+            }
+        }
+    }
+
+    /// Writes an attempt to the log of `leader`.
+    async fn write_once(
+        &self,
+        node: &Node,
+        leader: LeaderTerm,
+        attempt: &mut Attempt,
+    ) -> Result<(), WriteError> {
+        let mut encoded = None;
+        if node.is_leader() {
+            let level = node.peers().version().cluster_version().level;
+            encoded = offload::encode_if_large(level, &mut attempt.proposal, attempt.bytes).await?;
+        }
+        let mut timestamp_ms = node.wait_timestamp_ms(attempt.deadline).await;
+        if timestamp_ms.is_some() && !node.has_leader() {
+            // Refuse the write here. openraft would refuse it too, but if the request timed out before openraft
+            // responded, the outcome would be unknown.
+            return Err(WriteError::NotAppended);
+        }
+        if timestamp_ms.is_some() && self.prepare(node, &mut attempt.proposal).await {
+            timestamp_ms = node.wait_timestamp_ms(attempt.deadline).await;
+        }
+        let Some(time_unix_ms) = timestamp_ms else {
+            return self.forward(node, leader, attempt).await;
+        };
+        attempt.proposal.time_unix_ms = time_unix_ms;
+        attempt.proposal.time_of_day_ms = node.time_of_day_ms();
+        let amendments = self.hooks.amend(node, &mut attempt.proposal);
+        let revoking = self.revocations.begin(&attempt.proposal);
+        // Discard the encoded groups if front ends have changed them. That is rare.
+        let encoded = encoded.filter(|_| amendments.is_empty());
+        let written = node.write_encoded(leader, &attempt.proposal, encoded).await;
+        drop(revoking);
+        for finish in amendments.into_iter().rev() {
+            finish(written.is_ok(), &mut attempt.proposal);
+        }
+        written
+    }
+
+    /// Asks the other members for what `proposal` needs. Returns whether it had to wait for responses.
+    async fn prepare(&self, node: &Node, proposal: &mut Proposal) -> bool {
+        // The members have normally agreed on the time of day by now, unless this member became the leader right after
+        // it started.
+        let term = || node.leadership().term;
+        let lacks_time =
+            !node.replica().time_of_day.is_agreed() && self.time_asked_term.load(Relaxed) != term();
+        if lacks_time {
+            wall_clock::agree(node).await;
+            self.time_asked_term.store(term(), Relaxed);
+        }
+        self.hooks.prepare(node, proposal).await || lacks_time
+    }
+
+    /// Waits until our group is either applied or certainly lost, and queues its commands again if it is lost. This
+    /// way, a leader failure only delays the clients' requests instead of failing them.
+    pub(super) async fn settle(&self, node: &Node, unsettled: UnsettledGroup) {
+        let UnsettledGroup { group, sent, deadline } = unsettled;
+        if !node.wait_settled(sent, deadline).await {
+            return;
+        }
+        self.queue_again(group);
+    }
+
+    /// Queues the commands of a lost group again. Does nothing if the group was applied, because it is then no longer
+    /// pending.
+    pub(super) fn queue_again(&self, group: Group) {
+        let Some(pending) = self.pending.lock().remove(&group.sequence) else { return };
+        let deadline = pending.deadline;
+        let commands = group.commands.into_iter().zip(pending.slots).map(|(command, slot)| {
+            let bytes = command.encoded_len();
+            QueuedCommand { share: Share::of(&command, bytes), bytes, command, slot, deadline }
+        });
+        self.queue.lock().put_back(commands.collect::<Vec<_>>().into_iter());
+        self.queued.notify_one();
+        self.separate_queued.notify_one();
+    }
+
+    /// Records that the last attempt did not append our group `sequence` to any log.
+    fn mark_not_appended(&self, sequence: u64) {
+        if let Some(pending) = self.pending.lock().get_mut(&sequence) {
+            pending.is_not_appended = true;
+        }
+    }
+
+    /// Whether our group `sequence` may be written again. Returns false if its requests have timed out. Their clients
+    /// may already have been told that the write is in no log, so it must not be written afterwards.
+    fn may_retry(&self, sequence: u64) -> bool {
+        let mut pending = self.pending.lock();
+        let Some(group) = pending.get_mut(&sequence) else { return false };
+        group.is_not_appended = false;
+        true
+    }
+
+    /// Forwards our group to `leader`. Groups that followers had forwarded to this member are rejected, so that the
+    /// followers resend them.
+    async fn forward(
+        &self,
+        node: &Node,
+        leader: LeaderTerm,
+        attempt: &mut Attempt,
+    ) -> Result<(), WriteError> {
+        complete_forwarded(attempt, Err(WriteError::NotAppended));
+        match offload::encode_first_group(&mut attempt.proposal, attempt.bytes).await? {
+            Some(group) => node.forward(group, leader, &attempt.applied, attempt.deadline).await,
+            None => Err(WriteError::NotAppended),
+        }
+    }
+}
+
+/// Reports the result to each follower that has a group in the attempt, and removes those groups from the attempt.
+fn complete_forwarded(attempt: &mut Attempt, result: Result<(), WriteError>) {
+    attempt.proposal.groups.truncate(usize::from(attempt.local_sequence.is_some()));
+    for done in attempt.forwarded.drain(..) {
+        // The receiver is gone if the follower gave up. It learns the outcome when it applies the entry.
+        done.send(result).ok();
+    }
+}

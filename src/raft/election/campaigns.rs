@@ -1,0 +1,85 @@
+//! When this member may campaign.
+//!
+//! openraft's election timeout is fixed, and includes the time in which members flush their votes. On slow disks, each
+//! campaign would be overtaken by the next. Every campaign after a timeout begins with a pre-vote, so this member holds
+//! campaigns back by failing pre-votes:
+//!
+//! - It neither requests nor grants one while a vote is being flushed.
+//! - It requests none for a while after each failed campaign, and that time doubles.
+//! - It gives a head start to healthier members, and to the target of a transfer.
+
+use std::time::{Duration, Instant};
+
+use openraft::raft::VoteResponse;
+use parking_lot::Mutex;
+
+use crate::clock;
+use crate::pb::quorate::peer as pb;
+use crate::raft::codec;
+use crate::raft::log::LogStore;
+use crate::raft::types::TypeConfig;
+
+/// The time that a campaign gets doubles this often, from half an election timeout to four.
+const DOUBLINGS_MAX: u32 = 3;
+
+/// Decides whether this member may request pre-votes.
+pub(crate) struct Campaigns {
+    log: LogStore,
+    election_timeout: Duration,
+    inner: Mutex<Inner>,
+}
+
+#[derive(Default)]
+struct Inner {
+    /// The term of the last campaign.
+    term: u64,
+    /// The number of campaigns since this member last had a leader.
+    count: u32,
+    retry_at: Option<Instant>,
+    postponed_until: Option<Instant>,
+}
+
+impl Campaigns {
+    pub(crate) fn new(log: LogStore, election_timeout: Duration) -> Campaigns {
+        Campaigns { log, election_timeout, inner: Mutex::default() }
+    }
+
+    /// Whether this member may begin a campaign now.
+    pub(crate) fn may_begin(&self) -> bool {
+        let inner = self.inner.lock();
+        inner.retry_at.max(inner.postponed_until) <= Some(clock::now())
+            && !self.log.flush_times().holds_up_raft()
+    }
+
+    /// Prevents campaigns for at least `time`.
+    pub(crate) fn postpone(&self, time: Duration) {
+        let mut inner = self.inner.lock();
+        inner.postponed_until = inner.postponed_until.max(Some(clock::now() + time));
+    }
+
+    /// Leaves the target of a transfer the time to flush its log and its vote, if its disk is like this member's.
+    pub(super) fn transfer_began(&self) {
+        self.postpone(3 * self.log.flush_times().typical());
+    }
+
+    /// Records that this member requests a vote for `term`.
+    pub(crate) fn began(&self, term: u64) {
+        let mut inner = self.inner.lock();
+        if std::mem::replace(&mut inner.term, term) != term {
+            let time = self.election_timeout / 2 * (1 << inner.count.min(DOUBLINGS_MAX));
+            inner.retry_at = (inner.count > 0).then(|| clock::now() + time);
+            inner.count += 1;
+        }
+    }
+
+    /// Records that this member has a leader.
+    pub(crate) fn ended(&self) {
+        let mut inner = self.inner.lock();
+        (inner.count, inner.retry_at) = (0, None);
+    }
+}
+
+/// The response to a pre-vote that is decided without openraft. It reveals neither a vote nor a log.
+pub(crate) fn pre_vote_response(is_granted: bool) -> VoteResponse<TypeConfig> {
+    VoteResponse::new(codec::vote_from_pb(pb::Vote::default()), None, is_granted)
+}

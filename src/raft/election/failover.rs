@@ -1,0 +1,173 @@
+//! Replaces a crashed leader without waiting for the election timeout.
+//!
+//! When a process dies, its connections close and new ones fail at once. A follower that sees both *suspects* its
+//! leader. A proxy or a firewall can cause the same symptoms, so the follower first sends the other voters a pre-vote
+//! with the flag `leadership_transfer`. Each of them probes the leader itself. If a majority suspects it, the follower
+//! campaigns as if the leader had handed over, which makes the voters ignore the leader's lease.
+//!
+//! A leader that hangs or is cut off is replaced after the election timeout. One that still sends heartbeats, but
+//! accepts no connections, hands over once a majority reports that.
+//!
+//! **Invariants:**
+//! - A suspicion leaves no trace, so false suspicions at different times never add up to a majority.
+//! - A member that may have lost entries does not campaign, and votes as `recovery/rejoin.rs` permits.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::future::join_all;
+use futures_util::stream::FuturesUnordered;
+use openraft::async_runtime::watch::WatchReceiver;
+use openraft::raft::{TransferLeaderRequest, VoteRequest};
+
+use crate::level::V0_5;
+use crate::pb::quorate::peer::AwaitAppliedRequest;
+use crate::pb::quorate::peer::peer_client::PeerClient;
+use crate::raft::node::Node;
+use crate::raft::peers::wire;
+use crate::raft::types::{TypeConfig, Vote};
+
+/// This many new connections must fail in a row, [`PROBE_PAUSE`] apart.
+const PROBES: u32 = 2;
+const PROBE_PAUSE: Duration = Duration::from_millis(10);
+
+/// How often a follower asks the others, which may notice the crash a little later.
+const ATTEMPTS: u32 = 3;
+
+impl Node {
+    /// Looks for a crash of the leader whenever its connections break.
+    pub(crate) async fn fail_over(self: Arc<Self>) {
+        loop {
+            self.leader_contact.wait_broken().await;
+            let Some(vote) = self.replica.log.saved_vote() else { continue };
+            for _ in 0..ATTEMPTS {
+                if !self.may_succeed(vote) || !self.suspects(vote).await {
+                    break;
+                }
+                tokio::time::sleep(self.turn(vote)).await;
+                if self.may_succeed(vote)
+                    && self.majority_suspects(vote).await
+                    && self.may_succeed(vote)
+                {
+                    let leader = format!("{:x}", vote.leader_id.node_id);
+                    tracing::info!(leader, "a majority cannot connect to the leader; campaigning");
+                    let request = TransferLeaderRequest::new(vote, self.member_id(), None);
+                    // After a failure, the election timeout applies.
+                    drop(self.raft.handle_transfer_leader(request).await);
+                    break;
+                }
+                tokio::time::sleep(self.options.heartbeat_interval / 2).await;
+            }
+        }
+    }
+
+    /// Finds out whether the leader accepts connections, whenever a call to it has failed.
+    pub(crate) async fn check_access_to_leader(self: Arc<Self>) {
+        let timeout = self.election_timeout();
+        loop {
+            tokio::time::sleep(timeout).await;
+            let mut is_locked_out = false;
+            if let Some(leader) =
+                self.leader().filter(|leader| self.peers().has_failed_call(*leader))
+                && let Ok(urls) = self.peers().urls(leader)
+            {
+                let refusals = (0..urls.len()).map(|url| self.is_refused(leader, url, 2 * timeout));
+                is_locked_out =
+                    !join_all(refusals).await.contains(&false) && self.leader() == Some(leader);
+            }
+            self.peers().health().set_locked_out(is_locked_out);
+        }
+    }
+
+    /// Answers the pre-vote of a member that suspects the leader.
+    pub(crate) async fn shares_suspicion(&self, request: &VoteRequest<TypeConfig>) -> bool {
+        let log = &self.replica.log;
+        let Some(vote) = log.saved_vote() else { return false };
+        request.last_log_id >= log.last_log_id() && self.suspects(vote).await
+    }
+
+    /// Whether this member still follows the leader with `vote`, and has no stream from it.
+    fn is_disconnected(&self, vote: Vote) -> bool {
+        let (leader, log) = (vote.leader_id.node_id, &self.replica.log);
+        vote.committed
+            && leader != self.member_id()
+            && log.saved_vote() == Some(vote)
+            && !log.flush_times().holds_up_raft()
+            && !self.leader_contact.is_connected(leader)
+    }
+
+    /// Whether this member may campaign to succeed the leader with `vote`.
+    fn may_succeed(&self, vote: Vote) -> bool {
+        let leadership = self.leadership();
+        self.peers().version().cluster_version().level >= V0_5
+            && !(leadership.is_learner || leadership.is_joining)
+            && self.raft.runtime_config().is_elect_enabled()
+            && self.campaigns.may_begin()
+            && self.is_disconnected(vote)
+    }
+
+    /// How long this member leaves to the voters with higher ids, so that they do not all campaign at once.
+    fn turn(&self, vote: Vote) -> Duration {
+        let voters =
+            self.members().into_iter().filter(|it| it.is_voter && it.id != vote.leader_id.node_id);
+        let earlier = voters.filter(|it| it.id > self.member_id()).count() as u32;
+        self.options.heartbeat_interval / 4 * earlier
+    }
+
+    /// Whether the leader with `vote` has no stream to this member, and new connections fail at all of its URLs.
+    async fn suspects(&self, vote: Vote) -> bool {
+        let leader = vote.leader_id.node_id;
+        let Ok(urls) = self.peers().urls(leader) else { return false };
+        for probe in 0..PROBES {
+            if probe > 0 {
+                tokio::time::sleep(PROBE_PAUSE).await;
+            }
+            let refusals = (0..urls.len())
+                .map(|url| self.is_refused(leader, url, self.election_timeout() / 4));
+            if !self.is_disconnected(vote) || join_all(refusals).await.contains(&false) {
+                return false;
+            }
+        }
+        self.is_disconnected(vote)
+    }
+
+    /// Whether a call on a new connection to the `url`th URL of `leader` fails within `timeout`. Silence proves
+    /// nothing.
+    async fn is_refused(&self, leader: u64, url: usize, timeout: Duration) -> bool {
+        let Ok(channel) = self.peers().connect(leader, url) else { return false };
+        let request = self.peers().request(leader, AwaitAppliedRequest { index: 0 });
+        let call = async { PeerClient::new(channel).await_applied(request).await };
+        matches!(tokio::time::timeout(timeout, call).await, Ok(Err(_)))
+    }
+
+    /// Whether a majority, including this member, suspects the leader with `vote` and would vote for this member.
+    async fn majority_suspects(&self, vote: Vote) -> bool {
+        let me = self.member_id();
+        let membership = Arc::clone(&self.raft.server_metrics().borrow_watched().membership_config);
+        let mut request = VoteRequest::<TypeConfig>::new(
+            Vote::new(vote.leader_id.term + 1, me),
+            self.replica.log.last_log_id(),
+        );
+        request.leadership_transfer_from = Some(vote);
+        let message = wire::vote_request_to_pb(&request);
+        let ask = |id| async move {
+            let mut call = self.peers().request(id, message);
+            call.set_timeout(self.election_timeout() / 2);
+            let mut client = PeerClient::new(self.peers().vote_channel(id).ok()?);
+            client.pre_vote(call).await.ok()?.into_inner().granted.then_some(id)
+        };
+        let others = membership.voter_ids().filter(|id| ![me, vote.leader_id.node_id].contains(id));
+        let mut replies: FuturesUnordered<_> = others.map(ask).collect();
+        let mut granted = vec![me];
+        while let Some(reply) = replies.next().await {
+            granted.extend(reply);
+            let mut sets = membership.get_joint_config().iter();
+            if sets.all(|set| granted.iter().filter(|id| set.contains(id)).count() > set.len() / 2)
+            {
+                return true;
+            }
+        }
+        false
+    }
+}

@@ -1,0 +1,226 @@
+//! Serves a leader's stream of log entries, and refuses a leader whose log contradicts this member's.
+
+use std::error::Error as _;
+use std::sync::Arc;
+
+use futures_util::stream::BoxStream;
+use futures_util::{StreamExt, stream};
+use openraft::raft::AppendEntriesRequest;
+use parking_lot::Mutex;
+use tonic::{Code, Status, Streaming};
+
+use super::deferred::defer;
+use super::early_commit::EarlyCommit;
+use crate::level::{V0_3, V0_5};
+use crate::pb::quorate::peer::{AppendRequest, AppendResponse};
+use crate::raft::health::Problem;
+use crate::raft::node::Node;
+use crate::raft::peers::{Peers, wire};
+use crate::raft::types::{LogId, TypeConfig, Vote};
+use crate::tasks;
+
+/// Appends the `messages` of the leader `sender`, and returns the responses in the same order.
+pub(crate) fn serve(
+    node: &Arc<Node>,
+    peers: &Arc<Peers>,
+    sender: u64,
+    messages: Streaming<AppendRequest>,
+) -> BoxStream<'static, Result<AppendResponse, Status>> {
+    let refusal = Arc::<Mutex<Option<Status>>>::default();
+    let early_commit = Arc::<Mutex<EarlyCommit>>::default();
+    node.leader_contact().stream_opened(sender);
+    let appends = AppendRequests {
+        messages,
+        sender,
+        peers: Arc::clone(peers),
+        node: Arc::clone(node),
+        refusal: Arc::clone(&refusal),
+        early_commit: Arc::clone(&early_commit),
+        is_first: true,
+        is_complete: false,
+        has_committed: false,
+    };
+    let requests = stream::unfold(appends, |mut appends| async move {
+        let request = appends.next().await?;
+        Some((request, appends))
+    });
+    let follower = Arc::clone(node);
+    let answers = node.raft().stream_append(requests).inspect(move |answer| {
+        if let Ok(Ok(matched)) = answer {
+            early_commit.lock().flushed = *matched;
+            commit_early(&follower, &early_commit);
+        }
+    });
+    // Defer replies that report no progress. They usually acknowledge only a new commit index, and the leader does
+    // not wait for them. Below feature level 2, defer nothing, because earlier releases measure the round-trip time
+    // with these replies.
+    let mut last_matched = None;
+    let peers = Arc::clone(peers);
+    let answers = defer(answers, move |answer| match answer {
+        Ok(Ok(matched)) => {
+            last_matched.replace(*matched) == Some(*matched)
+                && peers.version().cluster_version().level >= V0_3
+        }
+        _ => false,
+    });
+    let responses = answers.map(|answer| match answer {
+        Ok(result) => Ok(wire::append_result_to_pb(&result)),
+        Err(fatal) => Err(Status::unavailable(fatal.to_string())),
+    });
+    // If this member refused a request, send the refusal after the responses to all earlier requests, so that the
+    // leader learns why the stream ends.
+    let end = stream::iter(std::iter::from_fn(move || refusal.lock().take().map(Err)));
+    responses.chain(end).boxed()
+}
+
+impl Node {
+    /// Refuses a leader whose log contradicts what is committed here.
+    ///
+    /// openraft assumes that the leader's entries up to the committed index match the local entries. That is false if
+    /// the leader belongs to another incarnation of the cluster. The comparison of incarnation ids detects such a
+    /// leader only once both sides have an id. Without this additional check, the member would keep its own old entries
+    /// and append the other incarnation's entries to them.
+    ///
+    /// # Errors
+    /// If there is a contradiction, which is also logged.
+    fn reject_conflicting_history(
+        &self,
+        leader: u64,
+        request: &AppendEntriesRequest<TypeConfig>,
+    ) -> Result<(), Status> {
+        let log = &self.replica().log;
+        if log.saved_vote().is_some_and(|vote| vote > request.vote) {
+            // An outdated leader. openraft rejects it.
+            return Ok(());
+        }
+        let entries = request.entries.iter().map(|entry| entry.log_id);
+        let Some(conflict) = log.conflicting_log_id(request.prev_log_id.into_iter().chain(entries))
+        else {
+            return Ok(());
+        };
+        Err(self.peers().refuse_history(leader, "log", conflict.index))
+    }
+}
+
+/// Passes a new commit index to openraft, as if the leader had sent it.
+fn commit_early(node: &Node, early_commit: &Mutex<EarlyCommit>) {
+    let Some((vote, entry)) = early_commit.lock().take_committed() else { return };
+    let raft = node.raft().clone();
+    tasks::spawn("early-commit", async move {
+        // If openraft refuses the request, the commit index arrives from the next leader.
+        drop(raft.append_entries(heartbeat(vote, Some(entry))).await);
+    });
+}
+
+/// A request of the leader with `vote` that matches any log.
+fn heartbeat(vote: Vote, leader_commit: Option<LogId>) -> AppendEntriesRequest<TypeConfig> {
+    AppendEntriesRequest { vote, prev_log_id: None, entries: Vec::new(), leader_commit }
+}
+
+/// The requests of one append stream.
+struct AppendRequests {
+    messages: Streaming<AppendRequest>,
+    sender: u64,
+    peers: Arc<Peers>,
+    node: Arc<Node>,
+    /// Why this member ended the stream; `None` if the leader or the network did.
+    refusal: Arc<Mutex<Option<Status>>>,
+    early_commit: Arc<Mutex<EarlyCommit>>,
+    is_first: bool,
+    /// Whether the leader has ended the stream.
+    is_complete: bool,
+    /// Whether the leader's log is known to contain everything that is committed here.
+    has_committed: bool,
+}
+
+impl Drop for AppendRequests {
+    fn drop(&mut self) {
+        self.node.leader_contact().stream_ended(self.sender, !self.is_complete);
+    }
+}
+
+impl AppendRequests {
+    /// Returns the next request. `None` ends the stream, and the leader then opens a new stream.
+    async fn next(&mut self) -> Option<AppendEntriesRequest<TypeConfig>> {
+        let mut message = self.receive().await?;
+        while let AppendRequest { vote: None, previous: Some(entry), .. } = message
+            && !self.is_first
+        {
+            self.early_commit.lock().announced = Some(wire::log_id_from_pb(entry).ok()?);
+            commit_early(&self.node, &self.early_commit);
+            message = self.receive().await?;
+        }
+        let mut request = match wire::append_request_from_pb(message, self.sender) {
+            Ok(request) => request,
+            Err(error) => {
+                self.refuse(&error.to_string());
+                return None;
+            }
+        };
+        if let Err(status) = self.node.reject_conflicting_history(self.sender, &request) {
+            *self.refusal.lock() = Some(status);
+            return None;
+        }
+        let log = &self.node.replica().log;
+        self.has_committed = self.has_committed || log.is_committed_at_leader(&request);
+        if self.has_committed {
+            self.early_commit.lock().vote.get_or_insert(request.vote);
+        } else {
+            // Cap the leader's commit index at this member's own. openraft adopts the index even if it refuses the
+            // request's entries. If the leader's disk is old, this member's log may end before the leader's commit
+            // index. Without the cap, entries that are later appended up to that index would never be applied.
+            request.leader_commit = request.leader_commit.min(log.committed());
+        }
+        self.node.leader_contact().record();
+        self.peers.contacted_by(self.sender);
+        if std::mem::take(&mut self.is_first) {
+            self.begin(request.vote).await?;
+        }
+        Some(request)
+    }
+
+    async fn receive(&mut self) -> Option<AppendRequest> {
+        match self.messages.message().await {
+            Ok(message) => {
+                self.is_complete = message.is_none();
+                message
+            }
+            Err(status) => {
+                self.peers.metrics_of(self.sender).received_failures.inc();
+                // Report only decoding errors to the leader. A network error can be recognized by its `source` or by a
+                // different status code.
+                let is_undecodable = [Code::Internal, Code::OutOfRange].contains(&status.code());
+                if is_undecodable && status.source().is_none() {
+                    self.refuse(status.message());
+                }
+                None
+            }
+        }
+    }
+
+    /// Prepares for the first request, which comes from the leader with `vote`.
+    async fn begin(&mut self, vote: Vote) -> Option<()> {
+        if self.node.replica().log.saved_vote() < Some(vote) {
+            // Accept the new leader before its entries. Otherwise openraft acknowledges no heartbeat until they are
+            // flushed, which takes a slow disk longer than the election timeout.
+            return self.node.raft().append_entries(heartbeat(vote, None)).await.ok().map(drop);
+        }
+        // Requests of earlier streams may still be waiting for the disk. Stop reading until they are done. Otherwise a
+        // leader that keeps reconnecting would exhaust this member's memory.
+        self.node.wait_queue_drained().await.ok()?;
+        // A leader before 0.5.0 reads no health reports. Withhold its heartbeats while the log hangs, or it would count
+        // on this member when it changes the membership.
+        if self.peers.version().supported_by(self.sender) < Some(V0_5)
+            && self.node.health().has(Problem::LogHangs)
+        {
+            let log = &self.node.replica().log;
+            log.wait_durable(log.last_index()?).await.ok()?;
+        }
+        Some(())
+    }
+
+    fn refuse(&self, why: &str) {
+        self.peers.log_problem(self.sender, "cannot decode an append request of a member", why);
+        *self.refusal.lock() = Some(Status::invalid_argument(why));
+    }
+}
