@@ -525,15 +525,9 @@ impl PreparedMember {
     /// When raft cannot start.
     pub async fn start(self) -> Result<(Arc<Member>, Vec<WorkerThread>), StartError> {
         let OpenedFiles { log, state, state_dir } = self.files;
-        let revision = state.revision();
         let call_wait = FIRST_CALL_ELECTION_TIMEOUTS * self.options.election_timeout;
-        let builder = MemberBuilder::new(
-            self.identity,
-            self.options,
-            self.front_ends,
-            revision,
-            self.on_fatal,
-        );
+        let builder =
+            MemberBuilder::new(self.identity, self.options, self.front_ends, &state, self.on_fatal);
         let parts = NodeParts {
             log,
             state,

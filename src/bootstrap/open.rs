@@ -186,7 +186,8 @@ pub(crate) fn state_options(config: &Config) -> Options {
 fn value_cache_bytes(config: &Config, memory_bytes: usize) -> usize {
     const DEFAULT_BYTES_MIN: usize = 64 << 20;
     const DEFAULT_BYTES_MAX: usize = 8 << 30;
-    let default = (memory_bytes / 16).clamp(DEFAULT_BYTES_MIN, DEFAULT_BYTES_MAX);
+    let default =
+        (memory_bytes / 16).clamp(DEFAULT_BYTES_MIN, DEFAULT_BYTES_MAX).min(memory_bytes / 8);
     config.value_cache_bytes.unwrap_or(default)
 }
 
@@ -380,6 +381,7 @@ mod tests {
             let parsed = Config::from_env(flags.iter().copied(), [("", ""); 0], no_file).unwrap();
             value_cache_bytes(&parsed.config, memory_bytes) >> 20
         };
+        assert_eq!(mebibytes(&[], 128 << 20), 16);
         assert_eq!(mebibytes(&[], 512 << 20), 64);
         assert_eq!(mebibytes(&[], 16 << 30), 1024);
         assert_eq!(mebibytes(&[], usize::MAX), 8192);

@@ -14,6 +14,7 @@ use super::maintenance::defragmentation::PendingDefragmentation;
 use super::reads::history::StateHistory;
 use super::reads::read_rounds::ReadRounds;
 use super::worker::WorkerMessage;
+use super::writes::limits::Limiter;
 use super::writes::propose::{Proposer, ProposerOptions};
 use super::writes::quota::Quota;
 use super::writes::rate_limiter::RateLimiter;
@@ -25,7 +26,7 @@ use crate::identity::Identity;
 use crate::memory::ProcessMemory;
 use crate::pb::quorate::command::Proposal;
 use crate::raft::{GroupId, Node, Observer};
-use crate::state::{Applied, Event, Notices, Response};
+use crate::state::{Applied, Event, Notices, Response, State};
 use crate::watch::{Feed, Hub};
 use crate::{limits, tasks};
 
@@ -52,20 +53,22 @@ pub struct MemberBuilder {
 }
 
 impl MemberBuilder {
-    /// Prepares a member with a state at `revision`. `on_fatal` must exit the process.
+    /// Prepares a member with `state`. `on_fatal` must exit the process.
     pub fn new(
         identity: Identity,
         options: MemberOptions,
         front_ends: FrontEnds,
-        revision: i64,
+        state: &State,
         on_fatal: Arc<dyn Fn(&str) + Send + Sync>,
     ) -> MemberBuilder {
         let workers = front_ends.workers;
-        let feed = Feed::new(workers, revision, limits::WATCH_WINDOW_BYTES_MAX);
+        let feed = Feed::new(workers, state.revision(), limits::WATCH_WINDOW_BYTES_MAX);
         let hubs = (0..workers).map(|number| (number, Hub::new(&feed, number)));
         let (workers, messages): (Vec<_>, Vec<_>) =
             hubs.map(|(number, hub)| Worker::new(number, hub)).unzip();
+        let memory = ProcessMemory::new(options.process_bytes_max);
         let proposer_options = ProposerOptions {
+            limiter: Limiter::new(state, &memory),
             member_id: identity.member_id.0,
             request_bytes_max: options.request_bytes_max,
             request_timeout: options.request_timeout,
@@ -83,7 +86,7 @@ impl MemberBuilder {
         let (compactor, compactor_woken) =
             Compactor::new(Arc::clone(&counts), workers.clone(), options.compaction_pace);
         MemberBuilder {
-            memory: ProcessMemory::new(options.process_bytes_max),
+            memory,
             identity,
             options: Arc::new(options),
             counts,

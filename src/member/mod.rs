@@ -29,6 +29,7 @@ use std::time::Duration;
 pub use crate::config::{CompactionPace, CorruptionChecks};
 use crate::identity::Identity;
 use crate::raft::{Broker, Node};
+use crate::state::{Api, Limits};
 pub(crate) use crate::storage::StorageError;
 
 mod access;
@@ -142,6 +143,16 @@ impl Member {
     /// The raft node, for status and health information.
     pub fn node(&self) -> &Arc<Node> {
         &self.node
+    }
+
+    /// The limits that an entry would get from this member now.
+    pub fn limits(&self) -> Limits {
+        self.writes.proposer.limiter.current(&self.node)
+    }
+
+    /// For each API, the memory that its data uses and its share.
+    pub fn shares(&self) -> Vec<(Api, u64, u64)> {
+        self.writes.proposer.limiter.usage()
     }
 
     /// Operation counters, for the metrics.

@@ -7,14 +7,21 @@ use rustix::process::{Resource, getrlimit};
 
 use crate::metrics::Process;
 
+/// The assumed memory of a machine without `/proc`.
+const UNKNOWN_MACHINE_BYTES: u64 = 4 << 30;
+
 /// The memory that this process may use. It is the minimum of the machine's memory, the limits of the process's cgroup
-/// and its ancestors, `RLIMIT_AS`, and `RLIMIT_RSS`. Linux does not enforce `RLIMIT_RSS`, so that limit only tells the
-/// member how much to use.
+/// and its ancestors, `RLIMIT_AS`, half of `RLIMIT_DATA`, and `RLIMIT_RSS`. Linux does not enforce `RLIMIT_RSS`, so
+/// that limit only tells the member how much to use.
 pub fn memory_bytes() -> usize {
     let read = |path: &Path| fs::read_to_string(path).ok();
-    let machine = Some(Process::read().machine_bytes).filter(|bytes| *bytes > 0);
+    let machine = Some(Process::read().machine_bytes)
+        .filter(|bytes| *bytes > 0)
+        .or(Some(UNKNOWN_MACHINE_BYTES));
     let rlimit = |resource| getrlimit(resource).current;
-    let limits = [machine, cgroup_limit(read), rlimit(Resource::As), rlimit(Resource::Rss)];
+    // This limit counts address space that was never touched, such as stacks and what the allocator keeps in stock.
+    let data = rlimit(Resource::Data).map(|bytes| bytes / 2);
+    let limits = [machine, cgroup_limit(read), rlimit(Resource::As), rlimit(Resource::Rss), data];
     let lowest = limits.into_iter().flatten().min();
     lowest.and_then(|bytes| usize::try_from(bytes).ok()).unwrap_or(usize::MAX)
 }
@@ -28,9 +35,10 @@ fn cgroup_limit(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
         let (place, filesystem) = mount.split_once(" - ")?;
         let mut place = place.split(' ').skip(3);
         let (root, mount_point) = (place.next()?, Path::new(place.next()?));
-        let (is_v2, file) = match filesystem.split(' ').collect::<Vec<_>>()[..] {
-            ["cgroup2", ..] => (true, "memory.max"),
-            ["cgroup", _, options] if has_memory(options) => (false, "memory.limit_in_bytes"),
+        let (is_v2, files): (_, &[&str]) = match filesystem.split(' ').collect::<Vec<_>>()[..] {
+            // Above `memory.high`, Linux throttles the process.
+            ["cgroup2", ..] => (true, &["memory.max", "memory.high"]),
+            ["cgroup", _, options] if has_memory(options) => (false, &["memory.limit_in_bytes"]),
             _ => return None,
         };
         let group = groups.lines().find_map(|line| {
@@ -42,7 +50,8 @@ fn cgroup_limit(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
         let dir = mount_point.join(group.strip_prefix(root).unwrap_or(Path::new("")));
         let dirs = dir.ancestors().take_while(|dir| dir.starts_with(mount_point));
         // Without a limit, cgroup v2 has the word `max`, which fails to parse.
-        dirs.filter_map(|dir| read(&dir.join(file))?.trim().parse::<u64>().ok()).min()
+        let paths = dirs.flat_map(|dir| files.iter().map(|file| dir.join(file)));
+        paths.filter_map(|path| read(&path)?.trim().parse::<u64>().ok()).min()
     };
     mounts.lines().filter_map(limit_in).min()
 }
@@ -64,7 +73,7 @@ mod tests {
         let files = [
             ("/sys/fs/cgroup/pods/one/main/memory.max", "max\n"),
             ("/sys/fs/cgroup/pods/one/memory.max", "900\n"),
-            ("/sys/fs/cgroup/pods/memory.max", "5000\n"),
+            ("/sys/fs/cgroup/pods/memory.high", "5000\n"),
         ];
         assert_eq!(limit("0::/pods/one/main\n", mounts, &files), Some(900));
         assert_eq!(limit("0::/pods/two\n", mounts, &files), Some(5000));

@@ -1,8 +1,4 @@
-//! The memory that the process has left, which decides whether writes may add data.
-//!
-//! The size limits of the data models are configurable, and may exceed the machine's memory. A member that ran out of
-//! memory while applying an entry would run out again at every restart, when it replays that entry. So a write is
-//! refused unless it fits into memory.
+//! The memory that the process has left. It limits the shares of the APIs, and the writes that are in flight.
 
 use std::fs;
 use std::sync::Arc;
@@ -16,6 +12,9 @@ const RESERVE_BYTES_MAX: u64 = 512 << 20;
 
 /// Writes that need no more than this may use three quarters of the reserve, so that clients can still acquire locks.
 const SMALL_WRITE_BYTES: u64 = 32 * 1024;
+
+/// What a member needs besides its data, however small it is: code, buffers of the log and the storage, and peers.
+const FIXED_BYTES: u64 = 40 << 20;
 
 /// The memory use of the process: the last measurement, plus the memory that writes have stored or reserved since then.
 #[derive(Debug)]
@@ -55,9 +54,31 @@ impl ProcessMemory {
         self.left_bytes().saturating_sub(self.reserve_bytes())
     }
 
+    /// The memory that is not in use, less a margin for what is allocated until the next measurement.
+    pub fn free_bytes(&self) -> u64 {
+        self.unused_bytes().saturating_sub(self.reserve_bytes() / 2)
+    }
+
+    /// The size to which the data may grow, given that it counts as `data_bytes` now.
+    ///
+    /// This is normally a fixed part of the limit. It is up to half less if the measured memory would reach the reserve
+    /// earlier, as with much history, fragmentation or many clients.
+    pub fn data_bytes_max(&self, data_bytes: u64) -> u64 {
+        let Some(limit) = self.limit else { return u64::MAX };
+        let planned = (limit / 16 * 13).saturating_sub(FIXED_BYTES).max(limit / 4);
+        let measured =
+            self.unused_bytes().saturating_add(data_bytes).saturating_sub(self.reserve_bytes());
+        measured.clamp(planned / 2, planned)
+    }
+
+    fn unused_bytes(&self) -> u64 {
+        self.limit.map_or(u64::MAX, |limit| limit.saturating_sub(self.resident_bytes.load(Relaxed)))
+    }
+
     /// Whether a write that needs `bytes` is small, and fits without a reservation.
-    pub fn admits_small(&self, bytes: u64) -> bool {
-        bytes <= SMALL_WRITE_BYTES && self.left_bytes() > self.reserve_bytes() / 4
+    pub fn admits_small(&self, bytes: u64, may_be_lock: bool) -> bool {
+        let kept_bytes = self.reserve_bytes() / if may_be_lock { 4 } else { 2 };
+        bytes <= SMALL_WRITE_BYTES && self.unused_bytes() > kept_bytes
     }
 
     /// Reserves `bytes` for a write. `kept_bytes` is the part that stays in use after the write. Returns `None` if
@@ -71,8 +92,7 @@ impl ProcessMemory {
     }
 
     fn left_bytes(&self) -> u64 {
-        let Some(limit) = self.limit else { return u64::MAX };
-        limit.saturating_sub(self.resident_bytes.load(Relaxed) + self.reserved_bytes.load(Relaxed))
+        self.unused_bytes().saturating_sub(self.reserved_bytes.load(Relaxed))
     }
 
     fn reserve_bytes(&self) -> u64 {
@@ -102,6 +122,15 @@ mod tests {
     const MIB: u64 = 1 << 20;
 
     #[test]
+    fn room_for_data_shrinks_with_the_measured_memory_but_only_by_half() {
+        let memory = ProcessMemory::new(Some(256 * MIB));
+        for (resident, expected) in [(130, 168), (200, 124), (256, 84)] {
+            memory.resident_bytes.store(resident * MIB, Relaxed);
+            assert_eq!(memory.data_bytes_max(100 * MIB), expected * MIB);
+        }
+    }
+
+    #[test]
     fn writes_share_the_room_and_small_ones_may_use_the_reserve() {
         let memory = ProcessMemory::new(Some(800 * MIB));
         memory.resident_bytes.store(400 * MIB, Relaxed);
@@ -117,8 +146,9 @@ mod tests {
         );
 
         memory.resident_bytes.store(750 * MIB, Relaxed);
-        assert!(memory.reserve(MIB, 0).is_none() && memory.admits_small(1000));
+        assert!(memory.reserve(MIB, 0).is_none() && memory.admits_small(1000, true));
+        assert!(!memory.admits_small(1000, false));
         memory.resident_bytes.store(780 * MIB, Relaxed);
-        assert!(!memory.admits_small(1000));
+        assert!(!memory.admits_small(1000, true));
     }
 }

@@ -98,6 +98,12 @@ pub struct Gauges {
     pub leases_expired: u64,
     /// Open watch streams.
     pub watch_streams: u64,
+    /// The cluster's feature level.
+    pub feature_level: u32,
+    /// The memory that the process may use.
+    pub memory_limit_bytes: u64,
+    /// For each API, the memory that its data uses and its share.
+    pub shares: Vec<(&'static str, u64, u64)>,
     /// Watchers.
     pub watchers: u64,
     /// Watchers that have fallen behind.
@@ -126,6 +132,25 @@ pub(super) fn render(gauges: &Gauges, text: &mut String) {
     render_watches(gauges, text);
     render_distributions(gauges, text);
     render_identity(gauges, text);
+    render_memory(gauges, text);
+}
+
+fn render_memory(gauges: &Gauges, text: &mut String) {
+    Family::gauge("quorate_memory_limit_bytes", "Memory that this member may use.")
+        .single(text, gauges.memory_limit_bytes);
+    let used = Family::gauge("quorate_data_memory_bytes", "Memory of an API's data.");
+    used.header(text);
+    for (api, bytes, _) in &gauges.shares {
+        used.sample(text, format_args!("api=\"{api}\""), bytes);
+    }
+    let share = Family::gauge(
+        "quorate_data_share_bytes",
+        "Memory to which an API's data may grow. The leader's value applies.",
+    );
+    share.header(text);
+    for (api, _, bytes) in &gauges.shares {
+        share.sample(text, format_args!("api=\"{api}\""), bytes);
+    }
 }
 
 fn render_raft(gauges: &Gauges, text: &mut String) {
@@ -135,6 +160,8 @@ fn render_raft(gauges: &Gauges, text: &mut String) {
         .single(text, u64::from(gauges.is_leader));
     Family::gauge("etcd_server_is_learner", "Whether this member is a learner: 1 or 0.")
         .single(text, u64::from(gauges.is_learner));
+    Family::gauge("quorate_feature_level", "The cluster's feature level.")
+        .single(text, gauges.feature_level);
     Family::gauge("quorate_is_replica", "Whether this member is a read replica: 1 or 0.")
         .single(text, u64::from(gauges.is_replica));
     Family::gauge(

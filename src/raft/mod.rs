@@ -71,7 +71,7 @@ pub mod types;
 pub use apply::state_dir::{Adopt, SledStateDir, StagedFiles, StagedStore, StateDir};
 pub use apply::state_lock::{StateLock, StateSummary};
 pub(crate) use health::Candidates;
-pub use health::{Health, Problem};
+pub use health::{Capacity, Health, Problem};
 pub use membership::bootstrap_plan::{BaseSnapshot, BootstrapPlan, BootstrapStatus};
 pub use membership::empty_disk::{InitialData, bootstrap_plan};
 pub use membership::fault_tolerance::{FaultTolerance, MemberHealth};

@@ -17,7 +17,7 @@
 //! | modules | content |
 //! |---|---|
 //! | `command`, `response`, `error` | properties of commands; results; refusals |
-//! | `limits` | what a log entry may use |
+//! | `limits`, `shares` | what a log entry may use; how the APIs divide the memory |
 //! | `cost` | estimates of the time and the disk space that a command needs |
 //! | `kv`, `mvcc`, `revision` | etcd's keys: reads, writes, transactions and history; their index |
 //! | `stamps` | the time and the author of each revision |
@@ -59,6 +59,7 @@ pub mod response;
 mod retention;
 pub mod revision;
 mod schema;
+mod shares;
 pub mod snapshot;
 mod stamps;
 #[cfg(test)]

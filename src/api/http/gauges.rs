@@ -27,8 +27,6 @@ fn read(member: &Member, metrics: &Metrics) -> Gauges {
     let (leadership, health) = (node.leadership(), node.health());
     let size = member.reads.size();
     let revisions = member.reads.revisions();
-    let counts = member.counts();
-    let leases = member.leases.counts();
     let watches = member.reads.watch_totals();
     metrics.leader_changes.store(node.leader_changes(), Relaxed);
     let fault_tolerance = node.fault_tolerance();
@@ -42,7 +40,6 @@ fn read(member: &Member, metrics: &Metrics) -> Gauges {
         alarms: [count(AlarmType::Nospace), count(AlarmType::Corrupt)],
         failures_tolerated: fault_tolerance.as_ref().map(|it| it.failures_tolerated as u64),
         entries_behind: others.map(|other| (other.id, other.entries_behind)).collect(),
-        writes: counts.usage.writes(),
         problems: Problem::ALL.map(|problem| (problem.label(), health.has(problem))).into(),
         is_stalled: health.has(Problem::Stalled),
         has_leader: node.has_leader(),
@@ -63,6 +60,26 @@ fn read(member: &Member, metrics: &Metrics) -> Gauges {
         compact_revision: revisions.compact.max(0).cast_unsigned(),
         auth_revision: member.access.auth_status().auth_revision,
         member_id: member.identity().member_id.0,
+        watch_streams: watches.streams,
+        feature_level: node.peers().version().cluster_version().level.0,
+        memory_limit_bytes: member.options().process_bytes_max.unwrap_or(0),
+        shares: member
+            .shares()
+            .into_iter()
+            .map(|(api, used, max)| (api.name(), used, max))
+            .collect(),
+        watchers: watches.watchers,
+        slow_watchers: watches.slow_watchers,
+        watch_events: watches.events,
+        pending_events: watches.pending_events,
+        ..counters(member)
+    }
+}
+
+fn counters(member: &Member) -> Gauges {
+    let (counts, leases) = (member.counts(), member.leases.counts());
+    Gauges {
+        writes: counts.usage.writes(),
         ranges: counts.ranges.load(Relaxed),
         puts: counts.puts.load(Relaxed),
         deletes: counts.deletes.load(Relaxed),
@@ -77,14 +94,10 @@ fn read(member: &Member, metrics: &Metrics) -> Gauges {
         leases_revoked: leases.revoked.load(Relaxed),
         leases_renewed: leases.renewed.load(Relaxed),
         leases_expired: leases.expired.load(Relaxed),
-        watch_streams: watches.streams,
-        watchers: watches.watchers,
-        slow_watchers: watches.slow_watchers,
-        watch_events: watches.events,
-        pending_events: watches.pending_events,
         read_rounds: counts.read_rounds.load(Relaxed),
         slow_read_rounds: counts.slow_read_rounds.load(Relaxed),
         reads_in_rounds: counts.reads_in_rounds.load(Relaxed),
         distributions: counts.histograms.distributions(),
+        ..Gauges::default()
     }
 }

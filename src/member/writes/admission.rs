@@ -1,7 +1,7 @@
 //! Admission: the one place that decides whether a command may be proposed.
 //!
-//! Every member applies every entry, and replays it after a crash. A command that would take too much time or space
-//! must therefore be refused here, before it reaches the log.
+//! It reserves what a command needs on its way through the log, and refuses early what will probably not fit. What a
+//! command really uses is counted when it is applied; see `limits`.
 
 use std::future::ready;
 use std::sync::atomic::Ordering::Relaxed;
@@ -131,7 +131,7 @@ impl Writes {
         if space.stored_bytes == 0 {
             return Ok(None);
         }
-        let reservation = self.reserve_fixed(space);
+        let reservation = self.reserve_fixed(command, space);
         if space.is_open_ended {
             let memory_bytes = self.memory.room_bytes() / Space::DATA_COPIES;
             let room_bytes = memory_bytes.min(self.node.replica().disk_room_bytes());
@@ -153,19 +153,21 @@ impl Writes {
 
     /// Reserves `space`. If the request has an id, also reserves room to store its response.
     fn reserve_with_request_id(&self, command: &Body, space: Space) -> Result<Reservation, Error> {
-        self.reserve_fixed(space.with_request_id(command)).or_else(|_| {
+        self.reserve_fixed(command, space.with_request_id(command)).or_else(|_| {
             // Report `TooManyRequestIds` only if the command would fit without its request id. A deletion always fits.
             if space.stored_bytes > 0 {
-                self.reserve_fixed(space)?;
+                self.reserve_fixed(command, space)?;
             }
             Err(RequestError::TooManyRequestIds.into())
         })
     }
 
-    fn reserve_fixed(&self, space: Space) -> Result<Reservation, Error> {
+    fn reserve_fixed(&self, command: &Body, space: Space) -> Result<Reservation, Error> {
         let disk = self.node.replica().reserve_disk(space.stored_bytes);
         let disk = disk.ok_or(RequestError::NoSpace)?;
-        if self.memory.admits_small(space.memory_bytes) {
+        // Overwriting a key adds to its history, which has no share.
+        let may_be_lock = !matches!(command, Body::Put(put) if put.lease == 0);
+        if self.memory.admits_small(space.memory_bytes, may_be_lock) {
             return Ok(Reservation { _disk: disk, _memory: None });
         }
         let memory = self.memory.reserve(space.memory_bytes, space.stored_bytes);

@@ -1,11 +1,13 @@
 //! Writes: admits commands, proposes them, and returns their outcomes.
 //!
 //! - `admission`: whether a command may be proposed. `quota`: the last check of `--quota-backend-bytes`.
+//! - `limits`: what an entry may use when it is applied.
 //! - `rate_limits`, `rate_limiter`: limits for the writes of users.
 //! - `propose/`: the queue, log entries and outcomes. `batching`: when queued writes become an entry.
 
 pub(super) mod admission;
 pub(super) mod batching;
+pub(super) mod limits;
 pub(super) mod propose;
 pub(super) mod quota;
 pub(super) mod rate_limiter;
@@ -17,11 +19,12 @@ use std::time::{Duration, Instant};
 use super::hooks::Hooks;
 use super::statistics::counts::PendingProposal;
 use super::{Auditor, Client, Error, MemberOptions, OperationCounts, Reads};
+use crate::clock;
+use crate::limits::TIMEOUT_POLL;
 use crate::memory::ProcessMemory;
 use crate::pb::quorate::command::command::Body;
 use crate::raft::Node;
 use crate::state::Applied;
-use crate::{clock, limits};
 use propose::{Proposer, TimedOut};
 use quota::Quota;
 use rate_limiter::RateLimiter;
@@ -101,7 +104,7 @@ impl Writes {
         let mut elected_at = None;
         let mut busy_at = None;
         loop {
-            tokio::time::sleep(limits::TIMEOUT_POLL).await;
+            tokio::time::sleep(TIMEOUT_POLL).await;
             let now = clock::now();
             if self.node.replica().state.is_held_up() {
                 busy_at = Some(now);
@@ -115,7 +118,7 @@ impl Writes {
                 elected_at = Some(now);
             }
             self.update_rate_limits();
-            self.memory.measure();
+            self.proposer.limiter.sample(&self.node, &self.memory);
             maintain();
             let has_leader = self.node.leader().is_some();
             self.proposer.fail_timed_out(now, awaits_outcomes, |timed_out| {

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use tonic::metadata::MetadataMap;
 
+use super::capacity::Capacity;
 use super::status::Problem;
 use crate::clock;
 
@@ -30,6 +31,7 @@ pub(crate) struct Report {
     pub(crate) delay: Duration,
     /// The member cannot connect to its leader, so it can forward no requests.
     pub(crate) is_locked_out: bool,
+    pub(crate) capacity: Capacity,
 }
 
 impl Report {
@@ -53,7 +55,12 @@ impl Report {
     fn encode(&self) -> String {
         let problem = self.problem.map_or(0, |problem| problem as u8);
         let is_locked_out = u8::from(self.is_locked_out);
-        format!("{problem},{},{},{is_locked_out}", self.flush.as_micros(), self.delay.as_millis())
+        format!(
+            "{problem},{},{},{is_locked_out},{}",
+            self.flush.as_micros(),
+            self.delay.as_millis(),
+            self.capacity.encode()
+        )
     }
 
     fn decode(numbers: &mut impl Iterator<Item = u64>) -> Option<Report> {
@@ -62,7 +69,8 @@ impl Report {
         let problem = Problem::ALL.into_iter().rfind(|problem| *problem as u64 <= number);
         let flush = Duration::from_micros(numbers.next()?);
         let delay = Duration::from_millis(numbers.next()?);
-        Some(Report { problem, flush, delay, is_locked_out: numbers.next()? == 1 })
+        let is_locked_out = numbers.next()? == 1;
+        Some(Report { problem, flush, delay, is_locked_out, capacity: Capacity::decode(numbers) })
     }
 }
 
@@ -98,11 +106,16 @@ impl HealthExchange {
         (inner.own, inner.waited)
     }
 
-    /// Sets what the health check determines: all but [`Report::is_locked_out`].
+    /// Sets what the health check determines: all but [`Report::is_locked_out`] and the capacity.
     pub(super) fn set_own(&self, own: Report, waited: Duration) {
         let mut inner = self.0.lock();
-        inner.own = Report { is_locked_out: inner.own.is_locked_out, ..own };
+        inner.own =
+            Report { is_locked_out: inner.own.is_locked_out, capacity: inner.own.capacity, ..own };
         inner.waited = waited;
+    }
+
+    pub(super) fn set_capacity(&self, capacity: Capacity) {
+        self.0.lock().own.capacity = capacity;
     }
 
     pub(crate) fn set_locked_out(&self, is_locked_out: bool) {
@@ -187,15 +200,22 @@ mod tests {
         };
         let mut metadata = MetadataMap::new();
         for problem in Problem::ALL.map(Some).into_iter().chain([None]) {
-            let report = Report { problem, flush: 2 * MS, delay: 250 * MS, is_locked_out: false };
+            let report = Report { problem, flush: 2 * MS, delay: 250 * MS, ..Report::default() };
             exchange.set_own(report, Duration::ZERO);
             exchange.write_report(&mut metadata);
             assert_eq!(received(&metadata), report);
         }
-        write(&mut metadata, "99,1000,1,1,7");
+        write(&mut metadata, "99,1000,1,1,1,2,3,7");
+        let capacity = Capacity { data_bytes: 1024, memory_bytes: 2048, disk_bytes: 3072 };
         assert_eq!(
             received(&metadata),
-            Report { problem: Some(Problem::LogHangs), flush: MS, delay: MS, is_locked_out: true }
+            Report {
+                problem: Some(Problem::LogHangs),
+                flush: MS,
+                delay: MS,
+                is_locked_out: true,
+                capacity
+            }
         );
         assert_eq!(received(&MetadataMap::new()), Report::default());
     }

@@ -15,7 +15,7 @@ use openraft::async_runtime::watch::WatchReceiver;
 
 use super::exchange::{Briefing, Report};
 use super::progress::Progress;
-use super::{Candidates, Problem};
+use super::{Candidates, Capacity, Problem};
 use crate::clock;
 use crate::raft::membership::fault_tolerance::last_acknowledged;
 use crate::raft::node::Node;
@@ -135,6 +135,17 @@ impl Node {
             let others = voters.sets.last()?.iter().copied().filter(|id| *id != me);
             others.max_by_key(|id| self.acknowledged_by(*id))
         })
+    }
+
+    /// Reports this member's capacity to the leader from now on. On the leader, returns the capacity of the voters that
+    /// respond. Learners and replicas do not count, or adding a small one would stop the cluster's writes.
+    pub fn exchange_capacity(&self, own: Capacity) -> Capacity {
+        self.peers().health().set_capacity(own);
+        if !self.is_leader() {
+            return own;
+        }
+        let voters = self.voters().ranked.into_iter().map(|(_, report)| report.capacity);
+        Capacity::of_all(&voters.collect::<Vec<_>>())
     }
 
     fn voters(&self) -> Voters {

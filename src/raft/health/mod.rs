@@ -9,10 +9,12 @@
 //! - `exchange`: the reports that members attach to heartbeats
 //! - `leader`: briefs the followers, pauses the cluster clock, and hands over to a healthier member
 //! - `candidates`: delays transfers of leadership that are not urgent
+//! - `capacity`: the memory and disk space of the voters
 //!
 //! **Invariant:** a member gives up its leadership or its clients because it is slow only if another voter is better.
 
 mod candidates;
+mod capacity;
 pub(super) mod exchange;
 mod leader;
 mod monitor;
@@ -27,6 +29,7 @@ use super::node::Node;
 use crate::tasks::watch;
 
 pub(crate) use candidates::Candidates;
+pub use capacity::Capacity;
 pub use status::{Health, Problem};
 
 impl Node {

@@ -54,7 +54,7 @@ struct Inner {
 impl LogStore {
     /// Opens the log and replays it.
     pub fn open(options: wal::Options) -> Result<Self, WalError> {
-        Self::open_with_cache(options, LOG_CACHE_BYTES_MAX)
+        Self::open_with_cache(options, LOG_CACHE_BYTES_MAX.min(crate::memory::memory_bytes() / 32))
     }
 
     /// Opens the log with a cache of up to `cache_bytes_max` bytes.

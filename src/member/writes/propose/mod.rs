@@ -42,6 +42,7 @@ use prost::Message;
 use tokio::sync::{Notify, oneshot};
 
 use super::batching::Role;
+use super::limits::Limiter;
 use crate::member::Error;
 use crate::member::hooks::Hooks;
 use crate::member::pipeline::Pipeline;
@@ -85,6 +86,7 @@ pub(crate) struct Proposer {
     node: OnceLock<Weak<Node>>,
     brief: BriefCommands,
     hooks: Hooks,
+    pub(crate) limiter: Limiter,
     /// The last term in which writes have waited for the members to agree on the time of day.
     time_asked_term: AtomicU64,
     revocations: Arc<Revocations>,
@@ -134,6 +136,7 @@ pub(crate) struct ProposerOptions {
     pub(crate) member_id: u64,
     pub(crate) request_bytes_max: usize,
     pub(crate) request_timeout: Duration,
+    pub(crate) limiter: Limiter,
 }
 
 impl Proposer {
@@ -151,6 +154,7 @@ impl Proposer {
             node: OnceLock::new(),
             brief: BriefCommands::default(),
             hooks,
+            limiter: options.limiter,
             time_asked_term: AtomicU64::new(0),
             revocations: Arc::default(),
             workers,

@@ -13,6 +13,7 @@ fn proposer() -> Proposer {
     let (worker, _messages) = Worker::new(0, Hub::new(&Feed::new(1, 1, 0), 0));
     let options = ProposerOptions {
         member_id: 1,
+        limiter: Limiter::default(),
         request_bytes_max: limits::REQUEST_BYTES_MAX,
         request_timeout: Duration::from_secs(7),
     };

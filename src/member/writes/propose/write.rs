@@ -8,6 +8,7 @@ use prost::Message;
 use super::entry::QueuedCommand;
 use super::share::Share;
 use super::{Attempt, Proposer};
+use crate::level::V0_5;
 use crate::limits;
 use crate::member::{Error, wall_clock};
 use crate::pb::quorate::command::{Group, Proposal};
@@ -93,6 +94,8 @@ impl Proposer {
         };
         attempt.proposal.time_unix_ms = time_unix_ms;
         attempt.proposal.time_of_day_ms = node.time_of_day_ms();
+        let has_limits = node.peers().version().cluster_version().level >= V0_5;
+        attempt.proposal.limits = has_limits.then(|| self.limiter.current(node));
         let amendments = self.hooks.amend(node, &mut attempt.proposal);
         let revoking = self.revocations.begin(&attempt.proposal);
         // Discard the encoded groups if front ends have changed them. That is rare.

@@ -1,0 +1,89 @@
+//! The limits that the leader writes into each entry. They follow the voters' memory and disk space.
+
+use std::collections::VecDeque;
+
+use parking_lot::Mutex;
+
+use crate::memory::ProcessMemory;
+use crate::raft::{Capacity, Node};
+use crate::state::{Api, Limits, State};
+
+/// The shares shrink only if memory was short in this many samples, which take five seconds. So a brief peak, such as a
+/// large script, evicts nothing.
+const SAMPLES: usize = 20;
+
+/// An entry may always take this much scratch memory, which is enough for etcd's largest request by default.
+const SCRATCH_BYTES_MIN: u64 = 6 << 20;
+
+/// Derives the limits of entries.
+#[derive(Default)]
+pub(crate) struct Limiter(Mutex<Inner>);
+
+#[derive(Default)]
+struct Inner {
+    /// This member's recent results of [`ProcessMemory::data_bytes_max`].
+    samples: VecDeque<u64>,
+    capacity: Capacity,
+    /// The last limits, which stay in use while the state is busy.
+    limits: Limits,
+    data_bytes: u64,
+    usage: Vec<(Api, u64, u64)>,
+}
+
+impl Limiter {
+    /// The limiter of a member that starts with `state`.
+    pub(crate) fn new(state: &State, memory: &ProcessMemory) -> Limiter {
+        let data_bytes = state.data_bytes();
+        let capacity = Capacity {
+            data_bytes: memory.data_bytes_max(data_bytes),
+            memory_bytes: memory.free_bytes().saturating_add(data_bytes),
+            ..Capacity::default()
+        };
+        let mut inner = Inner { capacity, ..Inner::default() };
+        inner.update(state);
+        Limiter(Mutex::new(inner))
+    }
+
+    /// Measures this member, and takes the others' reports into account. Called several times per second.
+    pub(crate) fn sample(&self, node: &Node, memory: &ProcessMemory) {
+        memory.measure();
+        let mut inner = self.0.lock();
+        if let Some(state) = node.replica().state.try_read() {
+            inner.update(&state);
+            inner.usage = state.share_usage(&inner.limits).into();
+        }
+        let data_bytes = inner.data_bytes;
+        inner.samples.truncate(SAMPLES - 1);
+        inner.samples.push_front(memory.data_bytes_max(data_bytes));
+        inner.capacity = node.exchange_capacity(Capacity {
+            data_bytes: inner.samples.iter().copied().max().unwrap_or(0),
+            memory_bytes: memory.free_bytes().saturating_add(data_bytes),
+            disk_bytes: node.replica().disk_room_bytes(),
+        });
+    }
+
+    /// The limits for an entry that is written now. On a follower, they follow from its own capacity.
+    pub(crate) fn current(&self, node: &Node) -> Limits {
+        let mut inner = self.0.lock();
+        if let Some(state) = node.replica().state.try_read() {
+            inner.update(&state);
+        }
+        let disk_bytes = inner.capacity.disk_bytes.min(node.replica().disk_room_bytes());
+        Limits { disk_bytes, ..inner.limits }
+    }
+
+    /// For each API, the memory that it uses and its share.
+    pub(crate) fn usage(&self) -> Vec<(Api, u64, u64)> {
+        self.0.lock().usage.clone()
+    }
+}
+
+impl Inner {
+    fn update(&mut self, state: &State) {
+        self.data_bytes = state.data_bytes();
+        // Allow half of the free memory: the data grows during an entry, too.
+        let free_bytes = self.capacity.memory_bytes.saturating_sub(self.data_bytes);
+        let scratch_bytes = (free_bytes / 2).max(SCRATCH_BYTES_MIN);
+        self.limits = Limits { scratch_bytes, ..state.shares_of(self.capacity.data_bytes) };
+    }
+}
