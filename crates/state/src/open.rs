@@ -31,6 +31,7 @@ use crate::requests::Requests;
 use crate::retention::Retention;
 use crate::stamps::StampLoader;
 use quorate_proto::quorate::command::{Cluster, PublishMember};
+use quorate_storage::memory::Memory;
 use quorate_storage::{Backend, Batch, StorageError};
 
 /// The revision of an empty store, as in etcd.
@@ -90,6 +91,20 @@ impl State {
             entry_reads: EntryReads::Direct,
             backend,
         })
+    }
+
+    /// A state without data that has the position, the clock, the membership and the feature level of `backend`.
+    pub fn outline(backend: &dyn Backend) -> Result<State, StorageError> {
+        ensure_format(backend)?;
+        let mut state = State::open(Arc::new(Memory::new()), Options { value_cache_bytes: 0 })?;
+        if let Some(value) = backend.get(schema::POSITION)? {
+            let Progress { position, time_unix_ms, revision } = Progress::decode(&value)?;
+            (state.applied, state.time_unix_ms, state.revision) =
+                (Some(position), time_unix_ms, revision);
+        }
+        state.membership = backend.get(schema::MEMBERSHIP)?.unwrap_or_default();
+        state.cluster = read_cluster(backend)?;
+        Ok(state)
     }
 
     /// Names the key and the revision of the long value at `storage_key`, for operators. Does not read the value.

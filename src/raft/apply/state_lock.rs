@@ -301,7 +301,7 @@ impl StateLock {
 
     /// Marks the state as busy until the returned guard is dropped. Called before an entry is applied on another
     /// thread.
-    pub(super) fn begin_long_apply(&self, state: &State) -> LongApply<'_> {
+    pub(crate) fn begin_long_apply(&self, state: &State) -> LongApply<'_> {
         *self.summary.lock() = Some(Arc::new(StateSummary::of(state)));
         self.raft_thread.get_or_init(|| thread::current().id());
         self.is_busy.store(true, Ordering::Release);
@@ -317,11 +317,18 @@ impl StateLock {
         }
     }
 
-    /// Replaces the state and returns the old state. Calls `replaced` before anyone can read the new state.
-    pub(crate) fn replace(&self, state: State, replaced: impl FnOnce()) -> State {
+    /// Replaces the state with the result of `new`, which may empty the old state first, and returns the old state.
+    /// Calls `replaced` before anyone can read the new state.
+    pub(crate) fn replace(
+        &self,
+        new: impl FnOnce(&mut State) -> State,
+        replaced: impl FnOnce(),
+    ) -> State {
         let mut current = self.write();
-        *self.backend.lock() = Arc::clone(state.backend());
-        self.revision.store(state.revision(), Ordering::Release);
+        let state = new(&mut current);
+        // Close the old storage only after `backend` is unlocked, because that can take long.
+        let _old = std::mem::replace(&mut *self.backend.lock(), Arc::clone(state.backend()));
+        self.applied(&state);
         state.report_like(&current);
         let old = std::mem::replace(&mut *current, state);
         replaced();

@@ -62,9 +62,12 @@ pub struct OutgoingSnapshot {
 /// A received state that is ready to be installed.
 pub struct ReceivedSnapshot(DropInBackground<StagedState>);
 
-/// A verified and opened state.
+/// A verified state.
 struct StagedState {
     state: State,
+    /// The data, if it may not fit into memory beside the old state. `state` is then only its
+    /// [outline](State::outline).
+    unopened: Option<Arc<dyn Backend>>,
     // Declared after `state`, so that it is dropped last: dropping `adopt` deletes the storage's directory, and the
     // storage must be closed by then.
     adopt: Adopt,
@@ -162,8 +165,12 @@ pub(crate) async fn install(
     fail::fail_point!("snapshot_before_flip");
     let replica_for_swap = Arc::clone(replica);
     let membership = meta.last_membership.clone();
+    let busy = match staged.unopened {
+        Some(_) => Some(replica.state.begin_long_apply(&*replica.state.read_async().await)),
+        None => None,
+    };
     let installed = tasks::spawn_blocking(move || {
-        let StagedState { state, adopt } = staged.into_inner();
+        let StagedState { state, unopened, adopt } = staged.into_inner();
         adopt().map_err(io::Error::other)?;
         fail::fail_point!("snapshot_after_flip");
         let at = state.applied();
@@ -171,8 +178,17 @@ pub(crate) async fn install(
         let state_ms = state.time_unix_ms();
         let cluster_version = state.cluster_version();
         let observer = &replica_for_swap.observer;
-        let old = replica_for_swap.state.replace(state, || observer.state_replaced());
-        *replica_for_swap.replaced_backend.lock() = Some(Arc::downgrade(old.backend()));
+        *replica_for_swap.replaced_backend.lock() =
+            Some(Arc::downgrade(&replica_for_swap.state.backend()));
+        let new = |current: &mut State| {
+            let Some(backend) = unopened else { return state };
+            state.report_like(current);
+            *current = state;
+            // The old state is gone, so a failure has to end the process. The next start treats it as damage.
+            State::open(backend, replica_for_swap.state_options)
+                .expect("a verified snapshot can be opened")
+        };
+        let old = replica_for_swap.state.replace(new, || observer.state_replaced());
         replica_for_swap.clock.reset(state_ms, clock::now());
         replica_for_swap.log.adopt_membership(&membership, at.map(codec::log_id_of));
         replica_for_swap.state_replaced(cluster_version, &membership);
@@ -180,6 +196,7 @@ pub(crate) async fn install(
         Ok::<_, io::Error>((at, revision))
     });
     let (at, revision) = installed.await.map_err(io::Error::other)??;
+    drop(busy);
     replica.attach_backlog();
     replica.applied_leaders.state_replaced();
     if let Some(at) = at {

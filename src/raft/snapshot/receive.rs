@@ -23,10 +23,13 @@ use crate::raft::{Adopt, StagedFiles, StagedStore, StateDir, codec};
 use crate::state::{Options, SnapshotWriter, State};
 use crate::storage::sled::{FileBlock, FileImport};
 use crate::storage::{Backend, StorageError};
-use crate::{clock, limits, tasks};
+use crate::{clock, limits, memory, tasks};
 
 /// The receiver stops reading frames while more than this many bytes of records are waiting to be written.
 const SNAPSHOT_BACKLOG_BYTES_MAX: usize = 8 * 1024 * 1024;
+
+/// The old state serves reads while the new one is loaded only if its data takes at most this part of the memory.
+const KEPT_STATE_PART: u64 = 16;
 
 /// Receives a snapshot from the leader `from`. Returns it with the leader's vote. The caller must hold
 /// [`Replica::snapshot_lock`].
@@ -76,7 +79,9 @@ pub(crate) async fn receive_snapshot(
             None => return Err(Status::aborted("the snapshot ended before its footer")),
         }
     };
-    let options = replica.state_options;
+    let data_bytes = replica.state.read_async().await.data_bytes();
+    let fits_twice = data_bytes <= memory::memory_bytes() as u64 / KEPT_STATE_PART;
+    let options = fits_twice.then_some(replica.state_options);
     let expected = meta.clone();
     let state_dir = Arc::clone(&replica.state_dir);
     let finish = move || {
@@ -194,12 +199,13 @@ impl SnapshotReceiver {
         Ok(self)
     }
 
-    /// Verifies the totals, makes the data durable and opens it.
+    /// Verifies the totals, makes the data durable, and opens it with `options`. Without them, that is left to the
+    /// installation.
     pub(super) fn finish(
         self,
         footer: &SnapshotFooter,
         expected: &SnapshotMeta,
-        options: Options,
+        options: Option<Options>,
     ) -> Result<ReceivedSnapshot, StorageError> {
         fail::fail_point!("snapshot_before_verify");
         if self.footer != *footer {
@@ -214,12 +220,19 @@ impl SnapshotReceiver {
             Target::Files(import) => Arc::new(import.finish()?),
         };
         fail::fail_point!("snapshot_after_flush");
-        let state = State::open(backend, options)?;
+        let (state, unopened) = match options {
+            Some(options) => (State::open(backend, options)?, None),
+            None => (State::outline(&*backend)?, Some(backend)),
+        };
         // Compare the header with the state, because the checksums do not cover the header.
         if !meta_of(&state).is_ok_and(|meta| meta == *expected) {
             return Err(damaged("the header"));
         }
-        Ok(ReceivedSnapshot(DropInBackground::new(StagedState { state, adopt: self.adopt })))
+        Ok(ReceivedSnapshot(DropInBackground::new(StagedState {
+            state,
+            unopened,
+            adopt: self.adopt,
+        })))
     }
 }
 

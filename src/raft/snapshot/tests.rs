@@ -46,11 +46,11 @@ fn commands() -> Vec<Command> {
     bodies.map(Command::from).into()
 }
 
-fn store() -> Store {
+fn store() -> State {
     store_in(Arc::new(Memory::new()))
 }
 
-fn store_in(backend: Arc<dyn Backend>) -> Store {
+fn store_in(backend: Arc<dyn Backend>) -> State {
     let mut state = State::open(backend, OPTIONS).unwrap();
     let stored = codec::encode_stored_membership(&StoredMembership::default());
     state.apply_membership(Position { index: 0, term: 0, leader: 0 }, stored, &[]).unwrap();
@@ -63,7 +63,7 @@ fn store_in(backend: Arc<dyn Backend>) -> Store {
 
 /// Returns the frames between header and footer, and the footer itself. The frames contain blocks if `files` is set,
 /// and otherwise records.
-fn frames_of(state: &Store, files: Option<FileExport>) -> (Vec<Body>, SnapshotFooter) {
+fn frames_of(state: &State, files: Option<FileExport>) -> (Vec<Body>, SnapshotFooter) {
     let mut reader = Some(FrameReader {
         reader: SnapshotReader::new(state),
         backend: Arc::clone(state.backend()),
@@ -81,20 +81,20 @@ fn frames_of(state: &Store, files: Option<FileExport>) -> (Vec<Body>, SnapshotFo
 }
 
 /// The length-delimited frames with records.
-fn sent(state: &Store) -> Vec<u8> {
+fn sent(state: &State) -> Vec<u8> {
     let (frames, footer) = frames_of(state, None);
     let encode = |body| SnapshotFrame { body: Some(body) }.encode_length_delimited_to_vec();
     frames.into_iter().chain([Body::Footer(footer)]).flat_map(encode).collect()
 }
 
-fn receive(mut bytes: Bytes, expected: &SnapshotMeta) -> Result<Store, StorageError> {
+fn receive(mut bytes: Bytes, expected: &SnapshotMeta) -> Result<State, StorageError> {
     let target = Target::Records(Arc::new(Memory::new()));
     let adopt = Box::new(|| Ok(()));
     let mut receiver = SnapshotReceiver { target, adopt, footer: SnapshotFooter::default() };
     loop {
         match SnapshotFrame::decode_length_delimited(&mut bytes).unwrap().body.unwrap() {
             Body::Footer(footer) => {
-                let ReceivedSnapshot(staged) = receiver.finish(&footer, expected, OPTIONS)?;
+                let ReceivedSnapshot(staged) = receiver.finish(&footer, expected, Some(OPTIONS))?;
                 return Ok(staged.into_inner().state);
             }
             body => receiver = receiver.take(body)?,
@@ -168,7 +168,7 @@ fn failed_transfer_of_blocks_leaves_no_files() {
 }
 
 /// Makes transfers of `state` fail in several ways, and then runs a successful transfer.
-fn check_transfers(state: &Store, files: Option<FileExport>) {
+fn check_transfers(state: &State, files: Option<FileExport>) {
     let meta = meta_of(state).unwrap();
     let has_files = files.is_some();
     let (frames, footer) = frames_of(state, files);
@@ -214,19 +214,19 @@ fn check_transfers(state: &Store, files: Option<FileExport>) {
     assert!(begin(has_files).take(damaged).is_err());
     assert!(begin(!has_files).take(frames[0].clone()).is_err());
     assert_eq!(names(), nothing);
-    assert!(receive().finish(&SnapshotFooter::default(), &meta, OPTIONS).is_err());
+    assert!(receive().finish(&SnapshotFooter::default(), &meta, Some(OPTIONS)).is_err());
     assert_eq!(names(), nothing);
-    assert!(receive().finish(&footer, &SnapshotMeta::default(), OPTIONS).is_err());
+    assert!(receive().finish(&footer, &SnapshotMeta::default(), Some(OPTIONS)).is_err());
     assert_eq!(names(), nothing);
 
     // A received snapshot exists until openraft installs or drops it.
-    let staged = receive().finish(&footer, &meta, OPTIONS).unwrap();
+    let staged = receive().finish(&footer, &meta, Some(OPTIONS)).unwrap();
     state_dir.remove_replaced().unwrap();
     assert_eq!(names(), ["CURRENT", "state-1", "state-2"]);
     drop(staged);
     assert_eq!(names(), nothing);
-    let ReceivedSnapshot(staged) = receive().finish(&footer, &meta, OPTIONS).unwrap();
-    let StagedState { state: received, adopt } = staged.into_inner();
+    let ReceivedSnapshot(staged) = receive().finish(&footer, &meta, Some(OPTIONS)).unwrap();
+    let StagedState { state: received, adopt, .. } = staged.into_inner();
     assert!(sent(&received) == sent(state));
     adopt().unwrap();
     drop(received);
