@@ -13,7 +13,7 @@
 #   faults      kills, power loss, replaced machines, elections of programs and failpoints, many rounds of each
 #   lifecycle   elections, configuration and backups keep working through an hour of the runbook's procedures
 #   strict      the limits on downtime and latency, one test at a time; needs an otherwise idle machine
-#   isolation   every command of every API at its largest size costs no other client its lock
+#   isolation   large commands of every API, and random programs of them, cost no other client its lock
 #   fuzz        random input for every decoder, 30 seconds each
 #   sanitizers  the tests of scripts and their fuzzer, with Lua under ASan and UBSan
 #   clients     real clients, applications of Redis libraries, and kube-apiserver

@@ -236,6 +236,6 @@ fn front_ends_that_use_each_other_or_lock_the_state_are_found() {
     passes("src/api/etcd/a.rs", other);
     passes("src/api/http/a.rs", "//! Header.\nuse crate::api::grpc::Body;\n");
     let lock = "//! Header.\nfn f(member: &Member) {\n    member.reads.blocking_state();\n}\n";
-    finds("src/api/etcd/a.rs", lock, "3: only the member locks");
+    finds("src/api/etcd/a.rs", lock, "3: front ends must await");
     passes("src/member/a.rs", lock);
 }

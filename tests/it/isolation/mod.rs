@@ -8,4 +8,5 @@ pub(crate) mod full_disk;
 mod full_memory;
 mod liveness;
 mod long_entries;
+mod shares;
 mod small_cluster;

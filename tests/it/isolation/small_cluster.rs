@@ -1,6 +1,7 @@
 //! A cluster whose members have a small disk each.
 
 use std::ffi::OsString;
+use std::time::Duration;
 
 use crate::durability::broken_environment::SmallDisk;
 use crate::support::server::{Launch, MemberAddresses, Server, program_under_test};
@@ -51,6 +52,37 @@ impl SmallCluster {
         self.members.iter_mut().for_each(Server::restart);
         for member in &mut self.members {
             member.until_ready().await;
+        }
+    }
+}
+
+/// The command prefix for a member with `mib` of memory.
+pub(super) fn with_memory(mib: u64) -> Vec<OsString> {
+    let limit = format!("ulimit -m {} && exec \"$0\" \"$@\"", mib << 10);
+    ["sh", "-c", &limit].map(OsString::from).into()
+}
+
+/// Runs `work`. Panics if a member exits meanwhile, or if a container with `mib` of memory would have killed it.
+pub(super) async fn within_memory<T>(
+    members: &[Server],
+    mib: u64,
+    work: impl Future<Output = T>,
+) -> T {
+    let mut work = Box::pin(work);
+    let mut peak_mib = 0;
+    loop {
+        for member in members {
+            let used_mib = member.memory_bytes("RssAnon").map(|bytes| bytes >> 20);
+            assert!(
+                used_mib.is_some_and(|used| used < mib),
+                "{}\na member uses {used_mib:?} MiB",
+                member.recent_log()
+            );
+            peak_mib = peak_mib.max(used_mib.unwrap());
+        }
+        if let Ok(result) = tokio::time::timeout(Duration::from_millis(10), &mut work).await {
+            eprintln!("peak memory: {peak_mib} of {mib} MiB");
+            return result;
         }
     }
 }

@@ -10,7 +10,7 @@ use futures_util::stream;
 use parking_lot::Mutex;
 use quorate::clock;
 use quorate::pb::etcdserverpb::lease_client::LeaseClient;
-use quorate::pb::etcdserverpb::{LeaseGrantRequest, LeaseKeepAliveRequest};
+use quorate::pb::etcdserverpb::{LeaseGrantRequest, LeaseKeepAliveRequest, LeaseRevokeRequest};
 use quorate::pb::v3electionpb::election_client::ElectionClient;
 use quorate::pb::v3electionpb::{CampaignRequest, ProclaimRequest};
 use quorate_zookeeper::flag;
@@ -190,4 +190,28 @@ async fn hold_locks(member: &Addresses, record: &Mutex<Record>, ready: oneshot::
         }),
         keep_writing("DynamoDB", record, async || dynamodb.call("PutItem", &item).await.is_ok()),
     );
+}
+
+/// Acquires and releases a new lock in etcd, ZooKeeper and Redis. Timeouts are retried, but refusals are not.
+pub(super) async fn acquire_locks(member: &Addresses, number: usize) {
+    let name = format!("/lock{number}");
+    let channel = channel(&member.etcd, TIMEOUT);
+    let elect = async || {
+        let mut leases = LeaseClient::new(channel.clone());
+        let lease =
+            leases.lease_grant(LeaseGrantRequest { id: 0, ttl: 600 }).await?.into_inner().id;
+        let campaign =
+            CampaignRequest { name: format!("{name}-{lease}").into(), lease, value: "0".into() };
+        ElectionClient::new(channel.clone()).campaign(campaign).await?;
+        leases.lease_revoke(LeaseRevokeRequest { id: lease }).await
+    };
+    let deadline = clock::now() + TIMEOUT;
+    while let Err(status) = elect().await {
+        assert!(status.message().contains("timed out") && clock::now() < deadline, "{status}");
+    }
+    let mut session =
+        ZooKeeper::connect(&member.zookeeper, &zookeeper::new_session(40_000)).await.unwrap();
+    session.call(zookeeper::create(&name, flag::EPHEMERAL)).await.unwrap();
+    let mut redis = Redis::at(&member.redis).await.unwrap();
+    assert_eq!(redis.call(&format!("set {name} me nx px 5000")).await, "+OK");
 }

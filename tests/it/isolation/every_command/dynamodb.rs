@@ -1,5 +1,8 @@
 //! The cases of the DynamoDB API.
 
+use std::sync::LazyLock;
+
+use fastrand::Rng;
 use quorate::clock;
 use serde_json::{Map, Value, json};
 
@@ -16,6 +19,13 @@ struct Names {
     stream_arn: Value,
     shard: Value,
     iterator: Value,
+}
+
+fn table() -> Value {
+    let mut table = dynamodb::table("load");
+    table["StreamSpecification"] =
+        json!({"StreamEnabled": true, "StreamViewType": "NEW_AND_OLD_IMAGES"});
+    table
 }
 
 fn key(number: usize) -> Value {
@@ -164,10 +174,7 @@ async fn send(member: &Addresses, request: &[u8], copies: usize) -> Outcome {
 
 async fn prepare(member: &Addresses) -> Names {
     let mut client = DynamoDb::at(&member.dynamodb);
-    let mut table = dynamodb::table("load");
-    table["StreamSpecification"] =
-        json!({"StreamEnabled": true, "StreamViewType": "NEW_AND_OLD_IMAGES"});
-    let created = &client.call("CreateTable", &table).await.unwrap()["TableDescription"];
+    let created = &client.call("CreateTable", &table()).await.unwrap()["TableDescription"];
     let deadline = clock::now() + TIMEOUT;
     for number in 0..ITEMS {
         let put = json!({"TableName": "load", "Item": item(number)});
@@ -194,8 +201,26 @@ pub(super) async fn run(load: &Load<'_>) {
     for (operation, parameters) in cases(&names).into_iter().filter(is_selected) {
         let request = encode(operation, &parameters.to_string(), "keep-alive");
         let send = async |member: &Addresses, copies| send(member, &request, copies).await;
-        load.run(&format!("dynamodb {operation}"), request.len(), async || {}, send).await;
+        load.run(&format!("dynamodb {operation}"), send).await;
     }
+}
+
+/// Adds items, and then runs random cases on them, in one pipeline.
+pub(super) async fn run_program(member: &Addresses, random: &mut Rng) {
+    static CASES: LazyLock<Vec<(&str, String)>> = LazyLock::new(|| {
+        cases(&Names::default()).iter().map(|(name, body)| (*name, body.to_string())).collect()
+    });
+    let mut program = vec![("CreateTable", table().to_string())];
+    for _ in 0..random.usize(..8) {
+        program.push((
+            "PutItem",
+            json!({"TableName": "load", "Item": item(random.usize(..ITEMS))}).to_string(),
+        ));
+    }
+    program.extend(random.choose_multiple(CASES.iter(), 6).into_iter().cloned());
+    eprintln!("dynamodb: {:?}", Vec::from_iter(program.iter().map(|it| it.0)));
+    let requests = program.iter().flat_map(|(name, body)| encode(name, body, "keep-alive"));
+    send(member, &Vec::from_iter(requests), 1).await;
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! The cases of the etcd API.
 
 use bytes::{Buf, BufMut, Bytes};
+use fastrand::Rng;
 use futures_util::future::join_all;
 use futures_util::{StreamExt, stream};
 use prost::Message;
@@ -313,16 +314,65 @@ pub(super) async fn run(load: &Load<'_>) {
         if Load::is_selected(&name) {
             let case = &cases(prepare(member).await)[number];
             let send = async |member: &Addresses, copies| send(member, case, copies).await;
-            // Treat these cases as large: they read or write the whole store, some of them many times.
-            let is_large =
-                ["Txn", "Snapshot", "Defragment"].iter().any(|it| case.name.starts_with(it));
-            let bytes = if is_large { usize::MAX } else { case.messages[0].len() };
-            load.run(&name, bytes, async || _ = prepare(member).await, send).await;
+            load.run(&name, send).await;
         }
     }
     let all = pb::DeleteRangeRequest { key: "/".into(), range_end: "0".into(), prev_kv: false };
     let revision = revision(&kv.delete_range(all).await.unwrap().into_inner().header);
     kv.compact(pb::CompactionRequest { revision, physical: true }).await.unwrap();
+}
+
+/// Adds keys, and then runs random cases on them, while another client watches them.
+pub(super) async fn run_program(member: &Addresses, random: &mut Rng) {
+    let mut kv = kv(channel(&member.etcd, TIMEOUT));
+    let revision = kv.range(get("none")).await.map_or(1, |it| revision(&it.get_ref().header));
+    let mut program =
+        vec![Case::new("LeaseGrant", &pb::LeaseGrantRequest { id: LEASE, ttl: 36_000 })];
+    let (lease, width) = (random.choice([0, LEASE]).unwrap(), random.choice([8, 400]).unwrap());
+    for _ in 0..random.usize(..40) {
+        let small = |_| {
+            Operation::RequestPut(PutRequest {
+                lease,
+                ..put(format!("/load/small/{:0<width$}", random.u32(..)), "x")
+            })
+        };
+        program.push(Case::new("Txn", &txn((0..TXN_OPS_MAX_DEFAULT).map(small))));
+    }
+    for _ in 0..random.usize(..4) {
+        let mut value = vec![0; FIELD_BYTES];
+        random.fill(&mut value);
+        program.push(Case::new(
+            "Put",
+            &put(format!("/load/large/{}", random.usize(..LARGE_KEYS)), value),
+        ));
+    }
+    let chosen =
+        [random.choose_multiple(kv_cases(revision), 2), random.choose_multiple(cases(revision), 2)];
+    let chosen = Vec::from_iter(chosen.into_iter().flatten());
+    eprintln!("etcd: {:?}", Vec::from_iter(chosen.iter().map(|case| case.name)));
+    let watch = pb::WatchCreateRequest {
+        key: "/".into(),
+        range_end: "0".into(),
+        prev_kv: true,
+        fragment: random.bool(),
+        ..Default::default()
+    };
+    let watch = Case::new(
+        "Watch",
+        &pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(watch)) },
+    );
+    let run = async {
+        for case in &program {
+            send(member, case, 1).await;
+        }
+        for case in &chosen {
+            send(member, case, random.usize(1..4)).await;
+        }
+    };
+    tokio::select! {
+        _ = send(member, &watch, 1) => {}
+        () = run => {}
+    }
 }
 
 #[test]

@@ -1,10 +1,9 @@
-//! Checks that no command of the four APIs, even at its largest legal size, makes another client lose its lock.
+//! Checks that no command of the four APIs, even a very large one, makes another client lose its lock.
 //!
-//! Each command is sent to three members with limited memory and small disks: first alone, then pipelined, then from
-//! several connections. Meanwhile another client, the `bystander`, holds a lease with an election, a ZooKeeper session
-//! and a Redis lock, and makes small writes. It must not lose the lease, the session or the lock, and none of its
-//! writes may take longer than an endless Redis script runs until it is aborted. No member may exit or exceed its
-//! memory limit.
+//! Each command is sent to three members with limited memory and small disks; `programs` combines them. Meanwhile
+//! another client, the `bystander`, holds a lease with an election, a ZooKeeper session and a Redis lock, and makes
+//! small writes. It must not lose the lease, the session or the lock, and none of its writes may take longer than an
+//! endless Redis script runs until it is aborted. No member may exit or exceed its memory limit.
 //!
 //! Each API has a file of cases, with a test that checks that the cases cover the API's command table. So after a
 //! command is added, `cargo test` fails until the command has a case. To run only some cases, set `QUORATE_CASES` to a
@@ -13,12 +12,12 @@
 mod bystander;
 mod dynamodb;
 mod etcd;
+mod programs;
 mod redis;
 mod zookeeper;
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
-use std::ffi::OsString;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -26,7 +25,7 @@ use quorate::clock;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use super::small_cluster::SmallCluster;
+use super::small_cluster::{SmallCluster, with_memory};
 use crate::support;
 use crate::support::server::Server;
 use bystander::Bystander;
@@ -39,9 +38,6 @@ const FLAGS: [&str; 3] = [
     "--quorate-zookeeper-urls=zookeeper://127.0.0.1:0",
     "--quorate-dynamodb-urls=http://127.0.0.1:0",
 ];
-
-/// Requests above this size are sent in fewer copies: the test is about processing time, not transfer time.
-const LARGE_BYTES: usize = 4 << 20;
 
 /// The time in which the members must have answered or refused all copies of a request.
 const TIMEOUT: Duration = Duration::from_secs(300);
@@ -82,7 +78,7 @@ struct Load<'a> {
     addresses: Vec<Addresses>,
     bystander: &'a Bystander,
     cases: Cell<usize>,
-    /// The cases that were refused although they were sent alone.
+    /// The cases that were refused.
     refused: Cell<usize>,
     invalid: RefCell<Vec<String>>,
 }
@@ -93,27 +89,13 @@ impl Load<'_> {
         selected.split(',').any(|start| name.starts_with(start))
     }
 
-    /// Sends a request of size `bytes` in three ways: alone, pipelined, and from several connections. `prepare` creates
-    /// the data that the request works on. `send` sends a given number of copies of the request on a new connection.
-    async fn run(
-        &self,
-        name: &str,
-        bytes: usize,
-        prepare: impl AsyncFn(),
-        send: impl AsyncFn(&Addresses, usize) -> Outcome,
-    ) {
-        let (copies, connections) = if bytes > LARGE_BYTES { (2, 3) } else { (8, 12) };
+    /// Runs a case. `send` sends a given number of copies of its request on a new connection.
+    async fn run(&self, name: &str, send: impl AsyncFn(&Addresses, usize) -> Outcome) {
         let began = clock::now();
-        let first = self.cases.replace(self.cases.get() + 1);
-        let mut alone = None;
-        for (connections, copies) in [(1, 1), (1, copies), (connections, 1)] {
-            prepare().await;
-            let members = self.addresses.iter().cycle().skip(first).take(connections);
-            let sent = join_all(members.map(|member| send(member, copies)));
-            let outcomes = tokio::time::timeout(TIMEOUT, sent).await;
-            let outcomes = outcomes.unwrap_or_else(|_| panic!("{name} gets no response"));
-            alone = alone.or(outcomes.into_iter().next());
-        }
+        let member =
+            &self.addresses[self.cases.replace(self.cases.get() + 1) % self.addresses.len()];
+        let outcome = tokio::time::timeout(TIMEOUT, send(member, 1)).await;
+        let outcome = outcome.unwrap_or_else(|_| panic!("{name} gets no response"));
         let logs = || Vec::from_iter(self.members.iter().map(Server::recent_log)).join("\n\n");
         assert!(!self.bystander.is_harmed(), "the bystander was harmed in {name}:\n{}", logs());
         let waited = self.bystander.end_case(name);
@@ -123,13 +105,12 @@ impl Load<'_> {
         });
         let peak = peaks.max().unwrap();
         let took = clock::now() - began;
-        let alone = alone.unwrap();
         eprintln!(
-            "{name:.70}: {took:.1?}, longest wait {waited:.0?}, peak {} MiB, {alone:?}",
+            "{name:.70}: {took:.1?}, longest wait {waited:.0?}, peak {} MiB, {outcome:?}",
             peak >> 20
         );
         assert!(peak < MEMORY_BYTES, "a member exceeded its memory in {name}");
-        match alone {
+        match outcome {
             Outcome::Executed => {}
             Outcome::Refused(_) => self.refused.set(self.refused.get() + 1),
             Outcome::Invalid(error) => self.invalid.borrow_mut().push(format!("{name}: {error}")),
@@ -175,8 +156,7 @@ fn assert_covers<T: Ord + std::fmt::Debug>(
 #[tokio::test]
 #[ignore = "slow"]
 async fn no_command_costs_another_client_its_lock() {
-    let limit = format!("ulimit -m {} && exec \"$0\" \"$@\"", MEMORY_BYTES / 1024);
-    let within = ["sh", "-c", &limit].map(OsString::from);
+    let within = with_memory(MEMORY_BYTES >> 20);
     let Some(cluster) = SmallCluster::start_with(3, DISK_MIB, &FLAGS, &within).await else {
         return;
     };
@@ -199,7 +179,7 @@ async fn no_command_costs_another_client_its_lock() {
     Box::pin(dynamodb::run(&load)).await;
     Box::pin(redis::run(&load)).await;
     let (cases, refused) = (load.cases.get(), load.refused.get());
-    eprintln!("{cases} cases, of which {refused} were refused when sent alone");
+    eprintln!("{cases} cases, of which {refused} were refused");
     assert_eq!(load.invalid.into_inner(), [""; 0], "these cases are wrong");
     // Allow 50% more, because the time of a script varies with the load of the machine.
     bystander.finish(script_time * 3 / 2);

@@ -4,6 +4,7 @@ use std::cell::RefCell;
 use std::io::Write as _;
 use std::time::Duration;
 
+use fastrand::Rng;
 use quorate::clock;
 use quorate_redis::command::{self, flag};
 
@@ -47,6 +48,8 @@ fn names(case: &str) -> impl Iterator<Item = &str> {
 struct Values {
     sha: Vec<u8>,
     dump: Vec<u8>,
+    /// The length of `BIG`, if it is not the maximum.
+    big_bytes: Option<usize>,
 }
 
 fn put_argument(out: &mut Vec<u8>, argument: &[u8]) {
@@ -58,7 +61,7 @@ fn put_argument(out: &mut Vec<u8>, argument: &[u8]) {
 /// Encodes a command of `redis.txt`, with at most `repeats_max` repetitions. A `/` in a word stands for a space.
 fn encode(command: &str, values: &Values, repeats_max: usize) -> Vec<u8> {
     if let Some((before, repeated)) = command.strip_suffix('}').and_then(|it| it.split_once(" {")) {
-        let repeats_max = (ELEMENTS - 1) / repeated.split(' ').count();
+        let repeats_max = repeats_max.min((ELEMENTS - 1) / repeated.split(' ').count());
         return encode(&format!("{before} ({repeated})"), values, repeats_max);
     }
     let (before, repeated, after) = match command.split_once(" (") {
@@ -80,7 +83,9 @@ fn encode(command: &str, values: &Values, repeats_max: usize) -> Vec<u8> {
     let put_words = |out: &mut Vec<u8>, words: &str| {
         for word in words.split_whitespace() {
             match word {
-                "BIG" => put_argument(out, &vec![b'x'; STRING_BYTES_MAX]),
+                "BIG" => {
+                    put_argument(out, &vec![b'x'; values.big_bytes.unwrap_or(STRING_BYTES_MAX)])
+                }
                 "ALL" => put_argument(out, ELEMENTS.to_string().as_bytes()),
                 "COUNTED" => put_argument(out, repeats.to_string().as_bytes()),
                 "SHA" => put_argument(out, &values.sha),
@@ -104,7 +109,7 @@ fn encode_case(case: &str, values: &Values) -> Vec<u8> {
             let bytes = COMMAND_OVERHEAD_BYTES + words.sum::<usize>();
             encode(repeated, values, 0).repeat(COMMAND_BYTES_MAX / bytes - 1)
         }
-        None => encode(command, values, usize::MAX),
+        None => encode(command, values, ELEMENTS),
     });
     commands.collect::<Vec<_>>().concat()
 }
@@ -168,7 +173,7 @@ async fn values(member: &Addresses) -> Values {
     let mut redis = Redis::at(&member.redis).await.unwrap();
     let sha = redis.call_bytes(&[b"script", b"load", ENDLESS.as_bytes()]).await.unwrap();
     prepare(member, &["list"]).await;
-    Values { sha: sha.into_bytes(), dump: redis.call_for_bytes("dump list").await }
+    Values { sha: sha.into_bytes(), dump: redis.call_for_bytes("dump list").await, big_bytes: None }
 }
 
 pub(super) async fn run(load: &Load<'_>) {
@@ -192,9 +197,86 @@ pub(super) async fn run(load: &Load<'_>) {
         };
         let request = encode_case(case, &values);
         let send = async |member: &Addresses, copies| send(member, &request, copies).await;
-        // Each endless script takes seconds, so it counts as large.
-        let bytes = if case.starts_with("eval") { usize::MAX } else { request.len() };
-        load.run(&format!("redis {case}"), bytes, prepare, send).await;
+        prepare().await;
+        load.run(&format!("redis {case}"), send).await;
+    }
+}
+
+/// The kinds of keys in a program, each with a command that fills such a key.
+const FILLERS: [(&str, &str); 6] = [
+    ("text", "append text BIG"),
+    ("list", "rpush list (m#)"),
+    ("set", "sadd set (m#)"),
+    ("hash", "hset hash (m# x)"),
+    ("sorted", "zadd sorted (# m#)"),
+    ("stream", "xadd stream * (m# x)"),
+];
+
+/// Runs the commands in its arguments, each of which is preceded by its length, and keeps their replies.
+const INTERPRETER: &str = "local at, replies = 1, {} while at <= #ARGV do local n = tonumber(ARGV[at]) \
+    replies[at] = redis.pcall(unpack(ARGV, at + 1, at + math.min(n, 7000))) at = at + n + 1 end";
+
+/// Random commands on keys of one kind. What a command stores in a new key is the input of the next one.
+fn random_commands(random: &mut Rng) -> Vec<String> {
+    let (kind, filler) = random.choice(FILLERS).unwrap();
+    let is_single = |it: &&str| !it.starts_with('*') && !["multi", "exec", "discard"].contains(it);
+    let all: Vec<&str> = cases().flat_map(|case| case.split(", ")).filter(is_single).collect();
+    let of_kind =
+        Vec::from_iter(all.iter().filter(|it| it.split(' ').skip(1).any(|word| word == kind)));
+    let copy = format!("copy {kind} new replace");
+    let mut source = format!("{kind}{}", random.u8(..8));
+    let mut commands = Vec::new();
+    for step in 0..random.usize(2..8) {
+        let command = match random.u8(..6) {
+            _ if step == 0 => filler,
+            0 | 1 => &copy,
+            2 => random.choice(&all).unwrap(),
+            _ => random.choice(&of_kind).unwrap(),
+        };
+        let is_long = command.contains(['(', '{']) || command.contains("BIG");
+        for _ in 0..if is_long { 1 } else { random.choice([1, 1, 3, 40]).unwrap() } {
+            let target = format!("{kind}{}", random.u8(..));
+            let words = command.split(' ').enumerate().map(|(at, word)| match word {
+                "new" => &target,
+                _ if at > 0 && word == kind => &source,
+                _ => word,
+            });
+            commands.push(Vec::from_iter(words).join(" "));
+            if command.contains(" new") && command.contains(&format!(" {kind}")) {
+                source = target;
+            }
+        }
+    }
+    commands
+}
+
+/// Runs random commands as a pipeline, a transaction or a script, while another client tracks all keys.
+pub(super) async fn run_program(member: &Addresses, random: &mut Rng) {
+    let values = Values { big_bytes: Some(1 << random.u8(16..24)), ..Values::default() };
+    let (form, repeats) = (random.u8(..3), 1 << random.u8(10..17));
+    let commands = random_commands(random);
+    eprintln!("redis, form {form}, {repeats} elements: {:.300}", commands.join(", "));
+    let encoded = Vec::from_iter(commands.iter().map(|it| encode(it, &values, repeats)));
+    let request = match form {
+        0 => encoded.concat(),
+        1 => [&b"multi\r\n"[..], &encoded.concat(), b"exec\r\n"].concat(),
+        _ => {
+            let (mut count, mut arguments) = (3, Vec::new());
+            for word in ["eval", INTERPRETER, "0"] {
+                put_argument(&mut arguments, word.as_bytes());
+            }
+            for command in &encoded {
+                let end = command.iter().position(|byte| *byte == b'\r').unwrap();
+                count += 1 + str::from_utf8(&command[1..end]).unwrap().parse::<usize>().unwrap();
+                put_argument(&mut arguments, &command[1..end]);
+                arguments.extend(&command[end + 2..]);
+            }
+            [format!("*{count}\r\n").into_bytes(), arguments].concat()
+        }
+    };
+    tokio::select! {
+        _ = exchange(&member.redis, &[b"hello 3\r\nclient tracking on bcast\r\npsubscribe *\r\n"]) => {}
+        _ = send(member, &request, 1) => {}
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::cell::Cell;
 
+use fastrand::Rng;
 use quorate_zookeeper::{
     Acl, Code, Create, Id, Read, Request, SetWatches, Write, anyone, flag, op,
 };
@@ -170,9 +171,26 @@ pub(super) async fn run(load: &Load<'_>) {
         let name = format!("zookeeper {}", operations().find(|it| it.1 == op).unwrap().0);
         if Load::is_selected(&name) {
             let send = async |member: &Addresses, copies| send(member, &requests, copies).await;
-            load.run(&name, requests.len(), &prepare, send).await;
+            prepare().await;
+            load.run(&name, send).await;
         }
     }
+}
+
+/// Adds nodes, and then runs random cases, in one session that watches the whole tree.
+pub(super) async fn run_program(member: &Addresses, random: &mut Rng) {
+    let texts = Texts::new();
+    let paths = random.choice(texts.children.chunks(OPERATIONS)).unwrap();
+    let mut program = vec![
+        Request::AddWatch { path: "/", mode: 1 },
+        create("/load", 0),
+        create("/big", 0),
+        creations(paths.iter().map(String::as_str), flag::PERSISTENT),
+    ];
+    let chosen = random.choose_multiple(cases(&texts), 4);
+    eprintln!("zookeeper: {:?}", Vec::from_iter(chosen.iter().map(|case| encode(case).1)));
+    program.extend(chosen.into_iter().flatten());
+    send(member, &encode(&program).0, random.usize(1..4)).await;
 }
 
 #[test]

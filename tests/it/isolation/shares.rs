@@ -1,0 +1,82 @@
+//! A cache takes its share of the memory of small members, without any setting but its policy.
+
+use std::time::Duration;
+
+use quorate::pb::etcdserverpb::LeaseGrantRequest;
+use quorate::pb::etcdserverpb::lease_client::LeaseClient;
+use quorate::pb::v3electionpb::CampaignRequest;
+use quorate::pb::v3electionpb::election_client::ElectionClient;
+use rustix::process::Signal;
+
+use super::small_cluster::{SmallCluster, with_memory, within_memory};
+use crate::support::client::{channel, kv, put};
+use crate::support::redis::Redis;
+use crate::support::server::Server;
+
+const MEMORY_MIB: u64 = 128;
+const TIMEOUT: Duration = Duration::from_secs(120);
+const FLAGS: [&str; 3] = [
+    "--quorate-redis-urls=redis://127.0.0.1:0",
+    "--snapshot-count=20",
+    "--snapshot-catchup-entries=10",
+];
+
+/// Writes `mib` of new keys. After each MiB, another client wins an election and stores a value.
+async fn fill(member: &Server, prefix: &str, mib: u64) {
+    let mut redis = Redis::to(member).await;
+    assert_eq!(redis.call("config set maxmemory-policy allkeys-lru").await, "+OK");
+    let channel = channel(member.endpoint(), TIMEOUT);
+    let value = "x".repeat(8192);
+    for round in 0..mib {
+        let name = format!("{prefix}{round}");
+        let set = |number| {
+            format!("*3\r\n$3\r\nset\r\n$20\r\n{name:_<16}{number:04}\r\n$8192\r\n{value}\r\n")
+        };
+        redis.send(&String::from_iter((0..128).map(set))).await;
+        for _ in 0..128 {
+            assert_eq!(redis.next().await, "+OK", "after {round} MiB");
+        }
+        let granted = LeaseClient::new(channel.clone())
+            .lease_grant(LeaseGrantRequest { id: 0, ttl: 600 })
+            .await;
+        let campaign = CampaignRequest {
+            name: name.into(),
+            lease: granted.unwrap().into_inner().id,
+            value: "me".into(),
+        };
+        ElectionClient::new(channel.clone()).campaign(campaign).await.unwrap();
+        kv(channel.clone()).put(put("setting", &value[..])).await.unwrap();
+    }
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn cache_takes_ten_times_the_memory_while_elections_go_on() {
+    let Some(cluster) = SmallCluster::start_with(1, 1024, &FLAGS, &with_memory(MEMORY_MIB)).await
+    else {
+        return;
+    };
+    within_memory(&cluster.members, MEMORY_MIB, fill(&cluster.members[0], "key", 10 * MEMORY_MIB))
+        .await;
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn full_member_catches_up_by_snapshot_within_its_memory() {
+    let Some(mut cluster) =
+        SmallCluster::start_with(3, 768, &FLAGS, &with_memory(MEMORY_MIB)).await
+    else {
+        return;
+    };
+    fill(&cluster.members[0], "old", MEMORY_MIB / 2).await;
+    cluster.members[2].signal(Signal::TERM);
+    cluster.members[2].until_exit(TIMEOUT).await;
+    fill(&cluster.members[0], "new", MEMORY_MIB).await;
+    cluster.members[2].restart();
+    let installed = cluster.members[2].until_line("applied snapshot", TIMEOUT);
+    within_memory(&cluster.members, MEMORY_MIB, installed).await;
+    cluster.members[2].until_ready().await;
+    let mut redis = Redis::to(&cluster.members[2]).await;
+    assert!(redis.call("randomkey").await.contains("___"));
+    fill(&cluster.members[2], "last", 1).await;
+}
