@@ -2,13 +2,13 @@
 
 use bytes::Bytes;
 
-use crate::command::{checked, find, unknown};
+use crate::command::{checked, checked_at, find};
 use crate::cost::defer::copies_entries;
 use crate::keyspace::events::{Notice, class};
 use crate::keyspace::{Keyspace, View, Work};
 use crate::reply::{Answer, Error, Reply};
 use crate::rules::Rules;
-use crate::spec::{Args, Run, Spec, flag, is_known_at};
+use crate::spec::{Args, Run, Spec, flag};
 
 impl View<'_> {
     /// Executes a read-only command.
@@ -43,9 +43,9 @@ impl View<'_> {
 impl Work<'_> {
     /// Executes a command. If a script reaches a limit, its changes are rolled back.
     pub fn call(&mut self, args: Args<'_>) -> Reply {
-        let answer = self.checked(args).and_then(|spec| {
+        let answer = checked_at(self.space.rules, args).and_then(|spec| {
             self.space.count_command(self.number, spec, args)?;
-            if !spec.name.starts_with("eval") || self.space.rules < Rules::Level2 {
+            if !spec.is_script() || self.space.rules < Rules::Level2 {
                 let answer = self.run_with_room(spec, args);
                 // Charge the work of building the reply to the log entry's budget. The size limit on replies does not
                 // bound this work. Even after a reply has reached that limit, the remaining commands of its transaction
@@ -73,7 +73,7 @@ impl Work<'_> {
     fn run_with_room(&mut self, spec: &Spec, args: Args<'_>) -> Answer {
         // For a script, keys are evicted only before the script starts. Otherwise a later command of the script could
         // find that a key it has already read is gone.
-        if spec.is(flag::DENYOOM) || spec.name.starts_with("eval") {
+        if spec.is(flag::DENYOOM) || spec.is_script() {
             self.make_room();
         }
         if self.space.transaction.is_some() {
@@ -84,12 +84,6 @@ impl Work<'_> {
             self.space.refuse_transaction(Error::OUT_OF_MEMORY);
         }
         answer
-    }
-
-    /// Like [`checked`], but treats a command as unknown if the cluster's feature level does not include it.
-    fn checked(&self, args: Args<'_>) -> Result<&'static Spec, Error> {
-        let is_known = args.first().is_none_or(|name| is_known_at(self.space.rules, name));
-        if is_known { checked(args) } else { Err(unknown(args)) }
     }
 }
 

@@ -9,10 +9,10 @@ use crate::commands::{
 use crate::keyspace::Work;
 use crate::reply::{Answer, Error};
 use crate::spec::Run::Write;
-use crate::spec::{ByName, SINCE_LEVEL_3, table};
-use crate::{rdb, script};
+use crate::spec::{ByName, table};
+use crate::{Rules, rdb, script};
 
-pub use crate::spec::{Args, Group, Keys, Run, Spec, flag, sources_and_targets};
+pub use crate::spec::{Args, Group, KeyUse, Keys, Run, Spec, flag};
 
 /// All commands by group.
 const ALL: &[(Group, &[Spec])] = &[
@@ -42,11 +42,11 @@ const ALL: &[(Group, &[Spec])] = &[
 ];
 
 const SCRIPTING: &[Spec] = table! {
-    "eval", -3, Write(eval), [NOSCRIPT STALE MOVABLEKEYS], (0 0 0), "Executes a script.";
-    "evalsha", -3, Write(evalsha), [NOSCRIPT STALE MOVABLEKEYS], (0 0 0), "Executes a loaded script by its checksum.";
-    "eval_ro", -3, Write(eval), [NOSCRIPT STALE MOVABLEKEYS], (0 0 0), "Executes a read-only script.";
-    "evalsha_ro", -3, Write(evalsha), [NOSCRIPT STALE MOVABLEKEYS], (0 0 0), "Executes a loaded read-only script by its checksum.";
-    "script", -2, Write(script::script), [NOSCRIPT], (0 0 0), "Manages loaded scripts.";
+    "eval", -3, Write(eval), [NOSCRIPT STALE], (0 0 0, Counted(2)), Updates, Script, Never, Level1, "Executes a script.";
+    "evalsha", -3, Write(evalsha), [NOSCRIPT STALE], (0 0 0, Counted(2)), Updates, Script, Never, Level1, "Executes a loaded script by its checksum.";
+    "eval_ro", -3, Write(eval), [NOSCRIPT STALE], (0 0 0, Counted(2)), Updates, Script, Never, Level1, "Executes a read-only script.";
+    "evalsha_ro", -3, Write(evalsha), [NOSCRIPT STALE], (0 0 0, Counted(2)), Updates, Script, Never, Level1, "Executes a loaded read-only script by its checksum.";
+    "script", -2, Write(script::script), [NOSCRIPT], (0 0 0), Updates, Arguments, Never, Level1, "Manages loaded scripts.";
 };
 
 /// Runs EVAL. Passes [`find`] to the script, so that it can look up the commands that it calls.
@@ -96,12 +96,11 @@ pub fn unknown(args: Args<'_>) -> Error {
     Error(format!("ERR unknown command '{name}', with args beginning with: {shown}").into())
 }
 
-/// Whether a call needs feature level 3: a command for the expiry of fields, or RESTORE of a hash whose fields expire.
-/// The number of arguments must already have been checked.
-pub fn needs_level_3(spec: &Spec, args: Args<'_>) -> bool {
+/// The feature level that a call needs. The number of arguments must already have been checked.
+pub fn required_rules(spec: &Spec, args: Args<'_>) -> Rules {
     match spec.name {
-        "restore" => rdb::has_field_expiry(&args[3]),
-        name => SINCE_LEVEL_3.contains(&name),
+        "restore" if rdb::has_field_expiry(&args[3]) => Rules::Level3,
+        _ => spec.since,
     }
 }
 
@@ -110,7 +109,12 @@ pub fn needs_level_3(spec: &Spec, args: Args<'_>) -> bool {
 /// # Errors
 /// If the command is unknown or has the wrong number of arguments.
 pub fn checked(args: Args<'_>) -> Result<&'static Spec, Error> {
+    checked_at(Rules::default(), args)
+}
+
+/// Like [`checked`], but treats a command as unknown if the feature level of `rules` does not include it.
+pub(crate) fn checked_at(rules: Rules, args: Args<'_>) -> Result<&'static Spec, Error> {
     let found = args.first().and_then(|name| find(name));
-    let (spec, _) = found.ok_or_else(|| unknown(args))?;
+    let (spec, _) = found.filter(|(spec, _)| spec.since <= rules).ok_or_else(|| unknown(args))?;
     if spec.takes(args.len()) { Ok(spec) } else { Err(Error::wrong_number(spec.name)) }
 }

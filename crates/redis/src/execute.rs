@@ -9,7 +9,7 @@ use crate::commands::args::is;
 use crate::keyspace::events::{Notice, class};
 use crate::keyspace::{View, Work};
 use crate::reply::{Answer, Error, Reply};
-use crate::spec::{Args, Run, Spec, flag, sources_and_targets};
+use crate::spec::{Args, Run, Spec, flag};
 
 impl Work<'_> {
     /// Executes a command called by a script. The number of arguments must already have been checked. If
@@ -55,7 +55,7 @@ impl Work<'_> {
         }
         // Charge for the notices of this command. Skip scripts, because each command within a script has already been
         // charged for its notices.
-        if self.space.notices.len() > misses_at && !spec.name.starts_with("eval") {
+        if self.space.notices.len() > misses_at && !spec.is_script() {
             let bytes = self.space.notices[misses_at..].iter().map(Notice::bytes).sum();
             self.space.count_kept(bytes);
         }
@@ -79,7 +79,7 @@ impl View<'_> {
 /// The keys that a command looks up for reading, as in Redis.
 fn read_keys<'a>(spec: &Spec, args: Args<'a>) -> Vec<&'a Bytes> {
     let keys = spec.keys_of(args);
-    if let Some([sources, _]) = sources_and_targets(spec.name, &keys)
+    if let Some([sources, _]) = spec.sources_and_targets(&keys)
         && spec.name != "pfmerge"
     {
         return sources.to_vec();

@@ -39,8 +39,8 @@ pub mod stored;
 pub mod syntax;
 
 pub use commands::{
-    block_seconds, check_subcommand, consumer_group, find_subcommand, full_name, full_names,
-    known_ids, subcommands_of, timeout_seconds,
+    check_subcommand, consumer_group, find_subcommand, full_name, full_names, known_ids,
+    subcommands_of,
 };
 pub use cost::defer::is_deferrable;
 pub use keyspace::metadata::DATABASES;

@@ -142,6 +142,100 @@ impl Group {
     }
 }
 
+/// How to find keys whose positions depend on the arguments (`movablekeys` in Redis).
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Movable {
+    /// The argument at this position is the number of keys that follow it. They come after the fixed keys.
+    Counted(usize),
+    /// This function parses the options, and returns all keys.
+    Parsed(for<'a> fn(Rules, Args<'a>) -> Vec<&'a Bytes>),
+}
+
+/// What a command does with its keys, if it has any. The required permissions follow from it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum KeyUse {
+    /// Only reads them.
+    Reads,
+    /// Writes them without revealing their values.
+    Writes,
+    /// Reads and writes them.
+    Updates,
+    /// Writes the first key, and reads the others.
+    StoresInFirst,
+    /// Like `StoresInFirst`, but the result includes the previous value of the first key.
+    MergesIntoFirst,
+    /// Reads the first key, and writes the second if there is one.
+    StoresInLast,
+}
+
+/// What a command waits for if it finds no data.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Wait {
+    Never,
+    /// Any of its keys. The timeout is the last argument.
+    ForAny,
+    /// Any of its keys, which follow the timeout and their number.
+    ForCounted,
+    /// Its first key. The timeout is the last argument.
+    ForSource,
+    /// New entries in any of its streams, if it has the option BLOCK.
+    ForEntries,
+}
+
+/// The quantity that a command's execution time depends on. Each variant holds the nanoseconds per unit.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Unit {
+    /// Nothing but the size of the command's arguments and reply.
+    Arguments,
+    /// The elements of its keys.
+    Element(u64),
+    /// The elements of its keys, although the command usually visits only a few of them.
+    SomeElements(u64),
+    /// The elements that the command returns. A script is not charged for them in advance, but when it receives the
+    /// reply.
+    Returned(u64),
+    /// The elements that it stores.
+    Stored(u64),
+    /// The elements that it removes.
+    Removed(u64),
+    /// The elements or keys that it examines, according to COUNT.
+    Page(u64),
+    /// The elements that it removes and returns, according to COUNT.
+    Popped(u64),
+    /// All elements of the key, if the command returns many distinct random elements. If the command allows repeats,
+    /// only the returned elements count.
+    Chosen(u64),
+    /// The entries that it reads from streams.
+    Read(u64),
+    /// The elements of the key that SORT sorts, counted once for each BY or GET pattern.
+    Sorted(u64),
+    /// The pending entries of its streams.
+    Pending(u64),
+    /// The pending entries of its stream, if it deletes a consumer or a group.
+    Dismissed(u64),
+    /// The bytes of the strings at its keys, which are copied.
+    KibiByte(u64),
+    /// The bytes of a string that is copied in order to change it. A chunked string is changed in place, and does not
+    /// count.
+    CopiedKibiByte(u64),
+    /// The bytes of the strings at its keys, and of the string that it stores.
+    StoredKibiByte { read: u64, stored: u64 },
+    /// The bytes of a string that it returns.
+    ReturnedKibiByte(u64),
+    /// The 64-bit words that LCS computes for two strings.
+    Comparison(u64),
+    /// The HyperLogLogs that the command reads or writes. Each is charged for all of its registers.
+    Sketch(u64),
+    /// The arguments of a command that changes the deadlines of fields, if there are many.
+    Field(u64),
+    /// The keys of the database.
+    Key(u64),
+    /// The serialized value in the arguments of RESTORE.
+    Payload,
+    /// Scripts cannot be estimated. They have a limit of their own instead.
+    Script,
+}
+
 /// A command.
 #[derive(Debug, Clone, Copy)]
 pub struct Spec {
@@ -157,9 +251,70 @@ pub struct Spec {
     pub about: &'static str,
     /// How it is executed.
     pub run: Run,
+    /// What it does with its keys.
+    pub key_use: KeyUse,
+    /// The first feature level at which log entries may contain it.
+    pub(crate) since: Rules,
+    pub(crate) movable: Option<Movable>,
+    /// What its time grows with. This also determines whether a long call is split.
+    pub(crate) unit: Unit,
+    pub(crate) wait: Wait,
 }
 
 impl Spec {
+    /// A command without keys that the connection executes, and that is not in the table.
+    pub const fn of_session(
+        name: &'static str,
+        arity: i32,
+        flags: u32,
+        about: &'static str,
+    ) -> Spec {
+        Spec {
+            name,
+            arity,
+            flags,
+            keys: Keys { first: 0, last: 0, step: 0 },
+            about,
+            run: Run::Session,
+            key_use: KeyUse::Reads,
+            since: Rules::Level1,
+            movable: None,
+            unit: Unit::Arguments,
+            wait: Wait::Never,
+        }
+    }
+
+    /// Adds the flags that follow from the other fields.
+    pub(crate) const fn with_derived_flags(mut self) -> Spec {
+        self.flags |= match self.run {
+            Run::Read(_) => flag::READONLY,
+            Run::Write(_) => flag::WRITE,
+            Run::Session => 0,
+        };
+        if self.movable.is_some() {
+            self.flags |= flag::MOVABLEKEYS;
+        }
+        if !matches!(self.wait, Wait::Never) {
+            self.flags |= flag::BLOCKING;
+        }
+        self
+    }
+
+    /// For a command that stores a result, splits `keys` into its sources and its targets.
+    pub fn sources_and_targets<'k, K>(&self, keys: &'k [K]) -> Option<[&'k [K]; 2]> {
+        let (first, others) = keys.split_at(keys.len().min(1));
+        match self.key_use {
+            KeyUse::StoresInLast => Some([first, others]),
+            KeyUse::StoresInFirst | KeyUse::MergesIntoFirst => Some([others, first]),
+            KeyUse::Reads | KeyUse::Writes | KeyUse::Updates => None,
+        }
+    }
+
+    /// Whether the command executes a script.
+    pub(crate) fn is_script(&self) -> bool {
+        matches!(self.unit, Unit::Script)
+    }
+
     /// Whether the command has this flag.
     pub fn is(&self, flag: u32) -> bool {
         self.flags & flag != 0
@@ -172,30 +327,33 @@ impl Spec {
     }
 }
 
-/// The flags that follow from how a command is executed.
-pub(crate) const fn own_flags(run: &Run) -> u32 {
-    match run {
-        Run::Read(_) => flag::READONLY,
-        Run::Write(_) => flag::WRITE,
-        Run::Session => 0,
-    }
-}
-
-/// Defines a table of commands. A row contains the name, the arity, the function, the flags, the positions of the keys,
-/// and a description. The arity is the number of arguments including the name. A negative arity specifies a minimum.
+/// Defines a table of commands. A row has these columns, all of which are required:
+///
+/// 1. the name, the arity, and the function ([`Run`]);
+/// 2. the [flags](flag);
+/// 3. the [`Keys`], followed by [`Movable`] if the arguments decide which are keys;
+/// 4. the [`KeyUse`], the [`Unit`] and the [`Wait`];
+/// 5. the feature level that introduces the command, and a description.
 macro_rules! table {
-    ($($name:literal, $arity:literal, $run:expr, [$($flag:ident)*], ($first:literal $last:literal $step:literal), $about:literal;)*) => {
+    ($($name:literal, $arity:literal, $run:expr, [$($flag:ident)*],
+       ($first:literal $last:literal $step:literal $(, $movable:ident($how:expr))?),
+       $key_use:ident, $unit:ident $(($nanos:literal))? $({$($fields:tt)*})?, $wait:ident,
+       $since:ident, $about:literal;)*) => {
         &[$(crate::spec::Spec {
             name: $name,
             arity: $arity,
             run: $run,
-            flags: crate::spec::own_flags(&$run) $(| crate::spec::flag::$flag)*,
+            flags: 0 $(| crate::spec::flag::$flag)*,
             keys: crate::spec::Keys { first: $first, last: $last, step: $step },
+            movable: [$(Some(crate::spec::Movable::$movable($how)),)? None][0],
+            key_use: crate::spec::KeyUse::$key_use,
+            unit: crate::spec::Unit::$unit $(($nanos))? $({$($fields)*})?,
+            wait: crate::spec::Wait::$wait,
+            since: crate::Rules::$since,
             about: $about,
-        }),*]
+        }.with_derived_flags()),*]
     };
 }
-
 pub(crate) use table;
 
 /// A hash map by command name. Clients cannot add names, so it needs no protection against hash flooding.
@@ -219,44 +377,6 @@ impl Hasher for NameHasher {
     fn finish(&self) -> u64 {
         self.0
     }
-}
-
-/// For a command that stores a result, splits `keys` into the sources, which it only reads, and the targets, which it
-/// writes. Returns `None` for other commands.
-pub fn sources_and_targets<'k, K>(command: &str, keys: &'k [K]) -> Option<[&'k [K]; 2]> {
-    let (first, others) = keys.split_at(keys.len().min(1));
-    match command {
-        "copy" | "sort" | "georadius" | "georadiusbymember" => Some([first, others]),
-        "bitop" | "pfmerge" | "sinterstore" | "sunionstore" | "sdiffstore" | "zunionstore"
-        | "zinterstore" | "zdiffstore" | "zrangestore" | "geosearchstore" => Some([others, first]),
-        _ => None,
-    }
-}
-
-/// Commands that releases before 0.3.0 refuse as unknown.
-const SINCE_LEVEL_2: [&str; 4] = ["dump", "replicaof", "restore", "slaveof"];
-
-/// Commands that releases before 0.4.0 refuse as unknown.
-pub(crate) const SINCE_LEVEL_3: [&str; 12] = [
-    "hexpire",
-    "hexpireat",
-    "hexpiretime",
-    "hgetdel",
-    "hgetex",
-    "hpersist",
-    "hpexpire",
-    "hpexpireat",
-    "hpexpiretime",
-    "hpttl",
-    "hsetex",
-    "httl",
-];
-
-/// Whether log entries may contain the command `name` at the feature level of `rules`.
-pub(crate) fn is_known_at(rules: Rules, name: &[u8]) -> bool {
-    let is_in = |names: &[&str]| names.iter().any(|new| name.eq_ignore_ascii_case(new.as_bytes()));
-    (rules >= Rules::Level2 || !is_in(&SINCE_LEVEL_2))
-        && (rules >= Rules::Level3 || !is_in(&SINCE_LEVEL_3))
 }
 
 /// Finds a command by its name; see [`crate::command::find`].

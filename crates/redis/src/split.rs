@@ -20,7 +20,7 @@ use crate::number::integer;
 use crate::reply::{Error, Replies, Reply};
 use crate::rules::Rules;
 use crate::script::Limits;
-use crate::spec::{Args, Spec};
+use crate::spec::{Args, Spec, Unit, flag};
 
 /// The number of elements that one part removes or returns. Such a part takes a few milliseconds.
 const PART_ELEMENTS: usize = 5000;
@@ -62,24 +62,25 @@ pub fn may_split(args: Args<'_>) -> bool {
 fn long_effect(args: Args<'_>) -> Option<(&'static Spec, Effect)> {
     let (spec, _) = find(args.first()?).filter(|(spec, _)| spec.takes(args.len()))?;
     let count = || count_of(spec.name, args).unwrap_or(0);
-    let (effect, is_long) = match spec.name {
-        "spop" | "lpop" | "rpop" | "zpopmin" | "zpopmax" => {
-            (Effect::Pops, args.len() == 3 && count() > PART_ELEMENTS as i64)
-        }
-        "lmpop" | "blmpop" | "zmpop" | "bzmpop" => {
+    let (effect, is_long) = match spec.unit {
+        Unit::Popped(_) if spec.movable.is_some() => {
             (Effect::PopsFromFirst, count() > PART_ELEMENTS as i64)
         }
+        Unit::Popped(_) => (Effect::Pops, args.len() == 3 && count() > PART_ELEMENTS as i64),
         // Split only if the count is negative and in the valid range. A positive count requests distinct elements, but
         // separate parts could return the same element.
-        "srandmember" | "hrandfield" | "zrandmember" => {
+        Unit::Chosen(_) => {
             let long = -commands::REPEATING_COUNT_MAX..-(PART_ELEMENTS as i64);
             (Effect::Reads, long.contains(&count()))
         }
-        "xreadgroup" => (Effect::Pops, commands::read_max(args) > PART_ELEMENTS as u64),
-        "xtrim" => (Effect::Removes, !commands::trims_few(spec.name, args)),
-        "ltrim" | "zremrangebyrank" | "zremrangebyscore" | "zremrangebylex" => {
-            (Effect::Removes, true)
+        Unit::Read(_) if spec.is(flag::WRITE) => {
+            (Effect::Pops, commands::read_max(args) > PART_ELEMENTS as u64)
         }
+        // A command that also adds an element, such as XADD, cannot be repeated.
+        Unit::Removed(_) if !spec.is(flag::DENYOOM) => {
+            (Effect::Removes, !commands::trims_few(spec.name, args))
+        }
+
         _ => return None,
     };
     is_long.then_some((spec, effect))

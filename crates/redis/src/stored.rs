@@ -14,7 +14,7 @@ use crate::keyspace::chunked::{STRING_BYTES_MAX, WHOLE_BYTES_MAX};
 use crate::keyspace::entry::Entry;
 use crate::keyspace::list::List;
 use crate::number::integer;
-use crate::spec::{Args, Group, Run, Spec, flag, sources_and_targets};
+use crate::spec::{Args, Group, Run, Spec, flag};
 use crate::{Rules, commands, rdb};
 
 /// The bytes that the storage adds to each record: its storage key and a header.
@@ -89,7 +89,7 @@ fn growth(spec: &Spec, group: Group, args: Args<'_>) -> Growth {
         "xreadgroup" => Growth::Delivered,
         "xautoclaim" => Growth::Claimed,
         "eval" | "evalsha" => Growth::Script,
-        name if sources_and_targets::<()>(name, &[]).is_some() => Growth::Sources,
+        _ if spec.sources_and_targets::<()>(&[]).is_some() => Growth::Sources,
         _ if matches!(group, Group::String | Group::Generic) => Growth::Arguments(0),
         _ => Growth::Arguments(DIVISION_BYTES),
     }
@@ -152,7 +152,7 @@ impl View<'_> {
         let view = self.of(number);
         let sources = || {
             let keys = spec.keys_of(args);
-            let [sources, _] = sources_and_targets(spec.name, &keys).unwrap_or_default();
+            let [sources, _] = spec.sources_and_targets(&keys).unwrap_or_default();
             sources.iter().filter_map(|key| view.entry(key)).collect::<Vec<_>>()
         };
         let memory = |entry: &Entry| entry.bytes() as u64;

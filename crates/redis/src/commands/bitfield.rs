@@ -16,8 +16,8 @@ use crate::spec::Run::{Read, Write};
 use crate::spec::{Args, Spec, table};
 
 pub(crate) const TABLE: &[Spec] = table! {
-    "bitfield", -2, Write(bitfield), [DENYOOM], (1 1 1), "Reads, sets and increments integers of any width in a string.";
-    "bitfield_ro", -2, Read(bitfield_ro), [FAST], (1 1 1), "Reads integers of any width in a string.";
+    "bitfield", -2, Write(bitfield), [DENYOOM], (1 1 1), Updates, CopiedKibiByte(3000), Never, Level1, "Reads, sets and increments integers of any width in a string.";
+    "bitfield_ro", -2, Read(bitfield_ro), [FAST], (1 1 1), Reads, Arguments, Never, Level1, "Reads integers of any width in a string.";
 };
 
 /// An integer in a string.

@@ -13,11 +13,11 @@ use crate::spec::Run::{Read, Write};
 use crate::spec::{Args, Spec, table};
 
 pub(crate) const TABLE: &[Spec] = table! {
-    "setbit", 4, Write(setbit), [DENYOOM], (1 1 1), "Sets a bit of a string.";
-    "getbit", 3, Read(getbit), [FAST], (1 1 1), "Returns a bit of a string.";
-    "bitcount", -2, Read(bitcount), [], (1 1 1), "Counts the set bits in a string.";
-    "bitpos", -3, Read(bitpos), [], (1 1 1), "Finds the first set or clear bit in a string.";
-    "bitop", -4, Write(bitop), [DENYOOM], (2 -1 1), "Performs bitwise operations on several strings.";
+    "setbit", 4, Write(setbit), [DENYOOM], (1 1 1), Updates, CopiedKibiByte(3000), Never, Level1, "Sets a bit of a string.";
+    "getbit", 3, Read(getbit), [FAST], (1 1 1), Reads, Arguments, Never, Level1, "Returns a bit of a string.";
+    "bitcount", -2, Read(bitcount), [], (1 1 1), Reads, KibiByte(500), Never, Level1, "Counts the set bits in a string.";
+    "bitpos", -3, Read(bitpos), [], (1 1 1), Reads, KibiByte(500), Never, Level1, "Finds the first set or clear bit in a string.";
+    "bitop", -4, Write(bitop), [DENYOOM], (2 -1 1), StoresInFirst, StoredKibiByte { read: 500, stored: 4000 }, Never, Level1, "Performs bitwise operations on several strings.";
 };
 
 /// Parses the offset of a bit.

@@ -14,13 +14,13 @@ use crate::spec::Run::{Read, Write};
 use crate::spec::{Args, Spec, table};
 
 pub(crate) const TABLE: &[Spec] = table! {
-    "zunion", -3, Read(zunion), [MOVABLEKEYS], (0 0 0), "Returns the union of sorted sets.";
-    "zinter", -3, Read(zinter), [MOVABLEKEYS], (0 0 0), "Returns the intersection of sorted sets.";
-    "zdiff", -3, Read(zdiff), [MOVABLEKEYS], (0 0 0), "Returns the difference of sorted sets.";
-    "zintercard", -3, Read(zintercard), [MOVABLEKEYS], (0 0 0), "Returns the number of members in the intersection of sorted sets.";
-    "zunionstore", -4, Write(zunionstore), [DENYOOM MOVABLEKEYS], (1 1 1), "Stores the union of sorted sets.";
-    "zinterstore", -4, Write(zinterstore), [DENYOOM MOVABLEKEYS], (1 1 1), "Stores the intersection of sorted sets.";
-    "zdiffstore", -4, Write(zdiffstore), [DENYOOM MOVABLEKEYS], (1 1 1), "Stores the difference of sorted sets.";
+    "zunion", -3, Read(zunion), [], (0 0 0, Counted(1)), Reads, Element(600), Never, Level1, "Returns the union of sorted sets.";
+    "zinter", -3, Read(zinter), [], (0 0 0, Counted(1)), Reads, Element(600), Never, Level1, "Returns the intersection of sorted sets.";
+    "zdiff", -3, Read(zdiff), [], (0 0 0, Counted(1)), Reads, Element(600), Never, Level1, "Returns the difference of sorted sets.";
+    "zintercard", -3, Read(zintercard), [], (0 0 0, Counted(1)), Reads, Element(60), Never, Level1, "Returns the number of members in the intersection of sorted sets.";
+    "zunionstore", -4, Write(zunionstore), [DENYOOM], (1 1 1, Counted(2)), StoresInFirst, Element(600), Never, Level1, "Stores the union of sorted sets.";
+    "zinterstore", -4, Write(zinterstore), [DENYOOM], (1 1 1, Counted(2)), StoresInFirst, Element(600), Never, Level1, "Stores the intersection of sorted sets.";
+    "zdiffstore", -4, Write(zdiffstore), [DENYOOM], (1 1 1, Counted(2)), StoresInFirst, Element(600), Never, Level1, "Stores the difference of sorted sets.";
 };
 
 #[derive(Clone, Copy, PartialEq, Eq)]

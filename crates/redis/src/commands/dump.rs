@@ -11,8 +11,8 @@ use crate::spec::Run::{Read, Write};
 use crate::spec::{Args, Spec, table};
 
 pub(crate) const TABLE: &[Spec] = table! {
-    "dump", 2, Read(dump), [], (1 1 1), "Returns a key in the form that RESTORE takes.";
-    "restore", -4, Write(restore), [DENYOOM], (1 1 1), "Creates a key from what DUMP returned.";
+    "dump", 2, Read(dump), [], (1 1 1), Reads, Element(600), Never, Level2, "Returns a key in the form that RESTORE takes.";
+    "restore", -4, Write(restore), [DENYOOM], (1 1 1), Updates, Payload, Never, Level2, "Creates a key from what DUMP returned.";
 };
 
 /// The time to restore the deadline of a field. The estimate does not cover it, because it adds only a byte or two to

@@ -15,18 +15,18 @@ use crate::spec::Run::{Read, Write};
 use crate::spec::{Args, Spec, table};
 
 pub(crate) const TABLE: &[Spec] = table! {
-    "hexpire", -6, Write(hexpire), [DENYOOM FAST], (1 1 1), "Sets the time to live of fields in seconds.";
-    "hpexpire", -6, Write(hpexpire), [DENYOOM FAST], (1 1 1), "Sets the time to live of fields in milliseconds.";
-    "hexpireat", -6, Write(hexpireat), [DENYOOM FAST], (1 1 1), "Sets the expiry of fields as a Unix time in seconds.";
-    "hpexpireat", -6, Write(hpexpireat), [DENYOOM FAST], (1 1 1), "Sets the expiry of fields as a Unix time in milliseconds.";
-    "httl", -5, Read(httl), [FAST], (1 1 1), "Returns the remaining time to live of fields in seconds.";
-    "hpttl", -5, Read(hpttl), [FAST], (1 1 1), "Returns the remaining time to live of fields in milliseconds.";
-    "hexpiretime", -5, Read(hexpiretime), [FAST], (1 1 1), "Returns the expiry of fields as a Unix time in seconds.";
-    "hpexpiretime", -5, Read(hpexpiretime), [FAST], (1 1 1), "Returns the expiry of fields as a Unix time in milliseconds.";
-    "hpersist", -5, Write(hpersist), [FAST], (1 1 1), "Removes the expiry of fields.";
-    "hgetex", -5, Write(hgetex), [DENYOOM FAST], (1 1 1), "Returns fields of a hash, and changes their expiry.";
-    "hsetex", -6, Write(hsetex), [DENYOOM FAST], (1 1 1), "Sets fields of a hash, and their expiry.";
-    "hgetdel", -5, Write(hgetdel), [FAST], (1 1 1), "Returns fields of a hash, and deletes them.";
+    "hexpire", -6, Write(hexpire), [DENYOOM FAST], (1 1 1), Writes, Field(1000), Never, Level3, "Sets the time to live of fields in seconds.";
+    "hpexpire", -6, Write(hpexpire), [DENYOOM FAST], (1 1 1), Writes, Field(1000), Never, Level3, "Sets the time to live of fields in milliseconds.";
+    "hexpireat", -6, Write(hexpireat), [DENYOOM FAST], (1 1 1), Writes, Field(1000), Never, Level3, "Sets the expiry of fields as a Unix time in seconds.";
+    "hpexpireat", -6, Write(hpexpireat), [DENYOOM FAST], (1 1 1), Writes, Field(1000), Never, Level3, "Sets the expiry of fields as a Unix time in milliseconds.";
+    "httl", -5, Read(httl), [FAST], (1 1 1), Reads, Arguments, Never, Level3, "Returns the remaining time to live of fields in seconds.";
+    "hpttl", -5, Read(hpttl), [FAST], (1 1 1), Reads, Arguments, Never, Level3, "Returns the remaining time to live of fields in milliseconds.";
+    "hexpiretime", -5, Read(hexpiretime), [FAST], (1 1 1), Reads, Arguments, Never, Level3, "Returns the expiry of fields as a Unix time in seconds.";
+    "hpexpiretime", -5, Read(hpexpiretime), [FAST], (1 1 1), Reads, Arguments, Never, Level3, "Returns the expiry of fields as a Unix time in milliseconds.";
+    "hpersist", -5, Write(hpersist), [FAST], (1 1 1), Writes, Field(1000), Never, Level3, "Removes the expiry of fields.";
+    "hgetex", -5, Write(hgetex), [DENYOOM FAST], (1 1 1), Updates, Field(1000), Never, Level3, "Returns fields of a hash, and changes their expiry.";
+    "hsetex", -6, Write(hsetex), [DENYOOM FAST], (1 1 1), Writes, Field(1000), Never, Level3, "Sets fields of a hash, and their expiry.";
+    "hgetdel", -5, Write(hgetdel), [FAST], (1 1 1), Updates, Field(1000), Never, Level3, "Returns fields of a hash, and deletes them.";
 };
 
 /// The latest expiry that Redis accepts for a field, in milliseconds of Unix time. It is in the year 4199.

@@ -15,16 +15,16 @@ use crate::spec::Run::{Read, Write};
 use crate::spec::{Args, Spec, table};
 
 pub(crate) const TABLE: &[Spec] = table! {
-    "geoadd", -5, Write(geoadd), [DENYOOM], (1 1 1), "Adds members with their positions, or updates them.";
-    "geodist", -4, Read(geodist), [], (1 1 1), "Returns the distance between two members.";
-    "geohash", -2, Read(geohash), [], (1 1 1), "Returns the geohashes of members.";
-    "geopos", -2, Read(geopos), [], (1 1 1), "Returns the positions of members.";
-    "georadius", -6, Write(georadius), [DENYOOM MOVABLEKEYS], (1 1 1), "Finds members around a position, and can store them.";
-    "georadius_ro", -6, Read(georadius_ro), [], (1 1 1), "Finds members around a position.";
-    "georadiusbymember", -5, Write(georadiusbymember), [DENYOOM MOVABLEKEYS], (1 1 1), "Finds members around another member, and can store them.";
-    "georadiusbymember_ro", -5, Read(georadiusbymember_ro), [], (1 1 1), "Finds members around another member.";
-    "geosearch", -7, Read(geosearch), [], (1 1 1), "Finds members in a circle or a rectangle.";
-    "geosearchstore", -8, Write(geosearchstore), [DENYOOM], (1 2 1), "Stores the members in a circle or a rectangle.";
+    "geoadd", -5, Write(geoadd), [DENYOOM], (1 1 1), Updates, Arguments, Never, Level1, "Adds members with their positions, or updates them.";
+    "geodist", -4, Read(geodist), [], (1 1 1), Reads, Arguments, Never, Level1, "Returns the distance between two members.";
+    "geohash", -2, Read(geohash), [], (1 1 1), Reads, Arguments, Never, Level1, "Returns the geohashes of members.";
+    "geopos", -2, Read(geopos), [], (1 1 1), Reads, Arguments, Never, Level1, "Returns the positions of members.";
+    "georadius", -6, Write(georadius), [DENYOOM], (1 1 1, Parsed(keys_of)), StoresInLast, SomeElements(60), Never, Level1, "Finds members around a position, and can store them.";
+    "georadius_ro", -6, Read(georadius_ro), [], (1 1 1), Reads, SomeElements(60), Never, Level1, "Finds members around a position.";
+    "georadiusbymember", -5, Write(georadiusbymember), [DENYOOM], (1 1 1, Parsed(keys_of)), StoresInLast, SomeElements(60), Never, Level1, "Finds members around another member, and can store them.";
+    "georadiusbymember_ro", -5, Read(georadiusbymember_ro), [], (1 1 1), Reads, SomeElements(60), Never, Level1, "Finds members around another member.";
+    "geosearch", -7, Read(geosearch), [], (1 1 1), Reads, SomeElements(60), Never, Level1, "Finds members in a circle or a rectangle.";
+    "geosearchstore", -8, Write(geosearchstore), [DENYOOM], (1 2 1), StoresInFirst, Element(600), Never, Level1, "Stores the members in a circle or a rectangle.";
 };
 
 const NO_MEMBER: Error = Error::new("ERR could not decode requested zset member");
@@ -446,7 +446,10 @@ fn geosearchstore(work: &mut Work<'_>, args: Args<'_>) -> Answer {
 }
 
 /// The keys of GEORADIUS and GEORADIUSBYMEMBER: the source, and the target of STORE.
-pub(super) fn keys_of(args: Args<'_>) -> Vec<&Bytes> {
+fn keys_of(rules: Rules, args: Args<'_>) -> Vec<&Bytes> {
+    if rules < Rules::Level2 {
+        return keys_at_level_1(args);
+    }
     let options_at = if is(&args[0], "GEORADIUS") { 6 } else { 5 };
     let options = args.get(options_at..).unwrap_or_default();
     let mut search = GeoSearchArgs::default();
@@ -456,7 +459,7 @@ pub(super) fn keys_of(args: Args<'_>) -> Vec<&Bytes> {
 }
 
 /// [`keys_of`] at feature level 1, where a key named `store` is mistaken for the option.
-pub(super) fn keys_at_level_1(args: Args<'_>) -> Vec<&Bytes> {
+fn keys_at_level_1(args: Args<'_>) -> Vec<&Bytes> {
     let stored =
         args.windows(2).rev().find(|pair| is(&pair[0], "STORE") || is(&pair[0], "STOREDIST"));
     args.get(1).into_iter().chain(stored.map(|pair| &pair[1])).collect()

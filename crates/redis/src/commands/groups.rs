@@ -17,12 +17,12 @@ use crate::spec::Run::{Read, Write};
 use crate::spec::{Args, Spec, table};
 
 pub(crate) const TABLE: &[Spec] = table! {
-    "xack", -4, Write(xack), [FAST], (1 1 1), "Acknowledges entries that were delivered to a consumer.";
-    "xautoclaim", -6, Write(xautoclaim), [FAST], (1 1 1), "Transfers idle pending entries to another consumer.";
-    "xclaim", -6, Write(xclaim), [FAST], (1 1 1), "Transfers pending entries to another consumer.";
-    "xgroup", -2, Write(xgroup), [DENYOOM], (2 2 1), "Creates, changes and deletes consumer groups.";
-    "xpending", -3, Read(xpending), [], (1 1 1), "Returns the pending entries of a consumer group.";
-    "xreadgroup", -7, Write(xreadgroup), [BLOCKING MOVABLEKEYS], (0 0 0), "Delivers new entries to a consumer, or returns its pending ones. Can block.";
+    "xack", -4, Write(xack), [FAST], (1 1 1), Updates, Arguments, Never, Level1, "Acknowledges entries that were delivered to a consumer.";
+    "xautoclaim", -6, Write(xautoclaim), [FAST], (1 1 1), Updates, Pending(80), Never, Level1, "Transfers idle pending entries to another consumer.";
+    "xclaim", -6, Write(xclaim), [FAST], (1 1 1), Updates, Arguments, Never, Level1, "Transfers pending entries to another consumer.";
+    "xgroup", -2, Write(xgroup), [DENYOOM], (2 2 1), Updates, Dismissed(1000), Never, Level1, "Creates, changes and deletes consumer groups.";
+    "xpending", -3, Read(xpending), [], (1 1 1), Reads, Pending(80), Never, Level1, "Returns the pending entries of a consumer group.";
+    "xreadgroup", -7, Write(xreadgroup), [], (0 0 0, Parsed(super::xread::keys_of)), Updates, Read(1500), ForEntries, Level1, "Delivers new entries to a consumer, or returns its pending ones. Can block.";
 };
 
 /// The number of pending entries that XAUTOCLAIM examines for each entry that it may return.

@@ -11,21 +11,21 @@ use crate::spec::Run::{Read, Write};
 use crate::spec::{Args, Spec, table};
 
 pub(crate) const TABLE: &[Spec] = table! {
-    "hset", -4, Write(hset), [DENYOOM FAST], (1 1 1), "Sets fields of a hash, and returns the number of new ones.";
-    "hmset", -4, Write(hmset), [DENYOOM FAST], (1 1 1), "Sets fields of a hash.";
-    "hsetnx", 4, Write(hsetnx), [DENYOOM FAST], (1 1 1), "Sets a field of a hash if it does not exist.";
-    "hget", 3, Read(hget), [FAST], (1 1 1), "Returns a field of a hash.";
-    "hmget", -3, Read(hmget), [FAST], (1 1 1), "Returns several fields of a hash.";
-    "hgetall", 2, Read(hgetall), [], (1 1 1), "Returns all fields of a hash with their values.";
-    "hkeys", 2, Read(hkeys), [], (1 1 1), "Returns the names of all fields of a hash.";
-    "hvals", 2, Read(hvals), [], (1 1 1), "Returns the values of all fields of a hash.";
-    "hlen", 2, Read(hlen), [FAST], (1 1 1), "Counts the fields of a hash.";
-    "hexists", 3, Read(hexists), [FAST], (1 1 1), "Returns whether a field of a hash exists.";
-    "hstrlen", 3, Read(hstrlen), [FAST], (1 1 1), "Returns the length of a field of a hash.";
-    "hdel", -3, Write(hdel), [FAST], (1 1 1), "Deletes fields of a hash.";
-    "hincrby", 4, Write(hincrby), [DENYOOM FAST], (1 1 1), "Increments the integer in a field of a hash.";
-    "hincrbyfloat", 4, Write(hincrbyfloat), [DENYOOM FAST], (1 1 1), "Increments the floating point number in a field of a hash.";
-    "hrandfield", -2, Read(hrandfield), [], (1 1 1), "Returns random fields of a hash.";
+    "hset", -4, Write(hset), [DENYOOM FAST], (1 1 1), Writes, Arguments, Never, Level1, "Sets fields of a hash, and returns the number of new ones.";
+    "hmset", -4, Write(hmset), [DENYOOM FAST], (1 1 1), Writes, Arguments, Never, Level1, "Sets fields of a hash.";
+    "hsetnx", 4, Write(hsetnx), [DENYOOM FAST], (1 1 1), Writes, Arguments, Never, Level1, "Sets a field of a hash if it does not exist.";
+    "hget", 3, Read(hget), [FAST], (1 1 1), Reads, Arguments, Never, Level1, "Returns a field of a hash.";
+    "hmget", -3, Read(hmget), [FAST], (1 1 1), Reads, Arguments, Never, Level1, "Returns several fields of a hash.";
+    "hgetall", 2, Read(hgetall), [], (1 1 1), Reads, Element(60), Never, Level1, "Returns all fields of a hash with their values.";
+    "hkeys", 2, Read(hkeys), [], (1 1 1), Reads, Element(60), Never, Level1, "Returns the names of all fields of a hash.";
+    "hvals", 2, Read(hvals), [], (1 1 1), Reads, Element(60), Never, Level1, "Returns the values of all fields of a hash.";
+    "hlen", 2, Read(hlen), [FAST], (1 1 1), Reads, Arguments, Never, Level1, "Counts the fields of a hash.";
+    "hexists", 3, Read(hexists), [FAST], (1 1 1), Reads, Arguments, Never, Level1, "Returns whether a field of a hash exists.";
+    "hstrlen", 3, Read(hstrlen), [FAST], (1 1 1), Reads, Arguments, Never, Level1, "Returns the length of a field of a hash.";
+    "hdel", -3, Write(hdel), [FAST], (1 1 1), Writes, Arguments, Never, Level1, "Deletes fields of a hash.";
+    "hincrby", 4, Write(hincrby), [DENYOOM FAST], (1 1 1), Updates, Arguments, Never, Level1, "Increments the integer in a field of a hash.";
+    "hincrbyfloat", 4, Write(hincrbyfloat), [DENYOOM FAST], (1 1 1), Updates, Arguments, Never, Level1, "Increments the floating point number in a field of a hash.";
+    "hrandfield", -2, Read(hrandfield), [], (1 1 1), Reads, Chosen(60), Never, Level1, "Returns random fields of a hash.";
 };
 
 fn set_fields(work: &mut Work<'_>, args: Args<'_>, command: &str) -> Result<usize, Error> {

@@ -2,9 +2,11 @@
 
 use bytes::Bytes;
 
-use super::{geo, sort, xread};
+use super::lists::timeout_seconds;
+use super::xread::block_seconds;
+use crate::reply::Error;
 use crate::rules::Rules;
-use crate::spec::{Args, Keys, Spec, flag};
+use crate::spec::{Args, Keys, Movable, Spec, Wait};
 
 impl Spec {
     /// The keys among `args`.
@@ -14,9 +16,38 @@ impl Spec {
 
     /// The keys among `args`, as determined at the feature level of `rules`.
     pub fn keys_at<'a>(&self, rules: Rules, args: Args<'a>) -> Vec<&'a Bytes> {
-        if self.is(flag::MOVABLEKEYS) {
-            return movable_keys(rules, self.name, args);
+        match self.movable {
+            None => self.fixed_keys(args),
+            Some(Movable::Parsed(keys)) => keys(rules, args),
+            Some(Movable::Counted(at)) => {
+                let count = args.get(at).and_then(|count| str::from_utf8(count).ok()?.parse().ok());
+                let mut keys = self.fixed_keys(args);
+                keys.extend(args.iter().skip(at + 1).take(count.unwrap_or(0)));
+                keys
+            }
         }
+    }
+
+    /// The keys for which a call waits, and its timeout in seconds, where 0 means no timeout. Returns `None` if the
+    /// call does not block. The number of arguments must already have been checked.
+    ///
+    /// # Errors
+    /// If the timeout is invalid.
+    pub fn awaited_keys<'a>(&self, args: Args<'a>) -> Result<Option<(Vec<&'a Bytes>, f64)>, Error> {
+        let seconds = match self.wait {
+            Wait::Never => None,
+            Wait::ForAny | Wait::ForSource => Some(timeout_seconds(&args[args.len() - 1])?),
+            Wait::ForCounted => Some(timeout_seconds(&args[1])?),
+            Wait::ForEntries => block_seconds(args)?,
+        };
+        let keys = match self.wait {
+            Wait::ForSource => vec![&args[1]],
+            _ => self.keys_of(args),
+        };
+        Ok(seconds.map(|seconds| (keys, seconds)))
+    }
+
+    fn fixed_keys<'a>(&self, args: Args<'a>) -> Vec<&'a Bytes> {
         let Keys { first, last, step } = self.keys;
         let count = i32::try_from(args.len()).unwrap_or(i32::MAX);
         let last = if last < 0 { count + last } else { last.min(count - 1) };
@@ -26,24 +57,4 @@ impl Spec {
         let positions = (first..=last).step_by(usize::try_from(step).unwrap_or(1).max(1));
         positions.filter_map(|at| args.get(usize::try_from(at).ok()?)).collect()
     }
-}
-
-/// The keys of a command whose keys are not at fixed positions (`movablekeys` in Redis). Either an argument gives the
-/// number of keys, or the keys follow an option.
-fn movable_keys<'a>(rules: Rules, name: &str, args: Args<'a>) -> Vec<&'a Bytes> {
-    // The position of the argument with the number of keys, and the positions of further keys.
-    let (count_at, fixed): (usize, &[usize]) = match name {
-        "eval" | "evalsha" | "eval_ro" | "evalsha_ro" | "blmpop" | "bzmpop" => (2, &[]),
-        "zunionstore" | "zinterstore" | "zdiffstore" => (2, &[1]),
-        "sort" => return sort::keys_of(args),
-        "xread" | "xreadgroup" => return xread::keys_of(args),
-        "georadius" | "georadiusbymember" if rules < Rules::Level2 => {
-            return geo::keys_at_level_1(args);
-        }
-        "georadius" | "georadiusbymember" => return geo::keys_of(args),
-        _ => (1, &[]),
-    };
-    let count = args.get(count_at).and_then(|count| std::str::from_utf8(count).ok()?.parse().ok());
-    let counted = args.iter().skip(count_at + 1).take(count.unwrap_or(0));
-    fixed.iter().filter_map(|at| args.get(*at)).chain(counted).collect()
 }

@@ -17,28 +17,28 @@ use crate::spec::Run::{Read, Write};
 use crate::spec::{Args, Spec, table};
 
 pub(crate) const TABLE: &[Spec] = table! {
-    "lpush", -3, Write(lpush), [DENYOOM FAST], (1 1 1), "Adds elements at the start of a list.";
-    "rpush", -3, Write(rpush), [DENYOOM FAST], (1 1 1), "Adds elements at the end of a list.";
-    "lpushx", -3, Write(lpushx), [DENYOOM FAST], (1 1 1), "Adds elements at the start of a list if it exists.";
-    "rpushx", -3, Write(rpushx), [DENYOOM FAST], (1 1 1), "Adds elements at the end of a list if it exists.";
-    "lpop", -2, Write(lpop), [FAST], (1 1 1), "Removes and returns the first elements of a list.";
-    "rpop", -2, Write(rpop), [FAST], (1 1 1), "Removes and returns the last elements of a list.";
-    "lmpop", -4, Write(lmpop), [MOVABLEKEYS], (0 0 0), "Removes and returns elements of the first list that is not empty.";
-    "blmpop", -5, Write(blmpop), [MOVABLEKEYS BLOCKING], (0 0 0), "Removes and returns elements of the first list that is not empty, or waits for one.";
-    "blpop", -3, Write(blpop), [NOSCRIPT BLOCKING], (1 -2 1), "Removes and returns the first element of a list, or waits for one.";
-    "brpop", -3, Write(brpop), [NOSCRIPT BLOCKING], (1 -2 1), "Removes and returns the last element of a list, or waits for one.";
-    "lmove", 5, Write(lmove), [DENYOOM], (1 2 1), "Moves an element from one list to another.";
-    "blmove", 6, Write(lmove), [DENYOOM NOSCRIPT BLOCKING], (1 2 1), "Moves an element from one list to another, or waits for one.";
-    "rpoplpush", 3, Write(rpoplpush), [DENYOOM], (1 2 1), "Moves the last element of a list to the start of another.";
-    "brpoplpush", 4, Write(rpoplpush), [DENYOOM NOSCRIPT BLOCKING], (1 2 1), "Moves the last element of a list to the start of another, or waits for one.";
-    "llen", 2, Read(llen), [FAST], (1 1 1), "Counts the elements of a list.";
-    "lrange", 4, Read(lrange), [], (1 1 1), "Returns a part of a list.";
-    "lindex", 3, Read(lindex), [], (1 1 1), "Returns an element of a list.";
-    "lpos", -3, Read(lpos), [], (1 1 1), "Returns the positions of an element in a list.";
-    "lset", 4, Write(lset), [DENYOOM], (1 1 1), "Replaces an element of a list.";
-    "linsert", 5, Write(linsert), [DENYOOM], (1 1 1), "Inserts an element before or after another.";
-    "lrem", 4, Write(lrem), [], (1 1 1), "Removes elements of a list.";
-    "ltrim", 4, Write(ltrim), [], (1 1 1), "Removes all elements of a list outside of a range.";
+    "lpush", -3, Write(lpush), [DENYOOM FAST], (1 1 1), Writes, Arguments, Never, Level1, "Adds elements at the start of a list.";
+    "rpush", -3, Write(rpush), [DENYOOM FAST], (1 1 1), Writes, Arguments, Never, Level1, "Adds elements at the end of a list.";
+    "lpushx", -3, Write(lpushx), [DENYOOM FAST], (1 1 1), Updates, Arguments, Never, Level1, "Adds elements at the start of a list if it exists.";
+    "rpushx", -3, Write(rpushx), [DENYOOM FAST], (1 1 1), Updates, Arguments, Never, Level1, "Adds elements at the end of a list if it exists.";
+    "lpop", -2, Write(lpop), [FAST], (1 1 1), Updates, Popped(300), Never, Level1, "Removes and returns the first elements of a list.";
+    "rpop", -2, Write(rpop), [FAST], (1 1 1), Updates, Popped(300), Never, Level1, "Removes and returns the last elements of a list.";
+    "lmpop", -4, Write(lmpop), [], (0 0 0, Counted(1)), Updates, Popped(300), Never, Level1, "Removes and returns elements of the first list that is not empty.";
+    "blmpop", -5, Write(blmpop), [], (0 0 0, Counted(2)), Updates, Popped(300), ForCounted, Level1, "Removes and returns elements of the first list that is not empty, or waits for one.";
+    "blpop", -3, Write(blpop), [NOSCRIPT], (1 -2 1), Updates, Arguments, ForAny, Level1, "Removes and returns the first element of a list, or waits for one.";
+    "brpop", -3, Write(brpop), [NOSCRIPT], (1 -2 1), Updates, Arguments, ForAny, Level1, "Removes and returns the last element of a list, or waits for one.";
+    "lmove", 5, Write(lmove), [DENYOOM], (1 2 1), Updates, Arguments, Never, Level1, "Moves an element from one list to another.";
+    "blmove", 6, Write(lmove), [DENYOOM NOSCRIPT], (1 2 1), Updates, Arguments, ForSource, Level1, "Moves an element from one list to another, or waits for one.";
+    "rpoplpush", 3, Write(rpoplpush), [DENYOOM], (1 2 1), Updates, Arguments, Never, Level1, "Moves the last element of a list to the start of another.";
+    "brpoplpush", 4, Write(rpoplpush), [DENYOOM NOSCRIPT], (1 2 1), Updates, Arguments, ForSource, Level1, "Moves the last element of a list to the start of another, or waits for one.";
+    "llen", 2, Read(llen), [FAST], (1 1 1), Reads, Arguments, Never, Level1, "Counts the elements of a list.";
+    "lrange", 4, Read(lrange), [], (1 1 1), Reads, Returned(60), Never, Level1, "Returns a part of a list.";
+    "lindex", 3, Read(lindex), [], (1 1 1), Reads, Arguments, Never, Level1, "Returns an element of a list.";
+    "lpos", -3, Read(lpos), [], (1 1 1), Reads, SomeElements(60), Never, Level1, "Returns the positions of an element in a list.";
+    "lset", 4, Write(lset), [DENYOOM], (1 1 1), Updates, Arguments, Never, Level1, "Replaces an element of a list.";
+    "linsert", 5, Write(linsert), [DENYOOM], (1 1 1), Updates, SomeElements(60), Never, Level1, "Inserts an element before or after another.";
+    "lrem", 4, Write(lrem), [], (1 1 1), Writes, SomeElements(60), Never, Level1, "Removes elements of a list.";
+    "ltrim", 4, Write(ltrim), [], (1 1 1), Writes, Removed(300), Never, Level1, "Removes all elements of a list outside of a range.";
 };
 
 fn word(end: End) -> &'static str {
@@ -120,7 +120,7 @@ fn rpop(work: &mut Work<'_>, args: Args<'_>) -> Answer {
 ///
 /// # Errors
 /// If the timeout is invalid, with the same text as in Redis.
-pub fn timeout_seconds(text: &[u8]) -> Result<f64, Error> {
+pub(super) fn timeout_seconds(text: &[u8]) -> Result<f64, Error> {
     const SECONDS_MAX: f64 = (i64::MAX / 1000) as f64;
     let seconds =
         float(text).map_err(|_| Error::new("ERR timeout is not a float or out of range"))?;

@@ -14,9 +14,9 @@ use crate::spec::Run::{Read, Write};
 use crate::spec::{Args, Spec, table};
 
 pub(crate) const TABLE: &[Spec] = table! {
-    "pfadd", -2, Write(pfadd), [DENYOOM FAST], (1 1 1), "Adds elements to a HyperLogLog.";
-    "pfcount", -2, Read(pfcount), [], (1 -1 1), "Returns the approximate number of distinct elements in HyperLogLogs.";
-    "pfmerge", -2, Write(pfmerge), [DENYOOM], (1 -1 1), "Merges HyperLogLogs.";
+    "pfadd", -2, Write(pfadd), [DENYOOM FAST], (1 1 1), Updates, Sketch(20_000), Never, Level1, "Adds elements to a HyperLogLog.";
+    "pfcount", -2, Read(pfcount), [], (1 -1 1), Reads, Sketch(20_000), Never, Level1, "Returns the approximate number of distinct elements in HyperLogLogs.";
+    "pfmerge", -2, Write(pfmerge), [DENYOOM], (1 -1 1), MergesIntoFirst, Sketch(20_000), Never, Level1, "Merges HyperLogLogs.";
 };
 
 const REGISTERS: usize = 1 << 14;

@@ -35,14 +35,14 @@ use crate::keyspace::View;
 use crate::spec::Args;
 
 pub(crate) use hashes::{DRAWN_MAX, REPEATING_COUNT_MAX};
-pub use lists::timeout_seconds;
+
 pub(crate) use lists::trims as list_trims;
 pub(crate) use ranges::removals;
 pub(crate) use streams::{trims as stream_trims, trims_few};
 pub(crate) use strings::returned_bytes;
 pub use subcommands::{check_subcommand, find_subcommand, full_name, full_names, subcommands_of};
-pub use xread::{block_seconds, consumer_group, known_ids};
 pub(crate) use xread::{check_in_script, counted_read, read, read_max};
+pub use xread::{consumer_group, known_ids};
 
 /// The number of elements that a command returns, stores or removes, if it can be computed cheaply.
 pub(crate) fn affected(view: &View<'_>, name: &str, args: Args<'_>) -> usize {

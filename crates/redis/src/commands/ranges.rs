@@ -16,18 +16,18 @@ use crate::spec::Run::{Read, Write};
 use crate::spec::{Args, Spec, table};
 
 pub(crate) const TABLE: &[Spec] = table! {
-    "zrange", -4, Read(zrange), [], (1 1 1), "Returns members by rank, by score or by name.";
-    "zrangestore", -5, Write(zrangestore), [DENYOOM], (1 2 1), "Stores members by rank, by score or by name.";
-    "zrevrange", -4, Read(zrevrange), [], (1 1 1), "Returns members by rank, in descending order of scores.";
-    "zrangebyscore", -4, Read(zrangebyscore), [], (1 1 1), "Returns members by score.";
-    "zrevrangebyscore", -4, Read(zrevrangebyscore), [], (1 1 1), "Returns members by score, in descending order.";
-    "zrangebylex", -4, Read(zrangebylex), [], (1 1 1), "Returns members by name.";
-    "zrevrangebylex", -4, Read(zrevrangebylex), [], (1 1 1), "Returns members by name, in descending order.";
-    "zcount", 4, Read(zcount), [FAST], (1 1 1), "Counts members by score.";
-    "zlexcount", 4, Read(zlexcount), [FAST], (1 1 1), "Counts members by name.";
-    "zremrangebyrank", 4, Write(zremrangebyrank), [], (1 1 1), "Removes members by rank.";
-    "zremrangebyscore", 4, Write(zremrangebyscore), [], (1 1 1), "Removes members by score.";
-    "zremrangebylex", 4, Write(zremrangebylex), [], (1 1 1), "Removes members by name.";
+    "zrange", -4, Read(zrange), [], (1 1 1), Reads, Returned(60), Never, Level1, "Returns members by rank, by score or by name.";
+    "zrangestore", -5, Write(zrangestore), [DENYOOM], (1 2 1), StoresInFirst, Stored(600), Never, Level1, "Stores members by rank, by score or by name.";
+    "zrevrange", -4, Read(zrevrange), [], (1 1 1), Reads, Returned(60), Never, Level1, "Returns members by rank, in descending order of scores.";
+    "zrangebyscore", -4, Read(zrangebyscore), [], (1 1 1), Reads, Returned(60), Never, Level1, "Returns members by score.";
+    "zrevrangebyscore", -4, Read(zrevrangebyscore), [], (1 1 1), Reads, Returned(60), Never, Level1, "Returns members by score, in descending order.";
+    "zrangebylex", -4, Read(zrangebylex), [], (1 1 1), Reads, Returned(60), Never, Level1, "Returns members by name.";
+    "zrevrangebylex", -4, Read(zrevrangebylex), [], (1 1 1), Reads, Returned(60), Never, Level1, "Returns members by name, in descending order.";
+    "zcount", 4, Read(zcount), [FAST], (1 1 1), Reads, Arguments, Never, Level1, "Counts members by score.";
+    "zlexcount", 4, Read(zlexcount), [FAST], (1 1 1), Reads, Arguments, Never, Level1, "Counts members by name.";
+    "zremrangebyrank", 4, Write(zremrangebyrank), [], (1 1 1), Updates, Removed(600), Never, Level1, "Removes members by rank.";
+    "zremrangebyscore", 4, Write(zremrangebyscore), [], (1 1 1), Updates, Removed(600), Never, Level1, "Removes members by score.";
+    "zremrangebylex", 4, Write(zremrangebylex), [], (1 1 1), Updates, Removed(600), Never, Level1, "Removes members by name.";
 };
 
 /// The order that a range refers to.

@@ -16,11 +16,11 @@ use crate::spec::Run::Read;
 use crate::spec::{Args, Spec, table};
 
 pub(crate) const TABLE: &[Spec] = table! {
-    "keys", 2, Read(keys), [], (0 0 0), "Returns all keys that match a pattern. SCAN does so in steps.";
-    "scan", -2, Read(scan), [], (0 0 0), "Iterates over the keys.";
-    "hscan", -3, Read(hscan), [], (1 1 1), "Iterates over the fields of a hash.";
-    "sscan", -3, Read(sscan), [], (1 1 1), "Iterates over the members of a set.";
-    "zscan", -3, Read(zscan), [], (1 1 1), "Iterates over the members of a sorted set.";
+    "keys", 2, Read(keys), [], (0 0 0), Reads, Key(100), Never, Level1, "Returns all keys that match a pattern. SCAN does so in steps.";
+    "scan", -2, Read(scan), [], (0 0 0), Reads, Page(60), Never, Level1, "Iterates over the keys.";
+    "hscan", -3, Read(hscan), [], (1 1 1), Reads, Page(60), Never, Level1, "Iterates over the fields of a hash.";
+    "sscan", -3, Read(sscan), [], (1 1 1), Reads, Page(60), Never, Level1, "Iterates over the members of a set.";
+    "zscan", -3, Read(zscan), [], (1 1 1), Reads, Page(60), Never, Level1, "Iterates over the members of a sorted set.";
 };
 
 fn keys(view: &View<'_>, args: Args<'_>) -> Answer {

@@ -18,22 +18,22 @@ use crate::spec::Run::{Read, Write};
 use crate::spec::{Args, Spec, table};
 
 pub(crate) const TABLE: &[Spec] = table! {
-    "sadd", -3, Write(sadd), [DENYOOM FAST], (1 1 1), "Adds members to a set.";
-    "srem", -3, Write(srem), [FAST], (1 1 1), "Removes members of a set.";
-    "smembers", 2, Read(smembers), [], (1 1 1), "Returns all members of a set.";
-    "sismember", 3, Read(sismember), [FAST], (1 1 1), "Returns whether a set contains a member.";
-    "smismember", -3, Read(smismember), [FAST], (1 1 1), "Returns for each member whether a set contains it.";
-    "scard", 2, Read(scard), [FAST], (1 1 1), "Counts the members of a set.";
-    "smove", 4, Write(smove), [FAST], (1 2 1), "Moves a member from one set to another.";
-    "spop", -2, Write(spop), [FAST], (1 1 1), "Removes and returns random members of a set.";
-    "srandmember", -2, Read(srandmember), [], (1 1 1), "Returns random members of a set.";
-    "sinter", -2, Read(sinter), [], (1 -1 1), "Returns the intersection of sets.";
-    "sunion", -2, Read(sunion), [], (1 -1 1), "Returns the union of sets.";
-    "sdiff", -2, Read(sdiff), [], (1 -1 1), "Returns the difference of sets.";
-    "sintercard", -3, Read(sintercard), [MOVABLEKEYS], (0 0 0), "Returns the number of members in the intersection of sets.";
-    "sinterstore", -3, Write(sinterstore), [DENYOOM], (1 -1 1), "Stores the intersection of sets.";
-    "sunionstore", -3, Write(sunionstore), [DENYOOM], (1 -1 1), "Stores the union of sets.";
-    "sdiffstore", -3, Write(sdiffstore), [DENYOOM], (1 -1 1), "Stores the difference of sets.";
+    "sadd", -3, Write(sadd), [DENYOOM FAST], (1 1 1), Writes, Arguments, Never, Level1, "Adds members to a set.";
+    "srem", -3, Write(srem), [FAST], (1 1 1), Writes, Arguments, Never, Level1, "Removes members of a set.";
+    "smembers", 2, Read(smembers), [], (1 1 1), Reads, Element(60), Never, Level1, "Returns all members of a set.";
+    "sismember", 3, Read(sismember), [FAST], (1 1 1), Reads, Arguments, Never, Level1, "Returns whether a set contains a member.";
+    "smismember", -3, Read(smismember), [FAST], (1 1 1), Reads, Arguments, Never, Level1, "Returns for each member whether a set contains it.";
+    "scard", 2, Read(scard), [FAST], (1 1 1), Reads, Arguments, Never, Level1, "Counts the members of a set.";
+    "smove", 4, Write(smove), [FAST], (1 2 1), Updates, Arguments, Never, Level1, "Moves a member from one set to another.";
+    "spop", -2, Write(spop), [FAST], (1 1 1), Updates, Popped(1200), Never, Level1, "Removes and returns random members of a set.";
+    "srandmember", -2, Read(srandmember), [], (1 1 1), Reads, Chosen(60), Never, Level1, "Returns random members of a set.";
+    "sinter", -2, Read(sinter), [], (1 -1 1), Reads, Element(60), Never, Level1, "Returns the intersection of sets.";
+    "sunion", -2, Read(sunion), [], (1 -1 1), Reads, Element(600), Never, Level1, "Returns the union of sets.";
+    "sdiff", -2, Read(sdiff), [], (1 -1 1), Reads, Element(60), Never, Level1, "Returns the difference of sets.";
+    "sintercard", -3, Read(sintercard), [], (0 0 0, Counted(1)), Reads, Element(60), Never, Level1, "Returns the number of members in the intersection of sets.";
+    "sinterstore", -3, Write(sinterstore), [DENYOOM], (1 -1 1), StoresInFirst, Element(600), Never, Level1, "Stores the intersection of sets.";
+    "sunionstore", -3, Write(sunionstore), [DENYOOM], (1 -1 1), StoresInFirst, Element(600), Never, Level1, "Stores the union of sets.";
+    "sdiffstore", -3, Write(sdiffstore), [DENYOOM], (1 -1 1), StoresInFirst, Element(600), Never, Level1, "Stores the difference of sets.";
 };
 
 fn sadd(work: &mut Work<'_>, args: Args<'_>) -> Answer {

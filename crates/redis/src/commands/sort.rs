@@ -16,8 +16,8 @@ use crate::spec::Run::{Read, Write};
 use crate::spec::{Args, Spec, table};
 
 pub(crate) const TABLE: &[Spec] = table! {
-    "sort", -2, Write(sort), [DENYOOM MOVABLEKEYS], (1 1 1), "Sorts the elements of a key, and can store them.";
-    "sort_ro", -2, Read(sort_ro), [], (1 1 1), "Sorts the elements of a key.";
+    "sort", -2, Write(sort), [DENYOOM], (1 1 1, Parsed(keys_of)), StoresInLast, Sorted(600), Never, Level1, "Sorts the elements of a key, and can store them.";
+    "sort_ro", -2, Read(sort_ro), [], (1 1 1), Reads, Sorted(600), Never, Level1, "Sorts the elements of a key.";
 };
 
 /// The parsed arguments.
@@ -69,7 +69,7 @@ impl<'a> SortArgs<'a> {
 }
 
 /// The source key, and the target of STORE.
-pub(super) fn keys_of<'a>(args: Args<'a>) -> Vec<&'a Bytes> {
+fn keys_of(_rules: Rules, args: Args<'_>) -> Vec<&Bytes> {
     let options = SortArgs::read(args.get(2..).unwrap_or_default(), true).ok();
     args.get(1).into_iter().chain(options.and_then(|options| options.store)).collect()
 }

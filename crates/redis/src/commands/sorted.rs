@@ -12,21 +12,21 @@ use crate::spec::Run::{Read, Write};
 use crate::spec::{Args, Spec, table};
 
 pub(crate) const TABLE: &[Spec] = table! {
-    "zadd", -4, Write(zadd), [DENYOOM FAST], (1 1 1), "Adds members to a sorted set, or updates their scores.";
-    "zincrby", 4, Write(zincrby), [DENYOOM FAST], (1 1 1), "Increments the score of a member.";
-    "zrem", -3, Write(zrem), [FAST], (1 1 1), "Removes members of a sorted set.";
-    "zcard", 2, Read(zcard), [FAST], (1 1 1), "Counts the members of a sorted set.";
-    "zscore", 3, Read(zscore), [FAST], (1 1 1), "Returns the score of a member.";
-    "zmscore", -3, Read(zmscore), [FAST], (1 1 1), "Returns the scores of several members.";
-    "zrank", -3, Read(zrank), [FAST], (1 1 1), "Returns the rank of a member, in ascending order of scores.";
-    "zrevrank", -3, Read(zrevrank), [FAST], (1 1 1), "Returns the rank of a member, in descending order of scores.";
-    "zpopmin", -2, Write(zpopmin), [FAST], (1 1 1), "Removes and returns the members with the lowest scores.";
-    "zpopmax", -2, Write(zpopmax), [FAST], (1 1 1), "Removes and returns the members with the highest scores.";
-    "bzpopmin", -3, Write(bzpopmin), [FAST BLOCKING NOSCRIPT], (1 -2 1), "Removes and returns the member with the lowest score, or waits for one.";
-    "bzpopmax", -3, Write(bzpopmax), [FAST BLOCKING NOSCRIPT], (1 -2 1), "Removes and returns the member with the highest score, or waits for one.";
-    "zmpop", -4, Write(zmpop), [MOVABLEKEYS], (0 0 0), "Removes and returns members of the first sorted set that is not empty.";
-    "bzmpop", -5, Write(bzmpop), [MOVABLEKEYS BLOCKING], (0 0 0), "Removes and returns members of the first sorted set that is not empty, or waits for one.";
-    "zrandmember", -2, Read(zrandmember), [], (1 1 1), "Returns random members of a sorted set.";
+    "zadd", -4, Write(zadd), [DENYOOM FAST], (1 1 1), Writes, Arguments, Never, Level1, "Adds members to a sorted set, or updates their scores.";
+    "zincrby", 4, Write(zincrby), [DENYOOM FAST], (1 1 1), Updates, Arguments, Never, Level1, "Increments the score of a member.";
+    "zrem", -3, Write(zrem), [FAST], (1 1 1), Writes, Arguments, Never, Level1, "Removes members of a sorted set.";
+    "zcard", 2, Read(zcard), [FAST], (1 1 1), Reads, Arguments, Never, Level1, "Counts the members of a sorted set.";
+    "zscore", 3, Read(zscore), [FAST], (1 1 1), Reads, Arguments, Never, Level1, "Returns the score of a member.";
+    "zmscore", -3, Read(zmscore), [FAST], (1 1 1), Reads, Arguments, Never, Level1, "Returns the scores of several members.";
+    "zrank", -3, Read(zrank), [FAST], (1 1 1), Reads, Arguments, Never, Level1, "Returns the rank of a member, in ascending order of scores.";
+    "zrevrank", -3, Read(zrevrank), [FAST], (1 1 1), Reads, Arguments, Never, Level1, "Returns the rank of a member, in descending order of scores.";
+    "zpopmin", -2, Write(zpopmin), [FAST], (1 1 1), Updates, Popped(1200), Never, Level1, "Removes and returns the members with the lowest scores.";
+    "zpopmax", -2, Write(zpopmax), [FAST], (1 1 1), Updates, Popped(1200), Never, Level1, "Removes and returns the members with the highest scores.";
+    "bzpopmin", -3, Write(bzpopmin), [FAST NOSCRIPT], (1 -2 1), Updates, Arguments, ForAny, Level1, "Removes and returns the member with the lowest score, or waits for one.";
+    "bzpopmax", -3, Write(bzpopmax), [FAST NOSCRIPT], (1 -2 1), Updates, Arguments, ForAny, Level1, "Removes and returns the member with the highest score, or waits for one.";
+    "zmpop", -4, Write(zmpop), [], (0 0 0, Counted(1)), Updates, Popped(1200), Never, Level1, "Removes and returns members of the first sorted set that is not empty.";
+    "bzmpop", -5, Write(bzmpop), [], (0 0 0, Counted(2)), Updates, Popped(1200), ForCounted, Level1, "Removes and returns members of the first sorted set that is not empty, or waits for one.";
+    "zrandmember", -2, Read(zrandmember), [], (1 1 1), Reads, Chosen(60), Never, Level1, "Returns random members of a sorted set.";
 };
 
 /// A reply with a score.

@@ -19,15 +19,15 @@ use crate::spec::Run::{Read, Write};
 use crate::spec::{Args, Spec, table};
 
 pub(crate) const TABLE: &[Spec] = table! {
-    "xadd", -5, Write(xadd), [DENYOOM FAST], (1 1 1), "Adds an entry to a stream.";
-    "xdel", -3, Write(xdel), [FAST], (1 1 1), "Deletes entries of a stream.";
-    "xinfo", -2, Read(xinfo), [], (2 2 1), "Describes a stream and its consumer groups.";
-    "xlen", 2, Read(xlen), [FAST], (1 1 1), "Counts the entries of a stream.";
-    "xrange", -4, Read(xrange), [], (1 1 1), "Returns entries of a stream.";
-    "xread", -4, Read(xread), [BLOCKING MOVABLEKEYS], (0 0 0), "Returns entries after given ids. Can block.";
-    "xrevrange", -4, Read(xrevrange), [], (1 1 1), "Returns entries of a stream in reverse order.";
-    "xsetid", -3, Write(xsetid), [DENYOOM FAST], (1 1 1), "Sets the last id of a stream.";
-    "xtrim", -4, Write(xtrim), [], (1 1 1), "Deletes the first entries of a stream.";
+    "xadd", -5, Write(xadd), [DENYOOM FAST], (1 1 1), Updates, Removed(300), Never, Level1, "Adds an entry to a stream.";
+    "xdel", -3, Write(xdel), [FAST], (1 1 1), Updates, Arguments, Never, Level1, "Deletes entries of a stream.";
+    "xinfo", -2, Read(xinfo), [], (2 2 1), Reads, Pending(80), Never, Level1, "Describes a stream and its consumer groups.";
+    "xlen", 2, Read(xlen), [FAST], (1 1 1), Reads, Arguments, Never, Level1, "Counts the entries of a stream.";
+    "xrange", -4, Read(xrange), [], (1 1 1), Reads, Returned(60), Never, Level1, "Returns entries of a stream.";
+    "xread", -4, Read(xread), [], (0 0 0, Parsed(super::xread::keys_of)), Reads, Read(300), ForEntries, Level1, "Returns entries after given ids. Can block.";
+    "xrevrange", -4, Read(xrevrange), [], (1 1 1), Reads, Returned(60), Never, Level1, "Returns entries of a stream in reverse order.";
+    "xsetid", -3, Write(xsetid), [DENYOOM FAST], (1 1 1), Updates, Arguments, Never, Level1, "Sets the last id of a stream.";
+    "xtrim", -4, Write(xtrim), [], (1 1 1), Updates, Removed(300), Never, Level1, "Deletes the first entries of a stream.";
 };
 
 /// The number of entries in a block (a listpack) of a Redis stream. With `~`, only whole blocks are trimmed.

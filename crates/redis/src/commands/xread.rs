@@ -138,7 +138,7 @@ pub(super) fn xread(view: &View<'_>, args: Args<'_>) -> Answer {
 ///
 /// # Errors
 /// If the arguments are invalid.
-pub fn block_seconds(args: Args<'_>) -> Result<Option<f64>, Error> {
+pub(super) fn block_seconds(args: Args<'_>) -> Result<Option<f64>, Error> {
     Ok(ReadArgs::read(args)?.block_ms.map(|ms| ms as f64 / 1000.0))
 }
 
@@ -228,6 +228,6 @@ pub(crate) fn counted_read(
 }
 
 /// The keys of XREAD and XREADGROUP.
-pub(super) fn keys_of(args: Args<'_>) -> Vec<&Bytes> {
+pub(super) fn keys_of(_rules: Rules, args: Args<'_>) -> Vec<&Bytes> {
     ReadArgs::read(args).map_or(Vec::new(), |read| read.keys.iter().collect())
 }

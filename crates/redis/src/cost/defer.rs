@@ -75,9 +75,7 @@ impl Keyspace {
             let is_long = || position > 0 || may_take_long(&view, spec, args, more);
             // The entry's budget is used up, so scripts are deferred. Short commands still run. If they were deferred,
             // they might end up behind another long script in the next entry.
-            spec.name == "script"
-                || spec.name.starts_with("eval")
-                || steps > ENTRY_STEPS && is_long()
+            spec.name == "script" || spec.is_script() || steps > ENTRY_STEPS && is_long()
         })
     }
 

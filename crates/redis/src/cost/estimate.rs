@@ -1,7 +1,5 @@
 //! Defines what the execution time of each command depends on, and estimates that time for the current keys.
 
-use std::sync::LazyLock;
-
 use bytes::Bytes;
 
 use crate::commands::args::{count_of, is};
@@ -14,7 +12,7 @@ use crate::keyspace::value::Typed as _;
 use crate::number::integer;
 use crate::rdb;
 use crate::rules::Rules;
-use crate::spec::{Args, ByName, Spec, flag};
+use crate::spec::{Args, Spec, Unit, flag};
 
 /// The duration of a step of a script.
 pub(crate) const STEP_NANOS: u64 = 10;
@@ -27,132 +25,6 @@ pub(super) const FEW_ELEMENTS: u64 = 100;
 
 /// The time to pick one random element when repeats are allowed.
 const REPEATED_NANOS: u64 = 1200;
-
-/// The quantity that a command's execution time depends on. Each variant holds the nanoseconds per unit.
-#[derive(Debug, Clone, Copy)]
-pub(super) enum Unit {
-    /// Nothing but the size of the command's arguments and reply.
-    Arguments,
-    /// The elements of its keys.
-    Element(u64),
-    /// The elements of its keys, although the command usually visits only a few of them.
-    SomeElements(u64),
-    /// The elements that the command returns. A script is not charged for them in advance, but when it receives the
-    /// reply.
-    Returned(u64),
-    /// The elements that it stores.
-    Stored(u64),
-    /// The elements that it removes.
-    Removed(u64),
-    /// The elements or keys that it examines, according to COUNT.
-    Page(u64),
-    /// The elements that it removes and returns, according to COUNT.
-    Popped(u64),
-    /// All elements of the key, if the command returns many distinct random elements. If the command allows repeats,
-    /// only the returned elements count.
-    Chosen(u64),
-    /// The entries that it reads from streams.
-    Read(u64),
-    /// The elements of the key that SORT sorts, counted once for each BY or GET pattern.
-    Sorted(u64),
-    /// The pending entries of its streams.
-    Pending(u64),
-    /// The pending entries of its stream, if it deletes a consumer or a group.
-    Dismissed(u64),
-    /// The bytes of the strings at its keys, which are copied.
-    KibiByte(u64),
-    /// The bytes of a string that is copied in order to change it. A chunked string is changed in place, and does not
-    /// count.
-    CopiedKibiByte(u64),
-    /// The bytes of the strings at its keys, and of the string that it stores.
-    StoredKibiByte { read: u64, stored: u64 },
-    /// The bytes of a string that it returns.
-    ReturnedKibiByte(u64),
-    /// The 64-bit words that LCS computes for two strings.
-    Comparison(u64),
-    /// The HyperLogLogs that the command reads or writes. Each is charged for all of its registers.
-    Sketch(u64),
-    /// The arguments of a command that changes the deadlines of fields, if there are many.
-    Field(u64),
-    /// The keys of the database.
-    Key(u64),
-    /// The serialized value in the arguments of RESTORE.
-    Payload,
-    /// Scripts cannot be estimated. They have a limit of their own instead.
-    Script,
-}
-
-/// The unit of each command on keys, with the names of the commands.
-pub(super) const UNITS: &[(Unit, &str)] = &[
-    (Unit::Script, "eval evalsha eval_ro evalsha_ro"),
-    (Unit::Key(100), "keys"),
-    // Cheap per key, because the keys are freed on another thread.
-    (Unit::Key(3), "flushdb flushall"),
-    (Unit::Payload, "restore"),
-    (Unit::CopiedKibiByte(3000), "append setrange setbit bitfield"),
-    (Unit::KibiByte(500), "bitcount bitpos"),
-    (Unit::StoredKibiByte { read: 500, stored: 4000 }, "bitop"),
-    (Unit::ReturnedKibiByte(500), "getrange substr"),
-    (Unit::Comparison(3), "lcs"),
-    (Unit::Sketch(20_000), "pfadd pfcount pfmerge"),
-    (
-        Unit::Element(600),
-        "sinterstore sunionstore sdiffstore zunionstore zinterstore zdiffstore geosearchstore copy \
-         sunion zunion zinter zdiff dump",
-    ),
-    (Unit::Field(1000), "hexpire hpexpire hexpireat hpexpireat hpersist hgetex hsetex hgetdel"),
-    (Unit::Sorted(600), "sort sort_ro"),
-    (Unit::Element(60), "sinter sdiff sintercard zintercard smembers hgetall hkeys hvals"),
-    (
-        Unit::SomeElements(60),
-        "linsert lrem lpos georadius georadius_ro georadiusbymember georadiusbymember_ro geosearch",
-    ),
-    (
-        Unit::Returned(60),
-        "lrange zrange zrevrange zrangebyscore zrevrangebyscore zrangebylex zrevrangebylex xrange \
-         xrevrange",
-    ),
-    (Unit::Stored(600), "zrangestore"),
-    (Unit::Removed(300), "ltrim xtrim xadd"),
-    (Unit::Removed(600), "zremrangebyrank zremrangebyscore zremrangebylex"),
-    (Unit::Page(60), "scan hscan sscan zscan"),
-    (Unit::Popped(1200), "spop zpopmin zpopmax zmpop bzmpop"),
-    (Unit::Popped(300), "lpop rpop lmpop blmpop"),
-    (Unit::Chosen(60), "srandmember hrandfield zrandmember"),
-    (Unit::Read(300), "xread"),
-    (Unit::Read(1500), "xreadgroup"),
-    (Unit::Pending(80), "xpending xautoclaim xinfo"),
-    (Unit::Dismissed(1000), "xgroup"),
-    (
-        Unit::Arguments,
-        "get set setnx setex psetex getset getdel getex mget mset msetnx incr decr incrby decrby \
-         incrbyfloat strlen getbit bitfield_ro \
-         del unlink exists touch type rename renamenx move expire pexpire expireat pexpireat ttl \
-         pttl expiretime pexpiretime persist randomkey dbsize swapdb object memory \
-         hset hmset hsetnx hget hmget hlen hexists hstrlen hdel hincrby hincrbyfloat \
-         httl hpttl hexpiretime hpexpiretime \
-         lpush rpush lpushx rpushx blpop brpop lmove blmove rpoplpush \
-         brpoplpush llen lindex lset \
-         sadd srem sismember smismember scard smove \
-         zadd zincrby zrem zcard zscore zmscore zrank zrevrank zcount zlexcount \
-         bzpopmin bzpopmax geoadd geodist geohash geopos \
-         xack xclaim xdel xlen xsetid \
-         publish spublish script config",
-    ),
-];
-
-/// [`UNITS`] by command.
-static BY_COMMAND: LazyLock<ByName<Unit>> = LazyLock::new(|| {
-    let all = UNITS
-        .iter()
-        .flat_map(|(unit, names)| names.split(' ').map(|name| (name.as_bytes(), *unit)));
-    all.collect()
-});
-
-/// The unit of a command's time. Commands that the connection executes are not in the table.
-pub(super) fn unit(spec: &Spec) -> Unit {
-    BY_COMMAND.get(spec.name.as_bytes()).copied().unwrap_or(Unit::Arguments)
-}
 
 /// The number of elements that a command may remove according to its arguments.
 pub(super) fn popped_max(spec: &Spec, args: Args<'_>) -> u64 {
@@ -177,7 +49,7 @@ impl View<'_> {
         if self.space.rules < Rules::Level2 {
             return self.steps_at_level_1(spec, args);
         }
-        match unit(spec) {
+        match spec.unit {
             Unit::Returned(_) => 0,
             Unit::Read(_) if !spec.is(flag::WRITE) => 0,
             unit => self.nanos(unit, spec, args) / STEP_NANOS,
@@ -187,7 +59,7 @@ impl View<'_> {
     /// The steps that a command is charged against the budget of its log entry. Scripts are not included, because they
     /// count their own steps as they run.
     pub(crate) fn entry_steps(&self, spec: &Spec, args: Args<'_>) -> u64 {
-        self.nanos(unit(spec), spec, args) / STEP_NANOS
+        self.nanos(spec.unit, spec, args) / STEP_NANOS
     }
 
     /// The estimated time of a command in nanoseconds, excluding the time for its arguments. The number of arguments

@@ -23,9 +23,9 @@ use crate::glob;
 use crate::keyspace::View;
 use crate::keyspace::fields::Fields;
 use crate::number::integer;
-use crate::spec::{Args, Spec};
+use crate::spec::{Args, Spec, Unit};
 pub(crate) use estimate::STEP_NANOS;
-use estimate::{FEW_ELEMENTS, Unit, field_nanos, popped_max, unit};
+use estimate::{FEW_ELEMENTS, field_nanos, popped_max};
 pub use meter::Meter;
 
 /// The cap on the estimate of a command that usually visits only a few elements of a large key. The cap keeps such a
@@ -58,7 +58,7 @@ impl Cost {
     pub fn fixed(args: &[Bytes]) -> Option<Cost> {
         let (spec, _) = args.first().and_then(|name| find(name)).unzip();
         let Some(spec) = spec else { return Some(Cost::default()) };
-        match unit(spec) {
+        match spec.unit {
             Unit::Arguments => Some(Cost::default()),
             Unit::Removed(_) if commands::trims_few(spec.name, args) => Some(Cost::default()),
             Unit::Popped(_) if popped_max(spec, args) <= FEW_ELEMENTS => Some(Cost::default()),
@@ -105,7 +105,7 @@ impl View<'_> {
     /// Estimates the cost of a command with the current keys.
     pub fn cost(&self, number: usize, args: &[Bytes]) -> Cost {
         let Some(spec) = spec_of(args) else { return Cost::default() };
-        let unit = unit(spec);
+        let unit = spec.unit;
         let nanos = self.of(number).nanos(unit, spec, args);
         let nanos = match unit {
             Unit::Script => return Cost::SCRIPT,
@@ -131,7 +131,7 @@ impl View<'_> {
     pub fn nanos_max(&self, args: &[Bytes]) -> u64 {
         let Some(spec) = spec_of(args) else { return 0 };
         let nanos = self.current_nanos_max(spec, args);
-        let surcharge = match (spec.name, unit(spec)) {
+        let surcharge = match (spec.name, spec.unit) {
             _ if nanos > SHORT_ENTRY_NANOS_MAX => 0,
             // Later commands find the value under another name. Assume that they process all of it.
             ("rename" | "renamenx" | "move", _) => self.nanos(Unit::Element(600), spec, args),
@@ -152,7 +152,7 @@ impl View<'_> {
     }
 
     fn current_nanos_max(&self, spec: &Spec, args: Args<'_>) -> u64 {
-        let unit = unit(spec);
+        let unit = spec.unit;
         let metered = match unit {
             Unit::Script => return u64::MAX,
             Unit::Key(_) | Unit::Page(_) | Unit::Sorted(_) if has_slow_pattern(spec, args) => {
@@ -181,21 +181,10 @@ fn skips_expired_fields(spec: &Spec) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::estimate::UNITS;
-    use super::*;
-    use crate::spec::Spec;
-    use crate::{Keyspace, command};
 
-    #[test]
-    fn every_command_on_keys_has_one_unit() {
-        let mut names: Vec<&str> = UNITS.iter().flat_map(|(_, names)| names.split(' ')).collect();
-        names.sort_unstable();
-        let is_on_keys = |spec: &&Spec| !matches!(spec.run, command::Run::Session);
-        let specs = command::all().map(|(spec, _)| spec).filter(is_on_keys);
-        let mut all: Vec<&str> = specs.map(|spec| spec.name).collect();
-        all.sort_unstable();
-        assert_eq!(names, all);
-    }
+    use super::*;
+
+    use crate::{Keyspace, command};
 
     /// Regression: a script could run for an hour, because slow commands such as LCS were charged only a few steps.
     #[test]

@@ -21,7 +21,7 @@ use crate::keyspace::chunked::STRING_BYTES_MAX;
 use crate::keyspace::{ChangeCounts, Work};
 use crate::number::shortest;
 use crate::reply::{Error, Reply};
-use crate::spec::{Args, Find, Run, Spec, flag, is_known_at};
+use crate::spec::{Args, Find, Run, Spec, flag};
 
 /// A script with its arguments.
 pub(super) struct Script<'a> {
@@ -323,8 +323,9 @@ impl<'a, 'w> Host<'a, 'w> {
     /// Executes a command, unless it is refused.
     fn carry_out(&self, arguments: &[Bytes]) -> Result<Reply, Error> {
         let is = |word: &str| arguments[0].eq_ignore_ascii_case(word.as_bytes());
-        let is_known = is_known_at(self.work.borrow().space.rules, &arguments[0]);
-        let Some((spec, _)) = (self.find)(&arguments[0]).filter(|_| is_known) else {
+        let rules = self.work.borrow().space.rules;
+        let Some((spec, _)) = (self.find)(&arguments[0]).filter(|(spec, _)| spec.since <= rules)
+        else {
             let text = "ERR Unknown Redis command called from script";
             return Err(self.worded(text, "ERR Unknown command called from script"));
         };

@@ -4,7 +4,7 @@
 //! `redis/channel/NAME`. So the same roles work for both etcd and Redis clients.
 
 use bytes::Bytes;
-use quorate_redis::command::{self, Spec, flag};
+use quorate_redis::command::{self, KeyUse, Spec, flag};
 use quorate_redis::number::float;
 use quorate_redis::{Rules, glob};
 
@@ -72,48 +72,12 @@ impl Auth {
     }
 }
 
-/// Commands that write without revealing the previous value.
-const WRITE_ONLY: [&str; 32] = [
-    "append",
-    "del",
-    "expire",
-    "expireat",
-    "hdel",
-    "hexpire",
-    "hexpireat",
-    "hmset",
-    "hpersist",
-    "hpexpire",
-    "hpexpireat",
-    "hset",
-    "hsetex",
-    "lpush",
-    "lrem",
-    "ltrim",
-    "mset",
-    "persist",
-    "pexpire",
-    "pexpireat",
-    "psetex",
-    "rpush",
-    "sadd",
-    "set",
-    "setex",
-    "setrange",
-    "srem",
-    "unlink",
-    "zadd",
-    "zrem",
-    "flushdb",
-    "hsetnx",
-];
-
 /// Whether the option `word` is among the arguments from position `at` on.
 fn has_option(arguments: &[Bytes], at: usize, word: &str) -> bool {
     arguments.iter().skip(at).any(|argument| argument.eq_ignore_ascii_case(word.as_bytes()))
 }
 
-/// Whether an option makes a command in [`WRITE_ONLY`] return a value. These options are GET in a SET command, and INCR
+/// Whether an option makes a command that only writes return a value. These options are GET in a SET command, and INCR
 /// in a ZADD command. At feature level 1, a value or member with one of these names is mistaken for the option.
 fn returns_value(rules: Rules, command: &str, arguments: &[Bytes]) -> bool {
     if rules < Rules::Level2 {
@@ -173,15 +137,15 @@ impl RequiredAccess {
     ) -> RequiredAccess {
         // From level 2 on, the source keys only have to be readable. At level 1, they have to be writable, too.
         if rules >= Rules::Level2
-            && let Some([sources, targets]) = command::sources_and_targets(spec.name, &keys)
+            && let Some([sources, targets]) = spec.sources_and_targets(&keys)
         {
-            // PFMERGE also reads its target, because the result includes the target's previous value.
-            let reads = if spec.name == "pfmerge" { &keys[..] } else { sources }.to_vec();
+            let reads =
+                if spec.key_use == KeyUse::MergesIntoFirst { &keys[..] } else { sources }.to_vec();
             return RequiredAccess { reads, writes: targets.to_vec(), ..RequiredAccess::default() };
         }
         let is_write = spec.is(flag::WRITE);
         let is_write_only =
-            WRITE_ONLY.contains(&spec.name) && !returns_value(rules, spec.name, arguments);
+            spec.key_use == KeyUse::Writes && !returns_value(rules, spec.name, arguments);
         let writes = if is_write { keys.clone() } else { Vec::new() };
         let reads = if is_write && is_write_only { Vec::new() } else { keys };
         RequiredAccess { reads, writes, ..RequiredAccess::default() }
