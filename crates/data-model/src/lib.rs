@@ -12,6 +12,7 @@
 //! [`RecentRequests`] lets etcd's keys and DynamoDB's tables recognize repeated writes.
 
 mod recent;
+pub mod varint;
 
 pub use recent::{RecentRequests, RequestId};
 

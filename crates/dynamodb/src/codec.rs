@@ -2,26 +2,8 @@
 //!
 //! [`Reader`] returns `None` for damaged input, and never panics.
 
-/// Appends `number` as a varint: 7 bits per byte, the lowest first.
-pub(crate) fn put_number(out: &mut Vec<u8>, mut number: u64) {
-    while number >= 0x80 {
-        out.push(number as u8 | 0x80);
-        number >>= 7;
-    }
-    out.push(number as u8);
-}
-
-/// The number of bytes that [`put_number`] appends.
-pub(crate) fn number_len(number: u64) -> usize {
-    let bits = u64::BITS - (number | 1).leading_zeros();
-    bits.div_ceil(7) as usize
-}
-
-/// Appends the length of `bytes`, then `bytes`.
-pub(crate) fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
-    put_number(out, bytes.len() as u64);
-    out.extend_from_slice(bytes);
-}
+pub(crate) use quorate_data_model::varint::{number_len, put_bytes, put_number};
+use quorate_data_model::varint::{take_bytes, take_number};
 
 /// Appends a list: its length, then each member as `put` writes it.
 pub(crate) fn put_list<T>(out: &mut Vec<u8>, list: &[T], put: impl Fn(&mut Vec<u8>, &T)) {
@@ -79,24 +61,11 @@ impl<'a> Reader<'a> {
     }
 
     pub(crate) fn number(&mut self) -> Option<u64> {
-        let mut number = 0;
-        for shift in (0..u64::BITS).step_by(7) {
-            let byte = self.byte()?;
-            let bits = u64::from(byte & 0x7F);
-            if bits << shift >> shift != bits {
-                return None;
-            }
-            number |= bits << shift;
-            if byte < 0x80 {
-                return Some(number);
-            }
-        }
-        None
+        take_number(&mut self.rest)
     }
 
     pub(crate) fn bytes(&mut self) -> Option<&'a [u8]> {
-        let len = self.number()?;
-        self.take(usize::try_from(len).ok()?)
+        take_bytes(&mut self.rest)
     }
 
     pub(crate) fn text(&mut self) -> Option<&'a str> {

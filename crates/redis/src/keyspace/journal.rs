@@ -9,6 +9,9 @@
 //! order of [`Journal::removed`].
 
 use quorate_data_model::Slot;
+pub(crate) use quorate_data_model::varint::{
+    number_len, put_bytes, put_number, take_bytes, take_number,
+};
 
 use super::table::RecordLocation;
 use crate::Rules;
@@ -148,48 +151,6 @@ pub(super) fn compared(record: &[u8]) -> Option<[&[u8]; 2]> {
     // For a stream with consumer groups, also leave out the rest of the record, because the groups contain owner
     // numbers, too.
     Some([head, if kind == kind::GROUPED_STREAM { &[] } else { rest }])
-}
-
-/// The number of bytes that [`put_number`] writes.
-pub(crate) fn number_len(number: u64) -> usize {
-    (64 - (number | 1).leading_zeros()).div_ceil(7) as usize
-}
-
-/// Writes a number as a varint.
-pub(crate) fn put_number(out: &mut Vec<u8>, mut number: u64) {
-    while number >= 0x80 {
-        out.push(number as u8 | 0x80);
-        number >>= 7;
-    }
-    out.push(number as u8);
-}
-
-/// The inverse of [`put_number`].
-pub(crate) fn take_number(from: &mut &[u8]) -> Option<u64> {
-    let mut number = 0;
-    for shift in (0..64).step_by(7) {
-        let (&byte, rest) = from.split_first()?;
-        *from = rest;
-        number |= u64::from(byte & 0x7f) << shift;
-        if byte < 0x80 {
-            return Some(number);
-        }
-    }
-    None
-}
-
-/// Writes bytes, preceded by their length.
-pub(crate) fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
-    put_number(out, bytes.len() as u64);
-    out.extend_from_slice(bytes);
-}
-
-/// The inverse of [`put_bytes`].
-pub(crate) fn take_bytes<'a>(from: &mut &'a [u8]) -> Option<&'a [u8]> {
-    let len = usize::try_from(take_number(from)?).ok()?;
-    let (bytes, rest) = from.split_at_checked(len)?;
-    *from = rest;
-    Some(bytes)
 }
 
 /// The header of the record for part `number` of the collection `owner`. The content of the part follows it.

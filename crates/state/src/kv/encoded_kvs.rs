@@ -7,6 +7,7 @@
 //! tracked.
 
 use bytes::Bytes;
+use quorate_data_model::varint::{number_len, put_number, take_bytes};
 
 use super::event::EventKind;
 use crate::mvcc::entry::KeyVersion;
@@ -166,7 +167,7 @@ impl EncodedKvs {
     /// Writes the header of a pair of `len` bytes. Returns false if the pair is omitted.
     fn begin(&mut self, len: usize) -> bool {
         self.len += 1;
-        let framed = 1 + record::varint_len(len as u64) + len;
+        let framed = 1 + number_len(len as u64) + len;
         if self.omitted_bytes > 0 || framed > self.bytes_max - self.bytes.len() {
             self.omit_all();
             self.omitted_bytes += framed;
@@ -174,7 +175,7 @@ impl EncodedKvs {
         }
         self.bytes.reserve(framed);
         self.bytes.push(TAG_KVS);
-        record::put_varint(&mut self.bytes, len as u64);
+        put_number(&mut self.bytes, len as u64);
         true
     }
 
@@ -188,10 +189,8 @@ impl EncodedKvs {
         let mut pairs = Vec::with_capacity(self.len);
         let mut rest = &self.bytes[..];
         while let Some((&TAG_KVS, framed)) = rest.split_first() {
-            let length = record::read_varint(framed)?;
-            let (kv, after) = length.rest.split_at_checked(usize::try_from(length.value).ok()?)?;
-            pairs.push(Pair::decode(kv)?);
-            rest = after;
+            rest = framed;
+            pairs.push(Pair::decode(take_bytes(&mut rest)?)?);
         }
         Some(pairs)
     }

@@ -5,6 +5,7 @@
 //! hand, because it is the hottest loop of the state. A test compares its output with that of prost.
 
 use bytes::Bytes;
+use quorate_data_model::varint::{number_len, put_number, take_number};
 
 use super::super::revision::Revision;
 use super::super::schema::{self, RECORD_KEY_BYTES};
@@ -70,19 +71,19 @@ impl<'a> Pair<'a> {
     pub(crate) fn decode(mut bytes: &'a [u8]) -> Option<Self> {
         let mut pair = Pair::default();
         while let Some((&tag, rest)) = bytes.split_first() {
-            let number = read_varint(rest)?;
-            bytes = number.rest;
+            bytes = rest;
+            let number = take_number(&mut bytes)?;
             match tag {
                 TAG_KEY | TAG_VALUE => {
-                    let field = bytes.split_at_checked(usize::try_from(number.value).ok()?)?;
+                    let field = bytes.split_at_checked(usize::try_from(number).ok()?)?;
                     bytes = field.1;
                     let target = if tag == TAG_KEY { &mut pair.key } else { &mut pair.value };
                     *target = field.0;
                 }
-                TAG_CREATE_REVISION => pair.create_revision = number.value.cast_signed(),
-                TAG_MOD_REVISION => pair.mod_revision = number.value.cast_signed(),
-                TAG_VERSION => pair.version = number.value.cast_signed(),
-                TAG_LEASE => pair.lease = number.value.cast_signed(),
+                TAG_CREATE_REVISION => pair.create_revision = number.cast_signed(),
+                TAG_MOD_REVISION => pair.mod_revision = number.cast_signed(),
+                TAG_VERSION => pair.version = number.cast_signed(),
+                TAG_LEASE => pair.lease = number.cast_signed(),
                 _ => return None,
             }
         }
@@ -149,60 +150,27 @@ pub(crate) fn key_of(kv: &Bytes) -> Bytes {
     kv.slice_ref(pair.key)
 }
 
-/// Appends a protobuf varint.
-pub(crate) fn put_varint(out: &mut Vec<u8>, mut value: u64) {
-    while value >= 0x80 {
-        out.push((value & 0x7f) as u8 | 0x80);
-        value >>= 7;
-    }
-    out.push(value as u8);
-}
-
-/// The number of bytes that [`put_varint`] appends.
-pub(crate) fn varint_len(value: u64) -> usize {
-    let bits = 64 - (value | 1).leading_zeros() as usize;
-    bits.div_ceil(7)
-}
-
-/// A decoded number and the bytes after it.
-pub(crate) struct Varint<'a> {
-    pub(crate) value: u64,
-    pub(crate) rest: &'a [u8],
-}
-
-/// Reads a protobuf varint.
-pub(crate) fn read_varint(bytes: &[u8]) -> Option<Varint<'_>> {
-    let mut value = 0;
-    for (at, &byte) in bytes.iter().enumerate().take(10) {
-        value |= u64::from(byte & 0x7f) << (7 * at);
-        if byte < 0x80 {
-            return Some(Varint { value, rest: &bytes[at + 1..] });
-        }
-    }
-    None
-}
-
 fn put_bytes(out: &mut Vec<u8>, tag: u8, bytes: &[u8]) {
     if !bytes.is_empty() {
         out.push(tag);
-        put_varint(out, bytes.len() as u64);
+        put_number(out, bytes.len() as u64);
         out.extend_from_slice(bytes);
     }
 }
 
 fn bytes_len(bytes: &[u8]) -> usize {
-    if bytes.is_empty() { 0 } else { 1 + varint_len(bytes.len() as u64) + bytes.len() }
+    if bytes.is_empty() { 0 } else { 1 + number_len(bytes.len() as u64) + bytes.len() }
 }
 
 fn put_integer(out: &mut Vec<u8>, tag: u8, value: i64) {
     if value != 0 {
         out.push(tag);
-        put_varint(out, value.cast_unsigned());
+        put_number(out, value.cast_unsigned());
     }
 }
 
 fn integer_len(value: i64) -> usize {
-    if value == 0 { 0 } else { 1 + varint_len(value.cast_unsigned()) }
+    if value == 0 { 0 } else { 1 + number_len(value.cast_unsigned()) }
 }
 
 #[cfg(test)]

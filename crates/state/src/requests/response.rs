@@ -12,8 +12,8 @@
 //! Numbers are varints. Byte strings are prefixed with their length.
 
 use bytes::Bytes;
+use quorate_data_model::varint::{put_bytes, put_number, take_number};
 
-use crate::mvcc::record::{put_varint, read_varint};
 use crate::response::{
     DeleteRangeResult, LeaseInfo, OpResult, PutResult, RangeResult, Repeated, Response,
     TxnOpResult, TxnResult,
@@ -29,7 +29,7 @@ const LEASE_REVOKE: u64 = 5;
 /// Encodes the response of a command that left the store at `revision`.
 pub(super) fn encode(revision: i64, response: Option<&Response>) -> Vec<u8> {
     let mut out = Vec::new();
-    put_varint(&mut out, revision.cast_unsigned());
+    put_number(&mut out, revision.cast_unsigned());
     match response {
         Some(Response::Operation(result)) => put_result(&mut out, result),
         Some(Response::LeaseGrant(LeaseInfo { id, ttl_seconds, expires_at_ms })) => {
@@ -62,7 +62,7 @@ fn put_result(out: &mut Vec<u8>, result: &OpResult) {
         OpResult::Txn(TxnResult { succeeded, operations }) => {
             put_numbers(out, &[TXN, (*succeeded).into(), operations.len() as u64]);
             for TxnOpResult { revision, result } in operations {
-                put_varint(out, revision.cast_unsigned());
+                put_number(out, revision.cast_unsigned());
                 put_result(out, result);
             }
         }
@@ -70,12 +70,7 @@ fn put_result(out: &mut Vec<u8>, result: &OpResult) {
 }
 
 fn put_numbers(out: &mut Vec<u8>, numbers: &[u64]) {
-    numbers.iter().for_each(|number| put_varint(out, *number));
-}
-
-pub(super) fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
-    put_varint(out, bytes.len() as u64);
-    out.extend_from_slice(bytes);
+    numbers.iter().for_each(|number| put_number(out, *number));
 }
 
 /// The inverse of [`encode`].
@@ -89,9 +84,7 @@ pub(super) struct Reader<'a>(pub(super) &'a [u8]);
 
 impl<'a> Reader<'a> {
     pub(super) fn number(&mut self) -> Option<u64> {
-        let number = read_varint(self.0)?;
-        self.0 = number.rest;
-        Some(number.value)
+        take_number(&mut self.0)
     }
 
     fn signed(&mut self) -> Option<i64> {

@@ -14,12 +14,12 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use quorate_data_model::RecentRequests;
+use quorate_data_model::varint::{put_bytes, put_number};
 use quorate_storage::{Backend, Batch, StorageError};
 
-use super::response::{Reader, put_bytes};
+use super::response::Reader;
 use super::{REQUEST_ID_SECONDS, RequestKey};
 use crate::kv::write::KEPT_RESPONSE_BYTES_MAX;
-use crate::mvcc::record::put_varint;
 use crate::schema::{self, StoredPair, damaged};
 
 /// The maximum number of requests. Each takes about 200 bytes of memory. Tests use lower limits.
@@ -165,7 +165,7 @@ impl Requests {
     pub(super) fn add(&mut self, key: RequestKey, response: &[u8], index: u64, time_ms: u64) {
         let (_, page) = self.open.get_or_insert_with(|| {
             let mut page = Vec::new();
-            put_varint(&mut page, time_ms);
+            put_number(&mut page, time_ms);
             (index, page)
         });
         let place = Place { index, start: page.len() };

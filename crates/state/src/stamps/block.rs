@@ -13,8 +13,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-
-use crate::mvcc::record::{put_varint, read_varint};
+use quorate_data_model::varint::{put_number, take_number};
 
 /// The number of revisions that share a block.
 pub(super) const BLOCK_REVISIONS: i64 = 128;
@@ -84,20 +83,20 @@ impl BlockWriter {
         self.last_ms = row.unix_ms;
         self.earliest_ms = Some(self.earliest_ms.unwrap_or(u64::MAX).min(row.unix_ms));
         self.bytes.push(row.offset);
-        put_varint(&mut self.bytes, (elapsed_ms << 1 ^ elapsed_ms >> 63).cast_unsigned());
-        put_varint(&mut self.bytes, row.records);
+        put_number(&mut self.bytes, (elapsed_ms << 1 ^ elapsed_ms >> 63).cast_unsigned());
+        put_number(&mut self.bytes, row.records);
         match row.author {
-            Author::Anonymous => put_varint(&mut self.bytes, ANONYMOUS),
-            Author::LeaseExpiry => put_varint(&mut self.bytes, LEASE_EXPIRY),
+            Author::Anonymous => put_number(&mut self.bytes, ANONYMOUS),
+            Author::LeaseExpiry => put_number(&mut self.bytes, LEASE_EXPIRY),
             Author::User(name) => self.push_user(name.as_bytes()),
         }
     }
 
     fn push_user(&mut self, name: &[u8]) {
         let known = self.users.iter().position(|user| self.bytes[user.clone()] == *name);
-        put_varint(&mut self.bytes, FIRST_USER + known.unwrap_or(self.users.len()) as u64);
+        put_number(&mut self.bytes, FIRST_USER + known.unwrap_or(self.users.len()) as u64);
         if known.is_none() {
-            put_varint(&mut self.bytes, name.len() as u64);
+            put_number(&mut self.bytes, name.len() as u64);
             self.users.push(self.bytes.len()..self.bytes.len() + name.len());
             self.bytes.extend_from_slice(name);
         }
@@ -115,17 +114,17 @@ fn decode(mut block: &[u8]) -> Option<Vec<Row<'_>>> {
     let mut users = Vec::new();
     while let Some((&offset, rest)) = block.split_first() {
         block = rest;
-        let zigzag = take_varint(&mut block)?;
+        let zigzag = take_number(&mut block)?;
         let elapsed_ms = zigzag >> 1 ^ (zigzag & 1).wrapping_neg();
         let unix_ms = rows.last().map_or(0, |last| last.unix_ms).wrapping_add(elapsed_ms);
-        let records = take_varint(&mut block)?;
-        let author = match take_varint(&mut block)? {
+        let records = take_number(&mut block)?;
+        let author = match take_number(&mut block)? {
             ANONYMOUS => Author::Anonymous,
             LEASE_EXPIRY => Author::LeaseExpiry,
             code => {
                 let number = usize::try_from(code - FIRST_USER).ok()?;
                 if number == users.len() {
-                    let length = usize::try_from(take_varint(&mut block)?).ok()?;
+                    let length = usize::try_from(take_number(&mut block)?).ok()?;
                     users.push(str::from_utf8(block.split_off(..length)?).ok()?);
                 }
                 Author::User(users.get(number)?)
@@ -138,12 +137,6 @@ fn decode(mut block: &[u8]) -> Option<Vec<Row<'_>>> {
         rows.push(Row { offset, unix_ms, records, author });
     }
     Some(rows)
-}
-
-fn take_varint(bytes: &mut &[u8]) -> Option<u64> {
-    let number = read_varint(bytes)?;
-    *bytes = number.rest;
-    Some(number.value)
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 //! Numbers are varints. The first byte of a record is its kind. Kinds must stay below 128, because the storage uses the
 //! highest bit of that byte.
 
+use quorate_data_model::varint::{put_number, take_number};
 use quorate_data_model::{Slot, Stored};
 
 use super::node::{Counters, Edge, Node, Owner};
@@ -299,27 +300,6 @@ fn take_edge(from: &mut &[u8]) -> Option<Edge> {
     let (name, rest) = from.split_at_checked(len as usize)?;
     *from = rest;
     Some(Edge { parent, name: std::str::from_utf8(name).ok()?.into() })
-}
-
-/// Writes a varint.
-fn put_number(out: &mut Vec<u8>, mut number: u64) {
-    while number >= 0x80 {
-        out.push(number as u8 | 0x80);
-        number >>= 7;
-    }
-    out.push(number as u8);
-}
-
-fn take_number(from: &mut &[u8]) -> Option<u64> {
-    let mut number = 0;
-    for shift in (0..64).step_by(7) {
-        let byte = u8::read(from)?;
-        number |= u64::from(byte & 0x7f) << shift;
-        if byte < 0x80 {
-            return Some(number);
-        }
-    }
-    None
 }
 
 fn take_small(from: &mut &[u8]) -> Option<u32> {
