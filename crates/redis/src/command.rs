@@ -3,8 +3,8 @@
 use std::sync::LazyLock;
 
 use crate::commands::{
-    bitfield, bits, combine, dump, field_expiry, geo, groups, hashes, keys, lists, loglog, ranges,
-    scan, session, sets, sort, sorted, streams, strings,
+    bitfield, bits, combine, compare, dump, field_expiry, geo, groups, hashes, keys, lists, loglog,
+    ranges, scan, session, sets, sort, sorted, streams, strings,
 };
 use crate::keyspace::Work;
 use crate::reply::{Answer, Error};
@@ -17,6 +17,7 @@ pub use crate::spec::{Args, Group, KeyUse, Keys, Run, Spec, flag};
 /// All commands by group.
 const ALL: &[(Group, &[Spec])] = &[
     (Group::String, strings::TABLE),
+    (Group::String, compare::TABLE),
     (Group::Generic, keys::TABLE),
     (Group::Generic, dump::TABLE),
     (Group::Generic, scan::TABLE),
@@ -96,10 +97,16 @@ pub fn unknown(args: Args<'_>) -> Error {
     Error(format!("ERR unknown command '{name}', with args beginning with: {shown}").into())
 }
 
+/// Whether a SET has a condition on the current value, such as IFEQ.
+pub fn compares_value(args: Args<'_>) -> bool {
+    args.iter().skip(3).any(|option| compare::Comparison::named(option).is_some())
+}
+
 /// The feature level that a call needs. The number of arguments must already have been checked.
 pub fn required_rules(spec: &Spec, args: Args<'_>) -> Rules {
     match spec.name {
         "restore" if rdb::has_field_expiry(&args[3]) => Rules::Level3,
+        "set" if compares_value(args) => Rules::Level4,
         _ => spec.since,
     }
 }

@@ -6,7 +6,8 @@
 use bytes::Bytes;
 
 use crate::commands::args::is;
-use crate::keyspace::events::{Notice, class};
+use crate::keyspace::events::{NOTICE_BYTES, Notice, class};
+use crate::keyspace::limits::measure;
 use crate::keyspace::{View, Work};
 use crate::reply::{Answer, Error, Reply};
 use crate::spec::{Args, Run, Spec, flag};
@@ -32,6 +33,15 @@ impl Work<'_> {
         if spec.is(flag::DENYOOM) && self.space.is_out_of_memory {
             return Err(Error::OUT_OF_MEMORY);
         }
+        let Some(limit) = self.space.task_room().filter(|_| !spec.is_script()) else {
+            return self.dispatch(spec, args);
+        };
+        let measured = measure(limit, args, || self.dispatch(spec, args));
+        self.space.count_measured(spec, &measured, limit);
+        measured.result
+    }
+
+    fn dispatch(&mut self, spec: &Spec, args: Args<'_>) -> Answer {
         let misses = self.view().misses_of(spec, args);
         let misses_at = self.space.notices.len();
         let answer = match spec.run {
@@ -58,6 +68,7 @@ impl Work<'_> {
         if self.space.notices.len() > misses_at && !spec.is_script() {
             let bytes = self.space.notices[misses_at..].iter().map(Notice::bytes).sum();
             self.space.count_kept(bytes);
+            self.space.usage.keep(bytes + NOTICE_BYTES * (self.space.notices.len() - misses_at));
         }
         answer
     }

@@ -10,6 +10,7 @@
 //! - [`command`]: the table of commands. `spec`: the types of the table's rows. `commands`: the implementations of the
 //!   commands. [`syntax`]: the syntax of their arguments.
 //! - [`cost`]: estimates how long commands take. [`stored`]: estimates how much data they can store.
+//! - `meter`: measures a running command, and stops it at its limits.
 //! - `rules`: differences between feature levels.
 //! - `keyspace`: keys, types, expiry and records.
 //! - [`settings`]: CONFIG. `script`: Lua.
@@ -26,6 +27,7 @@ mod execute;
 mod geohash;
 pub mod glob;
 mod keyspace;
+mod meter;
 pub mod number;
 mod rdb;
 pub mod reply;
@@ -38,14 +40,14 @@ pub mod split;
 pub mod stored;
 pub mod syntax;
 
+pub use call::is_deferrable;
 pub use commands::{
     check_subcommand, consumer_group, find_subcommand, full_name, full_names, known_ids,
     subcommands_of,
 };
-pub use cost::defer::is_deferrable;
 pub use keyspace::metadata::DATABASES;
 pub use keyspace::{
-    Access, Candidate, Garbage, Guard, Journal, Keyspace, Loader, Notice, Order, Policy,
+    Access, Candidate, Garbage, Guard, Journal, Keyspace, Limits, Loader, Notice, Order, Policy,
     ScriptCalls, ScriptStats, Tracker, View, Work, unique_time_us,
 };
 pub use rules::Rules;

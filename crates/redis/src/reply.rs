@@ -1,5 +1,6 @@
 //! Replies to commands, independent of the protocol version.
 
+use crate::meter::{self, Metering as _};
 use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
@@ -48,6 +49,10 @@ impl Error {
         Error(format!("ERR wrong number of arguments for '{command}' command").into())
     }
 }
+
+impl From<meter::Spent> for Error {
+/// A placeholder. The client gets an error that names the limit.
+fn from(_: meter::Spent) -> Error { Error::TOO_EXPENSIVE } }
 
 impl From<String> for Error {
     fn from(text: String) -> Error {
@@ -192,7 +197,7 @@ impl Elements {
     /// Returns the element that `build` creates, or a placeholder if the earlier elements already exceed the size limit
     /// of a reply. The client never sees the placeholder, because an oversized reply is replaced by an error.
     pub(crate) fn next(&mut self, build: impl FnOnce() -> Reply) -> Reply {
-        if self.bytes > Replies::REPLY_BYTES_MAX {
+        if self.bytes > Replies::REPLY_BYTES_MAX || meter::is_spent() {
             return Reply::Error(Error::new("ERR too large"));
         }
         let element = build();
@@ -285,7 +290,11 @@ impl Reply {
 
     /// A bulk string reply that contains `text`.
     pub fn text(text: impl AsRef<[u8]>) -> Reply {
-        Reply::Bulk(Data::from(text.as_ref()))
+        let text = text.as_ref();
+        if !meter::charge(120 + text.len() / 4, 2 * meter::ELEMENT_BYTES + text.len()) {
+            return Reply::Null;
+        }
+        Reply::Bulk(Data::from(text))
     }
 
     /// A reply with a count.
@@ -300,7 +309,12 @@ impl Reply {
 
     /// An array of bulk strings.
     pub fn bulks<'a>(all: impl IntoIterator<Item = &'a Data>) -> Reply {
-        Reply::Array(all.into_iter().map(|data| Reply::Bulk(Data::clone(data))).collect())
+        Reply::Array(Reply::elements(all.into_iter().cloned()))
+    }
+
+    /// Bulk strings, as the elements of a reply.
+    pub(crate) fn elements(all: impl IntoIterator<Item = Data>) -> Vec<Reply> {
+        all.into_iter().metered(40, meter::ELEMENT_BYTES).map(Reply::Bulk).collect()
     }
 }
 

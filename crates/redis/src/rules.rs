@@ -10,6 +10,8 @@ pub enum Rules {
     /// The behaviour of release 0.3.0.
     Level2,
     /// The behaviour of release 0.4.0.
-    #[default]
     Level3,
+    /// The behaviour of release 0.5.0.
+    #[default]
+    Level4,
 }

@@ -74,6 +74,9 @@ const ALL: [(&str, Kind, &str); 41] = [
     ("zset-max-ziplist-entries", Number, "128"),
     (ZIPLIST_VALUE, Number, "64"),
 ];
+/// The maximum length of a value. All settings are stored again with each log entry.
+const VALUE_BYTES_MAX: usize = 4096;
+
 /// A setting that release 0.2.0 does not know.
 const ZIPLIST_VALUE: &str = "zset-max-ziplist-value";
 const TRACKING_KEYS: &str = "tracking-table-max-keys";
@@ -214,6 +217,9 @@ pub(crate) fn set(work: &mut Work<'_>, args: Args<'_>) -> Answer {
     }
     let mut new = Vec::new();
     for (name, kind, value) in named {
+        if value.len() > VALUE_BYTES_MAX && work.space.rules >= Rules::Level4 {
+            return Err(not_set(name, "argument must not exceed 4096 bytes"));
+        }
         let text = std::str::from_utf8(value).map_err(|_| Error::SYNTAX)?;
         let value = checked(kind, text).map_err(|reason| not_set(name, reason))?;
         if work.space.rules >= Rules::Level2
@@ -234,7 +240,7 @@ pub(crate) fn set(work: &mut Work<'_>, args: Args<'_>) -> Answer {
 
 impl Keyspace {
     fn configure(&mut self, settings: Vec<(String, String)>) {
-        self.metadata.settings.extend(settings);
+        std::sync::Arc::make_mut(&mut self.metadata.settings).extend(settings);
         self.cache_settings();
     }
 }

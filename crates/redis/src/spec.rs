@@ -187,6 +187,8 @@ pub(crate) enum Wait {
 pub(crate) enum Unit {
     /// Nothing but the size of the command's arguments and reply.
     Arguments,
+    /// Like `Arguments`, and so is its memory, whatever its keys contain. A short call needs no meter and no savepoint.
+    Plain,
     /// The elements of its keys.
     Element(u64),
     /// The elements of its keys, although the command usually visits only a few of them.

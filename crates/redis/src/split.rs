@@ -92,7 +92,15 @@ impl View<'_> {
         let Some((spec, effect)) = long_effect(args) else { return true };
         // `apply` has a limit of its own, which matters if the election timeout is very long.
         let nanos_max = (micros_max * 1000).min(Limits::of(Rules::Level3).steps * STEP_NANOS);
-        self.read_nanos_max(args) <= nanos_max
+        let nanos = self.read_nanos_max(args);
+        // The memory for the reply and for undoing grows with the elements, like the time.
+        let bytes = match (effect, spec.unit) {
+            (_, Unit::Read(_)) => nanos * 2 / 3,
+            (Effect::Removes, _) => nanos / 5,
+            _ => nanos / 4,
+        };
+        nanos <= nanos_max
+            && self.room.get().is_none_or(|room| bytes <= room.bytes)
             && (effect == Effect::Removes || self.reply_fits(spec, args))
     }
 

@@ -8,7 +8,7 @@ pub use quorate_proto::quorate::command::Limits;
 use crate::{Api, State, level};
 
 /// The work that an entry may do, in steps of about two nanoseconds.
-pub const ENTRY_STEPS: u64 = 500_000_000;
+pub const ENTRY_STEPS: u64 = 1_500_000_000;
 
 impl State {
     /// Sets the limits of the next entry. They take effect from feature level 4 on.
@@ -20,7 +20,7 @@ impl State {
     pub fn memory_bytes(&self, api: Api) -> u64 {
         match api {
             Api::Etcd => 0,
-            Api::Redis => self.redis_bytes().0,
+            Api::Redis => self.models.redis.model.memory_bytes(),
             Api::ZooKeeper => 0,
             Api::DynamoDb => 0,
         }

@@ -6,6 +6,7 @@ use crate::keyspace::chunked::STRING_BYTES_MAX;
 use crate::keyspace::entry::Text;
 use crate::keyspace::events::class;
 use crate::keyspace::{View, Work};
+use crate::meter;
 use crate::number::integer;
 use crate::reply::{Answer, Error, Reply};
 use crate::rules::Rules;
@@ -117,7 +118,7 @@ fn bitpos(view: &View<'_>, args: Args<'_>) -> Answer {
     // Skip whole bytes that do not contain the wanted bit.
     let empty = if wanted { 0 } else { u8::MAX };
     let mut at = bits.start;
-    while at < bits.end {
+    while at < bits.end && !meter::is_spent() {
         let mut bytes = text.pieces(at / 8..bits.end.div_ceil(8));
         let passed = |piece: &[u8]| piece.iter().take_while(|byte| **byte == empty).count();
         let passed = if at % 8 == 0 { bytes.next().map_or(0, passed) } else { 0 };
@@ -156,6 +157,7 @@ fn bitop(work: &mut Work<'_>, args: Args<'_>) -> Answer {
         work.delete(to);
         return Ok(Reply::Integer(0));
     }
+    meter::require(len / 4, len)?;
     let mut all = vec![0; len];
     for (number, source) in sources.into_iter().enumerate() {
         let mut rest = &mut all[..];

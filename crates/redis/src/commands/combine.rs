@@ -8,8 +8,10 @@ use super::sorted::with_scores;
 use crate::keyspace::sorted::Sorted;
 use crate::keyspace::value::{Set, Value};
 use crate::keyspace::{View, Work};
+use crate::meter::{self, Metering as _};
 use crate::number::{float_by, integer};
 use crate::reply::{Answer, Data, Error, Reply};
+use crate::rules::Rules;
 use crate::spec::Run::{Read, Write};
 use crate::spec::{Args, Spec, table};
 
@@ -39,10 +41,12 @@ enum Aggregate {
 }
 
 impl Aggregate {
-    fn of(self, one: f64, other: f64) -> f64 {
+    fn of(self, one: f64, other: f64, rules: Rules) -> f64 {
         match self {
             // As in Redis, the sum of infinity and minus infinity is 0.
             Aggregate::Sum => Some(one + other).filter(|sum| !sum.is_nan()).unwrap_or(0.0),
+            // Whether `min` and `max` choose 0 or -0 depends on the processor.
+            _ if one == other && rules >= Rules::Level4 => one,
             Aggregate::Min => one.min(other),
             Aggregate::Max => one.max(other),
         }
@@ -100,6 +104,7 @@ struct CombineArgs<'a> {
     weights: Vec<f64>,
     aggregate: Aggregate,
     with_scores: bool,
+    rules: Rules,
 }
 
 fn keys<'a>(args: Args<'a>, command: &str) -> Result<(Args<'a>, Args<'a>), Error> {
@@ -126,6 +131,7 @@ impl<'a> CombineArgs<'a> {
             weights: vec![1.0; keys.len()],
             aggregate: Aggregate::Sum,
             with_scores: false,
+            rules: view.space.rules,
         };
         while let [option, behind @ ..] = rest {
             if is(option, "WEIGHTS") && has_scores && behind.len() >= keys.len() {
@@ -172,11 +178,13 @@ impl<'a> CombineArgs<'a> {
                 let names = members.iter().map(|(_, member)| member);
                 if is_shorter(names, others.iter().map(|other| other.len())) {
                     members.retain(|(_, member)| {
-                        !others.iter().any(|other| other.score(member).is_some())
+                        meter::charge(5 * others.len(), 0)
+                            && !others.iter().any(|other| other.score(member).is_some())
                     });
                 } else {
                     let others = others.iter().flat_map(|other| other.members());
-                    let others: HashSet<Data> = others.map(|(_, member)| member).collect();
+                    let others: HashSet<Data> =
+                        others.metered(150, 24).map(|(_, member)| member).collect();
                     members.retain(|(_, member)| !others.contains(member));
                 }
             }
@@ -187,7 +195,7 @@ impl<'a> CombineArgs<'a> {
                         // As in Redis, an infinite score times a weight of 0 gives NaN here, not 0. With
                         // `Aggregate::Sum`, the sum then becomes 0.
                         let score = sources[*at].score(&member)? * self.weights[*at];
-                        Some(self.aggregate.of(sum, score))
+                        Some(self.aggregate.of(sum, score, self.rules))
                     });
                     members.extend(all.map(|score| (score, member)));
                 }
@@ -195,17 +203,21 @@ impl<'a> CombineArgs<'a> {
             Join::Union => {
                 let mut places: HashMap<Data, usize> = HashMap::new();
                 for at in order {
-                    for (score, member) in sources[at].members() {
+                    for (score, member) in sources[at].members().into_iter().metered(100, 0) {
                         let score = weighed(score, self.weights[at]);
                         if let Some(place) = places.get(&member) {
-                            members[*place].0 = self.aggregate.of(members[*place].0, score);
-                        } else {
+                            members[*place].0 =
+                                self.aggregate.of(members[*place].0, score, self.rules);
+                        } else if meter::charge(200, 96) {
                             places.insert(Data::clone(&member), members.len());
                             members.push((score, member));
                         }
                     }
                 }
             }
+        }
+        if meter::require_sort(&members, |(_, member)| member.len()).is_err() {
+            return Vec::new();
         }
         members.sort_by(|(one, member), (other, second)| {
             one.partial_cmp(other).expect("no score is NaN").then_with(|| member.cmp(second))
@@ -241,7 +253,13 @@ fn zintercard(view: &View<'_>, args: Args<'_>) -> Answer {
     let sources: Result<Vec<_>, Error> = keys.iter().map(|key| Source::find(view, key)).collect();
     let weights = vec![1.0; keys.len()];
     let aggregate = Aggregate::Sum;
-    let options = CombineArgs { sources: sources?, weights, aggregate, with_scores: false };
+    let options = CombineArgs {
+        sources: sources?,
+        weights,
+        aggregate,
+        with_scores: false,
+        rules: view.space.rules,
+    };
     let limit = limit(rest, view.space.rules)?;
     Ok(Reply::count(options.members(Join::Inter).len().min(limit)))
 }

@@ -4,6 +4,7 @@ use super::args::is;
 use crate::keyspace::events::class;
 use crate::keyspace::value::Value;
 use crate::keyspace::{View, Work};
+use crate::meter;
 use crate::number::integer;
 use crate::rdb::{self, Loaded};
 use crate::reply::{Answer, Error, Reply};
@@ -20,8 +21,9 @@ pub(crate) const TABLE: &[Spec] = table! {
 const DEADLINE_NANOS: usize = 1000;
 
 fn dump(view: &View<'_>, args: Args<'_>) -> Answer {
-    let dump = |entry| Reply::text(rdb::dump(view, entry));
-    Ok(view.entry(&args[1]).map_or(Reply::Null, dump))
+    let Some(entry) = view.entry(&args[1]) else { return Ok(Reply::Null) };
+    meter::require(3 * entry.bytes(), entry.bytes())?;
+    Ok(Reply::text(rdb::dump(view, entry)))
 }
 
 fn restore(work: &mut Work<'_>, args: Args<'_>) -> Answer {
@@ -49,8 +51,10 @@ fn restore(work: &mut Work<'_>, args: Args<'_>) -> Answer {
     if ttl_ms < 0 {
         return Err(Error::new("ERR Invalid TTL value, must be >= 0"));
     }
+    meter::require(3 * payload.len(), 0)?;
     let encoded = rdb::checked(payload)
         .ok_or(Error::new("ERR DUMP payload version or checksum are wrong"))?;
+    meter::require_room(rdb::unpacked_bytes(encoded, work.space))?;
     let owner = work.space.journal.reserve();
     let (value, expanded_bytes) = rdb::value(encoded, owner, work.space);
     work.space.count_unestimated(expanded_bytes);

@@ -8,6 +8,7 @@ use super::sorted::{Condition, set_scores};
 use crate::geohash::{Point, Shape};
 use crate::keyspace::sorted::Sorted;
 use crate::keyspace::{View, Work};
+use crate::meter::{self, Metering as _};
 use crate::number::{float, integer};
 use crate::reply::{Answer, Data, Error, Reply};
 use crate::rules::Rules;
@@ -72,6 +73,9 @@ fn degrees(degrees: f64) -> Reply {
 }
 
 fn where_it_is(point: Point) -> Reply {
+    if !meter::charge(1000, 160) {
+        return Reply::Null;
+    }
     Reply::Array(vec![degrees(point.longitude), degrees(point.latitude)])
 }
 
@@ -310,15 +314,16 @@ impl<'a> GeoSearchArgs<'a> {
             let ranks = sorted.ranks();
             let first = ranks.count_before(|score, _| score < from as f64);
             let here = ranks.from(first).take_while(|(score, _)| *score < to as f64);
-            let within = here.filter_map(|(score, member)| {
+            let within = here.metered(250, 0).filter_map(|(score, member)| {
                 let point = Point::from_number(score as u64);
                 let distance = shape.distance_within(center, point, rules)? / unit;
                 Some(Match { member, score, point, distance })
             });
-            found.extend(within.take(enough - found.len()));
+            found.extend(within.take(enough - found.len()).metered(0, 24));
         }
         let is_cut = self.count.is_some() && !self.takes_any;
         if let Some(nearest_first) = self.nearest_first.or(is_cut.then_some(true)) {
+            meter::require_sort(&found, |_| 0)?;
             found.sort_by(|one, other| one.distance.total_cmp(&other.distance));
             if !nearest_first {
                 found.reverse();
@@ -346,7 +351,13 @@ impl<'a> GeoSearchArgs<'a> {
     fn look(&self, view: &View<'_>, key: &[u8]) -> Answer {
         let Some(sorted) = view.get::<Sorted>(key)? else { return Ok(Reply::Array(Vec::new())) };
         let found = self.places(sorted, view.space.rules)?;
-        Ok(Reply::Array(found.iter().map(|found| self.reply(found)).collect()))
+        Ok(Reply::Array(
+            found
+                .iter()
+                .metered(100, 3 * meter::ELEMENT_BYTES)
+                .map(|found| self.reply(found))
+                .collect(),
+        ))
     }
 
     fn store(&self, work: &mut Work<'_>, key: &[u8], to: &[u8], event: &str) -> Answer {

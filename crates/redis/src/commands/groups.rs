@@ -10,6 +10,7 @@ use crate::keyspace::group::{Consumer, Group};
 use crate::keyspace::stream::{Entry, Stream};
 use crate::keyspace::stream_id::Id;
 use crate::keyspace::{View, Work};
+use crate::meter::Metering as _;
 use crate::number::integer;
 use crate::reply::{Answer, Elements, Error, Reply};
 use crate::rules::Rules;
@@ -101,7 +102,7 @@ fn xpending(view: &View<'_>, args: Args<'_>) -> Answer {
             Reply::Array(vec![id, Reply::Bulk(name.clone()), signed(idle_ms), signed(it.times)])
         })
     });
-    Ok(Reply::Array(found.take(count).collect()))
+    Ok(Reply::Array(found.take(count).metered(0, 128).collect()))
 }
 
 /// The summary form of XPENDING: the number of pending entries, their first and last ids, and how many of them each
@@ -112,7 +113,7 @@ fn summary(group: &Group) -> Reply {
         return Reply::Array(vec![Reply::Integer(0), Reply::Null, Reply::Null, Reply::NullArray]);
     };
     let last = group.last_pending().unwrap_or(first);
-    let busy = group.consumers().filter(|(_, consumer)| consumer.pending() > 0);
+    let busy = group.consumers().metered(50, 0).filter(|(_, consumer)| consumer.pending() > 0);
     let busy = busy.map(|(name, consumer)| {
         let count = Reply::text(consumer.pending().to_string());
         Reply::Array(vec![Reply::Bulk(name.clone()), count])
@@ -370,7 +371,8 @@ fn redeliver(
     let Some((_, consumer)) = read.group else { return Vec::new() };
     let Some(from) = known.next() else { return Vec::new() };
     let own = group.pending_from(from, group.consumer(consumer));
-    let own: Vec<_> = own.take(read.count).map(|(id, _, it)| (id, it.times)).collect();
+    let own: Vec<_> =
+        own.take(read.count).metered(0, 48).map(|(id, _, it)| (id, it.times)).collect();
     let number = group.number_of(consumer);
     for (id, times) in own.iter().filter(|(id, _)| stream.entry(*id).is_some()) {
         group.assign_pending(*id, number, now_ms, times + 1);
@@ -465,7 +467,7 @@ pub(super) fn groups_of(view: &View<'_>, stream: &Stream) -> Reply {
 
 /// The reply to XINFO CONSUMERS.
 pub(super) fn consumers_of(group: &Group, now_ms: u64) -> Reply {
-    let replies = group.consumers().map(|(name, consumer)| {
+    let replies = group.consumers().metered(50, 0).map(|(name, consumer)| {
         let inactive = consumer.info.active_ms.map(|at| signed(idle_ms(now_ms, at)));
         map([
             ("name", Reply::Bulk(name.clone())),
@@ -485,12 +487,14 @@ fn time_of_day(view: &View<'_>, clock_ms: u64) -> Reply {
 /// The groups in the reply to XINFO STREAM FULL, with up to `count` entries each.
 pub(super) fn groups_in_full(view: &View<'_>, stream: &Stream, count: usize) -> Reply {
     let replies = stream.groups.iter().map(|(name, group)| {
-        let pending = group.pending_from(Id::default(), None).take(count).map(|(id, name, it)| {
-            let id = Reply::text(id.to_string());
-            let given = time_of_day(view, it.given_ms);
-            let times = signed(it.times);
-            Reply::Array(vec![id, Reply::Bulk(name.clone()), given, times])
-        });
+        let pending = group.pending_from(Id::default(), None).take(count).metered(0, 128).map(
+            |(id, name, it)| {
+                let id = Reply::text(id.to_string());
+                let given = time_of_day(view, it.given_ms);
+                let times = signed(it.times);
+                Reply::Array(vec![id, Reply::Bulk(name.clone()), given, times])
+            },
+        );
         map([
             ("name", Reply::Bulk(name.clone())),
             ("last-delivered-id", Reply::text(group.last.to_string())),
@@ -514,7 +518,7 @@ fn consumers_in_full(view: &View<'_>, group: &Group, count: usize) -> Reply {
         });
         Reply::Array(replies.collect())
     };
-    let replies = group.consumers().map(|(name, consumer)| {
+    let replies = group.consumers().metered(50, 0).map(|(name, consumer)| {
         let active = consumer.info.active_ms.map(|at| time_of_day(view, at));
         map([
             ("name", Reply::Bulk(name.clone())),

@@ -53,6 +53,7 @@ fn hmset(work: &mut Work<'_>, args: Args<'_>) -> Answer {
 }
 
 fn hsetnx(work: &mut Work<'_>, args: Args<'_>) -> Answer {
+    work.space.note_purpose(|purpose| purpose.tests = true);
     let is_new = work.change_fields(&args[1], &args[2..3], |hash| {
         let is_new = hash.stored().get(&args[2]).is_none();
         if is_new {
@@ -79,7 +80,7 @@ fn hmget(view: &View<'_>, args: Args<'_>) -> Answer {
 fn hgetall(view: &View<'_>, args: Args<'_>) -> Answer {
     let fields = view.fields(&args[1])?.into_iter().flat_map(Fields::iter);
     let both = fields.flat_map(|(field, value)| [field, value]);
-    Ok(Reply::Map(both.map(|data| Reply::Bulk(Data::clone(data))).collect()))
+    Ok(Reply::Map(Reply::elements(both.cloned())))
 }
 
 fn hkeys(view: &View<'_>, args: Args<'_>) -> Answer {
@@ -266,5 +267,5 @@ fn hrandfield(view: &View<'_>, args: Args<'_>) -> Answer {
         return Ok(Reply::bulks(found.into_iter().map(|(field, _)| field)));
     }
     let both = found.into_iter().flat_map(|(field, value)| [field, value]);
-    Ok(Reply::Pairs(both.map(|data| Reply::Bulk(Data::clone(data))).collect()))
+    Ok(Reply::Pairs(Reply::elements(both.cloned())))
 }

@@ -11,14 +11,15 @@ use crate::keyspace::table::Named as _;
 use crate::keyspace::value::Value;
 use crate::keyspace::view::database;
 use crate::keyspace::{View, Work};
+use crate::meter;
 use crate::number::integer;
 use crate::reply::{Answer, Error, Reply};
 use crate::spec::Run::{Read, Write};
 use crate::spec::{Args, Spec, table};
 
 pub(crate) const TABLE: &[Spec] = table! {
-    "del", -2, Write(del), [], (1 -1 1), Writes, Arguments, Never, Level1, "Deletes keys.";
-    "unlink", -2, Write(del), [FAST], (1 -1 1), Writes, Arguments, Never, Level1, "Deletes keys, and frees large values later.";
+    "del", -2, Write(del), [], (1 -1 1), Writes, Plain, Never, Level1, "Deletes keys.";
+    "unlink", -2, Write(del), [FAST], (1 -1 1), Writes, Plain, Never, Level1, "Deletes keys, and frees large values later.";
     "exists", -2, Read(exists), [FAST], (1 -1 1), Reads, Arguments, Never, Level1, "Returns how many of the keys exist.";
     "touch", -2, Read(exists), [FAST], (1 -1 1), Reads, Arguments, Never, Level1, "Returns how many of the keys exist, and updates their access time.";
     "type", 2, Read(type_of), [FAST], (1 1 1), Reads, Arguments, Never, Level1, "Returns the type of a key.";
@@ -109,6 +110,9 @@ fn copy(work: &mut Work<'_>, args: Args<'_>) -> Answer {
     if view.of(target).entry(to).is_some() && !replaces {
         return Ok(false.into());
     }
+    let memory = entry.footprint().memory;
+    meter::require(memory / 4, 0)?;
+    meter::require_room(memory)?;
     let value = entry.copied(owner, seed);
     let deadline_ms = entry.deadline_ms();
     let mut target = work.of(target);

@@ -3,6 +3,7 @@
 use super::args::is;
 use crate::keyspace::View;
 use crate::keyspace::entry::Text;
+use crate::meter;
 use crate::number::integer;
 use crate::reply::{Answer, Error, Reply};
 use crate::rules::Rules;
@@ -77,6 +78,9 @@ pub(super) fn lcs(view: &View<'_>, args: Args<'_>) -> Answer {
             "ERR the strings are too long for LCS, which compares up to 32 KB with 32 KB",
         ));
     }
+    // The matrix, and a row for each distinct byte of `one`.
+    let words = words(one.len() + 1 + one.len().min(256), other.len());
+    meter::require(3 * words + 4 * (one.len() + other.len()), 8 * words)?;
     let (common, matches) = compare(&one.bytes(), &other.bytes());
     if gives_len {
         return Ok(Reply::count(common.len()));

@@ -10,6 +10,7 @@ use super::strings::span;
 use crate::keyspace::events::class;
 use crate::keyspace::list::{End, List};
 use crate::keyspace::{View, Work};
+use crate::meter::{self, Metering as _};
 use crate::number::{float, integer};
 use crate::reply::{Answer, Data, Error, Reply};
 use crate::rules::Rules;
@@ -383,7 +384,7 @@ fn lpos(view: &View<'_>, args: Args<'_>) -> Answer {
     let mut found = found.skip(skipped).take(wanted).map(|(place, _)| Reply::count(place));
     Ok(match search.count {
         None => found.next().unwrap_or(Reply::Null),
-        Some(_) => Reply::Array(found.collect()),
+        Some(_) => Reply::Array(found.metered(0, meter::ELEMENT_BYTES).collect()),
     })
 }
 

@@ -9,6 +9,7 @@
 
 use crate::keyspace::events::class;
 use crate::keyspace::{View, Work};
+use crate::meter;
 use crate::reply::{Answer, Error, Reply};
 use crate::spec::Run::{Read, Write};
 use crate::spec::{Args, Spec, table};
@@ -215,6 +216,7 @@ fn murmur(data: &[u8]) -> u64 {
 fn registers(view: &View<'_>, key: &[u8]) -> Result<Option<Registers>, Error> {
     // A string longer than this is invalid. Copy only its first bytes, which cause the same error as the whole string.
     const BYTES_MAX: usize = HEAD_BYTES + 2 * (REGISTERS + 1);
+    meter::require(12_000, 0)?;
     view.string(key)?
         .map(|text| Registers::read(&text.part(0..text.len().min(BYTES_MAX))))
         .transpose()

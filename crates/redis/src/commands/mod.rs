@@ -8,6 +8,7 @@ pub(crate) mod args;
 pub(crate) mod bitfield;
 pub(crate) mod bits;
 pub(crate) mod combine;
+pub(crate) mod compare;
 pub(crate) mod dump;
 mod entries;
 pub(crate) mod field_expiry;

@@ -9,6 +9,7 @@ use crate::keyspace::dict::{Dict, Part};
 use crate::keyspace::sorted::Sorted;
 use crate::keyspace::table::Named as _;
 use crate::keyspace::value::Set;
+use crate::meter::{self, Metering as _};
 use crate::number::{integer, shortest};
 use crate::reply::{Answer, Data, Error, Reply};
 use crate::rules::Rules;
@@ -114,7 +115,7 @@ fn walk<V: Part>(
     let options = ScanArgs::read(&args[3..], None)?;
     let (found, next) = dict.scan(cursor, options.count);
     let mut replies = Vec::new();
-    for (name, value) in found {
+    for (name, value) in found.into_iter().metered(40, 2 * meter::ELEMENT_BYTES) {
         if options.fits(view, name)? {
             add(&mut replies, name, value);
         }
@@ -124,9 +125,20 @@ fn walk<V: Part>(
 
 fn hscan(view: &View<'_>, args: Args<'_>) -> Answer {
     let fields = view.fields(&args[1])?;
-    walk(view, fields.map(|fields| fields.hash().stored()), args, |replies, field, value| {
+    // NOVALUES is the only option without a value.
+    let knows_option = !view.is_replicated || view.space.rules >= Rules::Level4;
+    let mut others = args[..3].to_vec();
+    for argument in &args[3..] {
+        if !(knows_option && others.len() % 2 == 1 && is(argument, "NOVALUES")) {
+            others.push(argument.clone());
+        }
+    }
+    let parts = if others.len() < args.len() { 1 } else { 2 };
+    walk(view, fields.map(|fields| fields.hash().stored()), &others, |replies, field, value| {
         if !fields.is_some_and(|fields| fields.has_expired(field)) {
-            replies.extend([field, value].map(|data| Reply::Bulk(Data::clone(data))));
+            replies.extend(
+                [field, value].into_iter().take(parts).map(|data| Reply::Bulk(Data::clone(data))),
+            );
         }
     })
 }

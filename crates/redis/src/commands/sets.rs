@@ -11,6 +11,7 @@ use crate::keyspace::events::class;
 use crate::keyspace::value::{Set, Typed};
 use crate::keyspace::view::next_random;
 use crate::keyspace::{View, Work};
+use crate::meter;
 use crate::number::integer;
 use crate::reply::{Answer, Data, Error, Reply};
 use crate::rules::Rules;
@@ -62,7 +63,7 @@ fn srem(work: &mut Work<'_>, args: Args<'_>) -> Answer {
 }
 
 fn members(members: impl IntoIterator<Item = Data>) -> Reply {
-    Reply::Set(members.into_iter().map(Reply::Bulk).collect())
+    Reply::Set(Reply::elements(members))
 }
 
 fn smembers(view: &View<'_>, args: Args<'_>) -> Answer {
@@ -205,20 +206,25 @@ fn joined(view: &View<'_>, join: Join, keys: Args<'_>, max: usize) -> Result<Vec
     let all = |set: Option<&Set>| -> Vec<Data> {
         set.into_iter().flat_map(Set::iter).map(|(member, ())| Data::clone(member)).collect()
     };
-    let has = |set: &Option<&Set>, member: &Data| set.is_some_and(|set| set.get(member).is_some());
+    let has = |set: &Option<&Set>, member: &Data| {
+        meter::charge(5, 0) && set.is_some_and(|set| set.get(member).is_some())
+    };
     Ok(match join {
         Join::Union => {
             // Keep the members in the order of their first occurrence.
             let mut known: HashSet<&Data> = HashSet::new();
             let members = sets.iter().flatten().flat_map(|set| set.iter());
-            let new = members.filter(|(member, ())| known.insert(*member));
+            let new =
+                members.filter(|(member, ())| known.insert(*member) && meter::charge(150, 24));
             new.map(|(member, ())| Data::clone(member)).collect()
         }
         Join::Diff => {
             let mut members = all(sets[0]);
             let others = &sets[1..];
             if is_shorter(members.iter(), others.iter().map(|set| set.map_or(0, Set::len))) {
-                members.retain(|member| !others.iter().any(|other| has(other, member)));
+                members.retain(|member| {
+                    !meter::is_spent() && !others.iter().any(|other| has(other, member))
+                });
             } else {
                 let others = others.iter().flatten().flat_map(|set| set.iter());
                 let others: HashSet<&Data> = others.map(|(member, ())| member).collect();

@@ -9,6 +9,7 @@ use crate::keyspace::events::class;
 use crate::keyspace::list::{End, List};
 use crate::keyspace::value::{Typed, Value};
 use crate::keyspace::{View, Work};
+use crate::meter::{self, Metering as _};
 use crate::number::{float_by, integer};
 use crate::reply::{Answer, Data, Error, Reply};
 use crate::rules::Rules;
@@ -78,6 +79,7 @@ fn keys_of(_rules: Rules, args: Args<'_>) -> Vec<&Bytes> {
 /// pattern contains `->`. The bytes of the pattern and of the value are charged to `View::meter`, because both may be
 /// long and this function runs for every element.
 fn look_up(view: &View<'_>, pattern: &[u8], element: &Data) -> Result<Option<Data>, Error> {
+    meter::require(50, 24)?;
     if pattern == b"#" {
         return Ok(Some(Data::clone(element)));
     }
@@ -105,7 +107,7 @@ fn value_at(view: &View<'_>, pattern: &[u8], element: &Data) -> Option<Data> {
 fn elements(view: &View<'_>, key: &[u8]) -> Result<Vec<Data>, Error> {
     Ok(match view.collection(key)? {
         None => Vec::new(),
-        Some(Value::List(list)) => list.it.iter().map(Data::clone).collect(),
+        Some(Value::List(list)) => list.it.iter().metered(0, 24).map(Data::clone).collect(),
         Some(Value::Set(set)) => set.it.iter().map(|(member, ())| Data::clone(member)).collect(),
         Some(Value::Sorted(sorted)) => {
             sorted.it.ranks().from(0).map(|(_, member)| Data::clone(member)).collect()
@@ -116,6 +118,7 @@ fn elements(view: &View<'_>, key: &[u8]) -> Result<Vec<Data>, Error> {
 
 fn sorted(view: &View<'_>, key: &[u8], options: &SortArgs<'_>) -> Result<Vec<Data>, Error> {
     let all = elements(view, key)?;
+    meter::require(0, all.len() * meter::ELEMENT_BYTES)?;
     // As in Redis, a pattern without a star keeps the existing order.
     let is_left = options.by.is_some_and(|pattern| !pattern.contains(&b'*'));
     if is_left {
@@ -124,6 +127,7 @@ fn sorted(view: &View<'_>, key: &[u8], options: &SortArgs<'_>) -> Result<Vec<Dat
         let is_in_script = view.space.is_in_script && view.space.rules >= Rules::Level3;
         if matches!(source, Some(Value::Set(_))) && (options.store.is_some() || is_in_script) {
             // As in Redis, the members of a set are sorted if the result is stored or goes to a script.
+            meter::require_sort(&all, |element| element.len())?;
             all.sort_unstable();
         }
         // At feature level 1, DESC is ignored except for sorted sets.
@@ -141,6 +145,7 @@ fn sorted(view: &View<'_>, key: &[u8], options: &SortArgs<'_>) -> Result<Vec<Dat
     if options.as_text {
         let weighed = all.into_iter().map(|element| Ok((weight(&element)?, element)));
         let mut weighed: Vec<(Option<Data>, Data)> = weighed.collect::<Result<_, Error>>()?;
+        meter::require_sort(&weighed, |(weight, _)| weight.as_ref().map_or(0, |it| it.len()))?;
         weighed.sort_by(|one, other| {
             let order = one.0.cmp(&other.0);
             if options.downwards { order.reverse() } else { order }
@@ -152,6 +157,7 @@ fn sorted(view: &View<'_>, key: &[u8], options: &SortArgs<'_>) -> Result<Vec<Dat
     let is_blank = |byte: &u8| matches!(byte, b' ' | b'\t'..=b'\r');
     let weigh = |element: Data| {
         let weight = weight(&element)?.unwrap_or_default();
+        meter::require(50 + 2 * weight.len(), 0)?;
         // As in Redis, a zero byte terminates the number, and an empty string counts as 0.
         let weight = weight.split(|byte| *byte == 0).next().unwrap_or_default();
         if weight.is_empty() {
@@ -164,6 +170,7 @@ fn sorted(view: &View<'_>, key: &[u8], options: &SortArgs<'_>) -> Result<Vec<Dat
     };
     let weighed: Result<Vec<(f64, Data)>, Error> = all.into_iter().map(weigh).collect();
     let mut weighed = weighed?;
+    meter::require_sort(&weighed, |(_, element)| element.len())?;
     weighed.sort_by(|one, other| {
         let order = one.0.partial_cmp(&other.0).expect("no number that is read is NaN");
         let order = order.then_with(|| one.1.cmp(&other.1));
@@ -193,7 +200,13 @@ fn found(view: &View<'_>, key: &[u8], options: &SortArgs<'_>) -> Result<Vec<Opti
 }
 
 fn replies(found: Vec<Option<Data>>) -> Reply {
-    Reply::Array(found.iter().map(|data| Reply::maybe(data.as_ref())).collect())
+    Reply::Array(
+        found
+            .iter()
+            .metered(20, meter::ELEMENT_BYTES)
+            .map(|data| Reply::maybe(data.as_ref()))
+            .collect(),
+    )
 }
 
 fn sort_ro(view: &View<'_>, args: Args<'_>) -> Answer {

@@ -6,6 +6,7 @@ use super::lists::{counted_keys, parse_count_option, pop_count, timeout_seconds}
 use crate::keyspace::events::class;
 use crate::keyspace::sorted::Sorted;
 use crate::keyspace::{View, Work};
+use crate::meter::{self, Metering as _};
 use crate::number::{float_by, shortest};
 use crate::reply::{Answer, Data, Error, Reply};
 use crate::spec::Run::{Read, Write};
@@ -31,13 +32,13 @@ pub(crate) const TABLE: &[Spec] = table! {
 
 /// A reply with a score.
 pub(super) fn score_reply(score: f64) -> Reply {
-    Reply::Double(shortest(score))
+    if meter::charge(200, 32) { Reply::Double(shortest(score)) } else { Reply::Null }
 }
 
 /// Alternating members and scores.
 pub(super) fn with_scores<'a>(found: impl Iterator<Item = (f64, &'a Data)>) -> Vec<Reply> {
     let both = |(score, member)| [Reply::Bulk(Data::clone(member)), score_reply(score)];
-    found.flat_map(both).collect()
+    found.metered(20, 2 * meter::ELEMENT_BYTES).flat_map(both).collect()
 }
 
 /// The conditions under which ZADD sets a score.
@@ -313,7 +314,9 @@ fn zmpop(work: &mut Work<'_>, args: Args<'_>) -> Answer {
             let pair = |(score, member): &(f64, Data)| {
                 Reply::Array(vec![Reply::Bulk(Data::clone(member)), score_reply(*score)])
             };
-            let members = Reply::Array(taken.iter().map(pair).collect());
+            let members = Reply::Array(
+                taken.iter().metered(60, 3 * meter::ELEMENT_BYTES).map(pair).collect(),
+            );
             return Ok(Reply::Array(vec![Reply::text(key), members]));
         }
     }

@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 
 use super::args::is;
+use super::compare::Comparison;
 use super::lcs;
 use crate::keyspace::chunked::STRING_BYTES_MAX;
 use crate::keyspace::entry::Text;
@@ -15,21 +16,21 @@ use crate::spec::Run::{Read, Write};
 use crate::spec::{Args, Spec, table};
 
 pub(crate) const TABLE: &[Spec] = table! {
-    "get", 2, Read(get), [FAST], (1 1 1), Reads, Arguments, Never, Level1, "Returns the string at a key.";
-    "set", -3, Write(set), [DENYOOM], (1 1 1), Writes, Arguments, Never, Level1, "Sets a key to a string, optionally with a time to live.";
-    "setnx", 3, Write(setnx), [DENYOOM FAST], (1 1 1), Updates, Arguments, Never, Level1, "Sets a key if it does not exist.";
-    "setex", 4, Write(setex), [DENYOOM], (1 1 1), Writes, Arguments, Never, Level1, "Sets a key with a time to live in seconds.";
-    "psetex", 4, Write(psetex), [DENYOOM], (1 1 1), Writes, Arguments, Never, Level1, "Sets a key with a time to live in milliseconds.";
+    "get", 2, Read(get), [FAST], (1 1 1), Reads, Plain, Never, Level1, "Returns the string at a key.";
+    "set", -3, Write(set), [DENYOOM], (1 1 1), Writes, Plain, Never, Level1, "Sets a key to a string, optionally with a time to live.";
+    "setnx", 3, Write(setnx), [DENYOOM FAST], (1 1 1), Updates, Plain, Never, Level1, "Sets a key if it does not exist.";
+    "setex", 4, Write(setex), [DENYOOM], (1 1 1), Writes, Plain, Never, Level1, "Sets a key with a time to live in seconds.";
+    "psetex", 4, Write(psetex), [DENYOOM], (1 1 1), Writes, Plain, Never, Level1, "Sets a key with a time to live in milliseconds.";
     "getset", 3, Write(getset), [DENYOOM FAST], (1 1 1), Updates, Arguments, Never, Level1, "Sets a key and returns its previous value.";
     "getdel", 2, Write(getdel), [FAST], (1 1 1), Updates, Arguments, Never, Level1, "Returns the string at a key and deletes the key.";
     "getex", -2, Write(getex), [FAST], (1 1 1), Updates, Arguments, Never, Level1, "Returns the string at a key and changes its time to live.";
     "mget", -2, Read(mget), [FAST], (1 -1 1), Reads, Arguments, Never, Level1, "Returns the strings at several keys.";
     "mset", -3, Write(mset), [DENYOOM], (1 -1 2), Writes, Arguments, Never, Level1, "Sets several keys.";
     "msetnx", -3, Write(msetnx), [DENYOOM], (1 -1 2), Updates, Arguments, Never, Level1, "Sets several keys if none of them exists.";
-    "incr", 2, Write(incr), [DENYOOM FAST], (1 1 1), Updates, Arguments, Never, Level1, "Increments the integer at a key by one.";
-    "decr", 2, Write(decr), [DENYOOM FAST], (1 1 1), Updates, Arguments, Never, Level1, "Decrements the integer at a key by one.";
-    "incrby", 3, Write(incrby), [DENYOOM FAST], (1 1 1), Updates, Arguments, Never, Level1, "Increments the integer at a key.";
-    "decrby", 3, Write(decrby), [DENYOOM FAST], (1 1 1), Updates, Arguments, Never, Level1, "Decrements the integer at a key.";
+    "incr", 2, Write(incr), [DENYOOM FAST], (1 1 1), Updates, Plain, Never, Level1, "Increments the integer at a key by one.";
+    "decr", 2, Write(decr), [DENYOOM FAST], (1 1 1), Updates, Plain, Never, Level1, "Decrements the integer at a key by one.";
+    "incrby", 3, Write(incrby), [DENYOOM FAST], (1 1 1), Updates, Plain, Never, Level1, "Increments the integer at a key.";
+    "decrby", 3, Write(decrby), [DENYOOM FAST], (1 1 1), Updates, Plain, Never, Level1, "Decrements the integer at a key.";
     "incrbyfloat", 3, Write(incrbyfloat), [DENYOOM FAST], (1 1 1), Updates, Arguments, Never, Level1, "Increments the floating point number at a key.";
     "append", 3, Write(append), [DENYOOM FAST], (1 1 1), Writes, CopiedKibiByte(3000), Never, Level1, "Appends to the string at a key.";
     "strlen", 2, Read(strlen), [FAST], (1 1 1), Reads, Arguments, Never, Level1, "Returns the length of the string at a key.";
@@ -104,6 +105,7 @@ fn store(work: &mut Work<'_>, key: &[u8], value: &[u8], deadline_ms: Option<u64>
 struct SetOptions<'a> {
     if_absent: bool,
     if_present: bool,
+    comparison: Option<(Comparison, &'a [u8])>,
     returns: bool,
     keeps_deadline: bool,
     until: Option<Until<'a>>,
@@ -118,9 +120,9 @@ impl<'a> SetOptions<'a> {
         while let Some(option) = args.next() {
             let until = options.until.as_ref();
             let is_same = |until: &Until<'_>| can_repeat && until.unit.eq_ignore_ascii_case(option);
-            if is(option, "NX") && !options.if_present {
+            if is(option, "NX") && !options.if_present && options.comparison.is_none() {
                 options.if_absent = true;
-            } else if is(option, "XX") && !options.if_absent {
+            } else if is(option, "XX") && !options.if_absent && options.comparison.is_none() {
                 options.if_present = true;
             } else if is(option, "GET") {
                 options.returns = true;
@@ -132,6 +134,12 @@ impl<'a> SetOptions<'a> {
             } else if is_unit(option) && !options.keeps_deadline && until.is_none_or(is_same) {
                 let amount = args.next().ok_or(Error::SYNTAX)?;
                 options.until = Some(Until { unit: option, amount });
+            } else if let Some(comparison) = Comparison::named(option)
+                && rules >= Rules::Level4
+                && !(options.if_absent || options.if_present)
+                && options.comparison.is_none_or(|(earlier, _)| earlier == comparison)
+            {
+                options.comparison = Some((comparison, args.next().ok_or(Error::SYNTAX)?));
             } else {
                 return Err(Error::SYNTAX);
             }
@@ -147,10 +155,17 @@ fn set(work: &mut Work<'_>, args: Args<'_>) -> Answer {
         Some(until) => Some(until.deadline_ms("set", work)?),
         None => (!options.keeps_deadline).then_some(0),
     };
+    work.space
+        .note_purpose(|purpose| purpose.tests |= options.if_absent || options.comparison.is_some());
     let view = work.view();
     let before = if options.returns { Some(string_reply(view.string(key)?)) } else { None };
-    let is_wanted = !(options.if_absent || options.if_present)
-        || view.entry(key).is_some() == options.if_present;
+    let is_wanted = match options.comparison {
+        Some((comparison, operand)) => comparison.holds(view.string(key)?, operand)?,
+        None if options.if_absent || options.if_present => {
+            view.entry(key).is_some() == options.if_present
+        }
+        None => true,
+    };
     if is_wanted {
         store(work, key, &args[2], deadline_ms);
     }
@@ -158,6 +173,7 @@ fn set(work: &mut Work<'_>, args: Args<'_>) -> Answer {
 }
 
 fn setnx(work: &mut Work<'_>, args: Args<'_>) -> Answer {
+    work.space.note_purpose(|purpose| purpose.tests = true);
     let is_free = work.view().entry(&args[1]).is_none();
     if is_free {
         store(work, &args[1], &args[2], Some(0));

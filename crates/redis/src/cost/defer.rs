@@ -14,9 +14,8 @@ use crate::reply::Error;
 use crate::script::Limits;
 use crate::spec::{Args, Spec};
 
-/// Whether this command may be deferred to a later log entry. If so, the proposing member has to keep a copy in order
-/// to propose the command again.
-pub fn is_deferrable(args: &[Bytes]) -> bool {
+/// Whether an entry without limits may defer this command.
+fn is_deferrable(args: &[Bytes]) -> bool {
     let Some(name) = args.first() else { return false };
     name.eq_ignore_ascii_case(b"script")
         || name.eq_ignore_ascii_case(b"hrandfield")
@@ -59,9 +58,9 @@ fn may_take_long(view: &View<'_>, spec: &Spec, args: Args<'_>, estimated_steps: 
 
 impl Keyspace {
     /// Whether `commands`, which have to be executed together, are deferred to a later log entry. Each is paired with
-    /// its database number.
+    /// its database number. An entry with limits tries them instead; see [`Keyspace::take_deferral`].
     pub fn defers<'c>(&self, commands: impl IntoIterator<Item = (usize, &'c [Bytes])>) -> bool {
-        if self.entry_steps() < ENTRY_STEPS {
+        if self.entry_steps() < ENTRY_STEPS || self.limits.is_some() {
             return false;
         }
         let mut steps = self.command_steps();
@@ -116,7 +115,7 @@ impl Keyspace {
         spec: &Spec,
         args: Args<'_>,
     ) -> Result<(), Error> {
-        if self.rules < Rules::Level3 {
+        if self.rules < Rules::Level3 || self.limits.is_some() {
             return Ok(());
         }
         let view = self.view_at_entry(number);

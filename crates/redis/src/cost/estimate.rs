@@ -46,6 +46,9 @@ fn size(entry: &Entry) -> u64 {
 impl View<'_> {
     /// The steps that a script is charged for a command, excluding the steps for the arguments and the reply.
     pub(crate) fn steps(&self, spec: &Spec, args: Args<'_>) -> u64 {
+        if self.space.limits.is_some() {
+            return 0;
+        }
         if self.space.rules < Rules::Level2 {
             return self.steps_at_level_1(spec, args);
         }
@@ -70,7 +73,7 @@ impl View<'_> {
         let elements = || entries().map(size).sum::<u64>();
         let count_at = |at: usize| args.get(at).and_then(|count| integer(count).ok());
         match unit {
-            Unit::Arguments | Unit::Script => 0,
+            Unit::Arguments | Unit::Plain | Unit::Script => 0,
             Unit::Element(each) | Unit::SomeElements(each) => elements().saturating_mul(each),
             Unit::Returned(each) | Unit::Stored(each) | Unit::Removed(each) => {
                 (commands::affected(self, spec.name, args) as u64).saturating_mul(each)

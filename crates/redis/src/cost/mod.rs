@@ -4,8 +4,8 @@
 //! split into several entries. A command is refused if it would block all members for so long that followers could
 //! start an election.
 //!
-//! The estimates assume a slow machine. They are charged to the budgets of scripts and log entries, so they affect
-//! which commands are aborted, refused or deferred. Changing an estimate therefore needs a new feature level.
+//! The estimates assume a slow machine. In an entry with limits, they have no effect on the results; see
+//! `keyspace/limits.rs`. Entries of feature levels 2 and 3 are charged their estimates, so these must not change.
 //!
 //! - `estimate`: what the time of each command depends on.
 //! - `defer`: charges commands to the budget of a log entry, and defers those that exceed it.
@@ -59,7 +59,7 @@ impl Cost {
         let (spec, _) = args.first().and_then(|name| find(name)).unzip();
         let Some(spec) = spec else { return Some(Cost::default()) };
         match spec.unit {
-            Unit::Arguments => Some(Cost::default()),
+            Unit::Arguments | Unit::Plain => Some(Cost::default()),
             Unit::Removed(_) if commands::trims_few(spec.name, args) => Some(Cost::default()),
             Unit::Popped(_) if popped_max(spec, args) <= FEW_ELEMENTS => Some(Cost::default()),
             Unit::Chosen(_) if chosen_max(args) <= FEW_ELEMENTS => Some(Cost::default()),

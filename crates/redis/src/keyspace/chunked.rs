@@ -6,9 +6,11 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
 
+use super::footprint::{Footprint, RECORD_BYTES};
 use super::frames::{Frames, Undoable};
 use super::journal::{self, Journal, put_number, take_number};
 use super::table::RecordLocation;
+use crate::meter::{self, Metering as _};
 use crate::reply::Data;
 
 /// The maximum length of a string. It is lower than Redis's 512 MiB, because the string is part of a command, which
@@ -108,6 +110,15 @@ impl Chunked {
         self.len
     }
 
+    pub(super) fn footprint(&self) -> Footprint {
+        // The last chunk has its own memory even if it was never written.
+        let written = (self.stored + self.changed.len() + 1).min(self.chunks.len());
+        Footprint {
+            memory: 96 + 56 * self.chunks.len() + 4096 * written,
+            unsaved: self.changed.len() * (RECORD_BYTES + CHUNK_BYTES),
+        }
+    }
+
     /// The number of bytes in chunks that were ever written.
     pub(crate) fn written_bytes(&self) -> usize {
         (self.stored + self.changed.len()) * CHUNK_BYTES
@@ -121,7 +132,7 @@ impl Chunked {
 
     /// The whole string as a list of pieces. The pieces are shared with the string, not copied.
     pub(crate) fn shared(&self) -> Vec<Data> {
-        self.chunks.iter().map(|chunk| Data::clone(&chunk.data)).collect()
+        self.chunks.iter().metered(20, 24).map(|chunk| Data::clone(&chunk.data)).collect()
     }
 
     /// Extends the string with zeros to `len` bytes.
@@ -146,13 +157,14 @@ impl Chunked {
             }
         }
         let more = self.chunks.len()..len.div_ceil(CHUNK_BYTES);
+        meter::charge(20 * more.len(), 56 * more.len());
         self.chunks.extend(more.map(|number| Chunk::zeros(len_of(number))));
         self.len = len;
     }
 
     /// Overwrites the bytes at offset `at` with `text`, which must end within the string.
     pub(crate) fn write(&mut self, mut at: usize, mut text: &[u8]) {
-        while !text.is_empty() {
+        while !text.is_empty() && !meter::is_spent() {
             let number = at / CHUNK_BYTES;
             let from = at % CHUNK_BYTES;
             self.save_chunk(number);
@@ -168,12 +180,16 @@ impl Chunked {
     /// Saves a chunk in the top undo frame, unless the frame already has it. Call this before the chunk changes.
     fn save_chunk(&mut self, number: usize) {
         if let Some(frame) = self.frames.top().filter(|frame| number * CHUNK_BYTES < frame.len) {
-            frame.saved.entry(number).or_insert_with(|| self.chunks[number].clone());
+            frame.saved.entry(number).or_insert_with(|| {
+                meter::keep(CHUNK_BYTES);
+                self.chunks[number].clone()
+            });
         }
     }
 
     fn mark(&mut self, number: usize) {
         if !std::mem::replace(&mut self.chunks[number].is_changed, true) {
+            meter::charge(CHUNK_BYTES / 2, CHUNK_BYTES);
             self.changed.push(number);
         }
     }

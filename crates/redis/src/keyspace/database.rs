@@ -15,7 +15,10 @@ pub(crate) struct Database {
     /// The expiry times, with the hashes of their keys.
     pub(crate) deadlines: BTreeSet<(u64, u64)>,
     pub(super) field_deadlines: FieldDeadlines,
+    /// The size of the keys for `maxmemory`.
     pub(crate) bytes: usize,
+    /// The memory of the keys; see `footprint`.
+    pub(super) memory: usize,
 }
 
 impl Default for Database {
@@ -25,6 +28,7 @@ impl Default for Database {
             deadlines: BTreeSet::new(),
             field_deadlines: FieldDeadlines::default(),
             bytes: 0,
+            memory: 0,
         }
     }
 }

@@ -7,9 +7,11 @@
 //! A large map is never converted back to a small map. That rule keeps the order of fields the same on all members,
 //! including a member that has loaded the map from disk.
 
+use super::footprint::{Footprint, allocations, trimmed};
 use super::frames::{Exchanged, Frames, Undoable};
 use super::journal::{self, Journal, put_bytes, take_bytes};
-use super::table::{self, Item, RecordLocation, Table};
+use super::table::{self, Item, Named, RecordLocation, Table};
+use crate::meter::{self, Metering as _};
 use crate::reply::Data;
 
 /// The maximum number of fields of a small map.
@@ -21,6 +23,9 @@ const FIELD_BYTES: usize = 48;
 
 /// The value of a field.
 pub(crate) trait Part: Clone {
+    /// The memory of a field besides the bytes of its name and of this value.
+    const OVERHEAD_BYTES: usize = 64;
+
     fn write(&self, out: &mut Vec<u8>);
     fn read(from: &mut &[u8]) -> Option<Self>;
     fn bytes(&self) -> usize;
@@ -39,6 +44,8 @@ impl Part for () {
 }
 
 impl Part for Data {
+    const OVERHEAD_BYTES: usize = 108;
+
     fn write(&self, out: &mut Vec<u8>) {
         put_bytes(out, self);
     }
@@ -71,6 +78,16 @@ impl Part for f64 {
     }
 }
 
+impl<V: Part> Named for (Data, V) {
+    fn name(&self) -> &[u8] {
+        &self.0
+    }
+
+    fn record_bytes(&self) -> usize {
+        self.0.len() + self.1.bytes() + 2
+    }
+}
+
 #[derive(Debug, Clone)]
 enum Form<V> {
     Small(Vec<(Data, V)>),
@@ -97,7 +114,10 @@ struct Frame<V> {
 impl<V: Part> Undoable for Dict<V> {
     fn begin_frame(&mut self, _epoch: u64) {
         let small = match &mut self.form {
-            Form::Small(row) => Some(row.clone()),
+            Form::Small(row) => {
+                meter::keep(32 * row.len());
+                Some(row.clone())
+            }
             Form::Large(table) => {
                 table.begin_frame();
                 None
@@ -151,6 +171,22 @@ impl<V: Part> Dict<V> {
         self.bytes + self.len() * FIELD_BYTES
     }
 
+    pub(super) fn footprint(&self) -> Footprint {
+        let (empty, unsaved) = match &self.form {
+            Form::Small(row) => (112, self.bytes + 2 * row.len()),
+            Form::Large(table) => (256, table.unsaved_bytes()),
+        };
+        Footprint {
+            memory: empty + allocations(self.bytes) + self.len() * V::OVERHEAD_BYTES,
+            unsaved,
+        }
+    }
+
+    /// Charges for finding `field`, and for `bytes` of new memory.
+    fn charge(&self, field: &[u8], bytes: usize) -> bool {
+        meter::charge(20 + 2 * self.len().min(SMALL_FIELDS) + field.len() / 2 + bytes / 2, bytes)
+    }
+
     /// The seed for the order of fields.
     pub(crate) fn seed(&self) -> u64 {
         self.seed
@@ -169,6 +205,7 @@ impl<V: Part> Dict<V> {
     }
 
     pub(crate) fn get(&self, field: &[u8]) -> Option<&V> {
+        self.charge(field, 0).then_some(())?;
         match &self.form {
             Form::Small(row) => row.iter().find(|(name, _)| **name == *field).map(|(_, it)| it),
             Form::Large(table) => table.get(table::hash(self.seed, field), field).map(|(_, it)| it),
@@ -177,6 +214,12 @@ impl<V: Part> Dict<V> {
 
     /// Sets the value of `field`, and returns the previous one.
     pub(crate) fn set(&mut self, field: Data, value: V) -> Option<V> {
+        if meter::is_spent() { None } else { self.force_set(field, value) }
+    }
+
+    /// Like [`Dict::set`], even if the meter is spent. This is for callers that keep an index of the fields.
+    pub(super) fn force_set(&mut self, field: Data, value: V) -> Option<V> {
+        self.charge(&field, V::OVERHEAD_BYTES + field.len() + value.bytes());
         let name_bytes = field.len();
         let value_bytes = value.bytes();
         let before = match &mut self.form {
@@ -214,9 +257,16 @@ impl<V: Part> Dict<V> {
     }
 
     pub(crate) fn remove(&mut self, field: &[u8]) -> Option<V> {
+        if meter::is_spent() { None } else { self.force_remove(field) }
+    }
+
+    /// Like [`Dict::force_set`], for a removal.
+    pub(super) fn force_remove(&mut self, field: &[u8]) -> Option<V> {
+        self.charge(field, 0);
         let gone = match &mut self.form {
             Form::Small(row) => {
                 let at = row.iter().position(|(name, _)| **name == *field)?;
+                row.shrink_to(trimmed(row.len(), row.capacity()));
                 row.remove(at).1
             }
             Form::Large(table) => table.remove(table::hash(self.seed, field), field)?.1,
@@ -226,11 +276,12 @@ impl<V: Part> Dict<V> {
     }
 
     /// All fields, in insertion order if the map is small, otherwise in order of their hashes.
-    pub(crate) fn iter(&self) -> Box<dyn Iterator<Item = (&Data, &V)> + '_> {
-        match &self.form {
-            Form::Small(row) => Box::new(row.iter().map(|(name, value)| (name, value))),
-            Form::Large(table) => Box::new(table.iter().map(|item| (&item.it.0, &item.it.1))),
-        }
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&Data, &V)> {
+        let all: Box<dyn Iterator<Item = &(Data, V)>> = match &self.form {
+            Form::Small(row) => Box::new(row.iter()),
+            Form::Large(table) => Box::new(table.iter().map(|item| &item.it)),
+        };
+        all.map(|(name, value)| (name, value)).metered_by(|(name, _)| meter::visit(name))
     }
 
     /// All fields, starting at the position that `random` selects and wrapping around at the end.
@@ -257,6 +308,7 @@ impl<V: Part> Dict<V> {
 
     /// The field that `random` selects; `None` if the map is empty.
     pub(crate) fn any(&self, random: u64) -> Option<(&Data, &V)> {
+        meter::charge(150, 24).then_some(())?;
         match &self.form {
             Form::Small(row) if row.is_empty() => None,
             Form::Small(row) => {

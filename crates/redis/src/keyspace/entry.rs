@@ -7,9 +7,11 @@ use std::borrow::Cow;
 use std::ops::Range;
 
 use super::chunked::Chunked;
+use super::footprint::{Footprint, RECORD_BYTES, allocation};
 use super::journal::{kind, number_len, put_bytes, put_number, take_bytes, take_number};
 use super::table::{Item, Named};
 use super::value::Value;
+use crate::meter::{self, Metering as _};
 use crate::reply::{Data, Reply};
 
 /// The maximum length of a short string's record. Longer strings are shared with replies instead of copied.
@@ -85,6 +87,7 @@ impl<'a> Text<'a> {
             at += piece.len();
             (!piece.is_empty()).then_some(piece)
         })
+        .metered_by(|piece| meter::charge(piece.len() / 2, 0))
     }
 
     /// A part of the string; copied only if it is not contiguous.
@@ -92,6 +95,7 @@ impl<'a> Text<'a> {
         let first = self.piece(range.start);
         match first.get(..range.len()) {
             Some(all) => Cow::Borrowed(all),
+            None if !meter::charge(0, range.len()) => Cow::default(),
             None => Cow::Owned(self.pieces(range).collect::<Vec<_>>().concat()),
         }
     }
@@ -105,6 +109,7 @@ impl<'a> Text<'a> {
     pub(crate) fn shared(self) -> Data {
         match self {
             Text::Long(text) => Data::clone(text),
+            _ if !meter::charge(0, self.len()) => Data::default(),
             _ => self.bytes().into(),
         }
     }
@@ -287,6 +292,25 @@ impl Entry {
             Body::Other(other) => other.value.counted_bytes(),
         };
         self.name().len() + KEY_BYTES + value_bytes
+    }
+
+    /// Its memory, and the records that are written if it changes in this log entry.
+    pub(crate) fn footprint(&self) -> Footprint {
+        const TABLE_BYTES: usize = 52;
+        const DEADLINE_BYTES: usize = 36;
+        let indexes = TABLE_BYTES + if self.deadline_ms() == 0 { 0 } else { DEADLINE_BYTES };
+        let own =
+            |len| Footprint { memory: indexes + allocation(len), unsaved: RECORD_BYTES + len };
+        match &self.body {
+            Body::Short(record) => own(record.len()),
+            Body::Other(other) => own(other.name.len()) + other.value.footprint(),
+        }
+    }
+
+    /// Like [`Entry::footprint`], but without records unless the key has changed since `slot`.
+    pub(super) fn footprint_since(&self, slot: u64) -> Footprint {
+        let all = self.footprint();
+        if self.version < slot { Footprint::of_memory(all.memory) } else { all }
     }
 
     /// The length of its record.

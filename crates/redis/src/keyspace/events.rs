@@ -2,6 +2,9 @@
 
 use crate::reply::Data;
 
+/// The memory of a notice besides its names and its payload.
+pub(crate) const NOTICE_BYTES: usize = 128;
+
 /// An event that a log entry causes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Notice {

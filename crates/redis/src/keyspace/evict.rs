@@ -143,6 +143,31 @@ impl Work<'_> {
         }
     }
 
+    /// Evicts keys until their memory is at most `bytes_max`. Returns false if the policy does not allow that. Keys
+    /// with a version from `first_slot` on were just written, and are evicted only if no others are found.
+    pub(super) fn evict_down_to(&mut self, bytes_max: u64, first_slot: u64) -> bool {
+        let Some(policy) = self.space.policy else { return false };
+        let mut spared = 0;
+        while self.space.memory_bytes() > bytes_max {
+            let Some((number, name)) = self.victim(policy) else { return false };
+            let is_new =
+                self.view().of(number).entry(&name).is_some_and(|it| it.version >= first_slot);
+            if is_new && spared < LOOKED_AT_FOR_ONE {
+                spared += 1;
+                continue;
+            }
+            // If a write could evict nothing but itself, refuse it as Redis does.
+            let is_alone =
+                || self.space.databases.iter().map(|it| it.deadlines.len()).sum::<usize>() == 1;
+            if is_new && policy.volatile_only && is_alone() {
+                return false;
+            }
+            self.of(number).evict(&name);
+            spared = 0;
+        }
+        true
+    }
+
     /// The next key to evict: the least recently written key in a sample.
     fn victim(&mut self, policy: Policy) -> Option<(usize, Box<[u8]>)> {
         let random = self.random();

@@ -13,7 +13,7 @@ impl<F> Default for Frames<F> {
 
 impl<F> Frames<F> {
     pub(crate) fn push(&mut self, frame: F) {
-        self.0.get_or_insert_default().push(frame);
+        self.0.get_or_insert_with(|| Box::new(Vec::with_capacity(1))).push(frame);
     }
 
     /// The frame that records changes, if there is one.

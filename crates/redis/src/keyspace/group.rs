@@ -3,12 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::dict::{Dict, Part};
+use super::footprint::Footprint;
 use super::frames::{Frames, Undoable};
 use super::journal::{Journal, put_bytes, put_number, take_bytes, take_number};
 use super::stream_id::Id;
 use super::table::RecordLocation;
-use crate::Rules;
-use crate::reply::{Data, Error};
+use crate::meter::{self, Metering as _};
+use crate::reply::Data;
 
 /// The approximate memory of a pending entry besides its slot in the [`Dict`].
 const PENDING_BYTES: usize = 64;
@@ -16,14 +17,7 @@ const PENDING_BYTES: usize = 64;
 const CONSUMER_BYTES: usize = 128;
 
 /// The approximate number of bytes that a group adds to its stream's record, not counting its name and its consumers.
-const GROUP_RECORD_BYTES: usize = 64;
-/// The maximum total size of a stream's groups. Each group counts as the length of its name plus
-/// [`GROUP_RECORD_BYTES`].
-const GROUPS_BYTES_MAX: usize = 8 * 1024 * 1024;
-/// From feature level 3 on, if a stream has more groups than this, the consumers and pending entries of its groups are
-/// stored in separate records. Otherwise they may be stored in the stream's own record.
-const FEW_GROUPS: usize = 16;
-
+pub(super) const GROUP_RECORD_BYTES: usize = 64;
 /// An entry that was delivered to a consumer, but not acknowledged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Pending {
@@ -188,6 +182,17 @@ impl Group {
         self.pending.bytes() + self.ids.len() * PENDING_BYTES + consumers + CONSUMER_BYTES
     }
 
+    /// Its footprint, if its name has `name_bytes`. The constants are mostly nodes of B-trees.
+    pub(super) fn footprint(&self, name_bytes: usize) -> Footprint {
+        let consumers = self.known.len();
+        let indexes = 1300 * consumers.min(1) + 400 * consumers + 64 * self.ids.len();
+        // A consumer's name is copied with its first request.
+        let memory = 300 + name_bytes + indexes + self.known.bytes();
+        self.known.footprint()
+            + self.pending.footprint()
+            + Footprint { memory, unsaved: GROUP_RECORD_BYTES + name_bytes }
+    }
+
     /// The number of pending entries.
     pub(crate) fn len(&self) -> usize {
         self.ids.len()
@@ -213,15 +218,19 @@ impl Group {
 
     /// The number of the consumer `name`, which must exist.
     pub(crate) fn number_of(&self, name: &[u8]) -> ConsumerNumber {
-        ConsumerNumber(self.numbers[name])
+        // It is missing if the meter is spent. The number is then not used.
+        ConsumerNumber(self.numbers.get(name).copied().unwrap_or(0))
     }
 
     /// Records a request of the consumer `name`, and creates the consumer if necessary. Returns whether it is new.
     pub(crate) fn touch_consumer(&mut self, name: &[u8], now_ms: u64) -> bool {
+        if !meter::charge(200, 400) {
+            return false;
+        }
         if let Some(consumer) = self.consumer_mut(name) {
             consumer.info.seen_ms = now_ms;
             let info = consumer.info;
-            self.known.set(name.into(), info);
+            self.known.force_set(name.into(), info);
             return false;
         }
         let number = self.consumers.last_key_value().map_or(0, |(last, _)| last + 1);
@@ -231,7 +240,7 @@ impl Group {
 
     fn add(&mut self, name: Data, info: ConsumerInfo) {
         self.numbers.insert(Data::clone(&name), info.number);
-        self.known.set(Data::clone(&name), info);
+        self.known.force_set(Data::clone(&name), info);
         self.consumers.insert(info.number, Consumer { name, info, pending: BTreeSet::new() });
     }
 
@@ -240,26 +249,31 @@ impl Group {
         if let Some(consumer) = self.consumer_mut(name) {
             consumer.info.active_ms = Some(now_ms);
             let info = consumer.info;
-            self.known.set(name.into(), info);
+            self.known.force_set(name.into(), info);
         }
     }
 
     /// Removes a consumer and its pending entries. Returns the number of these entries.
     pub(crate) fn remove_consumer(&mut self, name: &[u8]) -> Option<usize> {
+        // The removal cannot stop halfway, so check that the saved buckets will fit.
+        meter::require_room(64 * self.len().min(8 * self.consumer(name)?.pending())).ok()?;
         let consumer = self.consumers.remove(&self.numbers.remove(name)?)?;
-        self.known.remove(name);
+        self.known.force_remove(name);
         for id in &consumer.pending {
             self.ids.remove(id);
-            self.pending.remove(&id.bytes());
+            self.pending.force_remove(&id.bytes());
         }
         Some(consumer.pending.len())
     }
 
     /// Assigns the pending entry `id` to a consumer, even if the entry belonged to another consumer.
     pub(crate) fn assign_pending(&mut self, id: Id, to: ConsumerNumber, given_ms: u64, times: u64) {
+        if !meter::charge(500, 64) {
+            return;
+        }
         let ConsumerNumber(number) = to;
         let pending = Pending { consumer: number, given_ms, times };
-        let before = self.pending.set(id.bytes()[..].into(), pending);
+        let before = self.pending.force_set(id.bytes()[..].into(), pending);
         match before {
             Some(before) if before.consumer == number => return,
             Some(before) => self.release(before.consumer, id),
@@ -296,7 +310,7 @@ impl Group {
         of: Option<&'a Consumer>,
     ) -> impl Iterator<Item = (Id, &'a Data, Pending)> {
         let ids = of.map_or(&self.ids, |consumer| &consumer.pending).range(from..);
-        ids.filter_map(|id| {
+        ids.metered(150, 0).filter_map(|id| {
             let pending = self.pending(*id)?;
             Some((*id, &self.consumers.get(&pending.consumer)?.name, pending))
         })
@@ -320,7 +334,10 @@ impl Group {
         [self.known.record_locations(), self.pending.record_locations()].concat()
     }
 
-    /// As [`Dict::save`].
+    /// Gives the consumers and the pending entries records of their own.
+pub(super) fn make_large(&mut self) { self.known.make_large(); self.pending.make_large(); }
+
+/// As [`Dict::save`].
     pub(super) fn save(&mut self, journal: &mut Journal, out: &mut Vec<u8>) {
         if self.owners == [0; 2] {
             self.owners = [journal.reserve(), journal.reserve()];
@@ -357,219 +374,5 @@ impl Group {
             group.ids.insert(id);
         }
         Some(group)
-    }
-}
-
-/// The groups of a stream, by name.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct Groups {
-    all: BTreeMap<Data, Group>,
-    /// The records of deleted groups.
-    gone: Vec<RecordLocation>,
-    totals: Totals,
-    frames: Frames<Frame>,
-}
-
-/// Sums over all groups. The sums are cached because every change of the stream needs them.
-#[derive(Debug, Clone, Copy, Default)]
-struct Totals {
-    name_bytes: usize,
-    bytes: usize,
-    pending: usize,
-}
-
-impl Totals {
-    fn add(&mut self, name: &[u8], group: &Group) {
-        self.name_bytes += name.len();
-        self.bytes += group.bytes();
-        self.pending += group.len();
-    }
-
-    fn subtract(&mut self, name: &[u8], group: &Group) {
-        self.name_bytes -= name.len();
-        self.bytes -= group.bytes();
-        self.pending -= group.len();
-    }
-}
-
-/// An earlier state of the groups of a stream.
-#[derive(Debug, Clone)]
-struct Frame {
-    epoch: u64,
-    gone: usize,
-    /// The earlier state of each group that was accessed since the frame began.
-    used: BTreeMap<Data, Earlier>,
-}
-
-#[derive(Debug, Clone)]
-enum Earlier {
-    /// The group did not exist.
-    Missing,
-    /// The group still exists, and has begun a frame.
-    Present,
-    /// The group began a frame, and was then removed.
-    Removed(Box<Group>),
-}
-
-impl Undoable for Groups {
-    fn begin_frame(&mut self, epoch: u64) {
-        self.frames.push(Frame { epoch, gone: self.gone.len(), used: BTreeMap::new() });
-    }
-
-    fn undo_frame(&mut self) {
-        let frame = self.frames.pop();
-        self.gone.truncate(frame.gone);
-        for (name, earlier) in frame.used {
-            let current = self.all.remove(&name).inspect(|it| self.totals.subtract(&name, it));
-            let mut group = match earlier {
-                Earlier::Missing => continue,
-                Earlier::Present => current.expect("it was not removed"),
-                Earlier::Removed(group) => *group,
-            };
-            group.undo_frame();
-            self.totals.add(&name, &group);
-            self.all.insert(name, group);
-        }
-    }
-
-    fn drop_frames(&mut self) {
-        for name in self.frames.take().into_iter().flat_map(|frame| frame.used.into_keys()) {
-            if let Some(group) = self.all.get_mut(&name) {
-                group.drop_frames();
-            }
-        }
-    }
-}
-
-impl Groups {
-    pub(crate) fn len(&self) -> usize {
-        self.all.len()
-    }
-
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (&Data, &Group)> {
-        self.all.iter()
-    }
-
-    pub(crate) fn get(&self, name: &[u8]) -> Option<&Group> {
-        self.all.get(name)
-    }
-
-    /// Changes a group; `None` if it does not exist.
-    pub(crate) fn change<R>(
-        &mut self,
-        name: &[u8],
-        change: impl FnOnce(&mut Group) -> R,
-    ) -> Option<R> {
-        let group = self.all.get_mut(name)?;
-        if let Some(frame) = self.frames.top().filter(|frame| !frame.used.contains_key(name)) {
-            frame.used.insert(name.into(), Earlier::Present);
-            group.begin_frame(frame.epoch);
-        }
-        self.totals.subtract(name, group);
-        let result = change(group);
-        self.totals.add(name, group);
-        Some(result)
-    }
-
-    /// The approximate size of the groups in the stream's record. Every change of the stream rewrites this record.
-    pub(crate) fn record_bytes(&self) -> usize {
-        self.totals.name_bytes + self.len() * GROUP_RECORD_BYTES
-    }
-
-    /// Checks that the groups are within their size limit. If `added` is set, the check includes a new group with that
-    /// name.
-    pub(crate) fn check_size(&self, added: Option<&[u8]>, rules: Rules) -> Result<(), Error> {
-        let bytes = self.record_bytes() + added.map_or(0, |name| name.len() + GROUP_RECORD_BYTES);
-        if bytes > GROUPS_BYTES_MAX && rules >= Rules::Level3 {
-            return Err(Error::new("ERR the consumer groups of the stream exceed 8 MiB"));
-        }
-        Ok(())
-    }
-
-    /// Adds a group; returns false if the name exists.
-    pub(crate) fn add(&mut self, name: &[u8], group: Group) -> bool {
-        let is_new = !self.all.contains_key(name);
-        if is_new {
-            self.totals.add(name, &group);
-            self.all.insert(name.into(), group);
-            if let Some(frame) = self.frames.top() {
-                frame.used.entry(name.into()).or_insert(Earlier::Missing);
-            }
-        }
-        is_new
-    }
-
-    /// Removes a group; returns whether it existed.
-    pub(crate) fn remove(&mut self, name: &[u8]) -> bool {
-        // Begin the group's frame, so that the removal can be undone.
-        self.change(name, |_| {});
-        let Some(group) = self.all.remove(name) else { return false };
-        self.totals.subtract(name, &group);
-        self.gone.extend(group.record_locations());
-        let earlier = self.frames.top().and_then(|frame| frame.used.get_mut(name));
-        if let Some(earlier @ Earlier::Present) = earlier {
-            *earlier = Earlier::Removed(Box::new(group));
-        }
-        true
-    }
-
-    /// The approximate memory that the groups take.
-    pub(super) fn bytes(&self) -> usize {
-        self.totals.name_bytes + self.totals.bytes
-    }
-
-    /// The number of pending entries of all groups.
-    pub(crate) fn pending(&self) -> usize {
-        self.totals.pending
-    }
-
-    /// A copy with its own records.
-    pub(super) fn copied(&self, seed: u64) -> Groups {
-        let mut copy = Groups::default();
-        for (name, group) in &self.all {
-            copy.add(name, group.copied(seed));
-        }
-        copy
-    }
-
-    /// As [`Group::record_locations`].
-    pub(super) fn record_locations(&self) -> impl Iterator<Item = RecordLocation> {
-        self.all.values().flat_map(Group::record_locations).chain(self.gone.iter().copied())
-    }
-
-    /// As [`Group::save`].
-    pub(super) fn save(&mut self, journal: &mut Journal, out: &mut Vec<u8>) {
-        self.gone.drain(..).for_each(|location| journal.orphaned(location));
-        if self.all.is_empty() {
-            return;
-        }
-        put_number(out, self.all.len() as u64);
-        let are_many = self.all.len() > FEW_GROUPS && journal.rules >= Rules::Level3;
-        for (name, group) in &mut self.all {
-            if are_many {
-                group.known.make_large();
-                group.pending.make_large();
-            }
-            let mut body = Vec::new();
-            group.save(journal, &mut body);
-            put_bytes(out, name);
-            put_bytes(out, &body);
-        }
-    }
-
-    /// As [`Group::load`].
-    pub(super) fn load(
-        seed: u64,
-        from: &mut &[u8],
-        parts: &mut dyn FnMut(u64) -> Vec<(u64, RecordLocation, Vec<u8>)>,
-    ) -> Option<Groups> {
-        let mut groups = Groups::default();
-        for _ in 0..take_number(from)? {
-            let name = take_bytes(from)?;
-            let mut body = take_bytes(from)?;
-            let group = Group::load(seed, &mut body, parts)?;
-            (body.is_empty() && groups.add(name, group)).then_some(())?;
-        }
-        Some(groups)
     }
 }

@@ -8,6 +8,7 @@
 //! **Invariant:** every field that has a deadline also has a value.
 
 use super::dict::Dict;
+use super::footprint::Footprint;
 use super::frames::{Frames, Undoable};
 use super::journal::{Journal, put_bytes, put_number, take_bytes, take_number};
 use super::sorted::Sorted;
@@ -81,6 +82,10 @@ impl Hash {
         self.values.bytes() + self.expiring().map_or(0, Sorted::bytes)
     }
 
+    pub(super) fn footprint(&self) -> Footprint {
+        self.values.footprint() + self.expiring().map(Sorted::footprint).unwrap_or_default()
+    }
+
     /// Sets the value of `field` and removes its deadline. Returns whether the field is new.
     pub(crate) fn set(&mut self, field: Data, value: Data) -> bool {
         self.persist(&field);
@@ -131,14 +136,13 @@ impl Hash {
 
     /// The earliest deadline.
     pub(crate) fn first_deadline_ms(&self) -> u64 {
-        self.by_deadline().next().map_or(0, |(deadline_ms, _)| deadline_ms)
+        self.expiring().and_then(|it| it.ranks().bounds()).map_or(0, |(first, _)| first as u64)
     }
 
     /// The deadline after which no field is left; 0 if a field has no deadline.
     pub(crate) fn end_ms(&self) -> u64 {
         let all = self.expiring().filter(|it| it.len() == self.len());
-        let last = all.and_then(|it| it.ranks().down_from(it.len()).next());
-        last.map_or(0, |(score, _)| score as u64)
+        all.and_then(|it| it.ranks().bounds()).map_or(0, |(_, last)| last as u64)
     }
 
     /// The number of fields that have expired at `now_ms`.

@@ -11,11 +11,13 @@
 
 use std::collections::VecDeque;
 
+use super::footprint::{Footprint, allocations, trimmed};
 use super::frames::{Frames, Undoable};
 use super::journal::{self, Journal, put_bytes, put_number};
 use super::row::{ROW_ELEMENTS, Row};
 use super::table::RecordLocation;
 use crate::Rules;
+use crate::meter::{self, Metering as _};
 use crate::reply::Data;
 
 /// From feature level 3 on, a row with more bytes than this is split when one of its elements is replaced or an element
@@ -69,6 +71,8 @@ pub(crate) struct List {
     emptied: Vec<(u64, RecordLocation)>,
     /// Whether the rows have their own records.
     is_parted: bool,
+    /// The sum of [`Row::unsaved_bytes`].
+    unsaved: usize,
     frames: Frames<Frame>,
 }
 
@@ -81,6 +85,7 @@ struct Frame {
     bytes: usize,
     changed: usize,
     emptied: usize,
+    unsaved: usize,
     /// The changes in order, each with the index that its row had at that time.
     rows: Vec<(usize, RowChange)>,
 }
@@ -97,10 +102,10 @@ enum RowChange {
 
 impl Undoable for List {
     fn begin_frame(&mut self, epoch: u64) {
-        let List { len, bytes, .. } = *self;
+        let List { len, bytes, unsaved, .. } = *self;
         let changed = self.changed.len();
         let emptied = self.emptied.len();
-        self.frames.push(Frame { epoch, len, bytes, changed, emptied, rows: Vec::new() });
+        self.frames.push(Frame { epoch, len, bytes, changed, emptied, unsaved, rows: Vec::new() });
     }
 
     fn undo_frame(&mut self) {
@@ -114,6 +119,7 @@ impl Undoable for List {
         }
         self.len = frame.len;
         self.bytes = frame.bytes;
+        self.unsaved = frame.unsaved;
         self.changed.truncate(frame.changed);
         self.emptied.truncate(frame.emptied);
     }
@@ -128,6 +134,8 @@ impl List {
     fn save_row(&mut self, at: usize) {
         let row = &mut self.rows[at];
         if let Some(frame) = self.frames.top().filter(|frame| frame.epoch != row.epoch) {
+            // An empty row counts nothing, because it exists only after loading.
+            meter::keep(16 * row.elements.len() + 160 * row.elements.len().min(1));
             frame.rows.push((at, RowChange::Changed(Box::new(row.clone()))));
             row.epoch = frame.epoch;
         }
@@ -138,6 +146,7 @@ impl List {
             frame.rows.push((at, RowChange::Inserted));
             row.epoch = frame.epoch;
         }
+        self.rows.reserve_exact(usize::from(self.rows.is_empty()));
         self.rows.insert(at, row);
     }
 
@@ -150,12 +159,24 @@ impl List {
         self.bytes + self.len * ELEMENT_BYTES
     }
 
+    pub(super) fn footprint(&self) -> Footprint {
+        let rows = self.rows.len().max(1);
+        let memory = 160 + 128 * rows + 44 * self.len + allocations(self.bytes);
+        Footprint {
+            memory,
+            unsaved: if self.is_parted { self.unsaved } else { self.bytes + 2 * self.len },
+        }
+    }
+
     /// Whether it has more than one row.
     pub(crate) fn is_large(&self) -> bool {
         self.rows.len() > 1
     }
 
     pub(crate) fn push(&mut self, end: End, element: Data) {
+        if !meter::charge(60 + element.len() / 4, 44 + element.len()) {
+            return;
+        }
         let last = match end {
             End::Left => self.rows.front(),
             End::Right => self.rows.back(),
@@ -185,8 +206,10 @@ impl List {
     /// Like [`List::changes`], but also marks the row to be written in full. Used for all changes except removals.
     fn rewrites(&mut self, at: usize, bytes: isize, elements: isize) {
         self.save_row(at);
+        self.unsaved -= self.rows[at].unsaved_bytes();
         self.rows[at].is_rewritten = true;
         self.changes(at, bytes, elements);
+        self.unsaved += self.rows[at].unsaved_bytes();
     }
 
     /// Records a change of row `at`, with the differences in size and length.
@@ -205,6 +228,9 @@ impl List {
         if !self.rows[at].elements.is_empty() {
             return;
         }
+        meter::charge(4 * at.min(self.rows.len() - at), 0);
+        self.unsaved -= self.rows[at].unsaved_bytes();
+        self.rows.shrink_to(trimmed(self.rows.len(), self.rows.capacity()));
         if let Some(frame) = self.frames.top() {
             frame.rows.push((at, RowChange::Removed));
         }
@@ -261,7 +287,11 @@ impl List {
 
     /// The elements from a position on.
     pub(crate) fn from(&self, position: Position) -> impl Iterator<Item = &Data> {
-        self.rows.range(position.row..).flat_map(|row| &row.elements).skip(position.at)
+        self.rows
+            .range(position.row..)
+            .flat_map(|row| &row.elements)
+            .skip(position.at)
+            .metered(20, 0)
     }
 
     /// The elements before a position, in reverse order.
@@ -269,15 +299,20 @@ impl List {
         let row = self.rows.get(position.row).into_iter();
         let row = row.flat_map(move |row| row.elements.range(..position.at).rev());
         row.chain(self.rows.range(..position.row).rev().flat_map(|row| row.elements.iter().rev()))
+            .metered(20, 0)
     }
 
     /// Removes the element at a position.
     pub(crate) fn remove(&mut self, position: Position) -> Option<Data> {
-        self.rows.get(position.row)?;
+        self.rows.get(position.row)?.elements.get(position.at).filter(|_| meter::charge(80, 0))?;
         self.save_row(position.row);
-        let element = self.rows[position.row].elements.remove(position.at)?;
+        self.unsaved -= self.rows[position.row].unsaved_bytes();
+        let elements = &mut self.rows[position.row].elements;
+        let element = elements.remove(position.at)?;
+        elements.shrink_to(trimmed(elements.len(), elements.capacity()));
         self.changes(position.row, -(element.len() as isize), -1);
         self.rows[position.row].add_tombstone(position.at, element.len());
+        self.unsaved += self.rows[position.row].unsaved_bytes();
         self.drop_if_empty(position.row);
         Some(element)
     }
@@ -360,6 +395,7 @@ impl List {
         }
         new.bytes = new.elements.iter().map(|element| element.len()).sum();
         old.bytes -= new.bytes;
+        self.unsaved += new.unsaved_bytes() - new.bytes;
         self.changed.push(new_number);
         self.insert_row(if is_before { row } else { row + 1 }, new);
         true
@@ -367,7 +403,7 @@ impl List {
 
     /// Divides the list into new rows. The first one gets the number `first`.
     fn rebuild(&mut self, first: u64) {
-        let elements: Vec<Data> = self.iter().cloned().collect();
+        let elements: Vec<Data> = self.iter().metered(0, 24).cloned().collect();
         self.truncate(0);
         self.insert_row(self.rows.len(), Row::new(first));
         elements.into_iter().for_each(|element| self.push(End::Right, element));
@@ -375,9 +411,7 @@ impl List {
 
     /// Keeps only the first `len` elements.
     pub(crate) fn truncate(&mut self, len: usize) {
-        while self.len > len {
-            self.pop(End::Right);
-        }
+        while self.len > len && self.pop(End::Right).is_some() {}
     }
 
     /// Removes up to `count_max` elements that equal `element`, and returns how many were removed. The search begins at
@@ -396,7 +430,8 @@ impl List {
                 found.push((at, first..first + count));
             }
             left -= count;
-            if left == 0 {
+            let nanos = 10 * self.rows[at].elements.len() + self.rows[at].bytes / 16;
+            if !meter::charge(nanos, 0) || left == 0 {
                 break;
             }
         }
@@ -415,18 +450,20 @@ impl List {
     }
 
     pub(crate) fn iter(&self) -> impl DoubleEndedIterator<Item = &Data> {
-        self.rows.iter().flat_map(|row| row.elements.iter())
+        let all = self.rows.iter().flat_map(|row| row.elements.iter());
+        all.metered_by(|element| meter::charge(10 + element.len() / 16, 0))
     }
 
     /// Up to `count` elements from index `start` on.
     pub(crate) fn range(&self, start: usize, count: usize) -> impl Iterator<Item = &Data> {
         let (row, at) = self.find(start).unwrap_or((self.rows.len(), 0));
         let rows = self.rows.iter().skip(row).flat_map(|row| row.elements.iter());
-        rows.skip(at).take(count)
+        rows.skip(at).take(count).metered(20, 0)
     }
 
     /// Appends the data for the key's own record to `out`, and writes the records of changed rows to `journal`.
     pub(crate) fn save(&mut self, owner: u64, journal: &mut Journal, out: &mut Vec<u8>) {
+        self.unsaved = 0;
         if self.is_large() && !self.is_parted {
             self.is_parted = true;
             self.changed.clear();
@@ -526,6 +563,7 @@ impl List {
     fn add_stored(&mut self, row: Row) {
         self.len += row.elements.len();
         self.bytes += row.bytes;
+        self.rows.reserve_exact(usize::from(self.rows.is_empty()));
         self.rows.push_back(row);
     }
 }

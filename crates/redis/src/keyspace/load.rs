@@ -106,6 +106,7 @@ impl Loader {
         if let Some(entry) = database.table.remove(hash, name) {
             database.remove_deadlines(hash, &entry);
             database.bytes -= entry.bytes();
+            database.memory -= entry.footprint().memory;
             self.stale.push((Slot { main: entry.version, sub: 0 }, entry.record_len()));
         }
         if !self.heads.is_empty()
@@ -119,6 +120,7 @@ impl Loader {
         let hash = self.space.hash(entry.name());
         let database = &mut self.space.databases[usize::from(database_index)];
         database.bytes += entry.bytes();
+        database.memory += entry.footprint().memory;
         database.add_deadlines(hash, &entry);
         database.table.insert(hash, entry);
     }

@@ -5,6 +5,7 @@ use super::database::Database;
 use super::entry::put_record_head;
 use super::events::Notice;
 use super::journal::{self, Journal, kind};
+use super::task::Usage;
 use super::metadata::STORED_DATABASES;
 use super::table::Named as _;
 use super::{FIRST_SLOT, Keyspace, Steps};
@@ -38,6 +39,7 @@ impl Keyspace {
         self.steps = Steps::default();
         self.trace.begin();
         self.expire_some(EXPIRED_PER_ENTRY_MAX);
+        self.usage = Usage::default();
     }
 
     /// Removes a batch of expired keys and fields.
@@ -99,7 +101,8 @@ impl Keyspace {
         for (database_index, name) in touched {
             let hash = self.hash(&name);
             let journal = &mut self.journal;
-            match self.databases[usize::from(database_index)].table.get_mut(hash, &name) {
+            let database = &mut self.databases[usize::from(database_index)];
+            match database.table.get_mut(hash, &name) {
                 Some(entry) => {
                     let version = entry.version;
                     let deadline_ms = entry.deadline_ms();
@@ -107,7 +110,9 @@ impl Keyspace {
                     let Some(value) = entry.value_mut() else { continue };
                     let mut record = Vec::new();
                     put_record_head(&mut record, value.kind(), database_index, deadline_ms, &name);
+                    database.memory -= value.footprint().memory;
                     value.save(journal, &mut record);
+                    database.memory += value.footprint().memory;
                     journal.add_at(version, record);
                 }
                 None => journal.ended(|| {

@@ -1,6 +1,7 @@
 //! The replicated metadata of the keyspace, which is the same on every member.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use super::journal::{put_bytes, put_number, take_bytes, take_number};
 
@@ -39,8 +40,8 @@ pub(crate) struct Metadata {
     /// The most recent result of TIME in a script, in microseconds. It is stored so that every script gets a different
     /// time.
     pub(crate) script_time_us: u64,
-    /// The settings that were changed with CONFIG SET.
-    pub(crate) settings: BTreeMap<String, String>,
+    /// The settings that were changed with CONFIG SET. They are shared with savepoints.
+    pub(crate) settings: Arc<BTreeMap<String, String>>,
     /// A checksum of all records written at feature level 2 or later.
     pub(crate) sum: u32,
 }
@@ -55,7 +56,7 @@ impl Default for Metadata {
             database_indexes: std::array::from_fn(|at| at as u8),
             floors: [0; STORED_DATABASES],
             script_time_us: 0,
-            settings: BTreeMap::new(),
+            settings: Arc::default(),
             sum: 0,
         }
     }
@@ -68,7 +69,7 @@ impl Metadata {
         numbers.into_iter().for_each(|number| put_number(&mut out, number));
         out.extend_from_slice(&self.database_indexes);
         self.floors.iter().for_each(|floor| put_number(&mut out, *floor));
-        for (name, value) in &self.settings {
+        for (name, value) in &*self.settings {
             put_bytes(&mut out, name.as_bytes());
             put_bytes(&mut out, value.as_bytes());
         }
@@ -112,12 +113,12 @@ impl Metadata {
                 metadata.script_time_us = take_number(from)?;
                 break;
             }
-            metadata.settings.insert(name, text(from)?);
+            Arc::make_mut(&mut metadata.settings).insert(name, text(from)?);
         }
-        if let Some(sum) = metadata.settings.remove(SUM) {
+        if let Some(sum) = Arc::make_mut(&mut metadata.settings).remove(SUM) {
             metadata.sum = sum.parse().ok()?;
         }
-        if let Some(offset_ms) = metadata.settings.remove(DAY_OFFSET) {
+        if let Some(offset_ms) = Arc::make_mut(&mut metadata.settings).remove(DAY_OFFSET) {
             metadata.day_offset_ms = offset_ms.parse().ok()?;
         }
         let mut sorted = metadata.database_indexes;
@@ -138,7 +139,7 @@ mod tests {
         metadata.database_indexes.swap(0, 3);
         metadata.floors[2] = 99;
         metadata.script_time_us = 1 << 50;
-        metadata.settings.insert("maxmemory".into(), "5".into());
+        Arc::make_mut(&mut metadata.settings).insert("maxmemory".into(), "5".into());
         metadata.day_offset_ms = -86_400_000;
         metadata.sum = u32::MAX;
         let encoded = metadata.encode();

@@ -12,7 +12,7 @@
 //!
 //! - `database`: the keys of a database. `table`: names in the order of their hashes. `entry`: a key with its value.
 //! - `value`: the types. `chunked`: long strings. `dict`, `hash`, `list`, `row`, `sorted`, `ranks`,
-//!   `row_lengths`, `stream`, `stream_id`, `group`: values with several elements.
+//!   `row_lengths`, `stream`, `stream_id`, `group`, `groups`: values with several elements.
 //! - `journal`: changes of records. `metadata`: clocks, settings and the order of databases.
 //! - `policy`: eviction policies. `events`: events for other connections.
 //! - `trace`: commands for INFO, MONITOR and SLOWLOG. `accesses`: reads and changes, for CLIENT TRACKING.
@@ -24,6 +24,7 @@
 //! - `fields`: the expiry of fields of hashes.
 //! - `undo`: savepoints. `transaction`: MULTI. `steps`: the budget of a log entry. `recording`: configures `trace` and
 //!   `accesses`.
+//! - `limits`: enforces the limits of a log entry. `task`, `footprint`: what counts against them.
 //! - `load`: loading a keyspace from its records. `model`: the keyspace as a data model of the replicated state.
 
 mod accesses;
@@ -34,10 +35,13 @@ pub(crate) mod entry;
 pub(crate) mod events;
 pub(crate) mod evict;
 pub(crate) mod fields;
+mod footprint;
 mod frames;
 pub(crate) mod group;
+pub(crate) mod groups;
 pub(crate) mod hash;
 pub(crate) mod journal;
+pub(crate) mod limits;
 pub(crate) mod list;
 mod load;
 mod log_entry;
@@ -54,6 +58,7 @@ pub(crate) mod steps;
 pub(crate) mod stream;
 pub(crate) mod stream_id;
 pub(crate) mod table;
+pub(crate) mod task;
 mod times;
 mod trace;
 mod transaction;
@@ -64,12 +69,14 @@ pub(crate) mod view;
 pub(crate) mod work;
 
 use crate::Rules;
+use crate::meter;
 use crate::reply::{Data, Error};
 use crate::script::Programs;
 use accesses::Accesses;
 use database::Database;
 use entry::Entry;
 use events::class;
+use task::{Steps, Task, Usage};
 use metadata::{Metadata, SCRIPTS, STORED_DATABASES};
 use removals::Removals;
 use times::Times;
@@ -81,6 +88,7 @@ pub use database::Garbage;
 pub use events::{Access, Notice};
 pub use evict::Candidate;
 pub use journal::Journal;
+pub use task::Limits;
 pub use load::Loader;
 pub use policy::{Order, Policy};
 pub use trace::{ScriptCalls, ScriptStats};
@@ -98,15 +106,6 @@ pub(crate) struct ChangeCounts {
     next_slot: u64,
     touched: usize,
     notices: usize,
-}
-
-/// The steps that a log entry or a transaction has used.
-#[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Steps {
-    /// For executing scripts.
-    scripts: u64,
-    /// For other commands, and for preparing scripts.
-    commands: u64,
 }
 
 /// The state of a running transaction. The memory limit is checked when the transaction begins. Its commands may then
@@ -165,6 +164,12 @@ pub struct Keyspace {
     pub(crate) is_torn: bool,
     /// See [`Keyspace::set_room`].
     room_bytes_max: u64,
+    /// See [`Keyspace::set_limits`].
+    pub(crate) limits: Option<Limits>,
+    pub(crate) usage: Usage,
+    task: Option<Task>,
+    /// See [`Keyspace::take_deferral`].
+    is_deferred: bool,
     pub(crate) trace: Trace,
     pub(crate) accesses: Accesses,
 }
@@ -205,6 +210,10 @@ impl Keyspace {
             script_steps: None,
             is_torn: false,
             room_bytes_max: u64::MAX,
+            limits: None,
+            usage: Usage::default(),
+            task: None,
+            is_deferred: false,
             trace: Trace::default(),
             accesses: Accesses::default(),
         };
@@ -289,6 +298,9 @@ impl Keyspace {
         name: &[u8],
     ) -> Vec<Notice> {
         if self.events & class == 0 || number == SCRIPTS {
+            return Vec::new();
+        }
+        if !meter::charge(300 + name.len(), 2 * (events::NOTICE_BYTES + name.len())) {
             return Vec::new();
         }
         let message = |kind: &str, of: &[u8], payload: &[u8]| Notice::Message {
@@ -388,10 +400,12 @@ impl Keyspace {
     }
 
     /// Sets the total size of keys for which the members have enough disk space and memory; `None` means no limit. The
-    /// value applies until the next call. From feature level 3 on, scripts and SORT may not make the total size of the
+    /// value applies until the next call. At feature level 3, scripts and SORT may not make the total size of the
     /// keys grow beyond this value.
     pub fn set_room(&mut self, bytes_max: Option<u64>) {
-        self.room_bytes_max = bytes_max.filter(|_| self.rules >= Rules::Level3).unwrap_or(u64::MAX);
+        self.room_bytes_max = bytes_max
+            .filter(|_| self.rules >= Rules::Level3 && self.limits.is_none())
+            .unwrap_or(u64::MAX);
     }
 
     /// Whether the keys can grow by `more_bytes` without exceeding the limit from `set_room`.

@@ -5,7 +5,9 @@
 
 use std::cmp::Ordering;
 
+use super::footprint::trimmed;
 use super::row_lengths::RowLengths;
+use crate::meter::{self, Metering as _};
 use crate::reply::Data;
 
 /// A row is split when it has more members than this.
@@ -48,21 +50,26 @@ impl Ranks {
         let is_before = |row: &Vec<(f64, Data)>| {
             row.last().is_some_and(|(at, it)| compare((*at, it), (score, member)).is_lt())
         };
+        meter::charge(self.len.max(1).ilog2() as usize * (20 + member.len() / 16), 0);
         self.rows.partition_point(is_before)
     }
 
     pub(crate) fn insert(&mut self, score: f64, member: Data) {
         let at = self.row_of(score, &member).min(self.rows.len().saturating_sub(1));
         if self.rows.is_empty() {
-            self.rows.push(Vec::new());
+            self.rows = vec![Vec::new()];
         }
         let row = &mut self.rows[at];
         let place =
             row.partition_point(|(it, name)| compare((*it, name), (score, &member)).is_lt());
+        if row.len() == row.capacity() {
+            row.reserve_exact(row.len() / 4 + 2);
+        }
         row.insert(place, (score, member));
         self.len += 1;
         if row.len() > ROW_MEMBERS {
             let half = row.split_off(row.len() / 2);
+            row.shrink_to_fit();
             self.rows.insert(at + 1, half);
             self.index_rows_from(at);
         } else {
@@ -76,6 +83,7 @@ impl Ranks {
         let place = row.binary_search_by(|(it, name)| compare((*it, name), (score, member)));
         if let Ok(place) = place {
             row.remove(place);
+            row.shrink_to(trimmed(row.len(), row.capacity()));
             self.len -= 1;
             if row.is_empty() {
                 self.rows.remove(at);
@@ -122,10 +130,20 @@ impl Ranks {
         self.count_before(|at, it| compare((at, it), (score, member)).is_lt())
     }
 
+    /// The lowest and the highest score. Unlike the iterators, this works even if the meter is spent.
+    pub(super) fn bounds(&self) -> Option<(f64, f64)> {
+        Some((self.rows.first()?.first()?.0, self.rows.last()?.last()?.0))
+    }
+
     /// The members from rank `start` on.
     pub(crate) fn from(&self, start: usize) -> impl Iterator<Item = (f64, &Data)> {
         let (row, at) = self.lengths.find(start);
-        self.rows[row..].iter().flatten().skip(at).map(|(score, member)| (*score, member))
+        self.rows[row..]
+            .iter()
+            .flatten()
+            .skip(at)
+            .map(|(score, member)| (*score, member))
+            .metered_by(|(_, member)| meter::visit(member))
     }
 
     /// The members from rank `start` on, in descending order.
@@ -133,7 +151,7 @@ impl Ranks {
         let (row, end) = self.lengths.find(self.len.min(start + 1));
         let first = self.rows.get(row).map_or(&[][..], |row| &row[..end]);
         let all = self.rows[..row].iter().flatten().chain(first).rev();
-        all.map(|(score, member)| (*score, member))
+        all.map(|(score, member)| (*score, member)).metered_by(|(_, member)| meter::visit(member))
     }
 }
 

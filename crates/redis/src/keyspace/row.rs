@@ -3,6 +3,7 @@
 
 use std::collections::VecDeque;
 
+use super::footprint::RECORD_BYTES;
 use super::journal::{take_bytes, take_number};
 use super::table::RecordLocation;
 use crate::reply::Data;
@@ -50,6 +51,13 @@ impl Row {
             tombstones: None,
             epoch: 0,
         }
+    }
+
+    /// The size of the record that saving it would write. Lengths and tombstones take about a byte for each element.
+    pub(super) fn unsaved_bytes(&self) -> usize {
+        let is_whole = self.is_rewritten || self.location.slot == 0;
+        let bytes = RECORD_BYTES + ROW_ELEMENTS + if is_whole { self.bytes } else { 0 };
+        if self.is_changed { bytes } else { 0 }
     }
 
     /// Records that an element of `len` bytes was removed at index `at`.

@@ -1,11 +1,16 @@
 //! Sorted sets: members by name, and in the order of their scores.
 
 use super::dict::Dict;
+use super::footprint::Footprint;
 use super::frames::Undoable;
 use super::journal::Journal;
 use super::ranks::Ranks;
 use super::table::RecordLocation;
+use crate::meter;
 use crate::reply::Data;
+
+/// The memory of a member in [`Ranks`].
+const RANK_BYTES: usize = 32;
 
 /// Members, each with a score.
 #[derive(Debug, Clone)]
@@ -47,6 +52,10 @@ impl Sorted {
         self.scores.bytes() + self.len() * 24
     }
 
+    pub(super) fn footprint(&self) -> Footprint {
+        self.scores.footprint() + Footprint::of_memory(128 + self.len() * RANK_BYTES)
+    }
+
     pub(crate) fn is_large(&self) -> bool {
         self.scores.is_large()
     }
@@ -57,9 +66,10 @@ impl Sorted {
 
     /// Sets the score of `member`, and returns the previous one.
     pub(crate) fn set(&mut self, member: Data, score: f64) -> Option<f64> {
+        meter::charge(0, RANK_BYTES).then_some(())?;
         // Turns -0 into 0.
         let score = score + 0.0;
-        let before = self.scores.set(Data::clone(&member), score);
+        let before = self.scores.force_set(Data::clone(&member), score);
         if let Some(before) = before {
             self.ranks.remove(before, &member);
         }

@@ -1,8 +1,7 @@
 //! The execution budget of a log entry and of a transaction, from feature level 3 on. The budget is measured in steps.
 //!
-//! Scripts are charged the steps that they execute, and other commands are charged their estimate (see `cost`). Both
-//! are deterministic, so all members compute the same sum. Once a command has started, it may run up to its own limit,
-//! however little of the entry's budget is left.
+//! Scripts are charged the steps that they execute. Other commands are charged what the meter counts (see `limits`), or
+//! their estimate if the entry has no limits (see `cost`). All members compute the same sum.
 //!
 //! Once an entry has used [`ENTRY_STEPS`], its remaining scripts and expensive commands are *deferred*: they are not
 //! executed, and the member that proposed them proposes them again. So an entry takes only a little longer than its
@@ -83,6 +82,9 @@ impl Keyspace {
         let usual = Limits::of(self.rules);
         let used = self.transaction.as_ref().map_or(0, |transaction| transaction.steps.scripts);
         let left = self.transaction_steps_max().saturating_sub(used);
-        Limits { steps: self.script_steps.unwrap_or(usual.steps).min(left), ..usual }
+        let steps = self.script_steps.unwrap_or(usual.steps).min(left).min(self.task_steps_max());
+        // Lua needs up to three times its limit while it grows a table or joins strings.
+        let room = self.task_room().map_or(usize::MAX, |room| (room.bytes / 3) as usize);
+        Limits { steps, memory: usual.memory.min(room), ..usual }
     }
 }

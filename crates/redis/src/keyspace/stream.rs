@@ -4,12 +4,14 @@
 
 use std::cmp::Ordering;
 
+use super::footprint::Footprint;
 use super::frames::{Frames, Undoable};
-use super::group::Groups;
+use super::groups::Groups;
 use super::journal::{self, Journal};
 use super::list::{End, List, Position};
 use super::stream_id::Id;
 use super::table::RecordLocation;
+use crate::meter;
 use crate::reply::Data;
 
 /// A stored entry: its id, then alternating fields and values.
@@ -91,8 +93,15 @@ impl Stream {
         self.entries.bytes() + self.groups.bytes() + 48
     }
 
+    pub(super) fn footprint(&self) -> Footprint {
+        self.entries.footprint() + self.groups.footprint() + Footprint::of_memory(160)
+    }
+
     /// Adds an entry. `id` must be higher than all earlier ids.
     pub(crate) fn add<'a>(&mut self, id: Id, parts: impl Iterator<Item = &'a [u8]>) {
+        if meter::is_spent() {
+            return;
+        }
         let mut entry = id.bytes().to_vec();
         parts.for_each(|part| journal::put_bytes(&mut entry, part));
         self.entries.push(End::Right, Data::from(entry));
@@ -102,6 +111,7 @@ impl Stream {
 
     /// The position of the first entry whose id is at least `id`.
     fn position(&self, id: Id) -> Position {
+        meter::charge(200, 0);
         self.entries.partition(|entry| Entry(entry).id() < id)
     }
 

@@ -13,8 +13,9 @@ use std::collections::BTreeMap;
 
 use siphasher::sip::SipHasher13;
 
+use super::footprint::{RECORD_BYTES, trimmed};
 use super::frames::{Exchanged, Frames};
-use crate::reply::Data;
+use crate::meter::{self, Metering as _};
 
 /// The number of bits in a hash. Hashes serve as cursors, and this many bits survive even in clients that store numbers
 /// as floating point.
@@ -36,11 +37,10 @@ pub(crate) fn cursor(random: u64) -> u64 {
 /// An element that a table finds by its name.
 pub(crate) trait Named {
     fn name(&self) -> &[u8];
-}
 
-impl<V> Named for (Data, V) {
-    fn name(&self) -> &[u8] {
-        &self.0
+    /// Its size in the record of its bucket; 0 if buckets are not stored.
+    fn record_bytes(&self) -> usize {
+        0
     }
 }
 
@@ -74,6 +74,12 @@ struct Bucket<T> {
     is_changed: bool,
 }
 
+impl<T: Named> Bucket<T> {
+    fn record_bytes(&self) -> usize {
+        self.items.iter().map(|item| item.it.record_bytes()).sum()
+    }
+}
+
 impl<T> Default for Bucket<T> {
     fn default() -> Self {
         Bucket { items: Vec::new(), location: RecordLocation::default(), is_changed: false }
@@ -89,6 +95,8 @@ pub(crate) struct Table<T> {
     changed: Option<Vec<usize>>,
     /// Deleted buckets, with the locations of their records.
     emptied: Vec<(u64, RecordLocation)>,
+    /// The size of the records of the changed buckets.
+    unsaved: usize,
     frames: Frames<Frame<T>>,
 }
 
@@ -100,6 +108,7 @@ struct Frame<T> {
     buckets: usize,
     changed: usize,
     emptied: usize,
+    unsaved: usize,
     saved: BTreeMap<usize, Bucket<T>>,
 }
 
@@ -111,6 +120,7 @@ impl<T: Named + Clone> Table<T> {
             len: 0,
             changed: None,
             emptied: Vec::new(),
+            unsaved: 0,
             frames: Frames::default(),
         }
     }
@@ -122,6 +132,10 @@ impl<T: Named + Clone> Table<T> {
 
     pub(crate) fn len(&self) -> usize {
         self.len
+    }
+
+    pub(super) fn unsaved_bytes(&self) -> usize {
+        self.unsaved
     }
 
     /// The binary logarithm of the number of buckets, rounded down.
@@ -173,9 +187,13 @@ impl<T: Named + Clone> Table<T> {
     pub(crate) fn insert(&mut self, hash: u64, it: T) -> Option<T> {
         let (bucket, place) = self.place(hash, it.name());
         self.mark(bucket);
+        self.unsaved += it.record_bytes();
         let items = &mut self.buckets[bucket].items;
         match place {
-            Ok(at) => return Some(std::mem::replace(&mut items[at].it, it)),
+            Ok(at) => {
+                self.unsaved -= items[at].it.record_bytes();
+                return Some(std::mem::replace(&mut items[at].it, it));
+            }
             Err(at) => {
                 if items.len() == items.capacity() {
                     // Grow by two items only. There are many small buckets, and doubling their capacity would waste
@@ -196,7 +214,12 @@ impl<T: Named + Clone> Table<T> {
         let (bucket, place) = self.place(hash, name);
         let at = place.ok()?;
         self.mark(bucket);
-        let item = self.buckets[bucket].items.remove(at);
+        let items = &mut self.buckets[bucket].items;
+        let item = items.remove(at);
+        if items.capacity() > items.len() + 4 {
+            items.shrink_to(items.len() + 1);
+        }
+        self.unsaved -= item.it.record_bytes();
         self.len -= 1;
         if self.buckets.len() > 1 && self.len * 2 < self.buckets.len() * BUCKET_NAMES {
             self.shrink();
@@ -215,13 +238,19 @@ impl<T: Named + Clone> Table<T> {
         stay.shrink_to_fit();
         go.shrink_to_fit();
         self.buckets[from].items = stay;
-        self.buckets[added].items = go;
         self.mark(added);
+        self.buckets[added].items = go;
     }
 
     fn shrink(&mut self) {
         self.save(self.buckets.len() - 1);
         let Some(last) = self.buckets.pop() else { return };
+        self.buckets.shrink_to(trimmed(self.buckets.len(), self.buckets.capacity()));
+        if last.is_changed {
+            self.unsaved -= RECORD_BYTES;
+        } else {
+            self.unsaved += last.record_bytes();
+        }
         if last.location.slot != 0 {
             self.emptied.push((self.buckets.len() as u64, last.location));
         }
@@ -237,7 +266,10 @@ impl<T: Named + Clone> Table<T> {
     /// Saves a bucket in the top undo frame, unless the frame already has it.
     fn save(&mut self, bucket: usize) {
         if let Some(frame) = self.frames.top().filter(|frame| bucket < frame.buckets) {
-            frame.saved.entry(bucket).or_insert_with(|| self.buckets[bucket].clone());
+            frame.saved.entry(bucket).or_insert_with(|| {
+                meter::keep(128 + 48 * self.buckets[bucket].items.len());
+                self.buckets[bucket].clone()
+            });
         }
     }
 
@@ -248,6 +280,7 @@ impl<T: Named + Clone> Table<T> {
             buckets: self.buckets.len(),
             changed: self.changed.as_ref().map_or(0, Vec::len),
             emptied: self.emptied.len(),
+            unsaved: self.unsaved,
             saved: BTreeMap::new(),
         });
     }
@@ -263,6 +296,7 @@ impl<T: Named + Clone> Table<T> {
             removed.push(std::mem::replace(&mut self.buckets[at], bucket));
         }
         self.len = frame.len;
+        self.unsaved = frame.unsaved;
         self.changed.iter_mut().for_each(|changed| changed.truncate(frame.changed));
         self.emptied.truncate(frame.emptied);
         let removed = removed.into_iter().flat_map(|bucket| bucket.items);
@@ -282,11 +316,13 @@ impl<T: Named + Clone> Table<T> {
         {
             self.buckets[bucket].is_changed = true;
             changed.push(bucket);
+            self.unsaved += RECORD_BYTES + self.buckets[bucket].record_bytes();
         }
     }
 
     /// Marks all buckets as saved.
     pub(crate) fn forget_marks(&mut self) {
+        self.unsaved = 0;
         for at in self.changed.as_mut().map(std::mem::take).unwrap_or_default() {
             if let Some(bucket) = self.buckets.get_mut(at) {
                 bucket.is_changed = false;
@@ -300,6 +336,7 @@ impl<T: Named + Clone> Table<T> {
         &mut self,
         mut visit: impl FnMut(u64, &[Item<T>], &mut RecordLocation),
     ) -> Vec<(u64, RecordLocation)> {
+        self.unsaved = 0;
         for at in self.changed.as_mut().map(std::mem::take).unwrap_or_default() {
             if let Some(bucket) = self.buckets.get_mut(at)
                 && std::mem::take(&mut bucket.is_changed)
@@ -369,6 +406,7 @@ impl<T: Named + Clone> Table<T> {
             Some(items)
         })
         .flatten()
+        .metered(50, 0)
     }
 
     /// The elements of the bucket that contains `hash`, and the first hash of the next bucket.
@@ -390,6 +428,9 @@ impl<T: Named + Clone> Table<T> {
                 let is_split = found.last().is_none_or(|last: &&Item<T>| last.hash != item.hash);
                 if found.len() >= count && is_split {
                     return (found, item.hash);
+                }
+                if !meter::charge(60, 32) {
+                    return (found, 0);
                 }
                 found.push(item);
             }
@@ -427,6 +468,13 @@ impl<T: Named + Clone> Table<T> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::reply::Data;
+
+    impl Named for (Data, u32) {
+        fn name(&self) -> &[u8] {
+            &self.0
+        }
+    }
 
     type Names = Table<(Data, u32)>;
 

@@ -18,6 +18,7 @@ use super::frames::Undoable as _;
 use super::table::Named as _;
 use super::undo_log::{Change, Savepoint};
 use super::value::Value;
+use crate::meter;
 
 impl Keyspace {
     /// Frees a deleted key. If a rollback could still need the key's value, the value is instead kept until the
@@ -32,6 +33,7 @@ impl Keyspace {
 
     /// As [`Keyspace::dispose`], for all keys of a database.
     pub(super) fn dispose_all(&mut self, database_index: usize, database: Database) {
+        meter::keep(512);
         if self.undo.is_open() {
             self.undo.changes.push((database_index, Change::Flushed(Box::new(database))));
         } else {
@@ -47,6 +49,8 @@ impl Keyspace {
             changes: self.undo.changes.len(),
             metadata: self.metadata.clone(),
             bytes: std::array::from_fn(|database_index| self.databases[database_index].bytes),
+            memory: std::array::from_fn(|index| self.databases[index].memory),
+            usage: self.usage,
             next_slot: self.journal.next_slot,
             added: self.journal.added.len(),
             removed: self.journal.removed.len(),
@@ -100,6 +104,8 @@ impl Keyspace {
         }
         self.undo.changes.shrink_to_fit();
         self.databases.iter_mut().zip(saved.bytes).for_each(|(it, bytes)| it.bytes = bytes);
+        self.databases.iter_mut().zip(saved.memory).for_each(|(it, bytes)| it.memory = bytes);
+        self.usage = saved.usage;
         self.metadata = saved.metadata;
         self.cache_settings();
         self.removals.forget_from(saved.next_slot);

@@ -4,9 +4,16 @@
 use super::database::Database;
 use super::entry::Entry;
 use super::frames::Undoable as _;
+use super::task::Usage;
 use super::metadata::{Metadata, STORED_DATABASES};
 use super::table::Named as _;
 use super::value::Value;
+use crate::meter;
+
+/// The memory of a [`Change`] besides its name.
+const CHANGE_BYTES: usize = 96;
+/// The memory of a collection's empty frames.
+const FRAME_BYTES: usize = 768;
 
 /// A change of the keys of one database.
 #[derive(Debug)]
@@ -34,6 +41,8 @@ pub(super) struct Savepoint {
     pub(super) changes: usize,
     pub(super) metadata: Metadata,
     pub(super) bytes: [usize; STORED_DATABASES],
+    pub(super) memory: [usize; STORED_DATABASES],
+    pub(super) usage: Usage,
     pub(super) next_slot: u64,
     pub(super) added: usize,
     pub(super) removed: usize,
@@ -75,6 +84,7 @@ impl UndoLog {
     /// Logs an insertion. Call this before `entry` is inserted.
     pub(super) fn inserts(&mut self, database_index: usize, entry: &Entry) {
         if self.is_open() {
+            meter::keep(CHANGE_BYTES + entry.name().len());
             let is_moved = self.protects(entry);
             self.changes
                 .push((database_index, Change::Inserted { name: entry.name().into(), is_moved }));
@@ -86,6 +96,7 @@ impl UndoLog {
         if !self.protects(entry) {
             return;
         }
+        meter::keep(CHANGE_BYTES + entry.name().len());
         let change = match entry.value().and_then(Value::owner) {
             None => Change::Replaced(entry.clone()),
             Some(_) => Change::Taken {
@@ -103,6 +114,7 @@ impl UndoLog {
         if !self.protects(entry) || !entry.value().is_some_and(needs_frame) {
             return;
         }
+        meter::keep(FRAME_BYTES + entry.name().len());
         let name = entry.name().into();
         let version = entry.version;
         let value = entry.value_mut().expect("it is a collection");

@@ -2,8 +2,9 @@
 
 use super::chunked::Chunked;
 use super::dict::Dict;
+use super::footprint::{Footprint, allocation};
 use super::frames::Undoable;
-use super::group::Groups;
+use super::groups::Groups;
 use super::hash::Hash;
 use super::journal::{Journal, kind};
 use super::list::List;
@@ -207,6 +208,13 @@ impl Value {
     /// The approximate memory that the value takes.
     pub(crate) fn bytes(&self) -> usize {
         for_each_type!(self, data => data.len() + 16, kept => kept.it.bytes() + 64)
+    }
+
+    /// Its footprint, including the boxes that hold it.
+    pub(super) fn footprint(&self) -> Footprint {
+        for_each_type!(self,
+            data => Footprint { memory: 48 + allocation(16 + data.len()), unsaved: data.len() },
+            kept => kept.it.footprint() + Footprint::of_memory(96))
     }
 
     /// Updates the counted memory, and returns the previous and the new amount.

@@ -3,6 +3,7 @@
 use std::cell::Cell;
 
 use super::Keyspace;
+use super::task::Limits;
 use super::database::Database;
 use super::entry::{Entry, Text};
 use super::hash::Hash;
@@ -11,6 +12,7 @@ use super::policy::Order;
 use super::value::{Typed, Value};
 use crate::cost::Meter;
 use crate::glob;
+use crate::meter::{self, Reading};
 use crate::reply::{Data, Error};
 use crate::{Rules, number};
 
@@ -35,6 +37,8 @@ pub struct View<'a> {
     pub(crate) reads: Cell<u32>,
     /// The remaining budget for metered work, shared by all commands that use this view.
     pub(crate) meter: Cell<Meter>,
+    /// What is left of the limits for reads; see [`View::limited`].
+    pub(crate) room: Cell<Option<Reading>>,
 }
 
 /// The initial budget for metered work: about 150 ms. The budget grows with each element that a command processes.
@@ -55,6 +59,7 @@ impl Keyspace {
             is_replicated: false,
             reads: Cell::new(0),
             meter: Cell::new(METER),
+            room: Cell::new(None),
         }
     }
 
@@ -70,6 +75,7 @@ impl Keyspace {
             is_replicated: true,
             reads: Cell::new(0),
             meter: Cell::new(METER),
+            room: Cell::new(None),
         }
     }
 }
@@ -80,6 +86,12 @@ impl<'a> View<'a> {
     /// client could see the key missing here, and then find it on another member.
     pub fn is_late(&self) -> bool {
         self.is_late.get()
+    }
+
+    /// Limits the time and the memory of all commands that use this view together.
+    pub fn limited(self, limits: Limits) -> Self {
+        self.room.set(Some(limits.metered()));
+        self
     }
 
     /// The time of day, in milliseconds of Unix time.
@@ -98,6 +110,7 @@ impl<'a> View<'a> {
 
     /// The entry of `name`, unless it has expired.
     pub(crate) fn entry(&self, name: &[u8]) -> Option<&'a Entry> {
+        meter::charge(100 + name.len() / 2, 0);
         let entry = self.database().table.get(self.space.hash(name), name)?;
         self.is_there(entry).then_some(entry)
     }
@@ -114,6 +127,7 @@ impl<'a> View<'a> {
             return Ok(glob::fits_at_level_2(pattern, name));
         }
         let mut meter = self.meter.get();
+        meter::require(40 + name.len() / 2, 0)?;
         let fits = glob::fits_name(pattern, name, &mut meter);
         self.meter.set(meter);
         fits

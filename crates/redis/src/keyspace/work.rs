@@ -13,16 +13,21 @@ use super::chunked::{Chunked, WHOLE_BYTES_MAX};
 use super::database::Database;
 use super::entry::{Entry, Text};
 use super::events::{Notice, class};
+use super::footprint::Footprint;
 use super::metadata::SCRIPTS;
 use super::table::{Named as _, RecordLocation};
 use super::value::{Typed, Value};
 use super::view::{View, next_random};
 use crate::Rules;
+use crate::meter;
 use crate::reply::Error;
 
 /// FLUSHDB, FLUSHALL and SWAPDB record their removals for WATCH (see `removals`). If they affect at most this many
 /// keys, each key is recorded separately. Otherwise, a single removal that covers all keys is recorded.
 const NOTED_AT_ONCE: usize = 1000;
+
+/// The memory with which a log entry remembers a change of a key, besides the key's name.
+const TOUCHED_BYTES: usize = 64;
 
 /// Whether a string is written as chunks at feature level 2. Stored scripts are never chunked, because they are read as
 /// a whole for each execution.
@@ -148,6 +153,7 @@ impl Work<'_> {
 
     /// Marks the record of `entry` as outdated, before the entry changes.
     fn release(&mut self, entry: &Entry) {
+        meter::keep(TOUCHED_BYTES + entry.name().len());
         let slot = entry.version;
         let len = entry.record_len();
         let begun = self.space.begun_slot;
@@ -177,10 +183,13 @@ impl Work<'_> {
 
     /// Sets a string. If `deadline_ms` is `None`, the expiry is kept.
     pub(crate) fn put_string(&mut self, name: &[u8], text: &[u8], deadline_ms: Option<u64>) {
+        if !meter::charge(200 + text.len() / 4, name.len() + text.len()) {
+            return;
+        }
         let hash = self.space.hash(name);
         let database_index = self.database_index();
         let now_ms = self.space.now_ms;
-        let Keyspace { databases, journal, begun_slot, rules, undo, .. } = &mut *self.space;
+        let Keyspace { databases, journal, begun_slot, rules, undo, usage, .. } = &mut *self.space;
         let database = &mut databases[database_index];
         let before = database.table.get_mut(hash, name);
         let before_ms = before.as_ref().map_or(0, |entry| entry.deadline_ms());
@@ -200,6 +209,10 @@ impl Work<'_> {
             && let Some(record) = entry.short_record()
         {
             undo.takes(database_index, before);
+            let (old, new) = (before.footprint_since(*begun_slot), entry.footprint());
+            database.memory = database.memory + new.memory - old.memory;
+            usage.change(old, new);
+            usage.keep(TOUCHED_BYTES + if undo.protects(before) { old.memory } else { 0 });
             let version = journal.reserve();
             journal.replaced_short((before.version, before.record_len()), *begun_slot);
             journal.add_at(version, record.to_vec());
@@ -280,10 +293,18 @@ impl Work<'_> {
         } else {
             self.space.touched.push((database_index as u8, entry.name().into()));
         }
+        let footprint = entry.footprint();
+        self.space.usage.change(Footprint::default(), footprint);
+        // A short string is copied into the journal at once.
+        meter::charge(200, 64 + entry.short_record().map_or(0, <[u8]>::len));
+        meter::keep(TOUCHED_BYTES + entry.name().len());
+        let ttl_ms = entry.deadline_ms().saturating_sub(self.space.now_ms);
+        self.space.note_purpose(|purpose| purpose.ttl_ms = purpose.ttl_ms.max(ttl_ms));
         self.space.undo.inserts(database_index, &entry);
         self.space.accesses.changed(self.number, entry.name());
         let database = &mut self.space.databases[database_index];
         database.bytes += entry.bytes();
+        database.memory += footprint.memory;
         database.add_deadlines(hash, &entry);
         let before = database.table.insert(hash, entry);
         assert!(before.is_none(), "the previous entry was removed");
@@ -302,6 +323,9 @@ impl Work<'_> {
             entry.value_mut().map(Value::forget_marks);
         }
         database.bytes -= entry.bytes();
+        let footprint = entry.footprint_since(begun_slot);
+        database.memory -= footprint.memory;
+        self.space.usage.change(footprint, Footprint::default());
         database.remove_deadlines(hash, &entry);
         self.space.removals.note(self.number, hash, entry.version);
         self.space.undo.takes(database_index, &entry);
@@ -342,6 +366,9 @@ impl Work<'_> {
             let record_locations = value.record_locations();
             record_locations.into_iter().for_each(|location| self.space.journal.orphaned(location));
         }
+        if self.space.undo.protects(&entry) || entry.value().is_some_and(Value::is_freed_later) {
+            self.space.usage.keep(entry.footprint().memory);
+        }
         self.space.dispose(self.database_index(), entry);
         true
     }
@@ -354,7 +381,7 @@ impl Work<'_> {
 
     /// Deletes a key; returns whether it existed.
     pub(crate) fn delete(&mut self, name: &[u8]) -> bool {
-        let is_gone = self.discard(name);
+        let is_gone = meter::charge(200, 0) && self.discard(name);
         if is_gone {
             self.notify(class::GENERIC, "del", name);
         }
@@ -391,14 +418,26 @@ impl Work<'_> {
         }
         let stored_len = value.stored_len();
         self.space.undo.changes(database_index, entry);
+        let old = entry.footprint_since(self.space.begun_slot);
         let value = entry.value_mut().expect("it had a value");
         let before_ms = value.first_field_deadline_ms();
         let (result, is_changed) = change(T::of_mut(value).ok_or(Error::WRONG_TYPE)?);
-        if !is_changed {
+        // A change that the meter has stopped may have done more than it reports.
+        if !is_changed && meter::charge(100, 0) {
             return Ok(result);
         }
+        let new = entry.footprint();
+        database.memory = database.memory + new.memory - old.memory;
+        self.space.usage.change(old, new);
+        if self.space.undo.protects(entry) {
+            // The undo frames still hold the removed elements.
+            self.space.usage.keep(old.memory.saturating_sub(new.memory));
+        }
+        let value = entry.value_mut().expect("it had a value");
         database.field_deadlines.replace(hash, before_ms, value.first_field_deadline_ms());
         if value.is_empty_at(self.space.now_ms) {
+            // Nothing of it will be saved.
+            self.space.usage.change(new, entry.footprint_since(self.space.begun_slot));
             self.remove(name);
             return Ok(result);
         }

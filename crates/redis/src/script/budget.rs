@@ -99,6 +99,8 @@ pub(super) struct Budget {
     captured: Cell<usize>,
     /// The total size of the partial results of `gsub` calls that are waiting for a callback.
     retained: Cell<usize>,
+    /// From level 4 on: Lua's memory when it was last checked.
+    pub(super) lua_bytes: Cell<usize>,
 }
 
 impl Budget {
@@ -117,6 +119,7 @@ impl Budget {
             created: Cell::default(),
             captured: Cell::default(),
             retained: Cell::default(),
+            lua_bytes: Cell::default(),
         }
     }
 
@@ -127,12 +130,23 @@ impl Budget {
         self.reached.set(None);
         self.answered.set(0);
         self.retained.set(0);
+        self.lua_bytes.set(0);
         self.created.set(0);
         self.captured.set(0);
     }
 
     pub(super) fn limits(&self) -> Limits {
         self.limits.get()
+    }
+
+    /// Changes the memory limit, because the script shares the memory of its log entry with its commands.
+    pub(super) fn limit_memory(&self, memory: usize) {
+        self.limits.update(|limits| Limits { memory, ..limits });
+    }
+
+    /// Whether the log entry allows less memory than scripts usually get.
+    pub(super) fn is_short_of_memory(&self) -> bool {
+        self.limits().memory < Limits::of(self.rules).memory
     }
 
     /// Feature level 1: makes `memory` the baseline from which memory growth is measured. The script is not charged for
@@ -181,7 +195,9 @@ impl Budget {
 
     /// Aborts the script if a function is about to build more than [`BUILT_BYTES_MAX`].
     pub(super) fn builds(&self, bytes: usize) -> mlua::Result<()> {
-        if bytes <= BUILT_BYTES_MAX {
+        let bytes_max =
+            if self.is_short_of_memory() { self.limits().memory } else { BUILT_BYTES_MAX };
+        if bytes <= bytes_max {
             return Ok(());
         }
         self.end(Reached::Memory);

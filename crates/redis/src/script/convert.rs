@@ -31,7 +31,7 @@ pub(super) fn to_lua(lua: &Lua, budget: &Budget, reply: &Reply, is_resp3: bool) 
         Reply::RawError(error) => table("err", text(error)?),
         Reply::Integer(number) => Ok(Value::Number(*number as f64)),
         Reply::Bulk(data) => text(data),
-        Reply::Chunks(chunks) => text(&chunks.concat()),
+        Reply::Chunks(chunks) => budget.builds(reply.bytes()).and_then(|()| text(&chunks.concat())),
         Reply::Null | Reply::NullArray if is_resp3 => Ok(Value::Nil),
         Reply::Null | Reply::NullArray => Ok(Value::Boolean(false)),
         Reply::Double(number) if is_resp3 => {

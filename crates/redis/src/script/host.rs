@@ -395,7 +395,16 @@ impl<'a, 'w> Host<'a, 'w> {
         let has_changes = work.space.changes() != self.began_changes;
         let is_out_of_memory = self.is_out_of_memory(work, has_changes);
         let counted = work.space.command_steps();
+        work.space.set_lua_bytes(2 * self.context.budget.lua_bytes.get());
         let reply = work.call_within(spec, arguments, is_out_of_memory);
+        work.space.set_lua_bytes(0);
+        if let Some(limit) = work.space.exceeded() {
+            // Undoing the script frees its memory, but the task has to fail all the same.
+            work.space.exceed(limit);
+            self.context.budget.end(Reached::Room);
+            return Err(limit.error("script"));
+        }
+        self.context.budget.limit_memory(work.space.script_limits().memory);
         // Charge the script for the work beyond the estimate, which the command has counted while it ran.
         let metered = work.space.command_steps() - counted;
         if metered > 0 && !self.context.budget.take(metered) {

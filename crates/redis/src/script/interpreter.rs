@@ -23,7 +23,7 @@ use super::bytecode::{LEVEL_3, LIMITS, PRELUDE_BYTECODE};
 use super::context::Context;
 use super::errors::SETUP_WORKS;
 use super::program::Program;
-use super::{machine, order};
+use super::{machine, order, portable};
 use crate::Rules;
 
 /// The functions that count their own work, grouped by library. At level 1, the prelude charges for these functions
@@ -40,8 +40,6 @@ const COUNTED: [(&str, &[&str]); 4] = [
 const GARBAGE_BYTES_MIN: usize = 128 << 10;
 /// An interpreter is dropped if its memory exceeds `initial_bytes` by more than this, even after a garbage collection.
 const GROWTH_BYTES_MAX: usize = 512 << 10;
-/// The maximum memory of a thread's idle interpreters.
-const UNUSED_BYTES_MAX: usize = 32 << 20;
 
 thread_local! {
     /// The idle interpreters, least recently used first.
@@ -99,6 +97,7 @@ impl Interpreter {
         program: &Program,
         rules: Rules,
     ) -> mlua::Result<Interpreter> {
+        portable::make_portable(&lua, rules)?;
         let globals = lua.globals();
         let budget = Budget::new(Limits::of(rules), rules);
         let context = Rc::new(Context::new(budget));
@@ -142,7 +141,7 @@ impl Interpreter {
 
     /// Starts to count the steps and the memory of the script.
     pub(super) fn begin(&self) {
-        let megabytes = self.context.budget.limits().memory >> 20;
+        let megabytes = self.context.budget.limits().memory.div_ceil(1 << 20);
         self.control.call::<()>(("begin", megabytes)).expect(SETUP_WORKS);
     }
 
@@ -152,8 +151,8 @@ impl Interpreter {
         Ok(Ended { is_unchanged: both.is_multiple_of(2), uncounted_steps: both / 2 })
     }
 
-    /// Keeps the interpreter for the next execution of its script.
-    pub(super) fn keep(mut self) {
+    /// Keeps the interpreter for the next execution of its script. This thread's idle interpreters may take `bytes_max`.
+    pub(super) fn keep(mut self, bytes_max: usize) {
         let growth = || self.lua.used_memory().saturating_sub(self.initial_bytes);
         if growth() > self.collected_growth + GARBAGE_BYTES_MIN.max(self.initial_bytes / 2) {
             let is_collected = self.lua.gc_collect().is_ok();
@@ -168,7 +167,7 @@ impl Interpreter {
             all.push(self);
             let mut bytes: usize = all.iter().map(|it| it.bytes).sum();
             let is_too_much = |it: &&Interpreter| {
-                let is_too_much = bytes > UNUSED_BYTES_MAX;
+                let is_too_much = bytes > bytes_max;
                 bytes -= it.bytes;
                 is_too_much
             };
@@ -212,7 +211,13 @@ fn count_work(lua: &Lua, budget: &Rc<Budget>, control: Function) -> mlua::Result
     lua.set_global_hook(every, move |_, _| {
         // `collectgarbage("work")` also collects garbage if a lot may have accumulated. The result is negative if the
         // script uses too much memory.
-        let work: i64 = control.call("work")?;
+        let work: i64 = if budget.rules >= Rules::Level4 {
+            let (work, bytes) = control.call(("work", budget.limits().memory))?;
+            budget.lua_bytes.set(bytes);
+            work
+        } else {
+            control.call("work")?
+        };
         budget.has_checked_memory();
         match u64::try_from(work) {
             Ok(work) if budget.take(u64::from(interval) + work) => return Ok(VmState::Continue),

@@ -5,9 +5,11 @@ use std::rc::Rc;
 
 use mlua::{Lua, MultiValue, Table, Value};
 
+use super::portable::{portable, power};
 use super::budget::{Budget, read};
 use super::context::Context;
 use super::program::checksum;
+use crate::Rules;
 use crate::keyspace::view::next_random;
 
 /// A function of one number.
@@ -17,6 +19,8 @@ type OfOne = fn(f64) -> f64;
 pub(super) fn redis(lua: &Lua, budget: &Rc<Budget>) -> mlua::Result<Table> {
     let redis = lua.create_table()?;
     let is_exact = budget.is_exact;
+    let (version, version_number) =
+        if budget.rules >= Rules::Level4 { ("7.4.0", 0x0007_0400) } else { ("7.2.4", 0x0007_0204) };
     let one = |lua: &Lua, name: &'static str| {
         let budget = Rc::clone(budget);
         lua.create_function(move |lua, args: MultiValue| {
@@ -54,8 +58,8 @@ pub(super) fn redis(lua: &Lua, budget: &Rc<Budget>) -> mlua::Result<Table> {
     }
     redis.raw_set("replicate_commands", lua.create_function(|_, ()| Ok(true))?)?;
     redis.raw_set("acl_check_cmd", lua.create_function(|_, _: MultiValue| Ok(true))?)?;
-    redis.raw_set("REDIS_VERSION", "7.2.4")?;
-    redis.raw_set("REDIS_VERSION_NUM", 0x0007_0204)?;
+    redis.raw_set("REDIS_VERSION", version)?;
+    redis.raw_set("REDIS_VERSION_NUM", version_number)?;
     let numbers = [
         ("LOG_DEBUG", 0),
         ("LOG_VERBOSE", 1),
@@ -120,6 +124,7 @@ pub(super) fn bits(lua: &Lua) -> mlua::Result<Table> {
 
 /// Replaces the random functions of `math`, which would differ between members.
 pub(super) fn chance(lua: &Lua, math: &Table, context: &Rc<Context>) -> mlua::Result<()> {
+    let rules = context.budget.rules;
     let shared = Rc::clone(context);
     let random = lua.create_function(move |_, (low, high): (Option<f64>, Option<f64>)| {
         let (next, number) = next_random(shared.random.get());
@@ -133,7 +138,7 @@ pub(super) fn chance(lua: &Lua, math: &Table, context: &Rc<Context>) -> mlua::Re
         if low.floor() > high.floor() {
             return Err(mlua::Error::runtime("bad argument #1 to 'random' (interval is empty)"));
         }
-        Ok((fraction * (high.floor() - low.floor() + 1.0)).floor() + low.floor())
+        Ok(portable((fraction * (high.floor() - low.floor() + 1.0)).floor() + low.floor(), rules))
     })?;
     math.raw_set("random", random)?;
     let shared = Rc::clone(context);
@@ -158,8 +163,14 @@ pub(super) fn chance(lua: &Lua, math: &Table, context: &Rc<Context>) -> mlua::Re
         ("sqrt", libm::sqrt),
     ];
     for (name, function) in functions {
-        math.raw_set(name, lua.create_function(move |_, number| Ok(function(number)))?)?;
+        math.raw_set(
+            name,
+            lua.create_function(move |_, number| Ok(portable(function(number), rules)))?,
+        )?;
     }
-    math.raw_set("pow", lua.create_function(|_, (base, power)| Ok(libm::pow(base, power)))?)?;
-    math.raw_set("atan2", lua.create_function(|_, (y, x)| Ok(libm::atan2(y, x)))?)
+    math.raw_set("pow", power(lua, rules)?)?;
+    math.raw_set(
+        "atan2",
+        lua.create_function(move |_, (y, x)| Ok(portable(libm::atan2(y, x), rules)))?,
+    )
 }

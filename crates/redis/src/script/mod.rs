@@ -9,14 +9,14 @@
 //! A script that reaches a limit has no effect: it fails with an error that it cannot catch, and its changes are
 //! undone (`keyspace/undo.rs`).
 //!
-//! **Limit:** the operator `^` uses the C library, and the last bit of its result may depend on the library's version.
-//! All members of a cluster should use the same version of the C library. They do if they run the same image.
+//! Below feature level 4, the last bit of `^` depends on the C library, and the sign of a NaN on the processor.
 //!
 //! - `program`: compiled scripts. `machine`: the interpreter with its libraries. `interpreter`: reusable interpreters.
 //!   `host`: one execution of a script, with the commands that it calls. `header`: the flags of a script.
 //! - `prelude.lua`: the environment of scripts. `limits.lua`: keeps a script from catching the error that is raised at
 //!   its memory limit. `level_3.lua`: the functions that change at feature level 3.
 //! - `bytecode`: these three files, compiled. `context`: the state of the functions in Rust. `errors`: error texts.
+//! - `portable`: numbers that are the same on every machine.
 //! - `convert`: replies. `text`, `pattern`: strings. `json`: `cjson`. `msgpack`: `cmsgpack`. `packed`: `struct`.
 
 mod budget;
@@ -34,10 +34,12 @@ mod msgpack;
 mod order;
 mod packed;
 mod pattern;
+mod portable;
 mod program;
 mod text;
 
 use std::rc::Rc;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use mlua::{Lua, LuaOptions, StdLib};
@@ -45,6 +47,7 @@ use mlua::{Lua, LuaOptions, StdLib};
 use crate::Rules;
 use crate::commands::subcommands::{find_subcommand, subcommands_of};
 use crate::keyspace::Work;
+use crate::keyspace::task::Exceeded;
 use crate::keyspace::metadata::SCRIPTS;
 use crate::keyspace::sorted::Sorted;
 use crate::keyspace::table::Named as _;
@@ -93,12 +96,14 @@ fn split(args: Args<'_>) -> Result<(Args<'_>, Args<'_>), Error> {
 pub(crate) fn eval(work: &mut Work<'_>, args: Args<'_>, find: Find) -> Answer {
     let (keys, arguments) = split(args)?;
     let checksum = checksum(&args[1]);
-    count_compiling(work, &checksum, &args[1]);
+    count_compiling(work, &checksum, &args[1])?;
     // Do not store text that does not compile: it would only take memory.
-    let is_script =
-        work.space.rules < Rules::Level2 || work.space.programs.get(&checksum, &args[1]).is_ok();
+    let is_script = work.space.rules < Rules::Level2 || program(work, &checksum, &args[1]).is_ok();
     // If there is no room, the script is executed without being stored. The client then keeps using EVAL.
-    if is_script && work.space.has_room_for(args[1].len()) {
+    if is_script
+        && work.space.has_room_for(args[1].len())
+        && work.space.is_far_from_limits(args[1].len())
+    {
         remember(work, &checksum, &args[1], Origin::Eval);
     }
     let only_reads = args[0].eq_ignore_ascii_case(b"eval_ro");
@@ -118,11 +123,29 @@ pub(crate) fn evalsha(work: &mut Work<'_>, args: Args<'_>, find: Find) -> Answer
 /// Charges the log entry for the worst-case cost of compiling a script that is not stored yet. Nothing is charged for a
 /// stored script. A member may have to compile that one too, but this depends on its cache, and the charge must be the
 /// same on all members.
-fn count_compiling(work: &mut Work<'_>, checksum: &str, source: &[u8]) {
+fn count_compiling(work: &mut Work<'_>, checksum: &str, source: &[u8]) -> Result<(), Error> {
     if work.view().script(checksum.as_bytes()).is_none() {
         let len = source.len().min(SOURCE_BYTES_MAX) as u64;
         work.space.count_preparation(START_STEPS + len * len / 250);
     }
+    check_task(work)
+}
+
+/// Fails if the script's task has exceeded a limit.
+fn check_task(work: &Work<'_>) -> Result<(), Error> {
+    work.space.exceeded().map_or(Ok(()), |limit| Err(limit.error("script")))
+}
+
+/// The memory for each of the two caches, of compiled scripts and of idle interpreters.
+fn cache_bytes_max(work: &Work<'_>) -> usize {
+    let scratch_bytes = work.space.limits.map_or(u64::MAX, |limits| limits.scratch_bytes);
+    (scratch_bytes / 16).clamp(2 << 20, 32 << 20) as usize
+}
+
+/// The compiled script with this checksum and source.
+fn program(work: &mut Work<'_>, checksum: &str, source: &[u8]) -> mlua::Result<Arc<Program>> {
+    let bytes_max = cache_bytes_max(work);
+    work.space.programs.get(checksum, source, work.space.rules, bytes_max)
 }
 
 /// The command that stores a script.
@@ -197,9 +220,10 @@ pub(crate) fn script(work: &mut Work<'_>, args: Args<'_>) -> Answer {
     match find_subcommand("script", subcommands_of("script"), args)? {
         "load" => {
             let checksum = checksum(&args[2]);
-            count_compiling(work, &checksum, &args[2]);
+            count_compiling(work, &checksum, &args[2])?;
+            work.space.note_purpose(|purpose| purpose.loads_script = true);
             let read = if work.space.rules >= Rules::Level2 {
-                work.space.programs.get(&checksum, &args[2]).map(drop)
+                program(work, &checksum, &args[2]).map(drop)
             } else {
                 let lua = Lua::new_with(StdLib::NONE, LuaOptions::default()).expect(SETUP_WORKS);
                 body_at_level_1(&args[2]).and_then(|body| compiled(&lua, body).map(drop))
@@ -250,7 +274,14 @@ fn execute(work: &mut Work<'_>, script: &Script<'_>) -> Answer {
         return run_once(work, script);
     }
     work.space.count_preparation(START_STEPS + script.source.len() as u64 / 8);
-    let program = work.space.programs.get(&script.checksum, script.source);
+    // Lua copies the arguments before it begins to count.
+    let copied =
+        || script.keys.iter().chain(script.arguments).map(|it| 64 + it.len() as u64).sum::<u64>();
+    if work.space.task_room().is_some_and(|room| copied() > room.bytes / 2) {
+        work.space.exceed(Exceeded::Scratch);
+    }
+    check_task(work)?;
+    let program = program(work, &script.checksum, script.source);
     let program = program.map_err(|error| not_read(&error))?;
     check_flags(work, script, &program)?;
     let interpreter = Interpreter::of(&script.checksum, &program, work.space.rules);
@@ -271,10 +302,13 @@ fn execute(work: &mut Work<'_>, script: &Script<'_>) -> Answer {
     let Some(reached) = budget.reached() else {
         let (reply, ended) = result.map_err(|error| not_read(&error))?;
         if ended.is_unchanged {
-            interpreter.keep();
+            interpreter.keep(cache_bytes_max(work));
         }
         return Ok(reply);
     };
+    if reached == Reached::Memory && budget.is_short_of_memory() {
+        work.space.exceed(Exceeded::Scratch);
+    }
     work.space.is_torn = work.space.changes() != before;
     if reached == Reached::Room {
         work.space.refuse_transaction(Error::NO_ROOM);

@@ -8,6 +8,8 @@ use sha1::{Digest, Sha1};
 
 use super::errors::SETUP_WORKS;
 use super::header::{self, Flags};
+use super::portable::make_portable;
+use crate::Rules;
 
 /// The maximum length of a script in bytes. The limit is needed because compiling may take quadratic time.
 pub(super) const SOURCE_BYTES_MAX: usize = 128 * 1024;
@@ -46,6 +48,7 @@ impl Libraries {
 #[derive(Debug)]
 pub(super) struct Program {
     code: Vec<u8>,
+    rules: Rules,
     pub(super) libraries: Libraries,
     /// `None` if the script has no header.
     pub(super) flags: Option<Flags>,
@@ -54,11 +57,12 @@ pub(super) struct Program {
 impl Program {
     /// Compiles `source` in a separate interpreter. That way, the state of the interpreter that runs the script does
     /// not depend on whether the compiled script was cached.
-    fn new(source: &[u8]) -> mlua::Result<Program> {
+    fn new(source: &[u8], rules: Rules) -> mlua::Result<Program> {
         let lua = Lua::new_with(StdLib::NONE, LuaOptions::default()).expect(SETUP_WORKS);
+        make_portable(&lua, rules).expect(SETUP_WORKS);
         let (flags, body) = header::split(source)?;
         let code = compiled(&lua, body)?.dump(false);
-        Ok(Program { code, libraries: Libraries::of(source), flags })
+        Ok(Program { code, rules, libraries: Libraries::of(source), flags })
     }
 
     pub(super) fn function(&self, lua: &Lua) -> mlua::Result<Function> {
@@ -74,16 +78,20 @@ pub(crate) struct Programs {
 }
 
 impl Programs {
-    /// The compiled script with this checksum and source.
-    pub(super) fn get(&mut self, checksum: &str, source: &[u8]) -> mlua::Result<Arc<Program>> {
-        /// Above this size, the cache is cleared. Scripts in use are soon compiled again.
-        const BYTES_MAX: usize = 32 << 20;
-        if let Some(program) = self.all.get(checksum) {
+    /// The compiled script with this checksum and source. The cache is cleared if it exceeds `bytes_max`.
+    pub(super) fn get(
+        &mut self,
+        checksum: &str,
+        source: &[u8],
+        rules: Rules,
+        bytes_max: usize,
+    ) -> mlua::Result<Arc<Program>> {
+        if let Some(program) = self.all.get(checksum).filter(|it| it.rules == rules) {
             return Ok(Arc::clone(program));
         }
-        let program = Arc::new(Program::new(source)?);
+        let program = Arc::new(Program::new(source, rules)?);
         self.bytes += program.code.len() + 200;
-        if self.bytes > BYTES_MAX {
+        if self.bytes > bytes_max {
             self.all.clear();
             self.bytes = program.code.len() + 200;
         }

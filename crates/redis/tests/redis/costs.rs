@@ -1,14 +1,14 @@
 //! Checks that the estimated cost of each command covers its work. A command that returns, writes or removes many
 //! elements must never have a cost of zero. Zero-cost commands are assumed to be fast: they are applied on the raft
-//! thread, share log entries, and are not refused in transactions. Also checks that no command stores more bytes than
-//! its upper bound allows.
+//! thread, share log entries, and are not refused in transactions. Also checks that the meter notices this work.
 
 use bytes::Bytes;
 use quorate_redis::command::{self, Run};
 use quorate_redis::cost::Cost;
 use quorate_redis::reply::Reply;
-use quorate_redis::stored::{RECORD_OVERHEAD_BYTES, fixed_bytes_max};
-use quorate_redis::{Keyspace, Rules};
+use quorate_redis::{Keyspace, Limits};
+
+use crate::limits::AMPLE;
 
 /// The number of elements of each collection.
 const ELEMENTS: usize = 4000;
@@ -40,6 +40,9 @@ const WIDEST: &str = "
     decr number
     decrby number 1
     del set
+    delex text ifne x
+    delifeq text x
+    digest text
     dump set
     eval return(1) 0
     eval_ro return(1) 0
@@ -239,24 +242,6 @@ impl Database {
         (reply, journal.added.len() + journal.removed.len() + journal.orphaned.len())
     }
 
-    /// Executes a command as a log entry, and checks that the records grow by no more than the command's upper bound.
-    /// Returns the bound and the actual growth.
-    fn check_growth(&mut self, words: &[Bytes]) -> (u64, u64) {
-        let bound = self.space.view(0, 1000, 1000, 0).stored_bytes_max(0, words);
-        assert!(fixed_bytes_max(words).is_none_or(|fixed| fixed == bound), "{:?}", words[0]);
-        self.space.begin(1000 + self.entries, self.entries, false);
-        self.space.work(0).call(words);
-        let (journal, _) = self.space.finish();
-        let added = journal.added.iter().map(|(_, it)| it.len() as u64 + RECORD_OVERHEAD_BYTES);
-        let removed =
-            journal.removed.iter().map(|(_, len)| u64::from(*len) + RECORD_OVERHEAD_BYTES);
-        let growth = added.sum::<u64>().saturating_sub(removed.sum());
-        // Allow a little growth even if the bound is 0: a removal from a list may write tombstones.
-        let allowed = if bound == 0 { 256 } else { bound };
-        assert!(growth <= allowed, "{:?} stores {growth} bytes, above {bound}", words[0]);
-        (bound, growth)
-    }
-
     /// The calls of [`WIDEST`].
     fn widest_calls(&mut self) -> Vec<Vec<Bytes>> {
         let text = |reply| if let Reply::Bulk(data) = reply { data } else { panic!("{reply:?}") };
@@ -347,55 +332,24 @@ fn command_with_much_work_is_never_free() {
 }
 
 #[test]
-fn no_command_stores_more_than_its_bound() {
+fn command_with_much_work_is_stopped_by_each_limit() {
     let mut database = Database::new();
     for words in database.widest_calls() {
         database.restore_keys(&words);
-        database.check_growth(&words);
-    }
-}
-
-#[test]
-fn bounds_cover_commands_that_store_more_than_they_contain() {
-    let long = "x".repeat(100_000);
-    let members: String = (0..129).map(|number| format!(" {number}")).collect();
-    for rules in [Rules::Level1, Rules::default()] {
-        let mut database = Database { space: Keyspace::default(), entries: 7 };
-        database.space.set_rules(rules);
-        for line in [
-            "setrange text 16000 x",
-            "setrange text 3000000 x",
-            "append text x",
-            "setbit bits 30000000 1",
-            "bitfield fields set i64 32639 -1 set i64 652799 -1 set i64 #99999 -1",
-            "bitop not inverted bits",
-            "copy inverted copied",
-            "incrbyfloat float 1e4000",
-            "hincrbyfloat floats field 1e4000",
-            &format!("hsetex expiring ex 1000 fields 1 {long} x"),
-            &format!("hset later {long} x"),
-            &format!("hexpire later 1000 fields 1 {long}"),
-            "copy later later-copied",
-            &format!("sadd set{members}"),
-            &format!("pfadd sketch{members}"),
-            "pfmerge merged sketch",
-            "zunionstore sorted 1 set",
-            &format!("set long {long}"),
-            &format!("rpush list {long} {long}{members}"),
-            "lmove list other left left",
-            "sort list alpha store ordered",
-            &format!("set name:1 {long}"),
-            "sort set get name:* get name:* get name:* store looked-up",
-            "xgroup create one group 0 mkstream",
-            "xgroup create two group 0 mkstream",
-            &format!("xreadgroup group group {long} streams one two > >"),
-            "eval redis.call('set','by-script',string.rep('x',1e6)) 0",
-        ] {
-            database.check_growth(&words(line));
+        for limits in [Limits { steps: 20_000, ..AMPLE }, Limits { scratch_bytes: 30_000, ..AMPLE }]
+        {
+            let space = &mut database.space;
+            let before = space.memory_bytes();
+            space.begin(1000 + database.entries, 7, false);
+            space.set_limits(Some(limits));
+            let reply = space.work(0).call(&words);
+            space.set_limits(None);
+            let records = space.finish().0.added.len();
+            assert!(elements(&reply) + records <= FREE_MAX, "{words:?} within {limits:?}");
+            if matches!(reply, Reply::Error(_)) {
+                assert_eq!((records, space.memory_bytes()), (0, before), "{words:?}");
+            }
         }
-        let (bound, growth) = database.check_growth(&words(&format!("set plain {long}")));
-        assert!(bound < growth + growth / 10, "{bound} is too high for {growth}");
-        assert_eq!(database.check_growth(&words("del plain list")), (0, 0));
     }
 }
 

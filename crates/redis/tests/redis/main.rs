@@ -11,6 +11,7 @@ mod fuzz_scripts;
 mod groups;
 mod hostile;
 mod interpreters;
+mod limits;
 mod oracle;
 mod rules;
 mod shapes;

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use fastrand::Rng;
 use quorate_data_model::Slot;
 use quorate_redis::reply::{Error, Reply};
-use quorate_redis::{Garbage, Keyspace, Loader, Rules, unique_time_us};
+use quorate_redis::{Garbage, Keyspace, Limits, Loader, Rules, unique_time_us};
 
 /// A keyspace with its records, as on a member.
 #[derive(Default)]
@@ -72,7 +72,14 @@ impl Member {
         }
         self.metadata = self.space.encoded_metadata();
         let keys: Vec<_> = (0..2).map(|number| self.space.keys(number)).collect();
-        (journal.added, removed, notices, self.metadata.clone(), self.space.bytes(), keys)
+        (
+            journal.added,
+            removed,
+            notices,
+            self.metadata.clone(),
+            [self.space.bytes() as u64, self.space.memory_bytes()],
+            keys,
+        )
     }
 
     /// Loads the keyspace from its records, as a restart does.
@@ -294,6 +301,58 @@ fn undone_scripts_and_transactions_leave_no_trace() {
     }
     one.load();
     assert!(one.disk == other.disk && one.space.bytes() == other.space.bytes());
+}
+
+/// Compares three members. The second restarts often, and has to count and refuse like the first. The third has no
+/// limits, and skips what the others refuse.
+#[test]
+fn commands_that_are_stopped_anywhere_leave_no_trace() {
+    let seed =
+        std::env::var("QUORATE_SEED").map_or_else(|_| fastrand::u64(..), |it| it.parse().unwrap());
+    eprintln!("seed {seed}");
+    let mut random = Rng::with_seed(seed);
+    let mut members = [0; 3].map(|_| Member::new(100_000_000));
+    let mut refused = 0;
+    for entry in 0..1000 {
+        let mut commands = random_commands(&mut random);
+        if random.u8(..4) == 0 {
+            commands = vec![script_of(&commands, false)];
+        }
+        let mut any = |bits: u32| {
+            let bits = random.u32(bits..bits + 14);
+            random.u64(..1 << bits)
+        };
+        let limits = Limits {
+            steps: any(12),
+            scratch_bytes: any(12),
+            disk_bytes: any(12),
+            share_bytes: any(16),
+            reserve_bytes: 0,
+        };
+        members.iter_mut().for_each(|member| member.begin(false));
+        let [one, restarted, unlimited] = &mut members;
+        let results = [one, restarted].map(|member| {
+            member.space.set_limits(Some(limits));
+            (member.transaction(&commands), member.space.entry_steps())
+        });
+        assert!(results[0] == results[1], "the results of entry {entry} differ");
+        match &results[0].0 {
+            Err(_) => refused += 1,
+            // Only the limits of a script can make it fail alone, or keep it from being stored.
+            Ok(_) if commands[0][0] == "eval" => {
+                unlimited.space.set_limits(Some(limits));
+                unlimited.transaction(&commands).unwrap();
+                unlimited.space.set_limits(None);
+            }
+            replies => assert!(*replies == unlimited.transaction(&commands), "entry {entry}"),
+        }
+        let [one, restarted, unlimited] = members.each_mut().map(Member::finish);
+        assert!(one == restarted && one == unlimited, "the effects of entry {entry} differ");
+        if random.u8(..4) == 0 {
+            members[1].load();
+        }
+    }
+    assert!((100..900).contains(&refused), "{refused}");
 }
 
 /// The key versions that an undone script assigned are used again for later changes. WATCH must not mistake the undone

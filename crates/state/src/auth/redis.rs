@@ -77,14 +77,17 @@ fn has_option(arguments: &[Bytes], at: usize, word: &str) -> bool {
     arguments.iter().skip(at).any(|argument| argument.eq_ignore_ascii_case(word.as_bytes()))
 }
 
-/// Whether an option makes a command that only writes return a value. These options are GET in a SET command, and INCR
-/// in a ZADD command. At feature level 1, a value or member with one of these names is mistaken for the option.
+/// Whether an option makes a command that only writes reveal a value: GET or a comparison in SET, and INCR in
+/// ZADD. At feature level 1, a value or member named GET or INCR is mistaken for the option.
 fn returns_value(rules: Rules, command: &str, arguments: &[Bytes]) -> bool {
     if rules < Rules::Level2 {
         return has_option(arguments, 2, "GET") || has_option(arguments, 2, "INCR");
     }
     match command {
-        "set" => has_option(arguments, 3, "GET"),
+        "set" => {
+            has_option(arguments, 3, "GET")
+                || rules >= Rules::Level4 && command::compares_value(arguments)
+        }
         "zadd" => {
             // The options are the arguments before the first score.
             let scores_at = arguments.iter().skip(2).position(|argument| float(argument).is_ok());

@@ -8,7 +8,7 @@ use crate::State;
 use crate::auth::{AuthError, Caller};
 use crate::response::Response;
 use quorate_data_model::Stored;
-use quorate_proto::quorate::command::{Command, RedisCommand, RedisCommands};
+use quorate_proto::quorate::command::{Command, Limits, RedisCommand, RedisCommands};
 use quorate_storage::StorageError;
 
 /// The reply of EXEC to a transaction that was refused because of `error`.
@@ -34,11 +34,30 @@ fn refusal(error: AuthError, arguments: &[Bytes]) -> Error {
     }
 }
 
+/// The part of `limits` that concerns Redis.
+fn redis_limits(limits: Limits) -> quorate_redis::Limits {
+    let Limits {
+        steps, scratch_bytes, disk_bytes, redis_bytes: share_bytes, reserve_bytes, ..
+    } = limits;
+    quorate_redis::Limits { steps, scratch_bytes, disk_bytes, share_bytes, reserve_bytes }
+}
+
 impl State {
     /// A view of a database. `clock_ms` is the caller's estimate of the cluster's clock, and `random` is a random
     /// number for commands like RANDOMKEY.
     pub fn redis(&self, database: usize, clock_ms: u64, random: u64) -> View<'_> {
         self.models.redis.model.view(database, self.time_unix_ms, clock_ms, random)
+    }
+
+    /// Like [`State::redis`], for commands that together have to stay within `limits`.
+    pub fn redis_within(
+        &self,
+        limits: Limits,
+        database: usize,
+        clock_ms: u64,
+        random: u64,
+    ) -> View<'_> {
+        self.redis(database, clock_ms, random).limited(redis_limits(limits))
     }
 
     /// Checks whether `caller` may execute a Redis command in `database`.
@@ -106,6 +125,7 @@ impl State {
         }
         let tracker = Tracker { id: redis.tracker, tracks_reads: redis.tracks_reads };
         self.models.redis.model.set_tracker(tracker);
+        self.models.redis.model.set_limits(self.limits.map(redis_limits));
         self.models.redis.model.set_room(redis.keys_bytes_max);
         self.models.redis.model.set_ahead(redis.ahead_ms);
         if redis.unix_ms != 0 {
@@ -156,6 +176,11 @@ impl State {
             } else {
                 replies.add(call)
             }
+            if self.models.redis.model.take_deferral() {
+                let mut executed = replies.into_vec();
+                executed.pop();
+                return executed;
+            }
             if self.models.redis.model.is_transaction_refused() {
                 break;
             }
@@ -179,6 +204,9 @@ impl State {
             let replies = self.apply_redis_commands(command, redis, true);
             self.models.redis.model.end_transaction().map(|()| replies)
         });
+        if self.models.redis.model.take_deferral() {
+            return Vec::new();
+        }
         replies.unwrap_or_else(|error| vec![aborted(&error); redis.commands.len()])
     }
 

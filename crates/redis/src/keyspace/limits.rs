@@ -1,0 +1,224 @@
+//! Enforces the limits that a log entry carries.
+//!
+//! A *task* is a command, a script or a transaction. It runs under a savepoint, and the [`meter`] stops it when its time
+//! or its scratch memory runs out. Records are built only at the end of the entry, so their size is checked after each
+//! command. The share and the disk space are checked when the task ends.
+//!
+//! A task that exceeds a limit is undone. It is *deferred* to a later entry if earlier tasks had used a part of that
+//! limit, and refused otherwise.
+//!
+//! **Invariant:** a task that adds no data is never refused because of the share or the disk space.
+
+use super::Keyspace;
+use super::task::{Exceeded, LOCK_BYTES_MAX, Limits, Purpose, Task, Usage};
+use super::steps::ENTRY_STEPS;
+use crate::meter::{self, Measured, Reading};
+use crate::reply::{Answer, Error, Reply};
+use crate::spec::{Args, Spec, flag};
+
+/// The metered nanoseconds that count as one step of a script; see `steps`.
+const SCRIPT_STEP_NANOS: u64 = 6;
+
+/// Once an entry has used [`ENTRY_STEPS`], its tasks are *late*, and get only this many script steps each. That is
+/// enough for a lock. Late tasks together get another `ENTRY_STEPS`.
+const LATE_STEPS: u64 = 100_000;
+
+/// An entry may exceed its bytes by a sixteenth plus this much. So a task that follows small ones still gets the full
+/// limit, and a small task that follows a large one still runs.
+const SLACK_BYTES: u64 = 256 * 1024;
+
+impl Keyspace {
+    /// Sets the limits of the current log entry. With `None`, commands are limited by their estimates instead, as
+    /// before feature level 4.
+    pub fn set_limits(&mut self, limits: Option<Limits>) {
+        self.limits = limits;
+    }
+
+    /// The memory that all keys and stored scripts take, including the overhead of the allocator.
+    pub fn memory_bytes(&self) -> u64 {
+        self.databases.iter().map(|database| database.memory as u64).sum()
+    }
+
+    /// Whether the last command or transaction was deferred. If so, it had no effect, its reply is meaningless, and it
+    /// has to be proposed again. Resets the flag.
+    pub fn take_deferral(&mut self) -> bool {
+        std::mem::take(&mut self.is_deferred)
+    }
+
+    /// Whether `bytes` and a small write certainly fit into the share and on the disk.
+    pub(crate) fn is_far_from_limits(&self, bytes: usize) -> bool {
+        let bytes = 2 * (bytes as u64 + LOCK_BYTES_MAX.cast_unsigned());
+        self.limits.is_none_or(|it| {
+            bytes <= it.disk_bytes && self.memory_bytes() + bytes <= it.share_bytes
+        })
+    }
+
+    /// Begins a task, if the entry has limits. One that cannot be deferred gets the full limits.
+    pub(crate) fn begin_task(&mut self, is_deferrable: bool) {
+        let Some(limits) = self.limits else { return };
+        let left = |limit: u64, used: u64| {
+            let excess = used.saturating_sub(limit / 16 + SLACK_BYTES);
+            if is_deferrable { limit.saturating_sub(excess) } else { limit }
+        };
+        let is_late = is_deferrable && self.entry_steps() >= ENTRY_STEPS;
+        let steps_max = match is_late {
+            true => LATE_STEPS.min(ENTRY_STEPS.saturating_sub(self.steps.late)),
+            false => limits.metered().nanos / SCRIPT_STEP_NANOS,
+        };
+        self.task = Some(Task {
+            limits,
+            steps_max,
+            scratch_bytes_max: left(
+                limits.scratch_bytes,
+                self.usage.scratch_since(Usage::default()),
+            ),
+            disk_bytes_max: left(limits.disk_bytes, self.usage.records.max(0).cast_unsigned()),
+            is_late,
+            usage: self.usage,
+            steps: self.steps,
+            memory: self.memory_bytes(),
+            first_slot: self.journal.next_slot,
+            lua_bytes: 0,
+            purpose: Purpose::default(),
+            exceeded: None,
+        });
+    }
+
+    /// Records what the running task does.
+    pub(crate) fn note_purpose(&mut self, note: impl FnOnce(&mut Purpose)) {
+        if let Some(task) = &mut self.task {
+            note(&mut task.purpose);
+        }
+    }
+
+    /// Records the memory of the running script, which its commands cannot use.
+    pub(crate) fn set_lua_bytes(&mut self, bytes: usize) {
+        if let Some(task) = &mut self.task {
+            task.lua_bytes = bytes as u64;
+        }
+    }
+
+    /// The script steps of the running task.
+    pub(super) fn task_steps_max(&self) -> u64 {
+        self.task.as_ref().map_or(u64::MAX, |task| task.steps_max)
+    }
+
+    /// What the running task has left for its next command; `None` if there is no task.
+    pub(crate) fn task_room(&self) -> Option<Reading> {
+        let task = self.task.as_ref()?;
+        let steps = task.steps_max.saturating_sub(self.steps.commands - task.steps.commands);
+        let used = self.usage.scratch_since(task.usage) + task.lua_bytes;
+        Some(Reading {
+            nanos: steps * SCRIPT_STEP_NANOS,
+            bytes: task.scratch_bytes_max.saturating_sub(used),
+        })
+    }
+
+    /// Charges the running task for a command that the meter has run within `limit`.
+    pub(crate) fn count_measured(
+        &mut self,
+        spec: &Spec,
+        measured: &Measured<Answer>,
+        limit: Reading,
+    ) {
+        /// The time that a script pays for each call anyway.
+        const CALL_NANOS: u64 = 1000;
+        let paid_nanos = if self.is_in_script { CALL_NANOS } else { 0 };
+        let steps =
+            measured.used.nanos.min(limit.nanos).saturating_sub(paid_nanos) / SCRIPT_STEP_NANOS;
+        self.count_steps(steps, steps);
+        self.usage.keep(measured.kept_bytes as usize);
+        if !self.is_in_script {
+            self.usage.keep(reply_bytes(measured) as usize);
+        }
+        self.note_purpose(|purpose| {
+            purpose.stores |= spec.is(flag::DENYOOM);
+            purpose.tests |= spec.is(flag::READONLY);
+        });
+        if let Some(limit) = Exceeded::of(measured.used, limit) {
+            self.exceed(limit);
+        }
+    }
+
+    /// Makes the running task fail.
+    pub(crate) fn exceed(&mut self, limit: Exceeded) {
+        if let Some(task) = &mut self.task {
+            task.exceeded.get_or_insert(limit);
+        }
+    }
+
+    /// The limit that the running task has exceeded. If there is one, the task must not run another command.
+    pub(crate) fn exceeded(&self) -> Option<Exceeded> {
+        let task = self.task.as_ref()?;
+        // As in `steps`, a script that reaches its own limit does not fail its transaction.
+        let script_steps_max = task.steps_max + if task.is_late { 0 } else { ENTRY_STEPS };
+        let is_slow = self.steps.commands - task.steps.commands > task.steps_max
+            || self.steps.scripts - task.steps.scripts > script_steps_max;
+        let is_large = self.usage.scratch_since(task.usage) > task.scratch_bytes_max;
+        task.exceeded
+            .or(is_large.then_some(Exceeded::Scratch))
+            .or(is_slow.then_some(Exceeded::Steps))
+    }
+
+    /// Ends the running task, if there is one. After an error, the caller has to undo the task.
+    pub(crate) fn end_task(&mut self) -> Result<(), Exceeded> {
+        let exceeded = self.exceeded();
+        let Some(task) = self.task.take() else { return Ok(()) };
+        if task.is_late {
+            self.steps.late += self.entry_steps() - task.steps.commands - task.steps.scripts;
+        }
+        let result = exceeded.map_or_else(|| self.fit(&task), Err);
+        self.is_deferred = match result {
+            Ok(()) | Err(Exceeded::Share) => false,
+            Err(Exceeded::Steps) => task.is_late,
+            Err(Exceeded::Scratch) => task.scratch_bytes_max < task.limits.scratch_bytes,
+            Err(Exceeded::Disk) => task.disk_bytes_max < task.limits.disk_bytes,
+        };
+        result
+    }
+
+    /// Checks that the data of `task` fits on the disk and into the share. Evicts keys if the policy allows it.
+    fn fit(&mut self, task: &Task) -> Result<(), Exceeded> {
+        let Limits { share_bytes, reserve_bytes, .. } = task.limits;
+        let memory = self.memory_bytes();
+        let growth = memory.cast_signed() - task.memory.cast_signed();
+        let records = self.usage.records - task.usage.records;
+        let adds_nothing = match task.purpose.stores {
+            // A large value that is overwritten stays on the disk for a while.
+            true => growth <= 0 && records + growth <= LOCK_BYTES_MAX,
+            false => growth <= LOCK_BYTES_MAX,
+        };
+        if !adds_nothing && records.max(0).cast_unsigned() > task.disk_bytes_max {
+            return Err(Exceeded::Disk);
+        }
+        let reserve_bytes = reserve_bytes / 4 * task.purpose.reserve_quarters(growth);
+        // If the share has shrunk, the leader evicts the excess in small steps.
+        let bytes_max = share_bytes.saturating_add(reserve_bytes).max(task.memory);
+        let fits = memory <= bytes_max
+            || growth.cast_unsigned() <= share_bytes
+                && self.work(0).evict_down_to(bytes_max, task.first_slot);
+        if fits { Ok(()) } else { Err(Exceeded::Share) }
+    }
+}
+
+/// Runs a command under the meter, and charges for its arguments.
+pub(crate) fn measure(
+    limit: Reading,
+    args: Args<'_>,
+    command: impl FnOnce() -> Answer,
+) -> Measured<Answer> {
+    meter::run(limit, || {
+        let bytes: usize = args.iter().map(|argument| argument.len()).sum();
+        meter::require(50 * args.len() + bytes / 4, meter::ELEMENT_BYTES * args.len())?;
+        meter::require_room(bytes)?;
+        command()
+    })
+}
+
+/// The memory of a command's reply. Data that it shares with the keys was not allocated, and so does not count.
+pub(crate) fn reply_bytes(measured: &Measured<Answer>) -> u64 {
+    match &measured.result {
+        Ok(reply) => measured.used.bytes.min(2 * Reply::bytes(reply) as u64),
+        Err(error) => error.0.len() as u64,
+    }
+}
