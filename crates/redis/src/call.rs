@@ -2,12 +2,12 @@
 
 use bytes::Bytes;
 
-use crate::keyspace::task::Exceeded;
 use crate::command::{checked, checked_at, find};
 use crate::commands::args::is;
 use crate::cost::defer::copies_entries;
 use crate::keyspace::events::{Notice, class};
 use crate::keyspace::limits::{measure, reply_bytes};
+use crate::keyspace::task::Exceeded;
 use crate::keyspace::{Keyspace, View, Work};
 use crate::meter::Reading;
 use crate::reply::{Answer, Error, Reply};

@@ -51,8 +51,11 @@ impl Error {
 }
 
 impl From<meter::Spent> for Error {
-/// A placeholder. The client gets an error that names the limit.
-fn from(_: meter::Spent) -> Error { Error::TOO_EXPENSIVE } }
+    /// A placeholder. The client gets an error that names the limit.
+    fn from(_: meter::Spent) -> Error {
+        Error::TOO_EXPENSIVE
+    }
+}
 
 impl From<String> for Error {
     fn from(text: String) -> Error {

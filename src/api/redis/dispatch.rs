@@ -108,7 +108,7 @@ impl Session {
             "info" => self.info(arguments).await,
             "lastsave" => Reply::Integer((clock::unix_ms() / 1000).cast_signed()),
             "latency" => self.api.registry.stats.latency(arguments).into(),
-            "lolwut" => lolwut(),
+            "lolwut" => lolwut(self.api.service.version()),
             "memory" => self.memory(arguments).into(),
             "module" if arguments[1].eq_ignore_ascii_case(b"list") => Reply::Array(Vec::new()),
             "module" => Reply::Error(Error::new("ERR modules are not supported")),
@@ -145,8 +145,7 @@ fn function(arguments: &[Bytes]) -> Reply {
     }
 }
 
-fn lolwut() -> Reply {
+fn lolwut(redis: &str) -> Reply {
     let own = release::QUORATE_VERSION;
-    let redis = release::REDIS;
     Reply::Verbatim(format!("Quorate {own}, Redis ver. {redis}\n"))
 }

@@ -34,6 +34,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
+use quorate_redis::Rules;
 use quorate_redis::command::{self, Spec, flag};
 use quorate_redis::reply::{Error, Reply};
 use quorate_redis::resp::{Bounds, Reader, Received, command_bytes};
@@ -314,12 +315,15 @@ impl Session {
 
     /// Refuses a command that some members might not know yet.
     fn check_level(&self, spec: &Spec, arguments: &[Bytes]) -> Result<(), Error> {
-        if command::needs_level_3(spec, arguments) && !self.api.service.has_level_3() {
-            return Err(Error::new(
+        match command::required_rules(spec, arguments) {
+            Rules::Level3 if !self.api.service.has_level_3() => Err(Error::new(
                 "ERR the expiry of hash fields needs feature level 3; upgrade all members to 0.4.0",
-            ));
+            )),
+            Rules::Level4 if !self.api.service.has_level_4() => Err(Error::new(
+                "ERR the command needs feature level 4; upgrade all members to 0.5.0",
+            )),
+            _ => Ok(()),
         }
-        Ok(())
     }
 
     /// Checks that a command exists, has the right number of arguments, and is allowed in the connection's state.

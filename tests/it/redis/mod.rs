@@ -7,5 +7,7 @@ mod keys;
 mod limits;
 mod long_writes;
 mod rdb_files;
+mod refusals;
 mod sessions;
+mod small_member;
 mod tracking;

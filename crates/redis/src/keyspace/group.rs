@@ -335,9 +335,12 @@ impl Group {
     }
 
     /// Gives the consumers and the pending entries records of their own.
-pub(super) fn make_large(&mut self) { self.known.make_large(); self.pending.make_large(); }
+    pub(super) fn make_large(&mut self) {
+        self.known.make_large();
+        self.pending.make_large();
+    }
 
-/// As [`Dict::save`].
+    /// As [`Dict::save`].
     pub(super) fn save(&mut self, journal: &mut Journal, out: &mut Vec<u8>) {
         if self.owners == [0; 2] {
             self.owners = [journal.reserve(), journal.reserve()];

@@ -18,8 +18,6 @@ const GROUPS_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// stored in separate records. Otherwise they may be stored in the stream's own record.
 const FEW_GROUPS: usize = 16;
 
-
-
 /// The groups of a stream, by name.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Groups {

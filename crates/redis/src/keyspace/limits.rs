@@ -10,8 +10,8 @@
 //! **Invariant:** a task that adds no data is never refused because of the share or the disk space.
 
 use super::Keyspace;
-use super::task::{Exceeded, LOCK_BYTES_MAX, Limits, Purpose, Task, Usage};
 use super::steps::ENTRY_STEPS;
+use super::task::{Exceeded, LOCK_BYTES_MAX, Limits, Purpose, Task, Usage};
 use crate::meter::{self, Measured, Reading};
 use crate::reply::{Answer, Error, Reply};
 use crate::spec::{Args, Spec, flag};

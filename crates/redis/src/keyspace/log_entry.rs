@@ -5,9 +5,9 @@ use super::database::Database;
 use super::entry::put_record_head;
 use super::events::Notice;
 use super::journal::{self, Journal, kind};
-use super::task::Usage;
 use super::metadata::STORED_DATABASES;
 use super::table::Named as _;
+use super::task::Usage;
 use super::{FIRST_SLOT, Keyspace, Steps};
 use crate::Rules;
 

@@ -83,8 +83,8 @@ impl Keyspace {
         let used = self.transaction.as_ref().map_or(0, |transaction| transaction.steps.scripts);
         let left = self.transaction_steps_max().saturating_sub(used);
         let steps = self.script_steps.unwrap_or(usual.steps).min(left).min(self.task_steps_max());
-        // Lua needs up to three times its limit while it grows a table or joins strings.
-        let room = self.task_room().map_or(usize::MAX, |room| (room.bytes / 3) as usize);
+        // Lua needs about twice its limit while it grows a table or joins strings.
+        let room = self.task_room().map_or(usize::MAX, |room| (room.bytes / 2) as usize);
         Limits { steps, memory: usual.memory.min(room), ..usual }
     }
 }

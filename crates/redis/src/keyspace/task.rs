@@ -85,9 +85,8 @@ impl Usage {
         self.memory += bytes as i64;
     }
 
-    /// Records count twice, because the storage copies them.
     pub(super) fn scratch_since(self, before: Usage) -> u64 {
-        let bytes = self.memory - before.memory + 2 * (self.records - before.records);
+        let bytes = self.memory - before.memory + self.records - before.records;
         bytes.max(0).cast_unsigned()
     }
 }
@@ -149,4 +148,3 @@ pub(crate) struct Steps {
     /// The part of both that late tasks have used; see `limits`.
     pub(super) late: u64,
 }
-

@@ -4,9 +4,9 @@
 use super::database::Database;
 use super::entry::Entry;
 use super::frames::Undoable as _;
-use super::task::Usage;
 use super::metadata::{Metadata, STORED_DATABASES};
 use super::table::Named as _;
+use super::task::Usage;
 use super::value::Value;
 use crate::meter;
 

@@ -3,12 +3,12 @@
 use std::cell::Cell;
 
 use super::Keyspace;
-use super::task::Limits;
 use super::database::Database;
 use super::entry::{Entry, Text};
 use super::hash::Hash;
 use super::metadata::{DATABASES, SCRIPTS};
 use super::policy::Order;
+use super::task::Limits;
 use super::value::{Typed, Value};
 use crate::cost::Meter;
 use crate::glob;

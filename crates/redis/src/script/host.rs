@@ -395,7 +395,7 @@ impl<'a, 'w> Host<'a, 'w> {
         let has_changes = work.space.changes() != self.began_changes;
         let is_out_of_memory = self.is_out_of_memory(work, has_changes);
         let counted = work.space.command_steps();
-        work.space.set_lua_bytes(2 * self.context.budget.lua_bytes.get());
+        work.space.set_lua_bytes(self.context.budget.lua_bytes.get());
         let reply = work.call_within(spec, arguments, is_out_of_memory);
         work.space.set_lua_bytes(0);
         if let Some(limit) = work.space.exceeded() {

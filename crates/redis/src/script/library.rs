@@ -5,9 +5,9 @@ use std::rc::Rc;
 
 use mlua::{Lua, MultiValue, Table, Value};
 
-use super::portable::{portable, power};
 use super::budget::{Budget, read};
 use super::context::Context;
+use super::portable::{portable, power};
 use super::program::checksum;
 use crate::Rules;
 use crate::keyspace::view::next_random;

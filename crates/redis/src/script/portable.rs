@@ -21,4 +21,3 @@ pub(super) fn portable(number: f64, rules: Rules) -> f64 {
 pub(super) fn power(lua: &Lua, rules: Rules) -> mlua::Result<mlua::Function> {
     lua.create_function(move |_, (base, power)| Ok(portable(libm::pow(base, power), rules)))
 }
-

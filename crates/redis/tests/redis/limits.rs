@@ -80,7 +80,7 @@ fn command_is_deferred_if_others_have_used_its_entry() {
     apply(space, AMPLE, &[&format!("set v {}", "x".repeat(1 << 20))]);
     let lines = ["copy v a replace", "copy v b replace", "set lock me nx px 100", ACQUIRE];
     for limits in
-        [Limits { scratch_bytes: 4 << 20, ..AMPLE }, Limits { disk_bytes: 3 << 19, ..AMPLE }]
+        [Limits { scratch_bytes: 3 << 20, ..AMPLE }, Limits { disk_bytes: 3 << 19, ..AMPLE }]
     {
         assert_eq!(apply(space, limits, &lines), "ok deferred ok ok");
     }
@@ -147,7 +147,7 @@ fn evicting_policy_keeps_the_share_without_errors() {
 fn reads_share_their_limits() {
     let space = &mut Keyspace::default();
     apply(space, AMPLE, &["sadd set a"]);
-    for limits in [Limits { steps: 1_000_000, ..AMPLE }, Limits { scratch_bytes: 1 << 20, ..AMPLE }]
+    for limits in [Limits { steps: 1_200_000, ..AMPLE }, Limits { scratch_bytes: 1 << 20, ..AMPLE }]
     {
         let view = space.view(0, 1000, 1000, 0).limited(limits);
         let read = || matches!(view.call_in(0, &words("srandmember set -10000")), Reply::Array(_));

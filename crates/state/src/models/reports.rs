@@ -49,6 +49,8 @@ pub struct RedisTotals {
     pub expired_fields: u64,
     /// Keys that were evicted since the member started.
     pub evicted: u64,
+    /// The memory that counts against Redis's share. It is usually more than `bytes`.
+    pub memory_bytes: u64,
     /// For each database, the number of keys and how many of them have a TTL.
     pub keys: [(usize, usize); quorate_redis::DATABASES],
 }
@@ -63,8 +65,23 @@ impl RedisTotals {
             expired: state.expired_redis_keys(),
             expired_fields: state.expired_redis_fields(),
             evicted: state.evicted_redis_keys(),
+            memory_bytes: state.memory_bytes(crate::Api::Redis),
             keys: std::array::from_fn(|number| state.redis_keys(number)),
         }
+    }
+
+    /// Changes `bytes` and `bytes_max` to describe the limit that is reached first: `maxmemory` or `share_bytes`.
+    pub fn within(self, share_bytes: u64) -> RedisTotals {
+        let product = |one: u64, other: u64| u128::from(one) * u128::from(other);
+        if product(self.bytes, share_bytes) > product(self.memory_bytes, self.bytes_max) {
+            return self;
+        }
+        if share_bytes <= self.bytes_max {
+            return RedisTotals { bytes: self.memory_bytes, bytes_max: share_bytes, ..self };
+        }
+        // Never report more than `maxmemory`: convert the share to the bytes that it counts.
+        let converted = product(self.bytes, share_bytes).checked_div(self.memory_bytes.into());
+        RedisTotals { bytes_max: converted.map_or(self.bytes_max, |it| it as u64), ..self }
     }
 }
 

@@ -6,7 +6,6 @@ use quorate_redis::resp::Version;
 
 use crate::api::redis::session::Session;
 use crate::member::Error as MemberError;
-use crate::release;
 
 /// The user of `AUTH <password>`.
 const DEFAULT_USER: &str = "default";
@@ -115,7 +114,7 @@ impl Session {
             Reply::text("server"),
             Reply::text("redis"),
             Reply::text("version"),
-            Reply::text(release::REDIS),
+            Reply::text(self.api.service.version()),
             Reply::text("proto"),
             Reply::Integer(proto),
             Reply::text("id"),

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use quorate_redis::reply::{Data, Error as Refusal, Reply};
-use quorate_redis::{block_seconds, command, consumer_group, known_ids, timeout_seconds};
+use quorate_redis::{command, consumer_group, known_ids};
 
 use crate::api::redis::batch::to_redis_error;
 use crate::api::redis::connection::Connection;
@@ -31,25 +31,6 @@ enum Wakeup {
     Disconnected,
 }
 
-/// Returns the keys of a blocking command and its timeout in seconds, where 0 means no timeout. Returns `None` for an
-/// XREAD or XREADGROUP that does not block.
-fn keys_and_timeout(call: &Call) -> Result<Option<(Vec<Data>, f64)>, Refusal> {
-    let arguments = &call.arguments;
-    let last = arguments.len() - 1;
-    let (keys, timeout): (Vec<&Bytes>, &Bytes) = match call.spec.name {
-        "xread" | "xreadgroup" => {
-            let keys = call.spec.keys_of(arguments).into_iter().map(|key| Data::from(&key[..]));
-            return Ok(block_seconds(arguments)?.map(|seconds| (keys.collect(), seconds)));
-        }
-        "blmpop" | "bzmpop" => (call.spec.keys_of(arguments), &arguments[1]),
-        // Wait only for the first key: the second is the destination.
-        "blmove" | "brpoplpush" => (vec![&arguments[1]], &arguments[last]),
-        _ => (arguments[1..last].iter().collect(), &arguments[last]),
-    };
-    let keys = keys.into_iter().map(|key| Data::from(&key[..])).collect();
-    Ok(Some((keys, timeout_seconds(timeout)?)))
-}
-
 fn is_wrong_type(reply: Option<&Reply>) -> bool {
     matches!(reply, Some(Reply::Error(error)) if *error == Refusal::WRONG_TYPE)
 }
@@ -61,8 +42,8 @@ impl Session {
         mut call: Call,
         connection: &mut Connection,
     ) -> Option<Reply> {
-        let (keys, seconds) = match keys_and_timeout(&call) {
-            Ok(Some(keys_and_timeout)) => keys_and_timeout,
+        let (keys, seconds): (Vec<Data>, f64) = match call.spec.awaited_keys(&call.arguments) {
+            Ok(Some((keys, seconds))) => (keys.iter().map(|key| key[..].into()).collect(), seconds),
             Ok(None) => {
                 let began = clock::now();
                 let reply = self.try_execute(vec![(call.clone(), self.database)]).await.pop();

@@ -10,7 +10,7 @@
 //! it has only a sentinel's commands, and its subscribers receive only Sentinel's events.
 
 use bytes::Bytes;
-use quorate_redis::command::{Keys, Run, Spec, flag};
+use quorate_redis::command::{Spec, flag};
 use quorate_redis::reply::{Error, Reply};
 
 use super::info::select_sections;
@@ -18,14 +18,12 @@ use crate::api::redis::service::{RedisMember, RedisPort};
 use crate::api::redis::session::{ServerMode, Session};
 
 /// The specification of SENTINEL. It is not in `crates/redis`, because the commands there are available to scripts.
-pub(crate) const SPEC: Spec = Spec {
-    name: "sentinel",
-    arity: -2,
-    flags: flag::ADMIN | flag::NOSCRIPT | flag::LOADING | flag::STALE,
-    keys: Keys { first: 0, last: 0, step: 0 },
-    about: "Tells clients of Sentinel which member to use.",
-    run: Run::Session,
-};
+pub(crate) const SPEC: Spec = Spec::of_session(
+    "sentinel",
+    -2,
+    flag::ADMIN | flag::NOSCRIPT | flag::LOADING | flag::STALE,
+    "Tells clients of Sentinel which member to use.",
+);
 
 const SUBCOMMANDS: [(&str, i32); 9] = [
     ("ckquorum", 3),

@@ -12,7 +12,7 @@ use quorate_redis::{Candidate, Policy, View};
 use super::RedisService;
 use crate::member::Client;
 use crate::pb::quorate::command::{RedisCommand, RedisCommands, RedisVersion};
-use crate::state::State;
+use crate::state::RedisTotals;
 use crate::{limits, tasks};
 
 /// Eviction keeps `limit / REDIS_FREE_MEMORY_PART` bytes of the Redis memory limit free.
@@ -104,7 +104,7 @@ impl RedisService {
             let count = REDIS_EVICTION_BATCH * policy.samples;
             let (excess, candidates) = {
                 let state = self.node.replica().state.read_async().await;
-                let excess = excess_bytes(&state);
+                let excess = excess_bytes(self.within_share(RedisTotals::of(&state)));
                 if excess == 0 || !self.node.is_leader() {
                     return;
                 }
@@ -130,7 +130,6 @@ impl RedisService {
 
 /// By how many bytes the keys exceed the eviction threshold. The threshold is a little below the memory limit, to leave
 /// room for the writes that arrive before the next check.
-pub(super) fn excess_bytes(state: &State) -> u64 {
-    let (bytes, bytes_max) = state.redis_bytes();
+pub(super) fn excess_bytes(RedisTotals { bytes, bytes_max, .. }: RedisTotals) -> u64 {
     bytes.saturating_sub(bytes_max - bytes_max / REDIS_FREE_MEMORY_PART)
 }

@@ -46,6 +46,8 @@ pub(crate) struct LocalRedisState {
     pub(super) misses: AtomicU64,
     /// Peak memory use of the keys.
     pub(super) bytes_peak: AtomicU64,
+    /// The scratch memory for a batch of reads at the last periodic check; 0 before the first.
+    pub(super) read_bytes_max: AtomicU64,
     /// The last result of TIME, in microseconds.
     pub(super) last_time_us: AtomicU64,
 }

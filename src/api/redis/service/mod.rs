@@ -61,7 +61,7 @@ pub use pubsub::{AwaitedKeys, KEYS_AT_ONCE, PubSub};
 pub use subscriber::{Message, REDIS_PUBSUB_BYTES_MAX, Subscriber, Subscription};
 pub use tracking::{TrackingOptions, TrackingStats, TrackingTable};
 
-use crate::level::{V0_3, V0_4};
+use crate::level::{V0_3, V0_4, V0_5};
 use crate::limits;
 use crate::member::{Client, Error, Member};
 use crate::memory::Consumer;
@@ -69,6 +69,7 @@ use crate::pb::quorate::command::RedisCommands;
 use crate::pb::quorate::command::command::Body;
 use crate::pb::quorate::peer::{RedisStatusReply, Subscriptions};
 use crate::raft::Node;
+use crate::release;
 use crate::state::{ModelKind, RedisTotals, Response, State};
 
 /// What the member does for Redis clients, apart from speaking their protocol.
@@ -94,7 +95,7 @@ impl RedisService {
     pub(crate) fn render_metrics(&self, text: &mut String) {
         if self.counts().is_enabled.load(Relaxed) {
             let totals = self.node.replica().state.summarize(|it| it.models.redis, RedisTotals::of);
-            self.counts().render(totals, text);
+            self.counts().render(self.within_share(totals), text);
         }
     }
 
@@ -111,6 +112,21 @@ impl RedisService {
     /// Whether the cluster has reached feature level 3, which client-side caching and the expiry of fields need.
     pub fn has_level_3(&self) -> bool {
         self.node.peers().version().cluster_version().level >= V0_4
+    }
+
+    /// Whether the cluster has reached feature level 4, at which entries carry limits.
+    pub fn has_level_4(&self) -> bool {
+        self.node.peers().version().cluster_version().level >= V0_5
+    }
+
+    /// The release of Redis that is reported to clients.
+    pub fn version(&self) -> &'static str {
+        if self.has_level_3() { release::REDIS } else { release::REDIS_BELOW_LEVEL_3 }
+    }
+
+    /// `totals` with the effective limit: `maxmemory` or Redis's share of the memory, whichever is reached first.
+    fn within_share(&self, totals: RedisTotals) -> RedisTotals {
+        if self.has_level_4() { totals.within(self.member.limits().redis_bytes) } else { totals }
     }
 
     /// Starts to notify the client `id` of changes, or replaces its options. `memory` is charged for its keys and
@@ -198,8 +214,9 @@ impl RedisService {
 
     /// Statistics of the Redis keys.
     pub fn stats(&self) -> RedisStats {
-        let totals =
-            self.node.replica().state.summarize(|known| known.models.redis, RedisTotals::of);
+        let totals = self.within_share(
+            self.node.replica().state.summarize(|known| known.models.redis, RedisTotals::of),
+        );
         let peak_before = self.local.bytes_peak.fetch_max(totals.bytes, Relaxed);
         RedisStats {
             bytes: totals.bytes,

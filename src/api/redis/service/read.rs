@@ -2,6 +2,7 @@
 //! clients of that thread, including clients that renew leases.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
 use quorate_redis::reply::{Replies, Reply};
@@ -183,7 +184,13 @@ impl RedisService {
     /// be repeated once more. While many keys are expiring, a command like KEYS would be repeated again and again.
     fn view<'a>(&self, state: &'a State, number: usize, is_repeated: bool) -> View<'a> {
         let own_ms = || self.node.clock_ms() + self.local.clock.missing_ms(&self.node);
-        state.redis(number, if is_repeated { 0 } else { own_ms() }, fastrand::u64(..))
+        let clock_ms = if is_repeated { 0 } else { own_ms() };
+        // Computing the limits takes a lock that all workers share.
+        let bytes_max = match self.local.read_bytes_max.load(Relaxed) {
+            0 => self.member.limits().scratch_bytes,
+            known => known,
+        };
+        state.redis_within(bytes_max, number, clock_ms, fastrand::u64(..))
     }
 
     /// Writes an empty entry, whose timestamp expires the same keys on all members.

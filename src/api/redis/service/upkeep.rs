@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use super::{RedisService, eviction};
 use crate::member::Client;
 use crate::pb::quorate::command::RedisCommands;
-use crate::state::ModelKind;
+use crate::state::{ModelKind, RedisTotals};
 use crate::tasks;
 
 impl RedisService {
@@ -17,13 +17,15 @@ impl RedisService {
             // Skip this check if the state is locked. The next check follows soon.
             let Some(state) = self.node.replica().state.try_read() else { return };
             let clock_ms = self.node.clock_ms();
-            self.local.bytes_peak.fetch_max(state.redis_bytes().0, Relaxed);
+            self.local.read_bytes_max.store(self.member.limits().scratch_bytes, Relaxed);
+            let totals = self.within_share(RedisTotals::of(&state));
+            self.local.bytes_peak.fetch_max(totals.bytes, Relaxed);
             (
                 !state.uses_model(ModelKind::Redis),
                 state.has_redis_garbage(),
                 state.has_expired_redis_keys(clock_ms),
                 state.redis_policy(),
-                eviction::excess_bytes(&state),
+                eviction::excess_bytes(totals),
             )
         };
         if is_unused {
