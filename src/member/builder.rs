@@ -143,6 +143,8 @@ impl MemberBuilder {
         );
         self.compactor.wake();
         let history = Arc::new(StateHistory {
+            memory: Arc::clone(&self.memory),
+            large_read: Default::default(),
             replica: Arc::clone(node.replica()),
             compactor: Arc::clone(&self.compactor),
             on_fatal: Arc::clone(&self.on_fatal),

@@ -60,11 +60,6 @@ pub enum Error {
     /// A limit of this member was reached. The request can be retried later.
     #[error("etcdserver: too many requests")]
     TooManyRequests,
-    /// Applying the write would block all members for too long, so the write was not executed.
-    #[error(
-        "the transaction scans the same large range too often; use fewer ranges, or a transaction that only reads"
-    )]
-    TooExpensive,
     /// The write does not fit into this member's memory, and was not executed.
     #[error("the member is short of memory; delete some data, or give the members more memory")]
     NoMemory,

@@ -192,6 +192,7 @@ impl Replica {
         }
         self.peers.removed_members().update(state.removed_members());
         self.set_auth_revision(state.auth().active_revision());
+        self.disk.state.set_tombstone_bytes(state.leased_tombstone_bytes());
     }
 
     /// Updates the replica after a snapshot has replaced the state and the membership.

@@ -12,6 +12,7 @@ use super::event::{Batch, SharedEvent};
 use super::feed::Recent;
 use super::group::{Keys, WatcherGroup};
 use super::hub::{Hub, Inner, WatcherRef};
+use super::request::WatchOptions;
 use crate::limits;
 use crate::state::Event;
 use crate::storage::StorageError;
@@ -25,8 +26,8 @@ const LINEAR_SEARCH_MAX: usize = 8;
 
 /// Reads past events.
 pub trait HistorySource: Send + Sync + 'static {
-    /// Reads about [`limits::WATCH_CHUNK_EVENTS_MAX`] events from revision `from` on. If `needs_prev_kv` returns true
-    /// for an event's key, the event includes the key's previous key-value pair.
+    /// Reads about [`limits::WATCH_CHUNK_EVENTS_MAX`] events from revision `from` on. `interest` says which events
+    /// need their previous pair, and which may be left out of a large revision.
     ///
     /// If `known` is given, returns these events instead, and reads only their missing previous pairs.
     ///
@@ -38,8 +39,19 @@ pub trait HistorySource: Send + Sync + 'static {
         &self,
         from: i64,
         known: Option<KnownEvents>,
-        needs_prev_kv: &dyn Fn(&[u8]) -> bool,
+        interest: &dyn Fn(&Event) -> Interest,
     ) -> Result<HistoryRead, StorageError>;
+}
+
+/// What a group of watchers needs of an event.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Interest {
+    /// Nothing.
+    None,
+    /// The event without its previous pair.
+    Event,
+    /// The event and its previous pair.
+    WithPrev,
 }
 
 /// Events that a [`HistorySource`] does not have to read, because the window has them.
@@ -63,6 +75,8 @@ pub enum HistoryRead {
         /// The compact revision at the time of the read.
         compact: i64,
     },
+    /// The needed events of the requested revision do not fit into memory.
+    TooLarge,
     /// The requested revision was compacted.
     Compacted {
         /// The compact revision: the lowest one from which a new watcher can start.
@@ -79,8 +93,8 @@ pub(super) struct ReadPlan {
     from: i64,
     /// The watchers that receive the events.
     watchers: Vec<WatcherRef>,
-    /// The keys whose events need previous pairs.
-    needs_prev_kv: Vec<Keys>,
+    /// What they watch. It has one element if all of them watch the same.
+    watched: Vec<(Keys, WatchOptions)>,
     /// The events from `from` on, if the window has them.
     recent: Option<Recent>,
 }
@@ -88,8 +102,22 @@ pub(super) struct ReadPlan {
 impl ReadPlan {
     /// Performs the read. May block.
     pub(super) fn read(&self, source: &dyn HistorySource) -> Result<HistoryRead, StorageError> {
-        let wants_prev = |key: &[u8]| self.needs_prev_kv.iter().any(|keys| keys.contains(key));
-        source.read(self.from, self.known_events(), &wants_prev)
+        let mut group = WatcherGroup::default();
+        (0..).zip(&self.watched).for_each(|(number, (keys, _))| group.insert(keys, number));
+        source.read(self.from, self.known_events(), &|event| {
+            let mut interest = Interest::None;
+            group.visit(&event.key, |number| {
+                let (_, options) = self.watched[number as usize];
+                if options.passes(event.kind) {
+                    interest = interest.max(if options.prev_kv {
+                        Interest::WithPrev
+                    } else {
+                        Interest::Event
+                    });
+                }
+            });
+            interest
+        })
     }
 
     fn known_events(&self) -> Option<KnownEvents> {
@@ -197,16 +225,18 @@ impl Inner {
         let from = if highest_first { nexts.max() } else { nexts.min() }?;
         let recent = self.feed.recent(from, registry.next, limits::WATCH_CHUNK_BYTES_MAX);
         let recent = recent.filter(|recent| recent.next > from);
-        let mut plan = ReadPlan { from, watchers: Vec::new(), needs_prev_kv: Vec::new(), recent };
+        let mut plan = ReadPlan { from, watchers: Vec::new(), watched: Vec::new(), recent };
         let reach = from.saturating_add(limits::WATCH_CHUNK_EVENTS_MAX as i64);
-        let slots = slots().filter(|slot| (from..reach).contains(&registry.watcher(**slot).next));
-        for &slot in slots.take(WATCH_CHUNK_WATCHERS_MAX) {
+        let at_start = || slots().filter(|slot| registry.watcher(**slot).next == from);
+        let later =
+            slots().filter(|slot| (from + 1..reach).contains(&registry.watcher(**slot).next));
+        let count = WATCH_CHUNK_WATCHERS_MAX >> registry.watcher(*at_start().next()?).splits;
+        for &slot in at_start().chain(later).take(count) {
             let watcher = registry.watcher(slot);
             plan.watchers.push(watcher.at(slot));
-            if watcher.wants_prev() && !plan.needs_prev_kv.contains(&watcher.keys) {
-                plan.needs_prev_kv.push(watcher.keys.clone());
-            }
+            plan.watched.push((watcher.keys.clone(), watcher.options));
         }
+        plan.watched.dedup();
         Some(plan)
     }
 
@@ -221,6 +251,18 @@ impl Inner {
             .map(|watcher| watcher.slot)
             .collect();
         match read {
+            HistoryRead::TooLarge => {
+                for slot in slots {
+                    let watcher = registry.watcher_mut(slot);
+                    if plan.watched.len() > 1 {
+                        // Read again in smaller groups, so that only the watchers that need too much are canceled.
+                        watcher.splits =
+                            (WATCH_CHUNK_WATCHERS_MAX / plan.watchers.len()).ilog2() as u8 + 1;
+                    } else if watcher.next == plan.from {
+                        registry.cancel_compacted(slot, plan.from + 1, true);
+                    }
+                }
+            }
             HistoryRead::Compacted { revision, oldest } => {
                 let first = self.feed.first();
                 let is_behind = |slot: &u32| registry.watcher(*slot).next < oldest;
@@ -228,7 +270,7 @@ impl Inner {
                     .into_iter()
                     .filter(is_behind)
                     .partition(|slot| registry.watcher(*slot).next >= first);
-                lost.into_iter().for_each(|slot| registry.cancel_compacted(slot, revision));
+                lost.into_iter().for_each(|slot| registry.cancel_compacted(slot, revision, false));
                 self.deliver_without_prev(&recent, oldest);
             }
             HistoryRead::Chunk { events, next, compact } => {
@@ -238,9 +280,12 @@ impl Inner {
                 let (refused, slots): (Vec<u32>, Vec<u32>) = slots
                     .into_iter()
                     .partition(|slot| registry.watcher(*slot).starts_below(compact));
-                refused.into_iter().for_each(|slot| registry.cancel_compacted(slot, compact));
+                refused
+                    .into_iter()
+                    .for_each(|slot| registry.cancel_compacted(slot, compact, false));
                 for slot in &slots {
-                    registry.watcher_mut(*slot).needs_storage = false;
+                    let watcher = registry.watcher_mut(*slot);
+                    (watcher.needs_storage, watcher.splits) = (false, 0);
                 }
                 self.distribute_read(&[Batch::new(events)], &slots, next);
             }

@@ -25,12 +25,15 @@ pub enum Delivery {
         /// The reported revision.
         revision: i64,
     },
-    /// The watcher was canceled because compaction removed events that it still needed.
+    /// The watcher was canceled because compaction removed events that it still needed, or because they do not fit into
+    /// memory. Either way, its client has to read the keys again.
     Compacted {
         /// The watcher.
         watch_id: i64,
         /// The compact revision: the lowest one from which a watcher can start.
         compact_revision: i64,
+        /// Whether the cause is the size of the revision before `compact_revision`.
+        is_too_large: bool,
     },
 }
 

@@ -18,7 +18,6 @@ use super::feed::{Counters, Feed, FeedUpdate};
 use super::group::{Keys, WatcherGroup};
 use super::request::{CreateError, Created, Revisions, WatchOptions, WatchRequest};
 use crate::limits;
-use crate::state::EventKind;
 
 /// The maximum number of watch ids per stream that stay reserved after a compaction has canceled their watchers.
 const WATCH_ENDED_IDS_MAX: usize = 4096;
@@ -99,6 +98,8 @@ pub(super) struct Watcher {
     pub(super) is_canceled: bool,
     /// The window lacks a previous pair that the watcher needs.
     pub(super) needs_storage: bool,
+    /// How often in a row a read for this watcher and others was too large. Each time halves the size of its group.
+    pub(super) splits: u8,
     pub(super) options: WatchOptions,
     /// Whether the watcher received no event since the last tick.
     pub(super) is_quiet: bool,
@@ -115,19 +116,12 @@ impl Watcher {
 
     /// Whether the watcher's filters let `event` pass. Does not check the key.
     pub(super) fn passes(&self, event: &SharedEvent) -> bool {
-        match event.event().kind {
-            EventKind::Put => !self.options.no_put,
-            EventKind::Delete => !self.options.no_delete,
-        }
+        self.options.passes(event.event().kind)
     }
 
     /// A reference to this watcher, which is in `slot`.
     pub(super) fn at(&self, slot: u32) -> WatcherRef {
         WatcherRef { slot, generation: self.generation }
-    }
-
-    pub(super) fn wants_prev(&self) -> bool {
-        self.options.prev_kv
     }
 
     /// Whether `event` needs a previous pair that is not in memory.
@@ -341,6 +335,7 @@ impl Inner {
             is_synced: true,
             is_canceled: false,
             needs_storage: false,
+            splits: 0,
             options: request.options,
             is_quiet: true,
             past_events: None,
@@ -354,7 +349,7 @@ impl Inner {
         registry.watchers[slot as usize] = Some(watcher);
         registry.stream_mut(at).ids.insert(id, slot);
         if next < now.compact {
-            registry.cancel_compacted(slot, now.compact);
+            registry.cancel_compacted(slot, now.compact, false);
             registry.withdraw_progress(at, next);
         } else if next < registry.next.max(now.current + 1) {
             registry.fall_behind(slot, next);
@@ -559,8 +554,13 @@ impl Registry {
         true
     }
 
-    /// Cancels a watcher whose next events were compacted.
-    pub(super) fn cancel_compacted(&mut self, slot: u32, compact_revision: i64) {
+    /// Cancels a watcher whose next events were compacted, or are too large.
+    pub(super) fn cancel_compacted(
+        &mut self,
+        slot: u32,
+        compact_revision: i64,
+        is_too_large: bool,
+    ) {
         self.flush_past_events(slot, self.watcher(slot).next - 1);
         self.remove_unsynced(slot);
         let watcher = self.watcher_mut(slot);
@@ -569,7 +569,11 @@ impl Registry {
         let watch_id = watcher.id;
         let stream = watcher.stream;
         let watcher = Some(watcher.at(slot));
-        self.push(stream, watcher, Delivery::Compacted { watch_id, compact_revision });
+        self.push(
+            stream,
+            watcher,
+            Delivery::Compacted { watch_id, compact_revision, is_too_large },
+        );
     }
 
     fn resync(&mut self, next: i64) {

@@ -22,7 +22,8 @@
 //!
 //! **Invariants:**
 //! - From its start revision on, a watcher receives every event in its range exactly once, in the order of revisions,
-//!   and all events of a revision in one delivery, until it is canceled or compaction overtakes it.
+//!   and all events of a revision in one delivery, until it is canceled or compaction overtakes it. It is also
+//!   canceled if its events of one revision do not fit into memory.
 //! - A slow stream delays nothing else.
 //! - The cost of an event does not depend on the number of watchers that do not match it.
 //! - The memory of everything that is queued for a stream or a thread is bounded.
@@ -54,7 +55,7 @@ mod stream;
 #[cfg(test)]
 mod tests;
 
-pub use catch_up::{HistoryRead, HistorySource, KnownEvents};
+pub use catch_up::{HistoryRead, HistorySource, Interest, KnownEvents};
 pub use delivery::Delivery;
 pub use event::{Batch, Events, Frame, SharedEvent};
 pub use feed::{Counters, Feed, FeedUpdate, Totals};

@@ -1,6 +1,7 @@
 //! A request to create a watcher, and its result.
 
 use super::group::Keys;
+use crate::state::EventKind;
 
 /// A request to create a watcher.
 #[derive(Debug, Clone)]
@@ -22,6 +23,15 @@ pub(super) struct WatchOptions {
     pub(super) prev_kv: bool,
     pub(super) progress_notify: bool,
     pub(super) fragment: bool,
+}
+
+impl WatchOptions {
+    pub(super) fn passes(self, kind: EventKind) -> bool {
+        match kind {
+            EventKind::Put => !self.no_put,
+            EventKind::Delete => !self.no_delete,
+        }
+    }
 }
 
 impl WatchRequest {

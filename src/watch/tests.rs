@@ -36,7 +36,7 @@ impl HistorySource for Member {
         &self,
         from: i64,
         known: Option<KnownEvents>,
-        needs_prev_kv: &dyn Fn(&[u8]) -> bool,
+        interest: &dyn Fn(&Event) -> Interest,
     ) -> Result<HistoryRead, StorageError> {
         let state = self.state.lock();
         let Ok(mut walk) = History::resume(&state, from) else {
@@ -51,9 +51,12 @@ impl HistorySource for Member {
                 walk.skip_to(known.next);
                 known.events
             }
-            None => walk.next_events(&**state.backend(), step)?.unwrap_or_default(),
+            None => walk
+                .next_wanted(&**state.backend(), step, &|it| interest(it) != Interest::None)?
+                .unwrap_or_default(),
         };
-        let is_wanted = |event: &&mut Event| event.prev_kv.is_none() && needs_prev_kv(&event.key);
+        let is_wanted =
+            |event: &&mut Event| event.prev_kv.is_none() && interest(event) == Interest::WithPrev;
         walk.find_prev(&state, events.iter_mut().filter(is_wanted));
         walk.read_prev(&**state.backend(), &mut events, step.bytes_max)?;
         Ok(HistoryRead::Chunk { events, next: walk.next(), compact: state.compact_revision() })
@@ -175,7 +178,7 @@ fn deliveries(stream: &WatchStream) -> Vec<(i64, i64, Vec<i64>)> {
                 (watch_id, revision, mains.collect())
             }
             Delivery::Progress { watch_id, revision } => (watch_id, revision, vec![]),
-            Delivery::Compacted { watch_id, compact_revision } => {
+            Delivery::Compacted { watch_id, compact_revision, .. } => {
                 (watch_id, -compact_revision, vec![])
             }
         });
@@ -378,7 +381,8 @@ fn chunks_are_limited_by_the_size_of_previous_pairs() {
     }
     member.apply(vec![delete("a", ""), delete("b", "e"), delete("e", "")]);
     for (from, expected) in [(7, vec![7]), (8, vec![8, 8, 8]), (9, vec![9])] {
-        let HistoryRead::Chunk { events, next, .. } = member.read(from, None, &|_| true).unwrap()
+        let HistoryRead::Chunk { events, next, .. } =
+            member.read(from, None, &|_| Interest::WithPrev).unwrap()
         else {
             panic!()
         };

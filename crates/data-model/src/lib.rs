@@ -9,11 +9,14 @@
 //! A data model is deterministic: the same entries give the same data, replies and records on every member. It must not
 //! read a clock, use an external source of randomness, or iterate over a `HashMap`.
 //!
-//! [`RecentRequests`] lets etcd's keys and DynamoDB's tables recognize repeated writes.
+//! [`RecentRequests`] lets etcd's keys and DynamoDB's tables recognize repeated writes. A [`Meter`] enforces the limits
+//! of a log entry.
 
+mod meter;
 mod recent;
 pub mod varint;
 
+pub use meter::{Cost, Exceeded, Meter, Priority, Share};
 pub use recent::{RecentRequests, RequestId};
 
 /// The position of a record in the storage. Records are loaded in the order of their slots.

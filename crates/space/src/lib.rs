@@ -12,10 +12,14 @@
 //! | spare files of the log, snapshots | the reserve | it is given up |
 //! | a command that adds data | 3/4 of the reserve; admitted only while the whole reserve is free | it is refused |
 //! | a small command, such as for a lock | 5/8 | it is refused |
+//! | the tombstones of a deletion | 1/4 | it is refused |
 //! | the storage: flushes, and merges that return space | 1/8 | a flush waits, a merge is postponed |
 //! | the log | 1/64 | it waits |
 //!
-//! Deletions can therefore always be logged and stored, and they free space for all other writes.
+//! A compaction can therefore always be logged and stored. The end of a lease cannot be refused, so the reserve grows by
+//! the tombstones of all keys with a lease.
+//!
+//! A reservation covers only what a command contains. What it really stores is limited by its entry's [`EntryRoom`].
 //!
 //! **Invariant:** every write checks for free space first. A write that fails despite the check is never retried.
 
@@ -66,6 +70,15 @@ pub struct DiskReservation {
     _log: Option<Promise>,
 }
 
+/// The size of the records that one log entry may add.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct EntryRoom {
+    /// For any command.
+    pub bytes: u64,
+    /// In addition, for tombstones and small commands.
+    pub reserve_bytes: u64,
+}
+
 impl DiskAccount {
     /// The account of a member with these directories, which must exist.
     pub fn open(state_dir: &Path, log_dir: &Path) -> io::Result<DiskAccount> {
@@ -99,6 +112,33 @@ impl DiskAccount {
     /// [`stored_bytes`] to the available space. Makes no system call.
     pub fn room_bytes(&self) -> u64 {
         self.state.available_bytes().saturating_sub(self.state.reserve_bytes()) / 3 * 2
+    }
+
+    /// Like [`DiskAccount::room_bytes`], but with the part of the reserve that deletions may use.
+    pub fn usable_bytes(&self) -> u64 {
+        let floor = self.state.reserve_bytes() - self.state.deletion_bytes();
+        self.state.available_bytes().saturating_sub(floor) / 3 * 2
+    }
+
+    /// Gives an entry its part of the members' [`usable_bytes`](DiskAccount::usable_bytes). `entries_ahead` are not
+    /// applied yet, and `reserved_bytes` were reserved when the entry's commands were admitted.
+    ///
+    /// The n-th entry in flight had at least n - 1 entries ahead of it. So the parts of up to 80 entries, 1/2 + 1/10 +
+    /// 1/20 + ..., add up to less than the whole, and no space is given out twice.
+    pub fn entry_room(
+        &self,
+        usable_bytes: u64,
+        entries_ahead: u64,
+        reserved_bytes: u64,
+    ) -> EntryRoom {
+        let reserve_bytes = self.state.deletion_bytes() / 3 * 2;
+        let parts = (10 * entries_ahead).max(2);
+        let admits_commands = usable_bytes >= reserve_bytes / 2;
+        EntryRoom {
+            bytes: usable_bytes.saturating_sub(reserve_bytes) / parts
+                + if admits_commands { reserved_bytes } else { 0 },
+            reserve_bytes: usable_bytes.min(reserve_bytes) / parts,
+        }
     }
 
     /// Whether any volume has started to use its reserve, in which case commands are refused. Makes no system call.

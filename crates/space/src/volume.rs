@@ -23,6 +23,7 @@ pub struct Volume {
     measure: Mutex<Measure>,
     reserve_bytes: u64,
     upkeep_bytes: AtomicU64,
+    tombstone_bytes: AtomicU64,
     free_bytes: AtomicU64,
     promised_bytes: AtomicU64,
     claimed_bytes: AtomicU64,
@@ -64,6 +65,7 @@ impl Volume {
             measure: Mutex::new(Box::new(measure)),
             reserve_bytes,
             upkeep_bytes: AtomicU64::new(0),
+            tombstone_bytes: AtomicU64::new(0),
             free_bytes: AtomicU64::new(u64::MAX),
             promised_bytes: AtomicU64::new(0),
             claimed_bytes: AtomicU64::new(0),
@@ -104,13 +106,23 @@ impl Volume {
 
     /// The bytes that are kept free for deletions, and for the background work that frees the space of deleted data.
     pub fn reserve_bytes(&self) -> u64 {
-        self.reserve_bytes + self.upkeep_bytes.load(SeqCst)
+        self.reserve_bytes + self.upkeep_bytes.load(SeqCst) + self.tombstone_bytes.load(SeqCst)
     }
 
     /// Sets the part of the reserve that grows with the state. A large state needs more temporary space in order to
     /// shrink.
     pub fn set_upkeep_bytes(&self, bytes: u64) {
         self.upkeep_bytes.store(bytes, SeqCst);
+    }
+
+    /// Sets the part of the reserve that is kept for deletions that cannot be refused, whose records have `bytes`.
+    pub fn set_tombstone_bytes(&self, bytes: u64) {
+        self.tombstone_bytes.store(crate::stored_bytes(bytes), SeqCst);
+    }
+
+    /// The part of the reserve that clients' deletions may use.
+    pub(crate) fn deletion_bytes(&self) -> u64 {
+        self.reserve_bytes / 4 * 3
     }
 
     /// The bytes that `writer` must leave free.

@@ -12,6 +12,7 @@ use quorate_storage::StorageError;
 use crate::auth::Access;
 use crate::cost::kv::KvEstimate;
 use crate::error::RequestError;
+use crate::kv::count::NewPair;
 use crate::kv::write::{Changes, PendingWrites, WriteTxn};
 use crate::kv::{bulk, check, rollback, txn};
 use crate::level::{Level, V0_2, V0_3, V0_4, V0_5};
@@ -254,7 +255,7 @@ pub(crate) fn execute(
         Some(Body::RateLimit(limit)) => state.set_rate_limit(limit, pending),
         Some(Body::Alarm(request)) => Ok(state.change_alarm(request, pending)),
         Some(Body::Redis(commands)) => Ok(state.apply_redis(command, commands)),
-        Some(Body::Zookeeper(encoded)) => Ok(state.apply_zookeeper(encoded)?),
+        Some(Body::Zookeeper(encoded)) => state.apply_zookeeper(encoded)?,
         Some(Body::Dynamodb(encoded)) => Ok(state.apply_dynamodb(command, encoded)?),
         Some(Body::Auth(change)) => state.change_auth(change, pending),
         // Fail on an unknown command. Skipping it would make this member diverge from the members that know the
@@ -273,7 +274,9 @@ fn apply_put(
     txn: &mut WriteTxn<'_>,
     request: &PutRequest,
 ) -> Result<Result<OpResult, RequestError>, StorageError> {
-    if let Err(refusal) = check::put(request).and_then(|()| txn.check_put(request)) {
+    let count = |state: &mut State| state.count_writes(&[NewPair::of(state, request)], &mut []);
+    let checked = check::put(request).and_then(|()| txn.check_put(request));
+    if let Err(refusal) = checked.and_then(|()| txn.count(count)) {
         return Ok(Err(refusal));
     }
     Ok(Ok(OpResult::Put(txn.put(request)?)))
@@ -283,7 +286,9 @@ fn apply_delete_range(
     txn: &mut WriteTxn<'_>,
     request: &DeleteRangeRequest,
 ) -> Result<Result<OpResult, RequestError>, StorageError> {
-    if let Err(refusal) = check::delete_range(request) {
+    let range = KeyRange::new(&request.key, &request.range_end);
+    let count = |state: &mut State| state.count_writes(&[], &mut [range]);
+    if let Err(refusal) = check::delete_range(request).and_then(|()| txn.count(count)) {
         return Ok(Err(refusal));
     }
     Ok(Ok(OpResult::DeleteRange(txn.delete_range(request)?)))

@@ -4,6 +4,8 @@
 //! error texts, so every error that also exists in etcd has etcd's text. The gRPC status codes are in
 //! `src/api/etcd/errors.rs`.
 
+use quorate_data_model::Exceeded;
+
 use super::auth::AuthError;
 
 /// The reason why a request is refused.
@@ -52,6 +54,23 @@ pub enum RequestError {
     /// compactions are still accepted.
     #[error("etcdserver: mvcc: database space exceeded")]
     NoSpace,
+    /// The tombstones of a deletion do not fit on the disk.
+    #[error(
+        "the disk is too full to record the deletion; compact at the current revision, then delete fewer keys at a \
+         time and compact after each deletion"
+    )]
+    NoSpaceToDelete,
+    /// The write does not fit into the members' memory.
+    #[error("the member is short of memory; delete some data, or give the members more memory")]
+    NoMemory,
+    /// The write would block all members for too long.
+    #[error(
+        "the transaction scans the same large range too often; use fewer ranges, or a transaction that only reads"
+    )]
+    TooExpensive,
+    /// Other commands have used up the limits of the log entry. The request can be sent again.
+    #[error("etcdserver: too many requests")]
+    EntryFull,
     /// The CORRUPT alarm is active, because the members' data differ. Writes are refused until an operator has resolved
     /// the alarm.
     #[error("etcdserver: corrupt cluster")]
@@ -109,4 +128,15 @@ pub enum RequestError {
     /// No rule has this prefix.
     #[error("no retention rule has this prefix")]
     RetentionNotFound,
+}
+
+impl From<Exceeded> for RequestError {
+    fn from(exceeded: Exceeded) -> RequestError {
+        match exceeded {
+            Exceeded::Steps => RequestError::TooExpensive,
+            Exceeded::Scratch | Exceeded::Share => RequestError::NoMemory,
+            Exceeded::Entry => RequestError::EntryFull,
+            Exceeded::Disk => RequestError::NoSpace,
+        }
+    }
 }

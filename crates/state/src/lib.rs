@@ -70,7 +70,6 @@ pub use command::{Api, CommandProperties, properties, requests_in};
 pub use compact::CompactStep;
 pub use compact::pins::Pin;
 pub use cost::ApplyPlan;
-pub use cost::scans::has_many_scans;
 pub use cost::space::Space;
 pub use error::RequestError;
 pub use kv::change_list::ChangeList;
@@ -93,6 +92,7 @@ pub use models::dynamodb::read_changes;
 pub use models::kind::ModelKind;
 pub use models::reports::{ModelTotals, Notices, RedisTotals, ZooKeeperTotals};
 pub use models::store::ModelExport;
+pub use quorate_data_model::Cost;
 pub use quorate_redis::Tracker;
 pub use requests::REQUEST_ID_SECONDS;
 pub use response::{
@@ -113,6 +113,7 @@ use lease::Leases;
 use models::all::Models;
 use mvcc::index::Index;
 use queue_calls::QueueCalls;
+use quorate_data_model::{Meter, Priority};
 use quorate_proto::etcdserverpb::CompactionRequest;
 use quorate_proto::quorate::command::auth_change::Change;
 use quorate_proto::quorate::command::command::Body;
@@ -160,6 +161,8 @@ pub struct State {
     time_of_day_ms: u64,
     /// See [`State::set_limits`].
     limits: Option<Limits>,
+    /// What the current entry has used of its limits.
+    meter: Meter,
     /// See [`State::set_entry_reads`].
     entry_reads: EntryReads,
 }
@@ -314,7 +317,7 @@ impl State {
         let progress = self.progress().expect("an entry is being applied");
         pending.metadata.put(schema::POSITION, progress.encode());
         self.time_of_day_ms = 0;
-        self.limits = None;
+        self.set_limits(None);
         self.entry_reads = EntryReads::Direct;
         self.stamps.finish(&mut pending.metadata);
         self.requests.finish(&mut pending.metadata);
@@ -337,6 +340,7 @@ impl State {
         pending: &mut PendingWrites,
     ) -> Result<Applied, StorageError> {
         let before = self.revision;
+        self.begin_metering(command);
         let mut changes = Changes::default();
         let outcome = match self.request_key(command) {
             Some(key) => self.execute_once(key, command, pending, &mut changes)?,
@@ -359,7 +363,7 @@ impl State {
             };
             self.stamps.add(new, &mut pending.metadata);
         }
-        let events_omitted = changes.events_omitted();
+        let events_omitted = changes.events_omitted;
         let events = changes.events;
         Ok(Applied { outcome, revision: self.revision, events, events_omitted })
     }
@@ -382,6 +386,11 @@ impl State {
         change: &AuthChange,
         pending: &mut PendingWrites,
     ) -> Result<Response, RequestError> {
+        if let Some(change) = &change.change {
+            let (cost, growth) = self.auth.cost_of(change);
+            self.check_share_of(Priority::Medium, growth, self.auth.memory_bytes)?;
+            self.meter.charge(cost)?;
+        }
         let level = self.level();
         self.auth.change(change, level, &mut pending.metadata)?;
         if let Some(Change::UserDelete(request)) = &change.change {

@@ -5,24 +5,88 @@
 
 pub use quorate_proto::quorate::command::Limits;
 
+use prost::Message as _;
+use quorate_data_model::{Cost, Exceeded, Meter, Priority, Share};
+use quorate_proto::quorate::command::Command;
+
 use crate::{Api, State, level};
 
 /// The work that an entry may do, in steps of about two nanoseconds.
 pub const ENTRY_STEPS: u64 = 1_500_000_000;
 
+pub(crate) fn share_bytes(limits: &Limits, api: Api) -> u64 {
+    match api {
+        Api::Etcd => limits.etcd_bytes,
+        Api::Redis => limits.redis_bytes,
+        Api::ZooKeeper => limits.zookeeper_bytes,
+        Api::DynamoDb => limits.dynamodb_bytes,
+    }
+}
+
 impl State {
     /// Sets the limits of the next entry. They take effect from feature level 4 on.
     pub fn set_limits(&mut self, limits: Option<Limits>) {
         self.limits = limits.filter(|_| self.level() >= level::V0_5);
+        self.meter = self.limits.map_or_else(Meter::default, |limits| {
+            let Limits { steps, scratch_bytes, disk_bytes, disk_reserve_bytes, .. } = limits;
+            let steps = steps.saturating_add(self.free_scan_steps());
+            Meter::new(Cost { steps, scratch_bytes, disk_bytes }, disk_reserve_bytes)
+        });
+    }
+
+    /// Starts to count for `command`.
+    pub(crate) fn begin_metering(&mut self, command: &Command) {
+        let Some(limits) = &self.limits else { return };
+        let bytes = share_bytes(limits, Api::of(command));
+        self.meter
+            .begin(command.encoded_len(), Share { bytes, reserve_bytes: limits.reserve_bytes });
+    }
+
+    /// Checks that leases and their keys may grow by `bytes`, or any of etcd's data if `priority` is the lowest.
+    pub(crate) fn check_share(&self, priority: Priority, bytes: u64) -> Result<(), Exceeded> {
+        let leased_bytes = self.leases.memory_bytes() + self.index.usage().leased_memory_bytes;
+        self.check_share_of(priority, bytes, leased_bytes)
+    }
+
+    /// Checks that a kind of etcd's data, which takes `alike_bytes`, may grow by `bytes`.
+    pub(crate) fn check_share_of(
+        &self,
+        priority: Priority,
+        bytes: u64,
+        alike_bytes: u64,
+    ) -> Result<(), Exceeded> {
+        let total_bytes = self.memory_bytes(Api::Etcd) + bytes;
+        let fits =
+            bytes == 0 || self.meter.share.admits(priority, total_bytes, alike_bytes + bytes);
+        if fits { Ok(()) } else { Err(Exceeded::Share) }
+    }
+
+    /// The memory of etcd's earlier versions and deleted keys, and of the locations of long values. It depends on this
+    /// member's progress in compacting, so it counts against no share.
+    pub fn history_memory_bytes(&self) -> u64 {
+        self.index.usage().history_bytes
+    }
+
+    /// The size of the tombstones that the end of all leases would write. The member has to keep disk space for them.
+    pub fn leased_tombstone_bytes(&self) -> u64 {
+        self.index.usage().leased_tombstone_bytes
     }
 
     /// The memory that counts against the share of `api`.
     pub fn memory_bytes(&self, api: Api) -> u64 {
         match api {
-            Api::Etcd => 0,
+            Api::Etcd => {
+                self.index.usage().memory_bytes
+                    + self.leases.memory_bytes()
+                    + self.requests.memory_bytes()
+                    + self.auth.memory_bytes
+            }
             Api::Redis => self.models.redis.model.memory_bytes(),
-            Api::ZooKeeper => 0,
-            Api::DynamoDb => 0,
+            Api::ZooKeeper => self.zookeeper().memory_bytes(),
+            Api::DynamoDb => self.dynamodb().memory() as u64,
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -88,6 +88,7 @@ impl State {
             result_bytes_max: usize::MAX,
             time_of_day_ms: 0,
             limits: None,
+            meter: Default::default(),
             entry_reads: EntryReads::Direct,
             backend,
         })

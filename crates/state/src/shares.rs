@@ -4,6 +4,7 @@
 //! largest API is full first, while the others can still grow. Their growth shrinks its share, which makes a cache
 //! evict.
 
+use crate::limits::share_bytes;
 use crate::{Api, ENTRY_STEPS, Limits, State};
 
 const APIS: [Api; 4] = [Api::Etcd, Api::Redis, Api::ZooKeeper, Api::DynamoDb];
@@ -42,15 +43,6 @@ impl State {
     /// For each API, the memory that it uses and its share in `limits`.
     pub fn share_usage(&self, limits: &Limits) -> [(Api, u64, u64); 4] {
         APIS.map(|api| (api, self.memory_bytes(api), share_bytes(limits, api)))
-    }
-}
-
-pub(crate) fn share_bytes(limits: &Limits, api: Api) -> u64 {
-    match api {
-        Api::Etcd => limits.etcd_bytes,
-        Api::Redis => limits.redis_bytes,
-        Api::ZooKeeper => limits.zookeeper_bytes,
-        Api::DynamoDb => limits.dynamodb_bytes,
     }
 }
 

@@ -193,11 +193,20 @@ impl<'a> Command<'a> {
 
     /// Whether an encoded command creates nodes or replaces their data.
     pub fn adds_data(encoded: &[u8]) -> bool {
+        Command::has_write(encoded, Write::adds_data)
+    }
+
+    /// Whether an encoded command adds data or sets an ACL.
+    pub fn may_grow(encoded: &[u8]) -> bool {
+        Command::has_write(encoded, Write::may_grow)
+    }
+
+    fn has_write(encoded: &'a [u8], test: fn(&Write<'a>) -> bool) -> bool {
         if !Command::is_write(encoded) {
             return false;
         }
         let Some(Command::Write { writes, .. }) = Command::decode(encoded) else { return false };
-        writes.iter().any(Write::adds_data)
+        writes.iter().any(test)
     }
 
     /// Encodes the command.

@@ -39,7 +39,7 @@ impl From<Error> for Status {
             Error::TooManyRequests | Error::TimeoutLeaderTransfer | Error::Password(_) => {
                 Code::Unknown
             }
-            Error::TooExpensive | Error::NoMemory | Error::OutOfMemory(_) => Code::ResourceExhausted,
+            Error::NoMemory | Error::OutOfMemory(_) => Code::ResourceExhausted,
             Error::Storage(_) => Code::Unavailable,
         };
         Status::new(code, error.to_string())
@@ -72,7 +72,13 @@ fn request_error_code(error: &RequestError) -> Code {
         RequestError::LeaseExists
         | RequestError::DowngradeInProcess
         | RequestError::RetentionFull => Code::FailedPrecondition,
-        RequestError::NoSpace | RequestError::TooManyRequestIds => Code::ResourceExhausted,
+        // The same code as for `Error::TooManyRequests`.
+        RequestError::EntryFull => Code::Unknown,
+        RequestError::NoSpace
+        | RequestError::NoSpaceToDelete
+        | RequestError::NoMemory
+        | RequestError::TooExpensive
+        | RequestError::TooManyRequestIds => Code::ResourceExhausted,
         RequestError::RollbackOutdated => Code::Aborted,
         RequestError::Corrupt => Code::DataLoss,
         RequestError::Auth(refusal) => auth_error_code(refusal),

@@ -14,6 +14,7 @@ use super::grpc::{
 use super::methods::Method;
 use super::{Api, encode, grpc};
 use crate::member::{Error, KeepAlive};
+use crate::memory::Charge;
 use crate::pb::etcdserverpb::{
     LeaseGrantRequest, LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseLeasesRequest,
     LeaseLeasesResponse, LeaseRevokeRequest, LeaseStatus, LeaseTimeToLiveRequest,
@@ -43,8 +44,19 @@ impl Api {
         self.write(Body::LeaseRevoke(request)).await
     }
 
-    pub(super) async fn lease_time_to_live(&self, message: Bytes) -> Result<Bytes, Status> {
+    pub(super) async fn lease_time_to_live(
+        &self,
+        message: Bytes,
+        memory: &mut Charge,
+    ) -> Result<Bytes, Status> {
         let LeaseTimeToLiveRequest { id, keys } = grpc::decode(message)?;
+        if keys {
+            // Reserve memory for the list of keys and for its encoded copy.
+            let size = |key: &[u8]| 2 * (size_of::<Bytes>() + key.len());
+            let bytes =
+                self.member.reads.state().await.lease(id).map_or(0, |it| it.keys().map(size).sum());
+            memory.reserve(bytes).await.map_err(Error::from)?;
+        }
         let request = peer::LeaseTimeToLiveRequest { id, keys };
         let time = self.member.leases.time_to_live(&self.client, request).await?;
         let header = Some(self.member.reads.latest_header());

@@ -285,7 +285,16 @@ impl WatchHandler {
                 let header = Some(self.api.member.reads.header(revision));
                 self.respond(WatchResponse { header, watch_id, ..Default::default() });
             }
-            Delivery::Compacted { watch_id, compact_revision } => {
+            Delivery::Compacted { watch_id, compact_revision, is_too_large } => {
+                let mut cancel_reason = String::new();
+                if is_too_large {
+                    cancel_reason = format!(
+                        "the events of revision {} do not fit into the member's memory; read the keys again",
+                        compact_revision - 1
+                    );
+                    // Log it, too, because etcd's clients report only a compaction.
+                    tracing::warn!("canceled a watcher: {cancel_reason}");
+                }
                 // As in etcd: the header has no revision.
                 let header = Some(self.api.member.reads.header(0));
                 self.respond(WatchResponse {
@@ -293,6 +302,7 @@ impl WatchHandler {
                     watch_id,
                     canceled: true,
                     compact_revision,
+                    cancel_reason,
                     ..Default::default()
                 });
             }

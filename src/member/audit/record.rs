@@ -68,7 +68,6 @@ impl From<&Error> for Outcome {
             | Error::NotSupportedForLearner
             | Error::Password(_)
             | Error::TooManyRequests
-            | Error::TooExpensive
             | Error::NoMemory
             | Error::OutOfMemory(_) => Outcome::Failed(error.to_string()),
         }

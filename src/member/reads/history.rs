@@ -2,18 +2,28 @@
 
 use std::sync::Arc;
 
+use parking_lot::Mutex;
+
 use crate::limits;
 use crate::member::maintenance::compact::Compactor;
+use crate::memory::ProcessMemory;
 use crate::raft::Replica;
 use crate::state::{Event, History, HistoryLimits};
 use crate::storage::StorageError;
-use crate::watch::{HistoryRead, HistorySource, KnownEvents};
+use crate::watch::{HistoryRead, HistorySource, Interest, KnownEvents};
+
+/// The memory that any read may take. A larger revision may take a third of the memory that is left, because its
+/// response can be a copy of it.
+const READ_BYTES: usize = 8 << 20;
 
 /// Reads past events from this member's state.
 pub(crate) struct StateHistory {
     pub(crate) replica: Arc<Replica>,
     pub(crate) compactor: Arc<Compactor>,
     pub(crate) on_fatal: Arc<dyn Fn(&str) + Send + Sync>,
+    pub(crate) memory: Arc<ProcessMemory>,
+    /// Held during a read above [`READ_BYTES`], so that two of them do not count on the same memory.
+    pub(crate) large_read: Mutex<()>,
 }
 
 impl HistorySource for StateHistory {
@@ -21,9 +31,15 @@ impl HistorySource for StateHistory {
         &self,
         from: i64,
         known: Option<KnownEvents>,
-        needs_prev_kv: &dyn Fn(&[u8]) -> bool,
+        interest: &dyn Fn(&Event) -> Interest,
     ) -> Result<HistoryRead, StorageError> {
-        let read = self.read_pinned(from, known, needs_prev_kv);
+        let mut read = self.read_pinned(from, known, interest, READ_BYTES);
+        if let Ok(HistoryRead::TooLarge) = read {
+            let _alone = self.large_read.lock();
+            self.memory.measure();
+            let bytes_max = usize::try_from(self.memory.room_bytes() / 3).unwrap_or(usize::MAX);
+            read = self.read_pinned(from, None, interest, bytes_max.max(READ_BYTES));
+        }
         // Wake the compactor, which this read may have delayed.
         self.compactor.wake();
         read.inspect_err(|error| (self.on_fatal)(&error.to_string()))
@@ -35,7 +51,8 @@ impl StateHistory {
         &self,
         from: i64,
         known: Option<KnownEvents>,
-        needs_prev_kv: &dyn Fn(&[u8]) -> bool,
+        interest: &dyn Fn(&Event) -> Interest,
+        memory_bytes_max: usize,
     ) -> Result<HistoryRead, StorageError> {
         let (mut walk, backend, compact) = {
             let state = self.replica.state.read();
@@ -46,6 +63,7 @@ impl StateHistory {
             };
             (walk, Arc::clone(state.backend()), state.compact_revision())
         };
+        walk.limit_memory(memory_bytes_max);
         let step = HistoryLimits {
             events_max: limits::WATCH_CHUNK_EVENTS_MAX,
             bytes_max: limits::WATCH_CHUNK_BYTES_MAX,
@@ -55,13 +73,18 @@ impl StateHistory {
                 walk.skip_to(known.next);
                 known.events
             }
-            None => walk.next_events(&*backend, step)?.unwrap_or_default(),
+            None => walk
+                .next_wanted(&*backend, step, &|it| interest(it) != Interest::None)?
+                .unwrap_or_default(),
         };
         let is_wanted = |event: &&mut Event| {
-            !event.is_create() && event.prev_kv.is_none() && needs_prev_kv(&event.key)
+            !event.is_create() && event.prev_kv.is_none() && interest(event) == Interest::WithPrev
         };
         walk.find_prev(&self.replica.state.read(), events.iter_mut().filter(is_wanted));
         walk.read_prev(&*backend, &mut events, step.bytes_max)?;
+        if walk.next() == from {
+            return Ok(HistoryRead::TooLarge);
+        }
         Ok(HistoryRead::Chunk { events, next: walk.next(), compact })
     }
 }

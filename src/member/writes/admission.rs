@@ -17,9 +17,7 @@ use crate::memory::MemoryReservation;
 use crate::pb::etcdserverpb::AlarmType;
 use crate::pb::quorate::command::command::Body;
 use crate::raft::{DiskReservation, SMALL_COMMAND_BYTES};
-use crate::state::{
-    Access, Api, Applied, RequestError, Space, State, has_many_scans, properties, requests_in,
-};
+use crate::state::{Access, Api, Applied, RequestError, Space, State, properties, requests_in};
 
 /// A pipeline of scripts up to this size is admitted even if the member is out of memory or disk space.
 const SHORT_SCRIPTS_BYTES: u64 = 256 * 1024;
@@ -39,7 +37,7 @@ struct Reservation {
 }
 
 impl Writes {
-    /// Queues `command` if the cluster supports it, it will not take too long to apply, there is space for it, and
+    /// Queues `command` if the cluster supports it, there is space for it, and
     /// `client` is within its rate limit.
     ///
     /// Most commands are admitted or refused without waiting. For a command that has to wait, the future is boxed, so
@@ -53,7 +51,6 @@ impl Writes {
         let may_exceed_quota = self.quota.is_exceeded.load(Relaxed)
             && Api::of_body(&command) == Api::Etcd
             && properties(&command).adds_data;
-        let may_take_long = has_many_scans(&command);
         let lease_to_check = match &command {
             Body::LeaseRevoke(request) if self.node.replica().auth_revision() != 0 => {
                 Some(request.id)
@@ -61,7 +58,6 @@ impl Writes {
             _ => None,
         };
         if !may_exceed_quota
-            && !may_take_long
             && lease_to_check.is_none()
             && let Some(space) = self.try_space(&command)
         {
@@ -75,13 +71,7 @@ impl Writes {
             if let Some(id) = lease_to_check {
                 self.check_revocation(client, id).await?;
             }
-            let space = {
-                let state = self.reads.state().await;
-                if may_take_long && state.scans_too_often(&command) {
-                    return Err(Error::TooExpensive);
-                }
-                Space::of(&command, Some(&*state))
-            };
+            let space = Space::of(&command, Some(&*self.reads.state().await));
             self.admit_with_space(client, command, space.expect("the state is known"))
         };
         Either::Right(Box::pin(admitted.map(|admitted| record(audited, admitted))))

@@ -5,8 +5,9 @@ use std::collections::VecDeque;
 use parking_lot::Mutex;
 
 use crate::memory::ProcessMemory;
+use crate::pb::quorate::command::Proposal;
 use crate::raft::{Capacity, Node};
-use crate::state::{Api, Limits, State};
+use crate::state::{Api, Cost, Limits, State};
 
 /// The shares shrink only if memory was short in this many samples, which take five seconds. So a brief peak, such as a
 /// large script, evicts nothing.
@@ -58,18 +59,33 @@ impl Limiter {
         inner.capacity = node.exchange_capacity(Capacity {
             data_bytes: inner.samples.iter().copied().max().unwrap_or(0),
             memory_bytes: memory.free_bytes().saturating_add(data_bytes),
-            disk_bytes: node.replica().disk_room_bytes(),
+            // The leader's own disk is checked for each entry, so an outdated sample must not count.
+            disk_bytes: if node.is_leader() {
+                u64::MAX
+            } else {
+                node.replica().disk.usable_bytes()
+            },
         });
     }
 
-    /// The limits for an entry that is written now. On a follower, they follow from its own capacity.
+    /// The current limits, with all usable disk space. On a follower, they follow from its own capacity.
     pub(crate) fn current(&self, node: &Node) -> Limits {
         let mut inner = self.0.lock();
         if let Some(state) = node.replica().state.try_read() {
             inner.update(&state);
         }
-        let disk_bytes = inner.capacity.disk_bytes.min(node.replica().disk_room_bytes());
+        let disk_bytes = inner.capacity.disk_bytes.min(node.replica().disk.usable_bytes());
         Limits { disk_bytes, ..inner.limits }
+    }
+
+    /// The limits for `proposal`, whose commands have `bytes`. It shares the disk space with the entries in flight.
+    pub(crate) fn for_entry(&self, node: &Node, proposal: &Proposal, bytes: usize) -> Limits {
+        let (limits, replica) = (self.current(node), node.replica());
+        let ahead = replica.log.last_index().unwrap_or(0).saturating_sub(node.applied_index());
+        let commands = proposal.groups.iter().map(|group| group.commands.len()).sum();
+        let reserved_bytes = Cost::contained_disk_bytes(commands, bytes);
+        let room = replica.disk.entry_room(limits.disk_bytes, ahead, reserved_bytes);
+        Limits { disk_bytes: room.bytes, disk_reserve_bytes: room.reserve_bytes, ..limits }
     }
 
     /// For each API, the memory that it uses and its share.

@@ -249,6 +249,7 @@ fn apply_commands(
     let state_ms = state.time_unix_ms();
     let cluster_version = state.cluster_version();
     let auth_revision = state.auth().active_revision();
+    replica.disk.state.set_tombstone_bytes(state.leased_tombstone_bytes());
     replica.state.applied(&state);
     drop(state);
     replica.set_auth_revision(auth_revision);

@@ -7,7 +7,7 @@ pub struct Capacity {
     pub data_bytes: u64,
     /// The memory for that data and for applying an entry.
     pub memory_bytes: u64,
-    /// The disk space that writes may still take.
+    /// The disk space that writes and deletions may still take.
     pub disk_bytes: u64,
 }
 

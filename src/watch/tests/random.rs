@@ -165,7 +165,7 @@ impl Scenario {
                     );
                 }
             }
-            Delivery::Compacted { watch_id, compact_revision } => {
+            Delivery::Compacted { watch_id, compact_revision, .. } => {
                 let received = self.received.remove(&(stream, watch_id)).unwrap();
                 let has_begun = !received.is_past || !received.events.is_empty();
                 let is_late = !has_begun && received.start < compact_revision;

@@ -6,6 +6,7 @@ mod every_command;
 mod fair_shares;
 pub(crate) mod full_disk;
 mod full_memory;
+mod large_changes;
 mod liveness;
 mod long_entries;
 mod shares;

@@ -16,7 +16,7 @@ use crate::value::{DEPTH_MAX, Kind, Value, ValueRef};
 
 /// The maximum encoded size of the values that an update sets. An encoding is at most three times as long as the size
 /// that DynamoDB counts, so values above this limit could never fit into an item.
-pub(crate) const ENCODED_BYTES_MAX: usize = 4 * ITEM_BYTES_MAX;
+const ENCODED_BYTES_MAX: usize = 4 * ITEM_BYTES_MAX;
 
 /// The value of a term. Constants of the update are borrowed.
 type New<'a> = Cow<'a, Value>;

@@ -226,16 +226,6 @@ impl Update {
         paths
     }
 
-    /// The number of values that the update copies from the item.
-    pub(crate) fn copy_count(&self) -> usize {
-        let mut count = 0;
-        let is_sum = |term: &&Term| matches!(term, Term::Add(..) | Term::Subtract(..));
-        for term in self.sets.iter().map(|(_, term)| term).filter(|term| !is_sum(term)) {
-            term.visit_paths(&mut |_| count += 1);
-        }
-        count
-    }
-
     /// The attributes whose new type is known regardless of the item.
     pub(crate) fn known_kinds(&self) -> impl Iterator<Item = (&str, Kind)> {
         let sets = self.sets.iter().filter_map(|(path, term)| Some((path, term.kind()?)));

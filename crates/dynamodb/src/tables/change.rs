@@ -11,7 +11,7 @@ use super::outcome::{Done, Summary};
 use super::records::{ACCESS_KEY, TABLE, gone};
 use super::state::Tables;
 use super::stream::{Cause, View, counted_bytes};
-use super::table::Table;
+use super::table::{Step, Table};
 use crate::codec::{put_bytes, put_number};
 use crate::error::{Error, ErrorKind};
 
@@ -202,7 +202,7 @@ impl Tables {
         &mut self,
         name: &str,
         update: &TableUpdate,
-        step_bytes: usize,
+        step: Step,
     ) -> Result<Done, Error> {
         let stream = update.stream.flatten().map(|view| self.new_stream(name, view));
         let table = named(&self.names, &mut self.tables, name)?;
@@ -239,7 +239,7 @@ impl Tables {
             let rule = Rule::Secondary(index.clone());
             table.indexes.push(Index::new(rule, &table.definition.keys));
             // Run the first step of building the index now, which is enough for a small table.
-            table.cover_some(step_bytes);
+            table.cover_some(step);
         }
         update_settings(table, update);
         table.save(false, &mut self.writer);
@@ -253,7 +253,7 @@ impl Tables {
         self.garbage.extend(indexes.into_iter().map(|index| index.entries));
     }
 
-    pub(super) fn delete_table(&mut self, name: &str, step_bytes: usize) -> Result<Done, Error> {
+    pub(super) fn delete_table(&mut self, name: &str, step: Step) -> Result<Done, Error> {
         let table = named(&self.names, &mut self.tables, name)?;
         if table.definition.is_protected {
             return Err(Error::validation(
@@ -270,7 +270,7 @@ impl Tables {
         if let Some(table) = self.tables.get_mut(&id) {
             table.save(false, &mut self.writer);
         }
-        self.step(id, step_bytes);
+        self.step(id, step);
         Ok(Done::Table(Box::new(summary)))
     }
 
@@ -297,7 +297,7 @@ impl Tables {
         name: &str,
         attribute: &str,
         is_enabled: bool,
-        step_bytes: usize,
+        step: Step,
     ) -> Result<Done, Error> {
         let table = named(&self.names, &mut self.tables, name)?;
         let current = table.expiry().map(|(_, attribute)| attribute);
@@ -318,7 +318,7 @@ impl Tables {
         if is_enabled {
             let rule = Rule::Expiry(attribute.to_owned());
             table.indexes.push(Index::new(rule, &table.definition.keys));
-            table.cover_some(step_bytes);
+            table.cover_some(step);
         }
         table.save(false, &mut self.writer);
         self.discard(removed);
@@ -332,7 +332,7 @@ impl Tables {
         self.tables.values().filter_map(next).min()
     }
 
-    pub(super) fn expire(&mut self, unix_seconds: u64, step_bytes: usize) -> Result<Done, Error> {
+    pub(super) fn expire(&mut self, unix_seconds: u64, step: Step) -> Result<Done, Error> {
         let mut left = EXPIRED_AT_ONCE;
         let mut logged = 0;
         let mut removed = 0;
@@ -344,7 +344,7 @@ impl Tables {
                 due.take(left).filter_map(|entry| Key::from_bytes(&entry.bytes)).collect();
             left -= keys.len();
             for key in &keys {
-                if logged >= EXPIRED_BYTES_MAX || removed >= step_bytes {
+                if logged >= EXPIRED_BYTES_MAX || removed >= step.bytes {
                     return Ok(Done::Nothing);
                 }
                 removed += table.row(key.key_ref()).map_or(0, |row| row.attributes().len());
@@ -367,16 +367,16 @@ impl Tables {
         let overdue_ms = time_ms.saturating_sub(IDLE_MS);
         // Removed indexes (`garbage`) count as work, because each step also frees some of their memory.
         !self.garbage.is_empty()
-            || self.tables.values().any(|table| table.has_work(overdue_ms))
+            || self.tables.values().any(|table| table.has_work(overdue_ms, true))
             || self.transactions.has_old(overdue_ms)
             || self.updates.has_old(overdue_ms)
     }
 
-    pub(super) fn work(&mut self, step_bytes: usize) -> Result<Done, Error> {
-        let has_work = |table: &&Table| table.has_work(self.time_ms);
+    pub(super) fn work(&mut self, step: Step) -> Result<Done, Error> {
+        let has_work = |table: &&Table| table.has_work(self.time_ms, step.entries > 0);
         let id = self.tables.values().find(has_work).map(|table| table.id);
         if let Some(id) = id {
-            self.step(id, step_bytes);
+            self.step(id, step);
         }
         let now_ms = self.time_ms;
         let writer = &mut self.writer;
@@ -385,10 +385,10 @@ impl Tables {
         Ok(Done::Nothing)
     }
 
-    fn step(&mut self, id: u64, step_bytes: usize) {
+    fn step(&mut self, id: u64, step: Step) {
         let Some(table) = self.tables.get_mut(&id) else { return };
         let before = table.stream_bytes();
-        let is_gone = table.step(self.time_ms, step_bytes, &mut self.writer);
+        let is_gone = table.step(self.time_ms, step, &mut self.writer);
         self.stream_bytes -= before - table.stream_bytes();
         if is_gone {
             let mut identity = Vec::new();

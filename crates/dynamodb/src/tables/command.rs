@@ -37,10 +37,6 @@ impl Returns {
         Returns::AllNew,
         Returns::UpdatedNew,
     ];
-
-    pub(super) fn has_attributes(self) -> bool {
-        self != Returns::Nothing
-    }
 }
 
 /// What happens to an item.
@@ -266,28 +262,14 @@ impl ItemWrite {
     }
 }
 
-/// A write that is decoded from a command only to estimate its cost. The attributes of a Put are left out, since they
-/// may be large.
-pub(super) struct EncodedWrite {
-    pub(super) write: ItemWrite,
-    /// The length of its encoding.
-    pub(super) len: usize,
-    /// Whether its response is stored for retries.
-    pub(super) keeps_response: bool,
-}
-
-/// The writes of an encoded command; `None` for other commands.
-pub(super) fn read_writes(encoded: &[u8]) -> Option<Vec<EncodedWrite>> {
+/// The writes of an encoded command, without the attributes of Puts, which may be large; `None` for other commands.
+pub(super) fn read_writes(encoded: &[u8]) -> Option<Vec<ItemWrite>> {
     let mut reader = Envelope::skip(encoded)?;
-    let read = |reader: &mut Reader<'_>| {
-        let before = reader.rest().len();
-        let write = ItemWrite::read_with(reader, |_| Some(Vec::new()))?;
-        Some(EncodedWrite { write, len: before - reader.rest().len(), keeps_response: false })
-    };
+    let read = |reader: &mut Reader<'_>| ItemWrite::read_with(reader, |_| Some(Vec::new()));
     match reader.byte()? {
         WRITE => {
-            let keeps_response = read_option(&mut reader, Attempt::read)?.is_some();
-            Some(vec![EncodedWrite { keeps_response, ..read(&mut reader)? }])
+            read_option(&mut reader, Attempt::read)?;
+            Some(vec![read(&mut reader)?])
         }
         BATCH => reader.list(read),
         BATCH_WITH_ATTEMPT => Attempt::read(&mut reader).and_then(|_| reader.list(read)),
@@ -421,6 +403,16 @@ impl Command {
     /// Whether an encoded command is maintenance that a member proposes by itself.
     pub fn is_upkeep(encoded: &[u8]) -> bool {
         matches!(Envelope::skip(encoded).and_then(|mut reader| reader.byte()), Some(EXPIRE | WORK))
+    }
+
+    /// Whether an encoded command may add data.
+    pub fn may_grow(encoded: &[u8]) -> bool {
+        match read_writes(encoded) {
+            Some(writes) => {
+                writes.iter().any(|it| !matches!(it.action, Action::Delete | Action::Check))
+            }
+            None => Command::decode(encoded).is_some_and(|it| it.body.adds_definitions()),
+        }
     }
 
     /// The command as bytes for the log.

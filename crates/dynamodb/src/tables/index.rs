@@ -13,6 +13,9 @@ use crate::error::Error;
 use crate::value::Kind;
 use crate::value::item::Item;
 
+/// An upper bound of the memory of an entry: the item's key, and the index's sort key with each byte escaped twice.
+pub(super) const ENTRY_BYTES_MAX: usize = 6400;
+
 /// The rule that decides whether an item is in an index, and at which position.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Rule {

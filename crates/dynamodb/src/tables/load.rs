@@ -123,6 +123,7 @@ impl quorate_data_model::Loader for Loader {
             });
         }
         self.tables.stream_bytes = self.tables.tables.values().map(Table::stream_bytes).sum();
+        self.tables.recount_memory();
         let live = self.tables.tables.values().filter(|table| !table.is_dropped);
         self.tables.names = live.map(|table| (table.definition.name.clone(), table.id)).collect();
         // Sort by slot, so that a record is removed before its tombstone. If the tombstone were removed first, a later

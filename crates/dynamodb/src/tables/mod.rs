@@ -4,13 +4,14 @@
 //! - `table`: items and indexes of a table. `index`: sorted sets that refer to items. `state`: all tables.
 //! - `command`, `outcome`: commands in the log, and their results. `write`, `change`: changes of items and of tables.
 //! - `envelope`: the limits that the proposing member attaches to a command. `settings`: settings without an effect.
-//! - `weight`, `stored_bytes`: estimates of how much work a command takes, and of how many bytes it stores.
+//! - `weight`: the work of expressions. `cost`: what a command counts against the limits of its log entry.
 //! - `stream`, `table_streams`: streams of item changes. `recent`: recent requests, for detecting retries.
 //! - `level`: the commands that need feature level 3.
 //! - `model`: applies log entries. `load`, `records`: records in the storage.
 
 pub(crate) mod change;
 pub(crate) mod command;
+mod cost;
 pub(crate) mod definition;
 pub(crate) mod envelope;
 pub(crate) mod index;
@@ -24,7 +25,6 @@ pub(crate) mod records;
 pub(crate) mod row;
 pub(crate) mod settings;
 mod state;
-mod stored_bytes;
 pub(crate) mod stream;
 pub(crate) mod table;
 mod table_streams;

@@ -3,19 +3,34 @@
 use std::convert::Infallible;
 use std::slice;
 
-use quorate_data_model::{DataModel, Journal};
+use quorate_data_model::{DataModel, Journal, Meter, Priority};
 
 use super::command::{Body, Command, ItemWrite};
 use super::envelope::first_slot_at;
+use super::index::ENTRY_BYTES_MAX;
 use super::load::Loader;
 use super::outcome::{Done, Outcome};
 use super::state::Tables;
-use super::table::STEP_BYTES;
+use super::table::{STEP_BYTES, Step};
 use crate::codec::put_number;
 use crate::error::Error;
 use crate::request::Access;
 
+/// Streams may grow to this size even if the share is full. Their memory is then at most about 1 MiB.
+const STREAM_BYTES_KEPT: u64 = 4 << 20;
+
 impl Tables {
+    /// Like [`Tables::apply`], within the limits of `meter`.
+    ///
+    /// # Errors
+    /// Also when a limit is exceeded, and when the only background work is a backfill that waits for memory.
+    pub fn apply_within(&mut self, command: &Command, meter: &mut Meter) -> Result<Outcome, Error> {
+        self.meter = *meter;
+        let outcome = self.apply(command);
+        *meter = std::mem::take(&mut self.meter);
+        outcome
+    }
+
     /// Applies a command of the current log entry, which [`DataModel::begin`] has started.
     ///
     /// # Errors
@@ -25,15 +40,34 @@ impl Tables {
         // work only by the number of items, so set no byte limit.
         let Some(envelope) = command.envelope else { return self.execute(command, usize::MAX) };
         self.writer.skip_to(first_slot_at(envelope.unix_ms));
-        let before = self.stream_bytes;
+        let (before, first_slot) = (self.stream_bytes, self.writer.next_slot());
         let outcome = self.execute(command, STEP_BYTES)?;
         self.limit_streams(envelope.stream_bytes_max, self.stream_bytes.saturating_sub(before));
-        Ok(outcome)
+        if self.stream_bytes > before.max(STREAM_BYTES_KEPT) && !self.has_room(Priority::Low, 0) {
+            self.trim_streams_to(before);
+        }
+        let is_paused = matches!(command.body, Body::Work)
+            && self.writer.next_slot() == first_slot
+            && self.entries_that_fit() == 0
+            && self.tables.values().any(|table| table.has_work(self.time_ms, true));
+        if is_paused { Err(Error::out_of_memory()) } else { Ok(outcome) }
+    }
+
+    /// How many more index entries are certain to fit into the share.
+    fn entries_that_fit(&self) -> usize {
+        let share_bytes = usize::try_from(self.meter.share.bytes).unwrap_or(usize::MAX);
+        share_bytes.saturating_sub(self.memory()) / ENTRY_BYTES_MAX
     }
 
     /// Executes a command. A step of background work stops once it has processed `step_bytes` of items.
     fn execute(&mut self, command: &Command, step_bytes: usize) -> Result<Outcome, Error> {
         let is_full = command.is_at_memory_limit();
+        let step = Step { bytes: step_bytes, entries: self.entries_that_fit() };
+        let writes_items =
+            matches!(command.body, Body::Write(..) | Body::Batch(..) | Body::Transact { .. });
+        if !writes_items {
+            self.count_change(&command.body)?;
+        }
         let done = match &command.body {
             Body::Write(write, attempt) => self.write(write, attempt.as_ref(), is_full),
             Body::Batch(writes, attempt) => self.write_all(writes, attempt.as_ref(), is_full),
@@ -41,18 +75,21 @@ impl Tables {
             Body::CreateTable { definition, indexes, stream } => {
                 self.create_table(definition, indexes, *stream)
             }
-            Body::UpdateTable { table, update } => self.update_table(table, update, step_bytes),
-            Body::DeleteTable { table } => self.delete_table(table, step_bytes),
+            Body::UpdateTable { table, update } => self.update_table(table, update, step),
+            Body::DeleteTable { table } => self.delete_table(table, step),
             Body::DropStreams { table } => self.drop_streams(table),
             Body::Tag { table, added, removed } => self.tag(table, added, removed),
             Body::SetExpiry { table, attribute, is_enabled } => {
-                self.set_expiry(table, attribute, *is_enabled, step_bytes)
+                self.set_expiry(table, attribute, *is_enabled, step)
             }
-            Body::Expire { unix_seconds } => self.expire(*unix_seconds, step_bytes),
-            Body::Work => self.work(step_bytes),
+            Body::Expire { unix_seconds } => self.expire(*unix_seconds, step),
+            Body::Work => self.work(step),
             Body::SetAccessKey { id, key } => self.set_access_key(id, key),
             Body::RemoveAccessKey { id } => self.remove_access_key(id),
         };
+        if !writes_items {
+            self.recount_memory();
+        }
         done.map(Outcome)
     }
 

@@ -89,6 +89,13 @@ impl Recent {
         }
     }
 
+    /// Forgets the oldest requests until they take at most `bytes_max` of memory. Keeps the newest one.
+    pub(crate) fn shrink_to(&mut self, bytes_max: usize, writer: &mut Writer) {
+        while self.memory() > bytes_max && self.requests.len() > 1 {
+            self.forget_first(writer);
+        }
+    }
+
     fn forget_first(&mut self, writer: &mut Writer) {
         let Some((_, id)) = self.requests.first() else { return };
         if let Some(stored) = self.remove(&id) {

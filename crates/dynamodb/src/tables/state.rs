@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_data_model::{Stored, Writer};
+use quorate_data_model::{Meter, Stored, Writer};
 
 use super::command::AccessKey;
 use super::key::Key;
@@ -29,6 +29,10 @@ pub struct Tables {
     pub(super) garbage: Vec<BTreeSet<Key>>,
     /// See [`Totals::stream_bytes`].
     pub(super) stream_bytes: u64,
+    /// The sum of [`Table::memory`].
+    pub(super) tables_memory: usize,
+    /// The limits of the current command.
+    pub(super) meter: Meter,
 }
 
 /// What the tables contain, for statistics.
@@ -57,6 +61,8 @@ impl Default for Tables {
             time_ms: 0,
             garbage: Vec::new(),
             stream_bytes: 0,
+            tables_memory: 0,
+            meter: Meter::default(),
         }
     }
 }
@@ -83,10 +89,14 @@ impl Tables {
         self.access_keys.iter().map(|(id, (key, _))| (id.as_str(), key))
     }
 
-    /// About how much memory the tables take, in bytes.
+    /// About how much memory the tables take, in bytes and in constant time. It is the same on all members.
     pub fn memory(&self) -> usize {
-        let tables: usize = self.tables.values().map(Table::memory).sum();
-        tables + self.transactions.memory() + self.updates.memory()
+        self.tables_memory + self.transactions.memory() + self.updates.memory()
+    }
+
+    /// Updates the memory after any change other than a write to items.
+    pub(super) fn recount_memory(&mut self) {
+        self.tables_memory = self.tables.values().map(Table::memory).sum();
     }
 
     /// See [`Totals::stream_bytes`].
@@ -110,7 +120,7 @@ impl Tables {
     pub(crate) fn dump(&self) -> String {
         let requests = (&self.transactions, &self.updates);
         let written = (self.writer.next_slot(), self.writer.checksum());
-        let keys = (&self.access_keys, self.next_table, written, self.stream_bytes);
+        let keys = (&self.access_keys, self.next_table, written, self.stream_bytes, self.memory());
         format!("{:#?}", (&self.tables, &self.names, requests, keys))
     }
 

@@ -20,6 +20,15 @@ pub(super) const STEP_ITEMS: usize = 1000;
 /// A step also ends once its items reach this total size, because larger items take longer to index or delete.
 pub(super) const STEP_BYTES: usize = 8 << 20;
 
+/// The limits of a step of background work.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Step {
+    /// The size of the items that it processes.
+    pub(super) bytes: usize,
+    /// The number of index entries for which there is memory. While it is 0, backfills pause.
+    pub(super) entries: usize,
+}
+
 /// A table.
 #[derive(Debug)]
 pub(crate) struct Table {
@@ -188,30 +197,30 @@ impl Table {
     }
 
     /// Whether [`Table::step`] has something to do at `now_ms` on the cluster's clock.
-    pub(crate) fn has_work(&self, now_ms: u64) -> bool {
+    pub(crate) fn has_work(&self, now_ms: u64, may_backfill: bool) -> bool {
         let can_go = self.is_dropped && (!self.rows.is_empty() || self.streams.is_empty());
-        let is_covering = self.indexes.iter().any(|index| index.cursor.is_some());
+        let is_covering = may_backfill && self.indexes.iter().any(|index| index.cursor.is_some());
         can_go || is_covering || self.has_old_changes(now_ms)
     }
 
     /// Does one step of background work: deletes items of a dropped table, trims old changes, or backfills a new index.
     /// Returns true if nothing is left of the table.
-    pub(crate) fn step(&mut self, now_ms: u64, step_bytes: usize, writer: &mut Writer) -> bool {
+    pub(crate) fn step(&mut self, now_ms: u64, step: Step, writer: &mut Writer) -> bool {
         if self.is_dropped && !self.rows.is_empty() {
-            for _ in 0..step_len(self.rows.iter(), step_bytes) {
+            for _ in 0..step_len(self.rows.iter(), step.bytes) {
                 let Some(row) = self.rows.pop_first() else { break };
                 self.items_memory -= row.memory();
                 self.size -= row.item(&self.definition.keys).size() as u64;
                 writer.delete(row.stored(self.id), || records::item_gone(self.id, row.key()));
             }
-        } else if self.trim_streams(now_ms, writer) || self.cover_some(step_bytes) {
+        } else if self.trim_streams(now_ms, writer) || self.cover_some(step) {
             self.save(false, writer);
         }
         self.is_dropped && self.rows.is_empty() && self.streams.is_empty()
     }
 
     /// Backfills the first incomplete index by one step. Returns whether there was such an index.
-    pub(crate) fn cover_some(&mut self, step_bytes: usize) -> bool {
+    pub(crate) fn cover_some(&mut self, step: Step) -> bool {
         let Some(index) = self.indexes.iter_mut().find(|index| index.cursor.is_some()) else {
             return false;
         };
@@ -221,7 +230,7 @@ impl Table {
             (std::ops::Bound::Excluded(&from as &dyn AsKeyRef), std::ops::Bound::Unbounded);
         let mut rows = self.rows.range::<dyn AsKeyRef, _>(behind);
         let keys = &self.definition.keys;
-        let count = step_len(rows.clone(), step_bytes);
+        let count = step_len(rows.clone(), step.bytes).min(step.entries);
         index.cover(rows.by_ref().take(count), keys);
         if rows.next().is_none() {
             index.cursor = None;

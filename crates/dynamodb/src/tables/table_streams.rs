@@ -155,14 +155,16 @@ impl Tables {
 
     /// Removes the oldest changes if all streams together exceed `bytes_max`. Called after each command; `added_bytes`
     /// is how much that command added to the streams.
-    ///
-    /// The largest streams are trimmed first, so that a busy table does not evict the changes of a quiet one.
     pub(super) fn limit_streams(&mut self, bytes_max: u64, added_bytes: u64) {
         if self.stream_bytes <= bytes_max {
             return;
         }
         let lowest = self.stream_bytes.saturating_sub(added_bytes + TRIM_STEP_BYTES);
-        let target = lowest.max(bytes_max - TRIM_MARGIN_BYTES.min(bytes_max / 16));
+        self.trim_streams_to(lowest.max(bytes_max - TRIM_MARGIN_BYTES.min(bytes_max / 16)));
+    }
+
+    /// Trims the largest streams first, so that a busy table does not evict the changes of a quiet one.
+    pub(super) fn trim_streams_to(&mut self, target: u64) {
         let mut order = Vec::new();
         for table in self.tables.values() {
             for (at, stream) in table.streams.iter().enumerate().filter(|(_, it)| it.bytes > 0) {
@@ -178,9 +180,10 @@ impl Tables {
             }
             table.save(false, &mut self.writer);
             if self.stream_bytes <= target {
-                return;
+                break;
             }
         }
+        self.recount_memory();
     }
 
     /// Drops all streams of the table `name` and of deleted tables with this name. The streams are hidden from clients

@@ -1,7 +1,7 @@
 //! Estimates the work of conditions and updates.
 //!
 //! The estimates decide which thread applies a command, and whether the command is previewed, that is, evaluated before
-//! it is proposed. They affect results in only one way: a transaction whose estimate exceeds a limit is refused.
+//! it is proposed. They are a function of the log, so they also count against the limits of an entry.
 
 use std::slice;
 
@@ -34,19 +34,23 @@ impl ItemWrite {
 impl Tables {
     /// The approximate number of item bytes that an encoded command has to search.
     pub fn searched_bytes(&self, encoded: &[u8]) -> u64 {
-        read_writes(encoded).map_or(0, |writes| self.searched_by(writes.iter().map(|it| &it.write)))
+        if let Some(writes) = read_writes(encoded) {
+            return self.searched_by(&writes);
+        }
+        let indexing = Command::decode(encoded).filter(|it| it.body.added_index().is_some());
+        indexing.and_then(|it| self.table(it.body.table()?)).map_or(0, |it| it.items_memory as u64)
     }
 
     /// The number of bytes that `writes` search. Each path is charged the size of the whole item, since the value at
     /// the path may make up most of the item.
-    fn searched_by<'a>(&self, writes: impl IntoIterator<Item = &'a ItemWrite>) -> u64 {
+    pub(super) fn searched_by(&self, writes: &[ItemWrite]) -> u64 {
         let searched = |write: &ItemWrite| {
             let paths = write.path_count();
             let table = self.tables.get(&write.table).filter(|_| paths > 0);
             let item = table.and_then(|table| table.item(write.key.key_ref()));
             item.map_or(0, |item| paths.saturating_mul(item.others.payload.len() as u64))
         };
-        writes.into_iter().map(searched).fold(0, u64::saturating_add)
+        writes.iter().map(searched).fold(0, u64::saturating_add)
     }
 
     /// Refuses a transaction that would take too long.

@@ -5,6 +5,8 @@
 
 use std::slice;
 
+use quorate_data_model::Priority;
+
 use super::command::{self, Action, Attempt, ItemWrite, Returns, Token};
 use super::index::Index;
 use super::key::{AsKeyRef, Key};
@@ -26,14 +28,16 @@ pub(crate) const TRANSACTION_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// At the memory limit, an item of up to this size may still grow by [`LOCK_GROWTH_BYTES`] with each write. This
 /// exception lets clients renew locks: a heartbeat replaces a counter or a timestamp, and the new value may have a
 /// longer encoding.
-const LOCK_BYTES_MAX: usize = 1024;
-const LOCK_GROWTH_BYTES: usize = 8;
+pub(super) const LOCK_BYTES_MAX: usize = 1024;
+pub(super) const LOCK_GROWTH_BYTES: usize = 8;
 
 /// The effect of a write.
 pub(super) struct Plan {
     /// The attributes besides the key; `None` if there will be no item.
-    attributes: Option<Vec<u8>>,
-    is_change: bool,
+    pub(super) attributes: Option<Vec<u8>>,
+    /// The size of the attributes that they replace.
+    pub(super) old_len: usize,
+    pub(super) is_change: bool,
     pub(super) written: Written,
 }
 
@@ -64,8 +68,10 @@ impl Tables {
         if let Some(written) = attempt.and_then(|attempt| self.other_attempt(attempt)) {
             return Ok(Done::Written(vec![written]));
         }
+        self.count_search(slice::from_ref(write))?;
         let plan = self.plan(write)?;
         self.check_growth(slice::from_ref(write), slice::from_ref(&plan), is_full)?;
+        self.count_writes(slice::from_ref(write), slice::from_ref(&plan))?;
         let written = self.carry_out(write, plan);
         self.remember(attempt, &written);
         Ok(Done::Written(vec![written]))
@@ -77,7 +83,11 @@ impl Tables {
         let mut content = Vec::new();
         put_number(&mut content, attempt.number);
         content.append(&mut written.encode());
+        let before = self.updates.memory();
         self.updates.add(attempt.call, content, self.time_ms, &mut self.writer);
+        if !self.meter.share.admits(Priority::Low, self.memory() as u64, before as u64) {
+            self.updates.shrink_to(before, &mut self.writer);
+        }
     }
 
     /// Executes the writes of a batch atomically.
@@ -90,8 +100,10 @@ impl Tables {
         if attempt.is_some_and(|attempt| self.other_attempt(attempt).is_some()) {
             return Ok(Done::Repeated);
         }
+        self.count_search(writes)?;
         let plans = self.plan_batch(writes)?;
         self.check_growth(writes, &plans, is_full)?;
+        self.count_writes(writes, &plans)?;
         self.remember(attempt, &Written::default());
         let pairs = writes.iter().zip(plans);
         Ok(Done::Written(pairs.map(|(write, plan)| self.carry_out(write, plan)).collect()))
@@ -108,12 +120,20 @@ impl Tables {
         }
         command::check_distinct(writes)?;
         self.check_weight(writes)?;
-        if token.is_some() && self.transactions.is_full(self.time_ms) {
+        let has_room = self.transactions.has_old(self.time_ms)
+            || self.meter.share.admits(
+                Priority::Low,
+                self.memory() as u64,
+                self.transactions.memory() as u64,
+            );
+        if token.is_some() && (self.transactions.is_full(self.time_ms) || !has_room) {
             let message = "Too many transactions with a ClientRequestToken in the last 10 minutes";
             return Err(Error::new(ErrorKind::Throttling, message));
         }
+        self.count_search(writes)?;
         let plans = self.plan_all(writes)?;
         self.check_growth(writes, &plans, is_full)?;
+        self.count_writes(writes, &plans)?;
         let pairs = writes.iter().zip(plans);
         let written = pairs.map(|(write, plan)| self.carry_out(write, plan)).collect();
         if let Some(token) = token {
@@ -147,7 +167,7 @@ impl Tables {
             Action::Check => {
                 let units = write.reports_units.then(|| units(table, old, old));
                 let written = Written { attributes: None, units };
-                return Ok(Plan { attributes: None, is_change: false, written });
+                return Ok(Plan { attributes: None, old_len: 0, is_change: false, written });
             }
             // An update that only removes attributes creates no item.
             Action::Update(update) if old.is_none() && update.only_removes() => None,
@@ -164,7 +184,7 @@ impl Tables {
         };
         let before = old.map(|item| item.others.payload);
         let is_change = before != attributes.as_deref();
-        Ok(Plan { attributes, is_change, written })
+        Ok(Plan { attributes, old_len: before.map_or(0, <[u8]>::len), is_change, written })
     }
 
     pub(super) fn plan_batch(&self, writes: &[ItemWrite]) -> Result<Vec<Plan>, Error> {
@@ -178,10 +198,13 @@ impl Tables {
         plans: &[Plan],
         is_full: bool,
     ) -> Result<(), Error> {
-        if !is_full {
-            return Ok(());
-        }
-        let mut needed = 0;
+        let is_refused = is_full && self.growth(writes, plans, LOCK_GROWTH_BYTES) > 0;
+        if is_refused { Err(Error::out_of_memory()) } else { Ok(()) }
+    }
+
+    /// The memory that `plans` add, beyond `lock_growth` for each small item that exists.
+    pub(super) fn growth(&self, writes: &[ItemWrite], plans: &[Plan], lock_growth: usize) -> usize {
+        let mut needed = 0_usize;
         let mut allowed = 0;
         for (write, plan) in writes.iter().zip(plans).filter(|(_, plan)| plan.is_change) {
             let Some(table) = self.tables.get(&write.table) else { continue };
@@ -190,9 +213,9 @@ impl Tables {
             let new = plan.attributes.as_deref();
             let is_lock = old.is_some() && new.is_some_and(|new| new.len() <= LOCK_BYTES_MAX);
             needed += new.map_or(0, memory);
-            allowed += old.map_or(0, memory) + if is_lock { LOCK_GROWTH_BYTES } else { 0 };
+            allowed += old.map_or(0, memory) + if is_lock { lock_growth } else { 0 };
         }
-        if needed > allowed { Err(Error::out_of_memory()) } else { Ok(()) }
+        needed.saturating_sub(allowed)
     }
 
     /// Executes a plan. The tables must not have changed since it was made.
@@ -203,9 +226,11 @@ impl Tables {
             let attributes = plan.attributes.as_deref();
             let writer = &mut self.writer;
             let cause = Cause { time_ms: self.time_ms, is_expiry: false };
+            self.tables_memory -= table.memory();
             let logged = table.log_change(&write.key, attributes, cause, writer);
             self.stream_bytes += counted_bytes(logged);
             table.replace(&write.key, attributes, writer);
+            self.tables_memory += table.memory();
         }
         plan.written
     }

@@ -214,22 +214,13 @@ fn each_use_of_a_name_counts_towards_the_size_of_expressions() {
 }
 
 #[test]
-fn bound_of_stored_bytes_is_close_for_writes_and_zero_for_deletions() {
+fn deletions_reserve_no_space() {
     let mut cluster = with_stream(u64::MAX);
     put(&mut cluster, json!({"pk": "a", "a": "x".repeat(100_000), "n": 1}));
-    for (expression, value) in [("SET n = n + :v", json!(1)), ("SET b = a, c = a", Json::Null)] {
-        let command = cluster.command("UpdateItem", &update("a", expression, value));
-        let bound = cluster.leader.tables.stored_bytes_max(&command.encode()) as usize;
-        let first = cluster.leader.records.keys().next_back().copied().unwrap();
-        cluster.log(&[command]);
-        let added = cluster.leader.records.iter().filter(|(slot, _)| **slot > first);
-        let stored: usize = added.map(|(_, record)| record.len()).sum();
-        assert!((stored..stored + 2000).contains(&bound), "{expression}: {bound} for {stored}");
-    }
     let name = json!({"TableName": "table", "Key": {"pk": {"S": "a"}}});
     for operation in ["DeleteItem", "DeleteTable", "QuorateDropStreams"] {
         let command = cluster.command(operation, &name).with_envelope(cluster.envelope);
-        assert_eq!(cluster.leader.tables.stored_bytes_max(&command.encode()), 0, "{operation}");
+        assert!(!Command::may_grow(&command.encode()), "{operation}");
     }
     assert!(Command::is_upkeep(&Command::work().with_envelope(cluster.envelope).encode()));
 }

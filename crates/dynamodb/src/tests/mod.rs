@@ -26,7 +26,7 @@ mod traps;
 
 use std::collections::BTreeMap;
 
-use quorate_data_model::{DataModel, Loader as _, Slot, Stored};
+use quorate_data_model::{DataModel, Loader as _, Meter, Slot, Stored};
 use serde_json::{Value as Json, json};
 
 use crate::{
@@ -59,8 +59,11 @@ impl Member {
         self.tables.begin(time_ms, 1, self.is_read);
         let mut bounds = Vec::new();
         let apply = |command: &Command| {
-            bounds.push(self.tables.stored_bytes_max(&command.encode()));
-            self.tables.apply(command)
+            let mut meter = Meter::default();
+            meter.command_bytes = command.encode().len();
+            let outcome = self.tables.apply_within(command, &mut meter);
+            bounds.push(meter.used().disk_bytes);
+            outcome
         };
         let outcomes = commands.iter().map(apply).collect();
         let (journal, _) = self.tables.finish();

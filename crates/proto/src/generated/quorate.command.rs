@@ -43,6 +43,9 @@ pub struct Limits {
     /// By how much locks, leases and sessions may exceed the share of their API.
     #[prost(uint64, tag = "8")]
     pub reserve_bytes: u64,
+    /// By how much tombstones may exceed `disk_bytes`. Small commands may exceed it by half as much.
+    #[prost(uint64, tag = "9")]
+    pub disk_reserve_bytes: u64,
 }
 /// The commands that one member batched. The first three fields identify the requests that wait for the results.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -25,21 +25,24 @@ impl Auth {
         level: Level,
         batch: &mut Batch,
     ) -> Result<(), AuthError> {
+        let Some(change) = &change.change else { return Ok(()) };
+        let unaffected_bytes = self.memory_bytes - self.affected_bytes(change);
         let mut changes = AuthChanges { batch, auth: self };
-        match &change.change {
-            Some(Change::Enable(_)) => changes.enable(level),
-            Some(Change::Disable(_)) => changes.disable(),
-            Some(Change::UserAdd(request)) => changes.add_user(request),
-            Some(Change::UserDelete(request)) => changes.delete_user(&request.name),
-            Some(Change::UserChangePassword(request)) => changes.change_password(request),
-            Some(Change::UserGrantRole(request)) => changes.grant_role(request),
-            Some(Change::UserRevokeRole(request)) => changes.revoke_role(request),
-            Some(Change::RoleAdd(request)) => changes.add_role(&request.name),
-            Some(Change::RoleDelete(request)) => changes.delete_role(&request.role),
-            Some(Change::RoleGrantPermission(request)) => changes.grant_permission(request),
-            Some(Change::RoleRevokePermission(request)) => changes.revoke_permission(request),
-            None => Ok(()),
-        }
+        match change {
+            Change::Enable(_) => changes.enable(level),
+            Change::Disable(_) => changes.disable(),
+            Change::UserAdd(request) => changes.add_user(request),
+            Change::UserDelete(request) => changes.delete_user(&request.name),
+            Change::UserChangePassword(request) => changes.change_password(request),
+            Change::UserGrantRole(request) => changes.grant_role(request),
+            Change::UserRevokeRole(request) => changes.revoke_role(request),
+            Change::RoleAdd(request) => changes.add_role(&request.name),
+            Change::RoleDelete(request) => changes.delete_role(&request.role),
+            Change::RoleGrantPermission(request) => changes.grant_permission(request),
+            Change::RoleRevokePermission(request) => changes.revoke_permission(request),
+        }?;
+        self.memory_bytes = unaffected_bytes + self.affected_bytes(change);
+        Ok(())
     }
 }
 

@@ -9,7 +9,7 @@
 //! ```
 //! - `access`: permission checks for all APIs. `redis`: the permissions for Redis commands.
 //! - `range_set`: the keys that a user may read or write.
-//! - `change`: the commands that change users and roles.
+//! - `change`: the commands that change users and roles. `usage`: their memory.
 //!
 //! **Invariant:** passwords are stored only as hashes. This module never computes the hashes, because hashing takes too
 //! long for the thread that applies log entries.
@@ -25,6 +25,7 @@ mod change;
 mod error;
 mod range_set;
 mod redis;
+mod usage;
 
 pub(super) use access::requester;
 pub use access::{Access, AccessKeyId, Caller, Credential};
@@ -65,6 +66,8 @@ pub struct Auth {
     enabled_at: u64,
     users: BTreeMap<String, Account>,
     roles: BTreeMap<String, Role>,
+    /// The approximate memory of the users and roles.
+    pub(crate) memory_bytes: u64,
 }
 
 /// A user and the permissions of its roles.
@@ -80,7 +83,14 @@ impl Default for Auth {
     fn default() -> Self {
         let users = BTreeMap::new();
         let roles = BTreeMap::new();
-        Auth { is_enabled: false, revision: REVISION_FRESH, enabled_at: 0, users, roles }
+        Auth {
+            is_enabled: false,
+            revision: REVISION_FRESH,
+            enabled_at: 0,
+            users,
+            roles,
+            memory_bytes: 0,
+        }
     }
 }
 
@@ -233,6 +243,7 @@ impl Auth {
         }
         let Auth { users, roles, .. } = &mut auth;
         users.values_mut().for_each(|account| account.refresh(roles));
+        auth.memory_bytes = auth.total_bytes();
         Ok(auth)
     }
 

@@ -27,10 +27,10 @@ use crate::{Revision, State};
 pub(crate) const KEYS_MAX: u64 = 10_000;
 
 /// Reading a pair from the storage takes as long as deleting this number of keys.
-pub(super) const KEYS_PER_PAIR: u64 = 8;
+const KEYS_PER_PAIR: u64 = 8;
 
 /// The number of bytes of pairs that are copied in the time it takes to delete one key.
-pub(super) const PAIR_BYTES_PER_KEY: u64 = 1024;
+const PAIR_BYTES_PER_KEY: u64 = 1024;
 
 /// The number of keys that an index scan visits in the time it takes to delete one key.
 const SCANNED_PER_KEY: u64 = 8;
@@ -48,6 +48,11 @@ const SEARCHED_CHANGES_MAX: usize = 1000;
 
 /// The maximum number of keys that are compared to predict the branch of a Txn.
 const PREDICTION_KEYS_MAX: usize = 16;
+
+/// The cost of deleting `key`. A long key counts as several, because its tombstone repeats it.
+pub(super) fn deletion_cost(key: &[u8]) -> u64 {
+    1 + key.len() as u64 / 256
+}
 
 /// A possible read from the storage.
 enum Read {
@@ -146,7 +151,7 @@ impl<'s, 'c> KvEstimate<'s, 'c> {
 
     pub(crate) fn put(&mut self, request: &'c PutRequest) -> u64 {
         let returns_pair = request.prev_kv && self.is_awaited;
-        let is_read = returns_pair || request.ignore_value || request.ignore_lease;
+        let is_read = returns_pair || request.ignore_value;
         let read = if is_read { self.pairs(KeyRange::Key(&request.key), &Pairs::ALL) } else { 0 };
         self.puts.push(request);
         self.value_bytes_max = self.value_bytes_max.max(request.value.len());
@@ -155,7 +160,11 @@ impl<'s, 'c> KvEstimate<'s, 'c> {
 
     pub(crate) fn delete_range(&mut self, request: &'c DeleteRangeRequest) -> u64 {
         let range = KeyRange::new(&request.key, &request.range_end);
-        let deleted = self.live_keys(range) + self.search_cost(range);
+        let mut deleted = self.live_keys(range) + self.search_cost(range);
+        self.state.index.visit(range, Traversal { live_only: true, backwards: false }, |entry| {
+            deleted += deletion_cost(entry.key()) - 1;
+            if deleted > KEYS_MAX { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        });
         self.deletions.push(range);
         if !request.prev_kv || !self.is_awaited || deleted > KEYS_MAX {
             return deleted;
@@ -237,9 +246,6 @@ impl<'s, 'c> KvEstimate<'s, 'c> {
     }
 
     fn range(&mut self, request: &RangeRequest) -> u64 {
-        if !self.is_awaited {
-            return 1;
-        }
         let query = Query::new(request);
         let range = KeyRange::new(&request.key, &request.range_end);
         // A read at an earlier revision has to scan the keys to count them. The scan also visits keys that have been
@@ -252,7 +258,8 @@ impl<'s, 'c> KvEstimate<'s, 'c> {
         };
         let sorted = if query.is_sorted() { scanned } else { scanned / SCANNED_PER_KEY };
         let scan = 1 + sorted + self.search_cost(range);
-        if query.pairs_max() == 0 || scan > KEYS_MAX {
+        // Every member scans the keys to count their cost.
+        if !self.is_awaited || query.pairs_max() == 0 || scan > KEYS_MAX {
             return scan;
         }
         let pairs = Pairs {

@@ -1,16 +1,15 @@
-//! Estimates the cost of a command. This file and the modules `kv` and `scans` estimate how long it takes to apply the
+//! Estimates the cost of a command. This file and the module `kv` estimate how long it takes to apply the
 //! command. The module `space` estimates the disk space and the memory that the command needs.
 //!
 //! `command::cost` selects the time estimate for each command. The estimate determines which commands share a log
 //! entry, and which thread applies that entry. It never influences the result of a command.
 
 pub(crate) mod kv;
-pub(crate) mod scans;
 pub(crate) mod space;
 
 use super::command;
 use super::{Preloaded, Revision, State};
-use crate::cost::kv::{KEYS_MAX, KvEstimate};
+use crate::cost::kv::{KEYS_MAX, KvEstimate, deletion_cost};
 use quorate_proto::quorate::command::{Command, RedisCommand, RedisCommands};
 
 /// Frequent Redis commands whose running time does not depend on how much data their keys hold. Their cost is estimated
@@ -100,9 +99,10 @@ impl State {
         commands.into_iter().take_while(is_affordable).count()
     }
 
-    /// The cost of revoking a lease, which is the number of its keys.
+    /// The cost of revoking a lease, which is that of deleting its keys.
     pub(crate) fn lease_cost(&self, id: i64) -> u64 {
-        self.lease(id).map_or(0, |lease| lease.keys().len() as u64)
+        let keys = self.lease(id).into_iter().flat_map(|lease| lease.keys());
+        keys.take(KEYS_MAX as usize + 1).map(deletion_cost).sum()
     }
 
     pub(crate) fn redis_commands_cost(&self, request: &RedisCommands) -> u64 {

@@ -1,8 +1,6 @@
 //! The disk space and the memory that are reserved for a command before it is proposed. These estimates never influence
 //! the result of applying a command.
 
-use quorate_proto::etcdserverpb::request_op::Request;
-use quorate_proto::etcdserverpb::{PutRequest, TxnRequest};
 use quorate_proto::quorate::command::command::Body;
 use quorate_redis::stored::{is_open_ended, reserved_bytes};
 
@@ -43,11 +41,8 @@ impl Space {
         let contained = || command.encoded_len() as u64;
         let (mut has_open_end, mut has_fixed) = (false, false);
         let stored_bytes = match command {
-            Body::Put(put) => contained() + kept_bytes(put, state)?,
-            Body::Txn(txn) if properties(command).adds_data => {
-                contained() + txn_kept_bytes(txn, state)?
-            }
-            Body::LeaseGrant(_) => contained(),
+            Body::Put(_) | Body::LeaseGrant(_) => contained(),
+            Body::Txn(_) if properties(command).adds_data => contained(),
             Body::Rollback(rollback) => rollback.bytes_max,
             Body::Import(import) if properties(command).adds_data => bulk::size(import),
             Body::Redis(redis) => {
@@ -65,12 +60,10 @@ impl Space {
                 }
                 sum
             }
-            Body::Zookeeper(encoded) if quorate_zookeeper::Command::is_write(encoded) => {
-                state?.zookeeper_stored_bytes_max(encoded)
+            Body::Zookeeper(encoded) if quorate_zookeeper::Command::may_grow(encoded) => {
+                contained()
             }
-            Body::Dynamodb(encoded) if !quorate_dynamodb::Command::is_upkeep(encoded) => {
-                state?.dynamodb_stored_bytes_max(encoded)
-            }
+            Body::Dynamodb(encoded) if quorate_dynamodb::Command::may_grow(encoded) => contained(),
             Body::Txn(_)
             | Body::Import(_)
             | Body::QueueCall(_)
@@ -127,36 +120,13 @@ impl Space {
     }
 }
 
-/// The size of the existing value that a Put with `ignore_value` stores again.
-fn kept_bytes(put: &PutRequest, state: Option<&State>) -> Option<u64> {
-    if !put.ignore_value {
-        return Some(0);
-    }
-    Some(state?.index.get(&put.key).map_or(0, |entry| entry.latest().len.into()))
-}
-
-/// The sum of [`kept_bytes`] for the Puts in both branches of a Txn.
-fn txn_kept_bytes(txn: &TxnRequest, state: Option<&State>) -> Option<u64> {
-    let operations = txn.success.iter().chain(&txn.failure);
-    let kept = operations.map(|operation| match &operation.request {
-        Some(Request::RequestPut(put)) => kept_bytes(put, state),
-        Some(Request::RequestTxn(nested)) => txn_kept_bytes(nested, state),
-        Some(Request::RequestRange(_) | Request::RequestDeleteRange(_)) | None => Some(0),
-    });
-    kept.sum()
-}
-
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use bytes::Bytes;
     use quorate_proto::etcdserverpb::DeleteRangeRequest;
-    use quorate_proto::quorate::command::{Command, RedisCommand, RedisCommands};
-    use quorate_storage::memory::Memory;
+    use quorate_proto::quorate::command::{RedisCommand, RedisCommands};
 
     use super::*;
-    use crate::{Options, Position};
 
     fn redis(line: &'static str) -> Body {
         let arguments = line.split(' ').map(Bytes::from).collect();
@@ -181,22 +151,5 @@ mod tests {
             assert_eq!(space.is_open_ended, line.starts_with("EVAL"));
         }
         assert_eq!(fixed(&redis("COPY large copy")), None);
-    }
-
-    /// Regression: only the few bytes of the request were reserved, although the Put stores the existing value again.
-    #[test]
-    fn put_that_keeps_its_value_needs_space_for_it() {
-        let options = Options { value_cache_bytes: 0 };
-        let mut state = State::open(Arc::new(Memory::new()), options).unwrap();
-        let put = PutRequest { key: "k".into(), ..PutRequest::default() };
-        let first = Body::Put(PutRequest { value: vec![0; 1000].into(), ..put.clone() });
-        let space = fixed(&first).unwrap();
-        assert!(space.stored_bytes > 1000 && space.memory_bytes > space.stored_bytes);
-        let at = Position { index: 1, term: 1, leader: 1 };
-        state.apply(at, 1, [&Command::from(first)]).unwrap();
-
-        let again = Body::Put(PutRequest { ignore_value: true, ..put });
-        assert_eq!(fixed(&again), None);
-        assert!(Space::of(&again, Some(&state)).unwrap().stored_bytes > 1000);
     }
 }

@@ -7,10 +7,11 @@ use quorate_proto::quorate::command::Command;
 use quorate_proto::quorate::operate::{ImportRequest, ImportedKey};
 use quorate_storage::StorageError;
 
+use super::count::NewPair;
 use super::key_range::KeyRange;
 use super::rollback::{KEY_OVERHEAD_BYTES, ROLLBACK_BYTES_MAX};
 use super::write::WriteTxn;
-use crate::{Access, RequestError};
+use crate::{Access, RequestError, State};
 
 /// The maximum [`size`] of an import.
 pub const BYTES_MAX: u64 = ROLLBACK_BYTES_MAX;
@@ -39,6 +40,17 @@ pub fn check(request: &ImportRequest) -> Result<(), RequestError> {
     if size(request) > BYTES_MAX { Err(RequestError::ImportTooLarge) } else { Ok(()) }
 }
 
+fn count(state: &mut State, request: &ImportRequest) -> Result<(), RequestError> {
+    let (mut puts, mut deletions) = (Vec::new(), Vec::new());
+    for ImportedKey { key, value, delete, .. } in &request.keys {
+        match delete {
+            true => deletions.push(KeyRange::Key(key)),
+            false => puts.push(NewPair::new(key, value, state.leases.lease_of(key))),
+        }
+    }
+    state.count_writes(&puts, &mut deletions)
+}
+
 /// Executes `request`, the body of `command`. Returns false, and writes nothing, if a key has changed.
 pub(crate) fn execute(
     txn: &mut WriteTxn<'_>,
@@ -54,6 +66,9 @@ pub(crate) fn execute(
     let mod_revision = |key| txn.live(key).map_or(0, |version| version.main);
     if request.keys.iter().any(|it| mod_revision(&it.key) != it.mod_revision) {
         return Ok(Ok(false));
+    }
+    if let Err(refusal) = txn.count(|state| count(state, request)) {
+        return Ok(Err(refusal));
     }
     for ImportedKey { key, value, delete, mod_revision } in request.keys.iter().cloned() {
         if !delete {

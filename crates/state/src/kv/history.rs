@@ -20,12 +20,17 @@ use crate::revision::Revision;
 use crate::schema::{self, damaged};
 use quorate_storage::{Backend, StorageError};
 
+/// The memory of an event on its way to a client, besides its pairs.
+const EVENT_BYTES: usize = 2 * size_of::<Event>();
+
 /// An iterator over the events of a range of revisions.
 #[derive(Debug)]
 pub struct History {
     next: i64,
     last: i64,
     pin: Pin,
+    /// See [`History::limit_memory`].
+    memory_bytes_max: usize,
 }
 
 /// Limits for one step. A step can exceed the limits, because all events of a revision stay together.
@@ -45,7 +50,7 @@ impl History {
             return Err(RequestError::Compacted);
         }
         let pin = state.pins.pin(state.compact_revision());
-        Ok(History { next: start, last: state.revision(), pin })
+        Ok(History { next: start, last: state.revision(), pin, memory_bytes_max: usize::MAX })
     }
 
     /// Like [`History::new`], but for a reader that has received all events below `start`. Unlike `new`, this function
@@ -57,7 +62,19 @@ impl History {
         }
         // Pin the revision before `start`, because the previous pairs of the first events are read at that revision.
         let pin = state.pins.pin((start - 1).clamp(oldest, state.compact_revision()));
-        Ok(History { next: start, last: state.revision(), pin })
+        Ok(History { next: start, last: state.revision(), pin, memory_bytes_max: usize::MAX })
+    }
+
+    /// Makes a step end before a revision with which its events would take more than `bytes_max` of memory. If that is
+    /// its first revision, the step makes no progress.
+    pub fn limit_memory(&mut self, bytes_max: usize) {
+        self.memory_bytes_max = bytes_max;
+    }
+
+    /// Ends a step before revision `main`.
+    fn end_before(&mut self, main: i64, events: &mut Vec<Event>) {
+        self.next = main;
+        events.truncate(events.partition_point(|event| event.revision.main < main));
     }
 
     /// The last revision of the range.
@@ -85,6 +102,17 @@ impl History {
         backend: &dyn Backend,
         step: HistoryLimits,
     ) -> Result<Option<Vec<Event>>, StorageError> {
+        self.next_wanted(backend, step, &|_| true)
+    }
+
+    /// Like [`History::next_events`], but once the limits of `step` are reached, the rest of the revision is filtered
+    /// with `is_wanted`. So a huge revision takes memory only if the reader needs its events.
+    pub fn next_wanted(
+        &mut self,
+        backend: &dyn Backend,
+        step: HistoryLimits,
+        is_wanted: &dyn Fn(&Event) -> bool,
+    ) -> Result<Option<Vec<Event>>, StorageError> {
         if self.next > self.last {
             return Ok(None);
         }
@@ -104,12 +132,15 @@ impl History {
             };
             let main = event.revision.main;
             let is_next = events.last().is_some_and(|last| last.revision.main < main);
-            if is_next && (events.len() >= step.events_max || bytes >= step.bytes_max) {
-                self.next = main;
+            let is_full = events.len() >= step.events_max || bytes >= step.bytes_max;
+            if is_next && is_full || bytes + events.len() * EVENT_BYTES > self.memory_bytes_max {
+                self.end_before(main, &mut events);
                 return ControlFlow::Break(());
             }
-            bytes += event.kv.len();
-            events.push(event);
+            if !is_full || is_wanted(&event) {
+                bytes += event.kv.len();
+                events.push(event);
+            }
             ControlFlow::Continue(())
         })?;
         if is_malformed {
@@ -134,12 +165,14 @@ impl History {
         let mut prefetcher = Prefetcher::start(backend, events.iter().filter_map(missing_prev));
         let mut bytes = 0;
         let mut last = None;
+        let overhead = events.len() * EVENT_BYTES;
         for at in 0..events.len() {
             let event = &mut events[at];
             let main = event.revision.main;
-            if bytes >= bytes_max && last.is_some_and(|last| last < main) {
-                self.next = main;
-                events.truncate(at);
+            let is_full = bytes >= bytes_max && last.is_some_and(|last| last < main);
+            if is_full || missing_prev(event).is_some() && bytes + overhead > self.memory_bytes_max
+            {
+                self.end_before(main, events);
                 return Ok(());
             }
             last = Some(main);

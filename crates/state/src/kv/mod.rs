@@ -2,7 +2,7 @@
 //!
 //! - `check`: validation that needs only the request.
 //! - `key_range`, `event`: basic types.
-//! - `write`: the write transaction.
+//! - `write`: the write transaction. `count`: what it will use of its entry's limits.
 //! - `txn`: the compares and branches of a Txn. `txn_read`: Txns that only read.
 //! - `bulk`: imports, which write more keys than a Txn can.
 //! - `partial`: large deletions, whose records are committed in several batches.
@@ -17,6 +17,7 @@
 pub mod bulk;
 pub(crate) mod change_list;
 pub mod check;
+pub(crate) mod count;
 pub(crate) mod creation;
 pub(crate) mod encoded_kvs;
 pub(crate) mod entry_reads;

@@ -17,7 +17,10 @@ use crate::schema;
 
 /// The number of records in a part. Committing a part may block. That is safe, because an entry that deletes this many
 /// keys is applied on a thread that is allowed to block.
-pub(crate) const PART_RECORDS: usize = 50_000;
+pub(crate) const PART_RECORDS: usize = 16_000;
+
+/// A part also ends once its keys have this size, for which the same holds.
+pub(crate) const PART_KEY_BYTES: usize = 3 << 20;
 
 /// Commits `part`, which holds some of the records of a log entry. `last` is the batch that will complete the entry.
 /// Waits for the previous part first, so that at most two parts are in memory.

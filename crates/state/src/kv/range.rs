@@ -506,7 +506,7 @@ impl Query {
         Query { order, filter, limit, items_max, keys_only, count_only }
     }
 
-    fn is_by_value(&self) -> bool {
+    pub(crate) fn is_by_value(&self) -> bool {
         matches!(self.order, Order::By { target: SortTarget::Value, .. })
     }
 

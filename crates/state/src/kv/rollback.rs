@@ -9,6 +9,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorate_data_model::Cost;
 use quorate_proto::etcdserverpb::{DeleteRangeRequest, PutRequest};
 use quorate_proto::mvccpb::event::EventType;
 use quorate_proto::mvccpb::{Event, KeyValue};
@@ -16,6 +17,7 @@ use quorate_proto::quorate::command::{Command, Rollback};
 use quorate_storage::{Backend, StorageError};
 
 use super::change_list::decode_record;
+use super::count::NewPair;
 use super::key_range::KeyRange;
 use super::key_scan::KeyScan;
 use super::write::WriteTxn;
@@ -206,13 +208,16 @@ pub(crate) fn execute(
     command: &Command,
     request: &Rollback,
 ) -> Result<Result<RollbackResult, RequestError>, StorageError> {
-    let difference = match plan(txn.state(), request) {
+    let difference = match plan(txn, request) {
         Ok(plan) => plan.compare(|revision| txn.record(revision))?,
         Err(refusal) => return Ok(Err(refusal)),
     };
     let is_permitted = |access| txn.state().permits_command(command, access);
     if let Err(refusal) = difference.accesses().try_for_each(is_permitted) {
         return Ok(Err(refusal.into()));
+    }
+    if let Err(refusal) = txn.count(|state| count(state, &difference.changes)) {
+        return Ok(Err(refusal));
     }
     let Difference { changes, leased_keys } = difference;
     let changed = changes.len();
@@ -229,10 +234,25 @@ pub(crate) fn execute(
     Ok(Ok(RollbackResult { changed, leased_keys }))
 }
 
-fn plan(state: &State, request: &Rollback) -> Result<RollbackPlan, RequestError> {
-    let mut plan = RollbackPlan::new(state, request)?;
-    while !plan.step(state)? {}
-    if plan.is_outdated() { Err(RequestError::RollbackOutdated) } else { Ok(plan) }
+fn plan(txn: &mut WriteTxn<'_>, request: &Rollback) -> Result<RollbackPlan, RequestError> {
+    let mut plan = RollbackPlan::new(txn.state(), request)?;
+    txn.count(|state| state.count_history(KeyRange::new(&request.key, &request.range_end)))?;
+    while !plan.step(txn.state())? {}
+    if plan.is_outdated() {
+        return Err(RequestError::RollbackOutdated);
+    }
+    // Only check the memory of the compared pairs, because they are freed while the new ones are written.
+    txn.count(|state| state.meter.check(Cost::copy(plan.bytes())))?;
+    txn.count(|state| state.meter.charge(Cost::steps(8 * plan.bytes())))?;
+    Ok(plan)
+}
+
+fn count(state: &mut State, changes: &[Event]) -> Result<(), RequestError> {
+    let pairs = |kind| changes.iter().filter(move |it| it.r#type() == kind).flat_map(|it| &it.kv);
+    let puts: Vec<_> =
+        pairs(EventType::Put).map(|kv| NewPair::new(&kv.key, &kv.value, 0)).collect();
+    let mut deletions: Vec<_> = pairs(EventType::Delete).map(|kv| KeyRange::Key(&kv.key)).collect();
+    state.count_writes(&puts, &mut deletions)
 }
 
 #[cfg(test)]

@@ -8,9 +8,11 @@ use std::cmp::Ordering;
 use std::ops::ControlFlow;
 
 use super::check;
+use super::count::NewPair;
 use super::key_range::KeyRange;
 use super::range::View;
 use super::write::WriteTxn;
+use crate::State;
 use crate::error::RequestError;
 use crate::mvcc::entry::{Entry, KeyVersion};
 use crate::mvcc::index::Traversal;
@@ -64,16 +66,27 @@ pub(crate) fn execute(
     if let Err(refusal) = check::txn(request, usize::MAX) {
         return Ok(Err(refusal));
     }
-    let path = choose(txn, request)?;
-    if let Err(refusal) = check_path(txn, &path) {
+    let path = match choose(txn, request)? {
+        Ok(path) => path,
+        Err(refusal) => return Ok(Err(refusal)),
+    };
+    if let Err(refusal) =
+        check_path(txn, &path).and_then(|()| txn.count(|it| count_path(it, &path)))
+    {
         return Ok(Err(refusal));
     }
     run(txn, &path).map(Ok)
 }
 
-fn choose<'r>(txn: &WriteTxn<'_>, request: &'r TxnRequest) -> Result<Path<'r>, StorageError> {
+fn choose<'r>(
+    txn: &mut WriteTxn<'_>,
+    request: &'r TxnRequest,
+) -> Result<Result<Path<'r>, RequestError>, StorageError> {
     let mut succeeded = true;
     for compare in &request.compare {
+        if let Err(refusal) = txn.count(|state| state.count_compare(compare, needs_pair(compare))) {
+            return Ok(Err(refusal));
+        }
         if !holds(txn, compare)? {
             succeeded = false;
             break;
@@ -83,10 +96,36 @@ fn choose<'r>(txn: &WriteTxn<'_>, request: &'r TxnRequest) -> Result<Path<'r>, S
     let mut nested = Vec::new();
     for op in ops {
         if let Some(Request::RequestTxn(inner)) = &op.request {
-            nested.push(choose(txn, inner)?);
+            match choose(txn, inner)? {
+                Ok(path) => nested.push(path),
+                refused => return Ok(refused),
+            }
         }
     }
-    Ok(Path { succeeded, ops, nested })
+    Ok(Ok(Path { succeeded, ops, nested }))
+}
+
+impl<'r> Path<'r> {
+    /// Visits the operations that will run, in no particular order.
+    fn visit(&self, visit: &mut impl FnMut(&'r Request)) {
+        self.ops.iter().flat_map(|op| &op.request).for_each(&mut *visit);
+        self.nested.iter().for_each(|nested| nested.visit(visit));
+    }
+}
+
+fn count_path(state: &mut State, path: &Path<'_>) -> Result<(), RequestError> {
+    let (mut ranges, mut puts, mut deletions) = (Vec::new(), Vec::new(), Vec::new());
+    path.visit(&mut |request| match request {
+        Request::RequestRange(range) => ranges.push(range),
+        Request::RequestPut(put) => puts.push(NewPair::of(state, put)),
+        Request::RequestDeleteRange(it) => deletions.push(KeyRange::new(&it.key, &it.range_end)),
+        Request::RequestTxn(_) => {}
+    });
+    puts.sort_by_key(|put| put.key);
+    for range in ranges {
+        state.count_range(range, &puts, !deletions.is_empty())?;
+    }
+    state.count_writes(&puts, &mut deletions)
 }
 
 fn check_path(txn: &WriteTxn<'_>, path: &Path<'_>) -> Result<(), RequestError> {

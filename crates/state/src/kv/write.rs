@@ -10,7 +10,7 @@ use bytes::Bytes;
 
 use super::event::{Event, EventKind};
 use super::key_range::KeyRange;
-use super::partial::{self, PART_RECORDS};
+use super::partial::{self, PART_KEY_BYTES, PART_RECORDS};
 use super::range::RESPONSE_BYTES_MAX;
 use super::range::{RangePlan, SizeLimit, View, read_with};
 use crate::State;
@@ -27,12 +27,15 @@ use quorate_proto::etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest};
 use quorate_proto::quorate::command::LeaseExpire;
 use quorate_storage::{Batch, StorageError};
 
-/// The number of keys that a deletion looks up in the index at a time.
-const DELETE_BATCH_KEYS: usize = 1000;
+/// The size of the keys that a deletion looks up in the index at a time.
+const DELETE_BATCH_BYTES: usize = 32 * 1024;
 
 /// A transaction that changes more keys than this produces no events, because the events would take several times as
 /// much memory as the keys.
 const EVENTS_MAX: usize = 20_000;
+
+/// Nor do deletions produce events once those of their log entry take this much memory.
+const DELETE_EVENTS_BYTES_MAX: usize = 8 << 20;
 
 /// The maximum size of a response that is kept in order to answer retries with the same request id.
 pub const KEPT_RESPONSE_BYTES_MAX: usize = 64 * 1024;
@@ -52,6 +55,10 @@ pub(crate) struct PendingWrites {
     pub(crate) kept_bytes: Option<usize>,
     /// The size of the pairs in the results so far.
     result_bytes: usize,
+    /// The size of the keys of the tombstones in `records`.
+    part_key_bytes: usize,
+    /// The memory that the events of all deletions so far would take.
+    delete_events_bytes: usize,
 }
 
 impl PendingWrites {
@@ -85,19 +92,16 @@ impl PendingWrites {
 pub(crate) struct Changes {
     /// The number of written and deleted keys.
     pub(crate) count: usize,
-    /// One event per change; empty if there are more than [`EVENTS_MAX`].
+    /// One event per change, unless they are omitted.
     pub(crate) events: Vec<Event>,
+    /// Whether the events would take too much memory. Watchers then read them from the storage.
+    pub(crate) events_omitted: bool,
 }
 
 impl Changes {
     /// Whether there is room for another event.
     fn has_space(&self) -> bool {
-        self.count < EVENTS_MAX
-    }
-
-    /// Whether the events were omitted because there are too many changes.
-    pub(crate) fn events_omitted(&self) -> bool {
-        self.count > EVENTS_MAX
+        self.count < EVENTS_MAX && !self.events_omitted
     }
 }
 
@@ -122,6 +126,14 @@ impl<'a> WriteTxn<'a> {
     /// The state, for checks before the first write.
     pub(crate) fn state(&self) -> &State {
         self.state
+    }
+
+    /// Runs `count` if the entry has limits; see the module `count`.
+    pub(crate) fn count<E: Into<RequestError>>(
+        &mut self,
+        count: impl FnOnce(&mut State) -> Result<(), E>,
+    ) -> Result<(), RequestError> {
+        if self.state.limits.is_some() { count(self.state).map_err(Into::into) } else { Ok(()) }
     }
 
     /// The revision at which reads inside the transaction are executed.
@@ -155,27 +167,19 @@ impl<'a> WriteTxn<'a> {
 
     /// Writes a key. The request has passed all checks.
     pub(crate) fn put(&mut self, request: &PutRequest) -> Result<PutResult, StorageError> {
-        let returns_pair = request.prev_kv && self.pending.wants_pairs();
-        let is_read = returns_pair || request.ignore_value || request.ignore_lease;
-        let before = if is_read { self.read(&request.key)? } else { None };
-        let kept = before.as_deref().map(|kv| Pair::decode(kv).expect("we encoded this pair"));
-        let mut value = &request.value[..];
-        let mut lease = request.lease;
-        if request.ignore_value {
-            value = kept.expect("the key exists").value;
-        }
-        if request.ignore_lease {
-            lease = kept.expect("the key exists").lease;
-        }
-        self.write_put(&request.key, value, lease);
-        self.state.leases.attach(&request.key, lease);
         let mut result = PutResult::default();
-        if let Some(kv) = before.filter(|_| returns_pair) {
-            match self.reserve_response(kv.len()) {
-                Ok(()) => result.prev_kv = Some(kv),
-                Err(omitted_bytes) => result.omitted_bytes = omitted_bytes,
-            }
+        if request.prev_kv {
+            result.prev_kv = self.read_for_response(&request.key, &mut result.omitted_bytes)?;
         }
+        let before = if request.ignore_value { self.read(&request.key)? } else { None };
+        let kept = before.as_deref().map(|kv| Pair::decode(kv).expect("we encoded this pair"));
+        let lease = if request.ignore_lease {
+            self.state.leases.lease_of(&request.key)
+        } else {
+            request.lease
+        };
+        self.write_put(&request.key, kept.map_or(&request.value, |kept| kept.value), lease);
+        self.state.leases.attach(&request.key, lease);
         Ok(result)
     }
 
@@ -205,22 +209,22 @@ impl<'a> WriteTxn<'a> {
             for key in &keys {
                 self.delete_into(key, request.prev_kv, &mut result)?;
             }
-            match keys.last() {
-                Some(last) if keys.len() == DELETE_BATCH_KEYS => next = [&last[..], &[0]].concat(),
-                _ => return Ok(result),
-            }
+            let Some(last) = keys.last() else { return Ok(result) };
+            next = [&last[..], &[0]].concat();
         }
     }
 
-    /// The first live keys of `range`, at most [`DELETE_BATCH_KEYS`].
+    /// The first live keys of `range`, about [`DELETE_BATCH_BYTES`] of them.
     fn live_keys(&self, range: KeyRange<'_>) -> Vec<Box<[u8]>> {
         let mut keys: Vec<Box<[u8]>> = Vec::new();
+        let mut bytes = 0;
         let walk = Traversal { live_only: true, backwards: false };
         self.state.index.visit(range, walk, |entry| {
             if entry.latest().is_live() {
                 keys.push(entry.key().into());
+                bytes += entry.key().len();
             }
-            if keys.len() == DELETE_BATCH_KEYS {
+            if bytes >= DELETE_BATCH_BYTES {
                 return ControlFlow::Break(());
             }
             ControlFlow::Continue(())
@@ -235,42 +239,48 @@ impl<'a> WriteTxn<'a> {
         prev_kv: bool,
         result: &mut DeleteRangeResult,
     ) -> Result<(), StorageError> {
-        if prev_kv
-            && self.pending.wants_pairs()
-            && let Some(kv) = self.read(key)?
-        {
-            match self.reserve_response(kv.len()) {
-                Ok(()) => result.prev_kvs.push(kv),
-                Err(omitted_bytes) => result.omitted_bytes += omitted_bytes,
-            }
+        if prev_kv {
+            result.prev_kvs.extend(self.read_for_response(key, &mut result.omitted_bytes)?);
         }
         self.delete_key(key);
         Ok(())
     }
 
-    /// Reserves `bytes` in the response. Once a pair does not fit, the response is full, and `Err(bytes)` is returned.
-    fn reserve_response(&mut self, bytes: usize) -> Result<(), usize> {
+    /// The pair of `key`, if the response needs it. Once a pair does not fit, the response is full, and pairs are only
+    /// added to `omitted_bytes`.
+    fn read_for_response(
+        &mut self,
+        key: &[u8],
+        omitted_bytes: &mut usize,
+    ) -> Result<Option<Bytes>, StorageError> {
+        let Some(version) = self.pending.wants_pairs().then(|| self.live(key)).flatten() else {
+            return Ok(None);
+        };
+        let bytes = version.len as usize;
         self.pending.count_kept(bytes);
-        match self.response_budget.checked_sub(bytes) {
-            Some(left) => {
-                self.response_budget = left;
-                self.pending.result_bytes += bytes;
-                Ok(())
-            }
-            None => {
-                self.response_budget = 0;
-                Err(bytes)
-            }
+        if bytes > self.response_budget {
+            self.response_budget = 0;
+            *omitted_bytes += bytes;
+            return Ok(None);
         }
+        self.response_budget -= bytes;
+        self.pending.result_bytes += bytes;
+        self.read(key)
     }
 
     /// Deletes `key`, which is live.
     pub(crate) fn delete_key(&mut self, key: &[u8]) {
+        self.pending.part_key_bytes += key.len();
+        self.pending.delete_events_bytes += size_of::<Event>() + key.len();
+        self.changes.events_omitted |= self.pending.delete_events_bytes > DELETE_EVENTS_BYTES_MAX;
         self.write_tombstone(key);
         self.state.leases.detach(key);
         self.state.queue_calls.forget(key, &mut self.pending.metadata);
+        let is_full = self.pending.records.writes.len() >= PART_RECORDS
+            || self.pending.part_key_bytes >= PART_KEY_BYTES;
         // Commit in parts only from level 2 on: earlier releases cannot open a storage with a partial entry.
-        if self.pending.records.writes.len() >= PART_RECORDS && self.state.level() >= level::V0_3 {
+        if is_full && self.state.level() >= level::V0_3 {
+            self.pending.part_key_bytes = 0;
             let part =
                 Layout::at(self.state.level()).entries(std::mem::take(&mut self.pending.records));
             // The error can be ignored, because the entry's final commit will fail, too.
@@ -372,6 +382,7 @@ impl<'a> WriteTxn<'a> {
         self.changes.count += 1;
         let Some(mut event) = event else {
             self.changes.events = Vec::new();
+            self.changes.events_omitted = true;
             return;
         };
         event.prev_kv = before.filter(|_| event.prev.is_some()).map(Bytes::from);

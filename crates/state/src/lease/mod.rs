@@ -23,6 +23,8 @@ use super::level::V0_3;
 use super::response::LeaseInfo;
 use super::schema::{self, damaged};
 use crate::kv::write::PendingWrites;
+use crate::mvcc::usage::RECORD_BYTES;
+use quorate_data_model::{Cost, Priority};
 use quorate_proto::etcdserverpb::LeaseGrantRequest;
 use quorate_storage::{Backend, StorageError};
 
@@ -32,6 +34,28 @@ use renewals::Renewals;
 
 /// The maximum TTL of a lease in seconds, as in etcd.
 pub(crate) const LEASE_TTL_SECONDS_MAX: i64 = 9_000_000_000;
+
+/// The memory of a lease without its keys, including the leader's timer.
+const LEASE_BYTES: u64 = 400;
+
+/// A lease with a longer TTL or more keys than this probably holds data, not locks.
+const LOCK_TTL_SECONDS_MAX: i64 = 300;
+const LOCK_KEYS_MAX: usize = 16;
+
+fn priority(ttl_seconds: i64, keys: usize) -> Priority {
+    match (ttl_seconds, keys) {
+        (..=LOCK_TTL_SECONDS_MAX, ..=LOCK_KEYS_MAX) => Priority::Lock,
+        (_, ..=LOCK_KEYS_MAX) => Priority::Medium,
+        _ => Priority::Low,
+    }
+}
+
+impl Lease {
+    /// How much of the memory reserve `new_keys` small keys of this lease may use.
+    pub(crate) fn priority(&self, new_keys: usize) -> Priority {
+        priority(self.ttl_seconds, self.keys.len() + new_keys)
+    }
+}
 
 /// A copy of the expiry times of all leases. Sorting many leases is slow, so the copy is sorted without the state's
 /// lock.
@@ -61,6 +85,10 @@ pub(super) struct Leases {
 }
 
 impl Leases {
+    pub(super) fn memory_bytes(&self) -> u64 {
+        self.leases.len() as u64 * LEASE_BYTES
+    }
+
     /// Adds a lease without keys.
     fn add(&mut self, granted: LeaseInfo) {
         let LeaseInfo { id, ttl_seconds, expires_at_ms } = granted;
@@ -229,6 +257,8 @@ impl State {
         if self.leases.leases.contains_key(&id) {
             return Err(RequestError::LeaseExists);
         }
+        self.check_share(priority(ttl_seconds, 0), LEASE_BYTES)?;
+        self.meter.charge(Cost::records(RECORD_BYTES))?;
         // Only ensure that the TTL is positive. The minimum TTL is a local setting, so the proposer enforces it.
         let ttl_seconds = ttl_seconds.max(1);
         let expires_at_ms = expiry_ms(self.time_unix_ms, ttl_seconds);

@@ -39,12 +39,6 @@ impl State {
         &self.models.dynamodb.model
     }
 
-    /// An upper bound of the bytes that an encoded command stores if it is applied to the current state; 0 if the
-    /// command only frees space. See [`Tables::stored_bytes_max`].
-    pub(crate) fn dynamodb_stored_bytes_max(&self, encoded: &[u8]) -> u64 {
-        store::with_chunk_keys(self.models.dynamodb.model.stored_bytes_max(encoded))
-    }
-
     /// Checks whether `caller` has the permissions for `accesses`.
     ///
     /// # Errors
@@ -107,7 +101,8 @@ impl State {
             return Ok(Response::DynamoDb(Err(Box::new(error))));
         }
         self.models.dynamodb.begin(self.time_unix_ms, self.cluster.incarnation);
-        Ok(Response::DynamoDb(self.models.dynamodb.model.apply(&decoded).map_err(Box::new)))
+        let outcome = self.models.dynamodb.model.apply_within(&decoded, &mut self.meter);
+        Ok(Response::DynamoDb(outcome.map_err(Box::new)))
     }
 }
 
@@ -241,48 +236,6 @@ mod tests {
         };
         assert!(!put(10));
         assert!(put(100_000));
-    }
-
-    #[test]
-    fn bounds_cover_the_keys_and_values_in_the_storage() {
-        let mut state = State::open(Arc::new(Memory::new()), OPTIONS).unwrap();
-        let create = r#"{"TableName": "things", "BillingMode": "PAY_PER_REQUEST",
-            "AttributeDefinitions": [{"AttributeName": "id", "AttributeType": "S"}],
-            "KeySchema": [{"AttributeName": "id", "KeyType": "HASH"}],
-            "StreamSpecification": {"StreamEnabled": true, "StreamViewType": "NEW_IMAGE"}}"#;
-        write(&mut state, "CreateTable", create);
-        let text = "x".repeat(300_000);
-        let put = format!(
-            r#"{{"TableName": "things", "Item": {{"id": {{"S": "a"}}, "t": {{"S": "{text}"}}}}}}"#
-        );
-        let Request::Write(put) = parse("PutItem", &put) else { panic!("it writes") };
-        let item = put.prepare(state.dynamodb()).unwrap().0.encode();
-        let set = quorate_zookeeper::Write::SetData {
-            path: "/",
-            data: Some(text.as_bytes()),
-            version: -1,
-        };
-        let znode =
-            quorate_zookeeper::Command::Write { caller: Default::default(), writes: vec![set] }
-                .encode();
-        let size = |state: &State| {
-            let mut bytes = 0;
-            let mut count = |key: &[u8], value: &[u8]| {
-                bytes += (key.len() + value.len()) as u64;
-                std::ops::ControlFlow::Continue(())
-            };
-            state.backend().scan(&[0], &[255], &mut count).unwrap();
-            bytes
-        };
-        for (index, bound, body) in [
-            (2, state.dynamodb_stored_bytes_max(&item), Body::Dynamodb(item.into())),
-            (3, state.zookeeper_stored_bytes_max(&znode), Body::Zookeeper(znode.into())),
-        ] {
-            let before = size(&state);
-            state.apply(Position { index, term: 1, leader: 1 }, 1_000_000, [&body.into()]).unwrap();
-            let stored = size(&state) - before;
-            assert!((stored..stored + stored / 10).contains(&bound), "{bound} for {stored}");
-        }
     }
 
     /// The value of the text field `name` in `json`.

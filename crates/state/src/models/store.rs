@@ -203,12 +203,6 @@ impl<M: StoredModel> ModelStore<M> {
     }
 }
 
-/// The space that `bytes` of records take in the storage. It is more than `bytes`, because the storage splits long
-/// records into chunks, each with a key of its own.
-pub(crate) fn with_chunk_keys(bytes: u64) -> u64 {
-    bytes + bytes / 16
-}
-
 /// Reads the records of a model in `slots`, which must be sorted. A record that was removed is returned as `None`. The
 /// state does not have to be locked.
 pub(crate) fn records_in<M: StoredModel>(

@@ -11,6 +11,7 @@ use super::creation_bounds::ByCreation;
 use super::entry::{Compacted, Entry, KeyVersion};
 use super::record::Pair;
 use super::tree::{Span, Summary, Sweep, Tree};
+use super::usage::Usage;
 use crate::kv::key_range::KeyRange;
 use crate::retention::Retention;
 
@@ -21,6 +22,7 @@ const RETAINED_PER_REMOVAL: usize = 16;
 #[derive(Debug, Default)]
 pub(crate) struct Index {
     tree: Tree,
+    usage: Usage,
     cached_bytes: usize,
     cached_bytes_max: usize,
     /// The clock hand: the key with which the next eviction starts.
@@ -137,6 +139,10 @@ impl Index {
         result
     }
 
+    pub(crate) fn usage(&self) -> &Usage {
+        &self.usage
+    }
+
     /// The size of the cached pairs.
     pub(crate) fn cached_bytes(&self) -> usize {
         self.cached_bytes
@@ -153,6 +159,7 @@ impl Index {
         let cached_bytes = &mut self.cached_bytes;
         self.tree.upsert(key, |entry| {
             let written = change(&entry.latest());
+            self.usage.add_version(key, &entry.latest(), &written.version);
             *cached_bytes -= entry.cached_len();
             *cached_bytes += written.cached.as_ref().map_or(0, |kv| kv.len());
             let before = entry.take_cached();
@@ -223,6 +230,10 @@ impl Index {
             if budget == 0 {
                 return Sweep::Stop;
             }
+            let mut dropped = |version: &KeyVersion| {
+                self.usage.remove_version(version);
+                dropped(version);
+            };
             let mut count = 0;
             let oldest = retention.oldest_kept(entry.key(), main);
             let mut compacted = entry.compact(oldest, budget, |version| {
@@ -237,7 +248,10 @@ impl Index {
             match compacted {
                 Compacted::Done => Sweep::Keep,
                 Compacted::Partial => Sweep::Stop,
-                Compacted::Removed => Sweep::Remove,
+                Compacted::Removed => {
+                    self.usage.remove_entry(entry.key());
+                    Sweep::Remove
+                }
             }
         })
     }

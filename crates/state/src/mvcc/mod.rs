@@ -16,6 +16,7 @@
 //! - [`tree`]: the B+-tree of entries, which counts live keys.
 //! - [`creation_bounds`]: lets searches by create revision skip subtrees.
 //! - [`index`]: the tree, the cache of pairs, and compaction.
+//! - [`usage`]: the memory of the index.
 //! - [`loader`]: rebuilds the index.
 
 pub(crate) mod creation_bounds;
@@ -25,3 +26,4 @@ mod leaf;
 pub(crate) mod loader;
 pub(crate) mod record;
 pub(crate) mod tree;
+pub(crate) mod usage;

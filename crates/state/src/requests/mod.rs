@@ -14,7 +14,7 @@ mod table;
 #[cfg(test)]
 mod tests;
 
-use quorate_data_model::RequestId;
+use quorate_data_model::{Cost, Priority, RequestId};
 use quorate_proto::quorate::command::Command;
 use quorate_storage::StorageError;
 
@@ -64,6 +64,7 @@ impl State {
         if let Ok(response) = &outcome {
             let encoded = is_whole.then(|| response::encode(self.revision, Some(response)));
             let encoded = encoded.filter(|it| self.requests.has_room_for_response(key, it.len()));
+            let encoded = encoded.filter(|it| self.charge_response(Requests::bytes_for(it)));
             let encoded = encoded.unwrap_or_else(|| response::encode(self.revision, None));
             let index = self.applied.expect("an entry is being applied").index;
             self.requests.add(key, &encoded, index, self.time_unix_ms);
@@ -87,6 +88,18 @@ impl State {
             return Ok(Some(Response::Repeated(Box::new(response::decode(encoded)))));
         }
         self.check_alarms(body)?;
-        if self.requests.has_room(key) { Ok(None) } else { Err(RequestError::TooManyRequestIds) }
+        let fits = self.requests.has_room(key) && self.may_keep(Requests::bytes_for(&[]));
+        if fits { Ok(None) } else { Err(RequestError::TooManyRequestIds) }
+    }
+
+    /// Whether the kept requests may grow by `bytes`.
+    fn may_keep(&self, bytes: u64) -> bool {
+        self.check_share_of(Priority::Low, bytes, self.requests.memory_bytes()).is_ok()
+    }
+
+    /// Charges a kept response, and returns whether it fits.
+    fn charge_response(&mut self, bytes: u64) -> bool {
+        bytes == Requests::bytes_for(&[])
+            || self.may_keep(bytes) && self.meter.charge(Cost::records(bytes)).is_ok()
     }
 }

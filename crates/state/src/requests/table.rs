@@ -22,7 +22,10 @@ use super::{REQUEST_ID_SECONDS, RequestKey};
 use crate::kv::write::KEPT_RESPONSE_BYTES_MAX;
 use crate::schema::{self, StoredPair, damaged};
 
-/// The maximum number of requests. Each takes about 200 bytes of memory. Tests use lower limits.
+/// The memory of a request with a small response.
+const REQUEST_BYTES: u64 = 200;
+
+/// The maximum number of requests. Tests use lower limits.
 pub(super) const REQUESTS_MAX: usize = if cfg!(test) { 1000 } else { 1_000_000 };
 
 /// The maximum total size of the kept responses. Responses of up to `SMALL_RESPONSE_BYTES` do not count.
@@ -141,6 +144,15 @@ impl Requests {
             _ => &self.pages[self.pages.partition_point(|page| page.index < index)].bytes,
         };
         read_request(&mut Reader(&page[start..]))
+    }
+
+    pub(crate) fn memory_bytes(&self) -> u64 {
+        self.total.requests as u64 * REQUEST_BYTES + self.total.response_bytes as u64
+    }
+
+    /// The memory that a request with `response` would add.
+    pub(super) fn bytes_for(response: &[u8]) -> u64 {
+        REQUEST_BYTES + counted_bytes(response) as u64
     }
 
     fn usage_of(&self, key: RequestKey) -> Usage {

@@ -1,5 +1,7 @@
 //! Executes commands.
 
+use quorate_data_model::{Cost, Exceeded, Meter};
+
 use super::data::Tree;
 use super::link::first_paths;
 use super::sessions::{Session, Sessions};
@@ -15,6 +17,8 @@ use crate::response::{Reply, Response};
 /// very long. A session with more nodes stays in the closing state until further commands have deleted its remaining
 /// nodes.
 pub(super) const EPHEMERALS_AT_ONCE: usize = 4000;
+/// The memory for the notice and the removal of a deleted node, besides its path.
+const NOTICE_BYTES: u64 = 256;
 /// The maximum size of the data and ACLs that the reads in one command return. Once it is exceeded, the remaining
 /// requests of the command are not executed.
 const DATA_READ_MAX: usize = 1024 * 1024;
@@ -73,6 +77,22 @@ pub enum Outcome {
 }
 
 impl Tree {
+    /// Like [`Tree::apply`], within the limits of `meter`. A request that exceeds them gets an error as its reply.
+    ///
+    /// # Errors
+    /// When there is no room for a new session.
+    pub fn apply_within(
+        &mut self,
+        command: &Command<'_>,
+        meter: &mut Meter,
+    ) -> Result<Outcome, Exceeded> {
+        self.meter = *meter;
+        let fits = !matches!(command, Command::CreateSession { .. }) || self.has_room_for_session();
+        let outcome = fits.then(|| self.apply(command));
+        *meter = std::mem::take(&mut self.meter);
+        outcome.ok_or(Exceeded::Share)
+    }
+
     /// Applies a command of the current entry.
     pub fn apply(&mut self, command: &Command<'_>) -> Outcome {
         let result = match command {
@@ -129,7 +149,7 @@ impl Tree {
     }
 
     /// Executes requests in order. Stops early once the replies contain more than [`DATA_READ_MAX`] bytes of data and
-    /// ACLs, or once the requests have rewritten or freed more than [`TOUCHED_BYTES_MAX`].
+    /// ACLs, once the requests have rewritten or freed more than [`TOUCHED_BYTES_MAX`], or once the entry is used up.
     fn write_all(&mut self, caller: &Caller, writes: &[Write<'_>]) -> Vec<Reply<'static>> {
         let mut replies = Vec::with_capacity(writes.len());
         let mut data_read = 0;
@@ -139,20 +159,31 @@ impl Tree {
             // field. They must be applied as in that release, which does not stop early here.
             let has_touched_enough =
                 touched > TOUCHED_BYTES_MAX && caller.rules.bytes_max.is_some();
-            if data_read > DATA_READ_MAX || has_touched_enough {
+            let cost = self.cost_of(caller, write);
+            let must_wait =
+                !replies.is_empty() && self.meter.check(cost + self.work_of(write)).is_err();
+            if data_read > DATA_READ_MAX || has_touched_enough || must_wait {
                 break;
             }
             if !matches!(write, Write::Read(_)) {
                 self.facts.zxid += 1;
             }
             let before = self.data_bytes();
-            let result = self.write_within_limit(caller, write);
+            let charged = self.meter.charge(cost).map_err(Into::into);
+            let result = charged.and_then(|()| self.write_within_limit(caller, write));
             touched += self.rewritten_bytes(write) + before.saturating_sub(self.data_bytes());
-            data_read += match &result {
+            let read = match &result {
                 Ok(Response::Data { data: Some(data), .. }) => data.len(),
                 Ok(Response::Acl { acl, .. }) => acl.iter().map(acl_entry_bytes).sum(),
                 _ => 0,
             };
+            if read > 0
+                && self.meter.charge(Cost::copy(read as u64)).is_err()
+                && !replies.is_empty()
+            {
+                break;
+            }
+            data_read += read;
             replies.push(Reply { result, zxid: self.facts.zxid });
         }
         replies
@@ -244,7 +275,17 @@ impl Tree {
         let Some(session) = self.sessions.get(id) else { return Outcome::Done };
         self.facts.zxid += 1;
         let edges = session.ephemerals.iter().take(EPHEMERALS_AT_ONCE);
-        let paths = first_paths(edges.map(|edge| self.path_at(edge)));
+        // If the entry is used up, leave the remaining nodes to a later command.
+        let mut meter = self.meter;
+        let fits = |(at, path): &(usize, String)| match meter
+            .charge(Cost::copy(NOTICE_BYTES + path.len() as u64))
+        {
+            Ok(()) => true,
+            Err(exceeded) => *at == 0 && exceeded != Exceeded::Entry,
+        };
+        let paths = edges.map(|edge| self.path_at(edge)).enumerate().take_while(fits);
+        let paths = first_paths(paths.map(|(_, path)| path));
+        self.meter = meter;
         for path in paths {
             if let Some(at) = self.locate(&path) {
                 self.delete_at(at, &path);

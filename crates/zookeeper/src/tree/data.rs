@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use quorate_data_model::Stored;
+use quorate_data_model::{Meter, Stored};
 
 use super::acls::Acls;
-use super::node::{Directory, Edge, Node};
+use super::node::{Directory, Edge, Extras, Node};
 use super::packed::PackedNode;
 use super::record::{Facts, Tombstone};
 use super::sessions::Sessions;
@@ -27,6 +27,9 @@ pub struct Tree {
     pub(super) path_bytes: i64,
     /// The total length of all names.
     pub(super) name_bytes: u64,
+    pub(super) extras: Extras,
+    /// The limits of the current command.
+    pub(super) meter: Meter,
     /// The time of the current log entry on the cluster's clock.
     pub(super) clock_ms: u64,
     pub(super) keeps_removed: bool,

@@ -5,7 +5,7 @@
 //! reference counts of ACLs, and the index of idle nodes. An idle node is a container or TTL node without children.
 
 use super::data::Tree;
-use super::node::{Counters, Directory, Edge, Node, ROOT};
+use super::node::{Counters, DIRECTORY_BYTES, Directory, Edge, Node, ROOT};
 use super::packed::{Content, PackedNode};
 use super::record::Tombstone;
 use super::undo::Undo;
@@ -141,6 +141,7 @@ impl Tree {
         let node = packed.unpack();
         self.count_above(&edge, 1, size(&node));
         self.acls.add_node(node.acl);
+        self.extras.count(&node, &edge.name, 1);
         let Node { owner, czxid, .. } = node;
         if owner.ttl_ms().is_some() {
             // Give a TTL node a directory, which records the node's parent and name. The leader needs the path to
@@ -164,6 +165,7 @@ impl Tree {
             self.sessions.change(session, |session| session.ephemerals.remove(edge));
         }
         self.acls.remove_node(node.acl);
+        self.extras.count(&node, &edge.name, -1);
         self.count_above(edge, -1, -size(&node));
         self.clear_idle(edge.parent);
         let parent = self.node_mut(edge.parent).directory_mut().expect("it has children");
@@ -188,6 +190,11 @@ impl Tree {
         self.clear_idle(index);
         let directory = self.node_mut(index).directory_mut().expect("it has or had children");
         let before = std::mem::replace(&mut directory.counters, counters);
+        let bytes = DIRECTORY_BYTES + directory.edge.name.len() as u64;
+        let sign = i64::from(counters.creates > 0) - i64::from(before.creates > 0);
+        if sign != 0 && index != ROOT && self.node(index).owner.ttl_ms().is_none() {
+            self.extras.bytes += sign * bytes.cast_signed();
+        }
         self.set_idle(index);
         before
     }

@@ -40,6 +40,8 @@ impl Tree {
             ephemerals: 0,
             path_bytes: 0,
             name_bytes: 0,
+            extras: Default::default(),
+            meter: Default::default(),
             clock_ms: 0,
             keeps_removed: false,
             pending: Default::default(),
@@ -115,6 +117,7 @@ impl Tree {
         if node.record.is_none() && index >= SYSTEM_NODES {
             return None;
         }
+        self.extras.count(&node, &edge.name, 1);
         if let Some(session) = node.owner.session() {
             self.ephemerals += 1;
             self.sessions.change(session, |session| session.ephemerals.insert(edge))?;

@@ -8,12 +8,14 @@
 //! - `data`: the data of the tree. `node`, `packed`, `slab`, `acls`, `sessions`: the parts of that data.
 //! - `apply`: commands. `write`: requests that change nodes. `link`: lookup and basic changes. `undo`: the undo log of
 //!   a `multi`. `quota`: limits of subtrees. `size`: the limit of the whole tree. `config`: the list of servers.
+//! - `cost`: the tree's memory, and the limits of a log entry.
 //! - `journal`: writes the changes of an entry. `record`: the format of records. `load`: rebuilds a tree from records.
 //! - `read`: requests that read. `view`: statistics, and the commands that the leader has to propose.
 
 mod acls;
 mod apply;
 mod config;
+mod cost;
 mod data;
 mod journal;
 mod link;

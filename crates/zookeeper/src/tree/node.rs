@@ -106,6 +106,31 @@ pub(super) struct Counters {
     pub(super) pzxid: i64,
 }
 
+/// The memory of a directory, and of an ephemeral node in its session, besides another copy of the name.
+pub(super) const DIRECTORY_BYTES: u64 = 240;
+const EPHEMERAL_BYTES: u64 = 56;
+
+/// The memory that only some nodes take.
+#[derive(Debug, Default)]
+pub(super) struct Extras {
+    pub(super) bytes: i64,
+    pub(super) containers: i64,
+}
+
+impl Extras {
+    /// Adds a node if `sign` is 1, and subtracts it if `sign` is -1.
+    pub(super) fn count(&mut self, node: &Node<'_>, name: &str, sign: i64) {
+        self.containers += sign * i64::from(node.owner == Owner::CONTAINER);
+        // Do not ask whether the directory exists: a failed `multi` can leave one that a restart does not restore.
+        let bytes = match node.owner.session() {
+            Some(_) => EPHEMERAL_BYTES,
+            None if node.owner.ttl_ms().is_some() || node.counters().creates > 0 => DIRECTORY_BYTES,
+            None => return,
+        };
+        self.bytes += sign * (bytes + name.len() as u64).cast_signed();
+    }
+}
+
 /// The size of the subtree below a node.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Usage {

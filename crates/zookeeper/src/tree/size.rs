@@ -12,7 +12,7 @@
 use super::data::Tree;
 use super::node::ROOT;
 use crate::acl::{self, Acl, Id};
-use crate::command::{Caller, Command};
+use crate::command::Caller;
 use crate::request::{Write, flag};
 
 /// The fixed size that is counted for each node, in addition to its name and data. Every node record that release
@@ -34,7 +34,7 @@ const SESSION_LOCKS_MAX: usize = 256;
 const GUARANTEED_LOCKS: usize = 1024;
 /// A `setData` may use the reserve if it grows the node by at most this many bytes. Elections need this allowance,
 /// because they store an epoch as text, and incrementing the epoch can make that text longer.
-const COUNTER_GROWTH_BYTES: u64 = 8;
+pub(super) const COUNTER_GROWTH_BYTES: u64 = 8;
 
 /// Once a command has rewritten or freed this much data of existing nodes, its remaining requests are not executed.
 /// Otherwise a pipeline of short requests, such as `setACL` on large nodes, could copy gigabytes in one log entry.
@@ -42,8 +42,8 @@ pub(super) const TOUCHED_BYTES_MAX: u64 = 4 << 20;
 
 /// An upper bound of the fixed fields of any record, together with its key in the storage.
 const RECORD_BYTES: u64 = 96;
-/// An upper bound of the encoded size of a session in the record of a renewal.
-const RENEWAL_BYTES: u64 = 10;
+/// Nothing takes more memory than this multiple of the size of its record. Short entries of ACLs come closest.
+const MEMORY_FACTOR_MAX: u64 = 8;
 
 impl Tree {
     /// The size to which the limit applies.
@@ -59,10 +59,16 @@ impl Tree {
         below.unsigned_abs() + root.data_len() as u64
     }
 
-    /// Whether `write` could take the tree beyond the limit of `caller`.
+    /// Whether `write` could take the tree beyond the limit of `caller`, or beyond its share.
     pub(super) fn may_exceed_limit(&self, caller: &Caller, write: &Write<'_>) -> bool {
-        let may_exceed = |max| self.size_bytes() + added_bytes_max(write, &caller.ids) > max;
-        caller.rules.bytes_max.is_some_and(may_exceed)
+        let added = added_bytes_max(write, &caller.ids);
+        caller.rules.bytes_max.is_some_and(|max| self.size_bytes() + added > max)
+            || self.may_exceed_share(added)
+    }
+
+    /// Whether new records of `bytes` could take the tree beyond its share.
+    pub(super) fn may_exceed_share(&self, bytes: u64) -> bool {
+        self.memory_bytes() + MEMORY_FACTOR_MAX * bytes > self.meter.share.bytes
     }
 
     /// Whether `write`, which was just executed, violates the size limit in the rules of `caller`. `before` is the size
@@ -99,11 +105,11 @@ impl Tree {
         !fits_reserve
     }
 
-    /// Whether the limit of `caller` forbids replacing the ACL of a node with `list`.
+    /// Whether the limit of `caller` or the share forbids replacing the ACL of a node with `list`.
     pub(super) fn would_exceed_limit(&self, caller: &Caller, index: u32, list: &[Acl]) -> bool {
-        let Some(max) = caller.rules.bytes_max else { return false };
+        let max = caller.rules.bytes_max.unwrap_or(u64::MAX);
         let growth = self.acls.growth(self.node(index).acl, list);
-        growth > 0 && self.size_bytes() + growth > max
+        growth > 0 && (self.size_bytes() + growth > max || self.may_exceed_share(growth))
     }
 
     /// The length of the node data that `write` has to store again. This is existing data that the request itself does
@@ -114,42 +120,10 @@ impl Tree {
         };
         self.locate(path).map_or(0, |at| self.node(at.index).data_len() as u64)
     }
-
-    /// An upper bound of the size of the records that `command` adds if it is applied to the current tree. Freed space
-    /// is not subtracted. Returns 0 for commands that only delete or read.
-    pub fn stored_bytes_max(&self, command: &Command<'_>) -> u64 {
-        match command {
-            Command::Write { writes, .. } if !writes.iter().any(stores) => 0,
-            Command::Write { caller, writes } => {
-                let added: u64 = writes.iter().map(|it| added_bytes_max(it, &caller.ids)).sum();
-                let rewritten = writes.iter().map(|write| self.rewritten_bytes(write));
-                let (sum, longest) =
-                    rewritten.fold((0, 0), |(sum, max), it| (sum + it, it.max(max)));
-                let is_bounded = caller.rules.bytes_max.is_some();
-                added + if is_bounded { sum.min(TOUCHED_BYTES_MAX + longest) } else { sum }
-            }
-            Command::CreateSession { .. } | Command::MoveSession { .. } => RECORD_BYTES,
-            Command::RenewSessions(sessions) => {
-                RECORD_BYTES + sessions.len() as u64 * RENEWAL_BYTES
-            }
-            Command::SetConfig { servers, .. } => 2 * RECORD_BYTES + servers.len() as u64,
-            Command::StartTerm { .. }
-            | Command::StartCompactTerm { .. }
-            | Command::SetClock { .. }
-            | Command::CloseSession { .. }
-            | Command::ExpireSession(_)
-            | Command::DeleteIdle { .. } => 0,
-        }
-    }
-}
-
-/// Whether `write` does more than delete or read.
-fn stores(write: &Write<'_>) -> bool {
-    write.may_grow() || matches!(write, Write::RaiseCounters { .. })
 }
 
 /// An upper bound of the size of the records that store the contents of `write`. `ids` are the client's identities.
-fn added_bytes_max(write: &Write<'_>, ids: &[Id]) -> u64 {
+pub(super) fn added_bytes_max(write: &Write<'_>, ids: &[Id]) -> u64 {
     let node = |path: &str, data: Option<&[u8]>| {
         RECORD_BYTES + (path.len() + data.map_or(0, <[u8]>::len)) as u64
     };

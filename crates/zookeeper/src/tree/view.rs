@@ -40,17 +40,11 @@ pub struct SessionInfo {
     pub ephemerals: usize,
 }
 
-/// Approximate memory of a node without its name and data. Measured with a million nodes.
-const NODE_BYTES: u64 = 80;
-/// Approximate memory of a session.
-const SESSION_BYTES: u64 = 200;
-
 impl Tree {
     /// Statistics of the tree, in constant time.
     pub fn figures(&self) -> Figures {
         let data_bytes = self.data_bytes();
         let sessions = self.sessions.len() as u64;
-        let others_bytes = self.acls.size().memory_bytes() + sessions * SESSION_BYTES;
         let nodes = self.nodes.len() as u64;
         Figures {
             nodes: nodes + 1,
@@ -58,7 +52,7 @@ impl Tree {
             sessions,
             // Add 1 for the path of the root.
             data_bytes: data_bytes + self.path_bytes.unsigned_abs() + 1,
-            memory_bytes: data_bytes + self.name_bytes + nodes * NODE_BYTES + others_bytes,
+            memory_bytes: self.memory_bytes(),
             size_bytes: self.size_bytes(),
         }
     }

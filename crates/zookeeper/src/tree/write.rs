@@ -81,6 +81,7 @@ impl Tree {
     }
 
     fn write(&mut self, caller: &Caller, write: &Write<'_>) -> Result<Response<'static>, Code> {
+        self.meter.charge(self.work_of(write))?;
         match write {
             Write::Create(create) => self.create(caller, create),
             Write::Delete { path, version } => self.delete_node(caller, path, *version),
@@ -245,6 +246,9 @@ impl Tree {
             if node.owner.session().is_some() {
                 return Err(Code::NoChildrenForEphemerals);
             }
+            if node.counters().creates == 0 && self.may_exceed_share(path.len() as u64) {
+                return Err(Code::QuotaExceeded);
+            }
         }
         let zxid = self.facts.zxid;
         let mtime_ms = self.now_ms();
@@ -305,10 +309,11 @@ impl Tree {
         self.undo = Some(Vec::new());
         let mut results = Vec::with_capacity(writes.len());
         let size_at_start = self.size_bytes();
-        let mut first_excess = None;
+        let memory_max = self.memory_bytes().max(self.meter.share.bytes);
+        let (mut first_excess, mut first_over_share) = (None, None);
         let mut failure = None;
         for (at, write) in writes.iter().enumerate() {
-            let before = self.size_bytes();
+            let (before, memory_before) = (self.size_bytes(), self.memory_bytes());
             let result = match write {
                 // Not reached in practice: the decoder refuses these operations in a `multi`.
                 Write::Multi(_) | Write::SetAcl { .. } | Write::RaiseCounters { .. } => {
@@ -323,12 +328,16 @@ impl Tree {
                     break;
                 }
             }
+            if self.has_exceeded_share(caller, write, memory_before) {
+                first_over_share.get_or_insert((at, Code::QuotaExceeded));
+            }
             if self.has_exceeded_limit(caller, write, before) {
                 first_excess.get_or_insert((at, Code::QuotaExceeded));
             }
         }
         // Check the final size, because later operations may have freed the space that an earlier operation used.
         let size_max = caller.rules.bytes_max.unwrap_or(u64::MAX).max(size_at_start);
+        let failure = failure.or(first_over_share.filter(|_| self.memory_bytes() > memory_max));
         if let Some((at, code)) = failure.or(first_excess.filter(|_| self.size_bytes() > size_max))
         {
             self.roll_back();

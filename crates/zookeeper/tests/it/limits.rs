@@ -124,15 +124,9 @@ fn command_ends_after_it_has_rewritten_some_megabytes() {
     let caller = connect(&mut member, u64::MAX);
     member.write_all(&caller, &[create("/a"), set("/a", &vec![0; 1 << 20])]);
     let writes = vec![set_acl("/a", open_acl()); 20];
-    let bound = member
-        .tree
-        .stored_bytes_max(&Command::Write { caller: caller.clone(), writes: writes.clone() });
-    assert!((5 << 20..6 << 20).contains(&bound), "{bound}");
     assert_eq!(member.write_all(&caller, &writes).len(), 5);
     let without_limit = member.connect();
     assert_eq!(member.write_all(&without_limit, &writes).len(), 20, "as in release 0.3.0");
-    let deletion = Command::Write { caller, writes: vec![delete("/a")] };
-    assert_eq!(member.tree.stored_bytes_max(&deletion), 0);
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use quorate_data_model::{DataModel as _, Loader as _, Slot, Stored};
+use quorate_data_model::{DataModel as _, Loader as _, Meter, Slot, Stored};
 use quorate_zookeeper::{
     Acl, Caller, Code, Command, Create, EventKind, Id, Loader, Notice, Outcome, Read, Reply,
     Response, Rules, Stat, Tree, Write, flag, op, permission,
@@ -34,8 +34,11 @@ impl Member {
         let outcomes = commands.iter().map(|command| {
             let encoded = command.encode();
             assert_eq!(Command::decode(&encoded).as_ref(), Some(command));
-            bounds.push(self.tree.stored_bytes_max(command));
-            self.tree.apply(command)
+let mut meter = Meter::default();
+let outcome = self.tree.apply_within(command, &mut meter).unwrap();
+let deletes = matches!(command, Command::Write { writes, .. } if !writes.iter().all(Write::may_grow));
+bounds.push(if deletes { 0 } else { meter.used().disk_bytes });
+outcome
         });
         let outcomes = outcomes.collect();
         let (journal, notices) = self.tree.finish();
