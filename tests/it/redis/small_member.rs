@@ -54,7 +54,7 @@ async fn chain_of_copies_and_growing_script_are_undone() {
     assert_usable(&member).await;
 }
 
-/// Regression: writes failed instead of evicting, and nobody could acquire a lock.
+/// Regression: writes failed instead of evicting, and no client could acquire a lock.
 #[tokio::test]
 #[ignore = "slow"]
 async fn cache_evicts_without_maxmemory() {

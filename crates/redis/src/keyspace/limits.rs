@@ -13,7 +13,7 @@ use super::Keyspace;
 use super::steps::ENTRY_STEPS;
 use super::task::{Exceeded, LOCK_BYTES_MAX, Limits, Purpose, Task, Usage};
 use crate::meter::{self, Measured, Reading};
-use crate::reply::{Answer, Error, Reply};
+use crate::reply::{Answer, Reply};
 use crate::spec::{Args, Spec, flag};
 
 /// The metered nanoseconds that count as one step of a script; see `steps`.
@@ -188,10 +188,13 @@ impl Keyspace {
             true => growth <= 0 && records + growth <= LOCK_BYTES_MAX,
             false => growth <= LOCK_BYTES_MAX,
         };
-        if !adds_nothing && records.max(0).cast_unsigned() > task.disk_bytes_max {
+        let quarters = task.purpose.reserve_quarters(growth);
+        // Locks use the disk's reserve for small commands, unless the proposer has found that full, too.
+        let is_reserved = quarters >= 3 && records <= LOCK_BYTES_MAX && self.room_bytes_max > 0;
+        if !adds_nothing && !is_reserved && records.max(0).cast_unsigned() > task.disk_bytes_max {
             return Err(Exceeded::Disk);
         }
-        let reserve_bytes = reserve_bytes / 4 * task.purpose.reserve_quarters(growth);
+        let reserve_bytes = reserve_bytes / 4 * quarters;
         // If the share has shrunk, the leader evicts the excess in small steps.
         let bytes_max = share_bytes.saturating_add(reserve_bytes).max(task.memory);
         let fits = memory <= bytes_max

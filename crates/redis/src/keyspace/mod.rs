@@ -403,14 +403,14 @@ impl Keyspace {
     /// value applies until the next call. At feature level 3, scripts and SORT may not make the total size of the
     /// keys grow beyond this value.
     pub fn set_room(&mut self, bytes_max: Option<u64>) {
-        self.room_bytes_max = bytes_max
-            .filter(|_| self.rules >= Rules::Level3 && self.limits.is_none())
-            .unwrap_or(u64::MAX);
+        self.room_bytes_max = bytes_max.filter(|_| self.rules >= Rules::Level3).unwrap_or(u64::MAX);
     }
 
     /// Whether the keys can grow by `more_bytes` without exceeding the limit from `set_room`.
     pub(crate) fn has_room_for(&self, more_bytes: usize) -> bool {
-        self.room_bytes_max == u64::MAX || (self.bytes() + more_bytes) as u64 <= self.room_bytes_max
+        self.limits.is_some()
+            || self.room_bytes_max == u64::MAX
+            || (self.bytes() + more_bytes) as u64 <= self.room_bytes_max
     }
 
     /// The memory limit of the keys.

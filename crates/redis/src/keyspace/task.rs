@@ -58,7 +58,10 @@ impl Exceeded {
             Exceeded::Share => return Error::OUT_OF_MEMORY,
             Exceeded::Steps => format!("ERR the {task} takes too many steps"),
             Exceeded::Scratch => format!("OOM the {task} needs too much memory"),
-            Exceeded::Disk => format!("OOM the members have no room on their disks for the {task}"),
+            Exceeded::Disk if task == "script" => {
+                "OOM the members have no room on their disks for what the script stores".to_owned()
+            }
+            Exceeded::Disk => "OOM the disk of the cluster is full; delete something".to_owned(),
         };
         Error::from(if task == "script" { cause + ", and its changes were undone" } else { cause })
     }
@@ -133,7 +136,8 @@ impl Purpose {
             _ if is_small && self.loads_script => 3,
             1.. if is_small && self.stores && self.tests => 2,
             // EXPIRE and XREADGROUP add a little, but are needed to get rid of data.
-            _ => u64::from(!self.stores),
+            _ if !self.stores => 2,
+            _ => u64::from(is_small && self.tests),
         }
     }
 }

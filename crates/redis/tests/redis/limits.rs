@@ -123,7 +123,7 @@ fn locks_work_when_ordinary_writes_have_filled_the_share() {
         assert_eq!(apply(space, full, &[line]), "ok", "{line}");
     }
     assert_eq!(space.evicted(), 0);
-    assert_eq!(apply(space, Limits { disk_bytes: 0, ..AMPLE }, &["set a b"]), "OOM");
+    assert_eq!(apply(space, Limits { disk_bytes: 0, ..AMPLE }, &["set a b", ACQUIRE]), "OOM ok");
 }
 
 #[test]

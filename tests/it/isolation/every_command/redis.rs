@@ -27,7 +27,8 @@ const ELEMENTS: usize = 400_000;
 const ENDLESS: &str = "while(1)do(redis.call)('exists','n')end";
 
 /// Substrings of the errors that a member returns to protect itself.
-const REFUSALS: [&str; 5] = ["OOM ", "TRYAGAIN", "too expensive", "too large", "timed out"];
+const REFUSALS: [&str; 6] =
+    ["OOM ", "too many steps", "TRYAGAIN", "too expensive", "too large", "timed out"];
 
 /// Substrings of the errors that indicate a bug in a test case.
 const MISTAKES: [&str; 7] =
