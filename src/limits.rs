@@ -108,8 +108,8 @@ pub const PEER_STREAM_WINDOW_BYTES: u32 = 8 * 1024 * 1024;
 /// The flow-control window of a connection between members.
 pub const PEER_CONNECTION_WINDOW_BYTES: u32 = 16 * 1024 * 1024;
 
-/// The maximum number of bytes waiting to be written to the storage. At this limit the member stops applying entries,
-/// and the backpressure soon stops new proposals as well.
+/// The maximum number of bytes waiting to be written to the storage. At this limit the member stops applying entries.
+/// From half of it on, writes are throttled before they reach the log.
 pub const STORAGE_BACKLOG_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// The timeout for the next frame of a snapshot. On the sending side, the frame's transmission time is added to it.

@@ -51,6 +51,7 @@ fn the_repository_follows_the_rules() {
     let mut findings: Vec<Finding> =
         files.iter().flat_map(|(path, text)| check_file(path, text)).collect();
     findings.extend(selections::check(&files));
+    findings.extend(size::check_directories(files.keys()));
     findings.extend(dependencies::check(&files));
     findings.extend(links::check(&files, |path| root().join(path).exists()));
     let mut report = String::new();
@@ -127,6 +128,7 @@ fn rules_reach_every_crate() {
 fn check_file(path: &str, text: &str) -> Vec<Finding> {
     let mut findings = text::check(path, text);
     findings.extend(vocabulary::check(path, text));
+    findings.extend(layers::check_member(path, text));
     if is_product_code(path) {
         let code = source::product_code(text);
         findings.extend(layers::check(path, &code));

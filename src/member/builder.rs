@@ -25,7 +25,7 @@ use super::{
 use crate::identity::Identity;
 use crate::memory::ProcessMemory;
 use crate::pb::quorate::command::Proposal;
-use crate::raft::{GroupId, Node, Observer};
+use crate::raft::{EntryUsage, GroupId, Node, Observer};
 use crate::state::{Applied, Event, Notices, Response, State};
 use crate::watch::{Feed, Hub};
 use crate::{limits, tasks};
@@ -72,6 +72,7 @@ impl MemberBuilder {
             member_id: identity.member_id.0,
             request_bytes_max: options.request_bytes_max,
             request_timeout: options.request_timeout,
+            process_bytes_max: options.process_bytes_max,
         };
         let hooks = Hooks(front_ends.all.iter().map(|it| Arc::clone(it) as _).collect());
         let proposer = Arc::new(Proposer::new(proposer_options, workers.clone(), hooks.clone()));
@@ -126,7 +127,6 @@ impl MemberBuilder {
         let read_rounds = ReadRounds::new(self.workers.clone(), Arc::clone(&self.counts));
         let timeout = self.options.request_timeout;
         tasks::spawn("proposer", Arc::clone(&self.proposer).run(Arc::clone(&node)));
-        tasks::spawn("separate", Arc::clone(&self.proposer).run_separate(Arc::clone(&node)));
         tasks::spawn("reader", Arc::clone(&read_rounds).run(Arc::clone(&node), timeout));
         self.lessor.start(&node);
         let member = Arc::new(self.assemble(&node, read_rounds));
@@ -331,10 +331,11 @@ impl Observer for MemberObserver {
 
     /// Records how long an entry took to apply. A slow entry is logged with etcd's message, because operators search
     /// for that text.
-    fn took(&self, proposal: &Proposal, applied: &[Applied], took: Duration) {
+    fn took(&self, proposal: &Proposal, applied: &[Applied], usage: &EntryUsage) {
+        let took = usage.took;
         self.counts.histograms.applied(proposal, applied, took);
         self.counts.usage.applied(proposal, took);
-        self.proposer.entry_took(took);
+        self.proposer.charge(proposal, usage);
         let commands = applied.len();
         let expected = self.warning_apply_duration;
         if took > expected {

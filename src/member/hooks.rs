@@ -5,6 +5,7 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 
 use super::audit::{Outcome, Record};
+pub(crate) use super::writes::propose::Lane;
 use crate::pb::quorate::command::Proposal;
 use crate::pb::quorate::command::command::Body;
 use crate::raft::Node;
@@ -25,6 +26,16 @@ pub(crate) trait LogHooks: Send + Sync {
 
     /// The maximum size of a command.
     fn request_bytes_max(&self) -> usize;
+
+    /// The lane of a command by its form: [`Lane::Renewal`], [`Lane::Small`], or [`Lane::Heavy`] if it may take long.
+    fn lane(&self, _: &Body) -> Lane {
+        Lane::Small
+    }
+
+    /// Whether a command of the heavy lane is fast with any data.
+    fn is_brief(&self, _: &Node, _: &Body) -> bool {
+        false
+    }
 
     /// Whether a connection submits commands concurrently, so that waiting for admission could reorder them.
     fn admits_in_order(&self) -> bool {

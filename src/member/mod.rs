@@ -16,6 +16,7 @@
 //! | `peers` | requests from other members |
 //! | `pipeline` | how many rounds overlap among distant members |
 //! | `statistics/` | what the metrics show |
+//! | `time_slice` | how connections share a worker thread |
 //! | `wall_clock` | the time of day on which most members agree |
 //! | `worker` | returning results to worker threads in batches |
 //!
@@ -48,6 +49,7 @@ mod peers;
 mod pipeline;
 mod reads;
 mod statistics;
+pub(crate) mod time_slice;
 pub(crate) mod wall_clock;
 pub(crate) mod worker;
 mod writes;

@@ -23,6 +23,7 @@ use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::authority::AuthorityFilter;
+use crate::member::time_slice;
 use crate::memory::Consumer;
 
 /// The maximum size of responses that are sent together.
@@ -183,6 +184,11 @@ impl<S: AsyncRead + Unpin> AsyncRead for CorkedStream<S> {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        // HTTP/2 keeps accepting calls for as long as it can read.
+        if time_slice::is_over() {
+            context.waker().wake_by_ref();
+            return Poll::Pending;
+        }
         let Inner { stream, filter, .. } = &mut *self.0.lock();
         filter.poll_read(stream, context, buffer)
     }

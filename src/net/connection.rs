@@ -11,6 +11,7 @@ use std::time::Duration;
 use ::http::{Request, Response, Version};
 use futures_util::FutureExt;
 use hyper::body::Incoming;
+use hyper::rt::Executor;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
@@ -35,6 +36,7 @@ use crate::api::redis::{self, ClientRegistry, RedisApi};
 use crate::api::shutdown::Shutdown;
 use crate::api::zookeeper::{self, ZooKeeperApi};
 use crate::config::Config;
+use crate::member::time_slice::{self, Sliced};
 use crate::member::{Member, Worker};
 use crate::memory::{Account, Charge, Consumer};
 use crate::metrics::Metrics;
@@ -75,7 +77,7 @@ pub(crate) struct Services {
     redis: Arc<RedisApi>,
     zookeeper: Arc<ZooKeeperApi>,
     dynamodb: Arc<DynamoDbApi>,
-    builder: auto::Builder<TokioExecutor>,
+    builder: auto::Builder<CallExecutor>,
 }
 
 impl Services {
@@ -143,6 +145,7 @@ impl Services {
         }
         let services = Arc::clone(self);
         let response = async move {
+            time_slice::yield_if_over().await;
             let memory = Charge::new(api.memory());
             let response = match port {
                 Port::DynamoDb => {
@@ -204,8 +207,18 @@ impl Services {
     }
 }
 
-fn builder(config: &Config) -> auto::Builder<TokioExecutor> {
-    let mut builder = auto::Builder::new(TokioExecutor::new());
+/// Runs the calls of an HTTP/2 connection within its time slice.
+#[derive(Clone)]
+struct CallExecutor;
+
+impl<F: Future<Output: Send> + Send + 'static> Executor<F> for CallExecutor {
+    fn execute(&self, call: F) {
+        TokioExecutor::new().execute(Sliced::new(call));
+    }
+}
+
+fn builder(config: &Config) -> auto::Builder<CallExecutor> {
+    let mut builder = auto::Builder::new(CallExecutor);
     builder
         .http1()
         .header_read_timeout(limits::HTTP_IDLE_TIMEOUT)
@@ -228,7 +241,7 @@ fn builder(config: &Config) -> auto::Builder<TokioExecutor> {
 }
 
 /// The builder for a connection whose client has begun to send.
-fn for_connection(builder: &auto::Builder<TokioExecutor>) -> auto::Builder<TokioExecutor> {
+fn for_connection(builder: &auto::Builder<CallExecutor>) -> auto::Builder<CallExecutor> {
     let mut builder = builder.clone();
     builder.http1().timer(HeaderTimer::default());
     builder
@@ -263,7 +276,7 @@ pub(crate) async fn serve_all(
                     tokio::select! {
                         biased;
                         () = memory.evicted() => {}
-                        () = serve(services, connection, &memory, stopped) => {}
+                        () = Sliced::first(serve(services, connection, &memory, stopped)) => {}
                     }
                 });
             }

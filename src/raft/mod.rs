@@ -42,7 +42,7 @@
 //! - `membership/`: forms clusters, and adds, replaces and removes members
 //! - `recovery/`: keeps members that lost a part of their log from voting wrongly, and gets past entries that crash them
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crate::pb::quorate::command::Proposal;
 use crate::state::{Applied, Event, Notices};
@@ -131,8 +131,8 @@ pub trait Observer: Send + Sync + 'static {
     fn models_changed(&self, notices: &Notices);
     /// Hands over the same notices once the state is unlocked, before the outcomes of the entry's commands.
     fn deliver_notices(&self, notices: Notices);
-    /// Reports how long one entry took to apply, excluding the wait for the state's lock. `applied` has the results.
-    fn took(&self, commands: &Proposal, applied: &[Applied], took: Duration);
+    /// Reports what one entry has used. `applied` has the results.
+    fn took(&self, commands: &Proposal, applied: &[Applied], usage: &EntryUsage);
     /// Called when a snapshot replaces the state, while the state is still locked.
     fn state_replaced(&self);
     /// A snapshot replaced the state, which is now at `revision`.
@@ -150,4 +150,22 @@ pub enum WriteError {
     Unknown,
     /// This member is shutting down.
     Stopped,
+}
+
+/// What applying an entry has used on this member.
+#[derive(Debug)]
+pub struct EntryUsage {
+    /// The total time, excluding the wait for the state's lock.
+    pub took: Duration,
+    /// When each command began, and when the last one ended.
+    pub marks: Vec<Instant>,
+    /// The growth of the storage's backlog.
+    pub stored_bytes: usize,
+}
+
+impl EntryUsage {
+    /// The time of each command.
+    pub fn command_times(&self) -> impl Iterator<Item = Duration> {
+        self.marks.windows(2).map(|marks| marks[1] - marks[0])
+    }
 }

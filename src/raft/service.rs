@@ -182,7 +182,8 @@ impl Peer for PeerService {
         let responses = appends::serve(&running.node, &self.peers, sender, request.into_inner());
         let mut response: Response<Self::AppendStream> = Response::new(responses);
         self.peers.version().write_metadata(response.metadata_mut());
-        self.peers.health().write_report(response.metadata_mut());
+        let backlog_bytes = running.node.replica.state.backlog_bytes();
+        self.peers.health().write_report(backlog_bytes, response.metadata_mut());
         Ok(response)
     }
 

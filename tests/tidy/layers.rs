@@ -177,6 +177,24 @@ fn check_crates(path: &str, code: &str) -> Vec<Finding> {
     findings
 }
 
+/// Checks that the member names no data model, not even in comments and tests.
+pub(crate) fn check_member(path: &str, text: &str) -> Vec<Finding> {
+    if !path.starts_with("src/member/") {
+        return Vec::new();
+    }
+    let finding = |(number, line): (usize, &str)| {
+        let name = ["redis", "zookeeper", "dynamodb"].into_iter().find(|it| line.contains(it))?;
+        Some(Finding::new(path, number + 1, format!("`{name}` belongs behind `LogHooks`")))
+    };
+    text.to_lowercase().lines().enumerate().filter_map(finding).collect()
+}
+
+#[test]
+fn data_models_are_found_in_the_member() {
+    finds("src/member/tests.rs", "//! Header.\n// For ZooKeeper.\n", "2: `zookeeper` belongs");
+    passes("src/api/a.rs", "//! Header.\n// For ZooKeeper.\n");
+}
+
 #[test]
 fn imports_that_point_left_are_found() {
     let left = [

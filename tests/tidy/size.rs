@@ -1,4 +1,6 @@
-//! Bounds on the length of files and functions.
+//! Bounds on the length of files and functions, and on the size of directories.
+
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::Finding;
 use crate::source::{functions, product_code};
@@ -6,6 +8,7 @@ use crate::{finds, passes};
 
 const FILE_LINES_MAX: usize = 600;
 const FUNCTION_LINES_MAX: usize = 70;
+const DIRECTORY_ENTRIES_MAX: usize = 22;
 
 pub(crate) fn check(path: &str, code: &str) -> Vec<Finding> {
     let mut findings = Vec::new();
@@ -25,6 +28,27 @@ pub(crate) fn check(path: &str, code: &str) -> Vec<Finding> {
         }
     }
     findings
+}
+
+/// Checks the directories of `src/`, given the `paths` of all files.
+pub(crate) fn check_directories<'p>(paths: impl Iterator<Item = &'p String>) -> Vec<Finding> {
+    let mut directories: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
+    for mut path in paths.map(String::as_str).filter(|path| path.starts_with("src/")) {
+        while let Some((parent, name)) = path.rsplit_once('/') {
+            directories.entry(parent).or_default().insert(name);
+            path = parent;
+        }
+    }
+    directories.retain(|_, names| names.len() > DIRECTORY_ENTRIES_MAX);
+    let rule = format!("more than {DIRECTORY_ENTRIES_MAX} entries: group them by topic");
+    directories.keys().map(|path| Finding::new(path, 1, &rule)).collect()
+}
+
+#[test]
+fn crowded_directories_are_found() {
+    let paths: Vec<_> = (0..=DIRECTORY_ENTRIES_MAX).map(|it| format!("src/a/{it}/b.rs")).collect();
+    assert_eq!(check_directories(paths.iter())[0].path, "src/a");
+    assert_eq!(check_directories(paths[1..].iter()), []);
 }
 
 #[test]

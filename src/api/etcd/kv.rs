@@ -5,6 +5,8 @@ use bytes::Bytes;
 use super::grpc::{Call, Code, Disconnected, ResponseQueue, ResponseSender, Status};
 use super::methods::Method;
 use super::{Api, encode, grpc};
+use crate::limits;
+use crate::member::time_slice;
 use crate::memory::Charge;
 use crate::pb::etcdserverpb::range_request::{SortOrder, SortTarget};
 use crate::pb::etcdserverpb::{
@@ -12,7 +14,6 @@ use crate::pb::etcdserverpb::{
 };
 use crate::pb::quorate::command::command::Body;
 use crate::state::{AuthError, Caller, Credential, RequestError, SizeLimit, check, txn};
-use crate::{limits, tasks};
 
 /// The number of keys in the first response of a RangeStream, as in etcd.
 const STREAM_FIRST_PART_KEYS: i64 = 10;
@@ -111,7 +112,7 @@ impl Api {
         let (responses, queue) = self.stream(call, Method::RangeStream);
         let api = self.clone();
         let interrupted = self.interrupted(call);
-        tasks::spawn("range-stream", async move {
+        time_slice::spawn("range-stream", async move {
             // Cancel-safe: either branch ends the call.
             let sent = tokio::select! {
                 biased;
@@ -141,6 +142,7 @@ impl Api {
         let mut sent = 0;
         let mut total = None;
         loop {
+            time_slice::yield_if_over().await;
             let left = limit.map(|limit| limit - sent);
             request.limit = left.map_or(keys, |left| left.min(keys));
             let part = match total {

@@ -13,7 +13,7 @@ use super::grpc::{
 };
 use super::methods::Method;
 use super::{Api, encode, grpc};
-use crate::member::{Error, KeepAlive};
+use crate::member::{Error, KeepAlive, time_slice};
 use crate::memory::Charge;
 use crate::pb::etcdserverpb::{
     LeaseGrantRequest, LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseLeasesRequest,
@@ -22,7 +22,6 @@ use crate::pb::etcdserverpb::{
 };
 use crate::pb::quorate::command::command::Body;
 use crate::pb::quorate::peer;
-use crate::tasks;
 
 /// The maximum number of pending responses on a keep-alive stream. At this limit, no more requests are read.
 const LEASE_STREAM_PENDING_MAX: usize = 4096;
@@ -89,7 +88,7 @@ impl Api {
     ) -> Result<ResponseQueue, Status> {
         let (requests, responses, queue) = self.open(call, Method::LeaseKeepAlive, body)?;
         let stream = KeepAliveStream { api: self.clone(), responses, pending: VecDeque::new() };
-        tasks::spawn("keep-alive", stream.serve(requests, self.interrupted(call)));
+        time_slice::spawn("keep-alive", stream.serve(requests, self.interrupted(call)));
         Ok(queue)
     }
 }

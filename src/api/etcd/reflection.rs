@@ -10,6 +10,7 @@ use bytes::Bytes;
 use super::grpc::{Call, Code, RequestBody, RequestStream, ResponseQueue, ResponseSender, Status};
 use super::methods::{METHODS, Method};
 use super::{Api, grpc};
+use crate::member::time_slice;
 use crate::pb::descriptors::File;
 use crate::pb::reflection::server_reflection_request::MessageRequest;
 use crate::pb::reflection::server_reflection_response::MessageResponse;
@@ -17,7 +18,6 @@ use crate::pb::reflection::{
     ErrorResponse, ExtensionNumberResponse, FileDescriptorResponse, ListServiceResponse,
     ServerReflectionRequest, ServerReflectionResponse, ServiceResponse,
 };
-use crate::tasks;
 
 impl Api {
     /// ServerReflectionInfo: a stream with one response for each request.
@@ -30,7 +30,7 @@ impl Api {
         let (requests, responses, queue) = self.open(call, method, body)?;
         let api = self.clone();
         let interrupted = self.interrupted(call);
-        tasks::spawn("reflection", async move {
+        time_slice::spawn("reflection", async move {
             // Cancel-safe: either branch ends the call.
             let served = tokio::select! {
                 biased;

@@ -15,13 +15,14 @@ use super::grpc::{Call, Code, RequestBody, RequestStream, ResponseQueue, Respons
 use super::long_lived::login_status;
 use super::methods::Method;
 use super::{Api, encode, grpc};
+use crate::member::time_slice;
 use crate::memory::Charge;
 use crate::pb::etcdserverpb::watch_create_request::FilterType;
 use crate::pb::etcdserverpb::watch_request::RequestUnion;
 use crate::pb::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
 use crate::state::Access;
 use crate::watch::{self, Delivery, Frame, Keys, SharedEvent, WatchStream};
-use crate::{clock, limits, tasks};
+use crate::{clock, limits};
 
 /// The watch id in the response if a watcher could not be created, as in etcd.
 const INVALID_ID: i64 = -1;
@@ -50,7 +51,7 @@ impl Api {
             prefix,
             memory: Charge::new(&self.memory),
         };
-        tasks::spawn("watch-stream", client.run(requests, self.interrupted(call)));
+        time_slice::spawn("watch-stream", client.run(requests, self.interrupted(call)));
         Ok(queue)
     }
 }

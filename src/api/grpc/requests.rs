@@ -13,6 +13,7 @@ use super::call::Call;
 use super::message::{self, RequestBody, UNEXPECTED_EOF};
 use super::prefix::{PREFIX_BYTES, message_bytes};
 use super::status::{Code, Status};
+use crate::member::time_slice;
 use crate::memory::{Charge, Consumer};
 
 /// The flow-control window of a client's stream: how many bytes of requests the connection buffers for that stream.
@@ -49,6 +50,7 @@ impl<B: RequestBody> RequestStream<B> {
         if self.has_failed {
             return None;
         }
+        time_slice::yield_if_over().await;
         let next = self.receive().await.transpose();
         self.has_failed = matches!(next, Some(Err(_)));
         next

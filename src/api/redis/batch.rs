@@ -23,6 +23,7 @@ use super::output::memory_bytes;
 use super::service::WrittenPart;
 use super::session::{Call, Session};
 use crate::member::Error;
+use crate::member::time_slice;
 use crate::memory::{Charge, SMALL_BYTES_MAX};
 use crate::pb::quorate::command::{RedisCommand, RedisCommands};
 use crate::state::RequestError;
@@ -217,6 +218,7 @@ impl Session {
 
     /// Executes `batch` and writes its replies.
     pub(super) async fn execute(&mut self, batch: Batch, connection: &mut Connection) {
+        time_slice::yield_if_over().await;
         let mut calls = Vec::with_capacity(batch.calls);
         let mut order = Vec::with_capacity(batch.steps.len());
         for (step, is_wanted) in batch.steps {
@@ -352,6 +354,7 @@ impl Session {
                 replies.refuse(part.len());
                 continue;
             }
+            time_slice::yield_if_over().await;
             let read = self.read(part, &mut reserve).await.transpose()?;
             // Report these errors as retryable: a read has no effect.
             let read = read.map_err(|error| match error {

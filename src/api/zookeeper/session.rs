@@ -28,7 +28,7 @@ use super::sasl::Exchange;
 use super::server::ZooKeeperApi;
 use super::service::{ConnectionStatistics, ConnectionStatus, Rejection, ZooKeeperConnection};
 use crate::clock;
-use crate::member::{Client, Error, StateGuard};
+use crate::member::{Client, Error, StateGuard, time_slice};
 use crate::memory::{Charge, OutOfMemory};
 use crate::state::RequestError;
 
@@ -134,6 +134,7 @@ impl Session {
     pub(super) async fn run(&mut self, connection: &mut Connection) -> Result<(), End> {
         self.link.events().charge_to(connection.consumer());
         loop {
+            time_slice::yield_if_over().await;
             self.take_frames(connection)?;
             connection.charge(self.memory_bytes());
             // Send events only while the client keeps reading. Otherwise they stay in their queue, which is bounded.

@@ -37,8 +37,7 @@ pub struct Usage(Mutex<BTreeMap<Api, BTreeMap<String, Totals>>>);
 
 impl Usage {
     /// Records that applying an entry took `took`. The time is divided equally among the entry's commands. That is
-    /// accurate enough, because once entries become slow, expensive commands of different users are put into separate
-    /// entries.
+    /// accurate enough, because once entries become slow, expensive commands get an entry each.
     pub(crate) fn applied(&self, proposal: &Proposal, took: Duration) {
         let count: usize = proposal.groups.iter().map(|group| group.commands.len()).sum();
         let Some(each) = took.checked_div(u32::try_from(count).unwrap_or(u32::MAX)) else { return };

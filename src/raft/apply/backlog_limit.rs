@@ -1,4 +1,4 @@
-//! Backpressure: waits until the storage has written most of its queue.
+//! Backpressure: waits while the storage's queue is too long.
 
 use std::sync::Arc;
 
@@ -17,10 +17,10 @@ impl BacklogLimit {
         BacklogLimit { bytes_max, drained: Arc::default() }
     }
 
-    /// Subscribes to `backend`, which sends a notification when its queue has shrunk to half of the limit.
+    /// Subscribes to `backend`, which sends a notification when its queue has shrunk to seven eighths of the limit.
     pub(crate) fn attach(&self, backend: &dyn Backend) {
         let drained = Arc::clone(&self.drained);
-        backend.on_drain(self.bytes_max / 2, Box::new(move || drained.notify_one()));
+        backend.on_drain(self.bytes_max / 8 * 7, Box::new(move || drained.notify_one()));
     }
 
     /// Waits while the queue is longer than the limit. `backlog_bytes` returns its current length.

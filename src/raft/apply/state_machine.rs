@@ -7,6 +7,7 @@
 //! - The raft thread never reads from the storage. Another thread loads the values that an entry needs, or applies the
 //!   entry.
 
+use std::cell::RefCell;
 use std::io;
 use std::pin::pin;
 use std::sync::Arc;
@@ -29,7 +30,7 @@ use crate::raft::replica::{Replica, to_io_error};
 use crate::raft::replication::offload;
 use crate::raft::snapshot::{self, Snapshot, SnapshotData};
 use crate::raft::types::{LogId, SnapshotMeta, StoredMembership, TypeConfig};
-use crate::raft::{GroupId, codec, proposal};
+use crate::raft::{EntryUsage, GroupId, codec, proposal};
 use crate::state::{
     Api, ApplyPlan, DiskCalls, EntryReads, Event, Position, Preloaded, Revision, State,
 };
@@ -233,19 +234,22 @@ fn apply_commands(
     proposal: &Proposal,
     report: &dyn Fn(Progress),
 ) -> io::Result<()> {
-    let began = clock::now();
+    let (began, backlog_bytes) = (clock::now(), state.backend().backlog_bytes());
+    let marks = RefCell::new(Vec::new());
     state.limit_results(replica.observer.outcome_bytes_max());
     state.set_time_of_day(proposal.time_of_day_ms);
     state.set_limits(proposal.limits);
     let commands = commands_of(replica, proposal);
     let before = |position| {
         report(Progress::Before(position));
+        marks.borrow_mut().push(clock::now());
         fail::fail_point!("apply_put_of_key", |key| crash_in_put(proposal, position, key));
     };
     let applied = state.apply_observed(at, proposal.time_unix_ms, commands, &before);
     let mut applied = applied.map_err(to_io_error)?;
     report(Progress::Applied);
     let notices = state.take_notices().inspect(|it| replica.observer.models_changed(it));
+    let stored_bytes = state.backend().backlog_bytes().saturating_sub(backlog_bytes);
     let state_ms = state.time_unix_ms();
     let cluster_version = state.cluster_version();
     let auth_revision = state.auth().active_revision();
@@ -259,8 +263,8 @@ fn apply_commands(
     if proposal.time_unix_ms > 0 {
         replica.clock.applied(at, state_ms, now);
     }
-    let took = now.saturating_duration_since(began);
-    replica.observer.took(proposal, &applied, took);
+    let usage = EntryUsage { took: now - began, marks: marks.take(), stored_bytes };
+    replica.observer.took(proposal, &applied, &usage);
     let mut events: Vec<Event> = Vec::new();
     let events_omitted = applied.iter().any(|applied| applied.events_omitted);
     for applied in &mut applied {

@@ -32,6 +32,8 @@ pub(crate) struct Report {
     /// The member cannot connect to its leader, so it can forward no requests.
     pub(crate) is_locked_out: bool,
     pub(crate) capacity: Capacity,
+    /// What the storage has yet to write.
+    pub(crate) backlog_bytes: usize,
 }
 
 impl Report {
@@ -56,10 +58,11 @@ impl Report {
         let problem = self.problem.map_or(0, |problem| problem as u8);
         let is_locked_out = u8::from(self.is_locked_out);
         format!(
-            "{problem},{},{},{is_locked_out},{}",
+            "{problem},{},{},{is_locked_out},{},{}",
             self.flush.as_micros(),
             self.delay.as_millis(),
-            self.capacity.encode()
+            self.capacity.encode(),
+            self.backlog_bytes
         )
     }
 
@@ -70,7 +73,9 @@ impl Report {
         let flush = Duration::from_micros(numbers.next()?);
         let delay = Duration::from_millis(numbers.next()?);
         let is_locked_out = numbers.next()? == 1;
-        Some(Report { problem, flush, delay, is_locked_out, capacity: Capacity::decode(numbers) })
+        let capacity = Capacity::decode(numbers);
+        let backlog_bytes = numbers.next().unwrap_or(0) as usize;
+        Some(Report { problem, flush, delay, is_locked_out, capacity, backlog_bytes })
     }
 }
 
@@ -95,6 +100,9 @@ struct Inner {
     /// How long the oldest entry had been waiting at the last check.
     waited: Duration,
     reports: BTreeMap<u64, Report>,
+    /// On the leader, the other voters that respond, and how many of them a majority needs.
+    followers: Vec<u64>,
+    followers_needed: usize,
     to_send: BTreeMap<u64, Briefing>,
     received: Option<(Briefing, Instant)>,
 }
@@ -140,6 +148,19 @@ impl HealthExchange {
         inner.to_send = briefings;
     }
 
+    pub(super) fn set_followers(&self, followers: Vec<u64>, needed: usize) {
+        let mut inner = self.0.lock();
+        (inner.followers, inner.followers_needed) = (followers, needed);
+    }
+
+    /// The longest backlog among the followers of the leader's best majority; 0 on other members.
+    pub(super) fn majority_backlog_bytes(&self) -> usize {
+        let Inner { followers, followers_needed, reports, .. } = &*self.0.lock();
+        let all = || followers.iter().map(|id| reports.get(id).map_or(0, |it| it.backlog_bytes));
+        let suffices = |max: &usize| all().filter(|it| it <= max).count() >= *followers_needed;
+        all().filter(suffices).min().unwrap_or(0)
+    }
+
     /// Forgets a member that was removed.
     pub(crate) fn remove(&self, member: u64) {
         self.0.lock().reports.remove(&member);
@@ -163,9 +184,9 @@ impl HealthExchange {
         }
     }
 
-    /// Adds this member's report to a response.
-    pub(crate) fn write_report(&self, metadata: &mut MetadataMap) {
-        write(metadata, &self.0.lock().own.encode());
+    /// Adds this member's report to a response. The backlog changes too fast to be taken from the last check.
+    pub(crate) fn write_report(&self, backlog_bytes: usize, metadata: &mut MetadataMap) {
+        write(metadata, &Report { backlog_bytes, ..self.0.lock().own }.encode());
     }
 
     /// Records the report in a response of `follower`.
@@ -202,10 +223,10 @@ mod tests {
         for problem in Problem::ALL.map(Some).into_iter().chain([None]) {
             let report = Report { problem, flush: 2 * MS, delay: 250 * MS, ..Report::default() };
             exchange.set_own(report, Duration::ZERO);
-            exchange.write_report(&mut metadata);
+            exchange.write_report(0, &mut metadata);
             assert_eq!(received(&metadata), report);
         }
-        write(&mut metadata, "99,1000,1,1,1,2,3,7");
+        write(&mut metadata, "99,1000,1,1,1,2,3,4,7");
         let capacity = Capacity { data_bytes: 1024, memory_bytes: 2048, disk_bytes: 3072 };
         assert_eq!(
             received(&metadata),
@@ -214,7 +235,8 @@ mod tests {
                 flush: MS,
                 delay: MS,
                 is_locked_out: true,
-                capacity
+                capacity,
+                backlog_bytes: 4
             }
         );
         assert_eq!(received(&MetadataMap::new()), Report::default());

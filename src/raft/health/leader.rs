@@ -92,6 +92,7 @@ impl Node {
             if !self.is_leader() {
                 clock.run_until(None, now);
                 self.peers().health().set_briefings(self.member_id(), BTreeMap::new());
+                self.peers().health().set_followers(Vec::new(), 0);
                 candidates.choose(&[], now);
                 locked_out.choose(&[], now);
                 continue;
@@ -182,6 +183,10 @@ impl Node {
         };
         let briefings = self.members().into_iter().filter_map(|member| briefing(member.id));
         self.peers().health().set_briefings(self.member_id(), briefings.collect());
+        let followers = voters.successors(self.member_id()).map(|(id, _)| id).collect();
+        self.peers()
+            .health()
+            .set_followers(followers, voters.sets.last().map_or(0, BTreeSet::len) / 2);
     }
 
     /// The voter to which this leader should hand over `now`, and the reason.

@@ -71,6 +71,11 @@ impl Node {
         briefing.map_or(Duration::ZERO, |briefing| briefing.distance)
     }
 
+    /// How many bytes this member's storage has yet to write. On the leader, that of a majority if it is further behind.
+    pub fn backlog_bytes(&self) -> usize {
+        self.replica.state.backlog_bytes().max(self.peers().health().majority_backlog_bytes())
+    }
+
     /// Waits until a check finds a status that satisfies `condition`.
     pub async fn wait_health(&self, condition: impl Fn(Health) -> bool) {
         // The sender lives as long as `self`.

@@ -33,7 +33,11 @@ const SLOW_CHECKS: u32 = 8;
 struct Monitor {
     backlog: Backlog,
     leaderless_for: Duration,
-    stalled_for: Duration,
+    overdue_for: Duration,
+    /// The applied index and the storage's backlog at the last check, and how long neither has improved.
+    applied: u64,
+    backlog_bytes: usize,
+    stuck_for: Duration,
     /// How long the others have had a majority since this member found damage.
     spare_for: Duration,
     slow_checks: u32,
@@ -54,10 +58,15 @@ impl Monitor {
         let delay_max = delay_max + common_flush * FLUSHES_PER_ENTRY_MAX;
 
         let is_overdue = self.backlog.is_overdue(node.sample(), interval, delay_max);
-        let is_stalled = is_overdue || unwritten_for >= delay_max;
-        self.stalled_for =
-            if is_stalled { (self.stalled_for + interval).max(delay_max) } else { Duration::ZERO };
-        let waited = self.stalled_for.max(self.backlog.age()).max(unwritten_for);
+        let is_overdue = is_overdue || unwritten_for >= delay_max;
+        self.overdue_for =
+            if is_overdue { (self.overdue_for + interval).max(delay_max) } else { Duration::ZERO };
+        let waited = self.overdue_for.max(self.backlog.age()).max(unwritten_for);
+        let hangs = self.stuck_for(node, interval).max(unwritten_for) >= delay_max;
+        let is_outpaced =
+            is_overdue && node.members().len() > 1 && best.is_none_or(|best| best.outpaces(waited));
+        // A member that makes progress is only overloaded, unless another one keeps up.
+        let is_stalled = is_overdue && (hangs || is_outpaced);
         self.delay = waited.max(self.delay * 7 / 8);
         let has_leader = node.has_leader();
         self.leaderless_for =
@@ -70,8 +79,8 @@ impl Monitor {
         health.set(Problem::NoLeader, is_cut_off);
         health.set(Problem::Stalled, is_stalled);
         health.set(Problem::LogHangs, unwritten_for >= delay_max);
-        let is_outpaced = is_stalled && best.is_none_or(|best| best.outpaces(waited));
-        health.is_out_of_service = (is_cut_off || is_outpaced) && node.members().len() > 1;
+        health.is_out_of_service =
+            is_stalled && is_outpaced || is_cut_off && node.members().len() > 1;
         let is_spare = has_leader && briefing.is_some_and(|briefing| briefing.is_spare);
         let may_leave = health.has(Problem::Damaged) && is_spare && !node.is_leader();
         self.spare_for = if may_leave { self.spare_for + interval } else { Duration::ZERO };
@@ -86,6 +95,15 @@ impl Monitor {
             node.campaigns.postpone(timeout);
         }
         health
+    }
+
+    /// How long no entry has been applied, and the storage has written nothing.
+    fn stuck_for(&mut self, node: &Node, interval: Duration) -> Duration {
+        let (applied, backlog_bytes) = (node.applied_index(), node.replica.state.backlog_bytes());
+        let has_advanced = applied != self.applied || backlog_bytes < self.backlog_bytes;
+        (self.applied, self.backlog_bytes) = (applied, backlog_bytes);
+        self.stuck_for = if has_advanced { Duration::ZERO } else { self.stuck_for + interval };
+        self.stuck_for
     }
 
     /// Whether the disk has been much slower than that of the `best` other voter for a while.

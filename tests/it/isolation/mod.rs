@@ -11,3 +11,4 @@ mod liveness;
 mod long_entries;
 mod shares;
 mod small_cluster;
+mod turns;

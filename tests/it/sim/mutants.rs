@@ -79,7 +79,7 @@ const MUTANTS: &[(&str, &str)] = &[
     ("mutant_redis_watch_nothing", "EXEC ignores the watched keys."),
     (
         "mutant_starve_followers",
-        "Commands of the leader's own clients always precede those of followers.",
+        "Followers get no turns, and queue behind the leader's own clients.",
     ),
     ("mutant_count_who_has_nothing", "Members without data count when a cluster starts with data."),
     (

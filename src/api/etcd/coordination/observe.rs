@@ -15,10 +15,10 @@ use crate::api::etcd::Api;
 use crate::api::etcd::grpc::{self, Call, Disconnected, ResponseQueue, ResponseSender, Status};
 use crate::api::etcd::long_lived::login_status;
 use crate::api::etcd::methods::Method;
+use crate::member::time_slice;
 use crate::pb::mvccpb::KeyValue;
 use crate::pb::v3electionpb::{LeaderRequest, LeaderResponse};
 use crate::state::{Access, Caller, Event, EventKind};
-use crate::tasks;
 use crate::watch::{Delivery, Keys, SharedEvent, WatchRequest, WatchStream};
 
 impl Api {
@@ -29,7 +29,7 @@ impl Api {
         let api = self.clone();
         let waiters = WaitQueue::new(&name);
         let observer = Observer { api, queue: waiters, responses, last_sent: Default::default() };
-        tasks::spawn("observe", observer.run(self.interrupted(call)));
+        time_slice::spawn("observe", observer.run(self.interrupted(call)));
         Ok(queue)
     }
 }

@@ -24,7 +24,7 @@ use prost::Message;
 use crate::api::etcd::Api;
 use crate::api::etcd::grpc::{Code, Status};
 use crate::level::V0_5;
-use crate::member::{Error, QueuePosition};
+use crate::member::{Error, QueuePosition, time_slice};
 use crate::pb::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use crate::pb::etcdserverpb::request_op::Request;
 use crate::pb::etcdserverpb::{
@@ -36,7 +36,6 @@ use crate::pb::quorate::command::QueueCall;
 use crate::pb::quorate::command::command::Body;
 use crate::pb::quorate::command::queue_call::Action;
 use crate::state::{Access, Caller, EventKind, KeyRange, OpResult, Response, TxnResult, check};
-use crate::tasks;
 use crate::watch::{Keys, WatchRequest};
 
 /// The TTL in seconds of the lease that Lock and Election grant if the client has none, as in etcd.
@@ -191,7 +190,7 @@ impl Drop for QueueEntry {
         if let Some(action) = self.on_drop
             && tokio::runtime::Handle::try_current().is_ok()
         {
-            tasks::spawn("leave-queue", leave(self.api.clone(), self.command(action)));
+            time_slice::spawn("leave-queue", leave(self.api.clone(), self.command(action)));
         }
     }
 }
@@ -258,7 +257,7 @@ impl Api {
         };
         // Join in a separate task, which runs to completion even if the client disconnects. After a disconnect, the
         // task's result is dropped, and that reports the call as canceled.
-        let joined = tasks::spawn("join-queue", joining).await;
+        let joined = time_slice::spawn("join-queue", joining).await;
         joined.map_err(|disconnected| Status::new(Code::Unavailable, disconnected.to_string()))?
     }
 

@@ -32,8 +32,8 @@ use tokio::sync::mpsc;
 use super::call::Gateway;
 use super::stream::TextBody;
 use crate::api::grpc::Body;
+use crate::member::time_slice;
 use crate::memory::{Charge, Consumer};
-use crate::tasks;
 
 /// The constant of the opening handshake (RFC 6455, 1.3).
 const HANDSHAKE_GUID: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
@@ -85,7 +85,7 @@ pub(super) fn upgrade<B>(gateway: &Gateway, mut request: Request<B>) -> Response
         call.headers_mut().insert(AUTHORIZATION, token);
     }
     let upgraded = hyper::upgrade::on(&mut request);
-    tasks::spawn("web-socket", serve(gateway.clone(), call, sender, upgraded));
+    time_slice::spawn("web-socket", serve(gateway.clone(), call, sender, upgraded));
 
     let mut response = Response::new(Body::Empty);
     *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;

@@ -1,5 +1,6 @@
 //! INFO: server statistics in the Redis format.
 
+use std::sync::LazyLock;
 use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
@@ -16,6 +17,9 @@ const PERSISTENCE: &str = "loading:0\nasync_loading:0\nrdb_changes_since_last_sa
     rdb_last_bgsave_status:ok\nrdb_last_bgsave_time_sec:0\naof_enabled:1\naof_rewrite_in_progress:0\n\
     aof_last_bgrewrite_status:ok\naof_last_write_status:ok\n";
 
+/// All sections, in the order of the output.
+const SECTIONS: &str = "Server Clients Memory Persistence Stats Replication CPU Modules Commandstats Errorstats Cluster Keyspace";
+
 /// Sections that are not part of the default output.
 const ON_REQUEST: [&str; 1] = ["Commandstats"];
 
@@ -30,55 +34,56 @@ fn human(bytes: u64) -> String {
     }
 }
 
+/// Whether INFO with `arguments` includes `section`.
+fn is_requested(section: &str, arguments: &[Bytes]) -> bool {
+    let has = |name: &str| arguments[1..].iter().any(|it| it.eq_ignore_ascii_case(name.as_bytes()));
+    let wants_default = arguments.len() == 1 || has("default");
+    wants_default && !ON_REQUEST.contains(&section)
+        || has(section)
+        || has("all")
+        || has("everything")
+}
+
 /// The reply to INFO with `arguments`. `sections` has the name and the lines of each section.
 pub(super) fn select_sections(sections: &[(&str, String)], arguments: &[Bytes]) -> Reply {
-    let is = |word: &Bytes, wanted: &str| word.eq_ignore_ascii_case(wanted.as_bytes());
-    let wants = |section: &str| {
-        let is_default = !ON_REQUEST.contains(&section);
-        arguments.len() == 1 && is_default
-            || arguments[1..].iter().any(|word| {
-                is(word, section)
-                    || is(word, "all")
-                    || is(word, "everything")
-                    || is(word, "default") && is_default
-            })
-    };
-    let wanted = sections.iter().filter(|(name, _)| wants(name));
+    let wanted = sections.iter().filter(|(name, _)| is_requested(name, arguments));
     let text: Vec<String> = wanted.map(|(name, lines)| format!("# {name}\n{lines}")).collect();
     Reply::Verbatim(text.join("\n").replace('\n', "\r\n"))
 }
 
 impl Session {
     pub(crate) async fn info(&self, arguments: &[Bytes]) -> Reply {
-        self.count_scripts().await;
-        let process = Process::read();
-        let sections = [
-            ("Server", self.server_info().await),
-            ("Clients", self.client_info()),
-            ("Memory", self.memory_info(process).await),
-            (
-                "Persistence",
-                format!("{PERSISTENCE}rdb_last_save_time:{}\n", clock::unix_ms() / 1000),
-            ),
-            ("Stats", self.stats_info()),
-            ("Replication", self.replication_info()),
-            (
-                "CPU",
-                format!(
+        if ["Stats", "Commandstats", "Errorstats"].iter().any(|name| is_requested(name, arguments))
+        {
+            self.count_scripts().await;
+        }
+        let process = LazyLock::new(Process::read);
+        let mut sections = Vec::new();
+        for name in SECTIONS.split(' ').filter(|name| is_requested(name, arguments)) {
+            let lines = match name {
+                "Server" => self.server_info().await,
+                "Clients" => self.client_info(),
+                "Memory" => self.memory_info(*process).await,
+                "Persistence" => {
+                    format!("{PERSISTENCE}rdb_last_save_time:{}\n", clock::unix_ms() / 1000)
+                }
+                "Stats" => self.stats_info(),
+                "Replication" => self.replication_info(),
+                "CPU" => format!(
                     "used_cpu_sys:{:.6}\nused_cpu_user:{:.6}\nused_cpu_sys_children:0.000000\n\
                      used_cpu_user_children:0.000000\n",
                     process.system_seconds, process.user_seconds,
                 ),
-            ),
-            ("Modules", String::new()),
-            ("Commandstats", self.api.registry.stats.command_lines()),
-            ("Errorstats", self.api.registry.stats.error_lines()),
-            (
-                "Cluster",
-                format!("cluster_enabled:{}\n", u8::from(self.mode == ServerMode::Cluster)),
-            ),
-            ("Keyspace", self.keyspace_info()),
-        ];
+                "Commandstats" => self.api.registry.stats.command_lines(),
+                "Errorstats" => self.api.registry.stats.error_lines(),
+                "Cluster" => {
+                    format!("cluster_enabled:{}\n", u8::from(self.mode == ServerMode::Cluster))
+                }
+                "Keyspace" => self.keyspace_info(),
+                _ => String::new(),
+            };
+            sections.push((name, lines));
+        }
         select_sections(&sections, arguments)
     }
 

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 
 use super::clock::RedisClock;
-use super::{LocalRedisState, RedisService, audit};
+use super::{LocalRedisState, RedisService, audit, lanes};
 use crate::level::V0_4;
 use crate::limits;
-use crate::member::hooks::{Amendment, Describe, LogHooks};
+use crate::member::hooks::{Amendment, Describe, Lane, LogHooks};
 use crate::member::{Client, FrontEnd, Member};
 use crate::pb::quorate::command::Proposal;
 use crate::pb::quorate::command::command::Body;
@@ -40,6 +40,17 @@ impl LogHooks for LocalRedisState {
         let bytes_max = if room_bytes == 0 { 0 } else { bytes.saturating_add(room_bytes) };
         redis.keys_bytes_max = Some(bytes_max);
         true
+    }
+
+    fn lane(&self, command: &Body) -> Lane {
+        match command {
+            Body::Redis(redis) if lanes::may_take_long(redis) => Lane::Heavy,
+            _ => Lane::Small,
+        }
+    }
+
+    fn is_brief(&self, node: &Node, command: &Body) -> bool {
+        matches!(command, Body::Redis(redis) if self.brief.contains(redis, &node.replica().state))
     }
 
     fn audit(&self, command: &Body) -> Option<Describe> {

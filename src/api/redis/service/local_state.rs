@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use quorate_redis::reply::Data;
 
 use super::clock::RedisClock;
+use super::lanes::BriefCommands;
 use super::metrics::RedisClients;
 use super::missed::MissedMessages;
 use super::pubsub::PubSub;
@@ -37,6 +38,7 @@ pub(crate) struct LocalRedisState {
     /// Number of checks for eviction so far.
     pub(super) checks: AtomicU32,
     pub(crate) clock: RedisClock,
+    pub(super) brief: BriefCommands,
     pub(super) addresses: OnceLock<RedisAddresses>,
     /// The addresses that the other members have last reported, by member id.
     pub(super) other_endpoints: Mutex<BTreeMap<u64, Vec<RedisEndpoint>>>,

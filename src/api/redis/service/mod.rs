@@ -11,6 +11,7 @@
 //! | `eviction` | removing keys when memory is nearly full |
 //! | `invalidations` | the queue of messages that invalidate a client's cache |
 //! | `hooks`, `audit`, `metrics` | what the member calls; audit records; metrics |
+//! | `lanes` | which commands may take long, for the queue of writes |
 //! | `local_state` | this member's data for Redis besides the keys |
 //! | `missed` | which members have missed pub/sub messages |
 //! | `patterns` | finding the subscribed patterns that a channel matches |
@@ -30,6 +31,7 @@ mod endpoints;
 mod eviction;
 mod hooks;
 mod invalidations;
+mod lanes;
 mod local_state;
 mod metrics;
 mod missed;

@@ -4,13 +4,16 @@ use std::sync::Arc;
 
 use super::connections::Connections;
 use super::{LocalZooKeeperState, ZooKeeperService, audit};
-use crate::member::hooks::{Amendment, Describe, LogHooks};
+use crate::member::hooks::{Amendment, Describe, Lane, LogHooks};
 use crate::member::{Client, FrontEnd, Member, Worker};
 use crate::pb::quorate::command::Proposal;
 use crate::pb::quorate::command::command::Body;
 use crate::raft::Node;
 use crate::state::{Api, Notices};
 use crate::{limits, tasks};
+
+/// Larger commands are expensive, because they can have thousands of operations.
+const EXPENSIVE_BYTES: usize = 256 * 1024;
 
 impl LogHooks for LocalZooKeeperState {
     fn api(&self) -> Api {
@@ -20,6 +23,14 @@ impl LogHooks for LocalZooKeeperState {
     fn request_bytes_max(&self) -> usize {
         // One command can hold several requests. The connection limits the size of each request.
         limits::REQUEST_BYTES_MAX
+    }
+
+    fn lane(&self, command: &Body) -> Lane {
+        match command {
+            Body::Zookeeper(it) if quorate_zookeeper::Command::is_renewal(it) => Lane::Renewal,
+            Body::Zookeeper(it) if it.len() > EXPENSIVE_BYTES => Lane::Heavy,
+            _ => Lane::Small,
+        }
     }
 
     fn admits_in_order(&self) -> bool {

@@ -1,29 +1,34 @@
-//! A log entry that is being built, and its limits: size, number of commands, and estimated time to apply.
+//! The items of the queue, and how many of them fit into a log entry: by size, number and estimated time to apply.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tokio::sync::oneshot;
 
-use super::share::{Lane, Share};
+use super::lane::Lane;
 use crate::limits;
+use crate::member::time_slice::Connection;
 use crate::member::worker::ReplySlot;
 use crate::pb::quorate::command::{Command, Group};
 use crate::raft::WriteError;
-use crate::state::State;
+use crate::state::{Api, State, requests_in};
 
 /// The maximum difference between the deadlines of the commands in a group. The limit is needed because all commands of
 /// a group time out together, at the latest of their deadlines. Deadlines usually differ by milliseconds, but after a
 /// leader change they can differ by up to the request timeout.
 const GROUP_DEADLINES_MAX: Duration = Duration::from_secs(1);
 
-/// While the state is busy, apply times cannot be estimated. A group is then limited to this many ordinary commands.
+/// While the state is busy, apply times cannot be estimated. A group is then limited to this many commands.
 const UNESTIMATED_COMMANDS_MAX: usize = 64;
+
+/// The time that is charged for replicating and storing a byte.
+const NANOS_PER_BYTE: u64 = 10;
 
 /// A command of this member's clients.
 pub(super) struct QueuedCommand {
     pub(super) command: Command,
     pub(super) bytes: usize,
-    pub(super) share: Share,
+    pub(super) connection: Option<Arc<Connection>>,
     pub(super) slot: ReplySlot,
     pub(super) deadline: Instant,
 }
@@ -37,8 +42,58 @@ pub(super) struct ForwardedGroup {
     pub(super) done: oneshot::Sender<Result<(), WriteError>>,
 }
 
+#[expect(clippy::large_enum_variant, reason = "a box would add an allocation to the usual case")]
+pub(super) enum Waiting {
+    Local(QueuedCommand),
+    Forwarded(ForwardedGroup),
+}
+
+impl Waiting {
+    /// At least one command.
+    pub(super) fn commands(&self) -> &[Command] {
+        match self {
+            Waiting::Local(queued) => std::slice::from_ref(&queued.command),
+            Waiting::Forwarded(forwarded) => &forwarded.group.commands,
+        }
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        match self {
+            Waiting::Local(queued) => queued.bytes,
+            Waiting::Forwarded(forwarded) => forwarded.bytes,
+        }
+    }
+
+    /// The number of requests. A command may bundle many.
+    pub(super) fn weight(&self) -> usize {
+        self.commands().iter().map(|it| it.body.as_ref().map_or(1, requests_in)).sum()
+    }
+
+    /// The charge for the bytes. The time to apply is charged once it is known.
+    pub(super) fn cost(&self) -> Duration {
+        Duration::from_nanos(self.bytes() as u64 * NANOS_PER_BYTE)
+    }
+
+    /// Whose turn the item takes. A group takes that of its first command.
+    pub(super) fn path(&self) -> [u64; 4] {
+        match self {
+            Waiting::Local(it) => path(&it.command, 0, it.connection.as_deref()),
+            Waiting::Forwarded(it) => path(&it.group.commands[0], it.group.origin, None),
+        }
+    }
+}
+
+/// The API, user, member and connection of `command`. This member is 0. Users with equal hashes share their turns.
+pub(super) fn path(command: &Command, member: u64, connection: Option<&Connection>) -> [u64; 4] {
+    let user =
+        if command.is_own { u64::MAX } else { crc32c::crc32c(command.user.as_bytes()).into() };
+    [Api::of(command) as u64, user, member, connection.map_or(0, |it| it.id)]
+}
+
 /// A log entry that is being built.
 pub(super) struct EntryBuilder {
+    pub(super) lane: Lane,
+    bytes_max: usize,
     /// The term in which it will be written.
     pub(super) term: u64,
     pub(super) bytes: usize,
@@ -50,31 +105,31 @@ pub(super) struct EntryBuilder {
 }
 
 impl EntryBuilder {
-    pub(super) fn new(term: u64) -> EntryBuilder {
+    pub(super) fn new(lane: Lane, term: u64, bytes_max: usize) -> EntryBuilder {
         let (commands, groups, forwarded) = Default::default();
-        EntryBuilder { term, bytes: 0, commands, groups, forwarded }
-    }
-
-    pub(super) fn is_full(&self) -> bool {
-        self.bytes >= limits::PROPOSAL_BYTES_MAX
+        EntryBuilder { lane, bytes_max, term, bytes: 0, commands, groups, forwarded }
     }
 
     /// Whether `next` can be added.
-    pub(super) fn fits(&self, next: &QueuedCommand) -> bool {
-        let Some(first) = self.commands.first() else { return !self.is_full() };
+    pub(super) fn fits(&self, next: &Waiting) -> bool {
+        let (Waiting::Local(next), Some(first)) = (next, self.commands.first()) else {
+            return self.bytes < self.bytes_max;
+        };
         let spread = next.deadline.max(first.deadline) - next.deadline.min(first.deadline);
-        self.bytes + next.bytes <= limits::PROPOSAL_BYTES_MAX
+        self.bytes + next.bytes <= self.bytes_max
             && self.commands.len() < limits::PROPOSAL_COMMANDS_MAX
             && spread <= GROUP_DEADLINES_MAX
     }
 
-    pub(super) fn add_command(&mut self, next: QueuedCommand) {
-        self.bytes += next.bytes;
-        self.commands.push(next);
-    }
-
-    /// Adds a group of a follower, if it may still be written.
-    pub(super) fn add_group(&mut self, next: ForwardedGroup) {
+    /// Adds a command, or a group of a follower if that may still be written.
+    pub(super) fn add(&mut self, next: Waiting) {
+        let next = match next {
+            Waiting::Forwarded(group) => group,
+            Waiting::Local(queued) => {
+                self.bytes += queued.bytes;
+                return self.commands.push(queued);
+            }
+        };
         if next.term != self.term {
             // The follower will resend the group to the current leader.
             next.done.send(Err(WriteError::NotAppended)).ok();
@@ -94,7 +149,10 @@ impl EntryBuilder {
             _ if self.commands.len() <= 1 => return Vec::new(),
             Some(state) => state.affordable(self.commands.iter().map(|queued| &queued.command)),
             None => {
-                let is_expensive = |queued: &QueuedCommand| queued.share.lane == Lane::Expensive;
+                // An entry that runs out of time cannot defer etcd's commands.
+                let is_expensive = |it: &QueuedCommand| {
+                    self.lane > Lane::Brief && Api::of(&it.command) == Api::Etcd
+                };
                 let first_expensive = self.commands.iter().position(is_expensive);
                 first_expensive.unwrap_or(self.commands.len()).min(UNESTIMATED_COMMANDS_MAX)
             }

@@ -2,7 +2,7 @@
 //!
 //! The requests of all worker threads are queued together. A task on the raft thread takes all queued commands and
 //! writes them as one *group*. A leader writes the group to its own log, and a follower forwards it to the leader.
-//! [`Batching`] decides when to write.
+//! The [`Queue`] decides when to write.
 //!
 //! Every member applies every entry, and so computes every outcome. The member whose clients are waiting recognises its
 //! group by three fields: the origin (its member id), the epoch (a random number chosen at each start) and a sequence
@@ -11,9 +11,8 @@
 //!
 //! | file | contents |
 //! |---|---|
-//! | `share`, `turns` | the lane of a command; APIs and users take turns |
-//! | `queue`, `separate` | the queue of ordinary commands; that of renewals and expensive commands |
-//! | `brief` | expensive kinds of commands that may be pipelined |
+//! | `lane`, `classify` | the classes of commands; the lane of a command |
+//! | `queue`, `turns` | when a lane gets an entry; fair queueing within a lane |
 //! | `entry` | what fits into one entry |
 //! | `write` | writing an entry, here or through the leader |
 //! | `revocations` | revocations of leases in flight |
@@ -22,22 +21,21 @@
 //! its entry was certainly lost when its leader failed; see [`SentWrite`]. In case of doubt, the command is left to be
 //! applied or to time out. So no command is ever applied twice.
 
-mod brief;
+mod classify;
 mod entry;
+mod lane;
 mod queue;
 mod revocations;
-mod separate;
-mod share;
 mod turns;
 mod write;
 
 use std::collections::BTreeMap;
 use std::pin::pin;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use prost::Message;
 use tokio::sync::{Notify, oneshot};
 
@@ -46,19 +44,28 @@ use super::limits::Limiter;
 use crate::member::Error;
 use crate::member::hooks::Hooks;
 use crate::member::pipeline::Pipeline;
+use crate::member::time_slice::Connection;
 use crate::member::worker::{Reply, ReplySlot, Worker, WorkerMessage};
 use crate::pb::quorate::command::command::Body;
 use crate::pb::quorate::command::{Command, Group, Proposal};
-use crate::raft::{GroupId, Leadership, Node, WriteError};
+use crate::raft::{EntryUsage, GroupId, Node, WriteError};
 use crate::state::{Api, Applied, RequestError, State};
 use crate::{clock, limits, tasks};
 
-use brief::BriefCommands;
-use entry::{EntryBuilder, ForwardedGroup, QueuedCommand};
-use queue::{AttemptSize, Queue};
+use entry::{EntryBuilder, ForwardedGroup, QueuedCommand, Waiting};
+pub(crate) use lane::Lane;
+use queue::{AttemptSize, Conditions, Queue, SLOW};
 pub(crate) use revocations::Revocations;
-use separate::Waiting;
-use share::{Lane, Share};
+
+/// After a slow command, this many of a connection's commands must be fast before it returns to [`Lane::Light`].
+const PROBATION_COMMANDS: u8 = 8;
+
+/// After an expensive entry that took at least this long, the leader waits as long again for its followers. Otherwise
+/// the writes through a slower follower, which needs its state to admit them, would also wait for the next such entry.
+const LONG: Duration = Duration::from_millis(100);
+
+/// The limit of that wait. It is below the request timeout.
+const FOLLOWER_TIMEOUT_MAX: Duration = Duration::from_secs(6);
 
 /// A write attempt counts as held up if the state is busy with one entry for this long.
 const BUSY_GRACE: Duration = Duration::from_millis(25);
@@ -75,16 +82,13 @@ pub(crate) struct Proposer {
     request_bytes_max: usize,
     request_timeout: Duration,
     queue: Mutex<Queue>,
+    queue_bytes_max: usize,
+    /// Notified when an entry may be due.
     queued: Notify,
-    /// Notified when a renewal or an expensive command may be due.
-    separate_queued: Notify,
-    /// Notified when an attempt with ordinary commands no longer counts as in flight.
-    finished: Notify,
     pending: Mutex<BTreeMap<u64, PendingGroup>>,
     workers: Vec<Arc<Worker>>,
     /// Weak, because the node refers to the proposer.
     node: OnceLock<Weak<Node>>,
-    brief: BriefCommands,
     hooks: Hooks,
     pub(crate) limiter: Limiter,
     /// The last term in which writes have waited for the members to agree on the time of day.
@@ -94,7 +98,9 @@ pub(crate) struct Proposer {
 
 /// A group in flight.
 struct PendingGroup {
+    lane: Lane,
     slots: Vec<ReplySlot>,
+    connections: Vec<Option<Arc<Connection>>>,
     deadline: Instant,
     /// Whether the last attempt was certainly not appended to any log, and the next attempt has not started.
     is_not_appended: bool,
@@ -111,6 +117,7 @@ pub(crate) struct TimedOut {
 
 /// The contents of one log entry, and the requests that wait for it.
 struct Attempt {
+    lane: Lane,
     /// The groups of the entry. This member's own group, if any, comes first.
     proposal: Proposal,
     bytes: usize,
@@ -127,7 +134,7 @@ struct Attempt {
 impl Attempt {
     fn size(&self) -> AttemptSize {
         let commands = self.proposal.groups.iter().map(|group| group.commands.len()).sum();
-        AttemptSize { commands, bytes: self.bytes }
+        AttemptSize { lane: self.lane, commands, bytes: self.bytes }
     }
 }
 
@@ -136,6 +143,8 @@ pub(crate) struct ProposerOptions {
     pub(crate) member_id: u64,
     pub(crate) request_bytes_max: usize,
     pub(crate) request_timeout: Duration,
+    /// The member's memory. The queue may take a quarter of it.
+    pub(crate) process_bytes_max: Option<u64>,
     pub(crate) limiter: Limiter,
 }
 
@@ -148,11 +157,9 @@ impl Proposer {
             request_timeout: options.request_timeout,
             queue: Mutex::default(),
             queued: Notify::new(),
-            separate_queued: Notify::new(),
-            finished: Notify::new(),
+            queue_bytes_max: options.process_bytes_max.map_or(usize::MAX, |max| max as usize / 4),
             pending: Mutex::default(),
             node: OnceLock::new(),
-            brief: BriefCommands::default(),
             hooks,
             limiter: options.limiter,
             time_asked_term: AtomicU64::new(0),
@@ -166,16 +173,50 @@ impl Proposer {
         &self.revocations
     }
 
-    /// Records how long an entry took to apply.
-    pub(crate) fn entry_took(&self, took: Duration) {
-        self.queue.lock().separate.entry_took(took);
+    /// Charges the senders of an applied entry for what it has used.
+    pub(crate) fn charge(&self, proposal: &Proposal, usage: &EntryUsage) {
+        let lanes = proposal.groups.iter().map(|group| self.lane_of_group(group));
+        let Some(lane) = lanes.max() else { return };
+        let mut queue = self.queue.lock();
+        queue.applied(lane, usage.command_times().count(), usage.took, usage.stored_bytes);
+        if !lane.is_expensive() && !queue[lane].turns.is_contended() {
+            return;
+        }
+        let pending = self.pending.lock();
+        let (mut times, mut elapsed) = (usage.command_times(), Duration::ZERO);
+        for &Group { origin, epoch, sequence, ref commands } in &proposal.groups {
+            let is_own = self.is_own(GroupId { origin, epoch, sequence });
+            let own = pending.get(&sequence).filter(|_| is_own);
+            for (at, (command, took)) in commands.iter().zip(&mut times).enumerate() {
+                let connection = own.and_then(|own| own.connections.get(at)?.as_deref());
+                let path = entry::path(command, if is_own { 0 } else { origin }, connection);
+                queue[lane].turns.charge(&path, took);
+                elapsed += took;
+                let Some(Connection { probation, .. }) = connection else { continue };
+                // A fast command late in an entry proves nothing, because it may have been deferred.
+                if took >= SLOW {
+                    probation.store(PROBATION_COMMANDS, Relaxed);
+                } else if lane.is_expensive() && elapsed < SLOW {
+                    probation.store(probation.load(Relaxed).saturating_sub(1), Relaxed);
+                }
+            }
+        }
     }
 
-    /// Queues `command`. The receiver gets its outcome.
+    /// Queues `command` for the connection of the running task. The receiver gets its outcome.
     ///
     /// Dropping the receiver does not cancel the command.
     pub(crate) fn submit(
         &self,
+        worker: usize,
+        command: Command,
+    ) -> Result<oneshot::Receiver<Reply>, Error> {
+        self.submit_for(Connection::current(), worker, command)
+    }
+
+    fn submit_for(
+        &self,
+        connection: Option<Arc<Connection>>,
         worker: usize,
         command: Command,
     ) -> Result<oneshot::Receiver<Reply>, Error> {
@@ -191,40 +232,18 @@ impl Proposer {
         }
         let (sender, receiver) = oneshot::channel();
         let deadline = clock::now() + self.request_timeout;
-        let share = self.share_of(&command, bytes);
-        let is_due = {
-            let mut queue = self.queue.lock();
-            if queue.closed {
-                return Err(Error::Stopped);
-            }
-            if !queue.has_room(share, bytes) {
-                return Err(Error::TooManyRequests);
-            }
-            let slot = ReplySlot { worker, sender };
-            queue.add_local(QueuedCommand { command, bytes, share, slot, deadline });
-            if share.is_separate() {
-                self.separate_queued.notify_one();
-                return Ok(receiver);
-            }
-            queue.is_due(clock::now())
-        };
-        self.notify_if(is_due);
-        Ok(receiver)
-    }
-
-    /// The share in which `command` is queued. Among distant members, a brief command counts as ordinary.
-    fn share_of(&self, command: &Command, bytes: usize) -> Share {
-        let mut share = Share::of(command, bytes);
-        if matches!(share.lane, Lane::Expensive | Lane::Script)
-            && !share.is_large
-            && let Some(node) = self.node.get().and_then(Weak::upgrade)
-            && !node.distance().is_zero()
-            && self.queue.lock().separate.is_trusting()
-            && self.brief.contains(command, &node.replica().state)
-        {
-            share.lane = Lane::Ordinary;
+        let lane = self.lane_of(&command, bytes, connection.as_deref());
+        let slot = ReplySlot { worker, sender };
+        let next = Waiting::Local(QueuedCommand { command, bytes, connection, slot, deadline });
+        let queue = self.queue.lock();
+        if queue.closed {
+            return Err(Error::Stopped);
         }
-        share
+        if !queue.has_room(lane, &next, self.queue_bytes_max) {
+            return Err(Error::TooManyRequests);
+        }
+        self.push(queue, lane, next);
+        Ok(receiver)
     }
 
     /// Queues a follower's group, to be written in `term`. The receiver gets a result once the group is applied on this
@@ -235,80 +254,52 @@ impl Proposer {
         term: u64,
     ) -> oneshot::Receiver<Result<(), WriteError>> {
         let (done, receiver) = oneshot::channel();
-        let bytes = group.encoded_len();
-        // The group's share (one API, user and kind of command) is that of its first command. From release 0.4.0 on, a
-        // follower never mixes shares in a group of expensive commands. But only some of them may be brief.
-        let first = group.commands.first().map(|first| Share::of(first, first.encoded_len()));
-        let is_separate =
-            |command: &Command| self.share_of(command, command.encoded_len()).is_separate();
-        let share =
-            first.filter(|first| first.is_separate() && group.commands.iter().any(is_separate));
-        let forwarded = ForwardedGroup { group, term, bytes, done };
-        if let Some(share) = share {
-            self.queue.lock().separate.push(share, Waiting::Forwarded(forwarded));
-            self.separate_queued.notify_one();
-            return receiver;
+        if !group.commands.is_empty() {
+            let (lane, bytes) = (self.lane_of_group(&group), group.encoded_len());
+            let next = Waiting::Forwarded(ForwardedGroup { group, term, bytes, done });
+            self.push(self.queue.lock(), lane, next);
         }
-        let is_due = {
-            let mut queue = self.queue.lock();
-            queue.add_forwarded(forwarded);
-            queue.is_due(clock::now())
-        };
-        self.notify_if(is_due);
         receiver
     }
 
-    /// Wakes the raft thread if `is_due` is set, which means that there is something to write. If it is not set, the
-    /// thread wakes when an attempt ends or when the timer of [`Proposer::wait_due`] fires.
-    fn notify_if(&self, is_due: bool) {
-        if is_due {
+    /// Queues `next`, and wakes the raft thread if an entry is due. Otherwise the end of an attempt or a timer will.
+    fn push(&self, mut queue: MutexGuard<'_, Queue>, lane: Lane, next: Waiting) {
+        queue.push(lane, next);
+        if queue.is_due(lane, clock::now()) {
+            drop(queue);
             self.queued.notify_one();
         }
     }
 
-    /// Waits until queued commands may be due.
-    async fn wait_due(&self) {
-        let due_at = {
-            let queue = self.queue.lock();
-            let now = clock::now();
-            if queue.is_due(now) {
-                return;
-            }
-            queue.due_at(now)
-        };
-        match due_at {
-            // Timeout or notification: either way, the caller checks the queue.
-            Some(at) => _ = tokio::time::timeout_at(at.into(), self.queued.notified()).await,
-            None => self.queued.notified().await,
-        }
-    }
-
-    /// Writes ordinary commands until the member stops.
+    /// Writes queued commands until the member stops.
     pub(crate) async fn run(self: Arc<Self>, node: Arc<Node>) {
         self.node.get_or_init(|| Arc::downgrade(&node));
         loop {
-            self.wait_due().await;
-            self.queue.lock().pipeline = Pipeline::new(node.distance());
-            loop {
-                while !self.queue.lock().may_start() {
-                    self.finished.notified().await;
+            let leadership = node.leadership();
+            let conditions = Conditions {
+                term: leadership.term,
+                is_leader: leadership.is_leader,
+                pipeline: Pipeline::new(node.distance()),
+                backlog_bytes: node.backlog_bytes(),
+            };
+            let next = self.next_attempt(conditions, node.replica().state.try_read().as_deref());
+            match next {
+                Ok(attempt) => {
+                    let (proposer, node) = (Arc::clone(&self), Arc::clone(&node));
+                    tasks::spawn("proposal", async move { proposer.write(&node, attempt).await });
                 }
-                let term = node.leadership().term;
-                let attempt = self.next_attempt(term, node.replica().state.try_read().as_deref());
-                let Some(attempt) = attempt else { break };
-                let proposer = Arc::clone(&self);
-                let node = Arc::clone(&node);
-                tasks::spawn("proposal", async move {
-                    proposer.write_ordinary(&node, attempt).await;
-                });
+                // Timeout or notification: either way, the loop checks the queue.
+                Err(Some(at)) => {
+                    _ = tokio::time::timeout_at(at.into(), self.queued.notified()).await
+                }
+                Err(None) => self.queued.notified().await,
             }
         }
     }
 
-    async fn write_ordinary(&self, node: &Node, attempt: Attempt) {
-        let size = attempt.size();
-        let local_sequence = attempt.local_sequence;
-        let is_small = attempt.bytes <= SMALL_ATTEMPT_BYTES;
+    async fn write(&self, node: &Node, attempt: Attempt) {
+        let (size, lane, local_sequence) = (attempt.size(), attempt.lane, attempt.local_sequence);
+        let is_small = !lane.is_expensive() && attempt.bytes <= SMALL_ATTEMPT_BYTES;
         let started_at = clock::now();
         let mut written = pin!(self.write_attempt(node, attempt));
         let finished = tokio::select! {
@@ -316,15 +307,19 @@ impl Proposer {
             unsettled = &mut written => Some(unsettled),
             () = wait_busy(node), if is_small => None,
         };
-        let role = role(node);
-        let took = clock::now() - started_at;
+        if lane.is_expensive() && node.is_leader() {
+            let took = self.queue.lock()[lane].took;
+            if took >= LONG {
+                node.wait_followers_applied(took.min(FOLLOWER_TIMEOUT_MAX)).await;
+            }
+        }
+        let (role, took) = (role(node), clock::now() - started_at);
         self.queue.lock().finished(size, local_sequence, took, role);
-        self.finished.notify_one();
         self.queued.notify_one();
         let unsettled = match finished {
             Some(unsettled) => unsettled,
             None => {
-                self.queue.lock().separate.distrust(BUSY_GRACE);
+                self.queue.lock().distrust(BUSY_GRACE);
                 written.await
             }
         };
@@ -333,82 +328,23 @@ impl Proposer {
         }
     }
 
-    /// Writes renewals and expensive commands until the member stops.
-    pub(crate) async fn run_separate(self: Arc<Self>, node: Arc<Node>) {
-        loop {
-            let next =
-                self.next_separate(node.leadership(), node.replica().state.try_read().as_deref());
-            let Some((attempt, shares)) = next else {
-                let paused_until = self.queue.lock().separate.paused_until();
-                let queued = self.separate_queued.notified();
-                match paused_until {
-                    // Timeout or notification: either way, the loop checks the queue.
-                    Some(at) => _ = tokio::time::timeout_at(at.into(), queued).await,
-                    None => queued.await,
-                }
-                continue;
-            };
-            let proposer = Arc::clone(&self);
-            let node = Arc::clone(&node);
-            tasks::spawn("proposal", async move {
-                let unsettled = proposer.write_attempt(&node, attempt).await;
-                let timeout = proposer.queue.lock().separate.follower_timeout();
-                if let Some(timeout) = timeout.filter(|_| node.is_leader() && !shares.is_empty()) {
-                    node.wait_followers_applied(timeout).await;
-                }
-                proposer.queue.lock().separate.finished(&shares, node.is_leader(), clock::now());
-                proposer.separate_queued.notify_one();
-                if let Some(unsettled) = unsettled {
-                    proposer.settle(&node, unsettled).await;
-                }
-            });
-        }
-    }
-
-    /// Builds an entry for `term` from the queued ordinary commands; `None` if they are not due. `state` is used to
-    /// estimate how long the commands take to apply. It is `None` while the state is busy.
-    fn next_attempt(&self, term: u64, state: Option<&State>) -> Option<Attempt> {
-        let mut queue = self.queue.lock();
-        if !queue.is_due(clock::now()) {
-            return None;
-        }
-        let mut entry = EntryBuilder::new(term);
-        let is_forwarded_first = queue.forwarded_first;
-        if is_forwarded_first {
-            queue.fill_with_forwarded(&mut entry);
-        }
-        queue.fill_with_local(&mut entry);
-        if !is_forwarded_first {
-            queue.fill_with_forwarded(&mut entry);
-        }
-        // Alternate between local commands and forwarded groups, so that neither starves the other.
-        queue.forwarded_first = !is_forwarded_first && !queue.forwarded.is_empty();
-        let attempt = self.begin_attempt(&mut queue, entry, state)?;
-        if queue.next().is_some() || !queue.forwarded.is_empty() {
-            self.queued.notify_one();
-        }
-        queue.started(attempt.size());
-        Some(attempt)
-    }
-
-    /// Like [`Proposer::next_attempt`], for renewals and expensive commands. Also returns the shares that are in flight
-    /// until the attempt is over.
-    fn next_separate(
+    /// Builds the next entry. If none is due, returns [`Queue::due_at`]. `state` is used to estimate how long the
+    /// commands take to apply. It is `None` while the state is busy.
+    fn next_attempt(
         &self,
-        leadership: Leadership,
+        conditions: Conditions,
         state: Option<&State>,
-    ) -> Option<(Attempt, Vec<Share>)> {
+    ) -> Result<Attempt, Option<Instant>> {
         let mut queue = self.queue.lock();
-        loop {
-            let now = clock::now();
-            let mut entry = EntryBuilder::new(leadership.term);
-            let shares = queue.separate.fill(&mut entry, leadership.is_leader, now)?;
-            match self.begin_attempt(&mut queue, entry, state) {
-                Some(attempt) => return Some((attempt, shares)),
-                // The entry is empty, because all of its groups were abandoned or belong to another term.
-                None => queue.separate.finished(&shares, false, now),
+        let now = clock::now();
+        queue.conditions = conditions;
+        while let Some(entry) = queue.next_entry(now) {
+            if let Some(attempt) = self.begin_attempt(&mut queue, entry, state) {
+                queue[attempt.lane].started(attempt.size(), now);
+                return Ok(attempt);
             }
         }
+        Err(queue.due_at(now))
     }
 
     /// Puts the commands that exceed the budget of `entry` back into the queue, and turns the remaining commands into
@@ -419,19 +355,26 @@ impl Proposer {
         mut entry: EntryBuilder,
         state: Option<&State>,
     ) -> Option<Attempt> {
-        queue.put_back(entry.split_off_excess(state).into_iter());
-        let EntryBuilder { term, bytes, commands, mut groups, forwarded } = entry;
+        queue.put_back(entry.lane, entry.split_off_excess(state));
+        let EntryBuilder { lane, term, bytes, commands, mut groups, forwarded, .. } = entry;
         let mut local_sequence = None;
         let applied = Arc::new(Notify::new());
         // The time in the queue counts towards the timeout.
         if let Some(deadline) = commands.iter().map(|queued| queued.deadline).max() {
             queue.last_sequence += 1;
-            let sequence = queue.last_sequence;
+            let sequence = lane.tag(queue.last_sequence);
             local_sequence = Some(sequence);
-            let (commands, slots) =
-                commands.into_iter().map(|queued| (queued.command, queued.slot)).unzip();
+            let (commands, slots, connections) =
+                commands.into_iter().map(|it| (it.command, it.slot, it.connection)).collect();
             let applied = Arc::clone(&applied);
-            let pending = PendingGroup { slots, deadline, is_not_appended: false, applied };
+            let pending = PendingGroup {
+                lane,
+                slots,
+                connections,
+                deadline,
+                is_not_appended: false,
+                applied,
+            };
             self.pending.lock().insert(sequence, pending);
             groups.reserve_exact(1);
             groups
@@ -442,7 +385,7 @@ impl Proposer {
         }
         let proposal = Proposal { groups, ..Proposal::default() };
         let deadline = clock::now() + self.request_timeout;
-        Some(Attempt { proposal, bytes, local_sequence, applied, forwarded, deadline, term })
+        Some(Attempt { lane, proposal, bytes, local_sequence, applied, forwarded, deadline, term })
     }
 
     /// Whether requests wait for the outcomes of a group.
@@ -461,7 +404,7 @@ impl Proposer {
         }
         let Some(pending) = self.pending.lock().remove(&group.sequence) else { return };
         assert_eq!(pending.slots.len(), applied.len(), "one outcome for each command");
-        self.queue.lock().answering(group.sequence);
+        self.queue.lock()[pending.lane].answering(group.sequence);
         pending.applied.notify_one();
         let outcomes = applied.into_iter().map(Ok);
         self.deliver(pending.slots.into_iter().zip(outcomes));
@@ -511,7 +454,8 @@ impl Proposer {
             }
         }
         let queued = self.queue.lock().take_timed_out(now, awaits_outcomes);
-        for QueuedCommand { slot, deadline, .. } in queued {
+        for waiting in queued {
+            let Waiting::Local(QueuedCommand { slot, deadline, .. }) = waiting else { continue };
             expired.push((slot, TimedOut { deadline, is_not_appended: true }));
         }
         self.deliver(expired.into_iter().map(|(slot, timed_out)| (slot, Err(error(timed_out)))));
@@ -525,7 +469,7 @@ impl Proposer {
     /// Whether no command waits for its outcome.
     pub(crate) fn is_idle(&self) -> bool {
         let queue = self.queue.lock();
-        queue.next().is_none() && queue.separate.len() == 0 && self.pending.lock().is_empty()
+        queue.len() == 0 && self.pending.lock().is_empty()
     }
 
     /// Number of groups that wait for their outcomes.

@@ -2,11 +2,19 @@
 
 use super::*;
 use crate::pb::etcdserverpb::{DeleteRangeRequest, PutRequest};
+use crate::pb::quorate::command::LeaseRenew;
 use crate::pb::quorate::command::command::Body;
-use crate::pb::quorate::command::{RedisCommand, RedisCommands};
 use crate::watch::{Feed, Hub};
 
 const TERM: u64 = 5;
+const MS: Duration = Duration::from_millis(1);
+
+const LEADER: Conditions = Conditions {
+    term: TERM,
+    is_leader: true,
+    pipeline: Pipeline { overlap: 0, gap: Duration::ZERO },
+    backlog_bytes: 0,
+};
 
 /// Creates a proposer with one worker thread.
 fn proposer() -> Proposer {
@@ -16,6 +24,7 @@ fn proposer() -> Proposer {
         limiter: Limiter::default(),
         request_bytes_max: limits::REQUEST_BYTES_MAX,
         request_timeout: Duration::from_secs(7),
+        process_bytes_max: Some(128 << 20),
     };
     Proposer::new(options, vec![worker], Hooks::default())
 }
@@ -32,38 +41,18 @@ fn follower_group(sequence: u64) -> Group {
 
 /// The origins of the groups in the next entry.
 fn next_origins(proposer: &Proposer) -> Vec<u64> {
-    let attempt = proposer.next_attempt(TERM, None).expect("something is due");
+    let attempt = proposer.next_attempt(LEADER, None).expect("something is due");
     attempt.proposal.groups.iter().map(|group| group.origin).collect()
 }
 
 /// Regression: clients that wrote values of more than half a MiB at the leader starved all writes through followers.
 #[test]
-fn large_values_at_the_leader_do_not_starve_followers() {
+fn leader_and_follower_take_turns() {
     let proposer = proposer();
-    let _waits = proposer.submit_forwarded(follower_group(1), TERM);
-    let mut slots = Vec::new();
-    let mut entries = Vec::new();
-    for _ in 0..4 {
-        // The leader's queue is never empty.
-        slots.extend((0..3).map(|_| proposer.submit(0, put(600 << 10)).unwrap()));
-        entries.push(next_origins(&proposer));
-    }
-    assert_eq!(entries, [vec![1], vec![1, 2], vec![1], vec![1]]);
-}
-
-#[test]
-fn large_groups_of_followers_do_not_starve_the_leader() {
-    let proposer = proposer();
+    submit_all(&proposer, vec![put(600 << 10); 8]);
     let group = |sequence| Group { commands: vec![put(600 << 10)], ..follower_group(sequence) };
-    let _wait: Vec<_> =
-        (1..9).map(|sequence| proposer.submit_forwarded(group(sequence), TERM)).collect();
-    let mut slots = Vec::new();
-    let mut entries = Vec::new();
-    for _ in 0..4 {
-        slots.push(proposer.submit(0, put(10)).unwrap());
-        entries.push(next_origins(&proposer));
-    }
-    assert_eq!(entries, [vec![1, 2], vec![2], vec![1, 2], vec![2]]);
+    let _wait = [1, 2, 3, 4].map(|sequence| proposer.submit_forwarded(group(sequence), TERM));
+    assert_eq!([(); 4].map(|()| next_origins(&proposer)), [[1], [2], [1], [2]]);
 }
 
 /// Regression: a group took effect minutes after its follower had given up, and overwrote newer values.
@@ -71,28 +60,25 @@ fn large_groups_of_followers_do_not_starve_the_leader() {
 fn abandoned_group_is_not_proposed() {
     let proposer = proposer();
     drop(proposer.submit_forwarded(follower_group(1), TERM));
-    assert!(proposer.next_attempt(TERM, None).is_none());
+    assert!(proposer.next_attempt(LEADER, None).is_err());
     drop(proposer.submit_forwarded(follower_group(2), TERM));
     let _waits = proposer.submit_forwarded(follower_group(3), TERM);
     proposer.fail_timed_out(clock::now(), false, |_| Error::Timeout);
-    {
-        let queue = proposer.queue.lock();
-        assert_eq!((queue.forwarded.len(), queue.waiting(), queue.weight), (1, 1, 1));
-    }
-    let attempt = proposer.next_attempt(TERM, None).expect("one group is still waiting");
+    assert_eq!(proposer.queue.lock().len(), 1);
+    let attempt = proposer.next_attempt(LEADER, None).expect("one group is still waiting");
     assert_eq!(attempt.proposal.groups.len(), 1);
     assert_eq!(attempt.proposal.groups[0].sequence, 3);
-    assert_eq!(proposer.queue.lock().forwarded_bytes, 0);
+    assert!(proposer.is_idle());
 }
 
 /// Regression: large values were written one at a time, each after the round trip of the previous value.
 #[test]
 fn full_entry_does_not_wait_for_the_previous_one() {
     let proposer = proposer();
-    let _first = proposer.submit(0, put(10)).unwrap();
+    let _first = proposer.submit(0, put(20 << 10)).unwrap();
     assert_eq!(next_origins(&proposer), [1]);
-    let _small = proposer.submit(0, put(10)).unwrap();
-    assert!(proposer.next_attempt(TERM, None).is_none(), "a small write waits for others");
+    let _second = proposer.submit(0, put(20 << 10)).unwrap();
+    assert!(proposer.next_attempt(LEADER, None).is_err(), "it waits for others");
     let _large = proposer.submit(0, put(600 << 10)).unwrap();
     assert_eq!(next_origins(&proposer), [1]);
 }
@@ -102,7 +88,7 @@ fn full_entry_does_not_wait_for_the_previous_one() {
 fn outcome_of_a_long_script_is_awaited() {
     let proposer = proposer();
     let mut receiver = proposer.submit(0, put(1)).expect("the queue has space");
-    let _attempt = proposer.next_attempt(TERM, None).expect("the command is due");
+    let _attempt = proposer.next_attempt(LEADER, None).expect("the command is due");
     let late = clock::now() + Duration::from_secs(60);
     proposer.fail_timed_out(late, true, |_| Error::Timeout);
     assert!(!proposer.pending.lock().is_empty(), "it may be applied soon");
@@ -134,7 +120,7 @@ fn clients_that_return_quickly_are_not_counted_twice() {
                 .complete(GroupId { origin, epoch, sequence }, (0..clients).map(applied).collect());
             receivers.extend((0..clients).map(submit));
             proposer.queue.lock().finished(
-                AttemptSize { commands: clients, bytes: 0 },
+                AttemptSize { lane: Lane::Small, commands: clients, bytes: 0 },
                 Some(sequence),
                 TOOK,
                 Role::Follower,
@@ -151,7 +137,7 @@ fn propose_with_timeout(proposer: &mut Proposer, seconds: u64) -> Group {
 }
 
 fn next_group(proposer: &Proposer) -> Group {
-    proposer.next_attempt(TERM, None).expect("the command is due").proposal.groups.remove(0)
+    proposer.next_attempt(LEADER, None).expect("the command is due").proposal.groups.remove(0)
 }
 
 /// Regression: a command that was queued again after a change of leader timed out only after all commands that were
@@ -176,7 +162,7 @@ fn commands_that_were_queued_again_are_ordered_by_deadline() {
     lost.into_iter().for_each(|group| proposer.queue_again(group));
     let late = clock::now() + Duration::from_secs(30);
     proposer.fail_timed_out(late, false, |_| Error::Timeout);
-    assert_eq!(proposer.queue.lock().waiting(), 1);
+    assert_eq!(proposer.queue.lock().len(), 1);
 }
 
 /// Regression: a command that had waited for a leader did not time out until the newest command in its group did.
@@ -188,28 +174,18 @@ fn commands_with_distant_deadlines_are_not_grouped() {
         drop(proposer.submit(0, put(10)).expect("the queue has space"));
     }
     assert_eq!(next_group(&proposer).commands.len(), 2);
-    assert_eq!(proposer.queue.lock().waiting(), 1);
+    assert_eq!(proposer.queue.lock().len(), 1);
 }
-
-const LEADER: Leadership = Leadership {
-    term: TERM,
-    leader: Some(1),
-    is_leader: true,
-    is_learner: false,
-    is_replica: false,
-    is_joining: false,
-};
-
-const FOLLOWER: Leadership = Leadership { leader: Some(2), is_leader: false, ..LEADER };
 
 fn by(user: &str, command: Command) -> Command {
     Command { user: user.to_owned(), ..command }
 }
 
-fn script(source: &'static str) -> Command {
-    let arguments = ["eval", source, "0"].map(Into::into).to_vec();
-    let commands = vec![RedisCommand { database: 0, arguments }];
-    Command::from(Body::Redis(RedisCommands { commands, ..RedisCommands::default() }))
+/// An expensive command for which [`apply_next`] reports `millis`.
+fn expensive(millis: u8) -> Command {
+    let range =
+        DeleteRangeRequest { key: vec![millis].into(), range_end: "z".into(), prev_kv: false };
+    Command::from(Body::DeleteRange(range))
 }
 
 fn submit_all(proposer: &Proposer, commands: impl IntoIterator<Item = Command>) {
@@ -218,123 +194,125 @@ fn submit_all(proposer: &Proposer, commands: impl IntoIterator<Item = Command>) 
     }
 }
 
-fn commands_of(attempt: Attempt) -> Vec<Command> {
-    attempt.proposal.groups.into_iter().flat_map(|group| group.commands).collect()
+fn submit_for(proposer: &Proposer, connection: &Arc<Connection>, command: Command) {
+    drop(proposer.submit_for(Some(Arc::clone(connection)), 0, command).unwrap());
 }
 
-/// Proposes the next entry of the `separate` queue as the leader, and reports `took` as its apply time.
-fn apply_separate(proposer: &Proposer, took: Duration) -> Vec<Command> {
-    let (attempt, shares) = proposer.next_separate(LEADER, None).expect("something is due");
-    assert!(proposer.next_separate(LEADER, None).is_none(), "one entry is in flight at a time");
-    proposer.entry_took(took);
-    proposer.queue.lock().separate.finished(&shares, true, clock::now());
-    commands_of(attempt)
+/// Applies the next entry, which has one [`expensive`] command, and returns its milliseconds. Time must be paused.
+async fn apply_next(proposer: &Proposer) -> u8 {
+    let attempt = loop {
+        match proposer.next_attempt(LEADER, None) {
+            Ok(attempt) => break attempt,
+            Err(at) => tokio::time::sleep_until(at.expect("a command waits").into()).await,
+        }
+    };
+    assert!(proposer.next_attempt(LEADER, None).is_err(), "one entry is in flight at a time");
+    assert_eq!(attempt.size().commands, 1);
+    let Some(Body::DeleteRange(range)) = &attempt.proposal.groups[0].commands[0].body else {
+        panic!("the command is not expensive")
+    };
+    let took = MS * range.key[0].into();
+    let marks = vec![clock::now(), clock::now() + took];
+    tokio::time::advance(took).await;
+    proposer.charge(&attempt.proposal, &EntryUsage { took, marks, stored_bytes: 0 });
+    proposer.queue.lock().finished(attempt.size(), None, took, Role::Leader);
+    proposer.fail_timed_out(clock::now(), true, |_| Error::Timeout);
+    range.key[0]
 }
 
 #[tokio::test(start_paused = true)]
 async fn distant_members_pipeline_entries_up_to_a_limit() {
     let proposer = proposer();
-    let pipeline = Pipeline::new(Duration::from_millis(32));
-    proposer.queue.lock().pipeline = pipeline;
+    let distant = Conditions { pipeline: Pipeline::new(32 * MS), ..LEADER };
     submit_all(&proposer, [put(1)]);
     for _ in 0..limits::PIPELINE_DEPTH_MAX {
-        assert!(proposer.queue.lock().may_start());
-        assert_eq!(next_group(&proposer).commands, [put(1)]);
+        assert!(proposer.next_attempt(distant, None).is_ok());
         submit_all(&proposer, [put(1)]);
-        assert!(proposer.next_attempt(TERM, None).is_none(), "a burst shares an entry");
-        tokio::time::advance(pipeline.gap).await;
+        assert!(proposer.next_attempt(distant, None).is_err(), "a burst shares an entry");
+        tokio::time::advance(distant.pipeline.gap).await;
     }
-    assert!(!proposer.queue.lock().may_start());
+    assert!(proposer.next_attempt(distant, None).is_err());
 }
 
 #[test]
-fn users_take_turns() {
+fn other_users_and_connections_pass_a_full_queue() {
     let proposer = proposer();
-    submit_all(&proposer, vec![by("greedy", put(10)); 5000]);
-    submit_all(&proposer, [by("modest", put(10))]);
-    assert_eq!(next_group(&proposer).commands[1].user, "modest");
+    while proposer.submit(0, put(8 << 10)).is_ok() {}
+    assert!(proposer.queue.lock().len() * (8 << 10) <= 32 << 20, "a quarter of the memory");
+    submit_all(&proposer, [by("modest", put(1))]);
+    submit_for(&proposer, &Connection::new(), put(2));
+    let written = [next_group(&proposer).commands, next_group(&proposer).commands].concat();
+    assert!(written.contains(&by("modest", put(1))) && written.contains(&put(2)));
 }
 
 #[test]
-fn small_write_passes_large_ones_and_a_full_queue() {
+fn renewals_and_small_writes_pass_large_and_expensive_ones() {
     let proposer = proposer();
+    submit_all(&proposer, [expensive(1), expensive(2)]);
     while proposer.submit(0, put(1 << 20)).is_ok() {}
-    while proposer.submit(0, put(20 << 10)).is_ok() {}
-    submit_all(&proposer, vec![put(15 << 10); 2]);
-    assert_eq!(next_group(&proposer).commands, [put(1 << 20)]);
-    assert_eq!(next_group(&proposer).commands, [put(15 << 10)]);
-}
-
-#[test]
-fn ordinary_writes_and_renewals_pass_waiting_scripts() {
-    let proposer = proposer();
-    submit_all(&proposer, [script("first")]);
-    let _running = proposer.next_separate(LEADER, None).expect("the script is due");
-    let renewal = quorate_zookeeper::Command::RenewSessions(vec![7]).encode();
-    let renewal = Command::from(Body::Zookeeper(renewal.into()));
-    submit_all(&proposer, [script("second"), put(1), renewal.clone()]);
+    while proposer.next_attempt(LEADER, None).is_ok() {}
+    let renewal = Command::from(Body::LeaseRenew(LeaseRenew::default()));
+    submit_all(&proposer, [put(1), renewal.clone()]);
+    assert_eq!(next_group(&proposer).commands, [renewal]);
     assert_eq!(next_group(&proposer).commands, [put(1)]);
-    let (attempt, _) = proposer.next_separate(LEADER, None).expect("the renewal is due");
-    assert_eq!(commands_of(attempt), [renewal]);
-    assert!(proposer.next_separate(LEADER, None).is_none(), "the second script waits");
 }
 
-#[test]
-fn scripts_share_entries_while_they_are_fast_and_take_turns_otherwise() {
+/// Regression: a client got one turn for each text of its scripts, and another client lost its lock.
+#[tokio::test(start_paused = true)]
+async fn fast_commands_pass_many_connections_with_slow_ones() {
     let proposer = proposer();
-    let (slow, lock) = (script("slow"), script("renew a lock"));
-    submit_all(&proposer, [slow.clone(), lock.clone()]);
-    assert_eq!(apply_separate(&proposer, Duration::from_millis(20)), [slow.clone(), lock.clone()]);
-
-    submit_all(&proposer, [slow.clone()]);
-    let (_, shares) = proposer.next_separate(LEADER, None).expect("the script is due");
-    submit_all(&proposer, vec![slow.clone(); 10]);
-    let group = Group { commands: vec![lock.clone()], ..follower_group(1) };
-    let _waits = proposer.submit_forwarded(group, TERM);
-    proposer.entry_took(Duration::from_millis(20));
-    proposer.queue.lock().separate.finished(&shares, true, clock::now());
-    assert_eq!(apply_separate(&proposer, Duration::ZERO), [lock], "it waits for one entry only");
-    assert_eq!(apply_separate(&proposer, Duration::ZERO), vec![slow; 10]);
-}
-
-#[test]
-fn wait_for_followers_follows_the_time_of_the_entry() {
-    for (took_ms, timeout_ms) in [(20, None), (900, Some(900)), (60_000, Some(6000))] {
-        let proposer = proposer();
-        proposer.entry_took(Duration::from_millis(took_ms));
-        let timeout = proposer.queue.lock().separate.follower_timeout();
-        assert_eq!(timeout, timeout_ms.map(Duration::from_millis));
+    (0..80).for_each(|_| submit_for(&proposer, &Connection::new(), expensive(200)));
+    apply_next(&proposer).await;
+    let holder = Connection::new();
+    submit_for(&proposer, &holder, expensive(1));
+    assert!([apply_next(&proposer).await, apply_next(&proposer).await].contains(&1));
+    apply_next(&proposer).await;
+    submit_for(&proposer, &holder, expensive(1));
+    assert_eq!(apply_next(&proposer).await, 1, "the connection is known to be light");
+    // The second group is from a follower of release 0.4.0.
+    for sequence in [Lane::Brief.tag(1), 2] {
+        apply_next(&proposer).await;
+        let group = Group { commands: vec![expensive(2)], ..follower_group(sequence) };
+        let _waits = proposer.submit_forwarded(group, TERM);
+        assert_eq!(apply_next(&proposer).await, 2);
     }
 }
 
-#[test]
-fn follower_forwards_each_share_separately() {
+#[tokio::test(start_paused = true)]
+async fn users_get_equal_time_however_many_connections_they_have() {
     let proposer = proposer();
-    submit_all(&proposer, [script("a"), script("b"), script("a")]);
-    let next = || proposer.next_separate(FOLLOWER, None).map(|(attempt, _)| commands_of(attempt));
-    assert_eq!(next(), Some(vec![script("a"); 2]));
-    submit_all(&proposer, [script("a")]);
-    assert_eq!(next(), Some(vec![script("b")]));
-    assert_eq!(next(), None, "one group of each share is in flight");
+    (0..80).for_each(|_| submit_for(&proposer, &Connection::new(), by("many", expensive(200))));
+    submit_all(&proposer, vec![by("one", expensive(20)); 80]);
+    let mut long_turns = 0;
+    for _ in 0..44 {
+        long_turns += u32::from(apply_next(&proposer).await == 200);
+    }
+    assert!((3..=5).contains(&long_turns), "{long_turns}");
 }
 
 #[test]
-fn deletions_of_ranges_do_not_share_an_entry_without_an_estimate() {
-    let proposer = proposer();
-    let range = DeleteRangeRequest { key: "a".into(), range_end: "b".into(), prev_kv: false };
-    submit_all(&proposer, vec![Command::from(Body::DeleteRange(range)); 3]);
-    assert_eq!(apply_separate(&proposer, Duration::ZERO).len(), 1);
-    assert_eq!(proposer.queue.lock().separate.len(), 2);
+fn follower_forwards_one_group_of_each_expensive_lane() {
+    let (proposer, light) = (proposer(), Connection::new());
+    light.probation.store(0, Relaxed);
+    let next = || {
+        let attempt =
+            proposer.next_attempt(Conditions { is_leader: false, ..LEADER }, None).ok()?;
+        Some(proposer.lane_of_group(&attempt.proposal.groups[0]))
+    };
+    submit_all(&proposer, [expensive(1), expensive(2)]);
+    assert_eq!([next(), next()], [Some(Lane::Heavy), None]);
+    submit_for(&proposer, &light, expensive(3));
+    assert_eq!(next(), Some(Lane::Light));
 }
 
 #[test]
-fn script_waits_for_its_turn_beyond_its_deadline_while_others_run() {
+fn expensive_command_waits_beyond_its_deadline_while_others_run() {
     let proposer = proposer();
-    let _waits = proposer.submit(0, script("patient")).expect("the queue has space");
-    submit_all(&proposer, [script("abandoned")]);
+    let _waits = proposer.submit(0, expensive(1)).expect("the queue has space");
+    submit_all(&proposer, [expensive(2)]);
     let late = clock::now() + Duration::from_secs(60);
     proposer.fail_timed_out(late, true, |_| Error::Timeout);
-    assert_eq!(proposer.queue.lock().separate.len(), 1);
+    assert_eq!(proposer.queue.lock().len(), 1, "the other one is abandoned");
     proposer.fail_timed_out(late, false, |_| Error::Timeout);
     assert!(proposer.is_idle());
 }

@@ -6,8 +6,7 @@ use std::time::Instant;
 use prost::Message;
 
 use super::entry::QueuedCommand;
-use super::share::Share;
-use super::{Attempt, Proposer};
+use super::{Attempt, PendingGroup, Proposer};
 use crate::level::V0_5;
 use crate::limits;
 use crate::member::{Error, wall_clock};
@@ -137,14 +136,17 @@ impl Proposer {
     /// pending.
     pub(super) fn queue_again(&self, group: Group) {
         let Some(pending) = self.pending.lock().remove(&group.sequence) else { return };
-        let deadline = pending.deadline;
-        let commands = group.commands.into_iter().zip(pending.slots).map(|(command, slot)| {
-            let bytes = command.encoded_len();
-            QueuedCommand { share: Share::of(&command, bytes), bytes, command, slot, deadline }
+        let PendingGroup { lane, slots, connections, deadline, .. } = pending;
+        let commands = group.commands.into_iter().zip(slots).zip(connections);
+        let commands = commands.map(|((command, slot), connection)| QueuedCommand {
+            bytes: command.encoded_len(),
+            command,
+            connection,
+            slot,
+            deadline,
         });
-        self.queue.lock().put_back(commands.collect::<Vec<_>>().into_iter());
+        self.queue.lock().put_back(lane, commands.collect());
         self.queued.notify_one();
-        self.separate_queued.notify_one();
     }
 
     /// Records that the last attempt did not append our group `sequence` to any log.

@@ -743,7 +743,7 @@ fn suspended_leader_answers_for_no_lease(seed: u64) -> Vec<String> {
 type Scenario = fn(u64) -> Vec<String>;
 
 /// All scenarios.
-pub(crate) const SCENARIOS: [(&str, Scenario); 81] = [
+pub(crate) const SCENARIOS: [(&str, Scenario); 83] = [
     ("disk_of_the_leader_hangs", disk_of_the_leader_hangs),
     ("watcher_does_not_read", watcher_does_not_read),
     ("snapshot_comes_below_a_watcher", snapshot_comes_below_a_watcher),
@@ -808,6 +808,8 @@ pub(crate) const SCENARIOS: [(&str, Scenario); 81] = [
     ("the_newest_data_arrive_last", takeover::the_newest_data_arrive_last),
     ("suspended_leader_answers_for_no_lease", suspended_leader_answers_for_no_lease),
     ("large_values_starve_no_follower", overload::large_values_starve_no_follower),
+    ("bulk_writer_waits_for_the_storage", overload::bulk_writer_waits_for_the_storage),
+    ("overload_with_progress_is_no_stall", overload::overload_with_progress_is_no_stall),
     ("long_scripts_cost_no_leadership", overload::long_scripts_cost_no_leadership),
     ("leases_outlast_expensive_entries", liveness::leases_outlast_expensive_entries),
     (

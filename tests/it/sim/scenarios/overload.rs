@@ -5,14 +5,15 @@ use futures_util::future::join_all;
 use quorate::api::redis::service::RedisService;
 use quorate::limits;
 use quorate::pb::quorate::command::{RedisCommand, RedisCommands};
+use quorate::raft::Problem;
 use quorate_redis::reply::Reply;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::liveness::with_log_in_memory;
 use crate::sim::plan::Plan;
-use crate::sim::scenarios::{MS, run_scenario, run_scenario_in};
+use crate::sim::scenarios::{MS, SECOND, run_scenario, run_scenario_in};
 
-/// A small write at a follower overtakes the large values that the leader's clients have queued. Each of those fills a
+/// A smaller write at a follower overtakes the large values that the leader's clients have queued. Each of those fills a
 /// whole log entry.
 pub(crate) fn large_values_starve_no_follower(seed: u64) -> Vec<String> {
     const WRITERS: usize = 4 * limits::PROPOSALS_IN_FLIGHT_MAX;
@@ -23,12 +24,55 @@ pub(crate) fn large_values_starve_no_follower(seed: u64) -> Vec<String> {
         let small = async {
             // Wait until the large writes are queued.
             sleep(20 * MS).await;
-            cluster.put((leader + 1) % 3, 1, 1).await
+            cluster.put((leader + 1) % 3, 1, 20_000).await
         };
         let (large, small) = tokio::join!(biased; join_all(large), small);
         let earlier = large.iter().filter(|revisions| revisions.first() < small.first()).count();
         let what = format!("it waited for {earlier} of {WRITERS}");
         cluster.check(earlier <= WRITERS / 2, "followers may write beside large values", what);
+    })
+}
+
+/// Regression: a bulk writer filled the storage's backlog, so that `apply` stopped for all clients.
+pub(crate) fn bulk_writer_waits_for_the_storage(seed: u64) -> Vec<String> {
+    const RULE: &str = "only bulk writers wait for the storage (docs/limits.md)";
+    run_scenario(seed, async |cluster| {
+        let leader = cluster.settled_leader().await;
+        let at = |after: usize| (leader + after) % 3;
+        // The members that are behind and that of the writer, counted from the leader.
+        for (behind, writer, waits) in [(&[0][..], 1, true), (&[1, 2], 0, true), (&[1], 0, false)] {
+            behind.iter().for_each(|after| cluster.hosts[at(*after)].set_backlog(9 << 20));
+            sleep(5 * SECOND).await;
+            let bulk =
+                timeout(2 * SECOND, join_all((0..8).map(|_| cluster.put(at(writer), 1, 100_000))));
+            let small = async {
+                sleep(SECOND / 2).await;
+                cluster.check_put(at(writer), 200 * MS, RULE).await;
+            };
+            let (bulk, ()) = tokio::join!(biased; bulk, small);
+            cluster.check(bulk.is_err() == waits, RULE, format!("{behind:?} are behind"));
+            cluster.hosts.iter().for_each(|host| host.set_backlog(0));
+        }
+    })
+}
+
+/// Regression: members reported a stall and paused the clock of leases, although their storage made progress.
+pub(crate) fn overload_with_progress_is_no_stall(seed: u64) -> Vec<String> {
+    run_scenario(seed, async |cluster| {
+        let leader = cluster.settled_leader().await;
+        let drain = async {
+            for excess in (1..10).rev() {
+                for host in cluster.hosts.iter() {
+                    host.set_backlog(limits::STORAGE_BACKLOG_BYTES_MAX + excess);
+                    let health = host.with(|member, _| member.node().health()).expect("it is up");
+                    let rule = "overload is no stall (src/raft/health/)";
+                    cluster.check(!health.has(Problem::Stalled), rule, format!("{health:?}"));
+                }
+                sleep(SECOND).await;
+            }
+            cluster.hosts.iter().for_each(|host| host.set_backlog(0));
+        };
+        tokio::join!(biased; drain, cluster.put(leader, 1, 1));
     })
 }
 

@@ -1,18 +1,16 @@
-//! Recognises commands of the expensive lanes that are in fact brief, such as the scripts and transactions of locks.
-//!
-//! Among distant members, these are pipelined like ordinary commands. Past durations cannot decide that: a script may
-//! turn slow with other arguments, and a whole pipeline of it would be in the log before the first one runs.
+//! Tells the member's queue which commands may take long, and which scripts are in fact brief, like those of locks.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 use quorate_redis::cost::Cost;
 
-use crate::pb::quorate::command::Command;
-use crate::pb::quorate::command::command::Body;
+use crate::pb::quorate::command::RedisCommands;
 use crate::raft::StateLock;
-use crate::state::{ApplyPlan, Preloaded};
+
+/// Commands are expensive if they take longer than this in total.
+const EXPENSIVE_MICROS: u64 = 1000;
 
 /// The maximum length of a brief script.
 const SCRIPT_BYTES_MAX: usize = 2048;
@@ -25,27 +23,33 @@ const BRIEF_CALLS: &str = "decr decrby del exists expire get hdel hexists hget h
     pexpire pexpireat psetex pttl publish rpush set setex setnx spublish time ttl unlink";
 
 /// The words of Lua with which a short script can run for long.
-const SLOW_WORDS: &str = "_G cjson cmsgpack find format function getfenv gmatch gsub load loadstring match rep repeat \
-    server string struct table unpack while";
+#[rustfmt::skip]
+const SLOW_WORDS: [&str; 20] = [
+    "_G", "cjson", "cmsgpack", "find", "format", "function", "getfenv", "gmatch", "gsub", "load", "loadstring", "match",
+    "rep", "repeat", "server", "string", "struct", "table", "unpack", "while",
+];
+
+/// Whether the commands take long, or their arguments do not tell.
+pub(super) fn may_take_long(redis: &RedisCommands) -> bool {
+    let micros: Option<u64> = redis.commands.iter().map(|it| fixed_micros(&it.arguments)).sum();
+    micros.is_none_or(|micros| micros > EXPENSIVE_MICROS)
+}
+
+fn fixed_micros(arguments: &[Bytes]) -> Option<u64> {
+    Cost::fixed(arguments).filter(|cost| !cost.is_script).map(|cost| cost.micros)
+}
 
 /// Decides which commands are brief.
 #[derive(Default)]
 pub(super) struct BriefCommands {
-    /// The checksums of brief scripts. They are remembered because the state is locked while any script runs.
-    checksums: Mutex<BTreeSet<Vec<u8>>>,
+    /// Whether a script is brief, by checksum. This is remembered because the state is locked while any script runs.
+    checksums: Mutex<BTreeMap<Vec<u8>, bool>>,
 }
 
 impl BriefCommands {
-    /// Whether `command` is known to be brief. Never waits for the `state`.
-    pub(super) fn contains(&self, command: &Command, state: &StateLock) -> bool {
-        if let Some(Body::Redis(redis)) = &command.body
-            && redis.commands.iter().all(|it| self.is_brief_call(&it.arguments, state))
-        {
-            return true;
-        }
-        state.try_read().is_some_and(|state| {
-            state.plan([(command, true)], &Preloaded::default()) != ApplyPlan::Offload
-        })
+    /// Whether all commands are known to be brief. Never waits for the `state`.
+    pub(super) fn contains(&self, redis: &RedisCommands, state: &StateLock) -> bool {
+        redis.commands.iter().all(|it| self.is_brief_call(&it.arguments, state))
     }
 
     fn is_brief_call(&self, arguments: &[Bytes], state: &StateLock) -> bool {
@@ -54,20 +58,20 @@ impl BriefCommands {
             [name, checksum, ..] if name.eq_ignore_ascii_case(b"evalsha") => {
                 self.is_brief_checksum(checksum.to_ascii_lowercase(), state)
             }
-            _ => Cost::fixed(arguments).is_some_and(|cost| !cost.is_script && cost.micros == 0),
+            _ => fixed_micros(arguments) == Some(0),
         }
     }
 
     fn is_brief_checksum(&self, checksum: Vec<u8>, state: &StateLock) -> bool {
         let mut known = self.checksums.lock();
-        if known.contains(&checksum) {
-            return true;
+        if let Some(is_brief) = known.get(&checksum) {
+            return *is_brief;
         }
         if known.len() == CHECKSUMS_MAX {
             known.clear();
         }
         let source = state.try_read().and_then(|state| state.redis(0, 0, 0).script(&checksum));
-        source.is_some_and(|source| is_brief_script(&source)) && known.insert(checksum)
+        source.is_some_and(|source| *known.entry(checksum).or_insert(is_brief_script(&source)))
     }
 }
 
@@ -85,7 +89,7 @@ fn is_brief_script(source: &[u8]) -> bool {
         ["redis", "error_reply" | "status_reply", ..]
         | ["for", _, _, "in", "ipairs" | "pairs", "KEYS", "do", ..] => true,
         ["redis" | "for", ..] => false,
-        _ => !is_in(SLOW_WORDS, words[at]),
+        _ => !SLOW_WORDS.contains(&words[at]),
     };
     // Each concatenation can double a string, and each loop can multiply the work.
     source.matches("..").count() <= 4

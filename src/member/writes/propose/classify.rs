@@ -1,0 +1,111 @@
+//! Chooses the lane of a command. A wrong choice only costs latency.
+
+use std::sync::Weak;
+use std::sync::atomic::Ordering::Relaxed;
+
+use prost::Message;
+
+use super::Proposer;
+use super::lane::{Lane, SMALL_BYTES_MAX};
+use crate::clock;
+use crate::member::hooks::Hooks;
+use crate::member::time_slice::Connection;
+use crate::pb::etcdserverpb::request_op::Request;
+use crate::pb::etcdserverpb::{RequestOp, TxnRequest};
+use crate::pb::quorate::command::command::Body;
+use crate::pb::quorate::command::{Command, Group};
+use crate::state::{Api, ApplyPlan, Preloaded, State, model_command};
+
+/// Commands above this size are expensive, because replicating them delays the entries behind them. With the default
+/// request size limit, no etcd request is this large.
+const LARGE_BYTES_MAX: usize = 2 * 1024 * 1024;
+
+impl Proposer {
+    /// The lane in which `command` is queued.
+    ///
+    /// Among distant members, brief commands are pipelined like small ones. Past durations cannot decide that: a script
+    /// may turn slow with other arguments, and a whole pipeline of it would be in the log before the first one runs.
+    pub(super) fn lane_of(
+        &self,
+        command: &Command,
+        bytes: usize,
+        connection: Option<&Connection>,
+    ) -> Lane {
+        let lane = lane_by_form(command, bytes, &self.hooks);
+        if lane != Lane::Heavy || bytes > SMALL_BYTES_MAX {
+            return lane;
+        }
+        let is_light = connection.is_some_and(|it| it.probation.load(Relaxed) == 0);
+        let lane = if is_light { Lane::Light } else { Lane::Heavy };
+        let Some(node) = self.node.get().and_then(Weak::upgrade) else { return lane };
+        let may_pipeline =
+            !node.distance().is_zero() && self.queue.lock().distrusted_until <= Some(clock::now());
+        let is_short = |state: &State| {
+            state.plan([(command, true)], &Preloaded::default()) != ApplyPlan::Offload
+        };
+        let hooks = self.hooks.of(Api::of(command)).zip(command.body.as_ref());
+        // The estimate takes time, so skip it if it would make little difference.
+        let is_brief = hooks.is_some_and(|(hooks, body)| hooks.is_brief(&node, body))
+            || (may_pipeline || !is_light)
+                && node.replica().state.try_read().as_deref().is_some_and(is_short);
+        match (is_brief, may_pipeline) {
+            (true, true) => Lane::Small,
+            (true, false) => Lane::Brief,
+            (false, _) => lane,
+        }
+    }
+
+    /// The lane that the origin of `group` has chosen, or else the last lane of its commands.
+    pub(super) fn lane_of_group(&self, group: &Group) -> Lane {
+        let lanes = group.commands.iter().map(|it| lane_by_form(it, it.encoded_len(), &self.hooks));
+        Lane::of_sequence(group.sequence).or_else(|| lanes.max()).unwrap_or(Lane::Small)
+    }
+}
+
+/// The lane that the form of `command` suggests. `bytes` is its encoded size.
+fn lane_by_form(command: &Command, bytes: usize, hooks: &Hooks) -> Lane {
+    match command.body.as_ref().map_or(Lane::Small, |body| lane_of_body(body, hooks)) {
+        Lane::Small if bytes > LARGE_BYTES_MAX => Lane::Heavy,
+        Lane::Small if bytes > SMALL_BYTES_MAX => Lane::Large,
+        lane => lane,
+    }
+}
+
+fn lane_of_body(command: &Body, hooks: &Hooks) -> Lane {
+    match command {
+        model_command!() => {
+            hooks.of(Api::of_body(command)).map_or(Lane::Small, |it| it.lane(command))
+        }
+        Body::LeaseRenew(_) => Lane::Renewal,
+        Body::LeaseRevoke(_) => Lane::Urgent,
+        Body::DeleteRange(request) if !request.range_end.is_empty() => Lane::Heavy,
+        Body::Txn(request) if has_range(request) => Lane::Heavy,
+        Body::Rollback(_) | Body::Import(_) => Lane::Heavy,
+        Body::Put(_)
+        | Body::DeleteRange(_)
+        | Body::Txn(_)
+        | Body::QueueCall(_)
+        | Body::Retention(_)
+        | Body::Compact(_)
+        | Body::LeaseGrant(_)
+        | Body::LeaseExpire(_)
+        | Body::PublishMember(_)
+        | Body::RaiseLevel(_)
+        | Body::HoldLevel(_)
+        | Body::RateLimit(_)
+        | Body::Alarm(_)
+        | Body::Auth(_) => Lane::Small,
+    }
+}
+
+/// Whether a Txn compares, reads or deletes a range of keys.
+fn has_range(txn: &TxnRequest) -> bool {
+    let is_range = |operation: &RequestOp| match &operation.request {
+        Some(Request::RequestRange(range)) => !range.range_end.is_empty(),
+        Some(Request::RequestDeleteRange(delete)) => !delete.range_end.is_empty(),
+        Some(Request::RequestTxn(nested)) => has_range(nested),
+        Some(Request::RequestPut(_)) | None => false,
+    };
+    txn.compare.iter().any(|compare| !compare.range_end.is_empty())
+        || txn.success.iter().chain(&txn.failure).any(is_range)
+}

@@ -1,0 +1,67 @@
+//! Lanes: classes of commands that do not wait for each other in the queue.
+
+use crate::limits;
+
+/// The maximum size of a small command.
+pub(super) const SMALL_BYTES_MAX: usize = 16 * 1024;
+
+/// The bits of a group's sequence number from this one on hold the number of its lane plus one. Releases before 0.5.0
+/// leave them 0, and attach no meaning to them.
+const LANE_SHIFT: u32 = 52;
+
+/// Where a command waits for its log entry. Members exchange the numbers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Lane {
+    /// Renewals of leases and sessions. They get an entry at once.
+    Renewal,
+    /// As in etcd, revocations are urgent, so that an overloaded member can reduce its number of leases.
+    Urgent,
+    /// Commands whose apply time is proportional to their size.
+    Small,
+    /// Like `Small`, but above [`SMALL_BYTES_MAX`].
+    Large,
+    /// Expensive commands that are evidently fast, such as the scripts and transactions of locks.
+    Brief,
+    /// Expensive commands of connections whose recent ones were fast.
+    Light,
+    /// All other expensive commands.
+    Heavy,
+}
+
+impl Lane {
+    pub(super) const ALL: [Lane; 7] = [
+        Lane::Renewal,
+        Lane::Urgent,
+        Lane::Small,
+        Lane::Large,
+        Lane::Brief,
+        Lane::Light,
+        Lane::Heavy,
+    ];
+
+    /// The lane with which a group's `sequence` number is tagged.
+    pub(super) fn of_sequence(sequence: u64) -> Option<Lane> {
+        Lane::ALL.into_iter().find(|lane| *lane as u64 + 1 == sequence >> LANE_SHIFT)
+    }
+
+    /// Adds this lane to a group's `sequence` number.
+    pub(super) fn tag(self, sequence: u64) -> u64 {
+        sequence | (self as u64 + 1) << LANE_SHIFT
+    }
+
+    /// Whether the commands are of a kind that may take long, depending on the state.
+    pub(super) fn is_expensive(self) -> bool {
+        self >= Lane::Brief
+    }
+
+    /// The rate to which the lane is throttled while the storage has `backlog_bytes` to write. This keeps the backlog
+    /// below the limit at which `apply` stops for all clients. The rate is never 0, so that no lane starves.
+    pub(super) fn bytes_per_second(self, backlog_bytes: usize) -> Option<usize> {
+        let quarters = backlog_bytes / (limits::STORAGE_BACKLOG_BYTES_MAX / 4);
+        match (self, quarters) {
+            (Lane::Renewal | Lane::Urgent, _) | (_, 0 | 1) => None,
+            (Lane::Small | Lane::Brief | Lane::Light, 2) => Some(4 * 1024 * 1024),
+            _ => Some(256 * 1024),
+        }
+    }
+}
