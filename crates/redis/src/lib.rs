@@ -15,7 +15,7 @@
 //! - `keyspace`: keys, types, expiry and records.
 //! - [`settings`]: CONFIG. `script`: Lua.
 //! - [`split`]: splits long-running commands into parts.
-//! - `rdb`: the format of DUMP and RESTORE.
+//! - [`rdb`]: the format of DUMP, RESTORE and RDB files.
 //! - `geohash`: encodes geographic positions as numbers. [`reply`]: replies. [`resp`]: the protocol. [`number`],
 //!   [`glob`]: Redis's formats of numbers and patterns.
 
@@ -29,7 +29,7 @@ pub mod glob;
 mod keyspace;
 mod meter;
 pub mod number;
-mod rdb;
+pub mod rdb;
 pub mod reply;
 pub mod resp;
 mod rules;

@@ -6,7 +6,7 @@ use crate::keyspace::value::Value;
 use crate::keyspace::{View, Work};
 use crate::meter;
 use crate::number::integer;
-use crate::rdb::{self, Loaded};
+use crate::rdb::{self, Loaded, Unreadable};
 use crate::reply::{Answer, Error, Reply};
 use crate::spec::Run::{Read, Write};
 use crate::spec::{Args, Spec, table};
@@ -52,13 +52,16 @@ fn restore(work: &mut Work<'_>, args: Args<'_>) -> Answer {
         return Err(Error::new("ERR Invalid TTL value, must be >= 0"));
     }
     meter::require(3 * payload.len(), 0)?;
-    let encoded = rdb::checked(payload)
+    let encoded = rdb::checked(payload, work.space.rules)
         .ok_or(Error::new("ERR DUMP payload version or checksum are wrong"))?;
     meter::require_room(rdb::unpacked_bytes(encoded, work.space))?;
     let owner = work.space.journal.reserve();
-    let (value, expanded_bytes) = rdb::value(encoded, owner, work.space);
+    let (value, expanded_bytes) = rdb::value(encoded, owner, work.space, usize::MAX);
     work.space.count_unestimated(expanded_bytes);
-    let value = value.ok_or(Error::new("ERR Bad data format"))?;
+    let value = value.map_err(|error| match error {
+        Unreadable::Invalid => Error::new("ERR Bad data format"),
+        Unreadable::TooLarge => Error::new("OOM the restored value does not fit into memory"),
+    })?;
     if let Loaded::Collection(Value::Stream(stream)) = &value {
         stream.it.groups.check_size(None, work.space.rules)?;
     }

@@ -5,7 +5,7 @@ use std::fmt;
 /// The id of an entry: the Unix time in milliseconds at which it was added, and a sequence number within that
 /// millisecond.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Id {
+pub struct Id {
     pub(crate) ms: u64,
     pub(crate) number: u64,
 }

@@ -2,10 +2,8 @@
 
 use std::borrow::Cow;
 
+use super::part::Element;
 use super::{take, take_array, take_byte};
-
-/// An element of a collection. Integers are converted to decimal text, which is how clients see them.
-pub(super) type Element<'a> = Cow<'a, [u8]>;
 
 /// Ends listpacks and ziplists.
 const END: u8 = 0xFF;
@@ -23,43 +21,88 @@ fn signed<const N: usize>(from: &mut &[u8]) -> Option<i64> {
     Some(i64::from_le_bytes(wide))
 }
 
-/// The elements of a listpack.
-pub(super) fn listpack(mut from: &[u8]) -> Option<Vec<Element<'_>>> {
-    let total = take_array::<4>(&mut from)?;
-    let _count = take_array::<2>(&mut from)?;
-    (u32::from_le_bytes(total) as usize == from.len() + 6).then_some(())?;
-    let mut elements = Vec::new();
-    loop {
-        let before = from.len();
-        let first = take_byte(&mut from)?;
-        let low = |bits: u8| usize::from(first & ((1 << bits) - 1));
-        let element = match first {
-            END => return from.is_empty().then_some(elements),
-            0..=0x7F => number(i64::from(first)),
-            0x80..=0xBF => take(&mut from, low(6))?.into(),
-            0xC0..=0xDF => {
-                // A signed 13-bit integer.
-                let value = (low(5) as i64) << 8 | i64::from(take_byte(&mut from)?);
-                number(if value >= 1 << 12 { value - (1 << 13) } else { value })
-            }
-            0xE0..=0xEF => {
-                let len = low(4) << 8 | usize::from(take_byte(&mut from)?);
-                take(&mut from, len)?.into()
-            }
-            0xF0 => {
-                let len = u32::from_le_bytes(take_array(&mut from)?);
-                take(&mut from, len as usize)?.into()
-            }
-            0xF1 => number(signed::<2>(&mut from)?),
-            0xF2 => number(signed::<3>(&mut from)?),
-            0xF3 => number(signed::<4>(&mut from)?),
-            0xF4 => number(signed::<8>(&mut from)?),
+/// The elements of a block that have not been read yet.
+#[derive(Clone)]
+pub(super) struct Elements<'a> {
+    rest: &'a [u8],
+    read: fn(&mut &'a [u8]) -> Option<Element<'a>>,
+}
+
+impl<'a> Elements<'a> {
+    pub(super) fn listpack(from: &'a [u8]) -> Option<Self> {
+        Some(Elements { rest: body(from, 6)?, read: listpack_element })
+    }
+
+    /// Ziplists are the predecessor of listpacks.
+    pub(super) fn ziplist(from: &'a [u8]) -> Option<Self> {
+        Some(Elements { rest: body(from, 10)?, read: ziplist_element })
+    }
+
+    pub(super) fn intset(mut rest: &'a [u8]) -> Option<Self> {
+        let width = u32::from_le_bytes(take_array(&mut rest)?) as usize;
+        let count = u32::from_le_bytes(take_array(&mut rest)?) as usize;
+        let read: fn(&mut &'a [u8]) -> Option<Element<'a>> = match width {
+            2 => |from| Some(number(signed::<2>(from)?)),
+            4 => |from| Some(number(signed::<4>(from)?)),
+            8 => |from| Some(number(signed::<8>(from)?)),
             _ => return None,
         };
-        elements.push(element);
-        let len = before - from.len();
-        take(&mut from, back_length_bytes(len))?;
+        (rest.len() == count.checked_mul(width)?).then_some(Elements { rest, read })
     }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.rest.is_empty()
+    }
+
+    /// The next element; `None` if it is missing or damaged.
+    pub(super) fn take(&mut self) -> Option<Element<'a>> {
+        (self.read)(&mut self.rest)
+    }
+
+    /// Returns `None` if any element is damaged.
+    pub(super) fn check(mut self) -> Option<()> {
+        while !self.is_empty() {
+            self.take()?;
+        }
+        Some(())
+    }
+}
+
+/// A listpack or ziplist without its end and its header, which begins with the total length.
+fn body(block: &[u8], header_bytes: usize) -> Option<&[u8]> {
+    (u32::from_le_bytes(*block.first_chunk()?) as usize == block.len()).then_some(())?;
+    block.get(header_bytes..)?.strip_suffix(&[END])
+}
+
+fn listpack_element<'a>(from: &mut &'a [u8]) -> Option<Element<'a>> {
+    let before = from.len();
+    let first = take_byte(from)?;
+    let low = |bits: u8| usize::from(first & ((1 << bits) - 1));
+    let element = match first {
+        0..=0x7F => number(i64::from(first)),
+        0x80..=0xBF => take(from, low(6))?.into(),
+        0xC0..=0xDF => {
+            // A signed 13-bit integer.
+            let value = (low(5) as i64) << 8 | i64::from(take_byte(from)?);
+            number(if value >= 1 << 12 { value - (1 << 13) } else { value })
+        }
+        0xE0..=0xEF => {
+            let len = low(4) << 8 | usize::from(take_byte(from)?);
+            take(from, len)?.into()
+        }
+        0xF0 => {
+            let len = u32::from_le_bytes(take_array(from)?);
+            take(from, len as usize)?.into()
+        }
+        0xF1 => number(signed::<2>(from)?),
+        0xF2 => number(signed::<3>(from)?),
+        0xF3 => number(signed::<4>(from)?),
+        0xF4 => number(signed::<8>(from)?),
+        _ => return None,
+    };
+    let len = before - from.len();
+    take(from, back_length_bytes(len))?;
+    Some(element)
 }
 
 /// The size of the length field that follows an element of `len` bytes. Redis uses that field to traverse a listpack
@@ -74,57 +117,33 @@ fn back_length_bytes(len: usize) -> usize {
     }
 }
 
-/// The elements of a ziplist, the predecessor of listpacks.
-pub(super) fn ziplist(mut from: &[u8]) -> Option<Vec<Element<'_>>> {
-    let total = take_array::<4>(&mut from)?;
-    let _tail = take_array::<4>(&mut from)?;
-    let _count = take_array::<2>(&mut from)?;
-    (u32::from_le_bytes(total) as usize == from.len() + 10).then_some(())?;
-    let mut elements = Vec::new();
-    loop {
-        match take_byte(&mut from)? {
-            END => return from.is_empty().then_some(elements),
-            // The length of the previous element is either this byte or, after 0xFE, the next four bytes.
-            0xFE => drop(take_array::<4>(&mut from)?),
-            _ => {}
-        }
-        let first = take_byte(&mut from)?;
-        let low = usize::from(first & 0x3F);
-        elements.push(match first {
-            0..=0x3F => take(&mut from, low)?.into(),
-            0x40..=0x7F => {
-                let len = low << 8 | usize::from(take_byte(&mut from)?);
-                take(&mut from, len)?.into()
-            }
-            0x80 => {
-                let len = u32::from_be_bytes(take_array(&mut from)?);
-                take(&mut from, len as usize)?.into()
-            }
-            0xC0 => number(signed::<2>(&mut from)?),
-            0xD0 => number(signed::<4>(&mut from)?),
-            0xE0 => number(signed::<8>(&mut from)?),
-            0xF0 => number(signed::<3>(&mut from)?),
-            0xFE => number(signed::<1>(&mut from)?),
-            0xF1..=0xFD => number(i64::from(first & 0x0F) - 1),
-            _ => return None,
-        });
+fn ziplist_element<'a>(from: &mut &'a [u8]) -> Option<Element<'a>> {
+    match take_byte(from)? {
+        END => return None,
+        // The length of the previous element is either this byte or, after 0xFE, the next four bytes.
+        0xFE => drop(take_array::<4>(from)?),
+        _ => {}
     }
-}
-
-/// The members of a set of integers.
-pub(super) fn intset(mut from: &[u8]) -> Option<Vec<Element<'_>>> {
-    let width = u32::from_le_bytes(take_array(&mut from)?);
-    let count = u32::from_le_bytes(take_array(&mut from)?) as usize;
-    (from.len() == count.checked_mul(width as usize)?).then_some(())?;
-    let next = || {
-        Some(number(match width {
-            2 => signed::<2>(&mut from)?,
-            4 => signed::<4>(&mut from)?,
-            8 => signed::<8>(&mut from)?,
-            _ => return None,
-        }))
-    };
-    std::iter::repeat_with(next).take(count).collect()
+    let first = take_byte(from)?;
+    let low = usize::from(first & 0x3F);
+    Some(match first {
+        0..=0x3F => take(from, low)?.into(),
+        0x40..=0x7F => {
+            let len = low << 8 | usize::from(take_byte(from)?);
+            take(from, len)?.into()
+        }
+        0x80 => {
+            let len = u32::from_be_bytes(take_array(from)?);
+            take(from, len as usize)?.into()
+        }
+        0xC0 => number(signed::<2>(from)?),
+        0xD0 => number(signed::<4>(from)?),
+        0xE0 => number(signed::<8>(from)?),
+        0xF0 => number(signed::<3>(from)?),
+        0xFE => number(signed::<1>(from)?),
+        0xF1..=0xFD => number(i64::from(first & 0x0F) - 1),
+        _ => return None,
+    })
 }
 
 /// Builds a listpack.
@@ -189,6 +208,11 @@ impl Listpack {
 mod tests {
     use super::*;
 
+    fn all(elements: Option<Elements<'_>>) -> Option<Vec<Element<'_>>> {
+        let mut elements = elements?;
+        std::iter::from_fn(|| (!elements.is_empty()).then(|| elements.take())).collect()
+    }
+
     #[test]
     fn a_listpack_has_what_was_put_in() {
         let texts = [0, 1, 63, 64, 125, 126, 4095, 4096, 16_380, 20_000].map(|len| vec![b'x'; len]);
@@ -202,9 +226,9 @@ mod tests {
             .map(|text| text.into())
             .chain(numbers.iter().map(|value| number(value.cast_signed())))
             .collect();
-        assert_eq!(listpack(&bytes), Some(expected));
+        assert_eq!(all(Elements::listpack(&bytes)), Some(expected));
         for len in 0..bytes.len() {
-            assert_eq!(listpack(&bytes[..len]), None);
+            assert_eq!(all(Elements::listpack(&bytes[..len])), None);
         }
     }
 
@@ -213,9 +237,9 @@ mod tests {
         // The example in Redis's ziplist.c: "2", "5" and "Hello World".
         let list = b"\x1c\0\0\0\x0e\0\0\0\x03\0\x00\xf3\x02\xf6\x02\x0bHello World\xff";
         let expected: [&[u8]; 3] = [b"2", b"5", b"Hello World"];
-        let found = ziplist(list).unwrap();
+        let found = all(Elements::ziplist(list)).unwrap();
         assert_eq!(found.iter().map(|it| &**it).collect::<Vec<_>>(), expected);
-        assert_eq!(ziplist(&list[..27]), None);
+        assert_eq!(all(Elements::ziplist(&list[..27])), None);
     }
 
     #[test]
@@ -227,9 +251,9 @@ mod tests {
         let pack = b"\x14\0\0\0\x04\0\xdf\xff\x02\xf1\x00\x80\x03\xf2\xff\xff\x7f\x04\x07\x01\xff";
         let mut pack = pack.to_vec();
         pack[0] = pack.len() as u8;
-        assert_eq!(texts(listpack(&pack)), ["-1", "-32768", "8388607", "7"]);
+        assert_eq!(texts(all(Elements::listpack(&pack))), ["-1", "-32768", "8388607", "7"]);
         let set = b"\x02\0\0\0\x02\0\0\0\xfe\xff\x05\x00";
-        assert_eq!(texts(intset(set)), ["-2", "5"]);
-        assert_eq!(intset(&set[..11]), None);
+        assert_eq!(texts(all(Elements::intset(set))), ["-2", "5"]);
+        assert_eq!(all(Elements::intset(&set[..11])), None);
     }
 }

@@ -111,12 +111,13 @@ fn dump(space: &mut Keyspace, name: &str) -> Vec<u8> {
     }
 }
 
+fn from_hex(hex: &str) -> Vec<u8> {
+    let pairs = hex.as_bytes().chunks(2).map(|pair| std::str::from_utf8(pair).unwrap());
+    pairs.map(|pair| u8::from_str_radix(pair, 16).unwrap()).collect()
+}
+
 fn payloads() -> impl Iterator<Item = (&'static str, Vec<u8>)> {
-    let digits = |hex: &str| {
-        let pairs = hex.as_bytes().chunks(2).map(|pair| std::str::from_utf8(pair).unwrap());
-        pairs.map(|pair| u8::from_str_radix(pair, 16).unwrap()).collect()
-    };
-    DUMPED.iter().map(move |(name, hex)| (*name, digits(hex)))
+    DUMPED.iter().map(|(name, hex)| (*name, from_hex(hex)))
 }
 
 fn restored() -> Keyspace {
@@ -137,6 +138,36 @@ fn check(space: &mut Keyspace) {
 #[test]
 fn keys_of_redis_are_restored() {
     check(&mut restored());
+}
+
+#[test]
+fn current_payloads_need_level_4() {
+    // The first two are from Redis 8.8, and the last is from Valkey 9.1.
+    for (hex, command, expected) in [
+        ("000568656c6c6f0e00112907093607347b", "get k", "hello"),
+        (
+            "1b0110000001a2cda97eb400000000000000001d1d0000000a0001010001010181660200010201000100018176020401ff01\
+             81000001a2cda97eb40081000001a2cda97eb4000000010040644064010870726f647563657201076d657373616765810000\
+             01a2cda97eb40001000e004699753b37f32fd2",
+            "xlen k",
+            "1",
+        ),
+        (
+            "16010161c00100d8c32cbb0300005000b133a38cf0164cbf",
+            "hpexpiretime k fields 1 a",
+            "4102444800000",
+        ),
+    ] {
+        let mut space = Keyspace::default();
+        space.set_rules(Rules::Level3);
+        space.begin(1000, 7, false);
+        assert!(
+            flat(&restore(&mut space, "k", "", &from_hex(hex))).contains("version or checksum")
+        );
+        space.set_rules(Rules::Level4);
+        assert_eq!(restore(&mut space, "k", "", &from_hex(hex)), Reply::OK, "{command}");
+        assert_eq!(flat(&space.work(0).call(&words(command))), expected);
+    }
 }
 
 #[test]
