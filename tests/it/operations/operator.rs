@@ -363,6 +363,8 @@ async fn redis_keys_are_migrated_with_their_types_and_expiry() {
         "XADD x 2-1 f v",
         "XGROUP CREATE x g 0",
         "XREADGROUP GROUP g c COUNT 1 STREAMS x >",
+        "XDEL x 1-1",
+        "XGROUP CREATECONSUMER x g idle",
         "SELECT 3",
         "SET other 1",
         "SELECT 0",
@@ -388,6 +390,7 @@ async fn redis_keys_are_migrated_with_their_types_and_expiry() {
         "ZRANGE z 0 -1 WITHSCORES",
         "XRANGE x - +",
         "XPENDING x g",
+        "XINFO GROUPS x",
         "DBSIZE",
     ] {
         let expected = source.try_call(command).await.unwrap();

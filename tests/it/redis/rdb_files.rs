@@ -57,6 +57,11 @@ async fn file_is_loaded_only_if_it_is_intact_and_the_target_is_empty() {
     let mut gzip = GzEncoder::new(Vec::new(), Compression::fast());
     gzip.write_all(DUMP).unwrap();
     migrate(&gzip.finish().unwrap(), &["--overwrite"]).unwrap();
+    assert_common_keys(&mut target).await;
+}
+
+/// Checks the keys that `redis-7.4/commands.txt` creates.
+async fn assert_common_keys(target: &mut Redis) {
     for (command, expected) in [
         ("mget text 12345 extra", "hello 67890 $-1"),
         (&format!("strlen {}", "a".repeat(40)), ":50"),
@@ -72,7 +77,46 @@ async fn file_is_loaded_only_if_it_is_intact_and_the_target_is_empty() {
         ("xpending stream group", ":1 1-1 1-1 consumer 1"),
         ("select 3", "+OK"),
         ("get other", "1"),
+        ("select 0", "+OK"),
     ] {
         assert_eq!(target.call(command).await, expected, "{command}");
+    }
+}
+
+#[tokio::test]
+async fn current_files_are_loaded_with_their_large_values() {
+    let flags = ["--quorate-redis-urls=redis://127.0.0.1:0"];
+    let member = Server::start_alone_with(&program_under_test(), &flags);
+    let mut target = Redis::to(&member).await;
+    let to = format!("--to=redis://{}", address(&member).await);
+    // Only the file of Redis has an array, a vector set, and entries that XNACK has released.
+    for (server, left_out, pending) in [("redis-8.8", 2, " 1 busy 2"), ("valkey-9.1", 0, "busy 3")]
+    {
+        let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/current-dumps");
+        let from = format!("--from={folder}/{server}.rdb.gz");
+        let ran = Command::new(quoratectl()).args(["migrate", "--overwrite", &from, &to]).output();
+        let errors = String::from_utf8(ran.unwrap().stderr).unwrap();
+        assert_eq!(errors.matches("Not copied").count(), left_out, "{errors}");
+        assert_common_keys(&mut target).await;
+        for (command, expected) in [
+            ("getrange large-text 1100000 -1", "x"),
+            ("pexpiretime large-text", ":4102444800000"),
+            ("lrange large-list 29997 -1", "8 9 0"),
+            ("scard large-set", ":2"),
+            ("zrange large-sorted 1 1 withscores", "a 0.1"),
+            ("hpexpiretime large-fields fields 2 a b", ":4102444800000 :-1"),
+            ("hpexpiretime short-fields fields 1 a", ":4102444800000"),
+            ("hpexpiretime plain-fields fields 1 a", ":4102444800000"),
+        ] {
+            assert_eq!(target.call(command).await, expected, "{command} of {server}");
+        }
+        for key in ["jobs", "large-jobs"] {
+            assert_eq!(target.call(&format!("xrange {key} - 4")).await, "1-1 f v 3-1 f v 4-1 f v");
+            assert_eq!(
+                target.call(&format!("xpending {key} group")).await,
+                format!(":3 1-1 3-1 {pending}")
+            );
+            assert_eq!(target.call(&format!("xgroup createconsumer {key} group idle")).await, ":0");
+        }
     }
 }

@@ -14,7 +14,7 @@
 //! - [`redis`]: copies Redis servers
 //! - [`redis_files`]: loads RDB files
 //! - [`fields`]: the times to live of the fields of Redis hashes
-//! - [`rdb`]: the format of RDB files
+//! - [`pieces`]: the large values of RDB files as commands
 //! - [`resp`]: a pipelining Redis connection
 //! - [`shards`]: finds the masters of a Redis Cluster
 //! - [`streams`]: copies Redis streams
@@ -25,7 +25,7 @@ mod args;
 mod copy;
 mod fields;
 mod leases;
-mod rdb;
+mod pieces;
 mod redis;
 mod redis_files;
 mod resp;

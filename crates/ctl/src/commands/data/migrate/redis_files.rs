@@ -1,6 +1,7 @@
 //! `migrate --from=dump.rdb`: loads RDB files into the Redis API of a cluster.
 //!
-//! Each file is read twice. The first pass verifies it, so that a damaged file changes nothing.
+//! A first pass verifies each file, so that a damaged file changes nothing. In the second pass, small values are sent
+//! with RESTORE. A large value is read again by further readers of the file, which send it piece by piece.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -9,12 +10,14 @@ use std::path::Path;
 use std::time::SystemTime;
 
 use flate2::bufread::MultiGzDecoder;
+use quorate_redis::rdb::{self, FileReader, Key, Sink};
+use tokio::runtime::Handle;
 
 use super::args::MigrateArgs;
-use super::rdb::{Key, Reader};
+use super::pieces::Pieces;
 use super::redis::{FAILURES_SHOWN, check_empty, target_location};
-use super::resp::{Command, Connection, Reply, command};
-use super::target::BYTES_MAX;
+use super::resp::{Connection, Reply, command};
+use super::target::Target;
 use crate::error::Error;
 use crate::flags::GlobalFlags;
 use crate::terminal::paint::{counted, harmless, readable};
@@ -33,7 +36,8 @@ pub(super) fn is_file(source: &str) -> bool {
 /// An RDB file, which may be compressed with gzip.
 struct Source<'a> {
     path: &'a str,
-    reader: Reader<Box<dyn Read>>,
+    reader: FileReader<Box<dyn Read>>,
+    keys_read: u64,
 }
 
 impl<'a> Source<'a> {
@@ -44,13 +48,48 @@ impl<'a> Source<'a> {
                 true => Box::new(BufReader::new(MultiGzDecoder::new(file))),
                 false => Box::new(file),
             };
-            Reader::new(input)
+            FileReader::new(input)
         };
-        Ok(Source { path, reader: open().map_err(|error| unreadable(path, &error))? })
+        Ok(Source { path, reader: open().map_err(|error| unreadable(path, &error))?, keys_read: 0 })
     }
 
     fn next_key(&mut self) -> Result<Option<Key>, Error> {
-        self.reader.next_key().map_err(|error| unreadable(self.path, &error))
+        self.read(&mut |_| Some(()))
+    }
+
+    fn read(&mut self, sink: Sink<'_>) -> Result<Option<Key>, Error> {
+        self.keys_read += 1;
+        self.reader.next_key(sink).map_err(|error| unreadable(self.path, &error))
+    }
+
+    /// Passes the parts of `key`, the last key that `ahead` has read, to `sink`.
+    fn read_again(&mut self, ahead: &Source<'_>, key: &Key, sink: Sink<'_>) -> Result<(), Error> {
+        while self.keys_read + 1 < ahead.keys_read {
+            self.next_key()?;
+        }
+        let is_same = self.read(sink)?.is_some_and(|again| again.name == key.name);
+        is_same
+            .then_some(())
+            .ok_or_else(|| Error::General(format!("{}: the file has changed", self.path)))
+    }
+}
+
+/// Three positions in one file. `groups` and `elements` advance only when `keys` has found a large value.
+struct Readers<'a> {
+    keys: Source<'a>,
+    groups: Source<'a>,
+    elements: Source<'a>,
+}
+
+impl Readers<'_> {
+    /// Passes the value of `key`, which `keys` has just read, to `pieces`. The caller checks whether sending has failed.
+    fn send(&mut self, key: &Key, mut pieces: Pieces<'_>) -> Result<(), Error> {
+        if key.is_stream {
+            self.groups.read_again(&self.keys, key, &mut |part| pieces.add_groups(part))?;
+        }
+        self.elements.read_again(&self.keys, key, &mut |part| pieces.add(part))?;
+        pieces.flush();
+        Ok(())
     }
 }
 
@@ -63,15 +102,17 @@ fn unreadable(path: &str, error: &io::Error) -> Error {
 
 /// The connection to the target, and the progress of the load.
 struct Load {
-    to: Connection,
+    to: Target,
+    /// Whether the target can restore the encodings that are newer than Redis 7.4.
+    has_new_encodings: bool,
     /// The database that the connection has selected.
     database: Option<u64>,
-    /// RESTORE commands that have not been sent yet, and their total size.
-    batch: Vec<Command>,
-    batch_bytes: usize,
-    copied: u64,
+    /// The number of keys whose replies have not been checked yet.
+    unconfirmed: usize,
+    copied: usize,
     expired: u64,
     failed: usize,
+    functions: usize,
 }
 
 /// Loads all files of `--from`. There are several if they come from the shards of a Redis Cluster.
@@ -88,35 +129,30 @@ pub(super) async fn run(
     }
     let mut status = StatusLine::new();
     let (databases, total) = verify(&args.from, &mut status)?;
-    let to = Connection::open(&location, flags).await?;
-    let (database, batch, batch_bytes, copied, expired, failed) = Default::default();
-    let mut load = Load { to, database, batch, batch_bytes, copied, expired, failed };
+    let mut load = Load::new(Connection::open(&location, flags).await?).await?;
     // Check all databases before the first one is changed.
     for database in &databases {
         load.select(*database).await?;
-        let keys = load.to.call(command(&[b"DBSIZE"])).await?.integer();
+        let keys = load.to.connection.call(command(&[b"DBSIZE"])).await?.integer();
         check_empty(*database, &location.address, keys, args.overwrite)?;
     }
     for database in databases.iter().filter(|_| args.overwrite) {
         load.select(*database).await?;
-        load.to.call(command(&[b"FLUSHDB"])).await?;
+        load.to.connection.call(command(&[b"FLUSHDB"])).await?;
     }
-    let mut functions = 0;
-    for path in &args.from {
-        let mut source = Source::open(path)?;
-        while let Some(key) = source.next_key()? {
-            load.add(key).await?;
-            status.report(|| format!("{} of {} copied", load.copied, counted(total, "key")));
-        }
-        functions += source.reader.functions;
-    }
-    load.send().await?;
-    status.clear();
+    let paths = args.from.clone();
+    #[expect(clippy::disallowed_methods, reason = "the decoder blocks while a piece is being sent")]
+    let loading = tokio::task::spawn_blocking(move || {
+        let loaded = paths.iter().try_for_each(|path| load.file(path, total, &mut status));
+        status.clear();
+        loaded.map(|()| load)
+    });
+    let load = loading.await.map_err(io::Error::from)??;
     writeln!(out, "Copied {} to {}", counted(load.copied, "key"), location.address)?;
     if load.expired > 0 {
         writeln!(out, "Skipped {} that had expired", counted(load.expired, "key"))?;
     }
-    if functions > 0 {
+    if load.functions > 0 {
         eprintln!("Warning: functions were not copied, because Quorate does not support them");
     }
     match load.failed {
@@ -140,54 +176,105 @@ fn verify(paths: &[String], status: &mut StatusLine) -> Result<(BTreeSet<u64>, u
 }
 
 impl Load {
+    async fn new(mut to: Connection) -> Result<Load, Error> {
+        // This key has expired, so it is not stored.
+        let name = format!("quoratectl-{:016x}", fastrand::u64(..));
+        let probe =
+            command(&[b"RESTORE", name.as_bytes(), b"1", &rdb::newest_payload(), b"ABSTTL"]);
+        let has_new_encodings = matches!(to.pipeline(&[probe]).await?[..], [Reply::Status(_)]);
+        let to = Target::new(to);
+        let (database, unconfirmed, copied, expired, failed, functions) = Default::default();
+        Ok(Load {
+            to,
+            has_new_encodings,
+            database,
+            unconfirmed,
+            copied,
+            expired,
+            failed,
+            functions,
+        })
+    }
+
     async fn select(&mut self, database: u64) -> Result<(), Error> {
         if self.database != Some(database) {
-            self.send().await?;
-            self.to.call(command(&[b"SELECT", database.to_string().as_bytes()])).await?;
+            self.confirm().await?;
+            self.to.connection.call(command(&[b"SELECT", database.to_string().as_bytes()])).await?;
             self.database = Some(database);
         }
         Ok(())
     }
 
-    /// Adds a key to the batch, unless it has expired.
-    async fn add(&mut self, key: Key) -> Result<(), Error> {
+    /// Loads the keys of a file that have not expired. Blocks.
+    fn file(&mut self, path: &str, total: u64, status: &mut StatusLine) -> Result<(), Error> {
+        let (runtime, open) = (Handle::current(), || Source::open(path));
+        let mut readers = Readers { keys: open()?, groups: open()?, elements: open()? };
         let now_ms = || SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis();
-        if key.expires_at_ms.is_some_and(|at_ms| u128::try_from(at_ms).unwrap_or(0) <= now_ms()) {
-            self.expired += 1;
-            return Ok(());
-        }
-        let value = match key.value {
-            Ok(value) => value,
-            Err(reason) => {
-                self.fail(&key.name, reason);
-                return Ok(());
+        while let Some(key) = readers.keys.next_key()? {
+            let has_expired = key
+                .expires_at_ms
+                .is_some_and(|at_ms| u128::try_from(at_ms).unwrap_or(0) <= now_ms());
+            runtime.block_on(self.select(key.database))?;
+            match &key.payload {
+                _ if has_expired => self.expired += 1,
+                Err(reason) => self.fail(&key.name, reason),
+                Ok(Some(payload)) if self.has_new_encodings || !key.has_new_encoding => {
+                    runtime.block_on(self.restore(&key, payload))?;
+                }
+                Ok(_) => self.add_in_pieces(&key, &mut readers)?,
             }
-        };
-        self.select(key.database).await?;
-        let bytes = key.name.len() + value.len();
-        if self.batch.len() >= BATCH_KEYS_MAX || self.batch_bytes + bytes > BYTES_MAX {
-            self.send().await?;
+            status.report(|| format!("{} of {} copied", self.copied, counted(total, "key")));
         }
-        let expiry = key.expires_at_ms.unwrap_or(0).to_string().into_bytes();
-        self.batch.push(vec![b"RESTORE".to_vec(), key.name, expiry, value, b"ABSTTL".to_vec()]);
-        self.batch_bytes += bytes;
-        Ok(())
+        self.functions += readers.keys.reader.functions;
+        runtime.block_on(self.confirm()).map(drop)
     }
 
-    async fn send(&mut self) -> Result<(), Error> {
-        let batch = std::mem::take(&mut self.batch);
-        self.batch_bytes = 0;
-        for (restore, reply) in batch.iter().zip(self.to.pipeline(&batch).await?) {
-            match reply {
-                Reply::Error(reason) if reason.contains("too expensive") => self.fail(
-                    &restore[1],
-                    "it has too many elements for one command; load the file into a Redis server, and copy from there",
-                ),
-                Reply::Error(reason) => self.fail(&restore[1], &reason),
-                _ => self.copied += 1,
-            }
+    async fn restore(&mut self, key: &Key, payload: &[u8]) -> Result<(), Error> {
+        if self.unconfirmed >= BATCH_KEYS_MAX {
+            self.confirm().await?;
         }
-        Ok(())
+        self.unconfirmed += 1;
+        let expiry = key.expires_at_ms.unwrap_or(0).to_string();
+        let restore = command(&[b"RESTORE", &key.name, expiry.as_bytes(), payload, b"ABSTTL"]);
+        self.to.write(&key.name, restore).await
+    }
+
+    /// Writes `key` with ordinary commands, and deletes it again if one of them is refused. Blocks.
+    fn add_in_pieces(&mut self, key: &Key, readers: &mut Readers<'_>) -> Result<(), Error> {
+        let (runtime, name) = (Handle::current(), &key.name[..]);
+        runtime.block_on(self.confirm())?;
+        if runtime.block_on(self.to.connection.pipeline(&[command(&[b"EXISTS", name])]))?
+            == [Reply::Integer(1)]
+        {
+            self.fail(name, "BUSYKEY Target key name already exists.");
+            return Ok(());
+        }
+        let mut sent = Ok(());
+        let mut send = |command| {
+            runtime.block_on(self.to.write(name, command)).map_err(|error| sent = Err(error)).ok()
+        };
+        let read = readers.send(key, Pieces::new(name, &mut send));
+        sent.and(read)?;
+        runtime.block_on(async {
+            if let Some(at_ms) = key.expires_at_ms {
+                self.to
+                    .write(name, command(&[b"PEXPIREAT", name, at_ms.to_string().as_bytes()]))
+                    .await?;
+            }
+            self.unconfirmed += 1;
+            if !self.confirm().await? {
+                self.to.connection.pipeline(&[command(&[b"DEL", name])]).await?;
+            }
+            Ok(())
+        })
+    }
+
+    /// Sends the remaining commands, and counts their keys. Returns whether all have succeeded.
+    async fn confirm(&mut self) -> Result<bool, Error> {
+        let failed = self.to.finish().await?;
+        self.copied += std::mem::take(&mut self.unconfirmed) - failed.len();
+        failed.iter().for_each(|(key, reason)| self.fail(key, reason));
+        Ok(failed.is_empty())
     }
 
     fn fail(&mut self, key: &[u8], reason: &str) {

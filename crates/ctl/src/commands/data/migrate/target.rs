@@ -27,7 +27,7 @@ impl Target {
 
     /// Adds a command that writes `key`.
     pub(super) async fn write(&mut self, key: &[u8], command: Command) -> Result<(), Error> {
-        self.bytes += command.iter().map(Vec::len).sum::<usize>();
+        self.bytes += command.iter().map(|word| size_of_val(word) + word.len()).sum::<usize>();
         self.commands.push(command);
         self.keys.push(key.to_vec());
         if self.bytes > BYTES_MAX { self.flush().await } else { Ok(()) }
