@@ -27,7 +27,8 @@ repeated.
 
 FILE is a directory with a DynamoDB export to S3 in the format DYNAMODB_JSON, or one of its files. If the directory \
 has a manifest, only the listed files are imported, and their checksums and item counts are verified first. \
-FILE can also hold the output of `aws dynamodb scan` or `quoratectl dynamodb scan`, and may be compressed with gzip.
+FILE can also hold the output of `aws dynamodb scan` or `quoratectl dynamodb scan`, or the input of \
+`aws dynamodb batch-write-item`, and may be compressed with gzip.
 
   aws s3 cp --recursive s3://BUCKET/AWSDynamoDB/ID export
   aws dynamodb describe-table --table-name orders > orders.json
@@ -69,6 +70,7 @@ struct Current {
 
 /// Reads the items of files in batches.
 struct Batches {
+    table: String,
     files: std::vec::IntoIter<PathBuf>,
     current: Option<Current>,
 }
@@ -80,7 +82,8 @@ impl Batches {
             let Some(Current { path, items }) = &mut self.current else {
                 let Some(path) = self.files.next() else { return Ok(None) };
                 let input = open(&path).map_err(|error| failed(&path, None, error))?;
-                self.current = Some(Current { path: path.into(), items: ItemReader::new(input) });
+                self.current =
+                    Some(Current { path: path.into(), items: ItemReader::new(input, &self.table) });
                 continue;
             };
             let next = items.next_item();
@@ -136,7 +139,7 @@ pub(super) async fn run(
     let schema = described["Table"]["KeySchema"].as_array().into_iter().flatten();
     let key_names = schema.filter_map(|key| key["AttributeName"].as_str());
     let key_names: Vec<&str> = key_names.collect();
-    let batches = Batches { files: files.into_iter(), current: None };
+    let batches = Batches { table: args.table.clone(), files: files.into_iter(), current: None };
     let write = |batch: Result<Vec<Sourced>, Error>| async move {
         let batch = batch?;
         put_all(client, &args.table, &batch).await?;
@@ -291,7 +294,11 @@ mod tests {
             .collect();
         for (bytes, count) in [(utf16, 2), ([b"\xef\xbb\xbf", item.as_bytes()].concat(), 1)] {
             fs::write(&path, bytes).unwrap();
-            let mut batches = Batches { files: vec![path.clone()].into_iter(), current: None };
+            let mut batches = Batches {
+                table: String::new(),
+                files: vec![path.clone()].into_iter(),
+                current: None,
+            };
             let items = batches.next_batch().map_err(|error| error.to_string()).unwrap();
             assert_eq!(items.len(), count);
             assert_eq!(items[0].item, json!({"id": {"S": "ä"}}));

@@ -1,5 +1,6 @@
 //! Reads the items in a file, which is a sequence of JSON values. Each value begins on a new line, and is an item, an
-//! item wrapped in `{"Item": …}`, a list of items, or the output of `aws dynamodb scan`.
+//! item wrapped in `{"Item": …}`, a list of items, the output of `aws dynamodb scan` or `batch-get-item`, or the input
+//! of `batch-write-item`.
 
 use std::collections::VecDeque;
 use std::io::BufRead;
@@ -14,6 +15,8 @@ const FORMAT: &str = r#"the format has to be DynamoDB JSON, such as {"id": {"S":
 /// Reads items one by one. Only one JSON value is in memory at a time.
 pub(super) struct ItemReader<R> {
     lines: Lines<R>,
+    /// The table into which the items are imported.
+    table: String,
     lines_read: usize,
     /// The line on which the current JSON value begins.
     pub(super) line: usize,
@@ -24,9 +27,10 @@ pub(super) struct ItemReader<R> {
 }
 
 impl<R: BufRead> ItemReader<R> {
-    pub(super) fn new(input: R) -> Self {
+    pub(super) fn new(input: R, table: &str) -> Self {
         ItemReader {
             lines: Lines::new(input),
+            table: table.to_owned(),
             lines_read: 0,
             line: 0,
             pending: VecDeque::new(),
@@ -45,7 +49,7 @@ impl<R: BufRead> ItemReader<R> {
                 .map_err(|error| format!("this is not an item: {error}; {FORMAT}"))?;
             self.is_partial_scan = json["Items"].is_array()
                 && !(json["NextToken"].is_null() && json["LastEvaluatedKey"].is_null());
-            self.pending = items(json)?.into();
+            self.pending = items(json, &self.table)?.into();
         }
         Ok(self.pending.pop_front())
     }
@@ -91,10 +95,27 @@ fn opened_brackets(line: &str) -> isize {
 }
 
 /// The items in a JSON value.
-fn items(mut json: Value) -> Result<Vec<Value>, String> {
+fn items(mut json: Value, table: &str) -> Result<Vec<Value>, String> {
     // The value of an attribute is always an object, so an array named `Items` cannot be part of an item.
     if json["Items"].is_array() {
         json = json["Items"].take();
+    }
+    if let Some(name) = ["RequestItems", "Responses"].into_iter().find(|name| is_batch(&json[name]))
+        && !is_item(&json)
+    {
+        json = json[name].take();
+    }
+    if is_batch(&json) {
+        let names: Vec<String> =
+            json.as_object().into_iter().flat_map(|it| it.keys().cloned()).collect();
+        // As with other files, the items of a single table can be imported under any name.
+        let name = names.iter().find(|name| *name == table || names.len() == 1);
+        let name = name
+            .ok_or_else(|| format!("this batch is for the tables {names:?}, not for {table:?}"))?;
+        for other in names.iter().filter(|other| *other != name) {
+            eprintln!("Not imported: the items of the table {other:?}");
+        }
+        json = json[name].take();
     }
     match json {
         Value::Array(list) => list.into_iter().map(item).collect(),
@@ -102,8 +123,22 @@ fn items(mut json: Value) -> Result<Vec<Value>, String> {
     }
 }
 
-/// The item in `json`, with or without `{"Item": …}` around it.
+/// Whether `json` has a list for each of one or more tables.
+fn is_batch(json: &Value) -> bool {
+    json.as_object()
+        .is_some_and(|tables| !tables.is_empty() && tables.values().all(Value::is_array))
+}
+
+/// The item in `json`, with or without `{"Item": …}` and `{"PutRequest": …}` around it.
 fn item(mut json: Value) -> Result<Value, String> {
+    if json["DeleteRequest"]["Key"].is_object() {
+        return Err(
+            "a DeleteRequest cannot be imported; use `aws dynamodb batch-write-item`".to_owned()
+        );
+    }
+    if json["PutRequest"]["Item"].is_object() {
+        json = json["PutRequest"].take();
+    }
     if json["NewImage"].is_object() && json["Keys"].is_object() {
         return Err("incremental exports cannot be imported, only full ones".to_owned());
     }
@@ -128,7 +163,7 @@ mod tests {
     use super::*;
 
     fn read(text: &str) -> Result<Vec<Value>, String> {
-        let mut reader = ItemReader::new(text.as_bytes());
+        let mut reader = ItemReader::new(text.as_bytes(), "orders");
         std::iter::from_fn(|| reader.next_item().transpose()).collect()
     }
 
@@ -145,6 +180,27 @@ mod tests {
     }
 
     #[test]
+    fn items_are_read_from_batches() {
+        let item = json!({"id": {"S": "a"}, "Responses": {"L": []}});
+        let puts = json!([{"PutRequest": {"Item": item}}]);
+        for batch in [
+            json!({"renamed": puts}),
+            json!({"customers": [1], "orders": puts}),
+            json!({"RequestItems": {"orders": puts}, "ReturnConsumedCapacity": "NONE"}),
+            json!({"Responses": {"orders": [item]}, "UnprocessedKeys": {}}),
+            item.clone(),
+        ] {
+            assert_eq!(read(&format!("{batch:#}")), Ok(vec![item.clone()]), "{batch}");
+        }
+        assert!(read(r#"{"a": [], "b": []}"#).unwrap_err().contains("not for"));
+        assert!(
+            read(r#"{"a": [{"DeleteRequest": {"Key": {}}}]}"#)
+                .unwrap_err()
+                .contains("DeleteRequest")
+        );
+    }
+
+    #[test]
     fn other_formats_are_refused_with_the_expected_format() {
         for bad in ["{", "1", "id,name\n1,a", r#"{"id": "a"}"#] {
             assert!(read(bad).unwrap_err().contains("DynamoDB JSON"), "{bad}");
@@ -154,7 +210,8 @@ mod tests {
 
     #[test]
     fn a_scan_that_has_more_pages_is_noticed() {
-        let mut reader = ItemReader::new(&b"\n{\"Items\": [],\n\"NextToken\": \"a\"}"[..]);
+        let mut reader =
+            ItemReader::new(&b"\n{\"Items\": [],\n\"NextToken\": \"a\"}"[..], "orders");
         assert_eq!(reader.next_item(), Ok(None));
         assert!(reader.is_partial_scan);
     }
