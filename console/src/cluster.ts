@@ -26,6 +26,8 @@ export interface Overview {
   cluster_id: string;
   member_id: string;
   user: string | null;
+  /** Whether the members belong to `quorate demo`. */
+  is_demo?: boolean;
   alarms: { member_id: string; alarm: string }[];
   members: Member[];
 }

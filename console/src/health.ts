@@ -70,6 +70,11 @@ const replace = (member: Member): Step => ({
   command: replacement(member),
 });
 
+const start = (overview: Overview, away: Member[]): Step =>
+  overview.is_demo
+    ? { text: "The demo starts a killed member again by itself." }
+    : { text: `Start Quorate again on ${names(away)}:`, command: "systemctl start quorate" };
+
 function unavailable(overview: Overview, away: Member[]): Health | undefined {
   const members = overview.members;
   if (hasLeader(overview)) {
@@ -89,8 +94,7 @@ function unavailable(overview: Overview, away: Member[]): Health | undefined {
   const sentence = `The majority is lost: ${present} of ${plural(voters.length, "member")} ${
     present === 1 ? "responds" : "respond"
   }, so nothing can be written.`;
-  const text = `Start Quorate again on ${names(away)}:`;
-  return { level: "bad", sentence, steps: [{ text, command: "systemctl start quorate" }] };
+  return { level: "bad", sentence, steps: [start(overview, away)] };
 }
 
 /** A member whose disk is full refuses writes, without an alarm. */
@@ -214,6 +218,16 @@ function nearLimits(overview: Overview): Health | undefined {
       ];
       return { level: "warning", sentence, steps };
     }
+    const memory = figure(member, "process_resident_memory_bytes") ?? 0;
+    const limit = figure(member, "quorate_memory_limit_bytes") ?? 0;
+    if (limit > 0 && memory > 0.9 * limit) {
+      const sentence = `${nameOf(member)} uses ${bytes(memory)} of its ${bytes(limit)} of memory.`;
+      return {
+        level: "warning",
+        sentence,
+        steps: [{ text: "Delete data, or give the member more memory." }],
+      };
+    }
     const left = certificateSeconds(member);
     if (left !== undefined && left < CERTIFICATE_SECONDS) {
       const when = left > 0 ? `expires in ${duration(left)}` : "has expired";
@@ -246,8 +260,8 @@ function degraded(overview: Overview, away: Member[]): Health | undefined {
   const more = failuresTolerated(overview);
   const rest = more === 0 ? "the next failure stops writes" : `${plural(more, "more member")} may fail`;
   const sentence = `${names(away)} ${away.length === 1 ? "does" : "do"} not respond; ${rest}.`;
-  const start = { text: `Start Quorate again on ${names(away)}:`, command: "systemctl start quorate" };
-  return { level: "warning", sentence, steps: [start, replace(first)] };
+  const steps = [start(overview, away), ...(overview.is_demo ? [] : [replace(first)])];
+  return { level: "warning", sentence, steps };
 }
 
 /** How many more members may fail: reported by the leader, or else counted from those that respond. */

@@ -147,3 +147,28 @@ test("the worst problem of the members' health is named", () => {
   assert.equal(problemOf(having(1, "stalled", "log_hangs")), "n1 cannot write its log.");
   assert.equal(problemOf(member(1, { 'quorate_health_problem{reason="joining"}': 0 })), undefined);
 });
+
+test("the demo needs no command to start a member", () => {
+  for (const members of [
+    [member(1), member(2), down(3)],
+    [alone(1), down(2), down(3)],
+  ]) {
+    const { steps } = healthOf({
+      cluster_id: "1",
+      member_id: "1",
+      user: null,
+      alarms: [],
+      members,
+      is_demo: true,
+    });
+    assert.deepEqual(
+      steps.map((step) => step.command),
+      [undefined],
+    );
+  }
+});
+
+test("memory near its limit is a warning", () => {
+  const full = member(1, { process_resident_memory_bytes: 95, quorate_memory_limit_bytes: 100 });
+  assert.equal(health([full]), "warning: n1 uses 95 B of its 100 B of memory.");
+});

@@ -37,13 +37,14 @@ function certificate(member: Member): string {
   return left > 0 ? `${format.duration(left)} left` : "expired";
 }
 
-function dataSize(member: Member): string {
-  const size = figure(member, "etcd_mvcc_db_total_size_in_bytes");
-  const quota = figure(member, "etcd_server_quota_backend_bytes") ?? 0;
+/** The size in the metric `name`, with its limit if there is one. */
+function usage(member: Member, name: string, limitName: string): string {
+  const size = figure(member, name);
+  const limit = figure(member, limitName) ?? 0;
   if (size === undefined) {
     return "–";
   }
-  return quota > 0 ? `${format.bytes(size)} of ${format.bytes(quota)}` : format.bytes(size);
+  return limit > 0 ? `${format.bytes(size)} of ${format.bytes(limit)}` : format.bytes(size);
 }
 
 const optional = (value: number | null | undefined, text: (value: number) => string): string =>
@@ -69,17 +70,19 @@ function Card({ member, found }: { member: Member; found: Overview }) {
   const role = roleOf(member, found);
   const problem = problemOf(member);
   const requests = timeline.value.get(member.id)?.[0]?.requests;
+  const apis = APIS.filter((api) => serves(member, api)).map((api) => api.name);
   const facts: [string, string][] = [
     ["Release", member.report?.release ?? "older"],
+    ["Feature level", optional(figure(member, "quorate_feature_level"), format.count)],
     ["Requests", optional(requests && sum(requests), format.perSecond)],
     ["Read latency", optional(member.report?.read_ms, format.milliseconds)],
     [
       "Behind",
       optional(entriesBehind(found, member), (it) => (it === 1 ? "1 entry" : `${format.count(it)} entries`)),
     ],
-    ["Data", dataSize(member)],
+    ["Data", usage(member, "etcd_mvcc_db_total_size_in_bytes", "etcd_server_quota_backend_bytes")],
     ["Free disk", optional(freeDiskBytes(member), format.bytes)],
-    ["Memory", optional(figure(member, "process_resident_memory_bytes"), format.bytes)],
+    ["Memory", usage(member, "process_resident_memory_bytes", "quorate_memory_limit_bytes")],
     ["Certificate", certificate(member)],
   ];
   return (
@@ -88,22 +91,12 @@ function Card({ member, found }: { member: Member; found: Overview }) {
         <h3>
           {nameOf(member)} <span class={`pill ${role.replace(" ", "-")}`}>{role}</span>
         </h3>
-        <span class="served">
-          {APIS.filter((api) => serves(member, api)).map((api) => (
-            <span
-              key={api.id}
-              class={`dot ${api.id}`}
-              role="img"
-              aria-label={`Serves ${api.name}`}
-              title={`Serves ${api.name}`}
-            />
-          ))}
-        </span>
       </header>
       <p class="faint">
         {member.client_urls.join(", ") || member.peer_urls.join(", ")}
         {member.id === found.member_id && " · serves this page"}
       </p>
+      {apis.length > 0 && <p class="faint">Serves {apis.join(", ")}</p>}
       {problem && <p class="error">{problem}</p>}
       {member.error === null ? <Facts facts={facts} class="grid" /> : <p class="error">{member.error}</p>}
       <MakeLeader member={member} found={found} />

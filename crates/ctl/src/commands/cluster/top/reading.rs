@@ -47,6 +47,8 @@ pub(super) struct Metrics {
     pub(super) is_replica: bool,
     pub(super) watchers: Option<u64>,
     pub(super) memory_bytes: Option<u64>,
+    pub(super) memory_limit_bytes: Option<u64>,
+    pub(super) feature_level: Option<u64>,
     /// Quorate's release; `None` for an etcd member.
     pub(super) release: Option<String>,
     pub(super) name: Option<String>,
@@ -64,6 +66,8 @@ impl Metrics {
             is_replica: page.sum("quorate_is_replica") == Some(1.0),
             watchers: page.sum("etcd_debugging_mvcc_watcher_total").map(|count| count as u64),
             memory_bytes: page.sum("process_resident_memory_bytes").map(|bytes| bytes as u64),
+            memory_limit_bytes: page.sum("quorate_memory_limit_bytes").map(|bytes| bytes as u64),
+            feature_level: page.sum("quorate_feature_level").map(|level| level as u64),
             release: page.label(INFO, "release"),
             name: page.label(INFO, "name"),
             data_dir: page.label(INFO, "data_dir"),
@@ -159,6 +163,8 @@ quorate_health_problem{reason=\"slow_disk\"} 1
 quorate_health_problem{reason=\"joining\"} 0
 quorate_health_problem{reason=\"stalled\"} 1
 process_resident_memory_bytes 3.5942400e+07
+quorate_memory_limit_bytes 1e+08
+quorate_feature_level 4
 quorate_member_info{release=\"0.3.0\",name=\"m1\",data_dir=\"/a \\\"b\\\"\"} 1
 ";
         let expected = Metrics {
@@ -167,6 +173,8 @@ quorate_member_info{release=\"0.3.0\",name=\"m1\",data_dir=\"/a \\\"b\\\"\"} 1
             is_replica: true,
             watchers: None,
             memory_bytes: Some(35_942_400),
+            memory_limit_bytes: Some(100_000_000),
+            feature_level: Some(4),
             release: Some("0.3.0".to_owned()),
             name: Some("m1".to_owned()),
             data_dir: Some("/a \"b\"".to_owned()),

@@ -14,9 +14,11 @@ use crate::go;
 use crate::print::aligned;
 use crate::terminal::paint::{self, Paint};
 
-/// Together, these columns fit on a terminal that is 80 characters wide.
-const LOAD_COLUMNS: [&str; 9] =
-    ["NAME", "ROLE", "RELEASE", "CALLS/S", "LATENCY", "BEHIND", "SIZE", "WATCHERS", "MEMORY"];
+/// Together, these columns fit on a terminal that is 80 characters wide. `USED` is the percentage of the
+/// memory limit.
+const LOAD_COLUMNS: [&str; 10] = [
+    "NAME", "ROLE", "RELEASE", "CALLS/S", "LATENCY", "BEHIND", "SIZE", "WATCHERS", "MEMORY", "USED",
+];
 
 const PLACE_COLUMNS: [&str; 4] = ["NAME", "ENDPOINT", "PEER URLS", "DATA DIRECTORY"];
 
@@ -64,6 +66,8 @@ pub(super) struct Row {
     db_bytes_in_use: Option<i64>,
     watchers: Option<u64>,
     memory_bytes: Option<u64>,
+    memory_limit_bytes: Option<u64>,
+    feature_level: Option<u64>,
     /// Why the member does not respond; otherwise empty.
     error: String,
 }
@@ -109,6 +113,8 @@ impl Row {
             db_bytes_in_use: status.map(|status| status.db_size_in_use),
             watchers: metrics.and_then(|metrics| metrics.watchers),
             memory_bytes: metrics.and_then(|metrics| metrics.memory_bytes),
+            memory_limit_bytes: metrics.and_then(|metrics| metrics.memory_limit_bytes),
+            feature_level: metrics.and_then(|metrics| metrics.feature_level),
             error: answer.err().cloned().unwrap_or_default(),
         }
     }
@@ -120,7 +126,11 @@ impl Row {
             (release, _) => release.to_owned(),
         };
         let words = [self.name.clone(), self.role.to_owned(), release];
-        words.into_iter().chain(self.figures()).collect()
+        let memory = self.memory_bytes.zip(self.memory_limit_bytes);
+        let percent =
+            memory.and_then(|(bytes, limit)| bytes.saturating_mul(100).checked_div(limit));
+        let used = percent.map_or_else(|| "-".to_owned(), |percent| format!("{percent}%"));
+        words.into_iter().chain(self.figures()).chain([used]).collect()
     }
 
     fn pipe_cells(&self) -> Vec<String> {
@@ -164,6 +174,8 @@ impl Row {
             "db_bytes_in_use": self.db_bytes_in_use,
             "watchers": self.watchers,
             "memory_bytes": self.memory_bytes,
+            "memory_limit_bytes": self.memory_limit_bytes,
+            "feature_level": self.feature_level,
             "error": self.error,
         })
     }
@@ -217,6 +229,10 @@ impl ClusterState {
             self.rows.len()
         );
         let mut lines = vec![(None, head)];
+        if is_screen && let Some(level) = self.rows.iter().filter_map(|row| row.feature_level).max()
+        {
+            lines.push((None, format!("feature level {level}")));
+        }
         for problem in &self.problems {
             lines.push((Some(Paint::Bad), format!("problem: {problem}")));
         }
