@@ -32,6 +32,7 @@ mod subscriptions;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_redis::Rules;
@@ -41,7 +42,7 @@ use quorate_redis::resp::{Bounds, Reader, Received, command_bytes};
 use tokio::io::AsyncWriteExt;
 
 use crate::tls::Socket;
-use crate::{clock, limits};
+use crate::{clock, limits, tasks};
 use batch::Batch;
 use commands::blocking::sleep_until;
 use commands::sentinel;
@@ -78,6 +79,10 @@ pub(crate) async fn serve(
         return refuse(&api, &mut connection, DENIED).await;
     }
     api.reload_settings().await;
+    // Start with the first client, so that a member without Redis clients is not woken.
+    if !api.registry.follows_settings.swap(true, Relaxed) {
+        tasks::spawn("redis-settings", follow_settings(Arc::clone(&api)));
+    }
     let local_address = local_address.map_or(String::new(), |address| address.to_string());
     let Some(entry) = api.registry.register(from.to_string(), local_address) else {
         return refuse(&api, &mut connection, TOO_MANY_CLIENTS).await;
@@ -93,6 +98,18 @@ pub(crate) async fn serve(
     session.is_protected = is_protected;
     if let Err(error) = session.run(&mut connection).await {
         tracing::debug!(%error, "a Redis connection ended");
+    }
+}
+
+/// Applies the settings that were changed through other members. Never returns.
+async fn follow_settings(api: Arc<RedisApi>) {
+    const INTERVAL: Duration = Duration::from_millis(250);
+    loop {
+        tokio::time::sleep(INTERVAL).await;
+        api.reload_settings().await;
+        while api.service.tracking().shrink() {
+            tokio::task::yield_now().await;
+        }
     }
 }
 

@@ -60,8 +60,7 @@ impl RedisApi {
         Connection::new(socket, shutdown, Arc::clone(&self.registry.traffic), memory)
     }
 
-    /// Reloads the settings that concern connections. A change made through another member takes effect here when the
-    /// next client connects.
+    /// Reloads the settings that concern connections.
     pub(super) async fn reload_settings(&self) {
         let state = self.member.reads.state().await;
         let number = |name, default| {
@@ -302,6 +301,8 @@ const HTTP_WARNING_PAUSE: Duration = Duration::from_secs(60);
 pub(crate) struct ClientRegistry {
     entries: Mutex<BTreeMap<u64, Arc<ClientEntry>>>,
     last_id: AtomicU64,
+    /// Whether the task that reloads the settings has been started.
+    pub(super) follows_settings: AtomicBool,
     /// `maxclients`, for this member.
     pub(super) clients_max: AtomicUsize,
     /// The upper bound of `clients_max`, chosen to leave file descriptors for the clients of other protocols.

@@ -45,6 +45,21 @@ async fn call_all(client: &mut Redis, commands: &str) {
 }
 
 #[tokio::test]
+async fn a_limit_set_through_another_member_shrinks_the_table() {
+    let cluster = Cluster::start_with(&program_under_test(), 2, &[URLS]);
+    cluster.leader().await;
+    let mut reader = tracking(&cluster.members[0], "").await;
+    // More keys than one step evicts.
+    let keys: Vec<String> = (0..2500).map(|key| key.to_string()).collect();
+    reader.call(&format!("exists {}", keys.join(" "))).await;
+    call_all(&mut Redis::to(&cluster.members[1]).await, "config set tracking-table-max-keys 5")
+        .await;
+    for _ in 5..keys.len() {
+        assert!(reader.next().await.contains("invalidate"));
+    }
+}
+
+#[tokio::test]
 async fn every_kind_of_change_invalidates_a_key_on_another_member() {
     let cluster = Cluster::start_with(&program_under_test(), 3, &[URLS]);
     let leader = cluster.leader().await;

@@ -208,6 +208,13 @@ impl TrackingTable {
         }
     }
 
+    /// Evicts some keys if the table is above its limit. Returns whether it still is.
+    pub fn shrink(&self) -> bool {
+        let mut inner = self.inner.lock();
+        inner.evict(KEYS_AT_ONCE);
+        inner.keys_max != 0 && inner.readers.len() > inner.keys_max
+    }
+
     /// The current size of the table.
     pub fn stats(&self) -> TrackingStats {
         let inner = self.inner.lock();
