@@ -77,6 +77,9 @@ use log::log_settings;
 pub use maintenance::{AutoCompaction, CompactionPace, CorruptionChecks};
 use maintenance::{auto_compaction, compaction_pace, corruption_checks, features};
 
+/// The environment variable in which `quorate demo` passes its process id to its members.
+pub const DEMO_VARIABLE: &str = "QUORATE_DEMO";
+
 /// The settings of a member. Fields are named after their flags.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Config {

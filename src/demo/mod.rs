@@ -25,12 +25,10 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::thread::sleep;
 use std::time::Duration;
 
+use quorate::config::DEMO_VARIABLE;
 use rustix::process::{Pid, Signal, getppid, kill_process, set_parent_process_death_signal};
 
 use self::ports::{MEMBERS, Ports};
-
-/// The environment variable that contains the demo's process id. Set for its members.
-const PARENT: &str = "QUORATE_DEMO";
 
 /// The interval at which signals and processes are checked.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -44,7 +42,9 @@ const PAUSES_DOWN: usize = 100;
 
 /// If this process is a member of a demo, asks the kernel to terminate it when the demo exits.
 pub(crate) fn end_with_parent() {
-    let Some(parent) = env::var(PARENT).ok().and_then(|pid| pid.parse().ok()) else { return };
+    let Some(parent) = env::var(DEMO_VARIABLE).ok().and_then(|pid| pid.parse().ok()) else {
+        return;
+    };
     // Needed only if the demo is killed. Otherwise, the demo stops its members itself.
     set_parent_process_death_signal(Some(Signal::TERM)).ok();
     if getppid().map(Pid::as_raw_nonzero).map(i32::from) != Some(parent) {
@@ -136,7 +136,7 @@ impl Demo {
         let log =
             File::options().create(true).append(true).open(log_of(&self.folder, &member.name))?;
         let mut command = Command::new(env::current_exe()?);
-        command.env_clear().env(PARENT, std::process::id().to_string());
+        command.env_clear().env(DEMO_VARIABLE, std::process::id().to_string());
         command.arg(format!("--name={}", member.name));
         command.arg(format!("--data-dir={}", self.folder.join(&member.name).display()));
         command.arg(format!("--listen-client-urls=http://127.0.0.1:{client}"));

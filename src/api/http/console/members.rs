@@ -9,6 +9,7 @@ use tokio::time::error::Elapsed;
 
 use super::{report, timeline};
 use crate::api::http::Pages;
+use crate::config::DEMO_VARIABLE;
 use crate::member::Client;
 use crate::pb::etcdserverpb::{self, AlarmMember, AlarmType};
 use crate::state::Caller;
@@ -21,6 +22,8 @@ pub(super) struct Overview {
     member_id: String,
     /// The authenticated user; `None` if authentication is disabled.
     user: Option<String>,
+    /// Whether the members belong to `quorate demo`.
+    is_demo: bool,
     alarms: Vec<Alarm>,
     members: Vec<MemberOverview>,
 }
@@ -105,6 +108,7 @@ pub(super) async fn overview(pages: &Pages, client: &Client) -> Overview {
         cluster_id: identity.cluster_id.to_string(),
         member_id: identity.member_id.to_string(),
         user,
+        is_demo: std::env::var_os(DEMO_VARIABLE).is_some(),
         alarms: pages.member.reads.alarms().iter().map(Alarm::from).collect(),
         members: join_all(members.into_iter().map(|member| member_overview(pages, member))).await,
     }
