@@ -196,7 +196,11 @@ impl MemberBuilder {
             }),
             history: Arc::new(KeyHistory { node: node(), reads: reads(), writes: writes() }),
             maintenance: Arc::new(self.maintenance(node(), reads(), writes())),
-            backups: Arc::new(Backups { node: node(), reads: reads() }),
+            backups: Arc::new(Backups {
+                node: node(),
+                reads: reads(),
+                log_reader: tokio::sync::Mutex::new(()),
+            }),
             cluster: Arc::new(Cluster {
                 identity,
                 options: options(),

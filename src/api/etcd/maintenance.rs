@@ -9,6 +9,7 @@ use super::grpc::{Call, Code, ResponseQueue, ResponseSender, Status};
 use super::methods::Method;
 use super::{Api, grpc};
 use crate::member::{Error, SnapshotFile};
+use crate::memory::Charge;
 use crate::pb::describe::{self, Described};
 use crate::pb::etcdserverpb::alarm_request::AlarmAction;
 use crate::pb::etcdserverpb::{
@@ -122,6 +123,7 @@ impl Api {
     /// A checksum of the history up to a revision. Equal on all members.
     pub(super) async fn hash_kv(&self, message: Bytes) -> Result<Bytes, Status> {
         let request: HashKvRequest = grpc::decode(message)?;
+        let _memory = self.reserve_scan().await?;
         let result = {
             let _timer = self.metrics.hashes.start_timer();
             self.member.reads.hash(request.revision).await?
@@ -137,6 +139,7 @@ impl Api {
     /// A checksum of the whole history. etcd hashes its database file instead, which differs between members.
     pub(super) async fn hash(&self, message: Bytes) -> Result<Bytes, Status> {
         let _: HashRequest = grpc::decode(message)?;
+        let _memory = self.reserve_scan().await?;
         let HashResult { hash, hash_revision, .. } = {
             let _timer = self.metrics.full_hashes.start_timer();
             self.member.reads.hash(0).await?
@@ -191,7 +194,7 @@ impl Api {
             // Include the writes that other members have acknowledged, if possible. A snapshot needs no majority.
             self.member.reads.read_latency(self.member.options().election_timeout).await;
         }
-        let file = self.member.backups.snapshot_file().await?;
+        let file = self.member.backups.snapshot_file(self.reserve_scan().await?).await?;
         let (responses, queue) = self.stream(call, Method::Snapshot);
         let api = self.clone();
         let interrupted = self.interrupted(call);
@@ -205,6 +208,16 @@ impl Api {
             responses.finish(sent.err().unwrap_or_else(Status::ok));
         });
         Ok(queue)
+    }
+
+    /// Waits for the memory of a call that reads the whole state: its buffers, and lists that grow with the state. The
+    /// latter count only up to a limit, so that a long call leaves room for the largest responses.
+    pub(super) async fn reserve_scan(&self) -> Result<Charge, Error> {
+        const BUFFER_BYTES: usize = 8 << 20;
+        let lists = usize::try_from(self.member.reads.size().disk_bytes / 4).unwrap_or(usize::MAX);
+        let mut memory = Charge::new(&self.memory);
+        memory.reserve(lists.min(self.memory.buffered_bytes_max() / 3).max(BUFFER_BYTES)).await?;
+        Ok(memory)
     }
 
     /// Refuses to copy the state if the client should ask a healthier member.

@@ -10,8 +10,11 @@
 use std::io;
 use std::sync::Arc;
 
+use tokio::sync::MutexGuard;
+
 use crate::level::V0_4;
 use crate::member::{Backups, Error, Worker, run_blocking};
+use crate::memory::Charge;
 use crate::pb::quorate::operate::{LogCursor, LogEntry, LogPage, StateDigest, StoredPair};
 use crate::state::{SnapshotReader, State};
 use crate::storage::{Backend, StorageError};
@@ -48,6 +51,7 @@ pub struct StateCopy {
     pub digest: StateDigest,
     reader: SnapshotReader,
     backend: Arc<dyn Backend>,
+    _memory: Charge,
 }
 
 impl StateCopy {
@@ -76,7 +80,8 @@ impl Backups {
         after: Option<LogCursor>,
     ) -> Result<LogPage, ContinuousError> {
         let time_unix_ms = self.node.time_of_day_ms();
-        let (applied, digest) = self.applied_after(worker, after).await?;
+        let _turn = self.log_turn(worker).await?;
+        let (applied, digest) = self.applied_after(after).await?;
         let mut page = LogPage { entries: Vec::new(), end: Some(applied), digest: None };
         if let Some(after) = after.filter(|after| after.index < applied.index) {
             page.entries = self.node.read_committed(after.index + 1, applied.index).await?;
@@ -90,7 +95,7 @@ impl Backups {
         Ok(page)
     }
 
-    /// Starts a copy of the current state, which includes the entry at `after`.
+    /// Starts a copy of the current state, which includes the entry at `after`. It keeps `memory` until it is dropped.
     ///
     /// # Errors
     /// As [`Backups::read_log`].
@@ -98,29 +103,41 @@ impl Backups {
         self: &Arc<Self>,
         worker: &Worker,
         after: Option<LogCursor>,
+        memory: Charge,
     ) -> Result<StateCopy, ContinuousError> {
-        self.applied_after(worker, after).await?;
+        let turn = self.log_turn(worker).await?;
+        self.applied_after(after).await?;
+        drop(turn);
         let backups = Arc::clone(self);
         let copy = run_blocking(move || {
             let state = backups.reads.blocking_state();
             let time_unix_ms = backups.node.time_of_day_ms();
             let digest = StateDigest { time_unix_ms, ..digest_of(&state) };
             let backend = Arc::clone(state.backend());
-            Ok::<_, Error>(StateCopy { digest, reader: SnapshotReader::new(&state), backend })
+            Ok::<_, Error>(StateCopy {
+                digest,
+                reader: SnapshotReader::new(&state),
+                backend,
+                _memory: memory,
+            })
         });
         Ok(copy.await?)
     }
 
-    /// Waits until the state is current, and checks that it descends from `after`. Returns the cursor of the last
-    /// applied entry, and the state's digest with `time_unix_ms` left at 0.
+    /// Waits until the state is current, and no other client reads the log.
+    async fn log_turn(&self, worker: &Worker) -> Result<MutexGuard<'_, ()>, Error> {
+        self.reads.barrier(worker).await?;
+        Ok(self.log_reader.lock().await)
+    }
+
+    /// Checks that the state descends from `after`. Returns the cursor of the last applied entry, and the state's digest
+    /// with `time_unix_ms` left at 0.
     async fn applied_after(
         &self,
-        worker: &Worker,
         after: Option<LogCursor>,
     ) -> Result<(LogCursor, StateDigest), ContinuousError> {
-        self.reads.barrier(worker).await?;
         let (version, at, digest) = {
-            let state = self.reads.blocking_state();
+            let state = self.reads.state().await;
             (state.cluster_version(), state.applied().unwrap_or_default(), digest_of(&state))
         };
         if version.level < V0_4 {

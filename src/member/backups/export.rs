@@ -19,6 +19,7 @@ use sha2::{Digest, Sha256};
 
 use crate::limits;
 use crate::member::{Backups, Error, run_blocking};
+use crate::memory::Charge;
 use crate::pb::etcdserverpb;
 use crate::raft::list_members;
 use crate::state::{
@@ -115,6 +116,7 @@ pub struct SnapshotFile {
     /// Bytes that were created but not returned yet.
     ready: Bytes,
     sum: Sha256,
+    _memory: Charge,
 }
 
 /// The data of the large buckets.
@@ -138,13 +140,13 @@ enum Stage {
 }
 
 impl Backups {
-    /// Starts a snapshot of this member's current state.
+    /// Starts a snapshot of this member's current state, which keeps `memory` until it is dropped.
     ///
     /// # Errors
     /// If the storage fails, or a snapshot from the leader replaces the state in the meantime.
-    pub async fn snapshot_file(self: &Arc<Self>) -> Result<SnapshotFile, Error> {
+    pub async fn snapshot_file(self: &Arc<Self>, memory: Charge) -> Result<SnapshotFile, Error> {
         let backups = Arc::clone(self);
-        run_blocking(move || SnapshotFile::plan(backups)).await
+        run_blocking(move || SnapshotFile::plan(backups, memory)).await
     }
 
     /// Creates the small buckets. The lease bucket is left empty here: there may be many leases, so they are encoded
@@ -267,7 +269,7 @@ impl Sources {
 }
 
 impl SnapshotFile {
-    fn plan(backups: Arc<Backups>) -> Result<SnapshotFile, Error> {
+    fn plan(backups: Arc<Backups>, memory: Charge) -> Result<SnapshotFile, Error> {
         // Read all parts under a single lock, so that no entry is applied in between. Locking twice could also deadlock
         // with a writer that is waiting for the first lock to be released.
         let (mut small, leases, stamps, history, models) = {
@@ -301,6 +303,7 @@ impl SnapshotFile {
             stage: Stage::Begin,
             ready: Bytes::new(),
             sum: Sha256::new(),
+            _memory: memory,
         })
     }
 

@@ -15,4 +15,6 @@ use crate::raft::Node;
 pub struct Backups {
     pub(super) node: Arc<Node>,
     pub(super) reads: Arc<Reads>,
+    /// Clients read the log one at a time, because an entry's size is known only once it is in memory.
+    pub(super) log_reader: tokio::sync::Mutex<()>,
 }

@@ -10,6 +10,8 @@ use crate::state::Caller;
 const SHARED_FOR: Duration = Duration::from_secs(2);
 /// The maximum number of cached results. Each user has at most one. When the cache is full, the oldest is dropped.
 const SHARED_MAX: usize = 16;
+/// The oldest results are also dropped while the cache is larger than this.
+const SHARED_BYTES_MAX: usize = 4 << 20;
 
 /// A lease in the console.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -48,6 +50,8 @@ pub struct Coordination {
     pub queues: BTreeMap<Vec<u8>, Vec<Contender>>,
     /// Whether all leases and their keys were searched.
     pub is_complete: bool,
+    /// The approximate memory of `queues`.
+    pub bytes: usize,
 }
 
 /// A cache of the latest search results, so that the work does not grow with the number of open consoles.
@@ -79,7 +83,9 @@ impl SharedCoordination {
 
     /// Adds `result` to the cache for other clients, and returns its content.
     pub(crate) fn add(&mut self, result: SharedResult) -> Arc<Coordination> {
-        if self.0.len() == SHARED_MAX {
+        while self.0.len() == SHARED_MAX
+            || self.0.iter().map(|it| it.found.bytes).sum::<usize>() > SHARED_BYTES_MAX
+        {
             self.0.remove(0);
         }
         let found = Arc::clone(&result.found);

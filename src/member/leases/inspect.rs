@@ -127,6 +127,7 @@ impl Search<'_> {
                 let Some(name) = lock_name(key, &end) else { continue };
                 let create_revision = state.create_revision(key).unwrap_or(0);
                 let contender = Contender { create_revision, lease_id: id, key: shortened(key) };
+                self.found.bytes += 2 * (size_of::<Contender>() + contender.key.len());
                 self.found.queues.entry(shortened(name)).or_default().push(contender);
             }
         }

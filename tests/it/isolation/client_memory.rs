@@ -134,7 +134,8 @@ fn grpc_calls(method: &str, message: &impl Message, count: usize) -> Vec<u8> {
     };
     // A field whose name has this index in HPACK's static table.
     let field = |name: &[u8], value: &str| [name, &[value.len() as u8], value.as_bytes()].concat();
-    let path = format!("/etcdserverpb.{method}");
+    let path =
+        if method.contains('.') { format!("/{method}") } else { format!("/etcdserverpb.{method}") };
     let fields = [
         vec![0x83, 0x86],
         field(&[4], &path),
@@ -163,6 +164,38 @@ async fn start_with_keys() -> (Server, RangeRequest) {
 async fn read_one_key(member: &Server) {
     let found = kv(channel(member.endpoint(), TIMEOUT)).range(get("k0")).await.unwrap();
     assert_eq!(found.into_inner().kvs[0].value.len(), 1_000_000);
+}
+
+#[tokio::test]
+async fn copies_of_the_state_wait_for_memory() {
+    let (member, _) = start_with_keys().await;
+    for method in ["Maintenance/Snapshot", "quorate.operate.Operate/ReadState"] {
+        let before = metric(&member, WAITS).await;
+        let _unread = send_unread(member.endpoint(), &grpc_calls(method, &(), UNREAD), 1).await;
+        until_metric(&member, WAITS, |waits| waits >= before + UNREAD - 3).await;
+    }
+    read_one_key(&member).await;
+}
+
+#[tokio::test]
+async fn console_searches_are_bounded() {
+    let member = start();
+    let mut kv = kv(channel(member.endpoint(), TIMEOUT));
+    // These keys take several steps, so that the searches overlap.
+    for number in 0..8 {
+        kv.put(put(format!("k{number}{}", "x".repeat(100_000)), "")).await.unwrap();
+    }
+    let search = json!({"key": "AA==", "range_end": "AA==", "search": "k*".repeat(30_000)});
+    let request =
+        http_post("/console/api/etcd/keys", "content-type: application/json\r\n", &search);
+    let before = member.memory_bytes("VmHWM").unwrap();
+    for mut stream in send_unread(member.endpoint(), &request, UNREAD).await {
+        let mut status = [0; 12];
+        tokio::time::timeout(TIMEOUT, stream.read_exact(&mut status)).await.unwrap().unwrap();
+        assert_eq!(&status, b"HTTP/1.1 200");
+    }
+    let grown_mib = (member.memory_bytes("VmHWM").unwrap() - before) >> 20;
+    assert!(grown_mib < 80, "the member has grown by {grown_mib} MiB");
 }
 
 #[tokio::test]

@@ -1,6 +1,7 @@
 //! `Operate/ReadLog` and `Operate/ReadState`, with which `quoratectl backup run --continuous` reads the cluster.
 
 use bytes::Bytes;
+use prost::Message;
 
 use crate::api::etcd::grpc::{Call, Code, ResponseQueue, ResponseSender, Status};
 use crate::api::etcd::maintenance::SNAPSHOT_READ_TIMEOUT;
@@ -31,7 +32,15 @@ impl Api {
         let ReadLogRequest { after } = grpc::decode(message)?;
         // Reserve memory for the entries and for their encoded copy.
         memory.reserve(2 * limits::LOG_READ_BYTES_MAX).await.map_err(Error::from)?;
-        Ok(grpc::encode(&self.member.backups.read_log(self.worker(), after).await?))
+        loop {
+            let page = self.member.backups.read_log(self.worker(), after).await?;
+            // A single entry can be much larger than an ordinary page.
+            if memory.try_reserve(2 * page.encoded_len()) {
+                return Ok(grpc::encode(&page));
+            }
+            drop(page);
+            memory.wait_for_retry().await.map_err(Error::from)?;
+        }
     }
 
     pub(crate) async fn read_state(
@@ -41,7 +50,8 @@ impl Api {
     ) -> Result<ResponseQueue, Status> {
         let ReadStateRequest { after } = grpc::decode_in_stream(message)?;
         self.check_source()?;
-        let copy = self.member.backups.copy_state(self.worker(), after).await?;
+        let memory = self.reserve_scan().await?;
+        let copy = self.member.backups.copy_state(self.worker(), after, memory).await?;
         let (responses, queue) = self.stream(call, Method::ReadState);
         let interrupted = self.interrupted(call);
         tasks::spawn("state-copy", async move {
@@ -62,8 +72,8 @@ async fn send_copy(mut copy: StateCopy, responses: &ResponseSender) -> Result<()
     responses.send(&grpc::encode(&StatePart { digest, pairs: Vec::new() }));
     while let Some((pairs, rest)) = copy.next().await? {
         copy = rest;
-        responses.ready_within(SNAPSHOT_READ_TIMEOUT).await?;
         responses.send(&grpc::encode(&StatePart { digest: None, pairs }));
+        responses.ready_within(SNAPSHOT_READ_TIMEOUT).await?;
     }
     Ok(())
 }

@@ -37,6 +37,7 @@ impl Api {
             }
             Method::ListRetention => {
                 let ListRetentionRequest {} = grpc::decode(message)?;
+                let _memory = self.reserve_scan().await?;
                 let rules = member.history.list_retention(client).await?;
                 grpc::encode(&ListRetentionResponse { header: header(), rules })
             }

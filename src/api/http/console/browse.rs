@@ -35,8 +35,11 @@ const OTHER_BYTES_MAX: usize = 128 * 1024;
 /// The timeout for receiving a request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The memory that is reserved for a page before it is read.
-const PAGE_BYTES: usize = 1 << 20;
+/// The memory that is reserved for a page before it is read: 1 MiB of names, and their copies in base64 and JSON.
+const PAGE_BYTES: usize = 4 << 20;
+
+/// How many copies of the names in a request its handler makes.
+const REQUEST_COPIES: usize = 4;
 
 /// The console, as served by one worker thread.
 pub(crate) struct Console {
@@ -67,7 +70,7 @@ pub(super) async fn handle(
     let origin = Origin { is_local, is_secure, has_user: member.access.is_auth_enabled() };
     let browser = Browser { member, rules: &console.rules, client, address, origin };
     match route(&browser, name, request.into_body(), &mut memory).await {
-        Ok(page) => json(page).map(|body| body.charged(memory)),
+        Ok(page) => json(page),
         Err(Refusal { status, message }) => session::refusal(status, message),
     }
 }
@@ -90,15 +93,18 @@ async fn route(
     body: Incoming,
     memory: &mut Charge,
 ) -> Result<Vec<u8>, Refusal> {
-    let bytes_max = NAMES_PER_REQUEST * browser.rules.name_bytes_max + OTHER_BYTES_MAX;
+    // DynamoDB's keys are short, and its requests grow many times larger when they are parsed.
+    let operation = name.strip_prefix("dynamodb/");
+    let names = if operation.is_some() { 0 } else { NAMES_PER_REQUEST };
+    let bytes_max = names * browser.rules.name_bytes_max + OTHER_BYTES_MAX;
     // The body has its own charge, because the handlers overwrite what `memory` holds.
     let mut body_memory = Charge::new(memory.consumer());
     let body = tokio::time::timeout(REQUEST_TIMEOUT, receive(body, bytes_max, &mut body_memory));
     let body = body.await.map_err(|_| Refusal::invalid("the request did not arrive in time"))??;
-    if let Some(operation) = name.strip_prefix("dynamodb/") {
+    memory.reserve(PAGE_BYTES + REQUEST_COPIES * body.len()).await.map_err(Error::from)?;
+    if let Some(operation) = operation {
         return dynamodb::read(browser, operation, &body, memory).await;
     }
-    memory.reserve(PAGE_BYTES).await.map_err(Error::from)?;
     Ok(match name {
         "etcd/keys" => text(&keys::search(browser, parse(&body)?, memory).await?),
         "redis/keys" => text(&redis::keys(browser, parse(&body)?, memory).await?),

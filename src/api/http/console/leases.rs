@@ -4,10 +4,35 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::Serialize;
 
-use crate::member::{Contender, Coordination, LeaseOverview};
+use super::json::text;
+use crate::member::{
+    Client, Contender, Coordination, Error, LeaseOverview, Member, run_blocking_with,
+};
+use crate::memory::Charge;
+
+/// The leases and locks that `client` may see.
+pub(super) async fn page(
+    member: &Member,
+    client: &Client,
+    mut memory: Charge,
+) -> Result<Vec<u8>, Error> {
+    loop {
+        let found = member.leases.coordination(client).await?;
+        // There is one copy in base64, and one in JSON.
+        if memory.try_reserve(3 * found.bytes) {
+            // Encode on a blocking thread: thousands of locks take milliseconds.
+            return run_blocking_with(&mut memory, move |_| {
+                Ok(text(&LeasesAndLocks::from(&*found)))
+            })
+            .await;
+        }
+        drop(found);
+        memory.wait_for_retry().await?;
+    }
+}
 
 #[derive(Serialize)]
-pub(super) struct LeasesAndLocks {
+struct LeasesAndLocks {
     lease_count: usize,
     leases: Vec<Lease>,
     locks: Vec<Lock>,

@@ -28,7 +28,6 @@ use super::{Pages, error, not_allowed, not_found, path};
 use crate::api::grpc::Body;
 use crate::member::Error;
 use crate::memory::Charge;
-use crate::tasks;
 
 mod assets;
 mod browse;
@@ -49,12 +48,14 @@ mod zookeeper;
 
 pub(crate) use browse::Console;
 use json::{json, text};
-use leases::LeasesAndLocks;
 pub(crate) use ports::PortRules;
 
 const ROOT: &str = "/console/";
 const API: &str = "/console/api/";
 const GATEWAY: &str = "/console/api/v3/";
+
+/// The memory that is reserved for the reports or timelines of all members.
+const REPORTS_BYTES: usize = 1 << 20;
 
 /// Whether `request` is for the console, even if it matches no page. That includes a browser's request for `/`. Other
 /// clients get etcd's 404 there.
@@ -106,9 +107,8 @@ pub(crate) async fn handle(
     let mut response = match (request.method(), name) {
         (&Method::POST, "login") => session::log_in(pages, request, is_secure).await,
         (&Method::POST, "logout") => session::log_out(pages, request.headers()).await,
-        (&Method::GET, "status") => json(text(&members::status(pages).await)),
-        (&Method::GET, "cluster" | "leases" | "timeline") => {
-            let page = poll(pages, name, request.headers()).await;
+        (&Method::GET, "status" | "cluster" | "leases" | "timeline") => {
+            let page = poll(pages, name, request.headers(), memory).await;
             page.map_or_else(|refusal| session::refuse(&refusal), json)
         }
         // Boxed to keep the future of every HTTP request small.
@@ -123,16 +123,20 @@ pub(crate) async fn handle(
 }
 
 /// The JSON of one of the resources that the page polls.
-async fn poll(pages: &Pages, name: &str, fields: &HeaderMap) -> Result<Vec<u8>, Error> {
+async fn poll(
+    pages: &Pages,
+    name: &str,
+    fields: &HeaderMap,
+    mut memory: Charge,
+) -> Result<Vec<u8>, Error> {
+    memory.reserve(REPORTS_BYTES).await?;
+    if name == "status" {
+        return Ok(text(&members::status(pages).await));
+    }
     let client = session::client(pages, fields).await?;
     match name {
         "cluster" => Ok(text(&members::overview(pages, &client).await)),
         "timeline" => Ok(text(&timeline::of_cluster(&pages.member).await)),
-        _ => {
-            let found = pages.member.leases.coordination(&client).await?;
-            // Encode on a blocking thread: thousands of locks take milliseconds.
-            let text = tasks::spawn_blocking(move || text(&LeasesAndLocks::from(&*found)));
-            Ok(text.await.expect("a panic ends the process"))
-        }
+        _ => leases::page(&pages.member, &client, memory).await,
     }
 }

@@ -2,7 +2,7 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use memchr::memmem::Finder;
+use memchr::memmem;
 use serde::{Deserialize, Deserializer, Serialize};
 
 /// A page is complete once it has this many entries.
@@ -17,7 +17,7 @@ const EXAMINED_BYTES_MAX: usize = 1 << 20;
 /// A value that is shown by itself is truncated to this many bytes.
 pub(super) const VALUE_BYTES_MAX: usize = 64 * 1024;
 
-/// The longest text of a search. Each `*` in it costs a [`Finder`].
+/// The longest text of a search.
 const TEXT_BYTES_MAX: usize = 64 * 1024;
 
 /// An element in a list, or a name that is not sent in full, is truncated to this many bytes.
@@ -25,7 +25,10 @@ pub(super) const ELEMENT_BYTES_MAX: usize = 4096;
 
 /// A search for names that contain a text, ignoring the case of ASCII letters. `*` stands for any bytes.
 pub(super) struct Search {
-    parts: Vec<Finder<'static>>,
+    /// In lower case, with a single `*` between its parts.
+    text: String,
+    /// The total length of the parts.
+    name_bytes_min: usize,
     examined: usize,
     examined_bytes: usize,
     found: usize,
@@ -33,10 +36,15 @@ pub(super) struct Search {
 
 impl Search {
     pub(super) fn new(text: &str) -> Search {
-        let text = text.to_ascii_lowercase();
-        let parts = text.split('*').filter(|part| !part.is_empty());
-        let parts = parts.map(|part| Finder::new(part).into_owned()).collect();
-        Search { parts, examined: 0, examined_bytes: 0, found: 0 }
+        let parts: Vec<&str> = text.split('*').filter(|part| !part.is_empty()).collect();
+        let name_bytes_min = parts.iter().map(|part| part.len()).sum();
+        Search {
+            text: parts.join("*").to_ascii_lowercase(),
+            name_bytes_min,
+            examined: 0,
+            examined_bytes: 0,
+            found: 0,
+        }
     }
 
     /// Whether `name` matches. Counts the name towards the limits of the request.
@@ -44,10 +52,12 @@ impl Search {
         self.examined += 1;
         self.examined_bytes += name.len();
         let name = name.to_ascii_lowercase();
-        let find = |at: usize, part: &Finder<'_>| {
-            part.find(&name[at..]).map(|found| at + found + part.needle().len())
+        let find = |at: usize, part: &str| {
+            memmem::find(&name[at..], part.as_bytes()).map(|found| at + found + part.len())
         };
-        let is_match = self.parts.iter().try_fold(0, find).is_some();
+        // Compare the lengths first, so that the work depends on the name, and not on the text.
+        let is_match =
+            name.len() >= self.name_bytes_min && self.text.split('*').try_fold(0, find).is_some();
         self.found += usize::from(is_match);
         is_match
     }

@@ -184,8 +184,8 @@ fn stat_of(tree: &Tree, caller: &Caller, path: &str) -> Option<StatJson> {
 
 /// A znode whose children are being visited.
 struct Level {
-    /// The znode's path, with a slash at the end.
-    prefix: String,
+    /// The length of the znode's path, with a slash at the end.
+    prefix_len: usize,
     children: Children,
     /// The last child that was visited; empty before the first.
     last: String,
@@ -196,6 +196,8 @@ struct Walk<'a> {
     browser: &'a Browser<'a>,
     caller: Caller,
     search: Search,
+    /// The last path that was opened. The levels share it, because a path can be long.
+    prefix: String,
     levels: Vec<Level>,
     has_skipped: bool,
 }
@@ -206,8 +208,8 @@ impl Walk<'_> {
         let read = |tree: &Tree| children_of(tree, &self.caller, path);
         let children = ZooKeeperService::of(self.browser.member).read_znodes(read).await?;
         self.search.count(children.len() / CHILDREN_PER_NAME, 0);
-        let prefix = if path == "/" { path.to_owned() } else { format!("{path}/") };
-        self.levels.push(Level { prefix, children, last: String::new() });
+        self.prefix = if path == "/" { path.to_owned() } else { format!("{path}/") };
+        self.levels.push(Level { prefix_len: self.prefix.len(), children, last: String::new() });
         Ok(())
     }
 
@@ -227,7 +229,7 @@ impl Walk<'_> {
         for name in after.split('/').filter(|name| !name.is_empty()) {
             let level = self.levels.last_mut().expect("the walk has opened its root");
             name.clone_into(&mut level.last);
-            let path = format!("{}{name}", level.prefix);
+            let path = format!("{}{name}", &self.prefix[..level.prefix_len]);
             if !is_recursive || !self.descend(&path).await {
                 break;
             }
@@ -240,7 +242,7 @@ impl Walk<'_> {
             let level = self.levels.last_mut()?;
             if let Some(name) = level.children.first_after(&level.last) {
                 name.clone_into(&mut level.last);
-                return Some(format!("{}{name}", level.prefix));
+                return Some(format!("{}{name}", &self.prefix[..level.prefix_len]));
             }
             self.levels.pop();
         }
@@ -255,9 +257,16 @@ pub(super) async fn children(
     let caller = caller(browser, request.login.as_ref())?;
     let is_recursive = !request.search.is_empty();
     let search = Search::new(&request.search);
-    let mut walk = Walk { browser, caller, search, levels: Vec::new(), has_skipped: false };
+    let mut walk = Walk {
+        browser,
+        caller,
+        search,
+        prefix: String::new(),
+        levels: Vec::new(),
+        has_skipped: false,
+    };
     walk.open(&request.path).await?;
-    let prefix_len = walk.levels[0].prefix.len();
+    let prefix_len = walk.prefix.len();
     if let Some(after) = &request.after {
         walk.resume(after, is_recursive).await;
     }
