@@ -11,6 +11,7 @@ use super::part::{Consumer, ELEMENT_BYTES, Element, Group, Part, Pending};
 use super::{VERSION_OF_VALKEY, compressed, kind};
 use crate::keyspace::chunked::STRING_BYTES_MAX;
 use crate::keyspace::stream_id::Id;
+use crate::rules::Rules;
 
 /// Encoded bytes. The methods return `None` if too few are left.
 pub(super) trait Input<'a> {
@@ -51,6 +52,7 @@ pub(super) struct Decoder<I> {
     pub(super) input: I,
     /// The RDB version of the input.
     pub(super) version: u16,
+    rules: Rules,
     /// The total decompressed length of all compressed strings.
     pub(super) unpacked: usize,
     /// The approximate memory of the parts so far.
@@ -65,8 +67,8 @@ fn parsed<T: FromStr>(text: &[u8]) -> Option<T> {
 }
 
 impl<'a, I: Input<'a>> Decoder<I> {
-    pub(super) fn new(input: I, version: u16, bytes_max: usize) -> Self {
-        Decoder { input, version, unpacked: 0, decoded: 0, bytes_max, has_skipped: false }
+    pub(super) fn new(input: I, version: u16, rules: Rules, bytes_max: usize) -> Self {
+        Decoder { input, version, rules, unpacked: 0, decoded: 0, bytes_max, has_skipped: false }
     }
 
     /// Counts memory that is about to be allocated.
@@ -165,7 +167,7 @@ impl<'a, I: Input<'a>> Decoder<I> {
         let mut elements = match kind {
             kind::SET_INTSET => Elements::intset(&text),
             kind::LIST_ZIPLIST..=kind::QUICKLIST => Elements::ziplist(&text),
-            _ => Elements::listpack(&text),
+            _ => Elements::listpack(&text, self.rules),
         }?;
         // The string takes memory only until its elements have been read.
         self.count(text.len())?;

@@ -5,6 +5,7 @@ use std::io::{self, Read};
 use super::decode::{Decoder, Input, Sink};
 use super::part::Element;
 use super::{VERSION_OF_7_4, VERSION_OF_VALKEY, crc64, kind, sealed};
+use crate::rules::Rules;
 
 /// A value gets a payload for RESTORE only if it takes at most about this much memory.
 const PAYLOAD_BYTES_MAX: usize = 1 << 20;
@@ -116,7 +117,7 @@ impl<R: Read> FileReader<R> {
         let version = version.ok_or_else(|| invalid("this is not an RDB file"))?;
         let input = FileInput { file, checksum: crc64(0, &header), value: None, error: None };
         Ok(FileReader {
-            decoder: Decoder::new(input, version, usize::MAX),
+            decoder: Decoder::new(input, version, Rules::Level4, usize::MAX),
             database: 0,
             functions: 0,
         })

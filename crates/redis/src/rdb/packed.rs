@@ -4,6 +4,7 @@ use std::borrow::Cow;
 
 use super::part::Element;
 use super::{take, take_array, take_byte};
+use crate::rules::Rules;
 
 /// Ends listpacks and ziplists.
 const END: u8 = 0xFF;
@@ -29,8 +30,13 @@ pub(super) struct Elements<'a> {
 }
 
 impl<'a> Elements<'a> {
-    pub(super) fn listpack(from: &'a [u8]) -> Option<Self> {
-        Some(Elements { rest: body(from, 6)?, read: listpack_element })
+    pub(super) fn listpack(from: &'a [u8], rules: Rules) -> Option<Self> {
+        let read = if rules >= Rules::Level4 {
+            listpack_element::<true>
+        } else {
+            listpack_element::<false>
+        };
+        Some(Elements { rest: body(from, 6)?, read })
     }
 
     /// Ziplists are the predecessor of listpacks.
@@ -74,7 +80,7 @@ fn body(block: &[u8], header_bytes: usize) -> Option<&[u8]> {
     block.get(header_bytes..)?.strip_suffix(&[END])
 }
 
-fn listpack_element<'a>(from: &mut &'a [u8]) -> Option<Element<'a>> {
+fn listpack_element<'a, const IS_LEVEL_4: bool>(from: &mut &'a [u8]) -> Option<Element<'a>> {
     let before = from.len();
     let first = take_byte(from)?;
     let low = |bits: u8| usize::from(first & ((1 << bits) - 1));
@@ -101,7 +107,9 @@ fn listpack_element<'a>(from: &mut &'a [u8]) -> Option<Element<'a>> {
         _ => return None,
     };
     let len = before - from.len();
-    take(from, back_length_bytes(len))?;
+    // Older servers write these lengths with a leading zero, which current ones omit.
+    let is_shorter = IS_LEVEL_4 && matches!(len, 16_383 | 2_097_151) && from.first() != Some(&0);
+    take(from, back_length_bytes(len) - usize::from(is_shorter))?;
     Some(element)
 }
 
@@ -215,7 +223,7 @@ mod tests {
 
     #[test]
     fn a_listpack_has_what_was_put_in() {
-        let texts = [0, 1, 63, 64, 125, 126, 4095, 4096, 16_380, 20_000].map(|len| vec![b'x'; len]);
+        let texts = [0, 1, 63, 64, 125, 126, 4095, 4096, 16_378, 20_000].map(|len| vec![b'x'; len]);
         let numbers = [0, 127, 128, i64::MAX as u64];
         let mut pack = Listpack::new();
         texts.iter().for_each(|text| pack.text(text));
@@ -226,10 +234,18 @@ mod tests {
             .map(|text| text.into())
             .chain(numbers.iter().map(|value| number(value.cast_signed())))
             .collect();
-        assert_eq!(all(Elements::listpack(&bytes)), Some(expected));
+        assert_eq!(all(Elements::listpack(&bytes, Rules::Level4)), Some(expected));
         for len in 0..bytes.len() {
-            assert_eq!(all(Elements::listpack(&bytes[..len])), None);
+            assert_eq!(all(Elements::listpack(&bytes[..len], Rules::Level4)), None);
         }
+    }
+
+    #[test]
+    fn a_length_without_its_leading_zero_needs_level_4() {
+        let text = [b'x'; 16_378];
+        let pack = [&b"\x08\x40\0\0\x01\0\xf0\xfa\x3f\0\0"[..], &text, b"\x7f\xff\xff"].concat();
+        assert_eq!(all(Elements::listpack(&pack, Rules::Level4)), Some(vec![text[..].into()]));
+        assert_eq!(all(Elements::listpack(&pack, Rules::Level3)), None);
     }
 
     #[test]
@@ -251,7 +267,10 @@ mod tests {
         let pack = b"\x14\0\0\0\x04\0\xdf\xff\x02\xf1\x00\x80\x03\xf2\xff\xff\x7f\x04\x07\x01\xff";
         let mut pack = pack.to_vec();
         pack[0] = pack.len() as u8;
-        assert_eq!(texts(all(Elements::listpack(&pack))), ["-1", "-32768", "8388607", "7"]);
+        assert_eq!(
+            texts(all(Elements::listpack(&pack, Rules::Level4))),
+            ["-1", "-32768", "8388607", "7"]
+        );
         let set = b"\x02\0\0\0\x02\0\0\0\xfe\xff\x05\x00";
         assert_eq!(texts(all(Elements::intset(set))), ["-2", "5"]);
         assert_eq!(all(Elements::intset(&set[..11])), None);

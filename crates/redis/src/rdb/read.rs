@@ -41,7 +41,7 @@ pub(crate) fn value<'a>(
     space: &Keyspace,
     bytes_max: usize,
 ) -> (Result<Loaded<'a>, Unreadable>, usize) {
-    let mut decoder = Decoder::new(payload.value, payload.version, bytes_max);
+    let mut decoder = Decoder::new(payload.value, payload.version, space.rules, bytes_max);
     let value = read_value(&mut decoder, owner, space).filter(|_| decoder.input.is_empty());
     let error =
         if decoder.decoded > bytes_max { Unreadable::TooLarge } else { Unreadable::Invalid };
@@ -78,7 +78,7 @@ fn read_value<'a>(
 /// alone says little, because a few kilobytes can expand to a million elements.
 pub(crate) fn unpacked_bytes(from: &[u8], space: &Keyspace) -> usize {
     let Some((kind, rest)) = from.split_first() else { return 0 };
-    let mut decoder = Decoder::new(rest, 0, usize::MAX);
+    let mut decoder = Decoder::new(rest, 0, space.rules, usize::MAX);
     // Ignore errors. A damaged value is counted up to the point of the damage, and RESTORE refuses it anyway.
     skip_packed(&mut decoder, *kind, space.rules);
     from.len().saturating_add(decoder.unpacked)
