@@ -56,6 +56,8 @@ pub struct Gauges {
     pub db_bytes: u64,
     /// The part of `db_bytes` with live data.
     pub db_bytes_in_use: u64,
+    /// The size of etcd's keys with their history, before compression.
+    pub db_uncompressed_bytes: u64,
     /// `--quota-backend-bytes`.
     pub quota_bytes: u64,
     /// Live keys.
@@ -241,6 +243,11 @@ fn render_storage(gauges: &Gauges, text: &mut String) {
         "Size of the storage in use, in bytes. All of it counts as in use.",
     )
     .single(text, gauges.db_bytes_in_use);
+    Family::gauge(
+        "quorate_db_uncompressed_bytes",
+        "Size of the keys and their history before compression.",
+    )
+    .single(text, gauges.db_uncompressed_bytes);
     Family::gauge(
         "etcd_disk_defrag_inflight",
         "Always 0, because defragmentation blocks no request.",

@@ -208,6 +208,11 @@ impl State {
         self.index.cached_bytes()
     }
 
+    /// The size of etcd's keys and values with their history, before compression.
+    pub fn uncompressed_bytes(&self) -> u64 {
+        self.index.pair_bytes
+    }
+
     /// The number of live keys.
     pub fn key_count(&self) -> i64 {
         self.index.count(KeyRange::Span { start: b"", end: None })

@@ -54,6 +54,7 @@ fn read(member: &Member, metrics: &Metrics) -> Gauges {
         pending: member.writes.pending_proposals(),
         db_bytes: size.disk_bytes,
         db_bytes_in_use: size.disk_bytes,
+        db_uncompressed_bytes: size.uncompressed_bytes,
         quota_bytes: member.options().quota_bytes.max(0).cast_unsigned(),
         keys: size.keys.max(0).cast_unsigned(),
         revision: revisions.current.cast_unsigned(),

@@ -13,6 +13,8 @@ use crate::state::{HashJob, HashResult, KeyRange, State};
 pub struct Size {
     /// Number of live keys.
     pub keys: i64,
+    /// See [`State::uncompressed_bytes`].
+    pub uncompressed_bytes: u64,
     /// Disk space, as in [`StateLock::size_bytes`](crate::raft::StateLock::size_bytes).
     pub disk_bytes: u64,
 }
@@ -51,7 +53,9 @@ impl Reads {
     pub fn size(&self) -> Size {
         let state = &self.node.replica().state;
         let keys = state.summarize(|known| known.keys, State::key_count);
-        Size { keys, disk_bytes: state.size_bytes() }
+        let uncompressed_bytes =
+            state.summarize(|known| known.uncompressed_bytes, State::uncompressed_bytes);
+        Size { keys, uncompressed_bytes, disk_bytes: state.size_bytes() }
     }
 
     /// The etcd version that a downgrade targets, if any. A downgrade keeps the cluster's feature level from rising.

@@ -68,6 +68,8 @@ pub struct StateSummary {
     pub compact_revision: i64,
     /// Number of live keys.
     pub keys: i64,
+    /// The size of the keys with their history, before compression.
+    pub uncompressed_bytes: u64,
     /// Active alarms.
     pub alarms: Vec<AlarmMember>,
     /// All members, ordered by id.
@@ -89,6 +91,7 @@ impl StateSummary {
         StateSummary {
             compact_revision: state.compact_revision(),
             keys: state.key_count(),
+            uncompressed_bytes: state.uncompressed_bytes(),
             alarms: state.alarms().to_vec(),
             members: list_members(state),
             is_auth_enabled: state.auth().is_enabled(),

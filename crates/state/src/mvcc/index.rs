@@ -23,6 +23,8 @@ const RETAINED_PER_REMOVAL: usize = 16;
 pub(crate) struct Index {
     tree: Tree,
     usage: Usage,
+    /// The size of the encoded pairs of all versions.
+    pub(crate) pair_bytes: u64,
     cached_bytes: usize,
     cached_bytes_max: usize,
     /// The clock hand: the key with which the next eviction starts.
@@ -163,6 +165,7 @@ impl Index {
             *cached_bytes -= entry.cached_len();
             *cached_bytes += written.cached.as_ref().map_or(0, |kv| kv.len());
             let before = entry.take_cached();
+            self.pair_bytes += u64::from(written.version.len);
             entry.push(written.version);
             if let Some(kv) = written.cached {
                 entry.cache(kv);
@@ -224,6 +227,10 @@ impl Index {
         versions_max: usize,
         mut dropped: impl FnMut(&KeyVersion),
     ) -> Option<Box<[u8]>> {
+        let mut dropped = |version: &KeyVersion| {
+            self.pair_bytes = self.pair_bytes.saturating_sub(version.len.into());
+            dropped(version);
+        };
         let has_garbage = |summary: &Summary| summary.garbage > 0;
         let mut budget = versions_max.max(1);
         self.tree.sweep(from, has_garbage, |entry| {
