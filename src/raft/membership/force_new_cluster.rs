@@ -173,9 +173,10 @@ pub async fn force_new_cluster(
     if membership.nodes().map(|(id, _)| *id).eq([member]) && !log.is_stale() {
         return Ok(());
     }
-    let Some(node) = membership.get_node(&member).cloned() else {
+    let Some(mut node) = membership.get_node(&member).cloned() else {
         return Err(StartError("this member has not joined a cluster yet".to_owned()));
     };
+    node.is_replica = false;
     let others = membership.nodes().count() - 1;
     let last = log.last_log_id();
     let voted = log.saved_vote().map_or(0, |vote| vote.leader_id.term);
