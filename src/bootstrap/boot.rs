@@ -75,6 +75,11 @@ pub trait MemberFiles: Send + Sync {
         None
     }
 
+    /// Whether that data is the moment that `quoratectl backup restore` has chosen, and not one copy among several.
+    fn is_data_chosen(&self) -> bool {
+        false
+    }
+
     /// Turns the imported data into this member's state, for a cluster with `members`. Then records `identity` as the
     /// owner of the files, as `claim` does.
     ///
@@ -355,18 +360,21 @@ impl<P: MemberFiles> Boot<P> {
         let election_timeout = self.options.election_timeout;
         let initial = FoundCluster { identity: *identity, members: members.clone() };
         let has_import = self.files.initial_data().is_some();
-        if self.repairs_itself && !has_import {
+        if *joins || (self.repairs_itself && !has_import) {
             let repair = SelfRepair {
                 connector: Arc::clone(&self.connector),
                 known_level: self.known_level,
                 name: name.clone(),
                 listed,
             };
-            let may_form = || !joins && self.files.may_form_cluster();
-            return Ok(repair.join(may_form).await.unwrap_or(initial));
-        }
-        if *joins {
-            return Ok(find_cluster(connector, name, &listed, election_timeout).await?);
+            let repairs = self.repairs_itself && !has_import;
+            let running = tokio::select! {
+                biased;
+                found = Box::pin(repair.join(|| self.may_form())), if repairs => found,
+                found = find_cluster(connector, name, &repair.listed, election_timeout), if !repairs => Some(found?),
+                () = Box::pin(repair.wait_for_restored(&initial)) => None,
+            };
+            return Ok(running.unwrap_or(initial));
         }
         if has_import {
             return Ok(initial);
@@ -375,6 +383,11 @@ impl<P: MemberFiles> Boot<P> {
         let timeout = election_timeout / REPLACEMENT_TIMEOUT_DIVISOR;
         let replacement = tokio::time::timeout(timeout, replacement).await;
         Ok(replacement.ok().flatten().unwrap_or(initial))
+    }
+
+    /// Whether this member may help to form a cluster without data.
+    fn may_form(&self) -> bool {
+        !self.membership.joins && (!self.repairs_itself || self.files.may_form_cluster())
     }
 
     /// Asks the other `members` how this member starts; see [`bootstrap_plan`]. In a running cluster, members that are
@@ -388,9 +401,17 @@ impl<P: MemberFiles> Boot<P> {
     ) -> Option<BootstrapPlan> {
         let joins = self.membership.joins || identity != self.membership.identity;
         let election_timeout = self.options.election_timeout;
-        let data =
-            InitialData { base: self.files.initial_data(), is_forced: self.forces_new_cluster };
+        let (base, is_chosen) = (self.files.initial_data(), self.files.is_data_chosen());
         loop {
+            let needs_base = base.is_none() && !self.may_form();
+            let data =
+                InitialData { base, is_forced: self.forces_new_cluster, is_chosen, needs_base };
+            // The operator may give up a restore, and run `member init` instead.
+            let permitted = async {
+                while !self.may_form() {
+                    tokio::time::sleep(limits::JOIN_RETRY).await;
+                }
+            };
             peers.update(members.iter().map(|(id, node)| (*id, node.peer_urls.as_slice())));
             let others: Vec<u64> =
                 members.keys().copied().filter(|id| *id != identity.member_id.0).collect();
@@ -398,6 +419,7 @@ impl<P: MemberFiles> Boot<P> {
                 biased;
                 plan = bootstrap_plan(peers, service.bootstrap_status(), data, &others, election_timeout) => return plan,
                 current = self.wait_for_new_members(&members), if joins => current,
+                () = permitted, if needs_base && !joins => continue,
             };
             members.extend(current);
         }

@@ -229,6 +229,10 @@ impl bootstrap::MemberFiles for DiskFiles<'_> {
         self.data_import.as_ref().map(|data_import| data_import.initial_data)
     }
 
+    fn is_data_chosen(&self) -> bool {
+        self.data_import.as_ref().is_some_and(|data_import| data_import.is_chosen)
+    }
+
     async fn import_data(
         &mut self,
         identity: Identity,

@@ -9,11 +9,13 @@
 //! other pages  leaves with pairs, and branches above them, for each bucket and for the list of buckets
 //! ```
 //! [`mod@write`] writes such a file sequentially; [`read`] reads one that may be damaged or malicious.
+//! [`packed`] compresses temporary copies.
 //!
 //! etcd's files have no list of free pages. So the pages in use can only be determined by following all references from
 //! the root.
 
 pub mod log;
+pub mod packed;
 pub mod read;
 pub mod text;
 pub mod write;

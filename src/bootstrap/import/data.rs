@@ -1,18 +1,18 @@
 //! Data that is about to be imported.
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::{fs, io};
 
 use super::error::DataImportError;
 use super::takeover::Takeover;
 use crate::bootstrap::{Backup, BackupError, InitialMembership, LogTail};
 use crate::data_dir::DataDir;
 use crate::limits;
-use crate::raft::BaseSnapshot;
 use crate::raft::types::MemberNode;
-use crate::state::ImportOptions;
+use crate::raft::{BaseSnapshot, codec};
+use crate::state::{Import, ImportOptions};
 use crate::storage::sled::{SledBackend, SledOptions};
 
 /// The data with which a new cluster starts, and its source.
@@ -21,7 +21,9 @@ pub(crate) struct DataImport {
     /// The cluster's members, and this member's identity among them.
     pub(crate) membership: InitialMembership,
     pub(crate) initial_data: BaseSnapshot,
-    /// A database in etcd's format, with all keys.
+    /// See [`MemberFiles::is_data_chosen`](crate::bootstrap::MemberFiles::is_data_chosen).
+    pub(crate) is_chosen: bool,
+    /// A database in etcd's format, or the directory of a state.
     pub(crate) file: PathBuf,
     pub(crate) bump_revision: i64,
     pub(crate) mark_compacted: bool,
@@ -53,14 +55,26 @@ impl DataImport {
             mark_compacted: self.mark_compacted,
             ..ImportOptions::default()
         };
+        let failed = |error: BackupError| DataImportError::new(&self.file, error);
+        let storage =
+            SledOptions { cache_bytes: limits::STORAGE_CACHE_BYTES, ..Default::default() };
+        if self.file.is_dir() {
+            // Change only a copy, so that the import can be repeated after a crash.
+            copy_dir(&self.file, state).map_err(|error| DataImportError::new(&self.file, error))?;
+            let adopted = || {
+                let membership = codec::encode_first_membership(members)?;
+                let backend = SledBackend::open(state, storage)?;
+                Ok(Import::adopt(&backend, ImportOptions { membership, ..options })?)
+            };
+            let revision = adopted().map_err(failed)?;
+            tracing::info!(revision, "imported all keys with their history and leases");
+            return Ok(());
+        }
         let restored = || {
-            let storage =
-                SledOptions { cache_bytes: limits::STORAGE_CACHE_BYTES, ..Default::default() };
             let backend = SledBackend::open(state, storage)?;
             Backup::open(&self.file)?.restore(Arc::new(backend), members, options, &self.tail)
         };
-        let restored =
-            restored().map_err(|error: BackupError| DataImportError::new(&self.file, error))?;
+        let restored = restored().map_err(failed)?;
         tracing::info!(
             revision = restored.revision,
             records = restored.records,
@@ -92,4 +106,20 @@ impl DataImport {
             Cleanup::Takeover(takeover) => takeover.finish(data_dir),
         }
     }
+}
+
+/// Durably copies the contents of the directory `from` into the empty directory `to`.
+fn copy_dir(from: &Path, to: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(from)? {
+        let entry = entry?;
+        let target = to.join(entry.file_name());
+        if entry.file_type()?.is_dir() {
+            fs::create_dir(&target)?;
+            copy_dir(&entry.path(), &target)?;
+        } else {
+            fs::copy(entry.path(), &target)?;
+            fs::File::open(target)?.sync_all()?;
+        }
+    }
+    fs::File::open(to)?.sync_all()
 }

@@ -2,11 +2,11 @@
 //! `member/backups/export.rs`.
 
 use std::collections::BTreeMap;
-use std::fs::File;
 use std::path::Path;
 use std::sync::Arc;
 
 use prost::Message;
+use quorate_etcd_files::packed::DatabaseFile;
 use quorate_etcd_files::read::{BoltError, Reader};
 
 use super::etcd_log::{ListedMember, LogTail};
@@ -78,9 +78,11 @@ struct Lease {
 /// An etcd snapshot, or the database of an etcd: all keys and their history.
 #[derive(Debug)]
 pub struct Backup {
-    reader: Reader<File>,
+    reader: Reader<DatabaseFile>,
     /// Term and index of the last log entry that the file contains.
     applied: (u64, u64),
+    /// The incarnation of the cluster that wrote the file; 0 if it is unknown.
+    pub(super) incarnation: u64,
     compacted: Option<(i64, i64)>,
     /// The active alarms. They concern only the cluster that wrote the file.
     alarms: Vec<AlarmMember>,
@@ -92,8 +94,9 @@ impl Backup {
     /// # Errors
     /// When it is not an etcd database.
     pub fn open(path: &Path) -> Result<Backup, BackupError> {
-        let reader = Reader::new(File::open(path).map_err(BoltError::from)?)?;
+        let reader = Reader::new(DatabaseFile::open(path).map_err(BoltError::from)?)?;
         let mut applied = (0, 0);
+        let mut incarnation = 0;
         let mut compacted = (None, None);
         let mut alarms = Vec::new();
         let wanted = |bucket: &[u8]| bucket == b"meta" || bucket == b"alarm";
@@ -102,6 +105,7 @@ impl Backup {
                 _ if bucket == b"alarm" => alarms.extend(AlarmMember::decode(key)),
                 b"term" => applied.0 = number(value).unwrap_or(0),
                 b"consistent_index" => applied.1 = number(value).unwrap_or(0),
+                b"quorateIncarnation" => incarnation = number(value).unwrap_or(0),
                 b"scheduledCompactRev" => compacted.0 = number(value),
                 b"finishedCompactRev" => compacted.1 = number(value),
                 _ => {}
@@ -111,7 +115,7 @@ impl Backup {
         let compacted = compacted.0.map(|requested: u64| {
             (requested.cast_signed(), compacted.1.map_or(-1, u64::cast_signed))
         });
-        Ok(Backup { reader, applied, compacted, alarms })
+        Ok(Backup { reader, applied, incarnation, compacted, alarms })
     }
 
     /// Term and index of the last log entry that the file contains.

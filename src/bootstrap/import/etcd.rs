@@ -80,6 +80,7 @@ pub(crate) fn find(config: &Config, tls: &Tls) -> Result<Option<DataImport>, Dat
         membership: InitialMembership { identity, members, joins: false },
         initial_data,
         file,
+        is_chosen: false,
         bump_revision: 0,
         mark_compacted: false,
         tail,

@@ -1,7 +1,8 @@
-//! A backup that `quoratectl snapshot restore` has put into the data directory.
+//! A backup that `quoratectl snapshot restore` or `backup restore` has put into the data directory.
 //!
 //! ```text
 //! <data-dir>/restore/db             the snapshot file, verified
+//!                   /state/         or else a state that was rebuilt from a continuous backup
 //!                   /restore.json   the member and cluster that it was restored for
 //!           /restore.part/          the same while the command runs, or after it was killed
 //! ```
@@ -30,8 +31,12 @@ struct RestoreOptions {
     initial_cluster_token: String,
     bump_revision: i64,
     mark_compacted: bool,
-    /// SHA-256 of the snapshot file.
+    /// Identifies the data. For a snapshot file, it is the checksum.
     sha256: String,
+    /// The term and the index of the last entry in `state/`; `None` for a snapshot file.
+    position: Option<(u64, u64)>,
+    /// The id of the history that `backup restore` has chosen.
+    history: Option<u32>,
 }
 
 /// Looks for a backup in the data directory.
@@ -41,7 +46,8 @@ pub(crate) fn find(config: &Config) -> Result<Option<DataImport>, DataImportErro
     let part = data_dir.join("restore.part");
     if part.exists() && !dir.exists() {
         // Refuse to start: without the backup, the member would form an empty cluster.
-        let reason = "`quoratectl snapshot restore` was interrupted; run it again";
+        let reason =
+            "`quoratectl backup restore` or `snapshot restore` was interrupted; run it again";
         return Err(DataImportError::new(&part, reason));
     }
     // If the data directory is not a directory, or may not be read, opening it later reports a better error.
@@ -49,7 +55,6 @@ pub(crate) fn find(config: &Config) -> Result<Option<DataImport>, DataImportErro
         return Ok(None);
     }
     let path = dir.join("restore.json");
-    let file = dir.join("db");
     let text = match fs::read_to_string(&path) {
         Ok(text) => text,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -70,17 +75,26 @@ pub(crate) fn find(config: &Config) -> Result<Option<DataImport>, DataImportErro
         let restored = cluster.peer_urls(&options.name).unwrap_or_default();
         check_schemes(restored, config).map_err(|reason| DataImportError::new(&path, reason))?;
     }
-    let backup = Backup::open(&file).map_err(|error| DataImportError::new(&file, error))?;
-    let (term, index) = backup.applied();
-    let RestoreOptions { bump_revision, mark_compacted, sha256, .. } = options;
+    let RestoreOptions { bump_revision, mark_compacted, sha256, position, history, .. } = options;
+    let file = dir.join(if position.is_some() { "state" } else { "db" });
+    let ((term, index), incarnation) = match position {
+        Some(position) => (position, 0),
+        None => {
+            let backup = Backup::open(&file).map_err(|error| DataImportError::new(&file, error))?;
+            (backup.applied(), backup.incarnation)
+        }
+    };
     let cluster_id = membership.identity.cluster_id;
     let all = format!("{sha256} {cluster_id} {bump_revision} {mark_compacted}");
     let id = Sha256::digest(all.as_bytes());
-    let id = u64::from_be_bytes(*id.first_chunk().expect("it is longer"));
+    let id = u32::from_be_bytes(*id.first_chunk().expect("it is longer"));
+    // The lower half of an incarnation names the cluster's history in backups, and the upper half names its parent.
+    // Avoid the id 0, which means that there is no data.
+    let id = history.map_or(incarnation, u64::from) << 32 | u64::from(id.max(1));
     Ok(Some(DataImport {
         membership,
-        // Avoid the id 0, which means that there is no data.
-        initial_data: BaseSnapshot { term, index, id: id.max(1) },
+        initial_data: BaseSnapshot { term, index, id },
+        is_chosen: history.is_some(),
         file,
         bump_revision,
         mark_compacted,

@@ -159,6 +159,8 @@ impl Backups {
         let mut meta = vec![
             pair("confState", to_json(&ConfState::of(&members))),
             pair("consistent_index", number(applied.index)),
+            // Tells a restored cluster its parent. etcd ignores it.
+            pair("quorateIncarnation", number(state.cluster_version().incarnation)),
         ];
         let compacted = state.compact_revision();
         if compacted > 0 {
@@ -168,6 +170,7 @@ impl Backups {
         }
         meta.push(pair("storageVersion", STORAGE_VERSION.into()));
         meta.push(pair("term", number(applied.term)));
+        meta.sort_unstable();
         let mut listed: Vec<Pair> = members
             .iter()
             .map(|member| pair(&format!("{:x}", member.id), to_json(&StoredMember::of(member))))

@@ -18,7 +18,8 @@
 //! snapshot. Only the member that owns that snapshot decides to start from it. The other members wait until the owner
 //! has made the snapshot the state of the cluster. If any member has a base snapshot, only members with a base snapshot
 //! count towards the majority. The reason is that etcd stores every acknowledged write on a majority of its members. So
-//! only the base snapshots of a majority are certain to include all acknowledged writes.
+//! only the base snapshots of a majority are certain to include all acknowledged writes. The exception is a moment that
+//! `quoratectl backup restore` has chosen, which needs to be on only one member.
 //!
 //! **Invariant:** two members that can reach each other do not decide differently. Each request describes the caller's
 //! base snapshot. Before a member decides, it takes into account every request that it has received. After it has
@@ -74,6 +75,10 @@ pub struct InitialData {
     /// Set by `--force-new-cluster`, which declares that the majority is permanently lost. With the flag, a member that
     /// has a base snapshot does not wait for a majority.
     pub is_forced: bool,
+    /// Whether no other member is expected to have newer data, so that those without any count towards the majority.
+    pub is_chosen: bool,
+    /// Whether this member must not help to form a cluster without data.
+    pub needs_base: bool,
 }
 
 /// Determines how this member starts. The member has no data except perhaps its [`InitialData`], and its cluster
@@ -83,7 +88,7 @@ pub struct InitialData {
 pub async fn bootstrap_plan(
     peers: &Peers,
     bootstrap_status: &BootstrapStatus,
-    InitialData { base: own, is_forced }: InitialData,
+    InitialData { base: own, is_forced, is_chosen, needs_base }: InitialData,
     others: &[u64],
     election_timeout: Duration,
 ) -> Option<BootstrapPlan> {
@@ -100,7 +105,7 @@ pub async fn bootstrap_plan(
         let errors = failures(peers, others, &answers);
         let answers: Vec<Option<Answer>> = answers.into_iter().map(Result::ok).collect();
         let waited = now.saturating_duration_since(survey.since);
-        let round = survey.round(&answers, waited < max_wait);
+        let round = Round { is_chosen, needs_base, ..survey.round(&answers, waited < max_wait) };
         match round.finding() {
             Finding::New(base) => {
                 let is_own = own.map(|own| own.id) == base.map(|base| base.id);
@@ -181,7 +186,14 @@ impl<'a> Survey<'a> {
     fn round<'r>(&self, answers: &'r [Option<Answer>], waits_for_silent: bool) -> Round<'r> {
         let has_base = self.own.is_some() || self.bases.values().any(Option::is_some);
         let needs_majority = self.needs_majority;
-        Round { answers, own: self.own, has_base, waits_for_silent, needs_majority }
+        Round {
+            answers,
+            own: self.own,
+            has_base,
+            waits_for_silent,
+            needs_majority,
+            ..Round::default()
+        }
     }
 
     fn is_log_due(&mut self, now: Instant, first: Duration) -> bool {
@@ -198,7 +210,7 @@ impl<'a> Survey<'a> {
 }
 
 /// The responses of all other members; `None` for a silent one.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Default)]
 struct Round<'a> {
     answers: &'a [Option<Answer>],
     /// This member's base snapshot.
@@ -208,6 +220,9 @@ struct Round<'a> {
     /// Whether to keep waiting for silent members.
     waits_for_silent: bool,
     needs_majority: bool,
+    /// As in [`InitialData`].
+    is_chosen: bool,
+    needs_base: bool,
 }
 
 impl Round<'_> {
@@ -242,6 +257,9 @@ impl Round<'_> {
         if newest.is_some_and(|newest| newest.is_adopted()) {
             return new_if(suffices(blank + 1), newest);
         }
+        if self.needs_base {
+            return Finding::Undecided;
+        }
         if self.answers.iter().flatten().any(|(_, plan)| plan.begins_empty) {
             return match self.own {
                 Some(_) => Finding::Known,
@@ -251,7 +269,8 @@ impl Round<'_> {
         match newest {
             None => new_if(is_complete || (!self.has_base && suffices(blank + 1)), None),
             Some(newest) if self.own.is_some_and(|own| own.id == newest.id) => {
-                new_if(suffices(self.bases().count() + 1), Some(newest))
+                let others = if self.is_chosen { blank } else { self.bases().count() };
+                new_if(suffices(others + 1), Some(newest))
             }
             // The owner of the newest base snapshot decides.
             Some(_) => Finding::Undecided,
@@ -387,7 +406,7 @@ mod tests {
         has_base: bool,
         waits_for_silent: bool,
     ) -> Round<'_> {
-        Round { answers, own, has_base, waits_for_silent, needs_majority: true }
+        Round { answers, own, has_base, waits_for_silent, needs_majority: true, ..Round::default() }
     }
 
     /// The findings of a member with the base snapshot `own`, before and after the timeout.
@@ -482,6 +501,16 @@ mod tests {
         assert_eq!(waiting.finding(), Finding::Undecided);
         let known = Round { answers: &[replies(Known), SILENT], ..forced };
         assert_eq!(known.finding(), Finding::Known);
+    }
+
+    #[test]
+    fn members_that_join_a_restored_one_form_no_empty_cluster() {
+        let joining =
+            |answers| Round { needs_base: true, ..round(answers, None, false, false) }.finding();
+        let adopted = BaseSnapshot::adopted(OLD.id);
+        let (blank, restored) = ([replies(Blank); 2], [replies_with(Blank, adopted), SILENT]);
+        assert_eq!(joining(&blank), Finding::Undecided);
+        assert_eq!(joining(&restored), Finding::New(Some(adopted)));
     }
 
     #[test]

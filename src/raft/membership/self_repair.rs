@@ -7,11 +7,11 @@
 //! **Invariants:**
 //! - The member takes an id only if an up-to-date member confirms that this id has never run; see `empty_disk`.
 //! - The member forms a cluster only if the operator has allowed it on this disk. The permission is lost with the disk,
-//!   so members that were wiped together wait.
+//!   so members that were wiped together wait. Joining a member with a restored backup needs no permission.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 
@@ -26,7 +26,9 @@ use crate::{clock, limits};
 /// [`SelfRepair::settled_listing`] gives up once no listed member has responded this many times.
 const UNANSWERED_MAX: usize = 3;
 
-/// A member with `--quorate-self-repair` and without usable data.
+const RESTORED_POLL: Duration = Duration::from_millis(500);
+
+/// A member without usable data.
 pub struct SelfRepair {
     /// Connects to other members.
     pub connector: Arc<dyn Connector>,
@@ -43,7 +45,8 @@ pub struct SelfRepair {
 enum Obstacle {
     #[error(
         "no other member of --initial-cluster is running. If the cluster is new, run `quoratectl member init \
-         --data-dir=DIR` once for every member. If all members have lost their data, restore a backup"
+         --data-dir=DIR` once for every member. If all members have lost their data, restore a backup on one of them, \
+         and start it; this member then joins without `member init`"
     )]
     NoCluster,
     #[error(
@@ -54,7 +57,8 @@ enum Obstacle {
     NoOthers,
     #[error(
         "the other members have no majority. If they cannot regain it, start the one with the newest data once with \
-         --force-new-cluster, and add this member again"
+         --force-new-cluster, and add this member again. If one was restored, check that it has the same \
+         --initial-cluster and --initial-cluster-token"
     )]
     NoMajority,
     #[error(
@@ -95,6 +99,39 @@ impl SelfRepair {
             }
             tokio::time::sleep(limits::JOIN_RETRY).await;
         }
+    }
+
+    /// Waits until another member of the new cluster `initial` starts with imported data, such as a restored backup.
+    pub async fn wait_for_restored(&self, initial: &FoundCluster) {
+        loop {
+            tokio::time::sleep(RESTORED_POLL).await;
+            let newest = request_newest(&*self.connector, &others(&self.name, &self.listed)).await;
+            if !matches!(newest, Err(NoMembership::NoLeader)) {
+                continue;
+            }
+            let peers = self.peers_in(initial);
+            let ask = |other| peers.standing(other, None, limits::JOIN_REQUEST_TIMEOUT);
+            let answers: Vec<_> =
+                join_all(peers.others().into_iter().map(ask)).await.into_iter().flatten().collect();
+            // If a member has a log, the cluster has started, and this member may have been a part of it.
+            if answers.iter().all(|(standing, _)| *standing == Standing::Blank)
+                && answers.iter().any(|(_, plan)| plan.base.is_some())
+            {
+                return;
+            }
+        }
+    }
+
+    /// Sends requests under the id that `cluster` lists, because members accept calls only from ids of their cluster.
+    fn peers_in(&self, cluster: &FoundCluster) -> Arc<Peers> {
+        let peers = Peers::new(
+            self.known_level,
+            cluster.identity,
+            Arc::clone(&self.connector),
+            Arc::default(),
+        );
+        peers.update(cluster.members.iter().map(|(id, node)| (*id, node.peer_urls.as_slice())));
+        peers
     }
 
     /// Waits until the other members have a majority and list this member, so that its damaged data is not needed.
@@ -187,11 +224,7 @@ impl SelfRepair {
     /// membership must be read again.
     async fn take_place(&self, listing: Listing) -> Result<Option<FoundCluster>, Obstacle> {
         let Listing { cluster, replacement } = listing;
-        let FoundCluster { identity, members } = &cluster;
-        // Send requests under the id of the listed member, because members accept calls only from ids of their cluster.
-        let connector = Arc::clone(&self.connector);
-        let peers = Peers::new(self.known_level, *identity, connector, Arc::default());
-        peers.update(members.iter().map(|(id, node)| (*id, node.peer_urls.as_slice())));
+        let (identity, peers) = (cluster.identity, self.peers_in(&cluster));
         let ask = |other| peers.standing(other, None, limits::JOIN_REQUEST_TIMEOUT);
         let answers = join_all(peers.others().into_iter().map(ask)).await;
         let is_reported = |standing| answers.iter().flatten().any(|(it, _)| *it == standing);

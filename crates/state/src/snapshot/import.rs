@@ -2,6 +2,10 @@
 //!
 //! Every member that imports the same file gets the same state, as if all members had received the same snapshot. The
 //! log continues from the position of that snapshot.
+//!
+//! A state that was rebuilt from a continuous backup needs only the last step; see [`Import::adopt`].
+
+use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use prost::Message;
@@ -18,7 +22,7 @@ use crate::retention::Retention;
 use crate::revision::{Position, Revision};
 use crate::schema::{self, Progress};
 use crate::stamps;
-use quorate_proto::quorate::command::Cluster;
+use quorate_proto::quorate::command::{Cluster, RateLimit};
 use quorate_storage::{Backend, Batch, StorageError};
 
 /// The initial time of the cluster's clock, unless the backup contains one. It must be the same on every member.
@@ -84,6 +88,7 @@ pub struct Import<'a> {
     clock_ms: u64,
     leases: Vec<ImportedLease>,
     retention: Retention,
+    rate_limits: Vec<RateLimit>,
 }
 
 #[derive(Debug)]
@@ -106,7 +111,48 @@ impl<'a> Import<'a> {
             clock_ms: CLOCK_MS,
             leases: Vec::new(),
             retention: Retention::default(),
+            rate_limits: Vec::new(),
         }
+    }
+
+    /// Turns the state of another cluster in `backend` into an imported one, and returns its revision. Everything stays,
+    /// except what refers to the members or the log of that cluster. Leases start again with their full TTL.
+    ///
+    /// # Errors
+    /// If the state is damaged, or the storage fails.
+    pub fn adopt(backend: &'a dyn Backend, options: ImportOptions) -> Result<i64, ImportError> {
+        let progress = Progress::decode(&backend.get(schema::POSITION)?.unwrap_or_default())?;
+        let cluster = Cluster::decode(backend.get(schema::CLUSTER)?.unwrap_or_default());
+        let cluster = cluster.map_err(|_| malformed_level())?;
+        let mut import = Import::new(backend);
+        import.raise_to(&cluster.level.to_be_bytes())?;
+        (import.newest, import.clock_ms) = (progress.revision, progress.time_unix_ms);
+        import.rate_limits = cluster.rate_limits;
+        for (start, end) in
+            [schema::member_keys(), schema::renewals_keys(), schema::requests_keys()]
+        {
+            backend.scan(start, end, &mut |key, _| {
+                import.batch.remove(Bytes::copy_from_slice(key));
+                ControlFlow::Continue(())
+            })?;
+        }
+        let (start, end) = schema::lease_keys();
+        backend.scan(start, end, &mut |key, value| {
+            // Opening the state reports a malformed lease.
+            if let Some((id, (ttl_seconds, _))) =
+                schema::lease_id(key).zip(schema::decode_lease(value))
+            {
+                import.leases.push(ImportedLease {
+                    id,
+                    ttl_seconds,
+                    remaining_seconds: ttl_seconds,
+                });
+            }
+            ControlFlow::Continue(())
+        })?;
+        let compacted = backend.get(schema::COMPACT)?;
+        let compacted = compacted.map(|value| schema::decode_compact(&value)).transpose()?;
+        Ok(import.finish(ImportOptions { compacted, ..options })?.0)
     }
 
     /// Imports a pair of etcd's bucket `key`. The pairs must come in order. Import them last, because the other
@@ -276,6 +322,7 @@ impl<'a> Import<'a> {
             level: self.level.0,
             incarnation: options.incarnation,
             inherited: true,
+            rate_limits: std::mem::take(&mut self.rate_limits),
             ..Cluster::default()
         };
         let batch = &mut self.batch;
