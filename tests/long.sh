@@ -12,6 +12,7 @@
 #   model       the model check of early commits, and its planted bugs
 #   faults      kills, power loss, replaced machines, elections of programs and failpoints, many rounds of each
 #   lifecycle   elections, configuration and backups keep working through an hour of the runbook's procedures
+#   restore     1 GiB (QUORATE_RESTORE_MIB) from a bucket that fails a fifth of the requests and is away for two minutes
 #   strict      the limits on downtime and latency, one test at a time; needs an otherwise idle machine
 #   isolation   large commands of every API, and random programs of them, cost no other client its lock
 #   fuzz        random input for every decoder, 30 seconds each
@@ -72,6 +73,13 @@ step_lifecycle() {
         tests/lifecycle.sh tests/run.sh "${build[@]}" --suite=lifecycle --nocapture
 }
 
+step_restore() {
+    need_debian curl curl
+    need_conda minio minio-server=2025.01
+    MINIO=$tools/bin/minio QUORATE_RESTORE_MIB=${QUORATE_RESTORE_MIB:-1024} \
+        QUORATE_OUTAGE_SECONDS=${QUORATE_OUTAGE_SECONDS:-120} run --suite=restore --nocapture
+}
+
 step_strict() {
     export QUORATE_STRICT=1
     run --suite=strict
@@ -117,7 +125,7 @@ if [ "${1:-}" = --inner ]; then
 fi
 steps=("$@")
 [ ${#steps[@]} -gt 0 ] ||
-    steps=(slow sim model faults lifecycle strict isolation fuzz sanitizers clients machines mutants releases)
+    steps=(slow sim model faults lifecycle restore strict isolation fuzz sanitizers clients machines mutants releases)
 for step in "${steps[@]}"; do
     declare -F "step_$step" >/dev/null || { say "unknown step '$step'; see the header comment of this script"; exit 2; }
 done

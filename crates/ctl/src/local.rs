@@ -7,9 +7,11 @@ use std::os::fd::AsFd;
 use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
+use quorate_space::Volume;
 use tempfile::TempDir;
 
 use crate::error::{Error, at};
+use crate::go::format_bytes;
 
 /// Fails if `path` begins with a URL scheme, such as `s3://`. It also fails for `s3:/`, because tools that normalise
 /// paths collapse the two slashes.
@@ -58,6 +60,18 @@ pub(crate) fn create_private(path: &Path) -> io::Result<File> {
 pub(crate) fn scratch_dir() -> io::Result<TempDir> {
     let private = fs::Permissions::from_mode(0o700);
     tempfile::Builder::new().prefix("quorate-backup-").permissions(private).tempdir()
+}
+
+/// Fails unless `bytes` can be written to the disk of `dir`.
+pub(crate) fn check_space(dir: &Path, bytes: u64) -> Result<(), Error> {
+    let free = Volume::open(dir).map_err(at(dir))?.measure();
+    if free >= bytes {
+        return Ok(());
+    }
+    let (dir, needed, free) = (dir.display(), format_bytes(bytes), format_bytes(free));
+    Err(Error::General(format!(
+        "not enough disk space in {dir}: {needed} are needed, and {free} are free"
+    )))
 }
 
 /// The path of an incomplete file. The file is removed on drop, unless it has been renamed.

@@ -366,7 +366,7 @@ fn only_the_owner_can_read_snapshots() {
     assert!(output.contains("Warning: every user of this machine may read 1 of"), "{output}");
     assert!(output.contains("snapshot-20200101T000000Z.db"), "{output}");
     fs::set_permissions(&old, Permissions::from_mode(0o640)).unwrap();
-    assert_eq!(backup(), "");
+    assert!(!backup().contains("may read"));
     let names = fs::read_dir(dir.path()).unwrap().map(|entry| entry.unwrap().path());
     let new: Vec<_> = names.filter(|path| path.to_str().unwrap().contains("snapshot-2")).collect();
     assert!(new.len() >= 2 && new.iter().all(|path| *path == old || mode(path) == 0o600));

@@ -6,8 +6,7 @@ use std::process::Stdio;
 use futures_util::future::join_all;
 use quorate::pb::etcdserverpb::lease_client::LeaseClient;
 use quorate::pb::etcdserverpb::{CompactionRequest, LeaseGrantRequest, PutRequest};
-use quorate::pb::quorate::operate::operate_client::OperateClient;
-use quorate::pb::quorate::operate::{LogCursor, ReadLogRequest, ReadStateRequest};
+use quorate::pb::quorate::operate::{LogCursor, ReadStateRequest};
 use tonic::Code;
 
 use super::*;
@@ -156,22 +155,11 @@ async fn damaged_and_missing_objects_are_errors() {
 #[tokio::test]
 async fn a_purged_log_leaves_a_reported_gap() {
     let operator = Operator::new("backup");
-    let flags = ["--snapshot-count=100", "--snapshot-catchup-entries=100"];
-    let (member, endpoints) = start_alone(&flags).await;
+    let (member, endpoints) = start_alone(&SHORT_LOG).await;
     let uploader = operator.upload(&endpoints, "");
     operator.until_covered(&member).await;
     uploader.stop();
-    let mut operate = OperateClient::new(channel(member.endpoint(), DEADLINE));
-    let after = operate.read_log(ReadLogRequest::default()).await.unwrap().into_inner().end;
-    let mut redis = Redis::to(&member).await;
-    let is_purged = async || {
-        for _ in 0..50 {
-            redis.call("INCR ticks").await;
-        }
-        let page = operate.read_log(ReadLogRequest { after }).await;
-        page.is_err_and(|status| status.code() == Code::OutOfRange)
-    };
-    operator.until("purge", is_purged).await;
+    operator.purge_log(&member).await;
     write_round(&member, 1).await;
     let metrics_url = MemberAddresses::free("uploader").client_url;
     let _uploader =
@@ -222,12 +210,16 @@ async fn back_up_with_a_fast_clock(operator: &Operator, member: &Server) {
 #[tokio::test]
 async fn a_chain_that_begins_after_the_clock_was_set_back_is_the_newest() {
     let operator = Operator::new("backup");
-    back_up_with_a_fast_clock(&operator, &start_alone(&[]).await.0).await;
     let (member, endpoints) = start_alone(&[]).await;
+    back_up_with_a_fast_clock(&operator, &member).await;
     write_round(&member, 1).await;
     let _uploader = operator.upload(&endpoints, "");
     operator.until("second base", async || operator.log().matches("Saved ").count() > 1).await;
     assert!(operator.log().contains("is before the end of the backup"), "{}", operator.log());
+    // Regression: the times stayed in the future, so --time chose the base from before the jump.
+    let listed = operator.run("list URL");
+    let time = listed.lines().last().unwrap().split_whitespace().nth(1).unwrap();
+    assert!(operator.run(&format!("verify URL --time={time}")).contains("1 key,"));
     assert_round(&operator.restore("--keep-revision").await.0, 1).await;
 }
 

@@ -2,10 +2,16 @@
 //!
 //! - `directory`: disasters, earlier moments, damage, gaps and retention. These tests need no other program.
 //! - `retention`: clusters that share a directory, and wrong clocks.
+//! - `histories`: drills, empty clusters and copies of disks in the same directory.
+//! - `restoring`: joining a restored member, disk space, and lost objects.
+//! - `outage`: a restore from a bucket that fails.
 //! - `programs`: the same commands with MinIO, and decrypting our files with the program age.
 
 mod directory;
+mod histories;
+mod outage;
 mod programs;
+mod restoring;
 mod retention;
 
 use std::fs::{self, File};
@@ -14,6 +20,8 @@ use std::process::{Child, Command};
 use std::time::Duration;
 
 use quorate::clock;
+use quorate::pb::quorate::operate::ReadLogRequest;
+use quorate::pb::quorate::operate::operate_client::OperateClient;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 use tempfile::TempDir;
@@ -33,6 +41,8 @@ const APIS: [&str; 3] = [
     "--quorate-zookeeper-urls=zookeeper://127.0.0.1:0",
     "--quorate-dynamodb-urls=http://127.0.0.1:0",
 ];
+
+const SHORT_LOG: [&str; 2] = ["--snapshot-count=100", "--snapshot-catchup-entries=100"];
 
 /// A key pair for these tests, from `age-keygen`. The private key is in the file `key`. Fixtures are encrypted with it.
 pub(crate) const ENCRYPT: &str =
@@ -154,6 +164,45 @@ impl Operator {
         (member, printed)
     }
 
+    /// The value of the metric `quorate_backup_<name>` of the uploader.
+    fn metric(&self, name: &str) -> Option<u64> {
+        let metrics = fs::read_to_string(self.path(self.url).join("quorate_backup.prom")).ok()?;
+        metrics
+            .lines()
+            .find_map(|line| line.strip_prefix(&format!("quorate_backup_{name} "))?.parse().ok())
+    }
+
+    /// The histories that an ambiguous restore offers, oldest first.
+    fn choices(&self, flags: &str) -> Vec<String> {
+        let error = self.error(&format!("restore URL --data-dir=refused {flags}"));
+        let ids: Vec<_> =
+            error.split("  --history=").skip(1).map(|rest| rest[..8].to_owned()).collect();
+        assert!(ids.len() > 1, "{error}");
+        ids
+    }
+
+    /// Writes until a member with [`SHORT_LOG`] has purged its current entry.
+    async fn purge_log(&self, member: &Server) {
+        let mut operate = OperateClient::new(channel(member.endpoint(), DEADLINE));
+        let after = operate.read_log(ReadLogRequest::default()).await.unwrap().into_inner().end;
+        let mut redis = Redis::to(member).await;
+        let is_purged = async || {
+            for _ in 0..50 {
+                redis.call("INCR ticks").await;
+            }
+            let page = operate.read_log(ReadLogRequest { after }).await;
+            page.is_err_and(|status| status.code() == tonic::Code::OutOfRange)
+        };
+        self.until("purge", is_purged).await;
+    }
+
+    /// Saves a snapshot with `--keep=1`, and returns its path.
+    fn save(&self, member: &Server, flags: &str) -> PathBuf {
+        let line =
+            format!("run --once --keep=1 --dir=URL --endpoints={} {flags}", member.endpoint());
+        self.path(self.run(&line).split([' ', ':']).nth(1).unwrap())
+    }
+
     /// The files of all chains whose names begin with `kind`, oldest first.
     fn objects(&self, kind: &str) -> Vec<PathBuf> {
         let files = |dir: &Path| {
@@ -177,6 +226,22 @@ async fn start_alone(more: &[&str]) -> (Server, [String; 1]) {
     until_raised(&member.launched().data_dir).await;
     let endpoints = [member.endpoint().to_owned()];
     (member, endpoints)
+}
+
+/// Runs `quoratectl` against `member`, and returns its output.
+fn ctl(member: &Server, line: &str) -> String {
+    let mut command = Command::new(quoratectl());
+    String::from_utf8(
+        output(command.args(["--endpoints", member.endpoint()]).args(line.split(' '))).stdout,
+    )
+    .unwrap()
+}
+
+/// The bytes of the files below `path`. Files may disappear meanwhile.
+fn disk_bytes(path: &Path) -> u64 {
+    let below =
+        fs::read_dir(path).into_iter().flatten().flatten().map(|entry| disk_bytes(&entry.path()));
+    below.sum::<u64>() + path.metadata().map_or(0, |it| it.len())
 }
 
 /// Writes `round` through each of the four APIs, and returns the revision. The first round must be 1.

@@ -36,10 +36,8 @@ fn start_minio(program: &str, dir: &Path, url: &str) -> Process {
     Process(minio.arg(dir.join("objects")).stdout(Stdio::null()).spawn().unwrap())
 }
 
-#[tokio::test]
-#[ignore = "slow"]
-async fn a_bucket_with_an_outage_has_every_write() {
-    let Some(program) = oracle("MINIO") else { return };
+/// Starts MinIO with an empty bucket. Also returns its URL, which is the first variable of the operator.
+pub(super) async fn with_bucket(program: &str) -> (Operator, Process, String) {
     let mut operator = Operator::new("s3://bucket/a/b");
     let url = MemberAddresses::free("minio").client_url;
     operator.environment = vec![
@@ -47,8 +45,16 @@ async fn a_bucket_with_an_outage_has_every_write() {
         ("AWS_ACCESS_KEY_ID", ACCESS_KEY.to_owned()),
         ("AWS_SECRET_ACCESS_KEY", SECRET_KEY.to_owned()),
     ];
-    let minio = start_minio(&program, operator.dir.path(), &url);
+    let minio = start_minio(program, operator.dir.path(), &url);
     operator.until("bucket", async || put_empty(&format!("{url}/bucket"))).await;
+    (operator, minio, url)
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn a_bucket_with_an_outage_has_every_write() {
+    let Some(program) = oracle("MINIO") else { return };
+    let (mut operator, minio, url) = with_bucket(&program).await;
     // Fill the first page of every listing with other objects.
     assert!(put_empty(&format!("{url}/bucket/a/b/continuous/0/[1-1001]")));
     let (member, endpoints) = start_alone(&[]).await;
@@ -81,6 +87,8 @@ async fn a_bucket_with_an_outage_has_every_write() {
 
     operator.environment[2].1 = "wrong".to_owned();
     assert!(operator.error("list URL").contains("SignatureDoesNotMatch"));
+    assert!(operator.error("verify URL").contains("SignatureDoesNotMatch"));
+    assert!(operator.log().contains("without --encrypt-to"), "{}", operator.log());
 }
 
 #[tokio::test]

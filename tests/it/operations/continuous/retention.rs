@@ -1,18 +1,9 @@
 //! What `--retain` and `--keep` delete if clusters share a directory, or if a clock was wrong.
 
-use quorate::pb::quorate::operate::ReadLogRequest;
-use quorate::pb::quorate::operate::operate_client::OperateClient;
-
 use super::*;
 use crate::support::server::MemberAddresses;
 
 const BRIEF: &str = "--every=200ms --retain=200ms";
-
-/// Saves a snapshot with `--keep=1`, and returns its path.
-fn save(operator: &Operator, member: &Server, flags: &str) -> PathBuf {
-    let line = format!("run --once --keep=1 --dir=URL --endpoints={} {flags}", member.endpoint());
-    operator.path(operator.run(&line).split([' ', ':']).nth(1).unwrap())
-}
 
 /// Writes and uploads until the retention has deleted one of the new bases.
 async fn upload_until_pruned(operator: &Operator, member: &Server) {
@@ -34,7 +25,7 @@ async fn upload_until_pruned(operator: &Operator, member: &Server) {
 async fn restored_copies_delete_only_their_own_backups() {
     let operator = Operator::new("backup");
     let (mut member, _) = start_alone(&[]).await;
-    let first = save(&operator, &member, "");
+    let first = operator.save(&member, "");
     upload_until_pruned(&operator, &member).await;
     let mut kept = vec![first.clone()];
     for (name, flags) in [("copy", ""), ("twin", ENCRYPT)] {
@@ -53,33 +44,25 @@ async fn restored_copies_delete_only_their_own_backups() {
         member.until_ready().await;
         until_raised(&member.launched().data_dir).await;
         write_round(&member, 1).await;
-        let replaced = save(&operator, &member, flags);
+        let replaced = operator.save(&member, flags);
         upload_until_pruned(&operator, &member).await;
-        kept.push(save(&operator, &member, flags));
+        kept.push(operator.save(&member, flags));
         assert!(!replaced.exists(), "{name}");
         assert_eq!(kept.iter().find(|path| !path.exists()), None, "{name}");
     }
     assert!(operator.log().contains("--retain does not apply"), "{}", operator.log());
+    // Each cluster started after its predecessor had stopped, so there is no choice to make.
+    operator.run("verify URL --identity=key");
 }
 
 #[tokio::test]
 async fn a_backup_expires_across_a_gap_and_beside_another_that_is_dated_in_the_future() {
     let operator = Operator::new("backup");
-    let (member, _) =
-        start_alone(&["--snapshot-count=100", "--snapshot-catchup-entries=100"]).await;
-    let snapshot = save(&operator, &member, "");
+    let (member, _) = start_alone(&SHORT_LOG).await;
+    let snapshot = operator.save(&member, "");
     upload_until_pruned(&operator, &member).await;
     let old = operator.objects("");
-    let mut operate = OperateClient::new(channel(member.endpoint(), DEADLINE));
-    let after = operate.read_log(ReadLogRequest::default()).await.unwrap().into_inner().end;
-    let mut redis = Redis::to(&member).await;
-    let is_purged = async || {
-        for _ in 0..50 {
-            redis.call("INCR ticks").await;
-        }
-        operate.read_log(ReadLogRequest { after }).await.is_err()
-    };
-    operator.until("purge", is_purged).await;
+    operator.purge_log(&member).await;
     let foreign =
         operator.path("backup/continuous/22000101T000000Z-a-0/log-1-1-1-7258118400000-1-0.gz");
     fs::create_dir(foreign.parent().unwrap()).unwrap();
@@ -93,6 +76,6 @@ async fn a_backup_expires_across_a_gap_and_beside_another_that_is_dated_in_the_f
         metrics.lines().find_map(|it| it.strip_prefix(name)).unwrap().parse().unwrap();
     assert!(seconds.abs_diff(clock::unix_ms() / 1000) < DEADLINE.as_secs(), "{metrics}");
     operator.run("restore URL --data-dir=data");
-    save(&operator, &member, "");
+    operator.save(&member, "");
     assert!(foreign.exists() && !snapshot.exists());
 }

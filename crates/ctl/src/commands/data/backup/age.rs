@@ -206,7 +206,8 @@ impl<R: BufRead> Decryptor<R> {
             identities.iter().find_map(|identity| identity.file_key(share, stanza[1]))
         });
         let wrong_key = "it is not encrypted to any key of --identity, or its header is damaged";
-        let file_key = file_key.ok_or_else(|| io::Error::other(wrong_key))?;
+        let file_key =
+            file_key.ok_or_else(|| io::Error::new(io::ErrorKind::PermissionDenied, wrong_key))?;
         header += "---";
         hmac::verify(&header_key(&file_key), header.as_bytes(), &mac).map_err(|_| damaged())?;
         let mut salt = [0; 16];

@@ -15,7 +15,8 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use quorate_proto::quorate::operate::{LogCursor, StateDigest};
 
-use super::store::{ENCRYPTED, Store};
+use super::labels::{CLAIMS, Claim, FACTS, Fact, Id};
+use super::store::{ENCRYPTED, Listing, Store, Stored};
 use crate::calendar;
 use crate::commands::keys::history::Time;
 use crate::error::Error;
@@ -42,19 +43,36 @@ impl Point {
     }
 }
 
-#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug)]
 pub(super) struct Snapshot {
     pub(super) unix_ms: u64,
     pub(super) name: String,
+    pub(super) claim: Option<Claim>,
 }
 
-#[derive(Debug)]
+impl Snapshot {
+    pub(super) fn history(&self) -> Id {
+        self.claim.map_or(Id::UNOWNED, |claim| claim.history())
+    }
+
+    /// Without a claim, only the time is known.
+    pub(super) fn point(&self) -> Point {
+        let claim = self.claim.unwrap_or(Claim { saved_ms: self.unix_ms, ..Claim::default() });
+        Point {
+            index: claim.cursor.index,
+            revision: claim.revision.cast_signed(),
+            unix_ms: claim.saved_ms,
+        }
+    }
+}
+
+#[derive(Clone, Debug)]
 pub(super) struct Base {
     pub(super) name: String,
     pub(super) at: Point,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Segment {
     pub(super) name: String,
     /// The index of the entry before the segment's first entry. A segment without entries only shows that the cluster
@@ -65,7 +83,7 @@ pub(super) struct Segment {
     pub(super) cursor: LogCursor,
 }
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 struct Chain {
     bases: Vec<Base>,
     segments: Vec<Segment>,
@@ -92,11 +110,13 @@ impl Span<'_> {
 }
 
 /// The objects of a backup. Objects with other names are ignored.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Catalog {
     /// Oldest first.
     pub(super) snapshots: Vec<Snapshot>,
     chains: BTreeMap<String, Chain>,
+    pub(super) claims: Vec<Claim>,
+    facts: Vec<(Id, Fact)>,
 }
 
 /// Formats a time for object names. It has no separators, because some file systems do not allow colons.
@@ -119,11 +139,23 @@ pub(super) fn snapshot_name(unix_ms: u64) -> String {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Owner {
     pub(super) incarnation: u64,
-    /// Chosen at random by a cluster that has diverged from a chain of the same incarnation, and kept across gaps.
+    /// The id of its history, unless that is the first of the incarnation.
     pub(super) branch: Option<u32>,
 }
 
 impl Owner {
+    pub(super) fn new(incarnation: u64, Id(id): Id) -> Owner {
+        Owner { incarnation, branch: (id != incarnation as u32).then_some(id) }
+    }
+
+    pub(super) fn history(self) -> Id {
+        Id(self.branch.unwrap_or(self.incarnation as u32))
+    }
+
+    pub(super) fn history_of(chain: &str) -> Id {
+        Owner::of(chain).map_or(Id::UNOWNED, Owner::history)
+    }
+
     pub(super) fn of(chain: &str) -> Option<Owner> {
         let mut parts = chain.split('-');
         let incarnation = u64::from_str_radix(parts.nth(1)?, 16).ok()?;
@@ -154,7 +186,16 @@ pub(super) fn segment_name(chain: &str, after: u64, end: Point, cursor: LogCurso
 
 impl Catalog {
     pub(super) fn read(store: &Store) -> Result<Catalog, Error> {
-        Ok(Catalog::of(store.list(CHAINS)?))
+        // List the chains first, because facts are stored before the objects that they describe.
+        Ok(Catalog::of(
+            store.list(CHAINS)?.into_keys().chain(Catalog::list_rest(store)?.into_keys()),
+        ))
+    }
+
+    /// Lists everything but the chains.
+    pub(super) fn list_rest(store: &Store) -> Result<Listing, Error> {
+        let top = store.list_top()?.into_iter().map(|name| (name, Stored::default()));
+        Ok(top.chain(store.list(CLAIMS)?).chain(store.list(FACTS)?).collect())
     }
 
     /// Reads only the snapshots, oldest first.
@@ -166,19 +207,25 @@ impl Catalog {
     /// that contains the newest base. A restarted uploader must find its position before the members purge their logs,
     /// and listing all segments of two days takes 173 requests.
     pub(super) fn read_newest(store: &Store) -> Result<Catalog, Error> {
-        let mut names = Vec::new();
+        Ok(Catalog::of(Catalog::list_newest(store)?.into_keys()))
+    }
+
+    /// The objects of [`Catalog::read_newest`].
+    pub(super) fn list_newest(store: &Store) -> Result<Listing, Error> {
+        let mut names = Listing::new();
         for chain in store.list_folders(CHAINS)? {
-            let bases = store.list_after(&chain, "base-", "base-")?;
-            let catalog = Catalog::of(bases.clone());
+            let bases = store.list_after(&chain, "base-", "")?;
+            let catalog = Catalog::of(bases.keys().cloned());
             let base = catalog.chains.get(&chain).and_then(|chain| chain.bases.iter().nth_back(1));
             let offset = format!("log-{:020}", base.map_or(0, |base| base.at.index));
             let mut segments = store.list_after(&chain, "log-", &offset)?;
             if segments.is_empty() {
-                segments = store.list_after(&chain, "log-", "log-")?;
+                segments = store.list_after(&chain, "log-", "")?;
             }
             names.extend(bases.into_iter().chain(segments));
         }
-        Ok(Catalog::of(names))
+        names.extend(Catalog::list_rest(store)?);
+        Ok(names)
     }
 
     /// Reads the catalog, and fails if it is empty.
@@ -190,12 +237,21 @@ impl Catalog {
         Ok(catalog)
     }
 
-    pub(super) fn of(names: Vec<String>) -> Catalog {
+    pub(super) fn of(names: impl IntoIterator<Item = String>) -> Catalog {
         let mut catalog = Catalog::default();
         for name in names {
             catalog.add(&name);
         }
-        catalog.snapshots.sort();
+        catalog.snapshots.sort_by_key(|snapshot| snapshot.unix_ms);
+        catalog.claims.sort_by_key(Claim::order);
+        for snapshot in &mut catalog.snapshots {
+            let mut claims =
+                catalog.claims.iter().filter(|claim| claim.unix_ms == snapshot.unix_ms);
+            snapshot.claim = claims
+                .next()
+                .copied()
+                .filter(|first| claims.all(|it| it.history() == first.history()));
+        }
         for chain in catalog.chains.values_mut() {
             chain.bases.sort_by_key(|base| base.at);
             chain.segments.sort_by_key(|segment| (segment.after, segment.end));
@@ -204,10 +260,12 @@ impl Catalog {
     }
 
     fn add(&mut self, name: &str) -> Option<()> {
+        self.claims.extend(Claim::parse(name));
+        self.facts.extend(Fact::parse(name));
         let (plain, name) = (name.trim_end_matches(ENCRYPTED), name.to_owned());
         if let Some(time) = plain.strip_prefix("snapshot-") {
             let unix_ms = parse_compact_time(time.strip_suffix(".db")?)?;
-            self.snapshots.push(Snapshot { unix_ms, name });
+            self.snapshots.push(Snapshot { unix_ms, name, claim: None });
             return Some(());
         }
         let (chain, file) = plain.strip_suffix(".gz")?.rsplit_once('/')?;
@@ -230,6 +288,40 @@ impl Catalog {
             _ => return None,
         }
         Some(())
+    }
+
+    pub(super) fn facts_of(&self, id: Id) -> impl Iterator<Item = Fact> {
+        self.facts.iter().filter(move |(of, _)| *of == id).map(|(_, fact)| *fact)
+    }
+
+    /// The part of the catalog that belongs to the `is_wanted` histories.
+    pub(super) fn only(&self, is_wanted: impl Fn(Id) -> bool) -> Catalog {
+        let chains = self.chains.iter().filter(|(name, _)| is_wanted(Owner::history_of(name)));
+        Catalog {
+            snapshots: self
+                .snapshots
+                .iter()
+                .filter(|it| is_wanted(it.history()))
+                .cloned()
+                .collect(),
+            chains: chains.map(|(name, chain)| (name.clone(), chain.clone())).collect(),
+            ..Catalog::default()
+        }
+    }
+
+    /// The names of all snapshots, bases and segments, with their times.
+    pub(super) fn objects(&self) -> impl Iterator<Item = (u64, &str)> {
+        let snapshots = self.snapshots.iter().map(|it| (it.unix_ms, &*it.name));
+        let bases = self.bases().into_iter().map(|it| (it.at.unix_ms, &*it.name));
+        let segments = self.chains.values().flat_map(|chain| &chain.segments);
+        snapshots.chain(bases).chain(segments.map(|it| (it.end.unix_ms, &*it.name)))
+    }
+
+    /// The snapshot that was saved last. A wrong clock may have given an earlier one of its history a later time.
+    pub(super) fn last_snapshot(&self) -> Option<&Snapshot> {
+        let history = self.snapshots.last()?.history();
+        let own = self.snapshots.iter().filter(|it| it.history() == history);
+        own.max_by_key(|it| it.claim.filter(|_| history != Id::UNOWNED).map(|claim| claim.order()))
     }
 
     /// The names of all chains.
@@ -343,7 +435,7 @@ pub(super) mod tests {
     #[test]
     fn the_newest_objects_include_the_last_segment_of_each_chain() {
         let dir = tempfile::tempdir().unwrap();
-        let store = Store::open(Location::Directory(dir.path().to_owned())).unwrap();
+        let store = Store::open(Location::Directory(dir.path().to_owned()), None).unwrap();
         assert_eq!(Catalog::read_newest(&store).unwrap().chains().count(), 0);
         let newest = "a:b1 a:b4 a:b8 a:5-7 a:7-9 a:9-10 b:20-21 c:b31 c:b32 c:30-33";
         for name in names(&format!("{newest} a:1-3 a:3-5")) {

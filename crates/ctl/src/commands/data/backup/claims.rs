@@ -8,19 +8,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use quorate_proto::quorate::operate::LogCursor;
+use quorate_proto::etcdserverpb::StatusRequest;
+use quorate_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use tonic::Code;
 
+use super::args::RunArgs;
 use super::catalog::{Catalog, Snapshot};
-use super::history::{self, Relation};
+use super::labels::{CLAIMS, Claim, Id};
+use super::owner::Cluster;
 use super::store::{Store, blocking};
+use crate::client::Repeat;
 use crate::commands::data::snapshot::Verified;
 use crate::commands::keys::history::Time;
 use crate::error::Error;
 use crate::terminal::paint::counted;
-
-/// The folder of the claims.
-const CLAIMS: &str = "claims";
 
 /// Saving fails once this many names were taken.
 const ATTEMPTS_MAX: usize = 30;
@@ -28,27 +29,15 @@ const ATTEMPTS_MAX: usize = 30;
 /// A claim without a snapshot is deleted after this many later claims. Until then, its upload may still be running.
 const PENDING_MAX: u64 = 8;
 
-/// The owner of a snapshot, and that cluster's position when it was saved.
-#[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub(super) struct Claim {
-    /// The time in the snapshot's name, in whole seconds.
-    pub(super) unix_ms: u64,
-    series: u64,
-    number: u64,
-    cluster_id: u64,
-    revision: u64,
-    /// All zeros if the cluster does not serve its log, as with etcd.
-    cursor: LogCursor,
-}
-
 impl Claim {
     /// Claims a name for a snapshot that was begun at `begun`.
     pub(super) async fn make(
+        args: &RunArgs,
         store: &Store,
         snapshot: &Verified,
         begun: Time,
     ) -> Result<Claim, Error> {
-        let mut claim = Claim::next_in_series(store, snapshot).await?;
+        let mut claim = Claim::next_in_series(args, store, snapshot).await?;
         let mut time = begun;
         for _ in 0..ATTEMPTS_MAX {
             claim.unix_ms = time.unix_ms / 1000 * 1000;
@@ -63,51 +52,51 @@ impl Claim {
         Err(Error::General(format!("{} already has a snapshot of {time}", store.location)))
     }
 
-    /// Continues the series whose last snapshot is in the cluster's history, or else starts one.
-    async fn next_in_series(store: &Store, snapshot: &Verified) -> Result<Claim, Error> {
+    /// Continues the cluster's series, or starts one.
+    async fn next_in_series(
+        args: &RunArgs,
+        store: &Store,
+        snapshot: &Verified,
+    ) -> Result<Claim, Error> {
         use Code::{FailedPrecondition, PermissionDenied, Unimplemented};
-        let store = store.clone();
-        let claims = blocking(move || Claim::read_all(&store)).await?;
-        let cursor = match history::read_log(&snapshot.source, None).await {
+        let listed = store.clone();
+        let catalog = blocking(move || Catalog::read_newest(&listed)).await?;
+        store.warn_if_unencrypted(catalog.objects());
+        let status =
+            snapshot.source.call(Repeat::Safe, &StatusRequest {}, |session, request| async move {
+                MaintenanceClient::new(session.channel).status(request).await
+            });
+        let mut next = Claim {
+            cluster_id: snapshot.cluster_id,
+            revision: snapshot.status.store_revision.cast_unsigned(),
+            saved_ms: Time::now().unix_ms,
+            ..Claim::default()
+        };
+        let ends: BTreeMap<u64, &Claim> =
+            catalog.claims.iter().map(|claim| (claim.series, claim)).collect();
+        next.series = match Cluster::ask(&snapshot.source).await {
+            // Without a log, only another cluster id or a higher revision identifies another cluster.
             Err(Error::Rpc(it))
                 if matches!(it.code(), Unimplemented | FailedPrecondition | PermissionDenied) =>
             {
-                None
+                let own = ends.values().filter(|end| {
+                    end.history() == Id::UNOWNED
+                        && end.cluster_id == next.cluster_id
+                        && end.revision <= next.revision
+                });
+                let closest = own.max_by_key(|end| (end.revision, end.number));
+                closest.map_or_else(|| fastrand::u32(..).into(), |end| end.series)
             }
-            page => page?.end,
+            cluster => {
+                let cluster = cluster?;
+                (next.cursor, next.saved_ms) = (cluster.cursor, cluster.now.unix_ms);
+                next.store_bytes = status.await?.db_size.cast_unsigned();
+                next.written_ms =
+                    cluster.written_ms(snapshot.status.store_revision).await.unwrap_or(0);
+                cluster.claim_history(args, store, &catalog).await?.history().0.into()
+            }
         };
-        let mut next = Claim {
-            series: fastrand::u32(..).into(),
-            cluster_id: snapshot.cluster_id,
-            revision: snapshot.status.store_revision.cast_unsigned(),
-            cursor: cursor.unwrap_or_default(),
-            ..Claim::default()
-        };
-        let mut ends = BTreeMap::new();
-        ends.extend(claims.iter().map(|claim| (claim.series, claim)));
-        let mut closest = None;
-        for end in ends.into_values() {
-            if (end.cluster_id, end.cursor.incarnation)
-                != (next.cluster_id, next.cursor.incarnation)
-            {
-                continue;
-            }
-            let relation = match cursor {
-                Some(_) => Relation::of(&snapshot.source, end.cursor).await?,
-                None => Relation::Earlier,
-            };
-            let is_own = match relation {
-                Relation::Foreign => false,
-                Relation::Earlier => {
-                    end.revision <= next.revision && end.cursor.term <= next.cursor.term
-                }
-                Relation::Confirmed => true,
-            };
-            let rank = Some((relation, end.cursor.index, end.revision, end.number));
-            if is_own && rank > closest {
-                (closest, next.series, next.number) = (rank, end.series, end.number + 1);
-            }
-        }
+        next.number = ends.get(&next.series).map_or(0, |end| end.number + 1);
         Ok(next)
     }
 
@@ -165,33 +154,9 @@ impl Claim {
         store.delete(old_claims)
     }
 
-    fn order(&self) -> (u64, u64) {
-        (self.number, self.unix_ms)
-    }
-
     /// All claims, with those of each series in order.
     fn read_all(store: &Store) -> Result<Vec<Claim>, Error> {
-        let mut claims: Vec<_> =
-            store.list_dated(CLAIMS)?.keys().filter_map(|it| Claim::parse(it)).collect();
-        claims.sort_unstable_by_key(Claim::order);
-        Ok(claims)
-    }
-
-    fn name(&self) -> String {
-        let Claim { unix_ms, series, number, cluster_id, revision, cursor } = self;
-        let LogCursor { incarnation, index, term, checksum } = cursor;
-        format!(
-            "{CLAIMS}/{unix_ms}-{series}-{number}-{cluster_id}-{revision}-{incarnation}-{index}-{term}-{checksum}"
-        )
-    }
-
-    fn parse(name: &str) -> Option<Claim> {
-        let numbers = name.split_once('/')?.1.split('-').map(|it| it.parse().ok());
-        let numbers: [u64; 9] = numbers.collect::<Option<Vec<u64>>>()?.try_into().ok()?;
-        let [unix_ms, series, number, cluster_id, revision, incarnation, index, term, checksum] =
-            numbers;
-        let cursor = LogCursor { incarnation, index, term, checksum: checksum.try_into().ok()? };
-        Some(Claim { unix_ms, series, number, cluster_id, revision, cursor })
+        Ok(Catalog::of(store.list(CLAIMS)?.into_keys()).claims)
     }
 }
 

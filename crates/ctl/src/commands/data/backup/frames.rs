@@ -14,7 +14,8 @@ use flate2::bufread::GzDecoder;
 use flate2::write::GzEncoder;
 use prost::Message;
 
-use super::store::{ENCRYPTED, Store, Upload};
+use super::store::{ENCRYPTED, Store};
+use super::transfer::{Upload, Uploaded};
 
 const FORMAT: &str = "quorate backup 1";
 
@@ -45,8 +46,8 @@ impl Writer {
         self.0.write_all(frame)
     }
 
-    /// Completes the object, and returns its name.
-    pub(super) fn finish(self) -> io::Result<String> {
+    /// Completes the object.
+    pub(super) fn finish(self) -> io::Result<Uploaded> {
         self.0.finish()?.finish()
     }
 }

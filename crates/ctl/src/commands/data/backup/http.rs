@@ -2,7 +2,7 @@
 
 use std::io;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use http::header::{HOST, HeaderValue};
 use http::{Uri, uri};
@@ -20,6 +20,9 @@ use quorate_client::raw::{Address, Dialer};
 use rustls::ClientConfig;
 use tokio::time::timeout;
 
+use crate::client::now;
+
+const WARNING_INTERVAL: Duration = Duration::from_secs(15);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A response must begin within this time, plus the time to send the request at [`BYTES_PER_SECOND_MIN`].
@@ -28,26 +31,49 @@ const BYTES_PER_SECOND_MIN: u64 = 128 * 1024;
 
 /// Creates the clients for the bucket and for the services that issue credentials.
 #[derive(Debug)]
-pub(super) struct Connector;
+pub(super) struct Connector {
+    /// Whether failed requests are retried for so long that the user must be told.
+    pub(super) warns: bool,
+}
 
 impl HttpConnector for Connector {
     fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
         let allows_http = options.get_config_value(&ClientConfigKey::AllowHttp);
         let allows_http = allows_http.is_some_and(|value| value == "true");
-        Ok(HttpClient::new(Service { allows_http, ..Service::default() }))
+        Ok(HttpClient::new(Service { allows_http, warns: self.warns, ..Service::default() }))
     }
 }
 
 #[derive(Debug, Default)]
 struct Service {
     allows_http: bool,
+    warns: bool,
+    warned_at: Mutex<Option<Instant>>,
     /// Open connections by origin. A connection can be reused once its last response has been read.
     connections: Mutex<Vec<(String, SendRequest<HttpRequestBody>)>>,
 }
 
 #[async_trait::async_trait]
 impl HttpService for Service {
-    async fn call(&self, mut request: HttpRequest) -> Result<HttpResponse, HttpError> {
+    async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        let host = request.uri().host().unwrap_or_default().to_owned();
+        let response = self.send(request).await;
+        let problem = match &response {
+            Ok(response) if response.status().is_server_error() => response.status().to_string(),
+            Err(error) if error.kind() != HttpErrorKind::InvalidRequest => error.to_string(),
+            _ => return response,
+        };
+        let mut warned_at = self.warned_at.lock();
+        if self.warns && warned_at.is_none_or(|at| now() >= at + WARNING_INTERVAL) {
+            *warned_at = Some(now());
+            eprintln!("Warning: a request to {host} has failed, and is retried: {problem}");
+        }
+        response
+    }
+}
+
+impl Service {
+    async fn send(&self, mut request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let uri = request.uri().clone();
         let authority = uri.authority().map_or("", uri::Authority::as_str);
         let origin = format!("{}://{authority}", uri.scheme_str().unwrap_or_default());
@@ -67,11 +93,16 @@ impl HttpService for Service {
         let response = response.inspect_err(|_| self.connections.lock().clear())?;
         self.connections.lock().push((origin, connection));
         let interrupted = |error| HttpError::new(HttpErrorKind::Interrupted, error);
-        Ok(response.map(|body| HttpResponseBody::new(body.map_err(interrupted))))
+        if uri.query().is_none() {
+            return Ok(response.map(|body| HttpResponseBody::new(body.map_err(interrupted))));
+        }
+        // Read listings and other replies here, because object_store resumes only the bodies of objects.
+        let (head, body) = response.into_parts();
+        let body = timeout(2 * RESPONSE_TIMEOUT, body.collect()).await;
+        let body = body.map_err(|elapsed| HttpError::new(HttpErrorKind::Timeout, elapsed))?;
+        Ok(HttpResponse::from_parts(head, body.map_err(interrupted)?.to_bytes().into()))
     }
-}
 
-impl Service {
     fn take_idle(&self, origin: &str) -> Option<SendRequest<HttpRequestBody>> {
         let mut connections = self.connections.lock();
         connections.retain(|(_, connection)| !connection.is_closed());
@@ -88,7 +119,11 @@ impl Service {
         let port = uri.port_u16().unwrap_or(default_port);
         let address = Address::parse(&format!("{}:{port}", uri.host().unwrap_or_default()));
         let dialer = address.and_then(|address| Dialer::new(address, tls)).map_err(invalid)?;
-        let failed = |error| HttpError::new(HttpErrorKind::Connect, error);
+        let failed = |error: io::Error| match error.kind() {
+            // A certificate was refused, which no retry changes.
+            io::ErrorKind::InvalidData => invalid(error),
+            _ => HttpError::new(HttpErrorKind::Connect, error),
+        };
         let socket = timeout(CONNECT_TIMEOUT, dialer.connect(Some(b"http/1.1"))).await;
         let socket = socket.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
         let opened = handshake(TokioIo::new(socket.map_err(failed)?)).await;

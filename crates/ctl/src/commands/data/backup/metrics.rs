@@ -1,5 +1,5 @@
 //! The metrics of `backup run`: in the file `quorate_backup.prom`, for the textfile collector of Prometheus' node
-//! exporter, and over HTTP.
+//! exporter, and over HTTP. `backup verify` writes a file of its own.
 
 use std::cell::Cell;
 use std::convert::Infallible;
@@ -18,6 +18,10 @@ use crate::error::{Error, at};
 const FILE: &str = "quorate_backup.prom";
 const LAST_SUCCESS: &str = "quorate_backup_last_success_timestamp_seconds";
 const FAILURES: &str = "quorate_backup_failures";
+const HISTORIES: &str = "quorate_backup_histories";
+
+/// An uploader is not ready while its backup is further behind than this.
+const READY_SECONDS_MAX: u64 = 300;
 
 /// The maximum number of open connections. Further ones wait, so that clients cannot use up the file descriptors of the
 /// backup.
@@ -39,22 +43,25 @@ pub(super) struct Metrics {
     pub(super) gaps: Option<u64>,
     /// When the last gap occurred, in seconds of Unix time; 0 if there was none.
     pub(super) last_gap: u64,
+    /// Consecutive attempts to delete expired objects that have failed.
+    pub(super) delete_failures: u64,
+    /// The number of histories that a restore has to choose from.
+    pub(super) histories: u64,
+    /// Whether this process has extended a backup that can be restored.
+    pub(super) has_progress: bool,
 }
 
 impl Metrics {
     /// Reads the metrics that an earlier process has written to `dir`, except for the gaps.
     pub(super) fn read(dir: Option<&Path>) -> Metrics {
-        let text = dir.and_then(|dir| fs::read_to_string(dir.join(FILE)).ok()).unwrap_or_default();
-        let value = |name| {
-            let value = text.lines().find_map(|line| line.strip_prefix(name));
-            value.and_then(|value| value.trim().parse().ok()).unwrap_or(0)
-        };
+        let value = |name| dir.map_or(0, |dir| read_value(&dir.join(FILE), name));
         Metrics {
             // Discard a time in the future, which would silence the alerts.
             last_success: Some(value(LAST_SUCCESS))
                 .filter(|it| *it <= Time::now().unix_ms / 1000)
                 .unwrap_or(0),
             failures: value(FAILURES),
+            histories: value(HISTORIES),
             ..Metrics::default()
         }
     }
@@ -62,11 +69,11 @@ impl Metrics {
     /// The metrics in Prometheus' text format.
     fn text(&self) -> String {
         let mut text = String::new();
-        let mut add = |name: &str, kind: &str, help: &str, value: u64| {
-            text += &format!("# HELP {name} {help}\n# TYPE {name} {kind}\n{name} {value}\n");
-        };
+        let mut add =
+            |name: &str, kind: &str, help: &str, value| text += &family(name, kind, help, value);
         add(LAST_SUCCESS, "gauge", "The newest moment that can be restored.", self.last_success);
         add(FAILURES, "gauge", "Attempts that failed since then.", self.failures);
+        add(HISTORIES, "gauge", "The histories that a restore has to choose from.", self.histories);
         if let Some(gaps) = self.gaps {
             let help = "The continuous backup has every write before this time.";
             add("quorate_backup_continuous_timestamp_seconds", "gauge", help, self.last_success);
@@ -76,21 +83,57 @@ impl Metrics {
             add("quorate_backup_last_gap_timestamp_seconds", "gauge", help, self.last_gap);
             let help = "Attempts to upload a base that failed since the last one succeeded.";
             add("quorate_backup_base_failures", "gauge", help, self.base_failures);
+            let help =
+                "Attempts to delete expired objects that failed since the last one succeeded.";
+            add("quorate_backup_delete_failures", "gauge", help, self.delete_failures);
         }
         text
     }
 
-    /// Replaces the file atomically, as the collector requires. Does nothing without a directory.
+    /// Does nothing without a directory.
     pub(super) fn write(&self, dir: Option<&Path>) -> Result<(), Error> {
-        let Some(dir) = dir else { return Ok(()) };
-        // Include the pid in the name, because two processes may share the directory.
-        let part = dir.join(format!("{FILE}.{}.part", std::process::id()));
-        fs::write(&part, self.text()).map_err(at(&part))?;
-        Ok(fs::rename(part, dir.join(FILE))?)
+        dir.map_or(Ok(()), |dir| replace(&dir.join(FILE), &self.text()))
+    }
+
+    fn is_ready(&self) -> bool {
+        self.has_progress && self.last_success + READY_SECONDS_MAX >= Time::now().unix_ms / 1000
     }
 }
 
-/// Serves `GET /metrics` on `listener`, if there is one.
+/// Records the result of `backup verify` in `dir`.
+pub(super) fn write_verified(dir: &Path, has_passed: bool) -> Result<(), Error> {
+    const PASSED: &str = "quorate_backup_verify_last_success_timestamp_seconds";
+    const FAILED: &str = "quorate_backup_verify_failures";
+    fs::create_dir_all(dir).map_err(at(dir))?;
+    let file = dir.join("quorate_backup_verify.prom");
+    let (passed, failed) = match has_passed {
+        true => (Time::now().unix_ms / 1000, 0),
+        false => (read_value(&file, PASSED), read_value(&file, FAILED) + 1),
+    };
+    let text = family(PASSED, "gauge", "When the backup was last verified.", passed)
+        + &family(FAILED, "gauge", "Verifications that failed since then.", failed);
+    replace(&file, &text)
+}
+
+fn family(name: &str, kind: &str, help: &str, value: u64) -> String {
+    format!("# HELP {name} {help}\n# TYPE {name} {kind}\n{name} {value}\n")
+}
+
+/// 0 if the file or the metric is missing.
+fn read_value(file: &Path, name: &str) -> u64 {
+    let text = fs::read_to_string(file).unwrap_or_default();
+    text.lines().find_map(|line| line.strip_prefix(name)?.trim().parse().ok()).unwrap_or(0)
+}
+
+/// Replaces a file atomically, as the collector requires.
+fn replace(file: &Path, text: &str) -> Result<(), Error> {
+    // Include the pid in the name, because two processes may share the directory.
+    let part = file.with_added_extension(format!("{}.part", std::process::id()));
+    fs::write(&part, text).map_err(at(&part))?;
+    Ok(fs::rename(part, file)?)
+}
+
+/// Serves `/metrics`, `/readyz` and `/livez` on `listener`, if there is one.
 pub(super) async fn serve(listener: Option<TcpListener>, metrics: &Cell<Metrics>) -> Infallible {
     if let Some(listener) = &listener {
         let accepted = stream::repeat(()).then(|()| listener.accept());
@@ -113,9 +156,14 @@ async fn respond(mut socket: TcpStream, metrics: &Cell<Metrics>) -> io::Result<(
     let request = lines.next_line().await?.unwrap_or_default();
     // Read the headers, because closing a socket with unread data resets the connection.
     while lines.next_line().await?.is_some_and(|line| !line.is_empty()) {}
-    let (status, body) = match request.split([' ', '?']).take(2).eq(["GET", "/metrics"]) {
-        true => ("200 OK", metrics.get().text()),
-        false => ("404 Not Found", String::new()),
+    let path = request.strip_prefix("GET ").and_then(|rest| rest.split([' ', '?']).next());
+    let (status, body) = match path.unwrap_or_default() {
+        "/metrics" => ("200 OK", metrics.get().text()),
+        "/readyz" if !metrics.get().is_ready() => {
+            ("503 Service Unavailable", "the backup is not current\n".to_owned())
+        }
+        "/readyz" | "/livez" => ("200 OK", "ok\n".to_owned()),
+        _ => ("404 Not Found", String::new()),
     };
     let response = format!(
         "HTTP/1.1 {status}\r\nContent-Type: text/plain; version=0.0.4\r\nContent-Length: {}\r\n\

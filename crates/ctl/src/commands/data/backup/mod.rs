@@ -3,15 +3,18 @@
 //! - [`args`]: the flags of `run`
 //! - [`schedule`]: `run`, which saves snapshots
 //! - [`continuous`]: `run --continuous`, which saves bases and the log
-//! - [`restore`]: `restore` and `verify`
+//! - [`restore`]: the command `restore`
+//! - [`verify`]: the command `verify`
 //! - [`catalog`]: the names of the objects, and which of them depend on each other
+//! - [`labels`]: the objects that record owners and parents
 //! - [`claims`]: the owners of snapshots, and their retention
-//! - [`history`]: tells a cluster's own backup from those of others
+//! - [`history`]: the histories of several clusters in one backup
+//! - [`owner`]: which history a running cluster owns
 //! - [`plan`]: which objects a restore needs; `list`
 //! - [`replay`]: rebuilds a state from a base and the log
-//! - [`export`]: writes that state as a snapshot file
 //! - [`frames`]: the format of bases and segments
 //! - [`store`]: directories and buckets
+//! - [`transfer`]: uploads and downloads
 //! - [`http`]: the HTTP client for buckets
 //! - [`age`]: encrypts and decrypts objects
 //! - [`metrics`]: the age of the backup, for Prometheus
@@ -21,16 +24,19 @@ mod args;
 mod catalog;
 mod claims;
 mod continuous;
-mod export;
 mod frames;
 mod history;
 mod http;
+mod labels;
 mod metrics;
+mod owner;
 mod plan;
 mod replay;
 mod restore;
 mod schedule;
 mod store;
+mod transfer;
+mod verify;
 
 use std::fs;
 use std::io::Write;
@@ -65,7 +71,7 @@ enum BackupVerb {
         location: PathBuf,
     },
     /// Restore into a temporary directory, and compare hashes
-    Verify(restore::MomentArgs),
+    Verify(verify::VerifyArgs),
     /// Create the data directory of a member of a new cluster, with the newest state or an earlier one
     Restore(Box<restore::RestoreArgs>),
 }
@@ -79,10 +85,10 @@ pub(crate) async fn run(
     match &args.verb {
         BackupVerb::Run(args) => Box::pin(save(args, flags, out)).await,
         BackupVerb::List { location } => {
-            let store = Store::open(Location::parse(location)?)?;
+            let store = Store::open(Location::parse(location)?, None)?;
             Ok(plan::describe(&blocking(move || Catalog::read_existing(&store)).await?, out)?)
         }
-        BackupVerb::Verify(args) => restore::verify(args, out).await,
+        BackupVerb::Verify(args) => verify::run(args, out).await,
         BackupVerb::Restore(args) => restore::restore(args, out).await,
     }
 }
@@ -95,14 +101,16 @@ async fn save(args: &RunArgs, flags: &GlobalFlags, out: &mut dyn Write) -> Resul
         fs::create_dir_all(dir).map_err(at(dir))?;
     }
     if let Some(dir) = location.directory().filter(|_| args.continuous) {
-        // The objects contain all values and password hashes.
+        // Fail at once if the directory is read-only.
         create_private_dir(&dir.join(catalog::CHAINS))?;
     }
-    let mut store = Store::open(location)?;
+    let mut store = Store::open(location, None)?;
     store.recipients = args.encrypt_to.clone().into();
     let flags = &with_password(flags)?;
-    match args.continuous {
-        true => Box::pin(continuous::run(args, store, flags, out)).await,
+    let result = match args.continuous {
+        true => Box::pin(continuous::run(args, store.clone(), flags, out)).await,
         false => schedule::run(args, &store, flags, out).await,
-    }
+    };
+    store.abort_uploads().await;
+    result
 }

@@ -4,7 +4,9 @@
 
 use std::io::{self, Write};
 
-use super::catalog::{Base, Catalog, Segment, Snapshot, Span};
+use super::catalog::{Base, Catalog, Owner, Segment, Snapshot, Span};
+use super::history::{Histories, History};
+use super::labels::Id;
 use crate::commands::keys::history::Time;
 use crate::error::Error;
 use crate::print::aligned;
@@ -26,11 +28,20 @@ pub(super) enum Plan<'c> {
 }
 
 impl Plan<'_> {
+    pub(super) fn history(&self) -> Id {
+        match self {
+            Plan::Snapshot(snapshot) => snapshot.history(),
+            Plan::Replay(replay) => {
+                Owner::history_of(replay.base.name.rsplit_once('/').unwrap_or_default().0)
+            }
+        }
+    }
+
     /// The name of the object that the retention deletes before the others that are read.
     pub(super) fn first_to_expire(&self) -> &str {
         match self {
             Plan::Snapshot(snapshot) => &snapshot.name,
-            Plan::Replay(replay) => &replay.previous.unwrap_or(replay.base).name,
+            Plan::Replay(replay) => &replay.earlier.last().unwrap_or(&replay.base).name,
         }
     }
 }
@@ -38,10 +49,42 @@ impl Plan<'_> {
 #[derive(Debug)]
 pub(super) struct Replay<'c> {
     pub(super) base: &'c Base,
-    /// The base before `base`. `backup verify` replays the log between them, and compares the results.
-    pub(super) previous: Option<&'c Base>,
+    /// The bases before `base`, oldest first. With the log, each of them gives the same state.
+    pub(super) earlier: Vec<&'c Base>,
     /// The log up to the target, without missing entries. It may begin before the bases.
     pub(super) segments: Vec<&'c Segment>,
+}
+
+/// The part of `all` from which `target` is restored. Fails if that takes a choice between histories.
+pub(super) fn narrow(all: &Catalog, wanted: Option<Id>, target: Target) -> Result<Catalog, Error> {
+    let histories = Histories::of(all);
+    let covers = |history: &History| {
+        all.only(|id| id == history.id).spans().iter().any(|span| replay(span, target).is_some())
+    };
+    let chosen = histories.choose(wanted, |history| match target {
+        Target::Newest => true,
+        // Do not ask whether it covers the time: a drill must not stand in for a cluster that has ended.
+        Target::Time(time) => history.start_ms <= time.unix_ms,
+        Target::Revision(_) => covers(history),
+    })?;
+    let Some(chosen) = chosen else { return Ok(all.clone()) };
+    let has_unowned = wanted.is_none() && histories.shares_unowned();
+    let is_own = |id| id == chosen.id || (has_unowned && id == Id::UNOWNED);
+    let own = all.only(is_own);
+    if select(&own, target).is_ok() {
+        return Ok(own);
+    }
+    // Add the parents that had ended by then, for the times around the start, and for the hint in the error.
+    let has_ended = |it: &History| chosen.continues(it) && it.end.unix_ms < chosen.start_ms + 1000;
+    Ok(all.only(|id| is_own(id) || histories.get(id).is_some_and(has_ended)))
+}
+
+/// Describes the log that is missing after a base.
+pub(super) fn holes(catalog: &Catalog) -> Vec<String> {
+    let spans = catalog.spans();
+    let is_cut_off =
+        |later: &&Span<'_>| spans.iter().any(|span| !span.bases.is_empty() && follows(later, span));
+    spans.iter().filter(is_cut_off).map(cause).collect()
 }
 
 pub(super) fn select(catalog: &Catalog, target: Target) -> Result<Plan<'_>, Error> {
@@ -50,7 +93,7 @@ pub(super) fn select(catalog: &Catalog, target: Target) -> Result<Plan<'_>, Erro
     let found = match target {
         Target::Newest => {
             let replay = replay.map(|(span, replay)| (span.end.unix_ms, Plan::Replay(replay)));
-            let snapshot = catalog.snapshots.last().map(|it| (it.unix_ms, Plan::Snapshot(it)));
+            let snapshot = catalog.last_snapshot().map(|it| (it.unix_ms, Plan::Snapshot(it)));
             let newest = snapshot.into_iter().chain(replay).max_by_key(|(unix_ms, _)| *unix_ms);
             let restorable = newest.as_ref().map(|&(unix_ms, _)| Time { unix_ms });
             // An equal time counts as newer: segments share one time while the uploader catches up.
@@ -106,8 +149,7 @@ fn replay<'c>(span: &Span<'c>, target: Target) -> Option<Replay<'c>> {
         }
     };
     let segments = span.segments[..last.map_or(span.segments.len(), |last| last + 1)].to_vec();
-    let previous = number.checked_sub(1).map(|number| span.bases[number]);
-    Some(Replay { base: span.bases[number], previous, segments })
+    Some(Replay { base: span.bases[number], earlier: span.bases[..number].to_vec(), segments })
 }
 
 /// The position of the last segment that may have a write up to `time`; `None` if all segments are needed.
@@ -143,7 +185,9 @@ fn cause(broken: &Span<'_>) -> String {
 
 /// Writes a table of the times that can be restored, and of the gaps between them.
 pub(super) fn describe(catalog: &Catalog, out: &mut dyn Write) -> io::Result<()> {
-    let spans = catalog.spans();
+    let (spans, histories) = (catalog.spans(), Histories::of(catalog));
+    let are_several = histories.0.len() > 1 + usize::from(histories.shares_unowned());
+    let of = |id: Id| if are_several { format!(" in history {id}") } else { String::new() };
     let row = |kind: &str, from: u64, to: u64, details: String| {
         let time = |unix_ms| Time { unix_ms }.to_string();
         vec![kind.to_owned(), time(from), time(to), details]
@@ -161,7 +205,8 @@ pub(super) fn describe(catalog: &Catalog, out: &mut dyn Write) -> io::Result<()>
             };
             rows.push(row("gap", last.end.unix_ms, start.unix_ms, details));
         }
-        let details = format!("revisions {} to {}", start.revision, span.end.revision);
+        let details = format!("revisions {} to {}", start.revision, span.end.revision)
+            + &of(Owner::history_of(span.chain));
         rows.push(row("continuous", start.unix_ms, span.end.unix_ms, details));
         last = last.filter(|last| last.end.unix_ms > span.end.unix_ms).or(Some(span));
     }
@@ -169,11 +214,24 @@ pub(super) fn describe(catalog: &Catalog, out: &mut dyn Write) -> io::Result<()>
         let from = last.map_or(broken.segments[0].end.unix_ms, |last| last.end.unix_ms);
         rows.push(row("gap", from, broken.end.unix_ms, cause(broken)));
     }
-    let snapshot = |it: &Snapshot| row("snapshot", it.unix_ms, it.unix_ms, it.name.clone());
+    let snapshot = |it: &Snapshot| {
+        row("snapshot", it.unix_ms, it.unix_ms, it.name.clone() + &of(it.history()))
+    };
     rows.extend(catalog.snapshots.iter().map(snapshot));
     rows.sort_by(|a, b| a[1..3].cmp(&b[1..3]));
     let lines = aligned(&["KIND", "FROM", "TO", "DETAILS"], &rows, &[0, 1, 2, 3]);
-    lines.iter().try_for_each(|line| writeln!(out, "{line}"))
+    lines.iter().try_for_each(|line| writeln!(out, "{line}"))?;
+    // Scripts read the table, so the rest goes to standard error.
+    out.flush()?;
+    for history in histories.0.iter().filter(|_| are_several) {
+        eprintln!("History {}", histories.describe(history));
+    }
+    if histories.heads(|_| true).len() > 1 {
+        eprintln!(
+            "Warning: the backup has the histories of several clusters, so a restore needs --history"
+        );
+    }
+    Ok(())
 }
 
 #[cfg(test)]

@@ -11,6 +11,7 @@ use bytes::{Buf, Bytes};
 use prost::Message;
 use quorate_proto::quorate::command::Proposal;
 use quorate_proto::quorate::operate::{LogEntry, LogPage, StateDigest, StatePart};
+use quorate_space::Volume;
 use quorate_state::level::{self, Level, UnsupportedLevel};
 use quorate_state::{HashJob, HashResult, Options, Position, SnapshotWriter, State};
 use quorate_storage::sled::{SledBackend, SledOptions};
@@ -19,20 +20,20 @@ use quorate_storage::{Backend, StorageError};
 use super::catalog::{Base, Segment};
 use super::frames::{self, Reader};
 use super::plan::{Replay, Target};
-use super::store::Store;
+use super::store::{Store, is_damage};
 use crate::error::Error;
 use crate::terminal::progress::{StatusLine, byte_bar};
 
 /// The number of segments that are downloaded at the same time.
-const DOWNLOADS_MAX: usize = 8;
+pub(super) const DOWNLOADS_MAX: usize = 8;
 
 /// Applying waits for the disk once unwritten commits exceed this size.
 const BACKLOG_BYTES_MAX: usize = 16 << 20;
 
 const VALUE_CACHE_BYTES: usize = 64 << 20;
 
-/// The number of records in one step of a compaction, a hash or an export.
-pub(super) const STEP_RECORDS: usize = 1000;
+/// The number of records in one step of a compaction or a hash.
+const STEP_RECORDS: usize = 1000;
 
 impl From<StorageError> for Error {
     fn from(error: StorageError) -> Error {
@@ -60,55 +61,111 @@ pub(super) struct Rebuilt {
     pub(super) base_ms: u64,
 }
 
-/// Rebuilds the state at `target` in the new directory `dir`.
+/// Why a base was not loaded.
+enum LoadError {
+    /// Another base may be intact.
+    Damaged(Error),
+    Other(Error),
+}
+
+impl<E: Into<Error>> From<E> for LoadError {
+    fn from(error: E) -> LoadError {
+        LoadError::Other(error.into())
+    }
+}
+
+impl LoadError {
+    fn into_inner(self) -> Error {
+        let (LoadError::Damaged(error) | LoadError::Other(error)) = self;
+        error
+    }
+}
+
+/// Loads the newest intact base of `plan`.
+fn load_intact<'c>(
+    store: &Store,
+    plan: &Replay<'c>,
+    dir: &Path,
+) -> Result<(Rebuilt, &'c Base), Error> {
+    let damage = match Rebuilt::load(store, plan.base, dir) {
+        Err(LoadError::Damaged(error)) => error,
+        loaded => return Ok((loaded.map_err(LoadError::into_inner)?, plan.base)),
+    };
+    for base in plan.earlier.iter().rev() {
+        let mut rebuilt = match Rebuilt::load(store, base, dir) {
+            Err(LoadError::Damaged(_)) => continue,
+            loaded => loaded.map_err(LoadError::into_inner)?,
+        };
+        eprintln!(
+            "Warning: {damage}. The base of {} and its log give the same state",
+            base.at.time()
+        );
+        rebuilt.replay_to_base(store, plan)?;
+        if rebuilt.index() == plan.base.at.index {
+            return Ok((rebuilt, base));
+        }
+        break;
+    }
+    Err(damage)
+}
+
+/// Rebuilds the state at `target` in the directory `dir`, which is replaced.
 pub(super) fn rebuild(
     store: &Store,
     plan: &Replay<'_>,
     target: Target,
     dir: &Path,
 ) -> Result<Rebuilt, Error> {
-    let mut rebuilt = Rebuilt::load(store, plan.base, dir)?;
+    let (mut rebuilt, base) = load_intact(store, plan, dir)?;
     let stopped = rebuilt.replay(store, &plan.segments, Stop::At(target))?;
     if let Some(stop @ Stop::Within { .. }) = stopped {
         // The first command beyond the target revision is known only once it has been applied. So replay again from the
         // base, and stop before that command.
         drop(rebuilt);
-        fs::remove_dir_all(dir)?;
-        rebuilt = Rebuilt::load(store, plan.base, dir)?;
+        rebuilt = Rebuilt::load(store, base, dir).map_err(LoadError::into_inner)?;
         rebuilt.replay(store, &plan.segments, stop)?;
     }
     Ok(rebuilt)
 }
 
-/// Checks that `previous` and the log after it give the same hashes as the plan's base. Uses the new directory `dir`.
+/// Checks that `previous` and the log after it give the same hashes as the plan's base. Replaces the directory `dir`.
 pub(super) fn compare_bases(
     store: &Store,
     plan: &Replay<'_>,
     previous: &Base,
     dir: &Path,
 ) -> Result<(), Error> {
-    let expected = Rebuilt::load(store, plan.base, dir)?.hashes()?;
-    fs::remove_dir_all(dir)?;
-    let mut rebuilt = Rebuilt::load(store, previous, dir)?;
-    let stop = Stop::Within { index: plan.base.at.index + 1, commands: 0 };
-    rebuilt.replay(store, &plan.segments, stop)?;
+    let load = |base| Rebuilt::load(store, base, dir).map_err(LoadError::into_inner);
+    let expected = load(plan.base)?.hashes()?;
+    let mut rebuilt = load(previous)?;
+    rebuilt.replay_to_base(store, plan)?;
     if rebuilt.hashes()? != expected {
         let (previous, base) = (&previous.name, &plan.base.name);
         return Err(Error::General(format!(
             "{previous} and its log give other hashes than {base}"
         )));
     }
-    drop(rebuilt);
-    Ok(fs::remove_dir_all(dir)?)
+    Ok(())
 }
 
 impl Rebuilt {
-    fn load(store: &Store, base: &Base, dir: &Path) -> Result<Rebuilt, Error> {
-        let failed = |error| store.failure(&base.name, &error);
+    fn load(store: &Store, base: &Base, dir: &Path) -> Result<Rebuilt, LoadError> {
+        let failed = |error: io::Error| {
+            // A damaged header of age looks like a wrong key.
+            let is_damaged = is_damage(&error) || error.kind() == io::ErrorKind::PermissionDenied;
+            let error = store.failure(&base.name, &error);
+            if is_damaged { LoadError::Damaged(error) } else { LoadError::Other(error) }
+        };
+        // If removing fails, so does creating.
+        fs::remove_dir_all(dir).ok();
         fs::create_dir(dir)?;
-        let backend = SledBackend::open(dir, SledOptions::default())?;
-        let mut writer = SnapshotWriter::new(&backend);
         let (bytes, stored) = store.download(&base.name).map_err(failed)?;
+        // On a closed volume, the storage fails instead of waiting for space.
+        let volume = Volume::open(dir)?;
+        volume.close();
+        let backend =
+            SledBackend::open(dir, SledOptions { volume: Some(volume), ..SledOptions::default() })?;
+        let mut writer = SnapshotWriter::new(&backend);
         let progress = byte_bar();
         progress.set_length(bytes);
         let mut parts =
@@ -130,8 +187,14 @@ impl Rebuilt {
         let (state, digest) =
             (State::open(Arc::new(backend), options)?, digest.unwrap_or_default());
         let rebuilt = Rebuilt { state, last_write_ms: None, base_ms: digest.time_unix_ms };
-        rebuilt.check(&digest)?;
+        rebuilt.check(&digest).map_err(LoadError::Damaged)?;
         Ok(rebuilt)
+    }
+
+    /// Applies the entries that the base of `plan` includes.
+    fn replay_to_base(&mut self, store: &Store, plan: &Replay<'_>) -> Result<(), Error> {
+        let stop = Stop::Within { index: plan.base.at.index + 1, commands: 0 };
+        self.replay(store, &plan.segments, stop).map(drop)
     }
 
     fn index(&self) -> u64 {
@@ -259,7 +322,11 @@ fn limit_backlog(backend: &dyn Backend) -> Result<(), StorageError> {
 }
 
 /// Reads a whole segment, so that it is verified before any of its entries is applied.
-fn read_pages(store: &Store, segment: &Segment, stored: &[u8]) -> io::Result<Vec<LogPage>> {
+pub(super) fn read_pages(
+    store: &Store,
+    segment: &Segment,
+    stored: &[u8],
+) -> io::Result<Vec<LogPage>> {
     let mut reader = Reader::open(store, &segment.name, stored)?;
     let mut pages: Vec<LogPage> = Vec::new();
     while let Some(page) = reader.next()? {
@@ -272,7 +339,7 @@ fn read_pages(store: &Store, segment: &Segment, stored: &[u8]) -> io::Result<Vec
 }
 
 /// Decodes the payload of a log entry: a zero byte, the feature level, and the proposal.
-fn decode(index: u64, mut payload: Bytes) -> Result<Proposal, Error> {
+pub(super) fn decode(index: u64, mut payload: Bytes) -> Result<Proposal, Error> {
     let malformed = |error| Error::General(format!("log entry {index}: {error}"));
     if payload.first() == Some(&0) {
         payload.advance(1);

@@ -1,27 +1,39 @@
-//! `backup restore` and `backup verify`. Both turn the chosen moment into a verified snapshot file.
+//! `backup restore`: puts the chosen moment into a data directory, as a rebuilt state or a compressed snapshot.
 
 use std::fs;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use clap::Args;
+use quorate_etcd_files::packed::Writer;
+use quorate_state::ModelKind;
+use sha2::{Digest, Sha256};
 
 use super::age::Identity;
-use super::catalog::{CHAINS, Catalog};
-use super::plan::{self, Plan, Target};
+use super::catalog::{Catalog, Point, Snapshot};
+use super::history::Histories;
+use super::labels::Id;
+use super::plan::{self, Plan, Replay, Target};
 use super::store::{Location, Store, blocking};
-use super::{export, frames, replay};
-use crate::commands::data::snapshot::restore::{self, RestoreOptions, Source};
-use crate::commands::data::snapshot::{Status, read_status};
+use super::transfer::PATIENCE_MAX;
+use super::{frames, replay};
+use crate::commands::data::snapshot::restore::{self, RestoreOptions, Source, hex};
+use crate::commands::data::snapshot::{SUM_BYTES, Status, read_status};
 use crate::commands::keys::history::Time;
-use crate::error::Error;
-use crate::local::{create_private, scratch_dir};
-use crate::terminal::paint::counted;
+use crate::error::{Error, at};
+use crate::go;
+use crate::local::{Part, check_space, create_private};
 use crate::terminal::progress::byte_bar;
-use crate::terminal::signals::Signals;
 
-/// The highest rate at which a cluster is assumed to create revisions: a million a second.
-const REVISIONS_PER_MS: u64 = 1000;
+/// The highest average rate at which a cluster is assumed to create revisions: 100,000 a second.
+const REVISIONS_PER_MS: u64 = 100;
+
+/// The start of 2025. Revisions that count from here stay below 10^14 until 2056. Lua prints only 14 digits.
+const EPOCH_MS: u64 = 1_735_689_600_000;
+
+/// Release 0.4.0 restored to the Unix time in microseconds, which is above this revision.
+const MICROSECONDS_MIN: u64 = 1_000_000_000_000_000;
 
 /// The maximum lag of this machine's clock behind the backup. With more, deriving a revision from the clock fails.
 const CLOCK_SKEW_MS_MAX: u64 = 5000;
@@ -29,7 +41,7 @@ const CLOCK_SKEW_MS_MAX: u64 = 5000;
 /// How often a restore starts again because its objects have expired. The retention may be shorter than a restore.
 const RESTARTS_MAX: usize = 3;
 
-/// Arguments of `backup verify`: a backup, and a moment in it.
+/// A backup, and a moment in it.
 #[derive(Args, Clone, Debug)]
 pub(super) struct MomentArgs {
     /// Directory of the backup, or s3://BUCKET/PREFIX
@@ -44,6 +56,18 @@ pub(super) struct MomentArgs {
     /// File with the private key of an encrypted backup, from age-keygen
     #[arg(long, value_name = "FILE")]
     identity: Option<PathBuf>,
+    /// The history to use, if several clusters have written to the backup; see `backup list`
+    #[arg(long, value_name = "ID", value_parser = Id::parse)]
+    pub(super) history: Option<Id>,
+    /// Give up once the bucket has failed for this long
+    #[arg(long, default_value = "5m", value_name = "DURATION", value_parser = parse_patience)]
+    retry_for: Duration,
+}
+
+fn parse_patience(text: &str) -> Result<Duration, String> {
+    Some(go::parse_duration(text)?)
+        .filter(|it| *it <= PATIENCE_MAX)
+        .ok_or_else(|| "expected at most 15m".to_owned())
 }
 
 /// Arguments of `backup restore`.
@@ -58,81 +82,89 @@ pub(super) struct RestoreArgs {
     keep_revision: bool,
 }
 
-/// A verified snapshot file with the chosen moment.
-struct Fetched {
-    file: PathBuf,
+/// What a moment is fetched for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Purpose {
+    Restore,
+    /// Also compares hashes, and accepts no damaged base.
+    Verify,
+}
+
+/// The chosen moment on the local disk.
+pub(super) struct Fetched {
+    source: Source,
     status: Status,
-    /// No write in the file is newer.
+    /// No write is newer.
     time: Time,
+    /// Whether that is the time of the last write, which is known only if the write was replayed.
+    is_time_exact: bool,
+    /// Up to when the objects that were read show the cluster's state.
+    pub(super) covered: Time,
+    pub(super) report: Vec<u8>,
 }
 
 impl MomentArgs {
-    fn open(&self) -> Result<Store, Error> {
+    pub(super) fn open(&self) -> Result<Store, Error> {
         let identities = self.identity.as_deref().map(Identity::read_all).transpose()?;
-        let mut store = Store::open(Location::parse(&self.location)?)?;
+        let mut store = Store::open(Location::parse(&self.location)?, Some(self.retry_for))?;
         store.identities = identities.unwrap_or_default().into();
         Ok(store)
     }
 
-    /// Creates the snapshot file in `scratch`, and describes it in `out`. With `compares`, also computes hashes.
-    fn fetch(&self, scratch: &Path, compares: bool, out: &mut Vec<u8>) -> Result<Fetched, Error> {
-        let store = self.open()?;
+    /// Creates the file `db` or the directory `state` in `dir`.
+    pub(super) fn fetch(
+        &self,
+        store: &Store,
+        dir: &Path,
+        purpose: Purpose,
+    ) -> Result<Fetched, Error> {
         let target = self.time.map(Target::Time).or(self.revision.map(Target::Revision));
-        let file = scratch.join("snapshot.db");
         let target = target.unwrap_or(Target::Newest);
-        let (time, name) = with_current_plan(&store, target, |plan| {
+        let mut fetched = with_current_plan(store, self.history, target, |plan| {
             // Discard what a failed attempt has left. If that fails, so does creating it again.
-            fs::remove_file(&file).ok();
-            fs::remove_dir_all(state_dir(&file)).ok();
-            let mut report = Vec::new();
-            let written = write_file(&store, plan, target, &file, compares.then_some(&mut report))?;
-            out.append(&mut report);
-            Ok(written)
+            fs::remove_file(dir.join("db")).ok();
+            fs::remove_dir_all(dir.join("state")).ok();
+            let copies = if purpose == Purpose::Restore { 2 } else { 1 };
+            check_space(dir, copies * estimate_bytes(store, plan)?)?;
+            let mut fetched = match plan {
+                Plan::Snapshot(snapshot) => fetch_snapshot(store, snapshot, &dir.join("db"))?,
+                Plan::Replay(replay) => {
+                    fetch_state(store, replay, target, &dir.join("state"), purpose)?
+                }
+            };
+            fetched.source.history = Some(plan.history().0);
+            Ok(fetched)
         })?;
-        let in_backup = |error: Error| {
-            let name = format!("{}/{name}", store.location);
-            Error::General(error.to_string().replace(&file.display().to_string(), &name))
-        };
-        // Require a checksum. `read_status` does not, so it would accept a file that is truncated at a page boundary.
-        if file.metadata()?.len() % 512 == 0 {
-            return Err(store.failure(&name, &frames::damaged("it has no checksum")));
-        }
-        let status = read_status(&file).map_err(in_backup)?;
-        let others = status.other_data().map(|data| format!(", {data}")).unwrap_or_default();
-        let keys = counted(status.keys, "key");
-        writeln!(out, "Verified revision {}: {keys}{others}", status.store_revision)?;
-        let (time, bound) = match time {
-            LastWrite::At(time) => (time, ""),
-            LastWrite::Before(time) => (time, " or earlier"),
-        };
-        writeln!(out, "The last write is from {time}{bound}")?;
-        Ok(Fetched { file, status, time })
+        let Fetched { status, time, is_time_exact, report, .. } = &mut fetched;
+        writeln!(report, "Verified revision {}: {}", status.store_revision, status.contents())?;
+        writeln!(
+            report,
+            "The last write is from {time}{}",
+            if *is_time_exact { "" } else { " or earlier" }
+        )?;
+        Ok(fetched)
     }
-}
-
-/// The time of the last write. It is known exactly only if the write was replayed.
-enum LastWrite {
-    At(Time),
-    Before(Time),
 }
 
 /// Calls `read` with the plan for `target`, and again with a new plan if objects were deleted meanwhile. An uploader
 /// deletes expired objects regardless of readers.
 fn with_current_plan<T>(
     store: &Store,
+    history: Option<Id>,
     target: Target,
     mut read: impl FnMut(&Plan<'_>) -> Result<T, Error>,
 ) -> Result<T, Error> {
-    let mut catalog = Catalog::read_existing(store)?;
+    let mut catalog = plan::narrow(&Catalog::read_existing(store)?, history, target)?;
     for _ in 0..RESTARTS_MAX {
         let plan = plan::select(&catalog, target)?;
         let error = match read(&plan) {
             Ok(result) => return Ok(result),
             Err(error) => error,
         };
-        match store.list(CHAINS) {
-            Ok(names) if !names.iter().any(|name| name == plan.first_to_expire()) => {
-                catalog = Catalog::of(names);
+        // Do not wait a second time for a bucket that is away.
+        match Store::open(store.location.clone(), None).and_then(|store| Catalog::read(&store)) {
+            Ok(all) if !all.objects().any(|(_, name)| name == plan.first_to_expire()) => {
+                catalog = plan::narrow(&all, history, target)?;
             }
             _ => return Err(error),
         }
@@ -140,40 +172,69 @@ fn with_current_plan<T>(
     read(&plan::select(&catalog, target)?)
 }
 
-/// The scratch directory in which the state for the snapshot `file` is rebuilt.
-fn state_dir(file: &Path) -> PathBuf {
-    file.with_file_name("state")
+/// A low estimate of the size of the store, so that no restore is refused that would fit.
+fn estimate_bytes(store: &Store, plan: &Plan<'_>) -> Result<u64, Error> {
+    Ok(match plan {
+        Plan::Snapshot(it) => {
+            store.size(&it.name)?.min(it.claim.map_or(0, |claim| claim.store_bytes))
+        }
+        // The storage compresses better than gzip.
+        Plan::Replay(replay) => store.size(&replay.base.name)? / 4 * 3,
+    })
 }
 
-/// Writes the snapshot `file` for `target`. Also returns the name of the snapshot or base that it came from. If there
-/// is a `report`, compares hashes and describes them there.
-fn write_file(
+/// Downloads and verifies a snapshot.
+pub(super) fn fetch_snapshot(
     store: &Store,
-    plan: &Plan<'_>,
-    target: Target,
+    snapshot: &Snapshot,
     file: &Path,
-    mut report: Option<&mut Vec<u8>>,
-) -> Result<(LastWrite, String), Error> {
-    let plan = match plan {
-        Plan::Replay(plan) => plan,
-        Plan::Snapshot(snapshot) => {
-            let name = &snapshot.name;
-            download(store, name, file).map_err(|error| store.failure(name, &error))?;
-            // Add a second, because the time in the name is rounded down to whole seconds.
-            return Ok((
-                LastWrite::Before(Time { unix_ms: snapshot.unix_ms + 1000 }),
-                name.clone(),
-            ));
-        }
+) -> Result<Fetched, Error> {
+    let name = &snapshot.name;
+    download(store, name, file).map_err(|error| match quorate_space::is_full(&error) {
+        true => at(file)(error).into(),
+        false => store.failure(name, &error),
+    })?;
+    let status = read_status(file).map_err(|error| {
+        let name = format!("{}/{name}", store.location);
+        Error::General(error.to_string().replace(&file.display().to_string(), &name))
+    })?;
+    let source = Source {
+        sha256: hex(&Sha256::digest(format!("{name} {}", status.hash))),
+        ..Source::default()
     };
-    let dir = state_dir(file);
-    if let (Some(report), Some(previous)) = (&mut report, plan.previous) {
-        replay::compare_bases(store, plan, previous, &dir)?;
+    // Add a second, because the time in the name is rounded down to whole seconds.
+    let time = Time { unix_ms: snapshot.unix_ms + 1000 };
+    Ok(Fetched { source, status, time, is_time_exact: false, covered: time, report: Vec::new() })
+}
+
+fn download(store: &Store, name: &str, file: &Path) -> io::Result<()> {
+    let (bytes, stored) = store.download(name)?;
+    let (progress, mut file) = (byte_bar(), Writer::new(create_private(file)?, true)?);
+    progress.set_length(bytes);
+    let bytes = io::copy(&mut store.decrypt(name, progress.wrap_read(stored))?, &mut file)?;
+    progress.finish_and_clear();
+    // Require a checksum. `read_status` does not, so it would accept a file that is truncated at a page boundary.
+    if bytes % 512 != SUM_BYTES as u64 {
+        return Err(frames::damaged("it has no checksum"));
+    }
+    file.finish()
+}
+
+fn fetch_state(
+    store: &Store,
+    plan: &Replay<'_>,
+    target: Target,
+    dir: &Path,
+    purpose: Purpose,
+) -> Result<Fetched, Error> {
+    let mut report = Vec::new();
+    if let (Purpose::Verify, Some(previous)) = (purpose, plan.earlier.last()) {
+        replay::compare_bases(store, plan, previous, dir)?;
         let (from, to) = (previous.at.time(), plan.base.at.time());
         writeln!(report, "The base of {from} and its log give the hashes of the base of {to}")?;
     }
-    let rebuilt = replay::rebuild(store, plan, target, &dir)?;
-    if let Some(report) = report {
+    let rebuilt = replay::rebuild(store, plan, target, dir)?;
+    if purpose == Purpose::Verify {
         let (keys, _) = rebuilt.hashes()?;
         writeln!(
             report,
@@ -181,37 +242,45 @@ fn write_file(
             keys.hash_revision, keys.hash
         )?;
     }
-    export::write(&rebuilt.state, file)?;
-    let time = rebuilt.last_write_ms.map(|unix_ms| LastWrite::At(Time { unix_ms }));
-    let time = time.unwrap_or(LastWrite::Before(Time { unix_ms: rebuilt.base_ms }));
-    drop(rebuilt);
-    fs::remove_dir_all(dir)?;
-    Ok((time, plan.base.name.clone()))
-}
-
-fn download(store: &Store, name: &str, file: &Path) -> io::Result<()> {
-    let (bytes, stored) = store.download(name)?;
-    let progress = byte_bar();
-    progress.set_length(bytes);
-    io::copy(&mut store.decrypt(name, progress.wrap_read(stored))?, &mut create_private(file)?)?;
-    progress.finish_and_clear();
-    Ok(())
-}
-
-/// Runs `backup verify`.
-pub(super) async fn verify(args: &MomentArgs, out: &mut dyn Write) -> Result<(), Error> {
-    // Handle signals, so that the unencrypted copy is removed.
-    let mut signals = Signals::install()?;
-    let scratch = scratch_dir()?;
-    let (args, path) = (args.clone(), scratch.path().to_owned());
-    let verified = blocking(move || {
-        let mut report = Vec::new();
-        args.fetch(&path, true, &mut report).map(|_| report)
-    });
-    tokio::select! {
-        report = verified => Ok(out.write_all(&report?)?),
-        () = signals.next() => Err(Error::Interrupted("interrupted".to_owned())),
-    }
+    let state = &rebuilt.state;
+    state.backend().checkpoint()?;
+    let name = |kind| match kind {
+        ModelKind::DynamoDb => "DynamoDB",
+        ModelKind::Redis => "Redis",
+        ModelKind::ZooKeeper => "ZooKeeper",
+    };
+    let status = Status {
+        store_revision: state.revision(),
+        keys: usize::try_from(state.key_count()).unwrap_or(0),
+        others: ModelKind::ALL
+            .into_iter()
+            .filter(|kind| state.uses_model(*kind))
+            .map(name)
+            .collect(),
+        ..Status::default()
+    };
+    let applied = state.applied().unwrap_or_default();
+    let identity = (
+        state.cluster_version(),
+        applied,
+        state.time_unix_ms(),
+        state.revision(),
+        state.model_checksums(),
+    );
+    let sha256 = hex(&Sha256::digest(format!("{identity:?}")));
+    let log_ms = plan.segments.iter().map(|segment| segment.end.unix_ms);
+    Ok(Fetched {
+        source: Source {
+            sha256,
+            position: Some((applied.term, applied.index)),
+            ..Source::default()
+        },
+        status,
+        time: Time { unix_ms: rebuilt.last_write_ms.unwrap_or(rebuilt.base_ms) },
+        is_time_exact: rebuilt.last_write_ms.is_some(),
+        covered: Time { unix_ms: log_ms.fold(plan.base.at.unix_ms, u64::max) },
+        report,
+    })
 }
 
 /// Runs `backup restore`.
@@ -219,20 +288,33 @@ pub(super) async fn restore(args: &RestoreArgs, out: &mut dyn Write) -> Result<(
     let RestoreArgs { moment, options, keep_revision } = args.clone();
     let restored = blocking(move || {
         let mut report = Vec::new();
-        restore::create(&options, |scratch| {
-            let Fetched { file, status, time } = moment.fetch(scratch, false, &mut report)?;
-            let revision = status.store_revision.cast_unsigned();
+        restore::create(&options, |dir| {
+            let store = moment.open()?;
+            let fetched = moment.fetch(&store, dir, Purpose::Restore)?;
+            report = fetched.report;
+            let catalog = Catalog::read_newest(&store)?;
+            let histories = Histories::of(&catalog);
+            let restored = fetched.source.history.and_then(|id| histories.get(Id(id)));
+            if let Some(history) = restored.filter(|_| histories.0.len() > 1) {
+                eprintln!("History {}", histories.describe(history));
+            }
             let mut bump_revision = options.bump_revision;
             if bump_revision == 0 && !keep_revision {
-                bump_revision = revisions_to_skip(revision, time, Time::now())?;
+                let own = Point {
+                    index: 0,
+                    revision: fetched.status.store_revision,
+                    unix_ms: fetched.time.unix_ms,
+                };
+                let revision =
+                    unused_revision(own, &known_points(&store, &catalog, own, dir), Time::now())?;
+                bump_revision = revision - own.revision.cast_unsigned();
                 writeln!(
                     report,
-                    "The revision advances to {}. To restore the same on another member, add: \
-                     --bump-revision={bump_revision} --mark-compacted",
-                    revision + bump_revision
+                    "The revision advances to {revision}. To restore the same on another member, add: \
+                     --bump-revision={bump_revision} --mark-compacted"
                 )?;
             }
-            Ok(Source { file, bump_revision })
+            Ok(Source { bump_revision, ..fetched.source })
         })?;
         Ok(report)
     });
@@ -241,24 +323,53 @@ pub(super) async fn restore(args: &RestoreArgs, out: &mut dyn Write) -> Result<(
     Ok(args.options.write_next_step(out)?)
 }
 
-/// How far to advance a store that had `revision` at the time `then`, so that no lost revision is used again.
+/// The revisions that the clusters of all histories have reached. May download a snapshot into `dir`.
+fn known_points(store: &Store, catalog: &Catalog, restored: Point, dir: &Path) -> Vec<Point> {
+    let mut points: Vec<Point> = catalog.spans().iter().map(|span| span.end).collect();
+    points.extend(catalog.snapshots.iter().map(Snapshot::point));
+    // Without a claim, only the file has the revision.
+    let unclaimed = catalog.snapshots.iter().rfind(|snapshot| snapshot.claim.is_none());
+    if let Some(snapshot) = unclaimed.filter(|snapshot| snapshot.unix_ms >= restored.unix_ms) {
+        let file = Part(dir.join("newest"));
+        match fetch_snapshot(store, snapshot, &file.0) {
+            Ok(newest) => {
+                points.push(Point { revision: newest.status.store_revision, ..snapshot.point() })
+            }
+            Err(error) => {
+                eprintln!("Warning: the revision of the newest snapshot is unknown: {error}")
+            }
+        }
+    }
+    points
+}
+
+/// A revision that no cluster can have reached by `now`, if it was at `restored` or at one of the `others`.
 ///
-/// The new revision is at least the current time in microseconds. Unlike a fixed amount, that also exceeds the
-/// revisions of clusters that were restored from the same backup before.
-fn revisions_to_skip(revision: u64, then: Time, now: Time) -> Result<u64, Error> {
-    if now.unix_ms + CLOCK_SKEW_MS_MAX < then.unix_ms {
+/// It follows the clock. Unlike a fixed amount, that also exceeds the revisions of clusters that were restored from the
+/// same backup before, and have saved nothing.
+fn unused_revision(restored: Point, others: &[Point], now: Time) -> Result<u64, Error> {
+    if now.unix_ms + CLOCK_SKEW_MS_MAX < restored.unix_ms.max(EPOCH_MS) {
         return Err(Error::Hinted {
-            text: format!("this machine's clock ({now}) is behind the backup ({then})"),
+            text: format!(
+                "this machine's clock ({now}) is behind the backup ({})",
+                restored.time()
+            ),
             hint: "Set the clock, or use --bump-revision or --keep-revision.".to_owned(),
         });
     }
-    let elapsed_ms = now.unix_ms.saturating_sub(then.unix_ms).max(1);
-    Ok((now.unix_ms * REVISIONS_PER_MS).saturating_sub(revision).max(elapsed_ms * REVISIONS_PER_MS))
+    let clock = |unix_ms: u64| unix_ms.saturating_sub(EPOCH_MS) * REVISIONS_PER_MS;
+    let reached = |point: &Point| {
+        let revision = point.revision.cast_unsigned();
+        let since_ms = point.unix_ms.min(now.unix_ms) - CLOCK_SKEW_MS_MAX.min(point.unix_ms);
+        let floor = if revision >= MICROSECONDS_MIN { now.unix_ms * 1000 } else { 0 };
+        floor.max(revision + 1 + clock(now.unix_ms) - clock(since_ms))
+    };
+    Ok(others.iter().chain([&restored]).map(reached).fold(clock(now.unix_ms), u64::max))
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::catalog::{Owner, Point, base_name, new_chain_name, snapshot_name};
+    use super::super::catalog::{Owner, base_name, new_chain_name, snapshot_name};
     use super::super::store::tests::empty_store;
     use super::*;
 
@@ -282,7 +393,7 @@ mod tests {
             [1000, 2000].map(|unix_ms| base_name(&chain, Point { index: 4, revision: 1, unix_ms }));
         let read = |target| {
             let (_dir, store) = store_with(&bases);
-            with_current_plan(&store, target, |plan| {
+            with_current_plan(&store, None, target, |plan| {
                 store.delete(
                     Catalog::read(&store)?.expired(Point { index: 5, ..Point::default() }),
                 )?;
@@ -298,7 +409,7 @@ mod tests {
     fn restarts_are_limited() {
         let (_dir, store) = store_with(&[snapshot_name(0)]);
         let mut attempts = 0;
-        let result = with_current_plan(&store, Target::Newest, |plan| {
+        let result = with_current_plan(&store, None, Target::Newest, |plan| {
             attempts += 1;
             store.create(&snapshot_name(attempts * 1000))?.finish()?;
             store.delete(vec![plan.first_to_expire().to_owned()])?;
@@ -312,18 +423,23 @@ mod tests {
     fn damage_causes_no_restart() {
         let (_dir, store) = store_with(&[snapshot_name(0)]);
         let mut results = vec![Ok(()), Err(Error::General("damaged".to_owned()))];
-        let result = with_current_plan(&store, Target::Newest, |_| results.pop().unwrap());
+        let result = with_current_plan(&store, None, Target::Newest, |_| results.pop().unwrap());
         assert_eq!(result.unwrap_err().to_string(), "damaged");
     }
 
     #[test]
     fn revisions_follow_the_clock() {
-        let second = |second: u64| Time { unix_ms: second * 1000 };
-        let after = |revision, then, now| {
-            revisions_to_skip(revision, second(then), second(now)).map(|skip| revision + skip)
-        };
-        assert_eq!(after(7, 100, 160).unwrap(), 160_000_000);
-        assert_eq!(after(900_000_000, 100, 160).unwrap(), 960_000_000);
-        assert!(after(7, 100, 60).unwrap_err().to_string().contains("clock"));
+        let at =
+            |revision, second: u64| Point { index: 0, revision, unix_ms: EPOCH_MS + second * 1000 };
+        let after = |others: &[Point], now| unused_revision(at(7, 100), others, at(0, now).time());
+        assert_eq!(after(&[], 160).unwrap(), 16_000_000);
+        assert!(after(&[], 31 * 365 * 86_400).unwrap() < 10_u64.pow(14));
+        assert_eq!(after(&[at(900_000_000, 105)], 160).unwrap(), 906_000_001);
+        let microseconds = |second| at(0, second).unix_ms * 1000;
+        assert_eq!(
+            after(&[at(microseconds(110).cast_signed(), 120)], 160).unwrap(),
+            microseconds(160)
+        );
+        assert!(after(&[], 60).unwrap_err().to_string().contains("clock"));
     }
 }

@@ -1,6 +1,6 @@
 //! `backup run`: saves snapshots on a schedule, verifies each by reading it back, and keeps the cluster's newest ones.
 //!
-//! A snapshot for a bucket, or one that is to be encrypted, is first saved and verified in a scratch directory.
+//! A snapshot for a bucket, or one that is to be encrypted, is first saved and verified as a compressed scratch file.
 //! Existing snapshots are never changed. After a restart, the schedule continues from the newest one.
 
 use std::io::Write;
@@ -9,18 +9,21 @@ use std::path::Path;
 use std::time::Duration;
 use std::{fs, io};
 
+use quorate_etcd_files::packed::DatabaseFile;
+use quorate_etcd_files::read::Source;
+
 use super::args::RunArgs;
 use super::catalog::{self, Catalog};
-use super::claims::Claim;
+use super::labels::Claim;
 use super::metrics::Metrics;
+use super::owner::count_histories;
 use super::store::{ENCRYPTED, Store, blocking};
 use crate::client::now;
-use crate::commands::data::snapshot;
+use crate::commands::data::snapshot::{self, PIECE_BYTES};
 use crate::commands::keys::history::Time;
 use crate::error::{Error, at};
 use crate::flags::GlobalFlags;
 use crate::local::scratch_dir;
-use crate::terminal::paint::counted;
 use crate::terminal::progress::byte_bar;
 use crate::terminal::signals::Signals;
 
@@ -99,28 +102,38 @@ async fn attempt(
     flags: &GlobalFlags,
     out: &mut dyn Write,
 ) -> Outcome {
-    let (saved_ms, mut result) = match Box::pin(save(store, flags, out)).await {
+    let (saved_ms, mut result) = match Box::pin(save(args, store, flags, out)).await {
         Ok(claim) => {
             let (store, keep) = (store.clone(), args.keep);
-            (Some(claim.unix_ms), blocking(move || claim.delete_earlier(&store, keep)).await)
+            let pruned = blocking(move || {
+                claim.delete_earlier(&store, keep)?;
+                Ok(count_histories(&store, &Catalog::read_newest(&store)?, claim.history(), 0))
+            });
+            (Some(claim.unix_ms), pruned.await)
         }
         Err(error) => (None, Err(error)),
     };
     if let Some(dir) = args.metrics_dir.as_deref().or(store.location.directory()) {
         let mut metrics = Metrics::read(Some(dir));
+        metrics.histories = *result.as_ref().unwrap_or(&metrics.histories);
         metrics.failures = if result.is_ok() { 0 } else { metrics.failures + 1 };
         metrics.last_success = match saved_ms {
             Some(unix_ms) => unix_ms / 1000,
             None if metrics.last_success == 0 => newest_ms(store).await.unwrap_or(0) / 1000,
             None => metrics.last_success,
         };
-        result = result.and(metrics.write(Some(dir)));
+        result = result.and(metrics.write(Some(dir)).map(|()| metrics.histories));
     }
-    Outcome { is_stored: saved_ms.is_some(), result }
+    Outcome { is_stored: saved_ms.is_some(), result: result.map(drop) }
 }
 
 /// Saves one snapshot, and reads it back.
-async fn save(store: &Store, flags: &GlobalFlags, out: &mut dyn Write) -> Result<Claim, Error> {
+async fn save(
+    args: &RunArgs,
+    store: &Store,
+    flags: &GlobalFlags,
+    out: &mut dyn Write,
+) -> Result<Claim, Error> {
     store.remove_abandoned("");
     let scratch;
     let dir = match plain_directory(store) {
@@ -134,8 +147,10 @@ async fn save(store: &Store, flags: &GlobalFlags, out: &mut dyn Write) -> Result
     // Add a random number, because another process may begin in the same second.
     let part =
         catalog::snapshot_name(begun.unix_ms).replace('-', &format!("-{}-", fastrand::u32(..)));
-    let verified = snapshot::save_verified(flags, &dir.join(part + ".part")).await?;
-    let claim = Claim::make(store, &verified, begun).await?;
+    let verified =
+        snapshot::save_verified(flags, &dir.join(part + ".part"), plain_directory(store).is_none())
+            .await?;
+    let claim = Claim::make(args, store, &verified, begun).await?;
     let (file, name) = (verified.file.0.clone(), catalog::snapshot_name(claim.unix_ms));
     let saved = if plain_directory(store).is_some() {
         let path = dir.join(name);
@@ -149,21 +164,24 @@ async fn save(store: &Store, flags: &GlobalFlags, out: &mut dyn Write) -> Result
         format!("{}/{}", store.location, blocking(uploaded).await?)
     };
     let status = &verified.status;
-    let others = status.other_data().map(|data| format!(", {data}")).unwrap_or_default();
-    let keys = counted(status.keys, "key");
-    writeln!(out, "Saved {saved}: revision {}, {keys}{others}", status.revision)?;
+    writeln!(out, "Saved {saved}: revision {}, {}", status.revision, status.contents())?;
     Ok(claim)
 }
 
 /// Copies a file to the object `name`, and returns the object's full name.
 fn upload(store: &Store, file: &Path, name: &str) -> io::Result<String> {
-    let file = fs::File::open(file)?;
-    let progress = byte_bar();
-    progress.set_length(file.metadata()?.len());
-    let mut upload = store.create(name)?;
-    io::copy(&mut progress.wrap_read(file), &mut upload)?;
+    let file = DatabaseFile::open(file)?;
+    let (bytes, progress) = (file.bytes()?, byte_bar());
+    progress.set_length(bytes);
+    let (mut upload, mut piece) = (store.create(name)?, vec![0; PIECE_BYTES]);
+    for at in (0..bytes).step_by(PIECE_BYTES) {
+        piece.truncate(usize::try_from(bytes - at).unwrap_or(PIECE_BYTES));
+        file.read_at(at, &mut piece)?;
+        upload.write_all(&piece)?;
+        progress.set_position(at);
+    }
     progress.finish_and_clear();
-    upload.finish()
+    Ok(upload.finish()?.name)
 }
 
 /// Warns of snapshots that other users can read. Release 0.2.0 created such files.
@@ -200,18 +218,8 @@ mod tests {
     async fn failures_are_counted() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().to_owned();
-        let args = RunArgs {
-            dir: path.clone(),
-            every: Duration::ZERO,
-            keep: 1,
-            once: true,
-            continuous: false,
-            retain: Duration::ZERO,
-            encrypt_to: Vec::new(),
-            metrics_dir: None,
-            listen_metrics: None,
-        };
-        let store = Store::open(Location::Directory(path.clone())).unwrap();
+        let args = RunArgs { dir: path.clone(), keep: 1, once: true, ..RunArgs::default() };
+        let store = Store::open(Location::Directory(path.clone()), None).unwrap();
         let endpoint = format!("--endpoints=unix://{}/missing", path.display());
         let flags = of_words(&[endpoint, "--command-timeout=10ms".to_owned()]).unwrap();
         Metrics { last_success: u64::MAX, ..Metrics::default() }.write(Some(&path)).unwrap();

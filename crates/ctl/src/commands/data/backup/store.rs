@@ -5,45 +5,38 @@
 //! **Invariant:** an object appears under its name only when it is complete and durable.
 
 use std::collections::BTreeMap;
-use std::io::{self, BufRead, BufReader, Read, Write};
+use std::io::{self, BufRead, BufReader, Read};
 use std::os::unix::fs::{MetadataExt, lchown};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 use std::{env, fmt, fs};
 
-use bytes::{Buf, Bytes};
-use futures_util::future::LocalBoxFuture;
-use futures_util::stream::BoxStream;
+use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, future, stream};
-use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
+use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey};
+use object_store::list::{PaginatedListOptions, PaginatedListStore};
 use object_store::local::LocalFileSystem;
 use object_store::path::Path as Key;
 use object_store::prefix::PrefixStore;
-use object_store::{MultipartUpload, ObjectStore, ObjectStoreExt, RetryConfig};
-use tokio::runtime::Runtime;
+use object_store::{BackoffConfig, ObjectMeta, ObjectStore, ObjectStoreExt, RetryConfig};
+use tokio::sync::watch;
 
 use super::age::{Decryptor, Encryptor, Identity, Recipient};
 use super::http::Connector;
+use super::transfer::{Download, PATIENCE, Upload, wait};
 use crate::calendar;
+use crate::commands::data::snapshot::restore::create_private_dir;
 use crate::error::{Error, at};
 
 /// The suffix of the names of encrypted objects.
 pub(super) const ENCRYPTED: &str = ".age";
 
-/// Larger objects are uploaded in parts of this size. S3 allows 10,000 parts, which limits an object to 156 GiB.
-const PART_BYTES: usize = 16 << 20;
-
-/// An operation fails if it makes no progress for this long, including its retries.
-const OPERATION_TIMEOUT: Duration = Duration::from_secs(300);
+/// How long a process that is stopping waits until its incomplete uploads are aborted.
+const ABORT_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// A file that has not been written to for this long is assumed to be left over from a killed process.
 const ABANDONED_AGE: Duration = Duration::from_secs(60 * 60);
-
-static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    runtime.expect("the main runtime was created in the same way")
-});
 
 /// Runs `work` on a thread of its own. The process does not wait for that thread when it exits.
 pub(super) async fn blocking<T: Send + 'static>(
@@ -52,13 +45,6 @@ pub(super) async fn blocking<T: Send + 'static>(
     let (sender, result) = tokio::sync::oneshot::channel();
     std::thread::Builder::new().spawn(move || drop(sender.send(work())))?;
     result.await.map_err(io::Error::other)?
-}
-
-fn wait<T>(operation: impl Future<Output = object_store::Result<T>>) -> io::Result<T> {
-    // Erase the type, so that the runtime's code is compiled once per output type.
-    let limited: LocalBoxFuture<'_, _> =
-        Box::pin(async { tokio::time::timeout(OPERATION_TIMEOUT, Box::pin(operation)).await });
-    RUNTIME.block_on(limited)?.map_err(io::Error::other)
 }
 
 /// Where a backup is, as the user names it.
@@ -122,11 +108,34 @@ impl fmt::Display for Location {
     }
 }
 
+/// What a listing says about an object.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Stored {
+    pub(super) bytes: u64,
+    /// When it was written, on the store's clock.
+    pub(super) unix_ms: u64,
+}
+
+/// Objects by name.
+pub(super) type Listing = BTreeMap<String, Stored>;
+
+fn listed(object: ObjectMeta) -> (String, Stored) {
+    let unix_ms = u64::try_from(object.last_modified.timestamp_millis()).unwrap_or(0);
+    (object.location.into(), Stored { bytes: object.size, unix_ms })
+}
+
 /// The objects of a backup. Names are relative to its location.
 #[derive(Clone)]
 pub(super) struct Store {
     pub(super) location: Location,
     objects: Arc<dyn ObjectStore>,
+    /// See [`Upload::patient`].
+    patient: Arc<dyn ObjectStore>,
+    /// The whole bucket, for listings by a part of the name.
+    bucket: Option<AmazonS3>,
+    patience: Duration,
+    /// Each upload has a receiver.
+    is_aborted: watch::Sender<bool>,
     /// New objects are encrypted to these keys, if there are any.
     pub(super) recipients: Arc<[Recipient]>,
     /// The keys for reading encrypted objects.
@@ -134,40 +143,71 @@ pub(super) struct Store {
 }
 
 impl Store {
-    /// Opens an existing directory, or configures the client of a bucket. Sends no request.
-    pub(super) fn open(location: Location) -> Result<Store, Error> {
+    /// Opens an existing directory, or configures the client of a bucket. Sends no request. Requests are retried for
+    /// `patience`, or else only a few times.
+    pub(super) fn open(location: Location, patience: Option<Duration>) -> Result<Store, Error> {
         let failed = |error| Error::General(format!("{location}: {error}"));
-        let objects: Arc<dyn ObjectStore> = match &location {
-            Location::Directory(path) => {
-                fs::read_dir(path).map_err(at(path))?;
-                Arc::new(LocalFileSystem::new_with_prefix(path).map_err(failed)?.with_fsync(true))
-            }
-            Location::Bucket { name, prefix } => {
-                let bucket = bucket_settings()?.with_bucket_name(name).build().map_err(failed)?;
-                Arc::new(PrefixStore::new(bucket, prefix.clone()))
-            }
-        };
-        Ok(Store { location, objects, recipients: Arc::new([]), identities: Arc::new([]) })
+        let (objects, patient, bucket): (Arc<dyn ObjectStore>, Arc<dyn ObjectStore>, _) =
+            match &location {
+                Location::Directory(path) => {
+                    fs::read_dir(path).map_err(at(path))?;
+                    let files = Arc::new(
+                        LocalFileSystem::new_with_prefix(path).map_err(failed)?.with_fsync(true),
+                    );
+                    (files.clone(), files, None)
+                }
+                Location::Bucket { name, prefix } => {
+                    let client = |patience| {
+                        bucket_settings(patience)?.with_bucket_name(name).build().map_err(failed)
+                    };
+                    let below = |bucket| Arc::new(PrefixStore::new(bucket, prefix.clone()));
+                    let bucket = client(patience)?;
+                    (below(bucket.clone()), below(client(Some(PATIENCE))?), Some(bucket))
+                }
+            };
+        let patience = patience.filter(|_| bucket.is_some()).unwrap_or_default();
+        let (recipients, identities, is_aborted) = Default::default();
+        Ok(Store {
+            location,
+            objects,
+            patient,
+            bucket,
+            patience,
+            is_aborted,
+            recipients,
+            identities,
+        })
+    }
+
+    /// Aborts all uploads. A bucket would keep their parts, and charge for them.
+    pub(super) async fn abort_uploads(&self) {
+        self.is_aborted.send_replace(true);
+        tokio::time::timeout(ABORT_TIMEOUT, self.is_aborted.closed()).await.ok();
+    }
+
+    /// Warns if the newest of these objects is encrypted, and the next one will not be.
+    pub(super) fn warn_if_unencrypted<'n>(&self, by_time: impl Iterator<Item = (u64, &'n str)>) {
+        if self.recipients.is_empty()
+            && by_time.max().is_some_and(|(_, name)| name.ends_with(ENCRYPTED))
+        {
+            eprintln!(
+                "Warning: {} is encrypted, but without --encrypt-to, new objects are not",
+                self.location
+            );
+        }
     }
 
     /// The error for a failure with the object `name`.
     pub(super) fn failure(&self, name: &str, error: &io::Error) -> Error {
-        use io::ErrorKind::{InvalidData, InvalidInput, UnexpectedEof};
-        let is_damaged = matches!(error.kind(), InvalidData | InvalidInput | UnexpectedEof);
-        let what = if is_damaged { " is truncated or altered" } else { "" };
+        let what = if is_damage(error) { " is truncated or altered" } else { "" };
         Error::General(format!("{}/{name}{what}: {error}", self.location))
-    }
-
-    /// The names of the objects at the top, and of all objects below `folder`.
-    pub(super) fn list(&self, folder: &str) -> Result<Vec<String>, Error> {
-        Ok(self.list_top()?.into_iter().chain(self.list_dated(folder)?.into_keys()).collect())
     }
 
     /// The names of the objects at the top.
     pub(super) fn list_top(&self) -> Result<Vec<String>, Error> {
         let failed = |error| self.listing_failure(&error);
         // Read a directory directly: it may contain unrelated files with names that object_store refuses.
-        if let Some(dir) = self.location.directory() {
+        if let Some(dir) = self.location.directory().filter(|dir| dir.exists()) {
             let files: io::Result<Vec<_>> = fs::read_dir(dir).and_then(Iterator::collect);
             return Ok(files
                 .map_err(failed)?
@@ -179,15 +219,9 @@ impl Store {
         Ok(top.objects.into_iter().map(|it| it.location.into()).collect())
     }
 
-    /// The names of all objects below `folder`, and when they were stored, in milliseconds on the store's clock.
-    pub(super) fn list_dated(&self, folder: &str) -> Result<BTreeMap<String, u64>, Error> {
-        let failed = |error| self.listing_failure(&error);
-        let (mut listed, mut objects) = (self.objects.list(Some(&folder.into())), BTreeMap::new());
-        while let Some(object) = wait(listed.try_next()).map_err(failed)? {
-            let unix_ms = u64::try_from(object.last_modified.timestamp_millis()).unwrap_or(0);
-            objects.insert(object.location.into(), unix_ms);
-        }
-        Ok(objects)
+    /// All objects below `folder`.
+    pub(super) fn list(&self, folder: &str) -> Result<Listing, Error> {
+        self.list_after(folder, "", "")
     }
 
     /// The names of the folders in `folder`.
@@ -197,29 +231,41 @@ impl Store {
         Ok(folders.into_iter().map(String::from).collect())
     }
 
-    /// The names of the objects in `folder` that sort after `offset` and begin with `prefix`. Both are relative to
-    /// `folder`.
+    /// The objects in `folder` whose names sort after `offset` and begin with `prefix`. Both are relative to `folder`.
     pub(super) fn list_after(
         &self,
         folder: &str,
         prefix: &str,
         offset: &str,
-    ) -> Result<Vec<String>, Error> {
+    ) -> Result<Listing, Error> {
+        let failed = |error| self.listing_failure(&error);
+        let has_offset = !offset.is_empty();
         let [prefix, offset] = [prefix, offset].map(|name| format!("{folder}/{name}"));
-        let mut listed = self.objects.list_with_offset(Some(&folder.into()), &offset.into());
-        let mut names = Vec::new();
-        while let Some(object) =
-            wait(listed.try_next()).map_err(|error| self.listing_failure(&error))?
+        let mut objects = Listing::new();
+        if let (Some(bucket), Location::Bucket { prefix: root, .. }, false) =
+            (&self.bucket, &self.location, has_offset)
         {
-            let name = String::from(object.location);
-            if name.starts_with(&prefix) {
-                names.push(name);
-            } else if self.location.directory().is_none() && name > prefix {
-                // A bucket lists names in order, so its further pages have no match.
-                break;
+            // Let the bucket select the names. Not all servers sort them, so a listing cannot stop after the last match.
+            let root = if root.as_ref().is_empty() { String::new() } else { format!("{root}/") };
+            let (prefix, mut options) =
+                (format!("{root}{prefix}"), PaginatedListOptions::default());
+            loop {
+                let page =
+                    wait(bucket.list_paginated(Some(&prefix), options.clone())).map_err(failed)?;
+                for (name, stored) in page.result.objects.into_iter().map(listed) {
+                    objects.extend(name.strip_prefix(&root).map(|name| (name.to_owned(), stored)));
+                }
+                options.page_token = page.page_token;
+                if options.page_token.is_none() {
+                    return Ok(objects);
+                }
             }
         }
-        Ok(names)
+        let mut all = self.objects.list_with_offset(Some(&folder.into()), &offset.into());
+        while let Some(object) = wait(all.try_next()).map_err(failed)? {
+            objects.extend(Some(listed(object)).filter(|(name, _)| name.starts_with(&prefix)));
+        }
+        Ok(objects)
     }
 
     fn listing_failure(&self, error: &io::Error) -> Error {
@@ -272,24 +318,50 @@ impl Store {
 
     /// Starts the object `name`. If it is encrypted, [`ENCRYPTED`] is appended to the name.
     pub(super) fn create(&self, name: &str) -> io::Result<Upload> {
+        if let Some((dir, (folder, _))) = self.location.directory().zip(name.split_once('/')) {
+            // The objects contain all values and password hashes.
+            create_private_dir(&dir.join(folder)).map_err(io::Error::other)?;
+        }
         let mut buffer = Vec::new();
         let encryptor = match &*self.recipients {
             [] => None,
             recipients => Some(Encryptor::new(recipients, &mut buffer)?),
         };
         let key = format!("{name}{}", if encryptor.is_some() { ENCRYPTED } else { "" }).into();
-        Ok(Upload { objects: Arc::clone(&self.objects), key, encryptor, buffer, parts: None })
+        let (objects, patient) = (Arc::clone(&self.objects), Arc::clone(&self.patient));
+        let is_aborted = self.is_aborted.subscribe();
+        Ok(Upload {
+            objects,
+            patient,
+            key,
+            encryptor,
+            buffer,
+            parts: None,
+            sent_bytes: 0,
+            is_aborted,
+        })
+    }
+
+    pub(super) fn size(&self, name: &str) -> Result<u64, Error> {
+        Ok(wait(self.objects.head(&name.into())).map_err(|error| self.failure(name, &error))?.size)
     }
 
     /// Starts to download an object, and returns its size as stored.
     pub(super) fn download(&self, name: &str) -> io::Result<(u64, impl Read + use<>)> {
-        let object = wait(self.objects.get(&name.into()))?;
-        Ok((object.meta.size, Download { rest: object.into_stream(), piece: Bytes::new() }))
+        let download = wait(Download::start(&self.objects, name, self.patience))?;
+        Ok((download.meta.size, download))
     }
 
     /// Downloads small objects concurrently.
-    pub(super) fn download_all(&self, names: &[&str]) -> io::Result<Vec<io::Result<Bytes>>> {
-        let get = async |name: &&str| self.objects.get(&(*name).into()).await?.bytes().await;
+    pub(super) fn download_all(&self, names: &[&str]) -> io::Result<Vec<io::Result<Vec<u8>>>> {
+        let get = async |name: &&str| {
+            let mut download = Download::start(&self.objects, name, self.patience).await?;
+            let mut bytes = Vec::new();
+            while let Some(piece) = download.next().await? {
+                bytes.extend_from_slice(&piece);
+            }
+            Ok::<_, object_store::Error>(bytes)
+        };
         let all = wait(async { Ok(future::join_all(names.iter().map(get)).await) })?;
         Ok(all.into_iter().map(|result| result.map_err(io::Error::other)).collect())
     }
@@ -309,6 +381,12 @@ impl Store {
         }
         Ok(Box::new(BufReader::new(Decryptor::new(stored, &self.identities)?)))
     }
+}
+
+/// Whether `error` is about the contents of an object, and not about reaching it.
+pub(super) fn is_damage(error: &io::Error) -> bool {
+    use io::ErrorKind::{InvalidData, InvalidInput, UnexpectedEof};
+    matches!(error.kind(), InvalidData | InvalidInput | UnexpectedEof)
 }
 
 /// Whether `name` is that of a snapshot, a base or a segment while it is being written.
@@ -333,7 +411,7 @@ fn time_in(dir: &Path) -> SystemTime {
 }
 
 /// The settings from the variables `AWS_*`.
-fn bucket_settings() -> Result<AmazonS3Builder, Error> {
+fn bucket_settings(patience: Option<Duration>) -> Result<AmazonS3Builder, Error> {
     use AmazonS3ConfigKey as Setting;
     let settings = AmazonS3Builder::from_env();
     let sources = [
@@ -357,90 +435,14 @@ fn bucket_settings() -> Result<AmazonS3Builder, Error> {
             return Err(Error::BadArgs(text.to_owned()));
         }
     }
-    // Retry only briefly: `backup run` reports the failure, and then tries again.
-    let retry = RetryConfig { max_retries: 4, ..RetryConfig::default() };
+    let backoff = BackoffConfig { max_backoff: Duration::from_secs(5), ..BackoffConfig::default() };
+    let retry = match patience {
+        Some(retry_timeout) => RetryConfig { backoff, max_retries: usize::MAX, retry_timeout },
+        None => RetryConfig { max_retries: 4, ..RetryConfig::default() },
+    };
+    let connector = Connector { warns: patience.is_some() };
     // Plain HTTP is used only if the user has written `http://`.
-    Ok(settings.with_http_connector(Connector).with_retry(retry).with_allow_http(true))
-}
-
-/// An object that is being written. It is discarded unless [`Upload::finish`] succeeds.
-pub(super) struct Upload {
-    objects: Arc<dyn ObjectStore>,
-    key: Key,
-    encryptor: Option<Encryptor>,
-    buffer: Vec<u8>,
-    parts: Option<Box<dyn MultipartUpload>>,
-}
-
-impl Upload {
-    /// Completes the object, and returns its name.
-    pub(super) fn finish(mut self) -> io::Result<String> {
-        if let Some(encryptor) = self.encryptor.take() {
-            encryptor.finish(&mut self.buffer);
-        }
-        let rest = std::mem::take(&mut self.buffer).into();
-        match &mut self.parts {
-            None => wait(self.objects.put(&self.key, rest))?,
-            Some(parts) => wait(async {
-                parts.put_part(rest).await?;
-                parts.complete().await
-            })?,
-        };
-        self.parts = None;
-        Ok(self.key.to_string())
-    }
-}
-
-impl Write for Upload {
-    fn write(&mut self, data: &[u8]) -> io::Result<usize> {
-        match &mut self.encryptor {
-            Some(encryptor) => encryptor.update(data, &mut self.buffer),
-            None => self.buffer.extend_from_slice(data),
-        }
-        // Upload exactly `PART_BYTES`, because some servers require all parts but the last to have the same size.
-        while self.buffer.len() > PART_BYTES {
-            let parts = match &mut self.parts {
-                Some(parts) => parts,
-                None => self.parts.insert(wait(self.objects.put_multipart(&self.key))?),
-            };
-            let rest = self.buffer.split_off(PART_BYTES);
-            let part = std::mem::replace(&mut self.buffer, rest);
-            wait(async { parts.put_part(part.into()).await })?;
-        }
-        Ok(data.len())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
-}
-
-impl Drop for Upload {
-    fn drop(&mut self) {
-        if let Some(parts) = &mut self.parts {
-            // Ignore errors: the upload has already failed.
-            wait(parts.abort()).ok();
-        }
-    }
-}
-
-struct Download {
-    rest: BoxStream<'static, object_store::Result<Bytes>>,
-    piece: Bytes,
-}
-
-impl Read for Download {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        while self.piece.is_empty() {
-            let Some(piece) = wait(self.rest.try_next())? else {
-                // A finished stream must not be polled again.
-                self.rest = stream::empty().boxed();
-                return Ok(0);
-            };
-            self.piece = piece;
-        }
-        (&mut self.piece).reader().read(buffer)
-    }
+    Ok(settings.with_http_connector(connector).with_retry(retry).with_allow_http(true))
 }
 
 #[cfg(test)]
@@ -449,7 +451,7 @@ pub(super) mod tests {
 
     pub(in super::super) fn empty_store() -> (tempfile::TempDir, Store) {
         let dir = tempfile::tempdir().unwrap();
-        let store = Store::open(Location::Directory(dir.path().to_owned())).unwrap();
+        let store = Store::open(Location::Directory(dir.path().to_owned()), None).unwrap();
         (dir, store)
     }
 

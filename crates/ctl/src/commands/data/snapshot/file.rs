@@ -4,11 +4,11 @@
 //! that a file contains the data of a member.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
-use std::fs::File;
-use std::io::{Read, Seek, Write};
+use std::io::Write;
 use std::path::Path;
 
 use prost::Message;
+use quorate_etcd_files::packed::DatabaseFile;
 use quorate_etcd_files::read::{BoltError, Reader, Source};
 use quorate_proto::mvccpb::KeyValue;
 use sha2::{Digest, Sha256};
@@ -16,17 +16,18 @@ use sha2::{Digest, Sha256};
 use crate::error::{Error, at};
 use crate::go;
 use crate::print::{Format, table, unsupported};
+use crate::terminal::paint::counted;
 
 /// Size of the checksum at the end, in bytes.
-pub(super) const SUM_BYTES: usize = 32;
+pub(crate) const SUM_BYTES: usize = 32;
 
 /// Bytes of a file that are read at a time.
-pub(super) const PIECE_BYTES: usize = 1 << 20;
+pub(crate) const PIECE_BYTES: usize = 1 << 20;
 
 /// The result of `status`.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Status {
-    hash: u32,
+    pub(crate) hash: u32,
     /// The revision of the last change.
     pub(crate) revision: i64,
     /// The revision of the store. It is higher than `revision` if a compaction has removed the record of the last
@@ -36,14 +37,20 @@ pub(crate) struct Status {
     pub(crate) keys: usize,
     /// The other APIs, such as Redis, whose data the file contains. etcd ignores this data. The keys of these APIs are
     /// not counted, because one key may consist of several records.
-    others: BTreeSet<&'static str>,
-    bytes: u64,
-    version: String,
+    pub(crate) others: BTreeSet<&'static str>,
+    pub(crate) bytes: u64,
+    pub(crate) version: String,
 }
 
 impl Status {
+    /// The number of keys, and the other data.
+    pub(crate) fn contents(&self) -> String {
+        let others = self.other_data().map(|data| format!(", {data}")).unwrap_or_default();
+        counted(self.keys, "key") + &others
+    }
+
     /// The data that is not counted in `keys`, if there is any.
-    pub(crate) fn other_data(&self) -> Option<String> {
+    fn other_data(&self) -> Option<String> {
         let others: Vec<&str> = self.others.iter().copied().collect();
         let (last, first) = others.split_last()?;
         let first =
@@ -61,8 +68,8 @@ struct Hash {
 }
 
 /// Opens a snapshot without verifying its checksum. Errors include the path.
-pub(super) fn open(path: &Path) -> Result<Reader<File>, Error> {
-    Reader::new(File::open(path).map_err(at(path))?).map_err(|error| damaged(path, &error))
+pub(super) fn open(path: &Path) -> Result<Reader<DatabaseFile>, Error> {
+    Reader::new(DatabaseFile::open(path).map_err(at(path))?).map_err(|error| damaged(path, &error))
 }
 
 pub(super) fn damaged(path: &Path, error: &BoltError) -> Error {
@@ -71,30 +78,26 @@ pub(super) fn damaged(path: &Path, error: &BoltError) -> Error {
 
 /// Opens a snapshot and verifies its checksum. A plain copy of etcd's database has no checksum, and is accepted without
 /// verification.
-fn open_verified(path: &Path) -> Result<Reader<File>, Error> {
-    let mut file = File::open(path).map_err(at(path))?;
-    let bytes = file.metadata()?.len();
+fn open_verified(path: &Path) -> Result<Reader<DatabaseFile>, Error> {
+    let file = DatabaseFile::open(path).map_err(at(path))?;
+    let bytes = file.bytes()?;
     // The database consists of whole pages, so any remainder must be the checksum.
     match bytes % 512 {
         0 => eprintln!("{} has no checksum, so damage may go unnoticed.", path.display()),
         rest if rest == SUM_BYTES as u64 => {
             let mut sum = Sha256::new();
             let mut piece = vec![0; PIECE_BYTES];
-            let mut content = (&mut file).take(bytes - rest);
-            loop {
-                let count = content.read(&mut piece)?;
-                if count == 0 {
-                    break;
-                }
-                sum.update(&piece[..count]);
+            for at in (0..bytes - rest).step_by(PIECE_BYTES) {
+                piece.truncate(usize::try_from(bytes - rest - at).unwrap_or(PIECE_BYTES));
+                file.read_at(at, &mut piece)?;
+                sum.update(&piece);
             }
-            let mut expected = Vec::new();
-            file.read_to_end(&mut expected)?;
+            let mut expected = [0; SUM_BYTES];
+            file.read_at(bytes - rest, &mut expected)?;
             if sum.finalize().as_slice() != expected {
                 let text = "the file is damaged: its checksum does not match";
                 return Err(Error::General(format!("{}: {text}", path.display())));
             }
-            file.rewind()?;
         }
         _ => return Err(Error::General(format!("{}: the file is incomplete", path.display()))),
     }

@@ -11,15 +11,15 @@ mod advertised;
 mod file;
 pub(crate) mod restore;
 
-pub(crate) use file::{Status, read_status};
+pub(crate) use file::{PIECE_BYTES, SUM_BYTES, Status, read_status};
 
 use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use clap::{Args, Subcommand};
+use quorate_etcd_files::packed::Writer;
 use quorate_proto::etcdserverpb::kv_client::KvClient;
 use quorate_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use quorate_proto::etcdserverpb::{
@@ -27,7 +27,6 @@ use quorate_proto::etcdserverpb::{
 };
 use sha2::{Digest, Sha256};
 
-use self::file::{PIECE_BYTES, SUM_BYTES};
 use crate::client::{Client, Repeat, Session, now};
 use crate::commands::cluster::endpoint;
 use crate::commands::data::offline;
@@ -111,12 +110,11 @@ pub(crate) async fn run(
         return Err(Error::BadArgs(format!("{text} [{}]", flags.endpoints.join(" "))));
     }
     if let Some(output) = local::standard_output(&path)? {
-        return save(&Client::for_repair(flags)?, &Arc::new(output)).await.map(drop);
+        return save(&Client::for_repair(flags)?, output).await.map(drop);
     }
     let client = Client::for_repair(flags)?;
     let part = Part(path.with_added_extension("part"));
-    let file = Arc::new(create_private(&part.0)?);
-    let version = save(&client, &file).await?;
+    let (file, version) = save(&client, create_private(&part.0)?).await?;
     file.sync_all()?;
     fs::rename(&part.0, &path).map_err(at(&path))?;
     writeln!(out, "Snapshot saved at {}", path.display())?;
@@ -153,12 +151,17 @@ pub(crate) struct Verified {
 }
 
 /// Saves a snapshot to `path`, and verifies it by reading it back. The snapshot contains every write that completed
-/// before this call. Tries the endpoints in turn. If all of them fail, no file is left.
-pub(crate) async fn save_verified(flags: &GlobalFlags, path: &Path) -> Result<Verified, Error> {
+/// before this call. Tries the endpoints in turn. If all of them fail, no file is left. With `packs`, the file is
+/// compressed.
+pub(crate) async fn save_verified(
+    flags: &GlobalFlags,
+    path: &Path,
+    packs: bool,
+) -> Result<Verified, Error> {
     let all = Client::new(flags)?;
     if all.endpoints().count() == 1 {
         // It may be a load balancer, behind which the client finds a healthy member.
-        return save_current(all, path).await;
+        return save_current(all, path, packs).await;
     }
     let mut endpoints = all.endpoints().peekable();
     while let Some(endpoint) = endpoints.next() {
@@ -166,7 +169,7 @@ pub(crate) async fn save_verified(flags: &GlobalFlags, path: &Path) -> Result<Ve
         let client = all.like(&one)?;
         let is_last = endpoints.peek().is_none();
         client.set_explains(is_last);
-        match save_current(client, path).await {
+        match save_current(client, path, packs).await {
             // Try the next endpoint, unless the failure is local, such as a full disk, and would recur.
             Err(error) if !is_last && !matches!(error, Error::Io(_)) => {
                 eprintln!("Warning: no backup from {endpoint}: {error}");
@@ -179,9 +182,9 @@ pub(crate) async fn save_verified(flags: &GlobalFlags, path: &Path) -> Result<Ve
 
 /// Saves a snapshot of one member; `client` must have only that member's endpoint. Fails if that member's state is
 /// stale.
-async fn save_current(client: Client, path: &Path) -> Result<Verified, Error> {
+async fn save_current(client: Client, path: &Path, packs: bool) -> Result<Verified, Error> {
     let part = Part(path.to_owned());
-    let file = Arc::new(create_private(&part.0)?);
+    let file = Writer::new(create_private(&part.0)?, packs)?;
     // Use a linearizable read to get the revision that the snapshot must include. This detects a stale snapshot:
     // members serve `Snapshot` from their local state, even if they are partitioned or are learners.
     let read = RangeRequest { key: "health".into(), ..RangeRequest::default() };
@@ -189,8 +192,7 @@ async fn save_current(client: Client, path: &Path) -> Result<Verified, Error> {
         KvClient::new(session.channel).range(request).await
     });
     let ResponseHeader { revision, cluster_id, .. } = read.await?.header.unwrap_or_default();
-    receive(&client, &file).await?;
-    file.sync_all()?;
+    receive(&client, file).await?.0.finish()?;
     let saved = part.0.clone();
     // Verify on another thread, so that signals are handled meanwhile.
     #[expect(clippy::disallowed_methods, reason = "a client is never simulated")]
@@ -206,7 +208,7 @@ async fn save_current(client: Client, path: &Path) -> Result<Verified, Error> {
 }
 
 /// Saves a snapshot of the selected member to `file`, and returns the version of the server.
-async fn save(client: &Client, file: &Arc<File>) -> Result<String, Error> {
+async fn save(client: &Client, file: File) -> Result<(File, String), Error> {
     // First check that the member responds within the command timeout. The snapshot itself may take much longer, even
     // before its first byte arrives.
     let status = |session: Session, request| async move {
@@ -218,7 +220,10 @@ async fn save(client: &Client, file: &Arc<File>) -> Result<String, Error> {
 
 /// Writes a snapshot to `file`, and returns the version of the server. Uses the connection that `client` used for its
 /// most recent request.
-async fn receive(client: &Client, file: &Arc<File>) -> Result<String, Error> {
+async fn receive<W: Write + Send + 'static>(
+    client: &Client,
+    mut file: W,
+) -> Result<(W, String), Error> {
     let session = client.session(None).await?;
     let request = session.request(SnapshotRequest {});
     let mut maintenance = MaintenanceClient::new(session.channel)
@@ -239,7 +244,7 @@ async fn receive(client: &Client, file: &Arc<File>) -> Result<String, Error> {
             // Hold back the last `SUM_BYTES`, because the stream ends with a checksum of all preceding bytes.
             let last = unwritten.split_off(unwritten.len() - SUM_BYTES);
             sum.update(&unwritten);
-            write(file, std::mem::replace(&mut unwritten, last)).await?;
+            file = write(file, std::mem::replace(&mut unwritten, last)).await?;
         }
     }
     progress.finish_and_clear();
@@ -248,16 +253,14 @@ async fn receive(client: &Client, file: &Arc<File>) -> Result<String, Error> {
         let text = "the checksum of the snapshot does not match: it was damaged in transit";
         return Err(Error::General(text.to_owned()));
     }
-    write(file, unwritten).await?;
-    Ok(version)
+    Ok((write(file, unwritten).await?, version))
 }
 
 /// Writes to the file on another thread. A write to a pipe may block for a long time, and blocking the runtime would
 /// make the connection time out.
-async fn write(file: &Arc<File>, bytes: Vec<u8>) -> io::Result<()> {
-    let file = Arc::clone(file);
+async fn write<W: Write + Send + 'static>(mut file: W, bytes: Vec<u8>) -> io::Result<W> {
     #[expect(clippy::disallowed_methods, reason = "a client is never simulated")]
-    let written = tokio::task::spawn_blocking(move || file.as_ref().write_all(&bytes));
+    let written = tokio::task::spawn_blocking(move || file.write_all(&bytes).map(|()| file));
     written.await.map_err(io::Error::other)?
 }
 
@@ -316,7 +319,7 @@ mod tests {
             let words = [format!("--endpoints={endpoint}"), "--command-timeout=200ms".to_owned()];
             let flags = of_words(&words).unwrap();
             let error =
-                save_verified(&flags, &dir.path().join("s.db")).await.map(drop).unwrap_err();
+                save_verified(&flags, &dir.path().join("s.db"), false).await.map(drop).unwrap_err();
             assert!(matches!(error, Error::Deadline), "{endpoint}: {error}");
             assert!(fs::read_dir(dir.path()).unwrap().next().is_none(), "{endpoint}");
         }

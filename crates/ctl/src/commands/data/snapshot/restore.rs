@@ -10,6 +10,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use quorate_etcd_files::packed::Writer;
 use quorate_etcd_files::read::BoltError;
 use serde_json::json;
 use sha2::{Digest, Sha256};
@@ -18,7 +19,7 @@ use super::advertised;
 use super::file::{self, PIECE_BYTES, SUM_BYTES};
 use crate::error::Error;
 use crate::flags::{parse_int, parse_uint};
-use crate::local::create_private;
+use crate::local::{check_space, create_private};
 use crate::terminal::progress::byte_bar;
 
 /// The directory of an incomplete copy. The server checks for the same name.
@@ -73,10 +74,15 @@ pub(crate) struct RestoreOptions {
     initial_memory_map_size: i64,
 }
 
-/// What a data directory is created from.
+/// Describes the data that the member will import.
+#[derive(Default)]
 pub(crate) struct Source {
-    /// The snapshot file.
-    pub(crate) file: PathBuf,
+    /// Identifies the data, in hexadecimal.
+    pub(crate) sha256: String,
+    /// The term and the index of a rebuilt state; `None` for a snapshot file.
+    pub(crate) position: Option<(u64, u64)>,
+    /// The history of a backup that the data belongs to.
+    pub(crate) history: Option<u32>,
     /// The number of revisions to skip. Unless it is 0, all older revisions are compacted.
     pub(crate) bump_revision: u64,
 }
@@ -108,13 +114,16 @@ pub(super) fn restore(args: &RestoreArgs, out: &mut dyn Write) -> Result<(), Err
     };
     crate::local::check(path)?;
     let (file, options) = (PathBuf::from(path), &args.options);
-    create(options, |_| Ok(Source { file, bump_revision: options.bump_revision }))?;
+    create(options, |dir| {
+        let sha256 = copy(&file, dir, options.skip_hash_check)?;
+        Ok(Source { sha256, bump_revision: options.bump_revision, ..Source::default() })
+    })?;
     writeln!(out, "Restored {} to {}", path.display(), options.data_dir().display())?;
     Ok(options.write_next_step(out)?)
 }
 
-/// Validates `args`, and creates the data directory from what `fetch` returns. `fetch` gets a scratch directory on the
-/// disk of the data directory.
+/// Validates `args`, and creates the data directory. `fetch` puts the file `db` or the directory `state` into the
+/// directory that it gets.
 pub(crate) fn create(
     args: &RestoreOptions,
     fetch: impl FnOnce(&Path) -> Result<Source, Error>,
@@ -152,20 +161,23 @@ pub(crate) fn create(
         // their owner for all new files.
         chown_recursive(&created, owner)?;
     }
-    let restored = tempfile::tempdir_in(&part).map_err(Error::from).and_then(|scratch| {
-        let source = fetch(scratch.path())?;
-        let sum = copy(&source.file, &part.join("db"), args.skip_hash_check)?;
+    let restored = fetch(&part).and_then(|source| {
+        // The member needs as much again for the import.
+        check_space(&part, size_of_files(&part)?)?;
         let plan = json!({
             "name": args.name,
             "initial-cluster": cluster,
             "initial-cluster-token": args.initial_cluster_token,
             "bump-revision": source.bump_revision,
             "mark-compacted": source.bump_revision > 0,
-            "sha256": sum,
+            "sha256": source.sha256,
+            "position": source.position,
+            "history": source.history,
         });
         let mut file = create_private(&part.join("restore.json"))?;
         writeln!(file, "{plan:#}")?;
-        Ok(file.sync_all()?)
+        file.sync_all()?;
+        Ok(File::open(&part)?.sync_all()?)
     });
     if let Err(error) = restored {
         // Remove the incomplete copy, or the member would refuse to start.
@@ -177,6 +189,13 @@ pub(crate) fn create(
     }
     fs::rename(&part, data_dir.join("restore"))?;
     Ok(File::open(&data_dir)?.sync_all()?)
+}
+
+fn size_of_files(path: &Path) -> io::Result<u64> {
+    if !path.is_dir() {
+        return Ok(path.metadata()?.len());
+    }
+    fs::read_dir(path)?.map(|entry| size_of_files(&entry?.path())).sum()
 }
 
 /// If this process runs as root, returns the user and group that new files should belong to. They are taken from
@@ -211,8 +230,8 @@ pub(crate) fn create_private_dir(dir: &Path) -> Result<(), Error> {
     Ok(fs::DirBuilder::new().recursive(true).mode(0o700).create(dir)?)
 }
 
-/// Copies a file without its checksum and verifies it. Returns the checksum.
-fn copy(from: &Path, to: &Path, may_lack_sum: bool) -> Result<String, Error> {
+/// Copies a file into `dir` without its checksum, and verifies it. Returns the checksum.
+fn copy(from: &Path, dir: &Path, may_lack_sum: bool) -> Result<String, Error> {
     let missing = |error| Error::General(format!("{}: {error}", from.display()));
     let mut source = File::open(from).map_err(missing)?;
     let total = source.metadata()?.len();
@@ -221,7 +240,9 @@ fn copy(from: &Path, to: &Path, may_lack_sum: bool) -> Result<String, Error> {
         return Err(Error::General("snapshot missing hash but --skip-hash-check=false".to_owned()));
     }
     let mut left = if has_sum { total - SUM_BYTES as u64 } else { total };
-    let mut target = create_private(to)?;
+    // Compress the copy only if space is short, because members of earlier releases need a plain one.
+    let (to, packs) = (&dir.join("db"), check_space(dir, total.saturating_mul(3)).is_err());
+    let mut target = Writer::new(create_private(to)?, packs)?;
     let mut sum = Sha256::new();
     let mut piece = vec![0; PIECE_BYTES];
     let progress = byte_bar();
@@ -239,17 +260,21 @@ fn copy(from: &Path, to: &Path, may_lack_sum: bool) -> Result<String, Error> {
     let mut expected = Vec::new();
     source.read_to_end(&mut expected)?;
     if has_sum && !may_lack_sum && expected != sum.as_slice() {
-        let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
         return Err(Error::General(format!(
             "expected sha256 {}, got {}",
             hex(&expected),
             hex(&sum)
         )));
     }
+    target.finish()?;
     let read = file::open(to)?.read(&|_| true, &mut |_, _, _| Ok::<_, BoltError>(()));
     read.map_err(|error| file::damaged(from, &error))?;
-    target.sync_all()?;
-    Ok(sum.iter().map(|byte| format!("{byte:02x}")).collect())
+    Ok(hex(&sum))
+}
+
+/// Formats a checksum.
+pub(crate) fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 #[cfg(test)]

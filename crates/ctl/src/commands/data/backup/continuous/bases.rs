@@ -14,8 +14,9 @@ use super::super::catalog::{self, Point};
 use super::super::frames::Writer;
 use super::super::metrics::Metrics;
 use super::super::store::{Store, blocking};
+use super::super::transfer::Uploaded;
 use super::retention::Retention;
-use super::{Failures, POLL_INTERVAL, Place, RETRY_DELAY_MAX, Uploader};
+use super::{Failures, POLL_INTERVAL, Place, RETRY_DELAY, RETRY_DELAY_MAX, Uploader};
 use crate::client::{Repeat, Session, now};
 use crate::error::Error;
 use crate::go;
@@ -29,6 +30,8 @@ impl Uploader<'_> {
         // Schedule by the monotonic clock, so that a jump of the cluster's time neither adds bases nor stops them.
         let (mut base, mut due) = (None, now());
         let mut deleted_at = None;
+        // The first checks follow each other quickly, because most mistakes show at the start.
+        let (mut check_at, mut check_interval) = (now(), RETRY_DELAY);
         loop {
             sleep(POLL_INTERVAL).await;
             // Wait until the cluster has confirmed the chain that was resumed.
@@ -43,20 +46,29 @@ impl Uploader<'_> {
                 deleted_at = Some(now());
             }
             // Wait for the chain's first segment: a restarted uploader can continue only after a segment.
-            if self.uploaded.borrow().as_ref().is_none_or(|it| it.chain != place.chain) {
-                continue;
-            }
+            let uploaded = self.uploaded.borrow().clone().filter(|it| it.chain == place.chain);
+            let Some(uploaded) = uploaded else { continue };
             let has_base = self.restorable.borrow().as_ref() == Some(&place.chain);
-            if has_base && now() < due {
+            let begun = now();
+            if has_base && begun < due.min(check_at) {
                 continue;
             }
-            let begun = now();
-            match self.renew_base(&place, base, out).await {
+            let is_recent = |at: &Point| match Some(*at) == base {
+                true => begun < due,
+                false => !self.time_left(*at, &place).is_zero(),
+            };
+            match Box::pin(self.renew_base(&uploaded, is_recent, out)).await {
                 Ok(at) => {
-                    (base, due) = (Some(at), begun + self.time_left(at, &place));
+                    check_interval = self.args.check_interval.min(2 * check_interval);
+                    check_at = now() + check_interval;
                     failures.end();
                     self.update_metrics(|metrics| metrics.base_failures = 0);
-                    self.delete_expired(&mut retention, &place).await;
+                    if Some(at) != base || begun >= due {
+                        // Check at once that the new base is listed.
+                        (base, due, check_at) =
+                            (Some(at), begun + self.time_left(at, &place), begun);
+                        self.delete_expired(&mut retention, &place).await;
+                    }
                 }
                 Err(error) => {
                     self.report(&mut failures, &error);
@@ -76,20 +88,14 @@ impl Uploader<'_> {
         self.args.every.saturating_sub(age)
     }
 
-    /// Uploads a base, unless the chain has a recent one other than `outdated`. Returns the position of the base.
+    /// Uploads a base, unless the chain has an intact one that `is_recent`. Returns the position of the base.
     async fn renew_base(
         &self,
         place: &Place,
-        outdated: Option<Point>,
+        is_recent: impl Fn(&Point) -> bool,
         out: &mut dyn Write,
     ) -> Result<Point, Error> {
-        let catalog = self.newest_objects().await?;
-        let spans = catalog.spans();
-        let newest = spans.iter().rfind(|span| span.chain == &*place.chain);
-        let base = newest.and_then(|span| span.bases.last()).map(|base| base.at);
-        drop(spans);
-        let is_recent = |at: &Point| Some(*at) != outdated && !self.time_left(*at, place).is_zero();
-        let base = match base.filter(is_recent) {
+        let base = match self.check(place).await?.filter(is_recent) {
             Some(at) => {
                 if self.restorable.borrow().is_none() {
                     writeln!(out, "Continuing {}/{}", self.store.location, place.chain)?;
@@ -110,9 +116,13 @@ impl Uploader<'_> {
     /// Deletes what is not needed for the last `--retain`. A failure is only a warning.
     async fn delete_expired(&self, retention: &mut Retention, place: &Place) {
         let deleted = retention.prune(&self.client, &self.store, &place.chain);
-        if let Err(error) = Box::pin(deleted).await {
+        let deleted = Box::pin(deleted).await;
+        if let Err(error) = &deleted {
             eprintln!("Warning: old objects are kept: {error}");
         }
+        self.update_metrics(|it| {
+            it.delete_failures = if deleted.is_ok() { 0 } else { it.delete_failures + 1 }
+        });
     }
 
     /// Requests the state of a member. After a failed base, the endpoints take turns, because the member that the client
@@ -169,8 +179,9 @@ impl Uploader<'_> {
             sender.send(None).await.ok();
             Ok(())
         };
-        let ((), name) = tokio::try_join!(read, written)?;
-        Ok((name, at))
+        let ((), object) = tokio::try_join!(read, written)?;
+        self.expect(&object);
+        Ok((object.name, at))
     }
 }
 
@@ -179,7 +190,7 @@ fn write_base(
     store: &Store,
     name: &str,
     mut parts: mpsc::Receiver<Option<StatePart>>,
-) -> io::Result<String> {
+) -> io::Result<Uploaded> {
     let mut writer = Writer::create(store, name)?;
     while let Some(part) = parts.blocking_recv().ok_or(io::ErrorKind::Interrupted)? {
         writer.write(&part)?;

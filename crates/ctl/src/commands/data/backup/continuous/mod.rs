@@ -1,24 +1,25 @@
-//! `backup run --continuous`: uploads the committed log about every second, and a base at longer intervals.
+//! `backup run --continuous`: uploads the committed log every `--upload-interval`, and a base at longer intervals.
 //!
 //! Three loops run independently, so that a slow bucket or a large base does not make the reader miss entries:
 //!
 //! ```text
 //! members ── ReadLog ──► follow ──► queue ──► upload_log ──► segments
-//!         ── ReadState ───────────► maintain_bases ────────► bases; deletes what has expired
+//!         ── ReadState ───────────► maintain_bases ────────► bases; checks the backup, and deletes what has expired
 //! ```
 //! The uploader keeps nothing on its own disk. After a restart, it continues after its cluster's newest segment. If no
 //! member can continue there, it starts a new chain, and the time until that chain's first base is a gap.
 //!
 //! - [`bases`]: when bases are uploaded, and how
+//! - [`check`]: whether the backup still has what was uploaded
 //! - [`retention`]: which objects have expired
 //!
 //! **Invariant:** segments are uploaded in order, and pages leave the queue only when their segment is durable.
 
 mod bases;
+mod check;
 mod retention;
 
 use std::cell::{Cell, RefCell};
-use std::cmp::Reverse;
 use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::io::{self, Write};
@@ -28,9 +29,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::select_ok;
+use quorate_proto::quorate::command::command::Body;
 use quorate_proto::quorate::operate::operate_client::OperateClient;
-use quorate_proto::quorate::operate::{LogCursor, LogEntry, LogPage, ReadLogRequest, StateDigest};
+use quorate_proto::quorate::operate::{LogCursor, LogEntry, LogPage, ReadLogRequest};
+use quorate_zookeeper::Command as TreeCommand;
 use tokio::net::TcpListener;
+use tokio::sync::Notify;
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 use tonic::Code;
 use tonic::transport::Channel;
@@ -38,9 +42,11 @@ use tonic::transport::Channel;
 use super::args::RunArgs;
 use super::catalog::{self, Catalog, Owner, Point};
 use super::frames::Writer;
-use super::history::{self, Relation};
 use super::metrics::{self, Metrics};
-use super::store::{Store, blocking};
+use super::owner::{self, CLOCK_SKEW_MS_MAX, Cluster};
+use super::replay;
+use super::store::{Listing, Store, blocking};
+use super::transfer::Uploaded;
 use crate::client::{Client, Session};
 use crate::commands::keys::history::Time;
 use crate::error::Error;
@@ -48,13 +54,11 @@ use crate::flags::GlobalFlags;
 use crate::terminal::signals::Signals;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-const UPLOAD_INTERVAL: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// While the cluster is idle, an empty segment is uploaded at this interval, to show that nothing is missing.
-const IDLE_INTERVAL_MS: u64 = 10_000;
-
-/// A clock that is further behind the backup than this causes a warning.
-const CLOCK_SKEW_MS_MAX: u64 = 10_000;
+/// Without writes, segments only show that nothing is missing. The interval between them doubles within these bounds.
+const IDLE_MS_MIN: u64 = 700;
+const IDLE_MS_MAX: u64 = 10_000;
 
 /// The delay after a failure doubles up to this limit.
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(60);
@@ -84,6 +88,7 @@ struct Queued {
     page: LogPage,
     /// The memory that it uses.
     bytes: usize,
+    has_writes: bool,
     end: Place,
 }
 
@@ -96,28 +101,48 @@ impl Queued {
             entry.proposal = Bytes::copy_from_slice(&entry.proposal);
             bytes += size_of::<LogEntry>() + entry.proposal.len();
         }
-        Queued { page, bytes, end }
+        let has_writes = !page.entries.iter().all(is_heartbeat);
+        Queued { page, bytes, has_writes, end }
     }
+}
+
+/// Whether `entry` only advances the clock, or renews leases and sessions. A restore renews them anyway.
+fn is_heartbeat(entry: &LogEntry) -> bool {
+    replay::decode(entry.index, entry.proposal.clone()).is_ok_and(|proposal| {
+        proposal.groups.iter().flat_map(|group| &group.commands).all(|command| {
+            match &command.body {
+                Some(Body::LeaseRenew(_)) => true,
+                Some(Body::Zookeeper(bytes)) => {
+                    matches!(TreeCommand::decode(bytes), Some(TreeCommand::RenewSessions(_)))
+                }
+                _ => false,
+            }
+        })
+    })
 }
 
 struct Uploader<'a> {
     args: &'a RunArgs,
     store: Store,
     client: Client,
-    /// The ends of the chains that existed at the start, newest first, until one of them is chosen.
-    candidates: RefCell<Vec<Place>>,
     /// Whether the cluster has sent a page.
     has_read: Cell<bool>,
-    /// The owner of the next chain, unless the incarnation has changed.
-    next_owner: Cell<Option<Owner>>,
+    /// `None` until the cluster's history has been found, at the start and after each gap.
+    owner: Cell<Option<Owner>>,
+    /// The position after which no member could continue.
+    refused: Cell<Option<LogCursor>>,
     /// The end of what was read from the cluster; `None` if the next page starts a chain.
     read: RefCell<Option<Place>>,
     /// The lowest time for the next page. It keeps the backup in order if a clock is set back.
     earliest_ms: Cell<u64>,
-    /// Whether the user has been warned that the cluster's time is behind `earliest_ms`.
-    is_clock_reported: Cell<bool>,
-    /// The end of what is in the backup.
+    /// The end of what this process has uploaded.
     uploaded: RefCell<Option<Place>>,
+    /// The recent objects, as they were uploaded or first listed.
+    expected: RefCell<Listing>,
+    /// Starts an upload before its interval is over.
+    flush: Notify,
+    /// The current interval between segments without writes.
+    idle_ms: Cell<u64>,
     queue: RefCell<VecDeque<Queued>>,
     /// The chain that is known to have a base for its newest entries.
     restorable: RefCell<Option<Rc<str>>>,
@@ -135,7 +160,7 @@ pub(super) async fn run(
     let mut signals = Signals::install()?;
     let location = store.location.clone();
     let metrics_dir = args.metrics_dir.as_deref().or(location.directory());
-    let metrics = Metrics { gaps: Some(0), ..Metrics::read(metrics_dir) };
+    let metrics = Metrics { gaps: Some(0), histories: 0, ..Metrics::read(metrics_dir) };
     match metrics.write(metrics_dir) {
         // The backup's own directory may be full, and only a running uploader deletes what has expired.
         Err(error) if args.metrics_dir.is_none() => eprintln!("Warning: {error}"),
@@ -145,12 +170,14 @@ pub(super) async fn run(
         args,
         store,
         client: Client::new(flags)?,
-        candidates: RefCell::default(),
+        expected: RefCell::default(),
+        flush: Notify::new(),
         has_read: Cell::default(),
-        next_owner: Cell::default(),
+        owner: Cell::default(),
+        refused: Cell::default(),
         read: RefCell::default(),
         earliest_ms: Cell::default(),
-        is_clock_reported: Cell::default(),
+        idle_ms: Cell::default(),
         uploaded: RefCell::default(),
         queue: RefCell::default(),
         restorable: RefCell::default(),
@@ -162,24 +189,18 @@ pub(super) async fn run(
         let failed = |error| Error::General(format!("cannot listen on {address}: {error}"));
         listener = Some(TcpListener::bind(address).await.map_err(failed)?);
     }
-    let mut serving = Box::pin(metrics::serve(listener, &uploader.metrics));
-    tokio::select! {
-        () = uploader.resume() => {}
-        never = &mut serving => match never {},
-        () = signals.next() => return Ok(()),
-    }
     tokio::select! {
         error = Box::pin(uploader.follow()) => return Err(error),
         never = uploader.upload_log() => match never {},
-        never = &mut serving => match never {},
+        never = Box::pin(metrics::serve(listener, &uploader.metrics)) => match never {},
         error = Box::pin(uploader.maintain_bases(out)) => return Err(error.into()),
         () = signals.next() => {}
     }
     let last_upload = async {
         // Limit the final read, so that the queue is uploaded even if the cluster is down.
         let read = async { while uploader.read_page().await.is_ok_and(|has_more| has_more) {} };
-        timeout(UPLOAD_INTERVAL, read).await.ok();
-        uploader.upload_queue(0).await
+        timeout(RETRY_DELAY, read).await.ok();
+        uploader.upload_queue(true).await
     };
     timeout(STOP_TIMEOUT, Box::pin(last_upload)).await.map_err(|_| Error::Deadline)?
 }
@@ -197,7 +218,7 @@ impl Failures {
 
     /// A delay that grows with the number of failures.
     fn delay(&self) -> Duration {
-        (UPLOAD_INTERVAL * (1 << self.count.min(10)) / 2).min(RETRY_DELAY_MAX)
+        (RETRY_DELAY * (1 << self.count.min(10)) / 2).min(RETRY_DELAY_MAX)
     }
 
     fn end(&mut self) {
@@ -235,73 +256,69 @@ impl Uploader<'_> {
         let Some(uploaded) = self.uploaded.borrow().clone() else { return };
         if self.restorable.borrow().as_ref() == Some(&uploaded.chain) {
             let last_success = uploaded.current_ms / 1000;
-            self.update_metrics(|it| *it = Metrics { last_success, failures: 0, ..*it });
+            self.update_metrics(|it| {
+                *it = Metrics { last_success, failures: 0, has_progress: true, ..*it }
+            });
         }
     }
 
-    async fn newest_objects(&self) -> Result<Catalog, Error> {
+    fn report_gap(&self, from: Time, cause: &str) {
+        eprintln!("Warning: the backup has a gap from {from} until the next base: {cause}");
+        self.update_metrics(|metrics| {
+            metrics.gaps = metrics.gaps.map(|gaps| gaps + 1);
+            metrics.last_gap = Time::now().unix_ms / 1000;
+        });
+    }
+
+    /// Finds the cluster's history, and the segment after which it continues.
+    async fn resume(&self) -> Result<(), Error> {
+        // Do not list the bucket again and again while the cluster is down.
+        owner::read_log(&self.client, None).await?;
         let store = self.store.clone();
-        blocking(move || Catalog::read_newest(&store)).await
-    }
-
-    /// Finds the segments after which the backup may continue.
-    async fn resume(&self) {
-        let mut failures = Failures::of("read the backup");
-        let catalog = loop {
-            match self.newest_objects().await {
-                Ok(catalog) => break catalog,
-                Err(error) => self.report(&mut failures, &error),
-            }
-            sleep(failures.delay()).await;
-        };
-        failures.end();
-        let end = |chain: &str| {
-            let last = catalog.last_segment(chain)?;
-            let current_ms =
-                if last.end.unix_ms <= Time::now().unix_ms { last.end.unix_ms } else { 0 };
+        let catalog = blocking(move || Catalog::read_newest(&store)).await?;
+        // Ask after the listing, so that the cluster is past all that another uploader has saved.
+        let cluster = Cluster::ask(&self.client).await?;
+        let owner = cluster.claim_history(self.args, &self.store, &catalog).await?;
+        self.store.warn_if_unencrypted(catalog.objects());
+        let own = catalog.only(|id| id == owner.history());
+        let ends = own.chains().filter_map(|chain| {
+            let last = own.last_segment(chain)?;
+            let current_ms = last.end.unix_ms.min(Time::now().unix_ms);
             Some(Place { chain: chain.into(), cursor: last.cursor, point: last.end, current_ms })
-        };
-        let mut ends: Vec<Place> = catalog.chains().filter_map(end).collect();
-        ends.sort_unstable_by_key(|end| Reverse((end.point.unix_ms, end.point.index)));
-        self.candidates.replace(ends);
-        self.earliest_ms.set(catalog.spans().last().map_or(0, |span| span.end.unix_ms));
+        });
+        let end = ends.max_by_key(|end| (end.point.unix_ms, end.point.index));
+        let is_refused = |end: &Place| self.refused.get().is_some_and(|it| it == end.cursor);
+        self.read.replace(end.filter(|end| !is_refused(end)));
+        // A new chain must count as the newer one.
+        self.earliest_ms.set(own.spans().last().map_or(0, |span| span.end.unix_ms + 1));
+        self.owner.set(Some(owner));
+        Ok(())
     }
 
-    /// Continues the chain that is most closely related to the cluster, because the newest may be another cluster's.
-    async fn choose_chain(&self) -> Result<(), Error> {
-        let candidates = self.candidates.borrow().clone();
-        let Some(mut chosen) = candidates.first() else { return Ok(()) };
-        let own = history::read_log(&self.client, None).await?.end.unwrap_or_default();
-        let (mut closest, mut foreign) = (None, Vec::new());
-        for end in candidates.iter().filter(|end| end.cursor.incarnation == own.incarnation) {
-            let relation = Relation::of(&self.client, end.cursor).await?;
-            match relation {
-                Relation::Foreign => foreign.push(Owner::of(&end.chain)),
-                Relation::Earlier if foreign.contains(&Owner::of(&end.chain)) => continue,
-                _ => {}
-            }
-            if Some(relation) > closest {
-                (closest, chosen) = (Some(relation), end);
-            }
-            if relation == Relation::Confirmed {
-                break;
-            }
+    /// Ends the current chain. The history is looked up again once the queue is uploaded.
+    fn end_chain(&self, cause: &str) {
+        self.owner.set(None);
+        if let Some(end) = self.read.take() {
+            self.refused.set(Some(end.cursor));
+            self.report_gap(end.point.time(), cause);
         }
-        self.read.replace(Some(chosen.clone()));
-        self.uploaded.replace(Some(chosen.clone()));
-        self.candidates.take();
-        Ok(())
+        self.flush.notify_one();
     }
 
     /// Reads the log into the queue. Returns only with an error that the user has to correct.
     async fn follow(&self) -> Error {
         let mut failures = Failures::of("read the log");
+        let mut bucket_failures = Failures::of("read the backup");
         loop {
             let queued_bytes: usize = self.queue.borrow().iter().map(|it| it.bytes).sum();
+            if queued_bytes >= SEGMENT_BYTES {
+                self.flush.notify_one();
+            }
             if queued_bytes < QUEUE_BYTES_MAX {
                 match self.read_page().await {
                     Ok(has_more) => {
                         failures.end();
+                        bucket_failures.end();
                         if has_more {
                             continue;
                         }
@@ -315,35 +332,32 @@ impl Uploader<'_> {
                         (false, Some(Code::PermissionDenied | Code::InvalidArgument)) => {
                             return error;
                         }
+                        // The bucket has failed.
+                        _ if self.owner.get().is_none() && matches!(error, Error::General(_)) => {
+                            self.report(&mut bucket_failures, &error);
+                            sleep(bucket_failures.delay()).await;
+                        }
                         _ => self.report(&mut failures, &error),
                     },
                 }
             }
-            sleep(POLL_INTERVAL).await;
+            sleep(POLL_INTERVAL.min(self.args.upload_interval)).await;
         }
     }
 
     /// Adds the next page to the queue. Returns whether more can be read at once.
     async fn read_page(&self) -> Result<bool, Error> {
-        self.choose_chain().await?;
+        let Some(owner) = self.owner.get() else {
+            let is_uploaded = self.queue.borrow().is_empty();
+            if is_uploaded {
+                Box::pin(self.resume()).await?;
+            }
+            return Ok(is_uploaded);
+        };
         let before = self.read.borrow().clone();
         let page = match self.request_page(before.as_ref().map(|place| place.cursor)).await {
             Err(Error::Rpc(status)) if status.code() == Code::OutOfRange => {
-                let mut owner = before.as_ref().and_then(|place| Owner::of(&place.chain));
-                if Relation::of_refusal(&status) == Relation::Foreign {
-                    owner = owner.map(|owner| Owner { branch: Some(fastrand::u32(..)), ..owner });
-                }
-                self.next_owner.set(owner);
-                let time = before.map(|place| place.point).unwrap_or_default().time();
-                let cause = status.message();
-                eprintln!("Warning: the backup has a gap from {time} until the next base: {cause}");
-                self.update_metrics(|metrics| {
-                    metrics.gaps = metrics.gaps.map(|gaps| gaps + 1);
-                    metrics.last_gap = Time::now().unix_ms / 1000;
-                });
-                self.read.replace(None);
-                // The new chain must count as the newer one.
-                self.earliest_ms.update(|unix_ms| unix_ms + 1);
+                self.end_chain(status.message());
                 return Ok(true);
             }
             page => page?,
@@ -351,19 +365,25 @@ impl Uploader<'_> {
         let (cursor, has_more) = (page.end.unwrap_or_default(), page.digest.is_none());
         let known = before.as_ref().map(|place| place.point).unwrap_or_default();
         let point = page.digest.as_ref().map_or(Point { index: cursor.index, ..known }, Point::of);
-        let point = Point { unix_ms: self.advance_time(page.digest.as_ref()), ..point };
+        let is_set_back = !has_more && point.unix_ms + CLOCK_SKEW_MS_MAX < self.earliest_ms.get();
+        if is_set_back || cursor.incarnation != owner.incarnation {
+            self.end_chain("the cluster's clock was set back");
+            return Ok(false);
+        }
+        self.earliest_ms.update(|unix_ms| unix_ms.max(point.unix_ms));
+        let point = Point { unix_ms: self.earliest_ms.get(), ..point };
         let current_ms = match &page.digest {
             Some(digest) => digest.time_unix_ms.min(Time::now().unix_ms),
             None => before.as_ref().map_or(0, |place| place.current_ms),
         };
-        let new_chain = || {
-            let owner = self.next_owner.get().filter(|it| it.incarnation == cursor.incarnation);
-            let owner = owner.unwrap_or(Owner { incarnation: cursor.incarnation, branch: None });
-            catalog::new_chain_name(point.unix_ms, owner).into()
-        };
+        let new_chain = || catalog::new_chain_name(point.unix_ms, owner).into();
         let chain = before.map_or_else(new_chain, |it| it.chain);
         let end = Place { chain, cursor, point, current_ms };
         self.has_read.set(true);
+        if self.uploaded.borrow().as_ref().is_none_or(|it| it.chain != end.chain) {
+            // The base waits for the first segment.
+            self.flush.notify_one();
+        }
         self.read.replace(Some(end.clone()));
         let mut queue = self.queue.borrow_mut();
         match queue.back_mut() {
@@ -376,25 +396,9 @@ impl Uploader<'_> {
         Ok(has_more)
     }
 
-    /// The time for the end of a page: that of its digest, unless the backup already has a later one.
-    fn advance_time(&self, digest: Option<&StateDigest>) -> u64 {
-        let earliest_ms = self.earliest_ms.get();
-        let Some(unix_ms) = digest.map(|digest| digest.time_unix_ms) else { return earliest_ms };
-        let is_behind = unix_ms + CLOCK_SKEW_MS_MAX < earliest_ms;
-        if !self.is_clock_reported.replace(is_behind) && is_behind {
-            let [now, end] = [unix_ms, earliest_ms].map(|unix_ms| Time { unix_ms });
-            eprintln!(
-                "Warning: the cluster's time, {now}, is before the end of the backup, {end}. Until then, --time is \
-                 unreliable; move the uploader to a new directory or prefix"
-            );
-        }
-        self.earliest_ms.set(unix_ms.max(earliest_ms));
-        self.earliest_ms.get()
-    }
-
     /// Reads a page from the current member, or from any other if that member no longer has the entries.
     async fn request_page(&self, after: Option<LogCursor>) -> Result<LogPage, Error> {
-        let error = match history::read_log(&self.client, after).await {
+        let error = match owner::read_log(&self.client, after).await {
             Err(error) if code_of(&error) == Some(Code::OutOfRange) => error,
             page => return page,
         };
@@ -416,46 +420,58 @@ impl Uploader<'_> {
 
     async fn upload_log(&self) -> Infallible {
         let mut failures = Failures::of("upload the log");
-        let mut ticks = interval(UPLOAD_INTERVAL);
+        let mut ticks = interval(self.args.upload_interval);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
-            ticks.tick().await;
-            match self.upload_queue(IDLE_INTERVAL_MS).await {
-                Ok(()) => failures.end(),
-                Err(error) => self.report(&mut failures, &error),
+            tokio::select! {
+                _ = ticks.tick() => {}
+                () = self.flush.notified() => {}
             }
+            while let Err(error) = self.upload_queue(self.owner.get().is_none()).await {
+                self.report(&mut failures, &error);
+                sleep(RETRY_DELAY).await;
+            }
+            failures.end();
         }
     }
 
-    /// Uploads the pages that are in the queue now. A segment without entries is uploaded only if it advances the time
-    /// by more than `idle_ms`.
-    async fn upload_queue(&self, idle_ms: u64) -> Result<(), Error> {
+    /// Uploads the pages that are in the queue now. Pages without writes may wait, unless they are the last ones.
+    async fn upload_queue(&self, is_last: bool) -> Result<(), Error> {
+        let has_writes = self.queue.borrow().iter().any(|queued| queued.has_writes);
+        if !has_writes && !is_last && self.is_upload_recent() {
+            return Ok(());
+        }
         let mut left = self.queue.borrow().len();
         while left > 0 {
             let (pages, end) = self.next_segment();
             let first = pages.iter().flat_map(|page| &page.entries).next();
-            let is_recent = |uploaded: &Place| {
-                uploaded.chain == end.chain
-                    && end.point.unix_ms <= uploaded.point.unix_ms + idle_ms
-                    && end.current_ms.abs_diff(uploaded.current_ms) <= idle_ms
+            let after = first.map_or(end.cursor.index, |entry| entry.index - 1);
+            let name = catalog::segment_name(&end.chain, after, end.point, end.cursor);
+            let (store, count) = (self.store.clone(), pages.len());
+            let written = move || {
+                write_segment(&store, &name, &pages).map_err(|error| store.failure(&name, &error))
             };
-            let count = pages.len();
-            if first.is_some() || !self.uploaded.borrow().as_ref().is_some_and(is_recent) {
-                let after = first.map_or(end.cursor.index, |entry| entry.index - 1);
-                let name = catalog::segment_name(&end.chain, after, end.point, end.cursor);
-                let store = self.store.clone();
-                blocking(move || {
-                    write_segment(&store, &name, &pages)
-                        .map_err(|error| store.failure(&name, &error))
-                })
-                .await?;
-                self.uploaded.replace(Some(end));
-                self.publish_progress();
-            }
+            self.expect(&blocking(written).await?);
+            self.uploaded.replace(Some(end));
+            self.publish_progress();
             self.queue.borrow_mut().drain(..count);
             left = left.saturating_sub(count);
         }
+        self.idle_ms.update(|idle_ms| {
+            if has_writes { 0 } else { 2 * idle_ms }.clamp(IDLE_MS_MIN, IDLE_MS_MAX)
+        });
         Ok(())
+    }
+
+    /// Whether the cluster was last read within the idle interval of the last segment.
+    fn is_upload_recent(&self) -> bool {
+        let (read, uploaded) = (self.read.borrow(), self.uploaded.borrow());
+        let Some((read, uploaded)) = read.as_ref().zip(uploaded.as_ref()) else { return false };
+        let queued_bytes: usize = self.queue.borrow().iter().map(|it| it.bytes).sum();
+        uploaded.chain == read.chain
+            && queued_bytes < SEGMENT_BYTES
+            && read.point.unix_ms <= uploaded.point.unix_ms + self.idle_ms.get()
+            && read.current_ms.abs_diff(uploaded.current_ms) <= self.idle_ms.get()
     }
 
     /// The first pages of the queue, which must not be empty, and their end.
@@ -474,10 +490,10 @@ impl Uploader<'_> {
     }
 }
 
-fn write_segment(store: &Store, name: &str, pages: &[LogPage]) -> io::Result<()> {
+fn write_segment(store: &Store, name: &str, pages: &[LogPage]) -> io::Result<Uploaded> {
     let mut writer = Writer::create(store, name)?;
     pages.iter().try_for_each(|page| writer.write(page))?;
-    writer.finish().map(drop)
+    writer.finish()
 }
 
 fn code_of(error: &Error) -> Option<Code> {
@@ -491,6 +507,25 @@ fn code_of(error: &Error) -> Option<Code> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn renewals_are_no_writes() {
+        use prost::Message;
+        use quorate_proto::etcdserverpb::PutRequest;
+        use quorate_proto::quorate::command::{Group, LeaseRenew, Proposal};
+        let of = |bodies: Vec<Body>| {
+            let group = Group {
+                commands: bodies.into_iter().map(Into::into).collect(),
+                ..Group::default()
+            };
+            let proposal =
+                Proposal { groups: vec![group], ..Proposal::default() }.encode_to_vec().into();
+            is_heartbeat(&LogEntry { proposal, ..LogEntry::default() })
+        };
+        let renewal = || Body::LeaseRenew(LeaseRenew::default());
+        assert!(of(vec![]) && of(vec![renewal()]));
+        assert!(!of(vec![renewal(), Body::Put(PutRequest::default())]));
+    }
 
     /// Regression: under light writes, the queue used several times its limit.
     #[test]

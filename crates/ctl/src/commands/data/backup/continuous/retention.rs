@@ -4,13 +4,17 @@
 //! clock, so comparing them would not reveal a jump. Instead, an age is a sum of intervals, each of which counts only as
 //! far as the clocks agree on it, and at most as `--every`.
 //!
-//! **Invariant:** only chains of the cluster's own history are pruned, and only their bases make others expire.
+//! **Invariant:** only the cluster's own bases make objects expire. A history that it continues keeps its last moment,
+//! and any other history keeps everything.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
+use super::super::args::UPLOAD_INTERVAL_MAX;
 use super::super::catalog::{self, Base, CHAINS, Catalog, Owner, Point};
-use super::super::history::{self, Relation};
+use super::super::history::Histories;
+use super::super::labels::Id;
+use super::super::owner::{self, Relation};
 use super::super::store::{Store, blocking};
 use crate::client::{Client, now};
 use crate::error::Error;
@@ -61,26 +65,33 @@ impl Retention {
     ) -> Result<(), Error> {
         let (listed, store) = (store.clone(), store.clone());
         let (mut catalog, stored_ms) = blocking(move || {
-            let stored_ms = listed.list_dated(CHAINS)?;
-            Ok((Catalog::of(stored_ms.keys().cloned().collect()), stored_ms))
+            let chains = listed.list(CHAINS)?;
+            let names = chains.keys().cloned().chain(Catalog::list_rest(&listed)?.into_keys());
+            Ok((
+                Catalog::of(names),
+                chains.into_iter().map(|(name, it)| (name, it.unix_ms)).collect(),
+            ))
         })
         .await?;
+        let inherited = expired_in_parents(&catalog, Owner::history_of(current));
         self.compare_chains(client, &catalog, current).await?;
         for chain in self.foreign_chains(&catalog, current) {
             catalog.forget(&chain);
             if self.reported.insert(chain.clone()) {
                 eprintln!(
-                    "Warning: --retain does not apply to {}/{chain}, which may be from another cluster, or from before \
-                     a restore. Delete it once you no longer need it",
+                    "Warning: --retain does not apply to the end of {}/{chain}, which is from before a restore, or \
+                     from another cluster. Delete it once you no longer need it",
                     store.location
                 );
             }
         }
         let cluster_ms =
-            history::read_log(client, None).await?.digest.unwrap_or_default().time_unix_ms;
+            owner::read_log(client, None).await?.digest.unwrap_or_default().time_unix_ms;
         let cutoff = self.cutoff(&catalog, &stored_ms, Clocks { local: now(), cluster_ms });
         blocking(move || {
-            store.delete(cutoff.map(|cutoff| catalog.expired(cutoff)).unwrap_or_default())?;
+            if let Some(cutoff) = cutoff {
+                store.delete([catalog.expired(cutoff), inherited].concat())?;
+            }
             catalog.chains().for_each(|chain| store.remove_abandoned(chain));
             Ok(())
         })
@@ -99,7 +110,7 @@ impl Retention {
         self.is_own.retain(|chain, _| is_same && catalog.last_segment(chain).is_some());
         for chain in catalog.chains().filter(|chain| *chain != current) {
             if let Some(last) = catalog.last_segment(chain)
-                && owner.is_some_and(|owner| owner.incarnation == last.cursor.incarnation)
+                && Owner::of(chain) == owner
             {
                 let relation = Relation::of(client, last.cursor).await?;
                 if relation != Relation::Earlier {
@@ -157,6 +168,17 @@ impl Retention {
     }
 }
 
+/// What expires in the histories that `own` continues, once `own` alone covers `--retain`: all but their last moments.
+fn expired_in_parents(catalog: &Catalog, own: Id) -> Vec<String> {
+    let histories = Histories::of(catalog);
+    // Until then, the parent of a drill may only be between two segments.
+    let own = histories
+        .get(own)
+        .filter(|own| interval(own.start_ms, own.end.unix_ms) > 2 * UPLOAD_INTERVAL_MAX);
+    let parents = histories.0.iter().filter(|it| own.is_some_and(|own| own.continues(it)));
+    parents.flat_map(|parent| catalog.only(|id| id == parent.id).expired(parent.end)).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use quorate_proto::quorate::operate::LogCursor;
@@ -184,7 +206,7 @@ mod tests {
             (base_name("continuous/0-a-0", at), stored[index] * HOUR_MS)
         };
         let stored_ms: BTreeMap<_, _> = (0..6).map(base).collect();
-        let catalog = Catalog::of(stored_ms.keys().cloned().collect());
+        let catalog = Catalog::of(stored_ms.keys().cloned());
         retention.cutoff(&catalog, &stored_ms, now).map(|at| at.index)
     }
 
@@ -205,6 +227,19 @@ mod tests {
                 assert_eq!(cutoff(&mut three_hours(), named, stored, now), expected, "{what}");
             }
         }
+    }
+
+    #[test]
+    fn a_silent_parent_keeps_only_its_last_moment() {
+        use super::super::super::catalog::tests::names;
+        let expired = |more: &str| {
+            let facts = ["histories/b-born-0", "histories/b-parent-a-15000"].map(str::to_owned);
+            let objects = names(&format!("a:b1 a:1-3 a:b5 a:3-9 b:b20 {more}"));
+            expired_in_parents(&Catalog::of(objects.into_iter().chain(facts)), Id(0xb))
+        };
+        assert_eq!(expired("b:20-500"), names("a:b1 a:1-3"));
+        assert_eq!(expired("b:20-30"), names(""));
+        assert_eq!(expired("b:20-500 a:9-16"), names(""));
     }
 
     #[test]

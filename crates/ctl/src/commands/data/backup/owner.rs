@@ -1,0 +1,294 @@
+//! Finds the history that a running cluster owns in a backup, or starts one.
+//!
+//! Ids alone do not tell. Clusters with the same flags have the same cluster id, and they even share an incarnation if
+//! they were restored from the same file, or started from copies of one disk. So the cluster must also descend from the
+//! end of the history, and have one of its members at the same address.
+
+use std::cmp::Reverse;
+
+use quorate_proto::etcdserverpb::MemberListRequest;
+use quorate_proto::etcdserverpb::cluster_client::ClusterClient;
+use quorate_proto::quorate::operate::history_client::HistoryClient;
+use quorate_proto::quorate::operate::operate_client::OperateClient;
+use quorate_proto::quorate::operate::{ListChangesRequest, LogCursor, LogPage, ReadLogRequest};
+use tonic::{Code, Status};
+
+use super::args::{RunArgs, UPLOAD_INTERVAL_MAX};
+use super::catalog::{Catalog, Owner, Point};
+use super::history::{Histories, History};
+use super::labels::{Fact, Id};
+use super::replay;
+use super::store::{Store, blocking};
+use crate::client::{Client, Repeat};
+use crate::error::Error;
+
+/// If the cluster's clock is further behind its continuous backup than this, it starts a new history.
+pub(super) const CLOCK_SKEW_MS_MAX: u64 = 10_000;
+
+/// A running cluster at one moment.
+pub(super) struct Cluster<'c> {
+    client: &'c Client,
+    pub(super) cursor: LogCursor,
+    pub(super) now: Point,
+    members: Vec<u32>,
+}
+
+impl<'c> Cluster<'c> {
+    pub(super) async fn ask(client: &'c Client) -> Result<Cluster<'c>, Error> {
+        let page = read_log(client, None).await?;
+        let request = MemberListRequest { linearizable: true };
+        let list = client.call(Repeat::Safe, &request, |session, request| async move {
+            ClusterClient::new(session.channel).member_list(request).await
+        });
+        let mut members = Vec::new();
+        for member in list.await?.members {
+            // Leave out the scheme, which changes when TLS is turned on.
+            let addresses = member.client_ur_ls.iter().filter_map(|url| url.split("://").last());
+            members.extend(
+                addresses.map(|it| crc32c::crc32c(format!("{} {it}", member.id).as_bytes())),
+            );
+        }
+        let now = Point::of(&page.digest.unwrap_or_default());
+        Ok(Cluster { client, cursor: page.end.unwrap_or_default(), now, members })
+    }
+
+    /// Finds or starts this cluster's history, and records its facts.
+    pub(super) async fn claim_history(
+        &self,
+        args: &RunArgs,
+        store: &Store,
+        catalog: &Catalog,
+    ) -> Result<Owner, Error> {
+        let histories = Histories::of(catalog);
+        let is_ahead =
+            |it: &History| args.continuous && it.end.unix_ms > self.now.unix_ms + CLOCK_SKEW_MS_MAX;
+        let (id, mut facts) = match self.closest(catalog, &histories).await? {
+            // The cluster has moved, or runs on a copy of a disk. Only the original can tell, by saving more.
+            Some(found) if !self.has_member_of(catalog, found.id) => {
+                (self.new_id(catalog, &histories), parents(&histories, found, self.now.unix_ms))
+            }
+            // Times must not decrease within a history. Allow for the last segment of a second uploader.
+            Some(found) if is_ahead(found) => {
+                let (now, end) = (self.now.time(), found.end.time());
+                eprintln!(
+                    "Warning: the cluster's time, {now}, is before the end of the backup, {end}; a new history continues it"
+                );
+                let until_ms = end.unix_ms + UPLOAD_INTERVAL_MAX.as_secs() * 1000;
+                (self.new_id(catalog, &histories), parents(&histories, found, until_ms))
+            }
+            Some(found) => (found.id, found.facts.clone()),
+            None => {
+                let id = self.new_id(catalog, &histories);
+                (id, self.origin(&histories, id).await?)
+            }
+        };
+        for &other in args.supersede.iter().filter(|other| **other != id) {
+            match histories.get(other) {
+                Some(other) => facts.extend(parents(&histories, other, other.end.unix_ms)),
+                None => {
+                    eprintln!("Warning: --supersede: {} has no history {other}", store.location)
+                }
+            }
+        }
+        self.record(store, catalog, id, facts).await?;
+        Ok(Owner::new(self.cursor.incarnation, id))
+    }
+
+    /// Stores the current members and those of `facts` that the backup lacks.
+    pub(super) async fn record(
+        &self,
+        store: &Store,
+        catalog: &Catalog,
+        id: Id,
+        mut facts: Vec<Fact>,
+    ) -> Result<(), Error> {
+        let known: Vec<Fact> = catalog.facts_of(id).collect();
+        facts.extend(self.members.iter().copied().map(Fact::Member));
+        if !facts.iter().chain(&known).any(|fact| matches!(fact, Fact::Born { .. })) {
+            facts.push(Fact::Born { unix_ms: 0 });
+        }
+        facts.retain(|fact| {
+            !known.contains(fact)
+                && !matches!(fact, Fact::Parent { id: parent, .. } if *parent == id)
+        });
+        let store = store.clone();
+        blocking(move || facts.iter().try_for_each(|fact| store.create_empty(&fact.name(id)))).await
+    }
+
+    /// The history that this cluster most certainly descends from.
+    async fn closest<'h>(
+        &self,
+        catalog: &Catalog,
+        histories: &'h Histories,
+    ) -> Result<Option<&'h History>, Error> {
+        let mut related = Vec::new();
+        for history in &histories.0 {
+            let relation = self.relation(history).await?;
+            let is_continued = histories.0.iter().any(|other| other.continues(history));
+            if relation != Relation::Foreign {
+                related.push((
+                    (self.has_member_of(catalog, history.id), relation, Reverse(is_continued)),
+                    history,
+                ));
+            }
+        }
+        Ok(related.into_iter().max_by_key(|(rank, _)| *rank).map(|(_, history)| history))
+    }
+
+    async fn relation(&self, history: &History) -> Result<Relation, Error> {
+        let Some(end) = history.cursor.filter(|end| end.incarnation == self.cursor.incarnation)
+        else {
+            return Ok(Relation::Foreign);
+        };
+        let relation = Relation::of(self.client, end).await?;
+        if relation != Relation::Earlier {
+            return Ok(relation);
+        }
+        let mut differs = history.end.revision > self.now.revision || end.term > self.cursor.term;
+        // The times of revisions outlast the log.
+        if let Some(claim) = history.last_claim.filter(|claim| claim.written_ms != 0) {
+            differs |= self
+                .written_ms(claim.revision.cast_signed())
+                .await
+                .is_some_and(|it| it != claim.written_ms);
+        }
+        Ok(if differs { Relation::Foreign } else { relation })
+    }
+
+    /// When `revision` was written, if the cluster can tell.
+    pub(super) async fn written_ms(&self, revision: i64) -> Option<u64> {
+        let (key, range_end) = ("\0".into(), "\0".into());
+        let request = ListChangesRequest {
+            key,
+            range_end,
+            limit: 1,
+            before_revision: revision + 1,
+            before_index: 0,
+        };
+        let list = self.client.call(Repeat::Safe, &request, |session, request| async move {
+            HistoryClient::new(session.channel).list(request).await
+        });
+        let change = list.await.ok()?.changes.pop()?;
+        (change.revision == revision && change.time_unix_ms != 0).then_some(change.time_unix_ms)
+    }
+
+    /// True also if no member is recorded.
+    fn has_member_of(&self, catalog: &Catalog, id: Id) -> bool {
+        let recorded: Vec<Fact> =
+            catalog.facts_of(id).filter(|fact| matches!(fact, Fact::Member(_))).collect();
+        recorded.is_empty()
+            || self.members.iter().any(|member| recorded.contains(&Fact::Member(*member)))
+    }
+
+    /// An unused id. It is not random, because two uploaders of one cluster must agree on it.
+    fn new_id(&self, catalog: &Catalog, histories: &Histories) -> Id {
+        let mut id = Owner { incarnation: self.cursor.incarnation, branch: None }.history();
+        while id == Id::UNOWNED || histories.get(id).is_some() || !self.has_member_of(catalog, id) {
+            id = Id(crc32c::crc32c(format!("{id} {:?}", self.members).as_bytes()));
+        }
+        id
+    }
+
+    /// The facts for the new history `id`. A restored cluster continues its parent and that one's successors.
+    async fn origin(&self, histories: &Histories, id: Id) -> Result<Vec<Fact>, Error> {
+        let parent = Id::parent_of(self.cursor.incarnation);
+        let restored_ms = self.started_ms(true).await?;
+        // Without its first entries, a branch cannot tell a second restore from a cluster that has lost writes.
+        let is_branch = Owner::new(self.cursor.incarnation, id).branch.is_some();
+        let until_ms = restored_ms.or((!is_branch).then_some(self.now.unix_ms));
+        let mut facts = Vec::new();
+        if let Some((parent, until_ms)) = histories.get(parent).zip(until_ms) {
+            for history in
+                histories.0.iter().filter(|it| it.id == parent.id || it.continues(parent))
+            {
+                facts.extend(parents(histories, history, until_ms));
+            }
+        }
+        // A cluster that took over from etcd is older than its log.
+        let born_ms =
+            self.started_ms(false).await?.or(restored_ms.filter(|_| parent == Id::UNOWNED));
+        facts.extend(born_ms.map(|unix_ms| Fact::Born { unix_ms }));
+        Ok(facts)
+    }
+
+    /// The time of the cluster's first entry; `None` if that is purged, or if `is_imported` is wrong.
+    async fn started_ms(&self, is_imported: bool) -> Result<Option<u64>, Error> {
+        // Imported data counts as entry 1 of term 0, and keeps the clock of its source.
+        let start = LogCursor { index: is_imported.into(), term: 0, checksum: 0, ..self.cursor };
+        let entries = match read_log(self.client, Some(start)).await {
+            Err(Error::Rpc(status)) if status.code() == Code::OutOfRange => return Ok(None),
+            page => page?.entries,
+        };
+        let proposals =
+            entries.into_iter().flat_map(|entry| replay::decode(entry.index, entry.proposal));
+        let mut times =
+            proposals.map(|it| if is_imported { it.time_of_day_ms } else { it.time_unix_ms });
+        Ok(times.find(|unix_ms| *unix_ms != 0))
+    }
+}
+
+/// The facts with which a history continues `parent`, and all that `parent` continues.
+fn parents(histories: &Histories, parent: &History, until_ms: u64) -> Vec<Fact> {
+    let earlier =
+        histories.0.iter().filter(|it| parent.continues(it)).map(|it| (it.id, it.end.unix_ms));
+    earlier
+        .chain([(parent.id, until_ms)])
+        .map(|(id, until_ms)| Fact::Parent { id, until_ms })
+        .collect()
+}
+
+/// Returns the number of histories that a restore has to choose from. Warns if that differs from the `reported` number.
+pub(super) fn count_histories(store: &Store, catalog: &Catalog, own: Id, reported: u64) -> u64 {
+    let mut histories = Histories::of(catalog);
+    // Warn even before the first base.
+    histories.0.iter_mut().for_each(|history| history.has_data |= history.id == own);
+    let heads = histories.heads(|_| true);
+    let count = heads.len() as u64;
+    if count > 1 && count != reported {
+        let others = heads.iter().filter(|it| it.id != own);
+        let others: String = others.map(|it| format!("\n  {}", histories.describe(it))).collect();
+        eprintln!(
+            "Warning: this cluster has the separate history {own} in {}, so a restore needs --history. Give each \
+             cluster its own prefix, or add --supersede=ID if this one replaces another:{others}",
+            store.location
+        );
+    }
+    count
+}
+
+/// How a position relates to a cluster, from the least to the most closely related.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Relation {
+    /// It belongs to another history.
+    Foreign,
+    /// The cluster has the same ids and is past the position, but no longer has the log to compare it with.
+    Earlier,
+    /// The cluster's log contains it.
+    Confirmed,
+}
+
+impl Relation {
+    pub(super) async fn of(client: &Client, cursor: LogCursor) -> Result<Relation, Error> {
+        match read_log(client, Some(cursor)).await {
+            Err(Error::Rpc(status)) if status.code() == Code::OutOfRange => {
+                Ok(Relation::of_refusal(&status))
+            }
+            page => page.map(|_| Relation::Confirmed),
+        }
+    }
+
+    /// Interprets an `OutOfRange` from `ReadLog`. Its two causes differ only in their text.
+    fn of_refusal(status: &Status) -> Relation {
+        if status.message().contains("has purged") { Relation::Earlier } else { Relation::Foreign }
+    }
+}
+
+/// Reads a page of the log from the current member. Without a cursor, it has only the cluster's position and time.
+pub(super) async fn read_log(client: &Client, after: Option<LogCursor>) -> Result<LogPage, Error> {
+    let (request, bytes_max) = (ReadLogRequest { after }, client.response_bytes_max());
+    let page = client.call(Repeat::Safe, &request, |session, request| async move {
+        let mut operate = OperateClient::new(session.channel).max_decoding_message_size(bytes_max);
+        operate.read_log(request).await
+    });
+    page.await
+}
