@@ -128,15 +128,8 @@ impl Machines {
             format!("--listen-peer-urls=https://127.0.0.1:{}", machine.peer_port),
             format!("--listen-metrics-urls=http://127.0.0.1:{}", machine.metrics_port),
         ]);
-        let certificates = self.certificates.display();
-        for port in ["", "peer-"] {
-            extra.extend([
-                format!("--{port}cert-file={certificates}/tls.crt"),
-                format!("--{port}key-file={certificates}/tls.key"),
-                format!("--{port}trusted-ca-file={certificates}/ca.crt"),
-                format!("--{port}client-cert-auth"),
-            ]);
-        }
+        extra.extend(self.tls_flags(""));
+        extra.extend(self.tls_flags("peer-"));
         // Holding this lock makes the relays wait until the process id is known.
         let mut pids = self.pids.lock();
         let server = Server::launch(Launch {
@@ -151,6 +144,17 @@ impl Machines {
         });
         pids[at] = server.process_id();
         self.all[at].server = Some(server);
+    }
+
+    /// The flags for the client port, or with `peer-` for the peer port.
+    pub(super) fn tls_flags(&self, port: &str) -> [String; 4] {
+        let certificates = self.certificates.display();
+        [
+            format!("--{port}cert-file={certificates}/tls.crt"),
+            format!("--{port}key-file={certificates}/tls.key"),
+            format!("--{port}trusted-ca-file={certificates}/ca.crt"),
+            format!("--{port}client-cert-auth"),
+        ]
     }
 
     /// The client addresses of these machines, separated by commas.

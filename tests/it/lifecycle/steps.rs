@@ -1,7 +1,7 @@
 //! The procedures and faults. Each begins and ends with three healthy members, and is followed by a check.
 
-use std::mem;
 use std::time::Duration;
+use std::{fs, mem};
 
 use quorate_client::Tls;
 use rustix::process::Signal;
@@ -9,9 +9,10 @@ use rustix::process::Signal;
 use super::machines::{MACHINES, Machine};
 use super::operator::{Operator, note};
 use super::pki;
-use super::services::{BACKUP_DIR, PASSWORD, Restore, TTL};
+use super::process::{Kind, Process};
+use super::services::{Access, BACKUP_DIR, PASSWORD, Restore, TTL};
 use crate::support::certificates::Authority;
-use crate::support::server::program_under_test;
+use crate::support::server::{Launch, Server, program_under_test};
 
 #[derive(Clone, Copy)]
 pub(super) struct Step {
@@ -33,7 +34,10 @@ pub(super) const STEPS: &[Step] = &[
     Step { name: "shrink", run: |it| resize_and_return(it, 1) },
     Step { name: "compact", run: compact_missed_changes },
     Step { name: "quota", run: exhaust_quota },
-    Step { name: "restore-backup", run: restore_backup },
+    Step { name: "restore-backup", run: |it| restore_backup(it, restore_all) },
+    Step { name: "restore-late", run: |it| restore_backup(it, restore_one_late) },
+    Step { name: "drill", run: drill },
+    Step { name: "empty-bucket", run: empty_bucket },
     Step { name: "restore-snapshot", run: |it| restore_snapshot(it, Restore::ByRunbook) },
     Step { name: "restore-at-once", run: |it| restore_snapshot(it, Restore::AtOnce) },
     Step { name: "restore-unraised", run: |it| restore_snapshot(it, Restore::Unraised) },
@@ -219,15 +223,66 @@ fn exhaust_quota(operator: &mut Operator) {
     operator.is_outage = false;
 }
 
-fn restore_backup(operator: &mut Operator) {
+/// `quoratectl` restores for members of its own release.
+fn ensure_upgraded(operator: &mut Operator) {
+    if operator.machines.program != program_under_test() {
+        upgrade(operator);
+    }
+}
+
+/// Restores a copy beside the cluster, and backs it up to the same directory by mistake.
+fn drill(operator: &mut Operator) {
+    let name = format!("drill{}", operator.next_number());
+    let mut launch = Launch::alone(&program_under_test(), &operator.home().join(&name), &[]);
+    launch.addresses.client_url = launch.addresses.client_url.replace("http:", "https:");
+    launch.extra.extend(operator.machines.tls_flags(""));
+    operator.ctl(&format!("backup restore {BACKUP_DIR} --data-dir={name} --name=alone"));
+    let access =
+        Access::new(operator.home(), "drill", launch.addresses.client_url.clone()).for_root();
+    let line = format!(
+        "backup run --continuous --dir={BACKUP_DIR} --every=2s --retain=2s --metrics-dir={name}"
+    );
+    let copy = (Server::launch(launch), Process::start(name, Kind::Daemon, access.ctl(&line)));
+    let ids = operator.until("a restore asks for the history", |_| {
+        let error = access.ctl(&format!("backup verify {BACKUP_DIR}")).output().unwrap().stderr;
+        let error = String::from_utf8(error).unwrap();
+        let ids: Vec<_> =
+            error.split("  --history=").skip(1).map(|rest| rest[..8].to_owned()).collect();
+        if ids.len() == 2 { Ok(ids) } else { Err(error) }
+    });
+    operator.check();
+    drop(copy);
+    operator.ctl(&format!("backup verify {BACKUP_DIR} --all --history={}", ids[0]));
+    for chain in fs::read_dir(operator.home().join(BACKUP_DIR).join("continuous")).unwrap() {
+        let chain = chain.unwrap().path();
+        if chain.to_str().unwrap().contains(&ids[1]) {
+            fs::remove_dir_all(chain).unwrap();
+        }
+    }
+    operator.ctl(&format!("backup verify {BACKUP_DIR}"));
+}
+
+fn empty_bucket(operator: &mut Operator) {
+    let lost = format!("lost{}", operator.next_number());
+    fs::rename(operator.home().join(BACKUP_DIR), operator.home().join(lost)).unwrap();
+    operator.until("a new base is saved", |operator| {
+        let listed = operator.ctl(&format!("backup list {BACKUP_DIR}"));
+        if listed.contains("\ncontinuous") { Ok(()) } else { Err(listed) }
+    });
+    operator.ctl(&format!("backup verify {BACKUP_DIR} --all"));
+}
+
+fn restore_backup(operator: &mut Operator, start: fn(&mut Operator, &str)) {
+    ensure_upgraded(operator);
     // The last check has seen the uploader report these settings as saved.
     let saved = operator.until("the settings are read", |it| it.store().settings());
-    restore(operator, &format!("backup restore {BACKUP_DIR}"), Restore::ByRunbook);
+    restore(operator, &format!("backup restore {BACKUP_DIR}"), Restore::ByRunbook, start);
     assert_eq!(operator.until("the settings are read", |it| it.store().settings()), saved);
 }
 
 /// The restore loses changes of the settings, and half of the time a change of leaders.
 fn restore_snapshot(operator: &mut Operator, kind: Restore) {
+    ensure_upgraded(operator);
     let saved = operator.ctl("backup run --dir=snapshots --once");
     let file = saved.split([' ', ':']).find(|word| word.ends_with(".db")).unwrap();
     // Enough revisions that the restored cluster does not reach them again during the check.
@@ -243,10 +298,10 @@ fn restore_snapshot(operator: &mut Operator, kind: Restore) {
         Restore::ByRunbook | Restore::AtOnce => "--bump-revision=1000000000 --mark-compacted",
         Restore::Unraised => "",
     };
-    restore(operator, &format!("snapshot restore {file} {flags}"), kind);
+    restore(operator, &format!("snapshot restore {file} {flags}"), kind, restore_all);
 }
 
-fn restore(operator: &mut Operator, command: &str, kind: Restore) {
+fn restore(operator: &mut Operator, command: &str, kind: Restore, start: fn(&mut Operator, &str)) {
     note("stopping all members");
     operator.is_outage = true;
     let members = operator.members();
@@ -259,14 +314,31 @@ fn restore(operator: &mut Operator, command: &str, kind: Restore) {
     }
     // Even a hasty restore takes longer than the interval of the examples' probes, which is how they notice it.
     operator.pause(if kind == Restore::ByRunbook { TTL } else { Duration::from_secs(2) });
-    for at in members {
-        operator.wipe(at);
+    members.iter().for_each(|&at| operator.wipe(at));
+    operator.services.iter_mut().for_each(|service| service.expect_restore(kind));
+    start(operator, command);
+    operator.settle("the restore", |_| ());
+}
+
+fn restore_all(operator: &mut Operator, command: &str) {
+    for at in operator.members() {
         operator.ctl(&format!("{command} {}", operator.machines.restore_flags(at)));
     }
-    operator.services.iter_mut().for_each(|service| service.expect_restore(kind));
     note("starting the restored members");
     operator.start_cluster();
-    operator.settle("the restore", |_| ());
+}
+
+/// Restores one member. Either it or an empty member starts later than a new cluster would wait.
+fn restore_one_late(operator: &mut Operator, command: &str) {
+    let members = operator.members();
+    let restored = members[operator.random.usize(1..3)];
+    note(&format!("m{restored} is restored, and m{} is late", members[2]));
+    operator.ctl(&format!("{command} {}", operator.machines.restore_flags(restored)));
+    members[..2].iter().for_each(|&at| operator.machines.launch(at, "existing"));
+    operator.pause(Duration::from_secs(8));
+    operator.machines.launch(members[2], "existing");
+    operator.until_healthy();
+    operator.until_balanced();
 }
 
 /// Checks the services while the leader has the fault that `set` turns on and off, and while a follower has it.
