@@ -56,7 +56,8 @@ impl MetricsPage {
         })
     }
 
-    fn is_set(&self, name: &str) -> bool {
+    /// Whether the gauge `name` is above zero.
+    pub(crate) fn is_set(&self, name: &str) -> bool {
         self.sum(name).unwrap_or_default() > 0.0
     }
 

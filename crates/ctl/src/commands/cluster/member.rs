@@ -1,7 +1,7 @@
 //! `member`: lists and changes the members of the cluster.
 //!
-//! All subcommands except `init` and `replace` also exist in etcdctl, and print the same messages. `replace` prints the
-//! settings of the new member, and waits until that member is a voter.
+//! All subcommands except `init`, `replace` and `check-rollout` also exist in etcdctl, and print the same messages.
+//! `replace` prints the settings of the new member, and waits until that member is a voter.
 
 use std::ffi::OsString;
 use std::io::Write;
@@ -19,6 +19,7 @@ use quorate_proto::etcdserverpb::{
 use quorate_proto::quorate::operate::operate_client::OperateClient;
 use quorate_proto::quorate::operate::{AddReplicaRequest, ReplaceRequest};
 
+use super::rollout::{self, RolloutArgs};
 use crate::client::{Client, Repeat};
 use crate::commands::keys::kv::is_serializable;
 use crate::commands::{client_and_format, printer, reader_and_format};
@@ -85,6 +86,8 @@ enum MemberVerb {
         #[arg(value_name = "MEMBER_ID")]
         arguments: Vec<String>,
     },
+    /// Check that restarting the members one by one would keep the majority
+    CheckRollout(RolloutArgs),
     /// Replace a member with a new one, and wait until the new one is a voter
     Replace {
         /// URLs at which other members reach the new one, separated by commas
@@ -130,6 +133,7 @@ pub(crate) async fn run(
             let new = NewMember { peer_urls, name: name.clone() };
             return replace(id, new, !no_wait, flags, out).await;
         }
+        MemberVerb::CheckRollout(args) => return rollout::run(args, flags, out).await,
         MemberVerb::Add { peer_urls, learner, replica, arguments } => {
             let [name] = &arguments[..] else {
                 let text = if arguments.is_empty() {
