@@ -284,6 +284,33 @@ groups:
         annotations:
           summary: "The continuous backup on {{ $labels.instance }} cannot save a base, so its log keeps growing."
           action: "Check the free space and the output of quoratectl backup run."
+      - alert: QuorateBackupDeleteFails
+        expr: quorate_backup_delete_failures > 0
+        for: 3h
+        labels: {severity: warning}
+        annotations:
+          summary: "The backup on {{ $labels.instance }} cannot delete old objects, so it keeps growing."
+          action: "Check the permissions of the bucket and the output of quoratectl backup run."
+      - alert: QuorateBackupAmbiguous
+        expr: quorate_backup_histories > 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The backup on {{ $labels.instance }} shares its location with another cluster, so a restore needs --history."
+          action: "quoratectl backup list shows the histories. See 'Histories' in docs/backups.md."
+      - alert: QuorateBackupVerifyFails
+        expr: quorate_backup_verify_failures > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "The backup on {{ $labels.instance }} has failed its verification, and may not be restorable."
+          action: "Check the output of quoratectl backup verify, in the journal or the log of its job."
+      - alert: QuorateBackupUnverified
+        expr: time() - quorate_backup_verify_last_success_timestamp_seconds > 3 * 86400
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The backup on {{ $labels.instance }} has not been verified for three days."
+          action: "Check quorate-backup-verify.timer, or the CronJob of the chart."
       - alert: QuorateBackupGap
         # Not the increase of a counter: most gaps are found at a start, before the first scrape.
         expr: time() - max_over_time(quorate_backup_last_gap_timestamp_seconds[1h]) < 3600
