@@ -17,6 +17,9 @@ imagePullSecrets: []
 
 # Three members tolerate one failure, five tolerate two. Changing this later needs `member add` or `member remove`.
 members: 3
+# Members that never vote, in the StatefulSet NAME-replica, with the service NAME-replica-client. They have the settings
+# of the voters. Each needs `member add --replica`.
+readReplicas: 0
 # A member whose volume is empty or damaged replaces its former self. Members then never form a cluster by themselves:
 # run `quoratectl member init` in every pod after the first install. See docs/self-repair.md.
 selfRepair: true
@@ -66,6 +69,17 @@ podSecurityContext:
 podDisruptionBudget:
   enabled: true
   maxUnavailable: 1
+
+# A job that refuses upgrades and rollbacks that would take the majority. It must reach port 2381 of the members.
+# Helm's --no-hooks skips it once.
+upgradeCheck:
+  enabled: true
+  # How long the same members must have been ready. This exceeds the pause between two restarts of a rollout.
+  stableFor: 15s
+  podLabels: {}
+  podAnnotations: {}
+  resources:
+    requests: {cpu: 50m, memory: 64Mi}
 
 # The service NAME-client, which has a port for each API and selects the members that are ready.
 service:
@@ -132,11 +146,21 @@ backup:
     every: 1h
     # How far back moments can be restored.
     retain: 48h
+    # The interval between uploads of the log, from 100ms to 1m. The default is 1s.
+    uploadInterval: ""
   periodic:
     schedule: "0 * * * *"
     keep: 48
     # A backup that hangs must not prevent the next ones. Raise this if a snapshot takes hours.
     activeDeadlineSeconds: 10800
+  # A CronJob that checks that the backup can be restored.
+  verify:
+    # As "30 3 * * *". Without it, there is no such job.
+    schedule: ""
+    # For encrypted backups: a secret whose entry backup.key is the private key of age.
+    identitySecret: ""
+    # Further flags of `backup verify`, as --all or --max-age=3h.
+    extraArgs: []
   # Public keys of age. Without any, backups are not encrypted.
   encryptTo: []
   bucket:
@@ -156,7 +180,7 @@ backup:
     className: ""
   # Further flags of `backup run`.
   extraArgs: []
-  # The remaining settings apply to the restore job, too.
+  # The remaining settings apply to the jobs that verify and restore, too.
   # With authentication but without client certificates, set QUORATECTL_USER to root:PASSWORD from a secret.
   extraEnv: []
   extraVolumes: []
@@ -167,10 +191,18 @@ backup:
   nodeSelector: {}
   tolerations: []
 
-# Restores from backup.bucket or backup.volume, and raises the revision. Follow the steps in docs/kubernetes.md.
+# Restores a backup, and raises the revision. Follow the steps in docs/kubernetes.md.
 restore:
   # none; stop, which stops members and backups; or run, which also restores into a new volume for the first member.
   step: none
+  # The source, if it is not this release's own backup: s3://BUCKET/PREFIX, which is read with the other settings of
+  # backup.bucket, or an existing claim.
+  fromUrl: ""
+  fromClaim: ""
+  # Instead of a backup, after the majority was lost: the pod whose data starts a new cluster, as NAME-2.
+  fromPod: ""
+  # One of several histories in the source, as `backup list` names it. Use --set-string.
+  history: ""
   # As 2026-12-26T14:05:07Z. The default is the newest moment.
   time: ""
   # For encrypted backups: a secret whose entry backup.key is the private key of age.
@@ -180,7 +212,7 @@ restore:
 
 monitoring:
   # These two need the Prometheus Operator. Add the labels by which your Prometheus selects them.
-  # With backups, this also adds what their alerts need. Periodic backups need kube-state-metrics for that.
+  # With backups, this also adds what their alerts need. CronJobs need kube-state-metrics for that.
   podMonitor:
     enabled: false
     labels: {}

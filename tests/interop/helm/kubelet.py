@@ -12,8 +12,11 @@ import shlex
 import shutil
 import socket
 import subprocess
+import sys
+import tempfile
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass
 from http.client import HTTPConnection, HTTPException
 from pathlib import Path
@@ -24,7 +27,7 @@ import yaml
 DEPLOY = Path(__file__).resolve().parents[3] / "deploy"
 CHART = DEPLOY / "helm/quorate"
 NAMESPACE = "shop"
-TIMEOUT_SECONDS = 60
+TIMEOUT_SECONDS = 180
 
 Object = dict[str, Any]
 
@@ -69,12 +72,14 @@ class Release:
     """What `helm install` would create and print."""
 
     objects: list[Object]
+    hooks: list[Object]
     notes: str
 
     @staticmethod
     def render(name: str, values: Object, chart: Path = CHART) -> "Release":
         release = json.loads(helm(values, "install", name, str(chart), "--dry-run=client", "--output=json"))
-        return Release([it for it in yaml.safe_load_all(release["manifest"]) if it], release["info"]["notes"])
+        objects = [it for it in yaml.safe_load_all(release["manifest"]) if it]
+        return Release(objects, [yaml.safe_load(it["manifest"]) for it in release.get("hooks", [])], release["info"]["notes"])
 
     def all(self, kind: str) -> list[Object]:
         return [it for it in self.objects if it["kind"] == kind]
@@ -124,7 +129,7 @@ class Kubelet:
     def address(self, pod: str, host: str, number: int) -> str:
         """Resolves an address as `pod` would. The client service always chooses the first member."""
         suffix = rf"(?:\.{NAMESPACE}\.svc)?"
-        if member := re.fullmatch(rf"({self.name}-\d)\.{self.name}{suffix}", host):
+        if member := re.fullmatch(rf"(({self.name}(?:-replica)?)-\d)\.\2{suffix}", host):
             pod = member[1]
         elif re.fullmatch(f"{self.name}-client{suffix}", host):
             pod = f"{self.name}-0"
@@ -151,7 +156,7 @@ class Kubelet:
         claims = [it["metadata"]["name"] for it in workload["spec"].get("volumeClaimTemplates", [])]
         volumes = [{"name": it, "persistentVolumeClaim": {"claimName": f"{it}-{name}"}} for it in claims]
         paths = {it["name"]: self.volume(name, it) for it in volumes + spec.get("volumes", [])}
-        mounts = {it["mountPath"]: paths[it["name"]] for it in container["volumeMounts"]}
+        mounts = {it["mountPath"]: paths[it["name"]] for it in container.get("volumeMounts", [])}
 
         def mounted(path: re.Match[str]) -> str:
             for mount, directory in mounts.items():
@@ -169,11 +174,11 @@ class Kubelet:
         for source in container.get("envFrom", []):
             secret = self.root / "secrets" / source["secretRef"]["name"]
             env |= {entry.name: entry.read_text() for entry in secret.iterdir()}
-        for variable in container["env"]:
+        for variable in container.get("env", []):
             if "value" in variable:
                 env[variable["name"]] = translate(variable["value"])
             else:
-                assert variable["valueFrom"] == {"fieldRef": {"fieldPath": "metadata.name"}}, variable
+                assert variable["valueFrom"]["fieldRef"]["fieldPath"] == "metadata.name", variable
                 env[variable["name"]] = name
         command = [translate(word) for word in container["command"] + container["args"]]
         self.pods[name] = Pod(container, command, env, translate)
@@ -244,3 +249,17 @@ class Kubelet:
     def logs(self) -> str:
         """The end of each pod's log."""
         return "".join(f"\n--- {log.name}\n{log.read_text()[-3000:]}" for log in sorted(self.root.glob("*.log")))
+
+
+@contextmanager
+def kubelet_for(name: str) -> Iterator[Kubelet]:
+    """A kubelet in a temporary directory. After a failure, it prints the logs of its pods."""
+    with tempfile.TemporaryDirectory() as root:
+        kubelet = Kubelet(Path(root), name)
+        try:
+            yield kubelet
+        except Exception:
+            print(kubelet.logs(), file=sys.stderr)
+            raise
+        finally:
+            kubelet.kill_all()

@@ -8,11 +8,9 @@ import signal
 import socket
 import ssl
 import struct
-import sys
 import tempfile
 import unittest
-from collections.abc import Iterator
-from contextlib import closing, contextmanager
+from contextlib import closing
 from http.client import HTTPConnection
 from pathlib import Path
 
@@ -28,6 +26,7 @@ from kubelet import (
     Object,
     Release,
     helm,
+    kubelet_for,
     run,
     until,
 )
@@ -104,6 +103,10 @@ EVERYTHING: Object = {
         for it in ("podMonitor", "prometheusRule", "dashboard")
     },
 }
+VERIFIED: Object = {
+    "readReplicas": 2,
+    "backup": TO_VOLUME["backup"] | {"verify": {"schedule": "@daily", "identitySecret": "backup-key"}},
+}
 MINIMAL: Object = {
     "selfRepair": False,
     "autoCompactionRetention": 0,
@@ -111,20 +114,6 @@ MINIMAL: Object = {
     "podDisruptionBudget": {"enabled": False},
     "tls": {"mode": "cert-manager", "clientCertAuth": False, "certManager": {"issuerRef": {"name": "acme"}}},
 }
-
-
-@contextmanager
-def kubelet_for(name: str) -> Iterator[Kubelet]:
-    """A kubelet in a temporary directory. After a failure, it prints the logs of its pods."""
-    with tempfile.TemporaryDirectory() as root:
-        kubelet = Kubelet(Path(root), name)
-        try:
-            yield kubelet
-        except Exception:
-            print(kubelet.logs(), file=sys.stderr)
-            raise
-        finally:
-            kubelet.kill_all()
 
 
 def hosts_in(release: Release) -> set[str]:
@@ -155,16 +144,16 @@ def assert_backup_alert(release: Release, series: dict[str, str], alert: str | N
 class Rendering(unittest.TestCase):
     def test_objects_are_valid_and_members_accept_their_flags(self) -> None:
         sets = [{}, MINIMAL, TO_VOLUME, TO_BUCKET, EVERYTHING, EVERYTHING | RESTORE, TO_BUCKET | RESTORE]
-        for values in sets:
+        for values in [*sets, EVERYTHING | VERIFIED]:
             with self.subTest(values=values):
                 helm(values, "lint", "--strict", str(CHART))
                 release = Release.render("db", values)
-                for it in release.objects:
+                for it in release.objects + release.hooks:
                     self.assertEqual(it["metadata"]["namespace"], NAMESPACE)
                     # There are no schemas for the objects of cert-manager and the Prometheus Operator.
                     if "." not in it["apiVersion"]:
                         kubernetes_validate.validate(it, "1.35", strict=True)
-                (container,) = release.one("StatefulSet")["spec"]["template"]["spec"]["containers"]
+                (container,) = release.one("StatefulSet", "db-quorate")["spec"]["template"]["spec"]["containers"]
                 flags = [it.replace("$(POD_NAME)", "db-quorate-0") for it in container["args"]]
                 # The server validates all settings before it opens its log, which ends it here.
                 with self.assertRaisesRegex(CommandError, "open /dev/null/log: not a directory"):
@@ -183,10 +172,36 @@ class Rendering(unittest.TestCase):
             ({"restore": {"step": "stop"}}, "needs a backup"),
             (TO_VOLUME | RESTORE | {"selfRepair": False}, "needs selfRepair"),
             (TO_VOLUME | {"restore": {"step": "stop"}}, "identitySecret is required"),
+            ({"backup": TO_VOLUME["backup"] | {"verify": {"schedule": "@daily"}}}, "verify.identitySecret is required"),
+            ({"readReplicas": 1, "selfRepair": False}, "needs selfRepair"),
+            ({"restore": {"history": "0123abcd"}}, "clear it"),
+            ({"restore": {"step": "run", "fromPod": "db-quorate-3"}}, "to db-quorate-2"),
+            ({"restore": {"step": "run", "fromPod": "db-quorate-1", "fromClaim": "old"}}, "only one of"),
         ]
         for values, message in cases:
             with self.subTest(values=values), self.assertRaisesRegex(CommandError, message):
                 Release.render("db", values)
+
+    def test_restore_reads_another_source_than_the_backup(self) -> None:
+        drill = RESTORE["restore"] | {"fromUrl": "s3://acme/real", "history": "00001234"}
+        release = Release.render("db", TO_VOLUME | {"restore": drill})
+        pod = release.one("Job")["spec"]["template"]["spec"]
+        self.assertLessEqual({"s3://acme/real", "--history=00001234"}, set(pod["containers"][0]["args"]))
+        self.assertNotIn("db-quorate-backup", json.dumps(pod))
+        for name in ("db-quorate-backup", "data-db-quorate-0"):
+            annotations = release.one("PersistentVolumeClaim", name)["metadata"]["annotations"]
+            self.assertIn("Prune=false", annotations["argocd.argoproj.io/sync-options"])
+        job = json.dumps(Release.render("db", TO_BUCKET | {"restore": {"step": "run", "fromClaim": "old"}}).one("Job"))
+        self.assertIn('"claimName": "old"', job)
+        self.assertNotIn("s3://", job)
+
+    def test_old_image_gets_nothing_that_it_lacks(self) -> None:
+        release = Release.render("db", TO_VOLUME | {"image": {"tag": "0.4.0"}})
+        self.assertEqual(release.hooks, [])
+        self.assertNotIn("Probe", json.dumps(release.one("Deployment")))
+
+    def test_upgrade_check_can_be_disabled(self) -> None:
+        self.assertEqual(Release.render("db", {"upgradeCheck": {"enabled": False}}).hooks, [])
 
     def test_selectors_match_members_but_not_backups(self) -> None:
         release = Release.render("db", EVERYTHING)
@@ -219,6 +234,9 @@ class Rendering(unittest.TestCase):
         cases: list[tuple[str, dict[str, str], str | None]] = [
             ("continuous", {saved: current}, None),
             ("continuous", {saved: stuck}, "QuorateBackupOld"),
+            ("continuous", {saved: current, "quorate_backup_delete_failures": "1x240"}, "QuorateBackupDeleteFails"),
+            ("continuous", {saved: current, "quorate_backup_histories": "1x240"}, None),
+            ("continuous", {saved: current, "quorate_backup_histories": "2x240"}, "QuorateBackupAmbiguous"),
             ("continuous", {}, "QuorateBackupMissing"),
             ("periodic", {created: stuck, succeeded: current}, None),
             ("periodic", {created: stuck, succeeded: stuck}, "QuorateBackupOld"),
@@ -228,6 +246,22 @@ class Rendering(unittest.TestCase):
         for mode, series, alert in cases:
             with self.subTest(mode=mode, series=series):
                 assert_backup_alert(Release.render("db", EVERYTHING | {"backup": {"mode": mode}}), series, alert)
+
+    @unittest.skipUnless(shutil.which(PROMTOOL), "there is no promtool")
+    def test_alerts_fire_when_verification_fails(self) -> None:
+        release = Release.render("db", EVERYTHING | VERIFIED)
+        saved = f'quorate_backup_last_success_timestamp_seconds{{namespace="{NAMESPACE}",job="{BACKUP_JOB}"}}'
+        labels = f'{{namespace="{NAMESPACE}",cronjob="db-quorate-verify"}}'
+        scheduled = {"created": 0, "status_last_schedule_time": 60, "status_active": 0}
+        for values, alert in [
+            (scheduled | {"status_last_successful_time": 90}, None),
+            (scheduled | {"status_active": 1}, None),
+            (scheduled, "QuorateBackupVerifyFails"),
+            ({"created": -3 * 86400}, "QuorateBackupUnverified"),
+        ]:
+            series = {f"kube_cronjob_{name}{labels}": f"{value}+0x240" for name, value in values.items()}
+            with self.subTest(values=values):
+                assert_backup_alert(release, series | {saved: "0+60x240"}, alert)
 
     def test_cert_manager_is_asked_for_all_names(self) -> None:
         release = Release.render("db", EVERYTHING)
@@ -381,7 +415,8 @@ class Lifecycle(unittest.TestCase):
     def back_up(self) -> None:
         self.kubelet.start("backup", self.release.one("Deployment"))
         backup = self.kubelet.pods["backup"]
-        until("there is a base", lambda: "continuous" in backup.exec("quoratectl", "backup", "list", "/backup"))
+        for probe in ("livenessProbe", "readinessProbe"):
+            self.kubelet.await_probe(probe, "backup")
         revision = json.loads(self.ctl("put", "late", "1", "--write-out=json"))["header"]["revision"]
         until("the log is saved", lambda: f" to {revision}\n" in backup.exec("quoratectl", "backup", "list", "/backup"))
         (port,) = backup.container["ports"]
@@ -389,8 +424,7 @@ class Lifecycle(unittest.TestCase):
             connection.request("GET", "/metrics")
             self.assertIn(b"\nquorate_backup_continuous_timestamp_seconds ", connection.getresponse().read())
         self.kubelet.write("secrets/backup-key/backup.key", AGE_SECRET)
-        restore = self.kubelet.create("restore", Release.render("db", TO_VOLUME | RESTORE).one("Job"))
-        restore.exec("quoratectl", "backup", "verify", "/backup", "--identity=/etc/quorate/identity/backup.key")
+        self.kubelet.complete("verify", Release.render("db", VERIFIED).one("CronJob")["spec"]["jobTemplate"])
 
     def restore(self) -> None:
         stopped = Release.render("db", TO_VOLUME | {"restore": RESTORE["restore"] | {"step": "stop"}})
@@ -401,7 +435,6 @@ class Lifecycle(unittest.TestCase):
             shutil.rmtree(self.kubelet.root / f"claims/data-{name}")
         self.kubelet.complete("restore", Release.render("db", TO_VOLUME | RESTORE).one("Job"))
         self.start(*self.members)
-        self.kubelet.follow(self.release.notes, "member init")
         self.kubelet.await_probe("readinessProbe", *self.members)
         for name in self.members:
             Client(self.kubelet, self.release, name).read_from_all_apis()

@@ -107,6 +107,9 @@ spec:
         - --continuous
         - --every={{ $backup.continuous.every }}
         - --retain={{ $backup.continuous.retain }}
+        {{- with $backup.continuous.uploadInterval }}
+        - --upload-interval={{ . }}
+        {{- end }}
         - --listen-metrics=0.0.0.0:2381
         {{- else }}
         - --once
@@ -122,6 +125,16 @@ spec:
       ports:
         # Not `metrics`: deploy/kubernetes/prometheus.yaml takes every pod with that port for a member.
         - {name: backup-metrics, containerPort: 2381}
+      {{- if not (include "quorate.image" . | include "quorate.isOld") }}
+      # A new pod with a wrong secret or bucket must not replace one that works.
+      readinessProbe:
+        httpGet: {path: /readyz, port: backup-metrics}
+        timeoutSeconds: 5
+      livenessProbe:
+        httpGet: {path: /livez, port: backup-metrics}
+        timeoutSeconds: 5
+        failureThreshold: 30
+      {{- end }}
       {{- end }}
       env:
         {{- if eq $backup.mode "continuous" }}

@@ -29,15 +29,51 @@
 {{- end -}}
 {{- end -}}
 
-{{- $backup := .Values.backup -}}
-{{- if ne .Values.restore.step "none" -}}
+{{- if int .Values.readReplicas -}}
 {{- if not .Values.selfRepair -}}
+{{- fail "readReplicas needs selfRepair, with which a new pod waits until it is added" -}}
+{{- end -}}
+{{- if gt (len $name) 44 -}}
+{{- fail "readReplicas needs a name of at most 44 characters" -}}
+{{- end -}}
+{{- end -}}
+
+{{- /* The upgrade check knows only the new names of the members. */ -}}
+{{- if and .Release.IsUpgrade (include "quorate.check.image" .) (not (lookup "apps/v1" "StatefulSet" .Release.Namespace $name)) -}}
+{{- range (lookup "apps/v1" "StatefulSet" .Release.Namespace "").items -}}
+{{- if deepEqual .spec.selector.matchLabels (include "quorate.memberLabels" $ | fromYaml) -}}
+{{- fail (printf "the new name %s would replace all members with empty ones; set fullnameOverride=%s, or upgradeCheck.enabled=false" $name .metadata.name) -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+
+{{- $backup := .Values.backup -}}
+{{- $verify := $backup.verify | default dict -}}
+{{- if and $verify.schedule $backup.encryptTo (not $verify.identitySecret) -}}
+{{- fail "backup.verify.identitySecret is required, because backup.encryptTo is set" -}}
+{{- end -}}
+
+{{- $restore := .Values.restore -}}
+{{- $sources := compact (list $restore.fromUrl $restore.fromClaim $restore.fromPod) -}}
+{{- if eq $restore.step "none" -}}
+{{- range list "history" "fromPod" -}}
+{{- if get $restore . -}}
+{{- fail (printf "restore.%s would apply to the next restore, too; clear it with --set restore.%s=" . .) -}}
+{{- end -}}
+{{- end -}}
+{{- else if not .Values.selfRepair -}}
 {{- fail "restore.step needs selfRepair: without it, the empty members could form a cluster without the data" -}}
+{{- else if gt (len $sources) 1 -}}
+{{- fail "set only one of restore.fromUrl, restore.fromClaim and restore.fromPod" -}}
+{{- else if $restore.fromPod -}}
+{{- if not (regexMatch (printf "^%s-[0-%d]$" $name (sub .Values.members 1)) $restore.fromPod) -}}
+{{- fail (printf "restore.fromPod must be one of %s-0 to %s-%d" $name $name (sub .Values.members 1)) -}}
 {{- end -}}
+{{- else if not $sources -}}
 {{- if and (eq $backup.mode "none") (not $backup.bucket.url) (not $backup.volume.existingClaim) -}}
-{{- fail "restore.step needs a backup: set backup.bucket.url or backup.volume.existingClaim" -}}
+{{- fail "restore.step needs a backup: set restore.fromUrl or restore.fromClaim" -}}
 {{- end -}}
-{{- if and $backup.encryptTo (not .Values.restore.identitySecret) -}}
+{{- if and $backup.encryptTo (not $restore.identitySecret) -}}
 {{- fail "restore.identitySecret is required, because backup.encryptTo is set" -}}
 {{- end -}}
 {{- end -}}

@@ -1,3 +1,8 @@
+{{/*
+`helm upgrade --reuse-values` ignores the defaults in values.yaml. So templates must work without the values that were
+added after 0.4.0, and the schema must not require them.
+*/}}
+
 {{/* The name of the StatefulSet and of its headless service, and the prefix of all other names. */}}
 {{- define "quorate.name" -}}
 {{- $default := ternary .Release.Name (printf "%s-quorate" .Release.Name) (contains "quorate" .Release.Name) -}}
@@ -10,10 +15,25 @@ app.kubernetes.io/name: quorate
 app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end }}
 
-{{/* Selects the members, but not the pods that back up or restore. */}}
+{{/* Selects the voters, but neither read replicas nor the pods of jobs. */}}
 {{- define "quorate.memberLabels" -}}
 {{ include "quorate.releaseLabels" . }}
 app.kubernetes.io/component: member
+{{- end }}
+
+{{/* The StatefulSets, as a YAML list: the voters, and the read replicas if there are any. */}}
+{{- define "quorate.groups" -}}
+- name: {{ include "quorate.name" . | quote }}
+  count: {{ int .Values.members }}
+  labels: {{- include "quorate.memberLabels" . | nindent 4 }}
+{{- if int .Values.readReplicas }}
+- name: {{ include "quorate.name" . }}-replica
+  count: {{ int .Values.readReplicas }}
+  isReplica: true
+  labels:
+    {{- include "quorate.releaseLabels" . | nindent 4 }}
+    app.kubernetes.io/component: replica
+{{- end }}
 {{- end }}
 
 {{/* The namespace and labels of an object. It ends inside `labels`, so that the caller can add some. */}}
@@ -54,12 +74,15 @@ The names in the certificate of the members, separated by commas. Members resolv
 connection, so a wildcard is not enough.
 */}}
 {{- define "quorate.dnsNames" -}}
-{{- $name := include "quorate.name" . -}}
-{{- range until (int .Values.members) -}}
+{{- range $at, $group := include "quorate.groups" . | fromYamlArray -}}
+{{- $name := $group.name -}}
+{{- if $at }},{{ end -}}
+{{- range until (int $group.count) -}}
 {{ $name }}-{{ . }}.{{ $name }},{{ $name }}-{{ . }}.{{ $name }}.{{ $.Release.Namespace }}.svc,
 {{- end -}}
-{{- $service := printf "%s-client.%s" $name .Release.Namespace -}}
-{{ $name }}-client,{{ $service }},{{ $service }}.svc,{{ $service }}.svc.{{ .Values.clusterDomain }}
+{{- $service := printf "%s-client.%s" $name $.Release.Namespace -}}
+{{ $name }}-client,{{ $service }},{{ $service }}.svc,{{ $service }}.svc.{{ $.Values.clusterDomain }}
+{{- end -}}
 {{- end }}
 
 {{/* The flags that identify the member `pod` and its cluster. The restore job must use the same ones. */}}
@@ -70,9 +93,14 @@ connection, so a wildcard is not enough.
 {{- range until (int .root.Values.members) -}}
 {{- $peers = append $peers (printf "%s-%d=http%s://%s-%d.%s:2380" $name . $s $name . $name) -}}
 {{- end -}}
+{{- $url := printf "http%s://%s.%s:2380" $s .pod $name -}}
+{{- if .isReplica -}}
+{{- $url = printf "http%s://%s.%s-replica:2380" $s .pod $name -}}
+{{- $peers = append $peers (printf "%s=%s" .pod $url) -}}
+{{- end -}}
 - --name={{ .pod }}
 - --data-dir=/var/lib/quorate/data
-- --initial-advertise-peer-urls=http{{ $s }}://{{ .pod }}.{{ $name }}:2380
+- --initial-advertise-peer-urls={{ $url }}
 - --initial-cluster={{ join "," $peers }}
 - --initial-cluster-token={{ .root.Release.Namespace }}-{{ $name }}
 {{- end }}
@@ -97,15 +125,40 @@ imagePullSecrets: {{- toYaml . | nindent 2 }}
 {{- end }}
 {{- end }}
 
+{{- define "quorate.image" -}}
+{{- $image := .Values.image -}}
+{{ $image.repository }}{{ if $image.digest }}@{{ $image.digest }}{{ else }}:{{ $image.tag | default .Chart.AppVersion }}{{ end }}
+{{- end }}
+
+{{/* Not empty if the tag of the given image names a release before 0.5.0. */}}
+{{- define "quorate.isOld" -}}
+{{- regexFind ":v?0\\.[1-4]([.-]|$)" . -}}
+{{- end }}
+
+{{/* The image of the upgrade check, or nothing. Old releases lack its command, so a downgrade uses the running image. */}}
+{{- define "quorate.check.image" -}}
+{{- if dig "enabled" true (.Values.upgradeCheck | default dict) -}}
+{{- $image := include "quorate.image" . -}}
+{{- if include "quorate.isOld" $image -}}
+{{- with lookup "apps/v1" "StatefulSet" .Release.Namespace (include "quorate.name" .) -}}
+{{- $image = (first .spec.template.spec.containers).image -}}
+{{- end -}}
+{{- end -}}
+{{- if not (include "quorate.isOld" $image) }}{{ $image }}{{ end -}}
+{{- end -}}
+{{- end }}
+
+{{/* The annotations of a claim that must outlive its place in the manifest. Argo CD ignores Helm's. */}}
+{{- define "quorate.keep" -}}
+helm.sh/resource-policy: keep
+argocd.argoproj.io/sync-options: Prune=false,Delete=false
+argocd.argoproj.io/compare-options: IgnoreExtraneous
+{{- end }}
+
 {{/* The fields that all containers share. */}}
 {{- define "quorate.container" -}}
-{{- $image := .Values.image -}}
-{{- if $image.digest -}}
-image: "{{ $image.repository }}@{{ $image.digest }}"
-{{- else -}}
-image: "{{ $image.repository }}:{{ $image.tag | default .Chart.AppVersion }}"
-{{- end }}
-imagePullPolicy: {{ $image.pullPolicy }}
+image: {{ include "quorate.image" . | quote }}
+imagePullPolicy: {{ .Values.image.pullPolicy }}
 securityContext:
   allowPrivilegeEscalation: false
   readOnlyRootFilesystem: true

@@ -48,6 +48,21 @@ spec:
             or max by (namespace) (kube_cronjob_created{{ $cronJob }})
           labels: {job: {{ quote $job }}, instance: {{ quote $name }}}
         {{- end }}
+        {{- if (.Values.backup.verify | default dict).schedule }}
+        {{- $cronJob := printf "{namespace=%q,cronjob=\"%s-verify\"}" .Release.Namespace (include "quorate.name" .) }}
+        - record: quorate_backup_verify_last_success_timestamp_seconds
+          expr: |
+            max by (namespace) (kube_cronjob_status_last_successful_time{{ $cronJob }})
+            or max by (namespace) (kube_cronjob_created{{ $cronJob }})
+          labels: {job: {{ quote $job }}, instance: {{ quote $name }}}
+        # 1 if the last job has ended without a success.
+        - record: quorate_backup_verify_failures
+          expr: |
+            max by (namespace) (kube_cronjob_status_last_schedule_time{{ $cronJob }})
+            > bool on (namespace) quorate_backup_verify_last_success_timestamp_seconds{job={{ quote $job }}}
+            unless on (namespace) kube_cronjob_status_active{{ $cronJob }} > 0
+          labels: {job: {{ quote $job }}, instance: {{ quote $name }}}
+        {{- end }}
         {{- $labels := printf "{namespace=%q,job=%q}" .Release.Namespace $job }}
         - alert: QuorateBackupMissing
           expr: absent(quorate_backup_last_success_timestamp_seconds{{ $labels }})

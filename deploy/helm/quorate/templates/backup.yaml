@@ -7,8 +7,7 @@ kind: PersistentVolumeClaim
 metadata:
   name: {{ $name }}-backup
   {{- include "quorate.metadata" . | nindent 2 }}
-  annotations:
-    helm.sh/resource-policy: keep
+  annotations: {{- include "quorate.keep" . | nindent 4 }}
 spec: {{- include "quorate.claim" $backup.volume | nindent 2 }}
 {{- end }}
 {{- /* Backups stop during a restore, which needs their volume. */ -}}

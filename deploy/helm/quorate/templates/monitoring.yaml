@@ -2,12 +2,13 @@
 {{- $name := include "quorate.name" . -}}
 {{- $monitoring := .Values.monitoring -}}
 {{- if $monitoring.podMonitor.enabled }}
+{{- range include "quorate.groups" . | fromYamlArray }}
 ---
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
 metadata:
-  name: {{ $name }}
-  {{- include "quorate.metadata" . | nindent 2 }}
+  name: {{ .name }}
+  {{- include "quorate.metadata" $ | nindent 2 }}
     {{- with $monitoring.podMonitor.labels }}
     {{- toYaml . | nindent 4 }}
     {{- end }}
@@ -15,10 +16,11 @@ spec:
   # The alerts and the dashboard need job="quorate", which is the value of this label.
   jobLabel: app.kubernetes.io/name
   selector:
-    matchLabels: {{- include "quorate.memberLabels" . | nindent 6 }}
+    matchLabels: {{- toYaml .labels | nindent 6 }}
   podMetricsEndpoints:
     - port: metrics
       interval: {{ $monitoring.podMonitor.interval }}
+{{- end }}
 {{- end }}
 {{- if $monitoring.prometheusRule.enabled }}
 ---

@@ -1,6 +1,12 @@
-{{- if eq .Values.restore.step "run" -}}
+{{- if and (eq .Values.restore.step "run") (not .Values.restore.fromPod) -}}
 {{- $name := include "quorate.name" . -}}
 {{- $restore := .Values.restore -}}
+{{- /* The context of the templates in _backup.tpl, with the source as the location of backups. */ -}}
+{{- $source := dict "Values" (deepCopy .Values) "Release" .Release "Chart" .Chart -}}
+{{- if or $restore.fromUrl $restore.fromClaim -}}
+{{- $_ := set $source.Values.backup.bucket "url" $restore.fromUrl -}}
+{{- $_ := set $source.Values.backup.volume "existingClaim" $restore.fromClaim -}}
+{{- end -}}
 # The StatefulSet uses this claim for its first member, because it has the name that the StatefulSet would give it.
 apiVersion: v1
 kind: PersistentVolumeClaim
@@ -8,8 +14,7 @@ metadata:
   name: data-{{ $name }}-0
   {{- include "quorate.metadata" . | nindent 2 }}
     app.kubernetes.io/component: member
-  annotations:
-    helm.sh/resource-policy: keep
+  annotations: {{- include "quorate.keep" . | nindent 4 }}
 spec: {{- include "quorate.claim" .Values.storage | nindent 2 }}
 ---
 apiVersion: batch/v1
@@ -18,8 +23,8 @@ metadata:
   name: {{ $name }}-restore
   {{- include "quorate.metadata" . | nindent 2 }}
 spec:
-  # A wrong key or time fails again, and the log of one pod is easier to find.
-  backoffLimit: 0
+  # For evictions and long outages of the bucket. Each attempt retries its requests for minutes.
+  backoffLimit: 4
   template:
     metadata:
       labels:
@@ -33,7 +38,7 @@ spec:
       affinity:
         nodeAffinity: {{- toYaml . | nindent 10 }}
       {{- end }}
-      {{- include "quorate.backup.pod" . | nindent 6 }}
+      {{- include "quorate.backup.pod" $source | nindent 6 }}
         - name: data
           persistentVolumeClaim: {claimName: data-{{ $name }}-0}
         {{- with $restore.identitySecret }}
@@ -44,7 +49,7 @@ spec:
         - name: restore
           command: [quoratectl, backup, restore]
           args:
-            - {{ include "quorate.backup.location" . | quote }}
+            - {{ include "quorate.backup.location" $source | quote }}
             {{- include "quorate.identityFlags" (dict "root" . "pod" (printf "%s-0" $name)) | nindent 12 }}
             {{- if $restore.identitySecret }}
             - --identity=/etc/quorate/identity/backup.key
@@ -52,11 +57,14 @@ spec:
             {{- with $restore.time }}
             - {{ printf "--time=%s" . | quote }}
             {{- end }}
+            {{- with $restore.history }}
+            - --history={{ . }}
+            {{- end }}
             {{- range $restore.extraArgs }}
             - {{ quote . }}
             {{- end }}
           env: {{- include "quorate.backup.env" . | nindent 12 }}
-          {{- include "quorate.backup.container" . | nindent 10 }}
+          {{- include "quorate.backup.container" $source | nindent 10 }}
             - {name: data, mountPath: /var/lib/quorate}
             {{- if $restore.identitySecret }}
             - {name: identity, mountPath: /etc/quorate/identity, readOnly: true}

@@ -1,10 +1,14 @@
 {{- include "quorate.check" . -}}
-{{- $name := include "quorate.name" . -}}
+{{- range $group := include "quorate.groups" . | fromYamlArray -}}
+{{- with $ -}}
+{{- $name := $group.name -}}
 {{- $s := include "quorate.secure" . -}}
 {{- $host := printf "$(POD_NAME).%s.%s.svc" $name .Release.Namespace -}}
 {{- $port := int .Values.etcd.port -}}
 {{- $scheduling := .Values.scheduling -}}
-{{- $selector := dict "matchLabels" (include "quorate.memberLabels" . | fromYaml) | toJson -}}
+{{- $selector := dict "matchLabels" $group.labels | toJson -}}
+{{- $isSurvivor := and (eq .Values.restore.step "run") .Values.restore.fromPod (not $group.isReplica) }}
+---
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -12,13 +16,18 @@ metadata:
   {{- include "quorate.metadata" . | nindent 2 }}
 spec:
   serviceName: {{ $name }}
-  replicas: {{ ternary (int .Values.members) 0 (eq .Values.restore.step "none") }}
+  {{- if $isSurvivor }}
+  replicas: 1
+  ordinals: {start: {{ splitList "-" .Values.restore.fromPod | last }}}
+  {{- else }}
+  replicas: {{ ternary (int $group.count) 0 (eq .Values.restore.step "none") }}
+  {{- end }}
   # A member is ready only with a majority, so the members have to start together.
   podManagementPolicy: Parallel
   selector: {{ $selector }}
   template:
     metadata:
-      labels: {{- merge (include "quorate.memberLabels" . | fromYaml) (.Values.podLabels | default dict) | toYaml | nindent 8 }}
+      labels: {{- merge dict $group.labels (.Values.podLabels | default dict) | toYaml | nindent 8 }}
       {{- with .Values.podAnnotations }}
       annotations: {{- toYaml . | nindent 8 }}
       {{- end }}
@@ -58,7 +67,10 @@ spec:
           {{- include "quorate.container" . | nindent 10 }}
           command: [quorate]
           args:
-            {{- include "quorate.identityFlags" (dict "root" . "pod" "$(POD_NAME)") | nindent 12 }}
+            {{- include "quorate.identityFlags" (dict "root" . "pod" "$(POD_NAME)" "isReplica" $group.isReplica) | nindent 12 }}
+            {{- if $isSurvivor }}
+            - --force-new-cluster=true
+            {{- end }}
             - --listen-client-urls=http{{ $s }}://0.0.0.0:{{ $port }}
             - --advertise-client-urls={{ .Values.etcd.advertiseUrl | default (printf "http%s://%s:%d" $s $host $port) }}
             - --listen-peer-urls=http{{ $s }}://0.0.0.0:2380
@@ -80,7 +92,7 @@ spec:
             - --quorate-self-repair=true
             {{- end }}
             {{- with .Values.preferredLeaders }}
-            - --quorate-preferred-leaders={{ range $at, $number := . }}{{ if $at }},{{ end }}{{ $name }}-{{ int $number }}{{ end }}
+            - --quorate-preferred-leaders={{ range $at, $number := . }}{{ if $at }},{{ end }}{{ include "quorate.name" $ }}-{{ int $number }}{{ end }}
             {{- end }}
             {{- with .Values.redis }}
             {{- if .enabled }}
@@ -165,3 +177,5 @@ spec:
     - metadata:
         name: data
       spec: {{- include "quorate.claim" .Values.storage | nindent 8 }}
+{{ end -}}
+{{- end -}}
