@@ -73,8 +73,15 @@ for library in $(ldd "$server" "$client" | grep -o '/[^ ]*' | grep -v ':$' | sor
 done
 # For buckets with HTTPS. The order must not depend on the locale, and awk adds missing final newlines.
 printf '%s\0' "${cas[@]}" | LC_ALL=C sort -z | xargs -0 awk 1 >"$root/etc/ssl/certs/ca-certificates.crt"
-license=/usr/share/doc/ca-certificates/copyright
-if [ -z "${CA_BUNDLE:-}" ] && [ -f "$license" ]; then install -D -m 644 "$license" "$root$license"; fi
+install -D -m 644 -t "$root/usr/share/doc/quorate" "$repository/LICENSE"
+"$repository/deploy/notices.py" >"$root/usr/share/doc/quorate/THIRD-PARTY-NOTICES"
+# The notices of the system's files, where Debian or Fedora keep them. The versions identify the libraries' sources.
+for notice in /usr/share/{doc/{libc6,libgcc-s1,ca-certificates}/copyright,common-licenses/*,licenses/{glibc,libgcc}/*}; do
+    [ ! -f "$notice" ] || install -D -m 644 "$notice" "$root$notice"
+done
+[ -d "$root/usr/share/doc/libc6" ] || [ -d "$root/usr/share/licenses/glibc" ] ||
+    echo "image: found no licence of the C library; add it before you distribute the image" >&2
+{ dpkg-query --show libc6 libgcc-s1 || rpm --query glibc libgcc || true; } >"$root/usr/share/doc/quorate/LIBRARIES" 2>/dev/null
 echo 'quorate:x:65532:65532::/var/lib/quorate:/sbin/nologin' >"$root/etc/passwd"
 echo 'quorate:x:65532:' >"$root/etc/group"
 # Docker mounts its own /etc/hosts over this one; other engines may not.

@@ -1,10 +1,12 @@
 #!/usr/bin/env bash
-# Builds the packages of a release into a directory: a .deb for Debian and Ubuntu, and a container image.
+# Builds the files of a release into a directory, for the architecture of this machine.
 #
 #   deploy/package.sh DIR
 #
-#   DIR/quorate_VERSION_ARCH.deb     both programs, systemd units, system user, man pages, completions, .proto files
-#   DIR/quorate-VERSION-image.tar    for `docker load -i`, made by image.sh without a container engine
+#   DIR/quorate-VERSION-linux-ARCH.tar.gz   both programs, the manual, examples, .proto files, units and the chart
+#   DIR/quorate_VERSION_ARCH.deb            for Debian and Ubuntu; adds the system user, man pages and completions
+#   DIR/quorate-VERSION-image.tar           for `docker load -i`, made by image.sh without a container engine
+#   DIR/SHA256SUMS                          for `sha256sum --check`
 #
 # Installing the package neither enables nor starts the service, and an upgrade leaves a running member alone: restart
 # the members one by one. The same programs give the same files, byte for byte.
@@ -41,8 +43,8 @@ strip --strip-debug -o "$root/usr/bin/quoratectl" "$client"
 chmod 755 "$root"/usr/bin/*
 
 # The units in the repository are for programs that were copied to /usr/local/bin by hand.
-for unit in quorate.service quorate-backup.service quorate-elect@.service; do
-    sed 's,/usr/local/bin/,/usr/bin/,' "$deploy/$unit" >"$root/usr/lib/systemd/system/$unit"
+for unit in "$deploy"/*.{service,timer}; do
+    sed 's,/usr/local/bin/,/usr/bin/,' "$unit" >"$root/usr/lib/systemd/system/${unit##*/}"
 done
 install -m 644 "$deploy/debian/needrestart.conf" "$root/etc/needrestart/conf.d/quorate.conf"
 
@@ -70,12 +72,19 @@ install -m 644 "$deploy/debian/copyright" "$doc/copyright"
 gzip -9nc "$repository/CHANGELOG.md" >"$doc/changelog.gz"
 install -m 644 "$repository"/docs/*.md "$repository/SECURITY.md" "$doc"
 # Rewrites the links, because the package has all pages in one directory.
-sed -i -e 's,](\.\./SECURITY,](SECURITY,g' -e 's,](docs/,](,g' "$doc"/*.md
+sed -i -e 's,](\.\./SECURITY,](SECURITY,g' -e 's,](\.\./examples,](examples,g' -e 's,](docs/,](,g' "$doc"/*.md
 cp -r "$deploy"/{alerts.yaml,prometheus.yml,grafana,helm,kubernetes,compose.yaml,compose-apis.yaml} "$doc/examples"
+# The programs of the guides, without what running them may have left in the tree.
+tar -C "$repository" --exclude={node_modules,target,__pycache__,'.*'} -cf "$scratch/examples.tar" examples
+tar -C "$doc" -xf "$scratch/examples.tar"
 
 # The client API. The other .proto files are internal, or part of every gRPC library.
 install -D -m 644 -t "$root/usr/share/quorate/proto/etcd" "$repository"/proto/etcd/*.proto
 install -D -m 644 -t "$root/usr/share/quorate/proto/quorate" "$repository/proto/quorate/operate.proto"
+
+# Not in /usr/share/doc, which minimal systems do not unpack.
+"$deploy/notices.py" >"$root/usr/share/quorate/THIRD-PARTY-NOTICES"
+ln -s ../../quorate/THIRD-PARTY-NOTICES "$doc"
 
 # The newest symbol version that the programs use sets the minimum version of libc. Static programs need none.
 depends=passwd
@@ -96,4 +105,17 @@ find "$root" -exec touch --no-dereference --date=@0 {} +
 SOURCE_DATE_EPOCH=0 dpkg-deb --root-owner-group -Zxz --build "$root" "$package" >/dev/null
 echo "package: $package, $(($(stat -c %s "$package") / 1024 / 1024)) MiB"
 
-QUORATE_BIN=$server QUORATECTL_BIN=$client "$deploy/image.sh" -o "$folder/quorate-$version-image.tar"
+# The archive has the layout of the repository, so that the paths in the manual apply.
+name=quorate-$version-linux-$architecture
+tree=$scratch/$name
+mkdir -p "$tree/deploy"
+cp -r "$root"/usr/bin/* "$root"/usr/share/quorate/* "$repository"/{LICENSE,{README,CHANGELOG,SECURITY}.md,docs} "$tree"
+cp -rL "$deploy"/{*.{service,timer,yaml,yml},grafana,helm,kubernetes} "$tree/deploy"
+tar -C "$tree" -xf "$scratch/examples.tar"
+tar --format=gnu --sort=name --mtime=@0 --owner=0 --group=0 --numeric-owner --mode=u=rwX,go=rX -C "$scratch" -c "$name" |
+    gzip -n >"$folder/$name.tar.gz"
+echo "archive: $folder/$name.tar.gz, $(($(stat -c %s "$folder/$name.tar.gz") / 1024 / 1024)) MiB"
+
+image=quorate-$version-image.tar
+QUORATE_BIN=$server QUORATECTL_BIN=$client "$deploy/image.sh" -o "$folder/$image"
+(cd "$folder" && sha256sum "$name.tar.gz" "${package##*/}" "$image" >SHA256SUMS)

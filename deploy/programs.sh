@@ -1,18 +1,27 @@
+# shellcheck shell=bash
 # Finds the programs of a release. package.sh and image.sh source this file.
 #
 # Sets $server, $client and $architecture. Cargo builds the programs, unless QUORATE_BIN and QUORATECTL_BIN name others.
 # Expects $repository and the function `fail`.
 
+case $(uname -sm) in
+    'Linux x86_64') architecture=amd64 ;;
+    'Linux aarch64') architecture=arm64 ;;
+    *) fail "$(uname -sm) is not supported; use cargo install" ;;
+esac
+for tool in cargo python3; do
+    command -v "$tool" >/dev/null || fail "$tool is missing; it collects the licence notices"
+done
+
 target=${CARGO_TARGET_DIR:-$repository/target}/release
 server=${QUORATE_BIN:-$target/quorate}
 client=${QUORATECTL_BIN:-$target/quoratectl}
 if [ -z "${QUORATE_BIN:-}${QUORATECTL_BIN:-}" ]; then
+    # build.rs records the commit, but cannot tell when the tree differs from it.
+    if [ -e "$repository/.git" ] && [ -n "$(git -C "$repository" status --porcelain --untracked-files=no)" ]; then
+        export QUORATE_GIT_SHA=${QUORATE_GIT_SHA:-$(git -C "$repository" rev-parse --short=12 HEAD)-dirty}
+    fi
     (cd "$repository" && cargo build --locked --release --bin quorate --bin quoratectl)
 elif [ ! -x "$server" ] || [ ! -x "$client" ]; then
     fail "$server or $client is not a program"
 fi
-case $(uname -m) in
-    x86_64) architecture=amd64 ;;
-    aarch64) architecture=arm64 ;;
-    *) fail "$(uname -m) is not supported" ;;
-esac

@@ -18,6 +18,8 @@
 #   fuzz        random input for every decoder, 30 seconds each
 #   sanitizers  the tests of scripts and their fuzzer, with Lua under ASan and UBSan
 #   clients     real clients, applications of Redis libraries, and kube-apiserver
+#   chart       Helm's upgrades, rollbacks and restores, with the API server and the controllers of Kubernetes
+#   install     the archive, the package and `cargo install --git` each run the guides; `cargo package` works
 #   machines    the package, the runbook and kubeadm's migration on booted machines; needs root
 #   mutants     every planted bug is detected
 #   releases    members of earlier releases and of this one form a cluster
@@ -101,6 +103,13 @@ step_clients() {
     tests/report.sh ran 3
 }
 
+step_chart() {
+    run --no-run
+    tests/interop/helm.sh "$programs" --upgrades
+}
+
+step_install() { tests/install.sh; }
+
 step_machines() {
     run --no-run
     rm -rf "$target/dist"
@@ -125,7 +134,7 @@ if [ "${1:-}" = --inner ]; then
 fi
 steps=("$@")
 [ ${#steps[@]} -gt 0 ] ||
-    steps=(slow sim model faults lifecycle restore strict isolation fuzz sanitizers clients machines mutants releases)
+    steps=(slow sim model faults lifecycle restore strict isolation fuzz sanitizers clients chart install machines mutants releases)
 for step in "${steps[@]}"; do
     declare -F "step_$step" >/dev/null || { say "unknown step '$step'; see the header comment of this script"; exit 2; }
 done

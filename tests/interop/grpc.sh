@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Runs the commands of docs/guide-grpc.md against a member, and gives the .proto files to protoc's other generators.
 #
-#   tests/interop/grpc.sh DIR      DIR has the program quorate
+#   tests/interop/grpc.sh DIR [PROTO]      DIR has the program quorate; PROTO is the absolute path of installed .proto files
 set -euo pipefail
 
 programs=$(cd "${1:?the directory of the program quorate}" && pwd)
@@ -28,7 +28,7 @@ trap 'stop_members; rm -rf "$scratch"' EXIT
 start_members "$programs/quorate" "$scratch" 1 --bcrypt-cost=4
 address=${endpoints#http://}
 cd "$scratch"
-ln -s "$repository/proto" proto
+ln -s "${2:-$repository/proto}" proto
 
 fail() { echo "interop grpc: FAILED: $*" >&2; exit 1; }
 call() { grpcurl -plaintext -d "$2" "$address" "$1"; }

@@ -78,7 +78,7 @@ async fn rules_and_dashboards_use_existing_metrics() {
     let is_for_people = |line: &str| line.starts_with('#') || line.contains("summary:");
     let rules: Vec<&str> = rules.lines().filter(|line| !is_for_people(line)).collect();
     let mut asked = metrics_in(&(expressions.join("\n") + &rules.join("\n")));
-    // Do not expect these metrics: the first two need TLS, and `quoratectl backup run` writes the others.
+    // Do not expect these metrics: the first two need TLS, and `quoratectl backup` writes the others.
     for name in [
         "quorate_certificate_seconds_left",
         "quorate_certificate_reload_failures_total",
@@ -86,6 +86,10 @@ async fn rules_and_dashboards_use_existing_metrics() {
         "quorate_backup_continuous_timestamp_seconds",
         "quorate_backup_last_gap_timestamp_seconds",
         "quorate_backup_base_failures",
+        "quorate_backup_delete_failures",
+        "quorate_backup_histories",
+        "quorate_backup_verify_failures",
+        "quorate_backup_verify_last_success_timestamp_seconds",
     ] {
         assert!(asked.remove(name), "{name}");
     }
@@ -430,7 +434,13 @@ fn systemd_accepts_the_units() {
     }
     let folder = tempfile::tempdir().unwrap();
     let programs = format!("{}/", quoratectl().parent().unwrap().display());
-    for name in ["quorate.service", "quorate-backup.service", "quorate-elect@.service"] {
+    for name in [
+        "quorate.service",
+        "quorate-backup.service",
+        "quorate-backup-verify.service",
+        "quorate-backup-verify.timer",
+        "quorate-elect@.service",
+    ] {
         let unit = folder.path().join(name);
         fs::write(&unit, text(name).replace("/usr/local/bin/", &programs)).unwrap();
         let verified =
@@ -471,6 +481,7 @@ fn the_package_is_complete() {
     script.env("DPKG_DEB_COMPRESSOR_LEVEL", "0");
     script.env("QUORATE_BIN", quoratectl()).env("QUORATECTL_BIN", quoratectl()).arg(folder.path());
     output(&mut script);
+    output(Command::new("sha256sum").args(["--check", "SHA256SUMS"]).current_dir(folder.path()));
     let packages = fs::read_dir(folder.path()).unwrap().map(|entry| entry.unwrap().path());
     let package = packages.into_iter().find(|path| path.extension().is_some_and(|it| it == "deb"));
     let listed = output(Command::new("dpkg-deb").arg("--contents").arg(package.unwrap())).stdout;
@@ -481,6 +492,8 @@ fn the_package_is_complete() {
         "usr/lib/systemd/system/quorate.service",
         "usr/lib/systemd/system/quorate-backup.service",
         "usr/lib/systemd/system/quorate-elect@.service",
+        "usr/lib/systemd/system/quorate-backup-verify.timer",
+        "usr/share/quorate/THIRD-PARTY-NOTICES",
         "usr/share/man/man1/quorate.1.gz",
         "usr/share/bash-completion/completions/quoratectl",
         "usr/share/doc/quorate/SECURITY.md",
