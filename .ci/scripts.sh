@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Lints the shell, Python, Go and TypeScript files that were added to git since release 0.3.0, including tests, and
-# type-checks the new Python and TypeScript files outside tests. Older files are exempt, even if they have been moved.
-# console/check.sh covers the sources and tests of the console.
+# Lints the shell, Python, Go, JavaScript and TypeScript files that were added to git since release 0.3.0, including
+# tests, and type-checks the new Python and TypeScript files outside tests. Older files are exempt, even if they have
+# been moved. console/check.sh covers the sources and tests of the console.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 # shellcheck source=tests/tools.sh
@@ -19,7 +19,8 @@ language() {
         *.sh | *.bash) echo shell ;;
         *.py | *.pyi) echo python ;;
         *.go) echo go ;;
-        console/src/* | console/test/*) ;;
+        console/src/* | console/test/* | console/dist/*) ;;
+        *.js | *.jsx | *.mjs | *.cjs) echo javascript ;;
         *.ts | *.tsx | *.mts | *.cts) echo typescript ;;
         *) sed -nE '/^#!.*[/ ](ba|da)?sh( |$)|^# shellcheck shell=/s/.*/shell/p; /^#!.*python/s/.*/python/p; q' "$1" ;;
     esac
@@ -49,6 +50,7 @@ need() { "$@" || { tests/report.sh skipped "lint of scripts: $2 cannot be instal
 
 # Adds the program $1 to PATH, in the version that the console pins.
 need_console_tool() {
+    [[ $(command -v "$1") != "$PWD"/console/* ]] || return 0
     need_debian npm npm && (cd console && npm ci --silent --ignore-scripts) || return 1
     PATH=$PWD/console/node_modules/.bin:$PATH
     command -v "$1" >/dev/null
@@ -81,12 +83,21 @@ if select_new go && need need_debian go golang-go; then
     done
 fi
 
+# Applies Biome's recommended rules to copies of $files in the directory $1, because Biome rejects a tree with a nested
+# configuration: the console's.
+lint_copies() {
+    rm -rf "$1"
+    mkdir -p "$1"
+    cp --parents "${files[@]}" "$1"
+    (cd "$1" && echo '{}' >biome.json && biome lint --error-on-warnings "${files[@]}")
+}
+
+if select_new javascript && need need_console_tool biome; then
+    lint_copies target/javascript
+fi
+
 if select_new typescript && need need_console_tool biome; then
-    # Applies Biome's recommended rules to copies, because it rejects a tree with a nested configuration: the console's.
-    rm -rf target/typescript
-    mkdir -p target/typescript
-    cp --parents "${files[@]}" target/typescript
-    (cd target/typescript && echo '{}' >biome.json && biome lint --error-on-warnings "${files[@]}")
+    lint_copies target/typescript
     if [ ${#product_files[@]} -gt 0 ]; then
         cat >target/typescript/tsconfig.json <<END
 {
