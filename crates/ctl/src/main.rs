@@ -292,6 +292,9 @@ fn run(cli: Cli, out: &mut dyn Write) -> Result<(), Error> {
     if let Verb::Version { .. } = cli.verb {
         writeln!(out, "quoratectl version: {}", env!("CARGO_PKG_VERSION"))?;
         writeln!(out, "API version: 3.7")?;
+        if let Some(commit) = option_env!("QUORATE_GIT_SHA") {
+            writeln!(out, "Git SHA: {commit}")?;
+        }
         return Ok(());
     }
     match &cli.verb {
