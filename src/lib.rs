@@ -26,7 +26,7 @@
 //! [`metrics`], [`release`] (versions), [`tasks`] (threads and tasks), [`clock`], [`tls`] and [`pb`] (protobuf
 //! messages). Further crates: `redis`, `zookeeper` and `dynamodb` (data and commands of these stores), `data-model`
 //! (their interface to the state), `etcd-files` (etcd's file formats), `space` (disk space accounting), `dns-srv` (DNS
-//! SRV records), `client` (the Rust client) and `ctl` (`quoratectl`).
+//! SRV records), `os` (system calls that differ), `client` (the Rust client) and `ctl` (`quoratectl`).
 //!
 //! # The path of a Put
 //!

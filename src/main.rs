@@ -2,7 +2,7 @@
 
 mod demo;
 
-use std::ffi::{CString, OsStr, OsString};
+use std::ffi::{CString, OsString};
 use std::io::Write;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::process::CommandExt;
@@ -142,15 +142,10 @@ fn hide_sync_program() {
 /// Replaces the process with a new run of the same command line, with [`NO_PROGRAMS`] as its `PATH`. Returns only on
 /// failure.
 fn execute_again() -> std::io::Error {
-    // Read the arguments from `/proc`, because `args_os` may lack some. If the program was started through the dynamic
-    // loader (`ld.so ./quorate --name=…`), `current_exe` is the loader, which needs the full command line.
-    let (program, arguments) = match (std::env::current_exe(), std::fs::read("/proc/self/cmdline"))
-    {
-        (Ok(program), Ok(arguments)) => (program, arguments),
+    let (program, mut arguments) = match (std::env::current_exe(), quorate_os::command_line()) {
+        (Ok(program), Ok(arguments)) => (program, arguments.into_iter()),
         (Err(error), _) | (_, Err(error)) => return error,
     };
-    let arguments = arguments.strip_suffix(&[0]).unwrap_or(&arguments);
-    let mut arguments = arguments.split(|byte| *byte == 0).map(OsStr::from_bytes);
     let name = arguments.next().unwrap_or_default();
     Command::new(program).arg0(name).args(arguments).env("PATH", NO_PROGRAMS).exec()
 }
@@ -162,7 +157,7 @@ fn set_thread_name() {
     let name = name.as_deref().and_then(Path::file_name);
     if let Some(name) = name.and_then(|name| CString::new(name.as_bytes()).ok()) {
         // Ignore errors: the name is only informative.
-        rustix::thread::set_name(&name).ok();
+        quorate_os::set_thread_name(&name).ok();
     }
 }
 

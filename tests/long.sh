@@ -23,6 +23,7 @@
 #   machines    the package, the runbook and kubeadm's migration on booted machines; needs root
 #   mutants     every planted bug is detected
 #   releases    members of earlier releases and of this one form a cluster
+#   platforms   the code compiles for macOS and Windows; members on x86-64 and emulated arm64 have the same data
 #
 # Each step stops its own processes, is limited to an hour and a half, and prints how many tests it ran and what it
 # skipped. A selection that matches no test fails. If a step fails, the others still run, and the script fails at the
@@ -128,13 +129,16 @@ step_mutants() { tests/mutants.sh; }
 
 step_releases() { tests/releases.sh; }
 
+step_platforms() { tests/platforms.sh; }
+
 if [ "${1:-}" = --inner ]; then
     "step_$2"
     exit
 fi
 steps=("$@")
 [ ${#steps[@]} -gt 0 ] ||
-    steps=(slow sim model faults lifecycle restore strict isolation fuzz sanitizers clients chart install machines mutants releases)
+    steps=(slow sim model faults lifecycle restore strict isolation fuzz sanitizers clients chart install machines
+        mutants releases platforms)
 for step in "${steps[@]}"; do
     declare -F "step_$step" >/dev/null || { say "unknown step '$step'; see the header comment of this script"; exit 2; }
 done

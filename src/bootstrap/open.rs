@@ -7,7 +7,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use quorate_space::DiskAccount;
-use rustix::io::Errno;
 
 use super::import::{DataImport, DataImportError};
 use crate::bootstrap::{self, OpenedFiles};
@@ -159,7 +158,7 @@ impl OpenError {
 fn is_unreadable(error: &io::Error) -> bool {
     // Compare the texts, because sled keeps no error numbers.
     let text = error.to_string();
-    [Errno::IO, Errno::BADMSG, Errno::UCLEAN].iter().any(|errno| text.contains(&errno.to_string()))
+    quorate_os::DAMAGE_ERRORS.iter().any(|errno| text.contains(&errno.to_string()))
 }
 
 /// Refuses a state with `damaged` values, and names their keys.

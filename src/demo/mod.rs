@@ -26,7 +26,7 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use quorate::config::DEMO_VARIABLE;
-use rustix::process::{Pid, Signal, getppid, kill_process, set_parent_process_death_signal};
+use rustix::process::{Pid, Signal, getppid, kill_process};
 
 use self::ports::{MEMBERS, Ports};
 
@@ -46,7 +46,7 @@ pub(crate) fn end_with_parent() {
         return;
     };
     // Needed only if the demo is killed. Otherwise, the demo stops its members itself.
-    set_parent_process_death_signal(Some(Signal::TERM)).ok();
+    quorate_os::terminate_with_parent().ok();
     if getppid().map(Pid::as_raw_nonzero).map(i32::from) != Some(parent) {
         std::process::exit(0);
     }

@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use rustix::process::{Resource, getrlimit};
-use socket2::SockRef;
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 
@@ -119,7 +118,7 @@ impl Dispatcher {
                 continue;
             }
             // Fails for Unix sockets, whose buffers are small anyway.
-            drop(SockRef::from(&stream).set_tcp_notsent_lowat(UNSENT_BYTES_MAX));
+            drop(quorate_os::limit_unsent_bytes(&stream, UNSENT_BYTES_MAX));
             if let (Some(policy), Some(tls_acceptor)) = (&policy, &self.tls_acceptor) {
                 let dispatcher = Arc::clone(&self);
                 let on_accept = move |arrival, user| {

@@ -12,7 +12,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use rustix::net::{AddressFamily, Shutdown, SocketAddrUnix, SocketFlags, SocketType, sockopt};
+use rustix::net::{Shutdown, SocketAddrUnix, sockopt};
+use socket2::{Domain, Socket, Type};
 use tokio::net::{TcpListener, TcpStream, UnixListener};
 
 /// The idle time before a TCP keepalive probe, and the interval of probes, as in etcd.
@@ -71,7 +72,7 @@ impl Bound {
 
     /// Refuses connections until [`Bound::listen`] is called, but keeps the port. SO_REUSEADDR is turned off, so that
     /// no other process can bind the port. Unix sockets keep listening. If one refused connections, another process
-    /// would consider it abandoned and replace its file.
+    /// would consider it abandoned and replace its file. Fails on macOS, where the port keeps listening.
     pub(crate) fn pause(&self) -> io::Result<()> {
         if let Bound::Tcp(listener) = self {
             sockopt::set_socket_reuseaddr(listener, false)?;
@@ -173,9 +174,7 @@ pub(crate) fn bind_tcp(addresses: &[SocketAddr], reuses_port: bool) -> io::Resul
 }
 
 fn bind_address(address: &SocketAddr, reuses_port: bool) -> io::Result<StdTcpListener> {
-    let family = if address.is_ipv6() { AddressFamily::INET6 } else { AddressFamily::INET };
-    let flags = SocketFlags::CLOEXEC;
-    let socket = rustix::net::socket_with(family, SocketType::STREAM, flags, None)?;
+    let socket = Socket::new(Domain::for_address(*address), Type::STREAM, None)?;
     sockopt::set_socket_reuseaddr(&socket, true)?;
     if reuses_port {
         sockopt::set_socket_reuseport(&socket, true)?;
@@ -198,12 +197,7 @@ pub(crate) fn bind_unix(path: &Path, mode: Option<u32>) -> io::Result<Bound> {
         fs::remove_file(path)?;
     }
     // Fails if the file still exists.
-    let socket = rustix::net::socket_with(
-        AddressFamily::UNIX,
-        SocketType::STREAM,
-        SocketFlags::CLOEXEC,
-        None,
-    )?;
+    let socket = Socket::new(Domain::UNIX, Type::STREAM, None)?;
     rustix::net::bind(&socket, &SocketAddrUnix::new(path)?)?;
     let file = Arc::new(SocketFile(path.to_owned()));
     if let Some(mode) = mode {

@@ -481,10 +481,7 @@ fn default_workers() -> usize {
 
 /// Raises the soft limit on open files, which includes connections, to the hard limit, as Go's runtime does.
 fn raise_file_limit() {
-    use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-    let limit = getrlimit(Resource::Nofile);
-    let raised = Rlimit { current: limit.maximum, maximum: limit.maximum };
-    if let Err(error) = setrlimit(Resource::Nofile, raised) {
+    if let Err(error) = quorate_os::raise_file_limit() {
         tracing::warn!(%error, "cannot raise the limit of open files");
     }
 }

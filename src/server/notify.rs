@@ -5,7 +5,6 @@
 use std::env;
 use std::ffi::OsStr;
 use std::io;
-use std::os::linux::net::SocketAddrExt;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 
@@ -43,7 +42,7 @@ pub(super) async fn report(node: &Node) {
 
 fn send(socket: &OsStr, message: &[u8]) -> io::Result<()> {
     let address = match socket.as_bytes().strip_prefix(b"@") {
-        Some(name) => SocketAddr::from_abstract_name(name)?,
+        Some(name) => quorate_os::abstract_socket(name)?,
         None => SocketAddr::from_pathname(socket)?,
     };
     UnixDatagram::unbound()?.send_to_addr(message, &address).map(drop)
@@ -58,7 +57,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("notify");
         let name = format!("@quorate-{}-{}", std::process::id(), fastrand::u64(..));
-        let abstract_address = SocketAddr::from_abstract_name(&name[1..]).unwrap();
+        let abstract_address = quorate_os::abstract_socket(&name.as_bytes()[1..]).unwrap();
         let sockets = [
             (path.as_os_str(), UnixDatagram::bind(&path).unwrap()),
             (OsStr::new(&name), UnixDatagram::bind_addr(&abstract_address).unwrap()),

@@ -3,31 +3,27 @@
 //! The process calls [`block`] first of all, so that an early signal waits for its handler instead of terminating the
 //! process.
 
-use std::fs;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use nix::sys::signal::SigSet;
+use quorate_os::{extra_signals, is_signal_ignored};
 use rustix::process::Signal as Number;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 /// Signals that the member ignores. By default they terminate a process, but log rotation, supervisors and similar
 /// tools send them for other purposes. Go's runtime, and therefore etcd, ignores the same signals.
-const IGNORED: [Number; 9] = [
+const IGNORED: [Number; 8] = [
     Number::USR1,
     Number::USR2,
     Number::ALARM,
     Number::VTALARM,
     Number::PROF,
     Number::IO,
-    Number::POWER,
     Number::XCPU,
     Number::XFSZ,
 ];
-
-/// The real-time signals that are not reserved by the C library.
-const REAL_TIME: std::ops::RangeInclusive<i32> = 35..=64;
 
 /// The signals that stop the member.
 const STOPPING: [Number; 3] = [Number::TERM, Number::INT, Number::HUP];
@@ -45,7 +41,7 @@ pub fn block() {
 /// arrived since [`block`] is delivered at that point. Must be called before the first thread is started.
 pub fn unblock() {
     let received = Arc::new(AtomicBool::new(false));
-    for number in IGNORED.map(Number::as_raw).into_iter().chain(REAL_TIME) {
+    for number in IGNORED.map(Number::as_raw).into_iter().chain(extra_signals()) {
         if let Err(error) = signal_hook::flag::register(number, Arc::clone(&received)) {
             tracing::debug!(number, %error, "cannot ignore a signal");
         }
@@ -59,7 +55,9 @@ pub(super) fn handle_signals_as_pid_1() {
     if std::process::id() != 1 {
         return;
     }
-    for number in STOPPING.map(Number::as_raw).into_iter().filter(|number| !is_ignored(*number)) {
+    for number in
+        STOPPING.map(Number::as_raw).into_iter().filter(|number| !is_signal_ignored(*number))
+    {
         let handled = signal_hook::flag::register_conditional_shutdown(number, 0, &IS_STARTING);
         if let Err(error) = handled {
             tracing::debug!(number, %error, "cannot handle a signal");
@@ -79,7 +77,7 @@ pub(super) struct Signals {
 impl Signals {
     /// Installs the handlers. From now on these signals do not terminate the process.
     pub(super) fn new() -> io::Result<Signals> {
-        let is_ignored = is_ignored(Number::HUP.as_raw());
+        let is_ignored = is_signal_ignored(Number::HUP.as_raw());
         let hang_up = (!is_ignored).then(|| signal(SignalKind::hangup())).transpose()?;
         let terminate = signal(SignalKind::terminate())?;
         let interrupt = signal(SignalKind::interrupt())?;
@@ -119,12 +117,4 @@ impl Signals {
         tracing::info!("received {name}; stopping");
         signal.as_raw()
     }
-}
-
-/// Whether the process was started with the signal `number` ignored.
-fn is_ignored(number: i32) -> bool {
-    let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    let ignored = ignored.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
-    ignored.unwrap_or(0) >> (number - 1) & 1 == 1
 }

@@ -11,6 +11,7 @@ const IMPURE_PACKAGES: &[&str] = &[
     "crates/ctl/",     // a program
     "crates/space/",   // free disk space
     "crates/dns-srv/", // network requests
+    "crates/os/",      // system calls
     "crates/proto/",   // message types with gRPC clients
     "crates/storage/", // threads and files
     "crates/tasks/",   // threads, tasks and clocks

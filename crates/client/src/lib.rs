@@ -15,6 +15,8 @@ mod pages;
 mod position;
 mod range;
 pub mod raw;
+#[cfg(all(unix, feature = "testing"))]
+pub mod testing;
 mod transport;
 mod txn;
 mod view;

@@ -5,8 +5,6 @@
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use rustix::time::{ClockId, clock_gettime};
-
 use crate::Scope;
 
 /// The monotonic clock. It does not advance while the machine is suspended.
@@ -26,13 +24,7 @@ pub fn suspended() -> Duration {
     if let Some(scope) = Scope::current() {
         return scope.suspended();
     }
-    let read = |clock| {
-        let time = clock_gettime(clock);
-        let seconds = Duration::from_secs(time.tv_sec.unsigned_abs());
-        seconds + Duration::from_nanos(time.tv_nsec.unsigned_abs())
-    };
-    let awake = read(ClockId::Monotonic);
-    read(ClockId::Boottime).saturating_sub(awake)
+    quorate_os::suspended()
 }
 
 /// Milliseconds since the Unix epoch; 0 if the wall clock is set to an earlier time.

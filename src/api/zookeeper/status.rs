@@ -217,16 +217,13 @@ pub(super) fn directory_bytes(directory: &Path) -> u64 {
 
 /// Describes the software and the machine, using ZooKeeper's property names.
 pub(super) fn environment() -> [(&'static str, String); 5] {
-    let read = |name| {
-        let text = std::fs::read_to_string(format!("/proc/sys/kernel/{name}"));
-        text.unwrap_or_default().trim().to_owned()
-    };
+    let system = rustix::system::uname();
     [
         ("zookeeper.version", version()),
-        ("host.name", read("hostname")),
-        ("os.name", "Linux".to_owned()),
+        ("host.name", system.nodename().to_string_lossy().into_owned()),
+        ("os.name", system.sysname().to_string_lossy().into_owned()),
         ("os.arch", std::env::consts::ARCH.to_owned()),
-        ("os.version", read("osrelease")),
+        ("os.version", system.release().to_string_lossy().into_owned()),
     ]
 }
 

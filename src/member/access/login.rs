@@ -336,9 +336,7 @@ impl AccessControl {
 
 /// A stored hash that no password matches, in base64 as in requests.
 fn unusable_hash() -> String {
-    let mut bytes = [0; 32];
-    let drawn = rustix::rand::getrandom(&mut bytes, rustix::rand::GetRandomFlags::empty());
-    assert_eq!(drawn, Ok(bytes.len()), "the system provides random numbers");
+    let bytes = quorate_os::random::<32>();
     STANDARD.encode(format!("*{}", STANDARD.encode(bytes)))
 }
 

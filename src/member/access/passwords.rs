@@ -228,12 +228,7 @@ impl Passwords {
 
     /// A keyed hash of `parts`. It reveals nothing about them without the key.
     fn digest(&self, parts: [&[u8]; 3]) -> Digest {
-        let key = self.key.get_or_init(|| {
-            let mut key = Digest::default();
-            let drawn = rustix::rand::getrandom(&mut key, rustix::rand::GetRandomFlags::empty());
-            assert_eq!(drawn, Ok(key.len()), "the system provides random numbers");
-            key
-        });
+        let key = self.key.get_or_init(quorate_os::random);
         let mut mac = Hmac::<Sha256>::new_from_slice(key).expect("HMAC accepts keys of any length");
         for part in parts {
             mac.update(&part.len().to_be_bytes());
@@ -334,8 +329,7 @@ pub(crate) fn hash(password: &str, cost: u32) -> Result<String, String> {
 
 /// Lowers the priority of this thread.
 fn lower_priority() {
-    let thread = rustix::thread::gettid();
-    if let Err(error) = rustix::process::setpriority_process(Some(thread), PASSWORDS_NICE) {
+    if let Err(error) = quorate_os::set_thread_nice(PASSWORDS_NICE) {
         tracing::debug!(%error, "cannot lower the priority of the password thread");
     }
 }

@@ -48,8 +48,10 @@ impl AuditFile {
 
     /// Syncs the file to the disk, unless it is a pipe or a device.
     pub(super) fn sync(&mut self) {
-        if let Some(Err(error)) = self.file.as_ref().map(File::sync_data)
+        if let Some(file) = &self.file && let Err(error) = file.sync_data()
             && error.kind() != io::ErrorKind::InvalidInput
+            // macOS reports other errors for pipes and devices.
+            && file.metadata().map_or(true, |metadata| metadata.is_file())
         {
             self.failed(&error);
         }

@@ -12,7 +12,6 @@ use http::{Request, Response, Uri};
 use hyper_util::rt::TokioIo;
 use rustix::net::sockopt;
 use rustls::ClientConfig;
-use socket2::SockRef;
 use tokio::net::{TcpStream, lookup_host};
 use tonic::body::Body;
 use tonic::codegen::Service;
@@ -180,7 +179,7 @@ impl Service<Uri> for Dialer {
             let stream = TcpStream::connect(&at).await?;
             reject_self_connection(&stream)?;
             stream.set_nodelay(true)?;
-            SockRef::from(&stream).set_tcp_notsent_lowat(UNSENT_BYTES_MAX)?;
+            quorate_os::limit_unsent_bytes(&stream, UNSENT_BYTES_MAX)?;
             if !is_secure {
                 return Ok(TokioIo::new(CoalescingStream::new(Socket::Plain(stream))));
             }

@@ -8,5 +8,6 @@ mod keys;
 mod proxy;
 mod recovery;
 mod setup;
+mod testing;
 mod view;
 mod watch;

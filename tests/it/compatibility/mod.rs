@@ -1,6 +1,7 @@
 //! Compatibility with the data, messages and interfaces of earlier releases.
 
 mod interface;
+mod platforms;
 mod releases;
 mod rust_interface;
 pub(crate) mod upgrade;

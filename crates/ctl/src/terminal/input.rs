@@ -4,9 +4,7 @@ use std::io::{self, BufRead, IsTerminal, Read, Write};
 use std::os::fd::AsFd;
 
 use nix::sys::signal::{SigSet, SigmaskHow, Signal, raise};
-use nix::sys::signalfd::SignalFd;
-use rustix::event::{PollFd, PollFlags, poll};
-use rustix::io::retry_on_intr;
+use quorate_os::SignalWatch;
 use rustix::termios::{
     LocalModes, OptionalActions, SpecialCodeIndex, Termios, tcgetattr, tcsetattr,
 };
@@ -56,8 +54,7 @@ fn interrupted() -> io::Error {
 ///
 /// Other threads would still receive the signals, so commands ask for passwords before they start threads.
 struct BlockedSignals {
-    /// Readable when a signal has arrived.
-    arrived: SignalFd,
+    watch: SignalWatch,
     before: SigSet,
 }
 
@@ -65,16 +62,13 @@ impl BlockedSignals {
     fn new() -> io::Result<BlockedSignals> {
         let ending = [Signal::SIGHUP, Signal::SIGINT, Signal::SIGQUIT, Signal::SIGTERM];
         let ending: SigSet = ending.into_iter().collect();
-        let arrived = SignalFd::new(&ending)?;
-        Ok(BlockedSignals { arrived, before: ending.thread_swap_mask(SigmaskHow::SIG_BLOCK)? })
+        let watch = SignalWatch::new(&ending)?;
+        Ok(BlockedSignals { watch, before: ending.thread_swap_mask(SigmaskHow::SIG_BLOCK)? })
     }
 
     /// Waits until `terminal` has a line. Fails if a signal arrives first.
     fn wait_for_line(&self, terminal: &impl AsFd) -> io::Result<()> {
-        let mut ready = [self.arrived.as_fd(), terminal.as_fd()]
-            .map(|source| PollFd::from_borrowed_fd(source, PollFlags::IN));
-        retry_on_intr(|| poll(&mut ready, None))?;
-        if ready[0].revents().is_empty() { Ok(()) } else { Err(interrupted()) }
+        if self.watch.wait_for_input(terminal.as_fd())? { Ok(()) } else { Err(interrupted()) }
     }
 }
 

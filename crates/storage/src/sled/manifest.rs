@@ -26,8 +26,6 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 
-use rustix::fs::Advice;
-
 use super::layout::{MANIFEST, METADATA, SETTINGS, SLABS_DIR};
 use crate::StorageError;
 
@@ -408,14 +406,13 @@ fn sync_together(files: &[PathBuf]) -> io::Result<()> {
 /// missing. The second sync only confirms that the disk works again.
 fn sync_file(path: &Path) -> io::Result<()> {
     let file = File::open(path)?;
-    let drop_cache = || rustix::fs::fadvise(&file, 0, None, Advice::DontNeed);
     if let Err(error) = file.sync_all() {
         tracing::warn!(%error, path = %path.display(), "the last writes before this start were lost");
-        drop_cache().map_err(|_| error)?;
+        quorate_os::evict(&file).map_err(|_| error)?;
         file.sync_all()?;
     }
     // Ignore the error. Not every file system supports eviction, and eviction is necessary only if pages were lost.
-    drop_cache().ok();
+    quorate_os::evict(&file).ok();
     Ok(())
 }
 

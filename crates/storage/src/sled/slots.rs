@@ -19,7 +19,6 @@ use std::ops::Bound;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-use nix::fcntl::{FallocateFlags, fallocate};
 use rustix::fs::SeekFrom;
 
 use super::layout::SLABS_DIR;
@@ -110,11 +109,7 @@ impl SlotMap {
                     if let Some(wait) = wait_for_readers.take() {
                         wait();
                     }
-                    let flags =
-                        FallocateFlags::FALLOC_FL_PUNCH_HOLE | FallocateFlags::FALLOC_FL_KEEP_SIZE;
-                    // Call `fallocate` through the C library, because the power-loss tests intercept the call there.
-                    // rustix would bypass the C library.
-                    fallocate(&file, flags, from.cast_signed(), bytes.cast_signed())?;
+                    quorate_os::punch_hole(&file, from, bytes)?;
                 }
                 begin = end + slot_bytes;
             }

@@ -40,10 +40,10 @@ impl DynamoDbService {
         client: &Client,
         user: &str,
     ) -> Result<(String, String), DynamoDbError> {
-        let letters = random::<{ ID_LEN - ID_PREFIX.len() }>();
+        let letters = quorate_os::random::<{ ID_LEN - ID_PREFIX.len() }>();
         let letters = letters.map(|byte| char::from(ID_CHARACTERS[usize::from(byte % 32)]));
         let id: String = ID_PREFIX.chars().chain(letters).collect();
-        let secret = STANDARD.encode(random::<30>());
+        let secret = STANDARD.encode(quorate_os::random::<30>());
         let key = AccessKey { user: user.to_owned(), secret: secret.clone() };
         let client = &client.with_note(access_key_created(&id, user));
         self.write(client, &Command::set_access_key(id.clone(), key)).await?;
@@ -71,13 +71,6 @@ impl DynamoDbService {
         let keys = state.dynamodb().access_keys();
         Ok(keys.map(|(id, key)| (id.to_owned(), key.user.clone())).collect())
     }
-}
-
-fn random<const LEN: usize>() -> [u8; LEN] {
-    let mut bytes = [0; LEN];
-    let drawn = rustix::rand::getrandom(&mut bytes, rustix::rand::GetRandomFlags::empty());
-    assert_eq!(drawn, Ok(LEN), "the system provides random numbers");
-    bytes
 }
 
 /// The note that records the creation of the access key `id`.

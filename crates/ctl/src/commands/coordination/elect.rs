@@ -18,7 +18,8 @@ use tokio::time::sleep;
 
 use crate::client::Client;
 use crate::client::range::prefix_end;
-use crate::commands::coordination::supervisor::{self, Daemons, HolderArgs, Job};
+use crate::commands::coordination::job::{Daemons, HolderArgs, Job};
+use crate::commands::coordination::supervisor;
 use crate::commands::{client_and_format, printer};
 use crate::error::Error;
 use crate::flags::{GlobalFlags, parse_int};

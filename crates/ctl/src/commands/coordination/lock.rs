@@ -11,8 +11,9 @@ use quorate_client::coordination::candidate::{Candidate, TTL_SECONDS_DEFAULT};
 
 use crate::calendar;
 use crate::client::Client;
+use crate::commands::coordination::job::{Daemons, HolderArgs, Job};
 use crate::commands::coordination::locks;
-use crate::commands::coordination::supervisor::{self, Daemons, HolderArgs, Job};
+use crate::commands::coordination::supervisor;
 use crate::commands::{client_and_format, printer};
 use crate::error::Error;
 use crate::flags::{GlobalFlags, parse_int};

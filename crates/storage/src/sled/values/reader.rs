@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
-use std::num::NonZeroU64;
 use std::ops::{Bound, ControlFlow};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -11,7 +10,6 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::Bytes;
 use parking_lot::RwLock;
-use rustix::fs::Advice;
 
 use super::format::{self, Extent, Id, Name};
 use crate::sled::error::read_with_retries;
@@ -91,9 +89,9 @@ impl Values {
     /// Asks the kernel to read the value of `key` into the page cache, if it is in a file.
     pub(crate) fn prefetch(&self, key: &[u8]) {
         let Some((handle, extent)) = Id::of(key).and_then(|id| self.locate(id)) else { return };
-        let len = NonZeroU64::new(extent.len.min(PREFETCH_BYTES_MAX).into());
+        let len = extent.len.min(PREFETCH_BYTES_MAX);
         // Ignore the error: this is only a hint.
-        rustix::fs::fadvise(&handle.file, extent.offset.into(), len, Advice::WillNeed).ok();
+        quorate_os::prefetch(&handle.file, extent.offset.into(), len.into()).ok();
     }
 
     /// Reads and verifies the value of `key`.

@@ -11,7 +11,6 @@
 //! remaining processes and kills them. If the watchdog is suspended, a kernel timer kills the watchdog just before the
 //! deadline, and the program is then killed in the same way. The lock is released only after all processes are gone.
 //!
-//! - [`args`]: the flags
 //! - [`health`]: checks the program
 //! - [`watchdog`]: the program's parent
 //! - [`launcher`]: the process that becomes the program
@@ -20,7 +19,6 @@
 //! - [`signals`]: the signals that are forwarded
 //! - [`readable`]: waits for messages and signals
 
-mod args;
 mod channel;
 mod health;
 mod launcher;
@@ -44,36 +42,17 @@ use rustix::process::{Pid, Signal, WaitOptions, kill_process, waitpid};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::sleep;
 
-pub(super) use self::args::HolderArgs;
 use self::channel::{Channel, Deadlines, Message, Outcome, StopPolicy, helper, uptime};
 use self::readable::Readable;
 use self::signals::Forwarded;
-pub(super) use self::watchdog::Daemons;
 use self::watchdog::POLL_INTERVAL;
+use super::job::{Daemons, Job};
 use crate::client::Client;
 use crate::error::Error;
 use crate::terminal::program;
 
 /// The exit code if the program is stopped because it was unhealthy or the lock was lost: `EX_TEMPFAIL` of sysexits.h.
 const EXIT_LOST: u8 = 75;
-
-/// A program to run while a lock or a leadership is held.
-pub(super) struct Job<'a> {
-    /// The name of the lock or the election.
-    pub(super) name: &'a OsStr,
-    /// The value of the key.
-    pub(super) value: &'a [u8],
-    /// The TTL of the lease; positive.
-    pub(super) ttl_seconds: i64,
-    /// The program and its arguments; not empty.
-    pub(super) words: &'a [OsString],
-    /// What is held, as a noun for messages: `lock` or `leadership`.
-    pub(super) held: &'static str,
-    /// What happens to daemons that the program starts.
-    pub(super) daemons: Daemons,
-    /// The limit of the wait, the health check, and how the program is stopped.
-    pub(super) args: &'a HolderArgs,
-}
 
 impl Job<'_> {
     fn stop_policy(&self) -> StopPolicy {

@@ -29,6 +29,7 @@ use super::channel::{Channel, Deadlines, Message, Outcome, StopPolicy, helper, u
 use super::launcher;
 use super::processes::{self, Process};
 use super::signals::has_terminal;
+use crate::commands::coordination::job::Daemons;
 
 /// The first word of the watchdog's command line, and its name in `ps`. `pkill quoratectl` must not match it.
 pub(super) const NAME: &str = "lock-watchdog";
@@ -38,17 +39,6 @@ const DETACH_TIME: Duration = Duration::from_millis(20);
 
 /// How often to check whether the processes that were told to exit are gone.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(20);
-
-/// What happens to daemons (processes in sessions of their own) when the program exits by itself. Daemons are always
-/// stopped if the watchdog stops the program, if SIGTERM or SIGINT was forwarded to the program, or if the program dies
-/// of a signal.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Daemons {
-    /// The daemons keep running, because the purpose of the program may be to restart a service under the lock.
-    Spare,
-    /// They are stopped.
-    Stop,
-}
 
 impl Daemons {
     /// The watchdog's first argument.

@@ -46,10 +46,13 @@ pub(super) fn fsync(path: &Path) -> io::Result<()> {
 
 /// Makes `paths` durable. They are on the file system of `root`.
 pub(super) fn flush(root: &Path, paths: &HashSet<PathBuf>) -> io::Result<()> {
-    if paths.len() <= FSYNCS_MAX {
-        return paths.iter().try_for_each(|path| fsync(path));
+    if paths.len() > FSYNCS_MAX {
+        match File::open(root).and_then(|root| quorate_os::sync_file_system(&root)) {
+            Err(error) if error.kind() == ErrorKind::Unsupported => {}
+            result => return result.map_err(at(root)),
+        }
     }
-    File::open(root).and_then(|root| Ok(rustix::fs::syncfs(root)?)).map_err(at(root))
+    paths.iter().try_for_each(|path| fsync(path))
 }
 
 /// The relative paths of the files, links and empty directories below `root`, which need not exist. Omits the paths in

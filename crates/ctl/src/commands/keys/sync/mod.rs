@@ -55,11 +55,12 @@ check has the same variables, with the directory of the new files.
 
   quoratectl sync /app/ /etc/app/config --latest --layout=volume --exec-timeout=1m -- systemctl reload app";
 
+#[allow(clippy::useless_conversion, reason = "a mode has 16 bits on macOS")]
 fn default_mode() -> u32 {
     // The umask can only be read by setting it.
     let mask = umask(Mode::empty());
     umask(mask);
-    0o644 & !mask.bits()
+    0o644 & !u32::from(mask.bits())
 }
 
 /// Runs `sync`.

@@ -1,6 +1,6 @@
-//! The flags that `lock` and `elect` share.
+//! What `lock` and `elect` share: their flags, and the description of the program to run.
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::time::Duration;
 
 use clap::Args;
@@ -8,6 +8,35 @@ use nix::sys::signal::Signal;
 
 use crate::error::Error;
 use crate::go;
+
+/// A program to run while a lock or a leadership is held.
+pub(super) struct Job<'a> {
+    /// The name of the lock or the election.
+    pub(super) name: &'a OsStr,
+    /// The value of the key.
+    pub(super) value: &'a [u8],
+    /// The TTL of the lease; positive.
+    pub(super) ttl_seconds: i64,
+    /// The program and its arguments; not empty.
+    pub(super) words: &'a [OsString],
+    /// What is held, as a noun for messages: `lock` or `leadership`.
+    pub(super) held: &'static str,
+    /// What happens to daemons that the program starts.
+    pub(super) daemons: Daemons,
+    /// The limit of the wait, the health check, and how the program is stopped.
+    pub(super) args: &'a HolderArgs,
+}
+
+/// What happens to daemons (processes in sessions of their own) when the program exits by itself. Daemons are always
+/// stopped if the watchdog stops the program, if SIGTERM or SIGINT was forwarded to the program, or if the program dies
+/// of a signal.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Daemons {
+    /// The daemons keep running, because the purpose of the program may be to restart a service under the lock.
+    Spare,
+    /// They are stopped.
+    Stop,
+}
 
 /// How long a candidate waits, and how its program is checked and stopped.
 #[derive(Args, Clone, Debug)]
