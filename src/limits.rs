@@ -235,3 +235,10 @@ pub const REDIS_PUBLISH_TIMEOUT: Duration = Duration::from_secs(1);
 pub const DYNAMODB_REQUEST_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 const _: () = assert!(DYNAMODB_REQUEST_BYTES_MAX <= REDIS_REQUEST_BYTES_MAX);
+
+/// Returns `estimate`, unless a test has replaced all estimates by `zero` to show that safety does not depend on them.
+#[cfg_attr(not(feature = "failpoints"), expect(unused_variables, reason = "only tests use it"))]
+pub(crate) fn estimated<T>(estimate: T, zero: T) -> T {
+    fail::fail_point!("zero_estimates", |_| zero);
+    estimate
+}

@@ -45,7 +45,7 @@ pub(crate) struct Failpoint {
 
 /// Failpoints that are not ordinary crash points. Each either makes some event more frequent, or crashes the member
 /// only when it handles a particular key. The test passes that key as the failpoint's argument.
-pub(crate) const KNOBS: [&str; 8] = [
+pub(crate) const KNOBS: [&str; 9] = [
     "apply_put_of_key",
     "exchange_is_unknown",
     "fold_often",
@@ -54,6 +54,7 @@ pub(crate) const KNOBS: [&str; 8] = [
     "rows_are_small",
     "snapshot_as_files",
     "values_are_small",
+    "zero_estimates",
 ];
 
 /// Failpoints of a takeover from etcd, in order; `it/operations/takeover.rs` crashes a member at each.

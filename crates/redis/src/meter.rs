@@ -92,6 +92,16 @@ pub(crate) fn require_room(bytes: usize) -> Result<(), Spent> {
     Ok(())
 }
 
+/// The memory that the current command may still use.
+pub(crate) fn room_bytes() -> usize {
+    METER.with(|meter| {
+        meter
+            .limit
+            .get()
+            .map_or(u64::MAX, |limit| limit.bytes.saturating_sub(meter.used.get().bytes))
+    }) as usize
+}
+
 /// Counts bookkeeping that outlives the command, such as what is needed to undo it.
 pub(crate) fn keep(bytes: usize) {
     charge(bytes / 2, bytes);

@@ -26,12 +26,19 @@ pub(crate) fn share_bytes(limits: &Limits, api: Api) -> u64 {
 impl State {
     /// Sets the limits of the next entry. They take effect from feature level 4 on.
     pub fn set_limits(&mut self, limits: Option<Limits>) {
-        self.limits = limits.filter(|_| self.level() >= level::V0_5);
+        let limits = limits.filter(|_| self.level() >= level::V0_5);
+        self.limits =
+            limits.map(|limits| Limits { scratch_bytes: self.scratch_bytes(&limits), ..limits });
         self.meter = self.limits.map_or_else(Meter::default, |limits| {
             let Limits { steps, scratch_bytes, disk_bytes, disk_reserve_bytes, .. } = limits;
             let steps = steps.saturating_add(self.free_scan_steps());
             Meter::new(Cost { steps, scratch_bytes, disk_bytes }, disk_reserve_bytes)
         });
+    }
+
+    /// The scratch memory that `limits` allow now. The other half of the free memory is for the growth of the data.
+    pub fn scratch_bytes(&self, limits: &Limits) -> u64 {
+        (limits.memory_bytes.saturating_sub(self.data_bytes()) / 2).max(limits.scratch_bytes)
     }
 
     /// Starts to count for `command`.

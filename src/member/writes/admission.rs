@@ -37,8 +37,7 @@ struct Reservation {
 }
 
 impl Writes {
-    /// Queues `command` if the cluster supports it, there is space for it, and
-    /// `client` is within its rate limit.
+    /// Queues `command` if the cluster supports it, there is space for it, and `client` is within its rate limit.
     ///
     /// Most commands are admitted or refused without waiting. For a command that has to wait, the future is boxed, so
     /// that the future of every write stays small.

@@ -28,6 +28,7 @@ struct Inner {
     /// The last limits, which stay in use while the state is busy.
     limits: Limits,
     data_bytes: u64,
+    history_bytes: u64,
     usage: Vec<(Api, u64, u64)>,
 }
 
@@ -53,9 +54,10 @@ impl Limiter {
             inner.update(&state);
             inner.usage = state.share_usage(&inner.limits).into();
         }
-        let data_bytes = inner.data_bytes;
+        let Inner { data_bytes, history_bytes, .. } = *inner;
+        let with_history = memory.data_bytes_max(data_bytes + history_bytes);
         inner.samples.truncate(SAMPLES - 1);
-        inner.samples.push_front(memory.data_bytes_max(data_bytes));
+        inner.samples.push_front(with_history.saturating_sub(history_bytes).max(with_history / 4));
         inner.capacity = node.exchange_capacity(Capacity {
             data_bytes: inner.samples.iter().copied().max().unwrap_or(0),
             memory_bytes: memory.free_bytes().saturating_add(data_bytes),
@@ -85,7 +87,12 @@ impl Limiter {
         let commands = proposal.groups.iter().map(|group| group.commands.len()).sum();
         let reserved_bytes = Cost::contained_disk_bytes(commands, bytes);
         let room = replica.disk.entry_room(limits.disk_bytes, ahead, reserved_bytes);
-        Limits { disk_bytes: room.bytes, disk_reserve_bytes: room.reserve_bytes, ..limits }
+        Limits {
+            scratch_bytes: SCRATCH_BYTES_MIN,
+            disk_bytes: room.bytes,
+            disk_reserve_bytes: room.reserve_bytes,
+            ..limits
+        }
     }
 
     /// For each API, the memory that it uses and its share.
@@ -97,9 +104,13 @@ impl Limiter {
 impl Inner {
     fn update(&mut self, state: &State) {
         self.data_bytes = state.data_bytes();
-        // Allow half of the free memory: the data grows during an entry, too.
-        let free_bytes = self.capacity.memory_bytes.saturating_sub(self.data_bytes);
-        let scratch_bytes = (free_bytes / 2).max(SCRATCH_BYTES_MIN);
-        self.limits = Limits { scratch_bytes, ..state.shares_of(self.capacity.data_bytes) };
+        self.history_bytes = state.history_memory_bytes();
+        let Capacity { data_bytes, memory_bytes, .. } = self.capacity;
+        self.limits = Limits {
+            scratch_bytes: SCRATCH_BYTES_MIN,
+            memory_bytes,
+            ..state.shares_of(data_bytes)
+        };
+        self.limits.scratch_bytes = state.scratch_bytes(&self.limits);
     }
 }

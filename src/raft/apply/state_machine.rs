@@ -139,7 +139,8 @@ impl StateMachine {
                 let mut state = self.replica.state.write_async().await;
                 let is_first_plan = preloaded.is_none();
                 let records: Preloaded = preloaded.take().unwrap_or_default();
-                match state.plan(commands_of(&self.replica, &proposal), &records) {
+                let plan = state.plan(commands_of(&self.replica, &proposal), &records);
+                match limits::estimated(plan, ApplyPlan::Inline) {
                     ApplyPlan::Inline if !has_slow_markers => {
                         state.set_entry_reads(EntryReads::Preloaded(records));
                         return apply_commands(&self.replica, state, at, &proposal, &report);

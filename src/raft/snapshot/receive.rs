@@ -79,7 +79,10 @@ pub(crate) async fn receive_snapshot(
             None => return Err(Status::aborted("the snapshot ended before its footer")),
         }
     };
-    let data_bytes = replica.state.read_async().await.data_bytes();
+    let data_bytes = {
+        let state = replica.state.read_async().await;
+        state.data_bytes() + state.history_memory_bytes()
+    };
     let fits_twice = data_bytes <= memory::memory_bytes() as u64 / KEPT_STATE_PART;
     let options = fits_twice.then_some(replica.state_options);
     let expected = meta.clone();

@@ -46,6 +46,10 @@ pub struct Limits {
     /// By how much tombstones may exceed `disk_bytes`. Small commands may exceed it by half as much.
     #[prost(uint64, tag = "9")]
     pub disk_reserve_bytes: u64,
+    /// The memory for the data of all APIs and for applying the entry. Half of what the data leaves of it is the scratch
+    /// memory, if that is more than `scratch_bytes`. So it shrinks by what the entries in flight have added.
+    #[prost(uint64, tag = "10")]
+    pub memory_bytes: u64,
 }
 /// The commands that one member batched. The first three fields identify the requests that wait for the results.
 #[derive(Clone, PartialEq, ::prost::Message)]

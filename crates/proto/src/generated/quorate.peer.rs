@@ -554,7 +554,7 @@ pub struct Subscriptions {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RecordReadsRequest {
-    /// Slots that each represent a few keys; see src/member/redis/usage.rs.
+    /// Slots that each represent a few keys; see src/api/redis/service/usage.rs.
     #[prost(fixed32, repeated, tag = "1")]
     pub read: ::prost::alloc::vec::Vec<u32>,
 }

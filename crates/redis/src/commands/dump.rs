@@ -54,9 +54,9 @@ fn restore(work: &mut Work<'_>, args: Args<'_>) -> Answer {
     meter::require(3 * payload.len(), 0)?;
     let encoded = rdb::checked(payload, work.space.rules)
         .ok_or(Error::new("ERR DUMP payload version or checksum are wrong"))?;
-    meter::require_room(rdb::unpacked_bytes(encoded, work.space))?;
+    meter::require_room(rdb::unpacked_bytes(encoded.value, work.space))?;
     let owner = work.space.journal.reserve();
-    let (value, expanded_bytes) = rdb::value(encoded, owner, work.space, usize::MAX);
+    let (value, expanded_bytes) = rdb::value(encoded, owner, work.space, meter::room_bytes());
     work.space.count_unestimated(expanded_bytes);
     let value = value.map_err(|error| match error {
         Unreadable::Invalid => Error::new("ERR Bad data format"),

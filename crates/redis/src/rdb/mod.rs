@@ -87,7 +87,7 @@ pub(crate) fn has_field_expiry(payload: &[u8]) -> bool {
 /// A payload without its checksum.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Payload<'a> {
-    value: &'a [u8],
+    pub(crate) value: &'a [u8],
     version: u16,
 }
 

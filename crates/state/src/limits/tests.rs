@@ -15,6 +15,7 @@ use crate::testing::{delete, put};
 use crate::{Applied, Response};
 
 const ROOMY: Limits = Limits {
+    memory_bytes: 0,
     steps: 1_000_000,
     scratch_bytes: 1 << 30,
     disk_bytes: 1 << 30,

@@ -36,7 +36,8 @@ pub(super) fn may_take_long(redis: &RedisCommands) -> bool {
 }
 
 fn fixed_micros(arguments: &[Bytes]) -> Option<u64> {
-    Cost::fixed(arguments).filter(|cost| !cost.is_script).map(|cost| cost.micros)
+    let cost = Cost::fixed(arguments).filter(|cost| !cost.is_script);
+    crate::limits::estimated(cost.map(|cost| cost.micros), Some(0))
 }
 
 /// Decides which commands are brief.

@@ -151,7 +151,7 @@ fn cost_of(command: &RedisCommand, state: Option<&State>, script_micros: u64) ->
     let RedisCommand { database, arguments } = command;
     let of_keys = |state: &State| state.redis(0, 0, 0).cost(*database as usize, arguments);
     let cost = Cost::fixed(arguments).or_else(|| state.map(of_keys))?;
-    Some(if cost.is_script { script_micros } else { cost.micros })
+    Some(crate::limits::estimated(if cost.is_script { script_micros } else { cost.micros }, 0))
 }
 
 #[cfg(test)]

@@ -147,7 +147,10 @@ impl EntryBuilder {
     pub(super) fn split_off_excess(&mut self, state: Option<&State>) -> Vec<QueuedCommand> {
         let affordable = match state {
             _ if self.commands.len() <= 1 => return Vec::new(),
-            Some(state) => state.affordable(self.commands.iter().map(|queued| &queued.command)),
+            Some(state) => crate::limits::estimated(
+                state.affordable(self.commands.iter().map(|queued| &queued.command)),
+                self.commands.len(),
+            ),
             None => {
                 // An entry that runs out of time cannot defer etcd's commands.
                 let is_expensive = |it: &QueuedCommand| {
