@@ -93,7 +93,8 @@ provide_next() {
     check_out HEAD
     GIT_CEILING_DIRECTORIES=${tree%/*} git -C "$tree" apply "$patch" ||
         fail "$patch no longer applies to the last commit; the header comment of this script describes how to update it"
-    # The patch changes the version of every package.
+    # The patch changes the version of every package, so the packages must not require the old one of each other.
+    sed -i -E '/^quorate-/s/, version = "[^"]*"//' "$tree/Cargo.toml"
     cargo update --quiet --workspace --offline --manifest-path "$tree/Cargo.toml"
     rm -f "$programs"/quorate-next-*
     build "$suffix" quorate
