@@ -440,7 +440,7 @@ mod tests {
             tracing::info!(name = "a\"b", count = 3_u64, on = true, path = ?"x", "ready\nto serve");
         });
         assert!(line.starts_with("{\"level\":\"info\",\"ts\":\"20"), "{line}");
-        assert!(line.contains("Z\",\"caller\":\"src/logging/mod.rs:"), "{line}");
+        assert!(line.contains("Z\",\"caller\":\"logging/mod.rs:"), "{line}");
         let tail = r#","msg":"ready\nto serve","name":"a\"b","count":3,"on":true,"path":"\"x\""}"#;
         assert!(line.ends_with(&format!("{tail}\n")), "{line}");
         assert!(serde_json::from_str::<Value>(&line).unwrap().is_object());
@@ -465,7 +465,7 @@ mod tests {
             tracing::warn!("plain");
         });
         let (first, second) = line.trim_end().split_once('\n').unwrap();
-        assert!(first.contains("Z\twarn\tsrc/logging/mod.rs:"), "{first}");
+        assert!(first.contains("Z\twarn\tlogging/mod.rs:"), "{first}");
         assert!(first.ends_with("\thm\t{\"slow\":1}"), "{first}");
         assert!(second.ends_with("\tplain"), "{second}");
     }

@@ -147,7 +147,7 @@ impl EntryBuilder {
     pub(super) fn split_off_excess(&mut self, state: Option<&State>) -> Vec<QueuedCommand> {
         let affordable = match state {
             _ if self.commands.len() <= 1 => return Vec::new(),
-            Some(state) => crate::limits::estimated(
+            Some(state) => limits::estimated(
                 state.affordable(self.commands.iter().map(|queued| &queued.command)),
                 self.commands.len(),
             ),
