@@ -51,8 +51,7 @@ async fn renewal_of_a_lock_passes_the_slow_scripts_of_many_connections() {
                 let before = finished.get();
                 assert_eq!(holder.call(script).await, ":1");
                 let overtaken = finished.get() - before;
-                println!("{overtaken} scripts ended before {script}");
-                assert!(overtaken <= overtaken_max);
+                assert!(overtaken <= overtaken_max, "{overtaken} scripts ended before {script}");
             }
         }
     };
