@@ -16,9 +16,9 @@ use openraft::async_runtime::watch::WatchReceiver;
 use super::exchange::{Briefing, Report};
 use super::progress::Progress;
 use super::{Candidates, Capacity, Problem};
-use crate::clock;
 use crate::raft::membership::fault_tolerance::last_acknowledged;
 use crate::raft::node::Node;
+use crate::{clock, limits};
 
 /// Each successful check lets a leader's cluster clock run on for a grace period. This is the minimum length of that
 /// period.
@@ -26,6 +26,9 @@ const CLOCK_GRACE_MIN: Duration = Duration::from_millis(500);
 
 /// How long a voter must have been healthier before the first transfer that is not urgent.
 const STABLE_MIN: Duration = Duration::from_secs(2);
+
+/// How long the leader's storage must have been the only reason for throttling before the first transfer.
+const BEHIND_MIN: Duration = Duration::from_secs(5);
 
 /// Flushes that take this long count as a distance of this length.
 const SLOW_FLUSH: Duration = Duration::from_millis(15);
@@ -67,6 +70,20 @@ impl Voters {
         if self.is_settled && ids.len() > self.sets[0].len() / 2 { ids } else { Vec::new() }
     }
 
+    /// The healthy voters whose storage keeps up while that of the `leader`, with `backlog_bytes`, throttles writes,
+    /// provided that they are a majority. Throttling keeps such a leader from stalling, even if its storage hangs.
+    fn faster_majority(&self, leader: u64, backlog_bytes: usize) -> Vec<u64> {
+        let limit = limits::STORAGE_BACKLOG_BYTES_MAX;
+        // Releases before 0.5.0 report neither their flushes nor their backlog.
+        let keeps_up = |it: &Report| {
+            it.problem.is_none() && !it.flush.is_zero() && it.backlog_bytes < limit / 8
+        };
+        let faster = self.successors(leader).filter(|(_, report)| keeps_up(report));
+        let ids: Vec<u64> = faster.map(|(id, _)| id).collect();
+        let is_majority = self.is_settled && ids.len() > self.sets[0].len() / 2;
+        if is_majority && backlog_bytes >= limit / 2 { ids } else { Vec::new() }
+    }
+
     /// The time within which the leader's majority does what takes each voter `time_of`; zero without a majority.
     fn majority_time(&self, time_of: impl Fn(&(u64, Report)) -> Duration) -> Duration {
         let mut times: Vec<Duration> = self.ranked.iter().map(time_of).collect();
@@ -83,6 +100,7 @@ impl Node {
         let mut commits = Progress::new(clock::now());
         let mut candidates = Candidates::new(STABLE_MIN);
         let mut locked_out = Candidates::new(STABLE_MIN.max(2 * timeout));
+        let mut faster = Candidates::new(BEHIND_MIN);
         let mut transfer_at = clock::now();
         loop {
             tokio::time::sleep(timeout / 4).await;
@@ -95,10 +113,13 @@ impl Node {
                 self.peers().health().set_followers(Vec::new(), 0);
                 candidates.choose(&[], now);
                 locked_out.choose(&[], now);
+                faster.choose(&[], now);
                 continue;
             }
             let voters = self.voters();
             self.brief(&voters);
+            let ahead =
+                voters.faster_majority(self.member_id(), self.replica.state.backlog_bytes());
             // Slow commits are no outage. A clock that paused during each of them would never be confirmed.
             let commit_time = 2 * voters.majority_time(|(_, report)| report.flush);
             let accepts_renewals = self.has_leader()
@@ -123,6 +144,10 @@ impl Node {
                     to,
                     "a majority cannot connect to this member's peer URLs; transferring leadership"
                 );
+                self.begin_transfer(target).await;
+            } else if let Some(target) = faster.choose(&ahead, now) {
+                let to = format!("{target:x}");
+                tracing::warn!(to, "this member's storage is behind; transferring leadership");
                 self.begin_transfer(target).await;
             }
         }

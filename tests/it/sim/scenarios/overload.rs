@@ -37,14 +37,14 @@ pub(crate) fn large_values_starve_no_follower(seed: u64) -> Vec<String> {
 pub(crate) fn bulk_writer_waits_for_the_storage(seed: u64) -> Vec<String> {
     const RULE: &str = "only bulk writers wait for the storage (docs/limits.md)";
     run_scenario(seed, async |cluster| {
+        cluster.hosts.iter().for_each(|host| host.set_flush_time(MS));
         let leader = cluster.settled_leader().await;
         let at = |after: usize| (leader + after) % 3;
         // The members that are behind and that of the writer, counted from the leader.
         for (behind, writer, waits) in [(&[0][..], 1, true), (&[1, 2], 0, true), (&[1], 0, false)] {
             behind.iter().for_each(|after| cluster.hosts[at(*after)].set_backlog(9 << 20));
-            sleep(5 * SECOND).await;
-            let bulk =
-                timeout(2 * SECOND, join_all((0..8).map(|_| cluster.put(at(writer), 1, 100_000))));
+            sleep(SECOND).await;
+            let bulk = timeout(2 * SECOND, cluster.put(at(writer), 8, 100_000));
             let small = async {
                 sleep(SECOND / 2).await;
                 cluster.check_put(at(writer), 200 * MS, RULE).await;
@@ -53,6 +53,10 @@ pub(crate) fn bulk_writer_waits_for_the_storage(seed: u64) -> Vec<String> {
             cluster.check(bulk.is_err() == waits, RULE, format!("{behind:?} are behind"));
             cluster.hosts.iter().for_each(|host| host.set_backlog(0));
         }
+        cluster.hosts[leader].set_backlog(9 << 20);
+        sleep(8 * SECOND).await;
+        let successor = cluster.leader(0..3).await;
+        cluster.check(successor != leader, RULE, format!("m{leader} is behind, and still leads"));
     })
 }
 
