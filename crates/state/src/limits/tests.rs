@@ -270,7 +270,9 @@ fn index_is_refused_or_pauses_if_it_does_not_fit() {
         assert_eq!(one(state, enough, add.clone()), "ok");
         assert_eq!(fill(state, tight, |_, _| work()), "ItemCollectionSizeLimitExceeded");
         assert!(state.memory_bytes(Api::DynamoDb) <= tight.dynamodb_bytes);
-        assert_eq!(one(state, limits, way_out), "ok");
+        for command in [way_out, work()] {
+            assert_eq!(one(state, limits, command), "ok");
+        }
         assert!(!state.dynamodb().has_work(1));
     }
 }

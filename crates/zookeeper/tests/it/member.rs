@@ -34,11 +34,13 @@ impl Member {
         let outcomes = commands.iter().map(|command| {
             let encoded = command.encode();
             assert_eq!(Command::decode(&encoded).as_ref(), Some(command));
-let mut meter = Meter::default();
-let outcome = self.tree.apply_within(command, &mut meter).unwrap();
-let deletes = matches!(command, Command::Write { writes, .. } if !writes.iter().all(Write::may_grow));
-bounds.push(if deletes { 0 } else { meter.used().disk_bytes });
-outcome
+            let mut meter = Meter::default();
+            let outcome = self.tree.apply_within(command, &mut meter).expect("there are no limits");
+            bounds.push(match command {
+                Command::Write { writes, .. } if !writes.iter().all(Write::may_grow) => 0,
+                _ => meter.used().disk_bytes,
+            });
+            outcome
         });
         let outcomes = outcomes.collect();
         let (journal, notices) = self.tree.finish();
