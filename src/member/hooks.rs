@@ -37,11 +37,6 @@ pub(crate) trait LogHooks: Send + Sync {
         false
     }
 
-    /// Whether a connection submits commands concurrently, so that waiting for admission could reorder them.
-    fn admits_in_order(&self) -> bool {
-        false
-    }
-
     /// Makes `apply` undo an [open-ended](crate::state::Space::is_open_ended) command that adds more than `room_bytes`.
     /// Returns false if the cluster's feature level cannot do that.
     fn limit_growth(&self, _: &Node, _: &mut Body, _room_bytes: u64) -> bool {

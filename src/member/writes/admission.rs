@@ -76,14 +76,10 @@ impl Writes {
         Either::Right(Box::pin(admitted.map(|admitted| record(audited, admitted))))
     }
 
-    /// Returns the space that `command` needs. If that depends on the state and the state is locked, returns `None`, or
-    /// an estimate if the command's API must be admitted in order.
+    /// Returns the space that `command` needs. If that depends on the state and the state is locked, returns `None`.
     fn try_space(&self, command: &Body) -> Option<Space> {
         let of_state = || Space::of(command, Some(&*self.node.replica().state.try_read()?));
-        let is_ordered =
-            || self.hooks.of(Api::of_body(command)).is_some_and(|it| it.admits_in_order());
-        let estimate = || is_ordered().then(|| Space::contained(command));
-        Space::of(command, None::<&State>).or_else(of_state).or_else(estimate)
+        Space::of(command, None::<&State>).or_else(of_state)
     }
 
     fn admit_with_space(

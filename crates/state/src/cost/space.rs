@@ -13,9 +13,9 @@ const COMMAND_COPIES: u64 = 4;
 /// The space for a request id and a response without pairs.
 const REQUEST_ID_BYTES: u64 = 256;
 
-/// Upper bounds of the disk space and the memory that a command takes.
+/// The disk space and the memory that are reserved for a command. What it takes beyond them is counted by `apply`.
 ///
-/// Both bounds are 0 for commands that must work even when a member is full. These are the commands that free space,
+/// Both are 0 for commands that must work even when a member is full. These are the commands that free space,
 /// and the commands that keep leases, sessions and the cluster alive.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Space {
@@ -60,6 +60,7 @@ impl Space {
                 }
                 sum
             }
+            // This must not need the state: waiting for it could reorder the commands of a connection.
             Body::Zookeeper(encoded) if quorate_zookeeper::Command::may_grow(encoded) => {
                 contained()
             }
@@ -87,12 +88,6 @@ impl Space {
             is_only_open_ended: has_open_end && !has_fixed,
             ..Space::for_storing(command, stored_bytes)
         })
-    }
-
-    /// The space for `command`, assuming that it stores only the data that it contains. This is an estimate for callers
-    /// that cannot wait for access to the state.
-    pub fn contained(command: &Body) -> Space {
-        Space::for_storing(command, u64::from(properties(command).adds_data))
     }
 
     /// Adds the space for keeping the response to `command`, which has a request id.

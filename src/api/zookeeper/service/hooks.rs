@@ -33,10 +33,6 @@ impl LogHooks for LocalZooKeeperState {
         }
     }
 
-    fn admits_in_order(&self) -> bool {
-        true
-    }
-
     fn audit(&self, command: &Body) -> Option<Describe> {
         let Body::Zookeeper(encoded) = command.clone() else { return None };
         Some(Box::new(move |response, emit| audit::records(&encoded, response, emit)))
