@@ -16,8 +16,8 @@
 //! | the storage: flushes, and merges that return space | 1/8 | a flush waits, a merge is postponed |
 //! | the log | 1/64 | it waits |
 //!
-//! A compaction can therefore always be logged and stored. The end of a lease cannot be refused, so the reserve grows by
-//! the tombstones of all keys with a lease.
+//! A compaction can therefore always be logged and stored. The end of a lease cannot be refused, so the reserve grows
+//! by the tombstones of all keys with a lease.
 //!
 //! A reservation covers only what a command contains. What it really stores is limited by its entry's [`EntryRoom`].
 //!

@@ -1,7 +1,7 @@
 //! Counts a command against the limits of its log entry, before its first change.
 //!
-//! A write that adds no data still adds a change to its stream, and a result for retries. Such a write must work even if
-//! the share is full, so these records then displace the oldest of their kind.
+//! A write that adds no data still adds a change to its stream, and a result for retries. Such a write must work even
+//! if the share is full, so these records then displace the oldest of their kind.
 
 use quorate_data_model::{Cost, Exceeded, Priority};
 
@@ -114,7 +114,7 @@ impl Tables {
             return Ok(());
         }
         let message = format!(
-            "The change needs about {} KiB of memory, which the tables do not have; delete data, or give the members more memory",
+            "The change needs about {} KiB of memory, which the tables do not have; delete data, or add memory",
             growth.div_ceil(1024)
         );
         Err(Error::new(ErrorKind::LimitExceeded, message))
