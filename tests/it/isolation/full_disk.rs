@@ -217,9 +217,10 @@ async fn scripts_of_locks_work_on_a_full_disk() {
     assert!(reply.starts_with("-OOM the members have no room"), "{reply}");
     // A script does not exempt the other writes of its transaction from the space check, and a refused script leaves no
     // part of the transaction applied.
-    for (first, script) in
-        [("set other 2", "return 1"), ("del lock", "redis.call('set', 'new', 1)")]
-    {
+    for (first, script) in [
+        ("set other 2", "return 1"),
+        ("del lock", "redis.call('set', 'new', string.rep('x', 50000))"),
+    ] {
         redis.send(&format!("multi\r\n{first}\r\neval \"{script}\" 0\r\n")).await;
         for _ in 0..3 {
             redis.read().await.unwrap();
