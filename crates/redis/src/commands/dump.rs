@@ -60,7 +60,11 @@ fn restore(work: &mut Work<'_>, args: Args<'_>) -> Answer {
     work.space.count_unestimated(expanded_bytes);
     let value = value.map_err(|error| match error {
         Unreadable::Invalid => Error::new("ERR Bad data format"),
-        Unreadable::TooLarge => Error::new("OOM the restored value does not fit into memory"),
+        Unreadable::TooLarge => {
+            // Spend the meter, so that the whole task is undone or deferred.
+            meter::charge(0, usize::MAX);
+            Error::new("OOM the restored value does not fit into memory")
+        }
     })?;
     if let Loaded::Collection(Value::Stream(stream)) = &value {
         stream.it.groups.check_size(None, work.space.rules)?;

@@ -401,7 +401,7 @@ impl Keyspace {
 
     /// Sets the total size of keys for which the members have enough disk space and memory; `None` means no limit. The
     /// value applies until the next call. At feature level 3, scripts and SORT may not make the total size of the
-    /// keys grow beyond this value.
+    /// keys grow beyond this value. In an entry with limits, only 0 has an effect: locks get no extra disk space.
     pub fn set_room(&mut self, bytes_max: Option<u64>) {
         self.room_bytes_max = bytes_max.filter(|_| self.rules >= Rules::Level3).unwrap_or(u64::MAX);
     }

@@ -128,7 +128,9 @@ impl State {
         let tracker = Tracker { id: redis.tracker, tracks_reads: redis.tracks_reads };
         self.models.redis.model.set_tracker(tracker);
         self.models.redis.model.set_limits(self.limits.map(redis_limits));
-        self.models.redis.model.set_room(redis.keys_bytes_max);
+        // Without any room, not even locks may use the disk's reserve.
+        let is_disk_full = self.limits.is_some_and(|limits| limits.disk_reserve_bytes == 0);
+        self.models.redis.model.set_room(if is_disk_full { Some(0) } else { redis.keys_bytes_max });
         self.models.redis.model.set_ahead(redis.ahead_ms);
         if redis.unix_ms != 0 {
             self.models.redis.model.count_omitted_time(redis.unix_ms, redis.omitted_ms.into());
