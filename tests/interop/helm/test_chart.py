@@ -383,7 +383,8 @@ class Lifecycle(unittest.TestCase):
         self.kubelet.await_probe("startupProbe", *names)
 
     def ctl(self, *arguments: str) -> str:
-        return self.kubelet.pods[self.members[0]].exec("quoratectl", *arguments)
+        timeouts = ("--dial-timeout=60s", "--command-timeout=60s")
+        return self.kubelet.pods[self.members[0]].exec("quoratectl", *timeouts, *arguments)
 
     def voters(self) -> dict[str, int]:
         members = json.loads(self.ctl("member", "list", "--write-out=json"))["members"]

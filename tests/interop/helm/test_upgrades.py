@@ -47,7 +47,7 @@ class Upgrades(unittest.TestCase):
         self.shell(line)
 
     def ctl(self, line: str, pod: str = "quorate-0") -> str:
-        return self.kubelet.pods[pod].exec("quoratectl", "--command-timeout=60s", *line.split())
+        return self.kubelet.pods[pod].exec("quoratectl", "--dial-timeout=60s", "--command-timeout=60s", *line.split())
 
     def add(self, pod: str, through: str) -> None:
         line = f"member add {pod} --peer-urls=https://{pod}.quorate:2380"
@@ -79,8 +79,8 @@ class Upgrades(unittest.TestCase):
         root = self.kubelet.root
         self.shell(f"git -c safe.directory=* archive --output={root}/old.tar {RELEASE_0_4_0} deploy")
         self.shell(f"tar -xf {root}/old.tar -C {root}")
-        values = "backup.mode=continuous,extraArgs={--quorate-wal-segment-bytes=4194304}"
-        install = f"helm install quorate {root}/deploy/helm/quorate --set {values}"
+        flags = "--quorate-wal-segment-bytes=4194304,--election-timeout=3000,--heartbeat-interval=300"
+        install = f"helm install quorate {root}/deploy/helm/quorate --set backup.mode=continuous,extraArgs={{{flags}}}"
         notes = json.loads(self.shell(f"{install} --dry-run=client --output=json"))["info"]["notes"]
         self.kubelet.follow(notes, "cert init")
         self.kubelet.follow(notes, "create secret")
