@@ -21,8 +21,8 @@ jobs:
       fail-fast: false
       matrix:
         # All steps but `strict`, whose limits on latency need a machine that is not shared.
-        step: [slow, sim, model, faults, lifecycle, isolation, fuzz, sanitizers, clients, chart, machines, platforms,
-               install, mutants, releases]
+        step: [slow, sim, model, faults, lifecycle, restore, isolation, fuzz, sanitizers, clients, chart, machines,
+               platforms, install, mutants, releases]
     steps:
       - uses: actions/checkout@v5
         with: {fetch-depth: 0, persist-credentials: false}
