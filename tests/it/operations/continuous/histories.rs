@@ -6,6 +6,8 @@ use crate::support::server::MemberAddresses;
 /// Backs up the present of `member` continuously, and stops.
 async fn back_up(operator: &Operator, member: &Server, flags: &str) -> String {
     let uploader = operator.upload(&[member.endpoint().to_owned()], flags);
+    // The first of these times may precede the base.
+    operator.until_covered(member).await;
     let time = operator.until_covered(member).await;
     uploader.stop();
     time

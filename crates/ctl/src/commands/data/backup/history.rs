@@ -185,11 +185,11 @@ impl Histories {
         }
         let source = cursor.and_then(|cursor| self.get(Id::parent_of(cursor.incarnation)));
         let origin = match (self.0.iter().rfind(|it| history.continues(it)), source) {
-            (Some(parent), _) => format!(", continues {}", parent.id),
-            (None, Some(source)) => {
+            (_, Some(source)) if !history.continues(source) => {
                 format!(", a copy that was restored while {} was running", source.id)
             }
-            (None, None) => String::new(),
+            (Some(parent), _) => format!(", continues {}", parent.id),
+            (None, _) => String::new(),
         };
         format!("{times}, last revision {}{origin}", end.revision)
     }

@@ -171,6 +171,10 @@ impl Retention {
 /// What expires in the histories that `own` continues, once `own` alone covers `--retain`: all but their last moments.
 fn expired_in_parents(catalog: &Catalog, own: Id) -> Vec<String> {
     let histories = Histories::of(catalog);
+    // A drill shares the ancestors of its original, which may still need them.
+    if histories.heads(|_| true).len() > 1 {
+        return Vec::new();
+    }
     // Until then, the parent of a drill may only be between two segments.
     let own = histories
         .get(own)
@@ -240,6 +244,7 @@ mod tests {
         assert_eq!(expired("b:20-500"), names("a:b1 a:1-3"));
         assert_eq!(expired("b:20-30"), names(""));
         assert_eq!(expired("b:20-500 a:9-16"), names(""));
+        assert_eq!(expired("b:20-500 c:b30"), names(""), "there is a separate history");
     }
 
     #[test]
