@@ -65,6 +65,8 @@ impl Check {
                 Ok(())
             }
             Check::LinearizableRead => {
+                // Pods exclude `data_corruption`, because an alarm concerns all members. Damage concerns only this one.
+                absent(Problem::Damaged)?;
                 absent(Problem::Stalled)?;
                 member.reads.barrier(worker).await.map_err(|error| error.to_string())
             }
