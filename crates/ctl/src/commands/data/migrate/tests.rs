@@ -163,7 +163,7 @@ async fn empty_streams_are_created() {
     assert!(result.is_ok(), "{result:?}");
     let written = sent.iter().skip_while(|command| !command.starts_with("DEL"));
     let names: Vec<&str> = written.map(|command| command.split(" x").next().unwrap()).collect();
-    assert_eq!(names, ["DEL", "XGROUP CREATE", "XGROUP DESTROY", "XSETID"]);
+    assert_eq!(names, ["DEL", "XADD", "XSETID", "XSETID"]);
 }
 
 /// Regression: an entry without an ID caused a panic.
