@@ -23,11 +23,18 @@ impl State {
     }
 
     /// Limits with the shares that follow from `budget_bytes` for all data. They allow no scratch memory or disk space.
-    pub fn shares_of(&self, budget_bytes: u64) -> Limits {
+    ///
+    /// Unless its API evicts, a share does not shrink from `before` to less than is used. The reserve for locks lies
+    /// above the share, and would be gone otherwise.
+    pub fn shares_of(&self, budget_bytes: u64, before: Option<&Limits>) -> Limits {
         let used = APIS.map(|api| self.memory_bytes(api));
         let evicts = APIS.map(|api| api == Api::Redis && self.redis_policy().is_some());
+        let shares = divide(budget_bytes, used, evicts);
         let [etcd_bytes, redis_bytes, zookeeper_bytes, dynamodb_bytes] =
-            divide(budget_bytes, used, evicts);
+            std::array::from_fn(|at| {
+                let before = before.map_or(u64::MAX, |limits| share_bytes(limits, APIS[at]));
+                if evicts[at] { shares[at] } else { shares[at].max(used[at].min(before)) }
+            });
         let reserve_bytes = headroom_bytes(budget_bytes) / 2;
         Limits {
             steps: ENTRY_STEPS,

@@ -80,3 +80,25 @@ async fn full_member_catches_up_by_snapshot_within_its_memory() {
     assert!(redis.call("randomkey").await.contains("___"));
     fill(&cluster.members[2], "last", 1).await;
 }
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn full_api_keeps_its_reserve_for_locks_while_another_grows() {
+    let Some(cluster) = SmallCluster::start_with(1, 512, &FLAGS, &with_memory(MEMORY_MIB)).await
+    else {
+        return;
+    };
+    let mut redis = Redis::to(&cluster.members[0]).await;
+    for bytes in [50_000, 2000] {
+        let value = "x".repeat(bytes);
+        let mut count = 0;
+        while redis.call(&format!("set {bytes}:{count} {value}")).await == "+OK" {
+            count += 1;
+        }
+    }
+    let mut kv = kv(channel(cluster.members[0].endpoint(), TIMEOUT));
+    for number in 0..400 {
+        kv.put(put(format!("{number:03000}"), "")).await.unwrap();
+    }
+    assert_eq!(redis.call("set lock me nx px 5000").await, "+OK");
+}
