@@ -69,7 +69,14 @@ pub(super) fn narrow(all: &Catalog, wanted: Option<Id>, target: Target) -> Resul
     })?;
     let Some(chosen) = chosen else { return Ok(all.clone()) };
     let has_unowned = wanted.is_none() && histories.shares_unowned();
-    let is_own = |id| id == chosen.id || (has_unowned && id == Id::UNOWNED);
+    // Include a successor that has neither a base nor entries, so that its missing writes are reported.
+    let wants_newest = wanted.is_none() && matches!(target, Target::Newest);
+    let is_unsaved = |it: &History| wants_newest && !it.has_data && it.continues(chosen);
+    let is_own = |id: Id| {
+        id == chosen.id
+            || (has_unowned && id == Id::UNOWNED)
+            || histories.get(id).is_some_and(is_unsaved)
+    };
     let own = all.only(is_own);
     if select(&own, target).is_ok() {
         return Ok(own);
@@ -259,6 +266,18 @@ mod tests {
         for target in [second(1), second(10), second(23), Target::Revision(15)] {
             assert!(selected(objects, target).unwrap_err().contains("does not cover"));
         }
+    }
+
+    /// Regression: the parent was restored without an error.
+    #[test]
+    fn an_idle_successor_without_a_base_is_an_error() {
+        let facts = ["histories/b-born-0", "histories/b-parent-a-15000"].map(str::to_owned);
+        let all = Catalog::of(names("a:b1 a:1-9 b:20-20").into_iter().chain(facts));
+        let newest = narrow(&all, None, Target::Newest).unwrap();
+        let error = select(&newest, Target::Newest).unwrap_err().to_string();
+        assert!(error.contains("lacks the base"), "{error}");
+        let parent = narrow(&all, Some(Id(0xa)), Target::Newest).unwrap();
+        assert_eq!(select(&parent, Target::Newest).unwrap().history(), Id(0xa));
     }
 
     /// Regression: the log before the missing segment was restored without an error.
