@@ -122,6 +122,9 @@ fn arm_failpoints() {
 #[cfg(not(feature = "failpoints"))]
 fn arm_failpoints() {}
 
+/// A member with less memory than this returns freed memory to the system almost at once.
+const SMALL_MEMORY_BYTES: usize = 1 << 30;
+
 /// A search path without any program.
 const NO_PROGRAMS: &str = "/nonexistent";
 
@@ -147,7 +150,14 @@ fn execute_again() -> std::io::Error {
         (Err(error), _) | (_, Err(error)) => return error,
     };
     let name = arguments.next().unwrap_or_default();
-    Command::new(program).arg0(name).args(arguments).env("PATH", NO_PROGRAMS).exec()
+    let mut command = Command::new(program);
+    // By default, the allocator keeps freed memory for so long that a few large requests can fill a small member.
+    let (variable, delay_ms) = ("MIMALLOC_PURGE_DELAY", "10");
+    if quorate::memory::memory_bytes() < SMALL_MEMORY_BYTES && std::env::var_os(variable).is_none()
+    {
+        command.env(variable, delay_ms);
+    }
+    command.arg0(name).args(arguments).env("PATH", NO_PROGRAMS).exec()
 }
 
 /// Names the main thread after `argv[0]`, because `exec` has named it after the executable. This matters if Quorate was

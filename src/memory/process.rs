@@ -14,7 +14,7 @@ const RESERVE_BYTES_MAX: u64 = 512 << 20;
 const SMALL_WRITE_BYTES: u64 = 32 * 1024;
 
 /// What a member needs besides its data, however small it is: code, buffers of the log and the storage, and peers.
-const FIXED_BYTES: u64 = 40 << 20;
+const FIXED_BYTES: u64 = 48 << 20;
 
 /// The memory use of the process: the last measurement, plus the memory that writes have stored or reserved since then.
 #[derive(Debug)]
@@ -124,7 +124,7 @@ mod tests {
     #[test]
     fn room_for_data_shrinks_with_the_measured_memory_but_only_by_half() {
         let memory = ProcessMemory::new(Some(256 * MIB));
-        for (resident, expected) in [(130, 168), (200, 124), (256, 84)] {
+        for (resident, expected) in [(130, 160), (200, 124), (256, 80)] {
             memory.resident_bytes.store(resident * MIB, Relaxed);
             assert_eq!(memory.data_bytes_max(100 * MIB), expected * MIB);
         }

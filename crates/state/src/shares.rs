@@ -26,16 +26,21 @@ impl State {
     ///
     /// Unless its API evicts, a share does not shrink from `before` to less than is used. The reserve for locks lies
     /// above the share, and would be gone otherwise.
-    pub fn shares_of(&self, budget_bytes: u64, before: Option<&Limits>) -> Limits {
+    pub fn shares_of(&self, budget_bytes: u64, before: &Limits) -> Limits {
         let used = APIS.map(|api| self.memory_bytes(api));
         let evicts = APIS.map(|api| api == Api::Redis && self.redis_policy().is_some());
+        let reserve_bytes = headroom_bytes(budget_bytes) / 2;
         let shares = divide(budget_bytes, used, evicts);
         let [etcd_bytes, redis_bytes, zookeeper_bytes, dynamodb_bytes] =
             std::array::from_fn(|at| {
-                let before = before.map_or(u64::MAX, |limits| share_bytes(limits, APIS[at]));
-                if evicts[at] { shares[at] } else { shares[at].max(used[at].min(before)) }
+                let kept = shares[at].max(used[at].min(share_bytes(before, APIS[at])));
+                match evicts[at] {
+                    true => shares[at],
+                    // Locks cannot have got this far. An entry in flight, or another leader, has allowed more.
+                    false if used[at] > kept.saturating_add(reserve_bytes) => used[at],
+                    false => kept,
+                }
             });
-        let reserve_bytes = headroom_bytes(budget_bytes) / 2;
         Limits {
             steps: ENTRY_STEPS,
             etcd_bytes,

@@ -155,7 +155,16 @@ impl Writes {
         if self.memory.admits_small(space.memory_bytes, may_be_lock) {
             return Ok(Reservation { _disk: disk, _memory: None });
         }
-        let memory = self.memory.reserve(space.memory_bytes, space.stored_bytes);
+        let reserve = || self.memory.reserve(space.memory_bytes, space.stored_bytes);
+        let mut memory = reserve();
+        if memory.is_none() {
+            // Measure before refusing: recent writes count as growth, although they may have replaced or evicted data.
+            self.memory.measure();
+            if self.memory.admits_small(space.memory_bytes, may_be_lock) {
+                return Ok(Reservation { _disk: disk, _memory: None });
+            }
+            memory = reserve();
+        }
         Ok(Reservation { _disk: disk, _memory: Some(Box::new(memory.ok_or(Error::NoMemory)?)) })
     }
 

@@ -41,8 +41,7 @@ impl Limiter {
             memory_bytes: memory.free_bytes().saturating_add(data_bytes),
             ..Capacity::default()
         };
-        let limits = state.shares_of(capacity.data_bytes, None);
-        let mut inner = Inner { capacity, limits, ..Inner::default() };
+        let mut inner = Inner { capacity, ..Inner::default() };
         inner.update(state);
         Limiter(Mutex::new(inner))
     }
@@ -110,7 +109,7 @@ impl Inner {
         self.limits = Limits {
             scratch_bytes: SCRATCH_BYTES_MIN,
             memory_bytes,
-            ..state.shares_of(data_bytes, Some(&self.limits))
+            ..state.shares_of(data_bytes, &self.limits)
         };
         self.limits.scratch_bytes = state.scratch_bytes(&self.limits);
     }
