@@ -96,7 +96,7 @@ impl Auditor {
         Recorder { author: Author { user, address: client.address() }, log }
     }
 
-    /// Ends the audit log, and waits briefly until its records are in the file. Call it after [`Member::stop`].
+    /// Ends the audit log, and waits briefly until its records are in the file. Stop the member first.
     pub async fn close(&self) {
         if let Some(log) = &self.options.audit_log {
             log.close().await;
