@@ -13,6 +13,7 @@ use super::election::campaigns::pre_vote_response;
 use super::log::LogStore;
 use super::membership::bootstrap_plan::{BaseSnapshot, BootstrapStatus};
 use super::membership::empty_disk::is_blank;
+use super::membership::join::STARTING_BLANK;
 use super::node::Node;
 use super::peers::{NOT_APPENDED, Peers, wire};
 use super::recovery::crashing_entry::EntryStatus;
@@ -394,8 +395,14 @@ impl Peer for PeerService {
         &self,
         _request: Request<MembersRequest>,
     ) -> Result<Response<MembersReply>, Status> {
-        let running =
-            self.running.get().ok_or_else(|| Status::unavailable("the member is starting"))?;
+        let Some(running) = self.running.get() else {
+            let has_no_log = self.log.get().is_none_or(is_blank);
+            return Err(Status::unavailable(if has_no_log {
+                STARTING_BLANK
+            } else {
+                "the member is starting"
+            }));
+        };
         // Respond only if this member is up to date. Without a leader, this member cannot tell whether the newest
         // membership change is committed, and the caller may depend on that change.
         if !running.node.is_up_to_date(limits::JOIN_REQUEST_TIMEOUT / 2).await {

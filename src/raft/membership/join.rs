@@ -10,14 +10,13 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tonic::Code;
 
-use crate::clock;
 use crate::identity::{ClusterId, Identity, MemberId};
-use crate::limits;
 use crate::pb::quorate::peer::MembersRequest;
 use crate::pb::quorate::peer::peer_client::PeerClient;
 use crate::raft::codec;
 use crate::raft::peers::Connector;
 use crate::raft::types::{MemberNode, StoredMembership};
+use crate::{clock, limits};
 
 /// The member that wants to join was not added.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
@@ -273,6 +272,26 @@ async fn addresses(connector: &dyn Connector, urls: &[String]) -> Vec<Vec<String
     join_all(urls.iter().map(|url| connector.resolve(url))).await
 }
 
+/// The refusal of a request for the members by a member that is starting, and has nothing in its log.
+pub(crate) const STARTING_BLANK: &str = "the member is starting with an empty log";
+
+/// Whether the member at one of `urls` is starting with an empty log; `None` if it does not respond.
+pub(super) async fn starts_blank(connector: &dyn Connector, urls: &[String]) -> Option<bool> {
+    for url in urls {
+        let Ok(connection) = connector.connect(0, url) else { continue };
+        let mut client = PeerClient::new(connection);
+        match tokio::time::timeout(limits::JOIN_REQUEST_TIMEOUT, client.members(MembersRequest {}))
+            .await
+        {
+            Ok(Ok(_)) => return Some(false),
+            Ok(Err(status)) if status.code() == Code::Unavailable && status.source().is_none() => {
+                return Some(status.message() == STARTING_BLANK);
+            }
+            _ => {}
+        }
+    }
+    None
+}
 #[cfg(test)]
 mod tests {
     use super::*;

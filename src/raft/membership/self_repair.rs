@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 
-use super::join::{FoundCluster, NoMembership, has_leader, others, request_newest};
+use super::join::{FoundCluster, NoMembership, has_leader, others, request_newest, starts_blank};
 use crate::identity::{Identity, MemberId};
 use crate::level::Level;
 use crate::pb::quorate::peer::change_request::Change;
@@ -105,14 +105,24 @@ impl SelfRepair {
     pub async fn wait_for_restored(&self, initial: &FoundCluster) {
         loop {
             tokio::time::sleep(RESTORED_POLL).await;
-            let newest = request_newest(&*self.connector, &others(&self.name, &self.listed)).await;
-            if !matches!(newest, Err(NoMembership::NoLeader)) {
+            // Call only members without a log under the id from the flags. The cluster may never have had that id, and a
+            // sole voter would take the call as proof that its own disk is an old copy.
+            let listed = Vec::from_iter(
+                initial.members.iter().filter(|it| *it.0 != initial.identity.member_id.0),
+            );
+            let probes = Vec::from_iter(
+                listed.iter().map(|it| starts_blank(&*self.connector, &it.1.peer_urls)),
+            );
+            let are_blank = join_all(probes).await;
+            if are_blank.contains(&Some(false)) {
                 continue;
             }
+            let blank: Vec<u64> =
+                listed.iter().zip(are_blank).filter_map(|(it, is)| is.map(|_| *it.0)).collect();
             let peers = self.peers_in(initial);
             let ask = |other| peers.standing(other, None, limits::JOIN_REQUEST_TIMEOUT);
             let answers: Vec<_> =
-                join_all(peers.others().into_iter().map(ask)).await.into_iter().flatten().collect();
+                join_all(blank.into_iter().map(ask)).await.into_iter().flatten().collect();
             // If a member has a log, the cluster has started, and this member may have been a part of it.
             if answers.iter().all(|(standing, _)| *standing == Standing::Blank)
                 && answers.iter().any(|(_, plan)| plan.base.is_some())
@@ -143,8 +153,8 @@ impl SelfRepair {
         }
     }
 
-    /// Whether the cluster expects a member at this member's URLs, and has no other use for the files of `owners`. False
-    /// for a member that was removed for good, and for the files of another cluster or another current member.
+    /// Whether the cluster expects a member at this member's URLs, and has no other use for the files of `owners`.
+    /// False for a member that was removed for good, and for the files of another cluster or another current member.
     pub async fn is_expected_without(&self, owners: &[Identity]) -> bool {
         let Ok(Listing { cluster, replacement }) = self.settled_listing().await else {
             return false;
