@@ -100,9 +100,11 @@ async fn random_programs_harm_neither_a_member_nor_a_bystander() {
     Box::pin(run("", duration())).await;
 }
 
-#[cfg(feature = "failpoints")]
 #[tokio::test]
 #[ignore = "slow"]
 async fn random_programs_harm_no_member_without_estimates() {
+    if !cfg!(feature = "failpoints") {
+        return crate::support::skip::skip("the server was built without failpoints");
+    }
     Box::pin(run("zero_estimates=return", duration() / 10)).await;
 }
