@@ -122,7 +122,7 @@ fn arm_failpoints() {
 #[cfg(not(feature = "failpoints"))]
 fn arm_failpoints() {}
 
-/// A member with less memory than this returns freed memory to the system almost at once.
+/// A member with less memory than this returns freed memory to the system at once.
 const SMALL_MEMORY_BYTES: usize = 1 << 30;
 
 /// A search path without any program.
@@ -151,8 +151,8 @@ fn execute_again() -> std::io::Error {
     };
     let name = arguments.next().unwrap_or_default();
     let mut command = Command::new(program);
-    // By default, the allocator keeps freed memory for so long that a few large requests can fill a small member.
-    let (variable, delay_ms) = ("MIMALLOC_PURGE_DELAY", "10");
+    // With any delay, the allocator keeps so much freed memory that a few large requests can fill a small member.
+    let (variable, delay_ms) = ("MIMALLOC_PURGE_DELAY", "0");
     if quorate::memory::memory_bytes() < SMALL_MEMORY_BYTES && std::env::var_os(variable).is_none()
     {
         command.env(variable, delay_ms);

@@ -31,7 +31,10 @@ use crate::watch::{Feed, Hub};
 use crate::{limits, tasks};
 
 /// The outcomes of an entry may take this many bytes even if the member is low on memory.
-const OUTCOME_BYTES_MIN: usize = 16 << 20;
+const OUTCOME_BYTES_MIN: usize = 4 << 20;
+
+/// An entry that takes this long may have allocated megabytes, so the memory is measured after it.
+const LONG_ENTRY: Duration = Duration::from_millis(2);
 
 /// Builds a member in two steps. Raft is started between the steps, because raft needs the member's observer, and the
 /// member needs raft.
@@ -337,6 +340,9 @@ impl Observer for MemberObserver {
     /// for that text.
     fn took(&self, proposal: &Proposal, applied: &[Applied], usage: &EntryUsage) {
         let took = usage.took;
+        if took >= LONG_ENTRY {
+            self.memory.measure();
+        }
         self.counts.histograms.applied(proposal, applied, took);
         self.counts.usage.applied(proposal, took);
         self.proposer.charge(proposal, usage);

@@ -4,12 +4,9 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use super::ledger::{CHECK_INTERVAL, Ledger};
-use super::machine;
-use crate::metrics::{ClientMemory, Process};
-
-/// The minimum limit. A lower limit is raised to this, because it would leave no room for ordinary requests.
-const LIMIT_MIN: usize = 16 * 1024 * 1024;
+use super::ledger::{CHECK_INTERVAL, LIMIT_MIN, Ledger};
+use super::process::ProcessMemory;
+use crate::metrics::ClientMemory;
 
 /// The memory budget that all clients of a member share.
 #[derive(Debug)]
@@ -18,24 +15,24 @@ pub struct Account {
     /// only this much. Reservations for new responses may total half of the limit, so there is then room for smaller
     /// responses, but not for a second oversized one.
     pub(super) reservation_bytes_max: usize,
-    /// The memory that the process may use.
-    process_bytes_max: usize,
+    pub(super) process: Arc<ProcessMemory>,
     pub(super) ledger: Mutex<Ledger>,
 }
 
 impl Account {
     /// Creates an account of `limit` bytes. If `limit` is `None`, it is a third of the memory that the process may use.
     /// `descriptors` is the number of file descriptors available to the connections of all APIs.
-    pub fn new(limit: Option<usize>, descriptors: u64, metrics: Arc<ClientMemory>) -> Arc<Account> {
-        let process_bytes_max = machine::memory_bytes();
-        let limit = limit.unwrap_or(process_bytes_max / 3).max(LIMIT_MIN);
+    pub fn new(
+        limit: Option<usize>,
+        process: Arc<ProcessMemory>,
+        descriptors: u64,
+        metrics: Arc<ClientMemory>,
+    ) -> Arc<Account> {
+        let default = process.limit.map_or(usize::MAX, |bytes| bytes as usize / 3);
+        let limit = limit.unwrap_or(default).max(LIMIT_MIN);
         let descriptors = usize::try_from(descriptors).unwrap_or(usize::MAX);
-        Account::with(Ledger::new(limit, descriptors, metrics), limit, process_bytes_max)
-    }
-
-    pub(super) fn with(ledger: Ledger, limit: usize, process_bytes_max: usize) -> Arc<Account> {
-        let ledger = Mutex::new(ledger);
-        Arc::new(Account { reservation_bytes_max: limit / 3, process_bytes_max, ledger })
+        let ledger = Mutex::new(Ledger::new(limit, Arc::clone(&process), descriptors, metrics));
+        Arc::new(Account { reservation_bytes_max: limit / 3, process, ledger })
     }
 
     /// Evicts clients that do not read their responses. Never returns.
@@ -46,10 +43,10 @@ impl Account {
         }
     }
 
-    /// The maximum size of an oversized response: three fifths of the memory that the process has left. The rest is for
-    /// other clients, and for memory that the allocator has not returned yet.
-    pub(super) fn oversized_bytes_max(&self) -> usize {
-        let resident = usize::try_from(Process::read().resident_bytes).unwrap_or(usize::MAX);
-        self.process_bytes_max.saturating_sub(resident) / 5 * 3
+    /// The maximum size of a new response: three fifths of the memory that the process has left. The rest is for other
+    /// clients, and for memory that the allocator has not returned yet.
+    pub(super) fn response_bytes_max(&self) -> usize {
+        self.process.measure();
+        self.process.unused_bytes() as usize / 5 * 3
     }
 }

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use tokio::sync::oneshot;
 
 use super::consumer::Consumer;
-use super::ledger::{Stage, Turn};
+use super::ledger::{GUARANTEED_BYTES, Stage, Turn};
 
 /// Requests and responses up to this size are never refused and never wait for memory.
 pub const SMALL_BYTES_MAX: usize = 64 * 1024;
@@ -27,13 +27,23 @@ pub struct Charge {
     unsent: usize,
     /// The size that [`Charge::try_reserve`] last refused; `usize::MAX` if waiting would not help.
     refused: usize,
+    /// The size limit of the response that is being built; 0 until it is needed.
+    response_bytes_max: usize,
 }
 
 impl Charge {
     /// A charge of no bytes.
     pub fn new(consumer: &Consumer) -> Charge {
         let consumer = consumer.clone();
-        Charge { consumer, held: 0, unreserved: 0, reserved: 0, unsent: 0, refused: 0 }
+        Charge {
+            consumer,
+            held: 0,
+            unreserved: 0,
+            reserved: 0,
+            unsent: 0,
+            refused: 0,
+            response_bytes_max: 0,
+        }
     }
 
     /// A charge that holds `bytes`.
@@ -67,11 +77,17 @@ impl Charge {
     pub fn try_hold_more(&mut self, bytes: usize) -> bool {
         let ledger = &self.consumer.account().ledger;
         let total = self.held + bytes;
-        let fits = total <= SMALL_BYTES_MAX || ledger.lock().may_hold(self.consumer.id(), bytes);
+        let fits = total <= SMALL_BYTES_MAX
+            || !self.exceeds_process(bytes) && ledger.lock().may_hold(self.consumer.id(), bytes);
         if fits {
             self.hold(total);
         }
         fits
+    }
+
+    /// Whether the process lacks the memory for `bytes` more, whatever other clients do.
+    pub fn exceeds_process(&self, bytes: usize) -> bool {
+        !self.consumer.has_room_for(self.held + bytes)
     }
 
     /// Reserves at least `bytes` for a response that is being built. If this fails, the caller drops what it has built,
@@ -90,7 +106,7 @@ impl Charge {
             usize::MAX
         } else if !self.resize(reserved, Stage::Building) {
             bytes
-        } else if bytes > reserved && bytes > self.oversized_bytes_max() {
+        } else if bytes > GUARANTEED_BYTES && bytes > self.response_bytes_max() {
             usize::MAX
         } else {
             self.set_unreserved(0);
@@ -99,12 +115,13 @@ impl Charge {
         false
     }
 
-    /// The size limit of the current oversized response. The limit is derived from the free memory. It is measured once
-    /// and cached, because the free memory shrinks while the response is being built.
-    fn oversized_bytes_max(&self) -> usize {
-        let account = self.consumer.account();
-        let mut ledger = account.ledger.lock();
-        *ledger.oversized_bytes_max.get_or_insert_with(|| account.oversized_bytes_max())
+    /// The size limit of the response. It is measured once, because the free memory shrinks while the response is
+    /// built.
+    fn response_bytes_max(&mut self) -> usize {
+        if self.response_bytes_max == 0 {
+            self.response_bytes_max = self.consumer.account().response_bytes_max();
+        }
+        self.response_bytes_max
     }
 
     /// Waits for a reservation of twice the size that [`Charge::try_reserve`] last refused. Doubling lets a response of
@@ -143,6 +160,7 @@ impl Charge {
     /// Records that the response is complete, and that `bytes` of it are unsent. Bytes that cannot be reserved count as
     /// held.
     pub fn fill(&mut self, bytes: usize) {
+        self.response_bytes_max = 0;
         let bytes_max = self.consumer.account().reservation_bytes_max;
         let wanted = if bytes <= SMALL_BYTES_MAX { 0 } else { bytes.min(bytes_max) };
         let is_reserved = self.resize(wanted, Stage::Complete) && wanted > 0;
@@ -185,9 +203,6 @@ impl Charge {
         }
         let account = self.consumer.account();
         let mut ledger = account.ledger.lock();
-        if self.reserved >= account.reservation_bytes_max {
-            ledger.oversized_bytes_max = None;
-        }
         let fits = ledger.resize(self.consumer.id(), self.reserved, bytes, stage);
         if fits {
             self.reserved = bytes;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use super::account::Account;
-use super::ledger::{ClientKind, Ledger, Signals};
+use super::ledger::{ClientKind, GUARANTEED_BYTES, Signals};
 
 /// A consumer updates the ledger only when its held memory has changed by this much.
 const REPORTED_BYTES_MIN: usize = 16 * 1024;
@@ -35,10 +35,10 @@ impl Consumer {
     /// A consumer without a limit, for calls that have no connection.
     pub fn unlimited() -> Consumer {
         let signals = Arc::<Signals>::default();
-        let mut ledger = Ledger::new(usize::MAX, 0, Arc::default());
+        let account = Account::new(None, Arc::default(), 0, Arc::default());
         let from = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0));
-        let id = ledger.add(ClientKind::Etcd, from, Arc::clone(&signals));
-        Consumer::new(Account::with(ledger, usize::MAX, usize::MAX), id, signals)
+        let id = account.ledger.lock().add(ClientKind::Etcd, from, Arc::clone(&signals));
+        Consumer::new(account, id, signals)
     }
 
     fn new(account: Arc<Account>, id: u64, signals: Arc<Signals>) -> Consumer {
@@ -67,6 +67,15 @@ impl Consumer {
     /// A connection should stop producing responses once it has buffered this many bytes.
     pub fn buffered_bytes_max(&self) -> usize {
         self.0.account.reservation_bytes_max
+    }
+
+    /// Whether the process has room for a request or a result of `bytes`, and for the copies that will be made of it.
+    pub fn has_room_for(&self, bytes: usize) -> bool {
+        let process = &self.0.account.process;
+        bytes <= GUARANTEED_BYTES / 2 || {
+            process.measure();
+            bytes as u64 <= process.free_bytes() / 3
+        }
     }
 
     pub(super) fn account(&self) -> &Account {

@@ -10,8 +10,18 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::{Notify, oneshot};
 
+use super::process::ProcessMemory;
 use crate::clock;
 use crate::metrics::ClientMemory;
+
+/// The minimum limit. A lower one would leave no room for ordinary requests.
+pub(super) const LIMIT_MIN: usize = 16 << 20;
+
+/// A response of this size is never refused, so that a full member can still be read and backed up.
+pub(super) const GUARANTEED_BYTES: usize = 8 << 20;
+
+/// The process is measured again once its clients have taken this much more memory.
+const UNMEASURED_BYTES_MAX: usize = 1 << 20;
 
 /// A consumer that uses less than this is never evicted because of its size.
 const SPARED_BYTES_MAX: usize = 16 * 1024;
@@ -94,7 +104,7 @@ impl Entry {
 /// The state of a response that needs a reservation.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Stage {
-    /// The response is not built yet. It waits if reservations would exceed half of the limit.
+    /// The response is not built yet. It waits if reservations would exceed half of the limit, or of the free memory.
     Building,
     /// The response is complete, and may be larger than expected. To make room for it, total reservations may grow to
     /// three quarters of the limit.
@@ -114,7 +124,11 @@ struct Waiter {
 /// The totals of an account, and its consumers.
 #[derive(Debug, Default)]
 pub(super) struct Ledger {
+    /// The configured limit; see [`Ledger::current_limit`].
     limit: usize,
+    process: Arc<ProcessMemory>,
+    /// The lowest use since the ledger last measured the process.
+    used_min: usize,
     /// The number of file descriptors for the connections of all APIs.
     descriptors: usize,
     entries: BTreeMap<u64, Entry>,
@@ -128,16 +142,19 @@ pub(super) struct Ledger {
     evicted: usize,
     reserved: usize,
     waiters: BTreeMap<Turn, Waiter>,
-    /// The size limit of the current oversized response, once it has been measured.
-    pub(super) oversized_bytes_max: Option<usize>,
     warned_at: Option<Instant>,
     metrics: Arc<ClientMemory>,
 }
 
 impl Ledger {
-    pub(super) fn new(limit: usize, descriptors: usize, metrics: Arc<ClientMemory>) -> Ledger {
+    pub(super) fn new(
+        limit: usize,
+        process: Arc<ProcessMemory>,
+        descriptors: usize,
+        metrics: Arc<ClientMemory>,
+    ) -> Ledger {
         metrics.bytes_max.store(limit, Relaxed);
-        Ledger { limit, descriptors, metrics, ..Ledger::default() }
+        Ledger { limit, process, descriptors, metrics, ..Ledger::default() }
     }
 
     /// Adds a consumer and returns its id, unless its API has too many connections.
@@ -216,7 +233,7 @@ impl Ledger {
             self.evicted = self.evicted - before + bytes;
         }
         self.held = self.held - before + bytes;
-        if bytes > before && self.used() - self.evicted > self.limit {
+        if bytes > before && self.used() - self.evicted > self.current_limit() {
             self.evict_largest();
         }
         self.settle();
@@ -226,11 +243,17 @@ impl Ledger {
     /// allowed only if two conditions hold: a larger consumer can be evicted to make room, and all previously evicted
     /// consumers have freed their memory.
     pub(super) fn may_hold(&mut self, id: u64, more: usize) -> bool {
-        if self.used() + more <= self.limit {
+        if self.used() + more <= self.current_limit() {
             return true;
         }
         let own = self.entry(id).held + more;
         self.evicted == 0 && self.entries.values().any(|entry| entry.held > own)
+    }
+
+    /// The limit, which shrinks once the data has filled the process: clients get two thirds of what is left.
+    fn current_limit(&self) -> usize {
+        let bytes = (self.process.free_bytes() as usize).saturating_mul(2).max(LIMIT_MIN);
+        bytes.saturating_add(self.connection_bytes).min(self.limit)
     }
 
     fn used(&self) -> usize {
@@ -240,7 +263,7 @@ impl Ledger {
     /// Evicts the largest consumers. Frees a little more than necessary so that this runs less often, because finding
     /// the largest consumers takes linear time.
     fn evict_largest(&mut self) {
-        let mut used = self.used();
+        let (mut used, limit) = (self.used(), self.current_limit());
         let mut candidates = Vec::new();
         for (id, entry) in &self.entries {
             match entry.held + entry.unsent {
@@ -253,8 +276,8 @@ impl Ledger {
         for (Reverse(bytes), id) in candidates {
             // Evict large consumers until the usage is a margin below the limit. Evict small consumers only until it is
             // within the limit.
-            let margin = if bytes > 4 * SPARED_BYTES_MAX { self.limit / 64 } else { 0 };
-            if used <= self.limit - margin {
+            let margin = if bytes > 4 * SPARED_BYTES_MAX { limit / 64 } else { 0 };
+            if used <= limit - margin {
                 return;
             }
             self.evict(id, "it takes the most memory");
@@ -291,11 +314,13 @@ impl Ledger {
     /// are always granted. Without that exception the response could wait forever, because held memory may never be
     /// freed.
     fn fits(&self, own: usize, more: usize, stage: Stage) -> bool {
+        let room = (self.process.free_bytes() as usize / 2).max(GUARANTEED_BYTES / 2 * 3);
         let share = match stage {
-            Stage::Building => self.limit / 2,
+            Stage::Building => room.min(self.limit / 2),
             Stage::Complete => self.limit / 4 * 3,
         };
-        self.reserved == own || self.reserved + more <= share && self.used() + more <= self.limit
+        self.reserved == own
+            || self.reserved + more <= share && self.used() + more <= self.current_limit()
     }
 
     /// Changes a reservation of a consumer. Returns false if it would grow and does not fit.
@@ -338,6 +363,11 @@ impl Ledger {
 
     /// Grants the waiting reservations that fit, and updates the metrics.
     fn settle(&mut self) {
+        self.used_min = self.used_min.min(self.used());
+        if self.used() - self.used_min > UNMEASURED_BYTES_MAX {
+            self.used_min = self.used();
+            self.process.measure();
+        }
         while self
             .waiters
             .first_key_value()
@@ -359,6 +389,8 @@ impl Ledger {
         if self.reserved == 0 {
             return;
         }
+        // The process may have freed memory.
+        self.settle();
         let mut slow = Vec::new();
         for (id, entry) in self.entries.iter_mut().filter(|(_, entry)| !entry.is_evicted()) {
             let sent = entry.signals.sent.swap(0, Relaxed);

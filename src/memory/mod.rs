@@ -19,7 +19,7 @@
 //! - `consumer`: a connection.
 //! - `charge`: a part of a connection's memory.
 //! - `machine`: the memory that the process may use.
-//! - `process`: the memory that the process has left for writes.
+//! - `process`: the memory that the process has left. If that is little, the account's limit shrinks.
 
 mod account;
 mod charge;

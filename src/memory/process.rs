@@ -1,4 +1,4 @@
-//! The memory that the process has left. It limits the shares of the APIs, and the writes that are in flight.
+//! The memory that the process has left. It limits the shares of the APIs, the writes in flight, and the clients.
 
 use std::fs;
 use std::sync::Arc;
@@ -13,13 +13,16 @@ const RESERVE_BYTES_MAX: u64 = 512 << 20;
 /// Writes that need no more than this may use three quarters of the reserve, so that clients can still acquire locks.
 const SMALL_WRITE_BYTES: u64 = 32 * 1024;
 
-/// What a member needs besides its data, however small it is: code, buffers of the log and the storage, and peers.
-const FIXED_BYTES: u64 = 48 << 20;
+/// What a member needs besides its data, however small that is: code, caches, buffers of the log and the storage, and
+/// peers. It counts as at most three eighths of the memory limit.
+const FIXED_BYTES: u64 = 64 << 20;
 
 /// The memory use of the process: the last measurement, plus the memory that writes have stored or reserved since then.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct ProcessMemory {
-    limit: Option<u64>,
+    pub(super) limit: Option<u64>,
+    /// Reads the resident memory.
+    gauge: Option<fn() -> Option<u64>>,
     /// The last measurement, plus what writes have stored since.
     resident_bytes: AtomicU64,
     reserved_bytes: AtomicU64,
@@ -36,15 +39,22 @@ pub struct MemoryReservation {
 impl ProcessMemory {
     /// The memory of a process that may use `limit` bytes. Without a limit, nothing is measured or refused.
     pub fn new(limit: Option<u64>) -> Arc<ProcessMemory> {
-        let (resident_bytes, reserved_bytes) = Default::default();
-        let memory = ProcessMemory { limit, resident_bytes, reserved_bytes };
+        let gauge = limit.and(Some(anonymous_bytes as _));
+        let memory = ProcessMemory { limit, gauge, ..ProcessMemory::default() };
         memory.measure();
         Arc::new(memory)
     }
 
-    /// Measures the resident memory. Called several times per second.
+    /// A process that always has `resident_bytes` of `limit`.
+    #[cfg(test)]
+    pub(super) fn fixed(limit: u64, resident_bytes: u64) -> Arc<ProcessMemory> {
+        let (limit, resident_bytes) = (Some(limit), resident_bytes.into());
+        Arc::new(ProcessMemory { limit, resident_bytes, ..ProcessMemory::default() })
+    }
+
+    /// Measures the resident memory. Called several times per second, and around large allocations.
     pub fn measure(&self) {
-        if let Some(bytes) = self.limit.and_then(|_| anonymous_bytes()) {
+        if let Some(bytes) = self.gauge.and_then(|read| read()) {
             self.resident_bytes.store(bytes, Relaxed);
         }
     }
@@ -65,13 +75,13 @@ impl ProcessMemory {
     /// earlier, as with much history, fragmentation or many clients.
     pub fn data_bytes_max(&self, data_bytes: u64) -> u64 {
         let Some(limit) = self.limit else { return u64::MAX };
-        let planned = (limit / 16 * 13).saturating_sub(FIXED_BYTES).max(limit / 4);
+        let planned = limit / 16 * 13 - FIXED_BYTES.min(limit / 8 * 3);
         let measured =
             self.unused_bytes().saturating_add(data_bytes).saturating_sub(self.reserve_bytes());
         measured.clamp(planned / 2, planned)
     }
 
-    fn unused_bytes(&self) -> u64 {
+    pub(super) fn unused_bytes(&self) -> u64 {
         self.limit.map_or(u64::MAX, |limit| limit.saturating_sub(self.resident_bytes.load(Relaxed)))
     }
 
@@ -124,7 +134,7 @@ mod tests {
     #[test]
     fn room_for_data_shrinks_with_the_measured_memory_but_only_by_half() {
         let memory = ProcessMemory::new(Some(256 * MIB));
-        for (resident, expected) in [(130, 160), (200, 124), (256, 80)] {
+        for (resident, expected) in [(130, 144), (200, 124), (256, 72)] {
             memory.resident_bytes.store(resident * MIB, Relaxed);
             assert_eq!(memory.data_bytes_max(100 * MIB), expected * MIB);
         }

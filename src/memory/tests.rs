@@ -7,7 +7,6 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use futures_util::FutureExt;
 
-use super::ledger::Ledger;
 use super::*;
 use crate::metrics::ClientMemory;
 
@@ -21,9 +20,15 @@ struct Fixture {
 
 impl Fixture {
     fn new() -> Fixture {
+        Fixture::within(ProcessMemory::fixed(1 << 40, 0))
+    }
+
+    fn within(process: Arc<ProcessMemory>) -> Fixture {
         let metrics = Arc::<ClientMemory>::default();
-        let ledger = Ledger::new(60 * MIB, 80, Arc::clone(&metrics));
-        Fixture { account: Account::with(ledger, 60 * MIB, 1 << 40), metrics }
+        Fixture {
+            account: Account::new(Some(60 * MIB), process, 80, Arc::clone(&metrics)),
+            metrics,
+        }
     }
 
     fn admit(&self, kind: ClientKind) -> Option<Consumer> {
@@ -103,6 +108,17 @@ fn one_response_may_exceed_the_limit_if_the_process_has_room() {
     drop(oversized);
     assert_eq!(other.reserve(100 * MIB).now_or_never(), Some(Ok(())));
     assert_eq!(other.reserve(1 << 40).now_or_never(), Some(Err(OutOfMemory)));
+}
+
+#[test]
+fn clients_of_a_full_process_get_only_what_is_left() {
+    let fixture = Fixture::within(ProcessMemory::fixed(256 << 20, 230 << 20));
+    let [mut first, mut second] = [(); 2].map(|()| fixture.charge());
+    assert_eq!(first.reserve(18 * MIB).now_or_never(), Some(Err(OutOfMemory)));
+    assert!(first.try_reserve(8 * MIB) && !second.try_reserve(8 * MIB));
+    assert!(second.try_hold_more(2 * MIB) && !second.try_hold_more(4 * MIB));
+    second.hold(20 * MIB);
+    assert!(second.consumer().is_evicted() && !first.consumer().is_evicted());
 }
 
 #[test]

@@ -385,6 +385,7 @@ impl WorkerThreads<'_> {
         );
         let account = Account::new(
             usize::try_from(self.config.client_memory_bytes).ok().filter(|bytes| *bytes > 0),
+            Arc::clone(&self.member.writes.memory),
             dispatcher.descriptor_limit(),
             Arc::clone(&self.metrics.client_memory),
         );

@@ -22,7 +22,10 @@ pub(crate) fn response(
     response: &Response,
     bytes_max: usize,
 ) -> Result<Bytes, Status> {
-    let mut frame = FrameBuilder::with_capacity(SMALL_FIELDS_BYTES);
+    let mut frame = FrameBuilder::with_capacity(match response {
+        Response::Operation(result) => capacity(result),
+        _ => SMALL_FIELDS_BYTES,
+    });
     put_header(frame.buffer(), header);
     let mut omitted = 0;
     match response {
@@ -82,14 +85,27 @@ pub(crate) fn txn(
     result: &TxnResult,
     bytes_max: usize,
 ) -> Result<Bytes, Status> {
-    let bytes = result.operations.iter().map(|operation| match &operation.result {
-        OpResult::Range(range) => SMALL_FIELDS_BYTES + range.kvs.len(),
-        _ => SMALL_FIELDS_BYTES,
-    });
-    let mut frame = FrameBuilder::with_capacity(SMALL_FIELDS_BYTES + bytes.sum::<usize>());
+    let mut frame = FrameBuilder::with_capacity(txn_capacity(result));
     put_header(frame.buffer(), header);
     put_txn(frame.buffer(), result);
     finish(frame, omitted_from_txn(result), bytes_max)
+}
+
+/// An upper bound of the encoded size. A buffer that had to grow would hold the pairs twice while it is copied.
+fn capacity(result: &OpResult) -> usize {
+    let pair = |pair: &Bytes| 1 + encoded_len_varint(pair.len() as u64) + pair.len();
+    match result {
+        OpResult::Put(put) => SMALL_FIELDS_BYTES + put.prev_kv.as_ref().map_or(0, pair),
+        OpResult::DeleteRange(deleted) => {
+            SMALL_FIELDS_BYTES + deleted.prev_kvs.iter().map(pair).sum::<usize>()
+        }
+        OpResult::Range(range) => SMALL_FIELDS_BYTES + range.kvs.len(),
+        OpResult::Txn(txn) => txn_capacity(txn),
+    }
+}
+
+fn txn_capacity(result: &TxnResult) -> usize {
+    SMALL_FIELDS_BYTES + result.operations.iter().map(|it| capacity(&it.result)).sum::<usize>()
 }
 
 /// Completes the frame. Fails if the message plus `omitted_bytes` exceeds `bytes_max`.
@@ -218,6 +234,7 @@ fn put_txn(out: &mut BytesMut, result: &TxnResult) {
                 &range.kvs
             }
             other => {
+                encoded.reserve(capacity(other) - SMALL_FIELDS_BYTES);
                 put_operation(&mut encoded, other);
                 &[]
             }

@@ -26,6 +26,9 @@ use crate::pb::quorate::peer;
 /// The maximum number of pending responses on a keep-alive stream. At this limit, no more requests are read.
 const LEASE_STREAM_PENDING_MAX: usize = 4096;
 
+/// The memory for a lease in a list: its deadline for sorting, its id, and the encoded id.
+const LISTED_LEASE_BYTES: usize = 48;
+
 impl Api {
     pub(super) async fn lease_grant(&self, message: Bytes) -> Result<Bytes, Status> {
         let request: LeaseGrantRequest = grpc::decode(message)?;
@@ -71,8 +74,14 @@ impl Api {
     }
 
     /// As in etcd: the leases known to this member, sorted by expiry.
-    pub(super) async fn lease_leases(&self, message: Bytes) -> Result<Bytes, Status> {
+    pub(super) async fn lease_leases(
+        &self,
+        message: Bytes,
+        memory: &mut Charge,
+    ) -> Result<Bytes, Status> {
         let _: LeaseLeasesRequest = grpc::decode(message)?;
+        let leases = self.member.reads.state().await.leases().len();
+        memory.reserve(leases * LISTED_LEASE_BYTES).await.map_err(Error::from)?;
         let (ids, revision) = self.member.leases.ids(&self.client).await?;
         Ok(grpc::encode(&LeaseLeasesResponse {
             header: Some(self.member.reads.header(revision)),

@@ -259,7 +259,7 @@ impl Api {
             Method::LeaseGrant => self.lease_grant(message).await,
             Method::LeaseRevoke => self.lease_revoke(message).await,
             Method::LeaseTimeToLive => Box::pin(self.lease_time_to_live(message, memory)).await,
-            Method::LeaseLeases => Box::pin(self.lease_leases(message)).await,
+            Method::LeaseLeases => Box::pin(self.lease_leases(message, memory)).await,
             Method::Watch | Method::LeaseKeepAlive | Method::RangeStream => stream(method),
             Method::Snapshot | Method::Observe | Method::HealthWatch => stream(method),
             Method::Reflection | Method::ReflectionAlpha | Method::ReadState => stream(method),

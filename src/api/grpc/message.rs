@@ -65,6 +65,15 @@ impl ReceivedMessage {
     }
 }
 
+/// Charges `bytes` more of a request to `memory`.
+fn hold_more(memory: &mut Charge, bytes: usize) -> Result<(), Error> {
+    match memory.try_hold_more(bytes) {
+        true => Ok(()),
+        false if memory.exceeds_process(bytes) => Err(Error::NoMemory),
+        false => Err(Error::TooManyRequests),
+    }
+}
+
 impl Call {
     /// Reads the request, of at most `bytes_max` bytes. It is charged to `memory`.
     pub(crate) async fn receive<B: RequestBody>(
@@ -79,9 +88,7 @@ impl Call {
         while let Some(frame) = body.frame().await {
             let frame = frame.map_err(|error| Status::new(Code::Cancelled, error.to_string()))?;
             let Ok(data) = frame.into_data() else { break };
-            if !memory.try_hold_more(data.len()) {
-                return Err(Error::TooManyRequests.into());
-            }
+            hold_more(memory, data.len())?;
             match &mut rest {
                 Some(buffer) => buffer.extend_from_slice(&data),
                 None if first.is_empty() => first = data,
@@ -106,8 +113,8 @@ impl Call {
         let bytes = rest.map_or(first, BytesMut::freeze);
         let (flag, framed) = unframe(bytes, is_ended)?;
         let message = self.decompress(flag, framed.message, bytes_max)?;
-        if flag == FLAG_COMPRESSED && !memory.try_hold_more(message.len()) {
-            return Err(Error::TooManyRequests.into());
+        if flag == FLAG_COMPRESSED {
+            hold_more(memory, message.len())?;
         }
         Ok(ReceivedMessage { message, ..framed })
     }

@@ -45,7 +45,7 @@ pub struct Writes {
     pub(super) hooks: Hooks,
     pub(super) counts: Arc<OperationCounts>,
     pub(super) proposer: Arc<Proposer>,
-    pub(super) memory: Arc<ProcessMemory>,
+    pub(crate) memory: Arc<ProcessMemory>,
     pub(super) rate_limiter: RateLimiter,
     pub(super) quota: Quota,
 }

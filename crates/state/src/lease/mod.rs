@@ -231,7 +231,7 @@ impl State {
     }
 
     /// All leases, ordered by id.
-    pub fn leases(&self) -> impl Iterator<Item = LeaseInfo> {
+    pub fn leases(&self) -> impl ExactSizeIterator<Item = LeaseInfo> {
         self.leases.leases.iter().map(|(&id, lease)| lease.info(id))
     }
 
