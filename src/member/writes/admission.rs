@@ -29,9 +29,10 @@ pub(crate) struct Admitted {
     _reservation: Option<Reservation>,
 }
 
-/// The space for a command that adds data.
+/// The space for a command that adds data, or is very large.
 struct Reservation {
-    _disk: DiskReservation,
+    /// `None` for a command that stores nothing.
+    _disk: Option<DiskReservation>,
     /// `None` for a small command. Boxed, to keep the future of every write small.
     _memory: Option<Box<MemoryReservation>>,
 }
@@ -113,7 +114,7 @@ impl Writes {
     /// Reserves `space`. An open-ended command (one whose growth is not known in advance, such as a script) is also
     /// limited to the memory and disk space that is left.
     fn reserve(&self, command: &mut Body, space: Space) -> Result<Option<Reservation>, Error> {
-        if space.stored_bytes == 0 {
+        if space == Space::default() {
             return Ok(None);
         }
         let reservation = self.reserve_fixed(command, space);
@@ -148,8 +149,10 @@ impl Writes {
     }
 
     fn reserve_fixed(&self, command: &Body, space: Space) -> Result<Reservation, Error> {
-        let disk = self.node.replica().reserve_disk(space.stored_bytes);
-        let disk = disk.ok_or(RequestError::NoSpace)?;
+        let disk = match space.stored_bytes {
+            0 => None,
+            bytes => Some(self.node.replica().reserve_disk(bytes).ok_or(RequestError::NoSpace)?),
+        };
         // Overwriting a key adds to its history, which has no share.
         let may_be_lock = !matches!(command, Body::Put(put) if put.lease == 0);
         if self.memory.admits_small(space.memory_bytes, may_be_lock) {

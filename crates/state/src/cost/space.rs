@@ -10,6 +10,9 @@ use crate::{KEPT_RESPONSE_BYTES_MAX, State, bulk, properties};
 /// message to another member.
 const COMMAND_COPIES: u64 = 4;
 
+/// A command that stores nothing reserves memory only for what it has beyond this size.
+const UNRESERVED_BYTES_MAX: u64 = 4 << 20;
+
 /// The space for a request id and a response without pairs.
 const REQUEST_ID_BYTES: u64 = 256;
 
@@ -104,10 +107,11 @@ impl Space {
     }
 
     fn for_storing(command: &Body, stored_bytes: u64) -> Space {
-        if stored_bytes == 0 {
-            return Space::default();
-        }
         let command_bytes = command.encoded_len() as u64;
+        if stored_bytes == 0 {
+            let memory_bytes = COMMAND_COPIES * command_bytes.saturating_sub(UNRESERVED_BYTES_MAX);
+            return Space { memory_bytes, ..Space::default() };
+        }
         let stored_bytes = stored_bytes.max(command_bytes);
         let data_bytes = stored_bytes.saturating_mul(Space::DATA_COPIES);
         let memory_bytes = data_bytes.saturating_add(COMMAND_COPIES * command_bytes);
@@ -137,6 +141,8 @@ mod tests {
     fn only_commands_that_add_data_need_space() {
         let deletion = Body::DeleteRange(DeleteRangeRequest::default());
         assert_eq!(fixed(&deletion), Some(Space::default()));
+        let huge = fixed(&redis(format!("del {}", "x".repeat(8 << 20)).leak())).unwrap();
+        assert!(huge.stored_bytes == 0 && huge.memory_bytes > 8 << 20, "{huge:?}");
         for line in ["DEL lock", "PEXPIRE lock 1000", "FLUSHALL"] {
             assert_eq!(fixed(&redis(line)), Some(Space::default()), "{line}");
         }
