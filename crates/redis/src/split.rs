@@ -236,6 +236,15 @@ impl Split {
         }
     }
 
+    /// Stops the reply from growing. A pop leaves the remaining elements in their key, and a read fails with `error`.
+    pub fn stop_growing(&mut self, error: Error) {
+        match self.effect {
+            Effect::Reads if !self.parts.is_empty() => self.end_with(Reply::Error(error)),
+            Effect::Pops | Effect::PopsFromFirst => self.parts.clear(),
+            Effect::Reads | Effect::Removes => {}
+        }
+    }
+
     fn end_with(&mut self, reply: Reply) {
         self.parts.clear();
         self.reply = Some(reply);

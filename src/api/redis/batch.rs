@@ -19,11 +19,10 @@ use quorate_redis::reply::{Data, Error as Refusal, RecordedCall, Replies, Reply}
 use quorate_redis::{View, declares_reads_only};
 
 use super::connection::Connection;
-use super::output::memory_bytes;
+use super::output::{memory_bytes, own_bytes};
 use super::service::WrittenPart;
 use super::session::{Call, Session};
-use crate::member::Error;
-use crate::member::time_slice;
+use crate::member::{Error, time_slice};
 use crate::memory::{Charge, SMALL_BYTES_MAX};
 use crate::pb::quorate::command::{RedisCommand, RedisCommands};
 use crate::state::RequestError;
@@ -376,8 +375,9 @@ impl Session {
         let began = connection.is_some().then(clock::now);
         let mut left = commands.len();
         let mut parts = VecDeque::from(self.api.service.split_pipeline(commands));
+        let mut held_bytes = 0;
         while let Some(part) = parts.pop_front() {
-            if replies.is_full() {
+            if replies.is_full() || !self.memory.consumer().has_room_for(held_bytes) {
                 return replies.refuse(left);
             }
             if let Some(connection) = &mut connection
@@ -395,6 +395,9 @@ impl Session {
                 Err(failure) => return replies.extend(failure.into_replies(left)),
             };
             left -= written.replies.len();
+            if left > 0 {
+                held_bytes += written.replies.iter().map(own_bytes).sum::<usize>();
+            }
             replies.extend(written.replies);
             written.deferred.into_iter().rev().for_each(|part| parts.push_front(part));
         }

@@ -13,7 +13,7 @@ use super::session::Session;
 use crate::memory::{Charge, SMALL_BYTES_MAX};
 
 /// The error that is sent instead of a reply for which this member has no memory.
-const OMITTED: Error = Error::new(
+pub(super) const OMITTED: Error = Error::new(
     "OOM the reply does not fit into the memory of this member; request less at a time. If the command writes, it was \
      executed",
 );
@@ -24,7 +24,7 @@ pub(super) fn memory_bytes(replies: &[Reply]) -> usize {
 }
 
 /// The memory that dropping `reply` would free. Shared data is not counted.
-fn own_bytes(reply: &Reply) -> usize {
+pub(super) fn own_bytes(reply: &Reply) -> usize {
     let unshared = |data: &Data| if Arc::strong_count(data) == 1 { data.len() } else { 0 };
     let more = match reply {
         Reply::Bulk(data) => unshared(data),

@@ -9,6 +9,7 @@ use quorate_redis::reply::Reply;
 use quorate_redis::split::{Split, may_split};
 
 use super::batch::{WriteFailure, is_unknown, touches_keys};
+use super::output::{OMITTED, memory_bytes};
 use super::session::Session;
 use crate::clock;
 use crate::member::Error;
@@ -57,6 +58,7 @@ impl Session {
         database: u32,
         mut split: Split,
     ) -> Result<Option<Reply>, WriteFailure> {
+        let mut reply_bytes = 0;
         while let Some(arguments) = split.next_part() {
             let commands = vec![RedisCommand { database, arguments }];
             let part = RedisCommands { commands, ..RedisCommands::default() };
@@ -65,7 +67,14 @@ impl Session {
                 true => self.write_later_part(part).await,
             };
             match written {
-                Ok(replies) => replies.into_iter().flatten().for_each(|reply| split.add(reply)),
+                Ok(replies) => {
+                    reply_bytes += replies.as_deref().map_or(0, memory_bytes);
+                    replies.into_iter().flatten().for_each(|reply| split.add(reply));
+                    // Stop at half of the free memory, where the reply can still be sent.
+                    if !self.memory.consumer().has_room_for(reply_bytes / 3 * 2) {
+                        split.stop_growing(OMITTED);
+                    }
+                }
                 Err(error) if split.has_begun() || is_unknown(&error) => {
                     let error = split.interrupted(&error.to_string(), is_unknown(&error));
                     return Err(WriteFailure::Partial(error));
