@@ -22,6 +22,9 @@ use crate::state::{Access, Api, Applied, RequestError, Space, State, properties,
 /// A pipeline of scripts up to this size is admitted even if the member is out of memory or disk space.
 const SHORT_SCRIPTS_BYTES: u64 = 256 * 1024;
 
+/// Even a full voter has this much memory for a command.
+const ANY_VOTER_BYTES: u64 = 256 * 1024;
+
 /// A command that was admitted and queued.
 pub(crate) struct Admitted {
     pub(crate) outcome: oneshot::Receiver<Result<Applied, Error>>,
@@ -157,6 +160,12 @@ impl Writes {
         let may_be_lock = !matches!(command, Body::Put(put) if put.lease == 0);
         if self.memory.admits_small(space.memory_bytes, may_be_lock) {
             return Ok(Reservation { _disk: disk, _memory: None });
+        }
+        // Every voter holds copies of the command, too, though about half as many.
+        if space.memory_bytes / 2
+            > self.proposer.limiter.voters_free_bytes(&self.node).max(ANY_VOTER_BYTES)
+        {
+            return Err(Error::NoMemory);
         }
         let reserve = || self.memory.reserve(space.memory_bytes, space.stored_bytes);
         let mut memory = reserve();

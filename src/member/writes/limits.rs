@@ -95,6 +95,12 @@ impl Limiter {
         }
     }
 
+    /// The free memory of the voter that has the least.
+    pub(crate) fn voters_free_bytes(&self, node: &Node) -> u64 {
+        let memory_bytes = node.voters_capacity().memory_bytes;
+        memory_bytes.saturating_sub(self.0.lock().data_bytes)
+    }
+
     /// For each API, the memory that it uses and its share.
     pub(crate) fn usage(&self) -> Vec<(Api, u64, u64)> {
         self.0.lock().usage.clone()

@@ -88,6 +88,8 @@ pub(crate) struct Briefing {
     pub(crate) is_spare: bool,
     /// The longest round trip on the way of this member's requests: to the leader, or from there to a majority.
     pub(crate) distance: Duration,
+    /// What the healthy voters have room for.
+    pub(crate) capacity: Capacity,
 }
 
 /// The reports and briefings that this member sends, and those that it has received.
@@ -170,7 +172,8 @@ impl HealthExchange {
     pub(crate) fn write_briefing(&self, follower: u64, metadata: &mut MetadataMap) {
         if let Some(briefing) = self.0.lock().to_send.get(&follower) {
             let (is_spare, distance) = (u8::from(briefing.is_spare), briefing.distance.as_micros());
-            write(metadata, &format!("{is_spare},{distance},{}", briefing.best.encode()));
+            let (capacity, best) = (briefing.capacity.encode(), briefing.best.encode());
+            write(metadata, &format!("{is_spare},{distance},{capacity},{best}"));
         }
     }
 
@@ -179,8 +182,10 @@ impl HealthExchange {
         let mut numbers = read(metadata);
         let is_spare = numbers.next() == Some(1);
         let distance = Duration::from_micros(numbers.next().unwrap_or(0));
+        let capacity = Capacity::decode(&mut numbers);
         if let Some(best) = Report::decode(&mut numbers) {
-            self.0.lock().received = Some((Briefing { best, is_spare, distance }, clock::now()));
+            self.0.lock().received =
+                Some((Briefing { best, is_spare, distance, capacity }, clock::now()));
         }
     }
 

@@ -201,10 +201,14 @@ impl Node {
         // On slow disks, the log batches entries by itself, and waiting before it would add flushes to each request.
         let has_slow_disks = voters.majority_time(|(_, report)| report.flush) >= SLOW_FLUSH;
         let to_majority = if has_slow_disks { to_majority.max(SLOW_FLUSH) } else { to_majority };
+        // A member that installs a snapshot has more data than it reports, and would seem to be full.
+        let healthy = voters.ranked.iter().filter(|(_, report)| report.problem.is_none());
+        let capacity = Capacity::of_all(&Vec::from_iter(healthy.map(|(_, it)| it.capacity)));
         let briefing = |id| {
             let (_, best) = voters.successors(id).next()?;
             let is_spare = voters.is_settled && voters.have_majority_without(id, Problem::DiskFull);
-            Some((id, Briefing { best, is_spare, distance: distances.to(id).max(to_majority) }))
+            let distance = distances.to(id).max(to_majority);
+            Some((id, Briefing { best, is_spare, distance, capacity }))
         };
         let briefings = self.members().into_iter().filter_map(|member| briefing(member.id));
         self.peers().health().set_briefings(self.member_id(), briefings.collect());

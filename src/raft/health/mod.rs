@@ -71,7 +71,13 @@ impl Node {
         briefing.map_or(Duration::ZERO, |briefing| briefing.distance)
     }
 
-    /// How many bytes this member's storage has yet to write. On the leader, that of a majority if it is further behind.
+    /// What the healthy voters have room for, according to the leader.
+    pub fn voters_capacity(&self) -> Capacity {
+        self.peers().health().briefing(self.election_timeout()).unwrap_or_default().capacity
+    }
+
+    /// How many bytes this member's storage has yet to write. On the leader, that of a majority if it is further
+    /// behind.
     pub fn backlog_bytes(&self) -> usize {
         self.replica.state.backlog_bytes().max(self.peers().health().majority_backlog_bytes())
     }
