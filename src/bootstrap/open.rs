@@ -183,11 +183,8 @@ pub(crate) fn state_options(config: &Config) -> Options {
 /// The size of the value cache of a member that may use `memory_bytes`. The default share is small, because clients may
 /// take a third of the memory, and a member that installs a snapshot has two states.
 fn value_cache_bytes(config: &Config, memory_bytes: usize) -> usize {
-    const DEFAULT_BYTES_MIN: usize = 64 << 20;
     const DEFAULT_BYTES_MAX: usize = 8 << 30;
-    let default =
-        (memory_bytes / 16).clamp(DEFAULT_BYTES_MIN, DEFAULT_BYTES_MAX).min(memory_bytes / 8);
-    config.value_cache_bytes.unwrap_or(default)
+    config.value_cache_bytes.unwrap_or((memory_bytes / 16).min(DEFAULT_BYTES_MAX))
 }
 
 impl bootstrap::MemberFiles for DiskFiles<'_> {
@@ -384,8 +381,8 @@ mod tests {
             let parsed = Config::from_env(flags.iter().copied(), [("", ""); 0], no_file).unwrap();
             value_cache_bytes(&parsed.config, memory_bytes) >> 20
         };
-        assert_eq!(mebibytes(&[], 128 << 20), 16);
-        assert_eq!(mebibytes(&[], 512 << 20), 64);
+        assert_eq!(mebibytes(&[], 128 << 20), 8);
+        assert_eq!(mebibytes(&[], 1 << 30), 64);
         assert_eq!(mebibytes(&[], 16 << 30), 1024);
         assert_eq!(mebibytes(&[], usize::MAX), 8192);
         assert_eq!(mebibytes(&["--quorate-value-cache-bytes=67108864"], 16 << 30), 64);

@@ -248,7 +248,7 @@ const UNSAFE: &[Flag] = &[
 
 #[rustfmt::skip]
 const QUORATE: &[Flag] = &[
-    flag("quorate-value-cache-bytes", Uint, "67108864", Works, "Size of the cache for recent values. If not set, a sixteenth of the available memory, from the default up to 8 GiB."),
+    flag("quorate-value-cache-bytes", Uint, "67108864", Works, "Size of the cache for recent values. If not set, a sixteenth of the available memory, up to 8 GiB."),
     flag("quorate-client-memory-bytes", Uint, "0", Works, "Memory for the requests, responses and watches of clients; 0 means a third of the available memory."),
     flag("quorate-wal-segment-bytes", Uint, "67108864", Works, "Size of a log segment."),
     flag("quorate-redis-urls", Text, "", Works, "URLs to listen on for Redis clients, as redis://127.0.0.1:6379 or unix:///PATH."),
