@@ -123,19 +123,25 @@ impl DiskAccount {
     /// Gives an entry its part of the members' [`usable_bytes`](DiskAccount::usable_bytes). `entries_ahead` are not
     /// applied yet, and `reserved_bytes` were reserved when the entry's commands were admitted.
     ///
-    /// The n-th entry in flight had at least n - 1 entries ahead of it. So the parts of up to 80 entries, 1/2 + 1/10 +
-    /// 1/20 + ..., add up to less than the whole, and no space is given out twice.
+    /// No space is given out twice. One half is for the first entry in flight and the only one that `is_expensive`. The
+    /// n-th entry had at least n - 1 ahead of it, so the parts of up to 80 others, 1/10 + 1/20 + ..., fit into the
+    /// rest.
     pub fn entry_room(
         &self,
         usable_bytes: u64,
         entries_ahead: u64,
+        is_expensive: bool,
         reserved_bytes: u64,
     ) -> EntryRoom {
         let reserve_bytes = self.state.deletion_bytes() / 3 * 2;
         let parts = (10 * entries_ahead).max(2);
+        let data_parts = match (entries_ahead, is_expensive) {
+            (0, false) | (1.., true) => 4,
+            _ => parts,
+        };
         let admits_commands = usable_bytes >= reserve_bytes / 2;
         EntryRoom {
-            bytes: usable_bytes.saturating_sub(reserve_bytes) / parts
+            bytes: usable_bytes.saturating_sub(reserve_bytes) / data_parts
                 + if admits_commands { reserved_bytes } else { 0 },
             reserve_bytes: usable_bytes.min(reserve_bytes) / parts,
         }
@@ -185,6 +191,17 @@ mod tests {
         assert!(!account.is_low() && !account.state.take_refusal());
         drop(first);
         assert!(account.reserve(8 * MIB).is_some());
+    }
+
+    #[test]
+    fn expensive_entry_gets_room_behind_other_entries() {
+        let account = DiskAccount::on(volume(1000).0);
+        let usable = account.usable_bytes();
+        for expensive in [0, 1, 50] {
+            let room = |ahead| account.entry_room(usable, ahead, ahead == expensive, 0).bytes;
+            assert!(room(expensive) > usable / 5);
+            assert!((0..80).map(room).sum::<u64>() <= usable);
+        }
     }
 
     #[test]

@@ -81,12 +81,18 @@ impl Limiter {
     }
 
     /// The limits for `proposal`, whose commands have `bytes`. It shares the disk space with the entries in flight.
-    pub(crate) fn for_entry(&self, node: &Node, proposal: &Proposal, bytes: usize) -> Limits {
+    pub(crate) fn for_entry(
+        &self,
+        node: &Node,
+        proposal: &Proposal,
+        bytes: usize,
+        is_expensive: bool,
+    ) -> Limits {
         let (limits, replica) = (self.current(node), node.replica());
         let ahead = replica.log.last_index().unwrap_or(0).saturating_sub(node.applied_index());
         let commands = proposal.groups.iter().map(|group| group.commands.len()).sum();
         let reserved_bytes = Cost::contained_disk_bytes(commands, bytes);
-        let room = replica.disk.entry_room(limits.disk_bytes, ahead, reserved_bytes);
+        let room = replica.disk.entry_room(limits.disk_bytes, ahead, is_expensive, reserved_bytes);
         Limits {
             scratch_bytes: SCRATCH_BYTES_MIN,
             disk_bytes: room.bytes,

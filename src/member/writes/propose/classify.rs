@@ -79,7 +79,7 @@ fn lane_of_body(command: &Body, hooks: &Hooks) -> Lane {
         Body::LeaseRenew(_) => Lane::Renewal,
         Body::LeaseRevoke(_) => Lane::Urgent,
         Body::DeleteRange(request) if !request.range_end.is_empty() => Lane::Heavy,
-        Body::Txn(request) if has_range(request) => Lane::Heavy,
+        Body::Txn(request) if is_open_ended(request) => Lane::Heavy,
         Body::Rollback(_) | Body::Import(_) => Lane::Heavy,
         Body::Put(_)
         | Body::DeleteRange(_)
@@ -98,14 +98,15 @@ fn lane_of_body(command: &Body, hooks: &Hooks) -> Lane {
     }
 }
 
-/// Whether a Txn compares, reads or deletes a range of keys.
-fn has_range(txn: &TxnRequest) -> bool {
-    let is_range = |operation: &RequestOp| match &operation.request {
+/// Whether a Txn compares, reads or deletes a range of keys, or stores a value that it does not contain.
+fn is_open_ended(txn: &TxnRequest) -> bool {
+    let is_open = |operation: &RequestOp| match &operation.request {
         Some(Request::RequestRange(range)) => !range.range_end.is_empty(),
         Some(Request::RequestDeleteRange(delete)) => !delete.range_end.is_empty(),
-        Some(Request::RequestTxn(nested)) => has_range(nested),
-        Some(Request::RequestPut(_)) | None => false,
+        Some(Request::RequestTxn(nested)) => is_open_ended(nested),
+        Some(Request::RequestPut(put)) => put.ignore_value,
+        None => false,
     };
     txn.compare.iter().any(|compare| !compare.range_end.is_empty())
-        || txn.success.iter().chain(&txn.failure).any(is_range)
+        || txn.success.iter().chain(&txn.failure).any(is_open)
 }

@@ -94,8 +94,14 @@ impl Proposer {
         attempt.proposal.time_unix_ms = time_unix_ms;
         attempt.proposal.time_of_day_ms = node.time_of_day_ms();
         let has_limits = node.peers().version().cluster_version().level >= V0_5;
-        attempt.proposal.limits =
-            has_limits.then(|| self.limiter.for_entry(node, &attempt.proposal, attempt.bytes));
+        attempt.proposal.limits = has_limits.then(|| {
+            self.limiter.for_entry(
+                node,
+                &attempt.proposal,
+                attempt.bytes,
+                attempt.lane.is_expensive(),
+            )
+        });
         let amendments = self.hooks.amend(node, &mut attempt.proposal);
         let revoking = self.revocations.begin(&attempt.proposal);
         // Discard the encoded groups if front ends have changed them. That is rare.
