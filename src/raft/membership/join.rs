@@ -292,6 +292,7 @@ pub(super) async fn starts_blank(connector: &dyn Connector, urls: &[String]) -> 
     }
     None
 }
+
 #[cfg(test)]
 mod tests {
     use super::*;

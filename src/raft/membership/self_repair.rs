@@ -56,9 +56,10 @@ enum Obstacle {
     )]
     NoOthers,
     #[error(
-        "the other members have no majority. If they cannot regain it, start the one with the newest data once with \
-         --force-new-cluster, and add this member again. If one was restored, check that it has the same \
-         --initial-cluster and --initial-cluster-token"
+        "the other members have no majority. If you are restoring a backup, start the restored member with the same \
+         --initial-cluster and --initial-cluster-token, and empty the data directories of all others. Otherwise, if \
+         they cannot regain a majority, start the one with the newest data once with --force-new-cluster, and add this \
+         member again"
     )]
     NoMajority,
     #[error(
@@ -105,8 +106,8 @@ impl SelfRepair {
     pub async fn wait_for_restored(&self, initial: &FoundCluster) {
         loop {
             tokio::time::sleep(RESTORED_POLL).await;
-            // Call only members without a log under the id from the flags. The cluster may never have had that id, and a
-            // sole voter would take the call as proof that its own disk is an old copy.
+            // Call only members without a log under the id from the flags. The cluster may never have had that id, and
+            // a sole voter would take the call as proof that its own disk is an old copy.
             let listed = Vec::from_iter(
                 initial.members.iter().filter(|it| *it.0 != initial.identity.member_id.0),
             );
