@@ -108,6 +108,10 @@ pub const PEER_STREAM_WINDOW_BYTES: u32 = 8 * 1024 * 1024;
 /// The flow-control window of a connection between members.
 pub const PEER_CONNECTION_WINDOW_BYTES: u32 = 16 * 1024 * 1024;
 
+/// The largest message on a stream between members that stays open. tonic's buffers never shrink, so both ends would
+/// keep the memory of a larger one for good.
+pub const PEER_STREAM_MESSAGE_BYTES_MAX: usize = 3 * 1024 * 1024;
+
 /// The maximum number of bytes waiting to be written to the storage. At this limit the member stops applying entries.
 /// From half of it on, writes are throttled before they reach the log.
 pub const STORAGE_BACKLOG_BYTES_MAX: usize = 16 * 1024 * 1024;

@@ -15,12 +15,10 @@ use prost::Message;
 use tokio::sync::{Semaphore, mpsc};
 
 use super::{NetworkClient, is_refusal, transfer_time};
-use crate::clock;
 use crate::pb::quorate::peer::{AppendRequest, AppendResponse};
 use crate::raft::peers::{Peers, wire};
 use crate::raft::types::TypeConfig;
-use crate::tasks;
-use crate::{level, limits};
+use crate::{clock, level, limits, tasks};
 
 /// How long a follower may take to acknowledge entries, in addition to their transmission time. On timeout the stream
 /// is closed, so that a hung follower cannot prevent the log from being purged.
@@ -164,7 +162,8 @@ impl Drop for WindowCloser {
     }
 }
 
-/// Encodes openraft's requests, and pauses while the send window is full.
+/// Encodes openraft's requests, and pauses while the send window is full. Ends after a very large request;
+/// openraft then opens a new stream.
 fn encode_appends<S>(
     input: S,
     peers: Arc<Peers>,
@@ -174,8 +173,8 @@ fn encode_appends<S>(
 where
     S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
 {
-    let state = (input, peers, in_flight, window);
-    stream::unfold(state, |(mut input, peers, in_flight, window)| async move {
+    stream::unfold(Some((input, peers, in_flight, window)), |state| async move {
+        let (mut input, peers, in_flight, window) = state?;
         // Forget the permits here; the acknowledgement returns them.
         window.messages.acquire().await.ok()?.forget();
         let has_checksums = peers.version().cluster_version().level >= level::V0_2;
@@ -184,7 +183,8 @@ where
         let bytes = request.encoded_len();
         window.acquire(bytes).await?;
         in_flight.lock().sent(bytes, request.entries.is_empty(), clock::now());
-        Some((request, (input, peers, in_flight, window)))
+        let continues = bytes <= limits::PEER_STREAM_MESSAGE_BYTES_MAX;
+        Some((request, continues.then_some((input, peers, in_flight, window))))
     })
 }
 

@@ -110,6 +110,9 @@ impl Forwarder {
         mut group: Bytes,
         timeout: Duration,
     ) -> Result<(Arc<ForwardStream>, oneshot::Receiver<ForwardOutcome>), Bytes> {
+        if group.len() > limits::PEER_STREAM_MESSAGE_BYTES_MAX {
+            return Err(group);
+        }
         let mut state = self.state.lock();
         if let Some(stream) = state.stream.as_ref().filter(|stream| stream.leader == leader) {
             match stream.send(group, timeout) {
