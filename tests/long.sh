@@ -89,7 +89,8 @@ step_strict() {
     tests/releases.sh --last rolling_upgrade_can_be_reverted
 }
 
-step_isolation() { run --suite=isolation --nocapture; }
+# The random programs cover Redis. Each of its commands at the largest size, QUORATE_CASES=redis, takes 15 minutes more.
+step_isolation() { QUORATE_CASES=${QUORATE_CASES:-etcd,zookeeper,dynamodb} run --suite=isolation --nocapture; }
 
 # The fuzz tests of private decoders are unit tests of their packages.
 step_fuzz() { QUORATE_FUZZ_SECONDS=${QUORATE_FUZZ_SECONDS:-30} run --suite=fuzz --tests; }
