@@ -72,7 +72,7 @@ impl Consumer {
     /// Whether the process has room for a request or a result of `bytes`, and for the copies that will be made of it.
     pub fn has_room_for(&self, bytes: usize) -> bool {
         let process = &self.0.account.process;
-        bytes <= GUARANTEED_BYTES / 2 || {
+        bytes <= GUARANTEED_BYTES / 3 || {
             process.measure();
             bytes as u64 <= process.free_bytes() / 3
         }

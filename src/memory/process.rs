@@ -10,7 +10,10 @@ use rustix::param::page_size;
 /// to this maximum, the reserve is an eighth of the memory limit.
 const RESERVE_BYTES_MAX: u64 = 512 << 20;
 
-/// Writes that need no more than this may use three quarters of the reserve, so that clients can still acquire locks.
+/// Some requests are served however little is free. A small member keeps this much for them, but at most 3/16.
+const RESERVE_BYTES_MIN: u64 = 48 << 20;
+
+/// Writes that need no more than this may use most of the reserve, so that clients can still acquire locks.
 const SMALL_WRITE_BYTES: u64 = 32 * 1024;
 
 /// What a member needs besides its data, however small that is: code, caches, buffers of the log and the storage, and
@@ -87,7 +90,8 @@ impl ProcessMemory {
 
     /// Whether a write that needs `bytes` is small, and fits without a reservation.
     pub fn admits_small(&self, bytes: u64, may_be_lock: bool) -> bool {
-        let kept_bytes = self.reserve_bytes() / if may_be_lock { 4 } else { 2 };
+        let eighth = self.limit.map_or(0, |limit| (limit / 8).min(RESERVE_BYTES_MAX));
+        let kept_bytes = eighth / if may_be_lock { 4 } else { 2 };
         bytes <= SMALL_WRITE_BYTES && self.unused_bytes() > kept_bytes
     }
 
@@ -106,7 +110,9 @@ impl ProcessMemory {
     }
 
     fn reserve_bytes(&self) -> u64 {
-        self.limit.map_or(0, |limit| (limit / 8).min(RESERVE_BYTES_MAX))
+        self.limit.map_or(0, |limit| {
+            (limit / 8).clamp(RESERVE_BYTES_MIN.min(limit / 16 * 3), RESERVE_BYTES_MAX)
+        })
     }
 }
 
@@ -134,7 +140,7 @@ mod tests {
     #[test]
     fn room_for_data_shrinks_with_the_measured_memory_but_only_by_half() {
         let memory = ProcessMemory::new(Some(256 * MIB));
-        for (resident, expected) in [(130, 144), (200, 124), (256, 72)] {
+        for (resident, expected) in [(130, 144), (200, 108), (256, 72)] {
             memory.resident_bytes.store(resident * MIB, Relaxed);
             assert_eq!(memory.data_bytes_max(100 * MIB), expected * MIB);
         }

@@ -112,7 +112,7 @@ fn one_response_may_exceed_the_limit_if_the_process_has_room() {
 
 #[test]
 fn clients_of_a_full_process_get_only_what_is_left() {
-    let fixture = Fixture::within(ProcessMemory::fixed(256 << 20, 230 << 20));
+    let fixture = Fixture::within(ProcessMemory::fixed(256 << 20, 228 << 20));
     let [mut first, mut second] = [(); 2].map(|()| fixture.charge());
     assert_eq!(first.reserve(18 * MIB).now_or_never(), Some(Err(OutOfMemory)));
     assert!(first.try_reserve(8 * MIB) && !second.try_reserve(8 * MIB));

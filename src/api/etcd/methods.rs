@@ -235,7 +235,7 @@ impl Api {
             Method::RevisionAt => Box::pin(self.revision_at(message)).await,
             Method::Rollback => Box::pin(self.rollback(message, memory)).await,
             retention!() => Box::pin(self.retention(method, message, memory)).await,
-            Method::Import => Box::pin(self.import(message)).await,
+            Method::Import => Box::pin(self.import(message, memory)).await,
             Method::Features => self.features(message),
             Method::Outlook => self.fault_tolerance(message),
             Method::AddReplica => Box::pin(self.add_replica(message)).await,

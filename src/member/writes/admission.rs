@@ -143,8 +143,8 @@ impl Writes {
     /// Reserves `space`. If the request has an id, also reserves room to store its response.
     fn reserve_with_request_id(&self, command: &Body, space: Space) -> Result<Reservation, Error> {
         self.reserve_fixed(command, space.with_request_id(command)).or_else(|_| {
-            // Report `TooManyRequestIds` only if the command would fit without its request id. A deletion always fits.
-            if space.stored_bytes > 0 {
+            // Report `TooManyRequestIds` only if the command would fit without its request id.
+            if space != Space::default() {
                 self.reserve_fixed(command, space)?;
             }
             Err(RequestError::TooManyRequestIds.into())

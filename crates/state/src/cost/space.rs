@@ -13,6 +13,9 @@ const COMMAND_COPIES: u64 = 4;
 /// A command that stores nothing reserves memory only for what it has beyond this size.
 const UNRESERVED_BYTES_MAX: u64 = 4 << 20;
 
+/// The memory of a decoded Redis argument besides its bytes, with the spare capacity of its list.
+const ARGUMENT_BYTES: u64 = 64;
+
 /// The space for a request id and a response without pairs.
 const REQUEST_ID_BYTES: u64 = 256;
 
@@ -114,7 +117,12 @@ impl Space {
         }
         let stored_bytes = stored_bytes.max(command_bytes);
         let data_bytes = stored_bytes.saturating_mul(Space::DATA_COPIES);
-        let memory_bytes = data_bytes.saturating_add(COMMAND_COPIES * command_bytes);
+        let arguments = match command {
+            Body::Redis(redis) => redis.commands.iter().map(|it| it.arguments.len() as u64).sum(),
+            _ => 0,
+        };
+        let memory_bytes =
+            data_bytes.saturating_add(COMMAND_COPIES * command_bytes + arguments * ARGUMENT_BYTES);
         Space { stored_bytes, memory_bytes, ..Space::default() }
     }
 }

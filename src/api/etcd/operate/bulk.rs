@@ -7,13 +7,23 @@ use crate::api::etcd::grpc::{Code, Status};
 use crate::api::etcd::{Api, grpc};
 use crate::level::V0_5;
 use crate::member::Error;
+use crate::memory::Charge;
 use crate::pb::quorate::command::command::Body;
-use crate::pb::quorate::operate::{ImportRequest, ImportResponse};
+use crate::pb::quorate::operate::{ImportRequest, ImportResponse, ImportedKey};
 use crate::state::{Access, KeyRange, RequestError, bulk};
 
 impl Api {
-    pub(crate) async fn import(&self, message: Bytes) -> Result<Bytes, Status> {
+    pub(crate) async fn import(
+        &self,
+        message: Bytes,
+        memory: &mut Charge,
+    ) -> Result<Bytes, Status> {
         let pair_bytes_max = self.member.options().request_bytes_max;
+        // Count the keys first: an empty one takes 40 times as much memory once it is decoded.
+        let keys = count_keys(&message)?;
+        if !memory.try_hold_more(2 * keys * size_of::<ImportedKey>()) {
+            return Err(Error::NoMemory.into());
+        }
         let request = grpc::offload(message.len(), move || decode(message, pair_bytes_max)).await?;
         if self.level() < V0_5 {
             return Err(Error::NotCapable.into());
@@ -30,19 +40,22 @@ impl Api {
     }
 }
 
-fn decode(message: Bytes, pair_bytes_max: usize) -> Result<ImportRequest, Status> {
-    // Count the keys first: an empty one takes 40 times as much memory once it is decoded.
-    let (mut rest, mut fields) = (&message[..], 0);
+fn count_keys(mut rest: &[u8]) -> Result<usize, Status> {
+    let mut fields = 0_usize;
     while !rest.is_empty() {
         let skipped = decode_key(&mut rest).and_then(|(tag, wire_type)| {
             skip_field(wire_type, tag, &mut rest, DecodeContext::default())
         });
         skipped.map_err(|error| Status::new(Code::InvalidArgument, error.to_string()))?;
         fields += 1;
-        if fields > bulk::KEYS_MAX {
+        if fields as u64 > bulk::KEYS_MAX {
             return Err(RequestError::ImportTooLarge.into());
         }
     }
+    Ok(fields)
+}
+
+fn decode(message: Bytes, pair_bytes_max: usize) -> Result<ImportRequest, Status> {
     let request: ImportRequest = grpc::decode(message)?;
     bulk::check(&request)?;
     if request.keys.iter().any(|it| it.key.len() + it.value.len() > pair_bytes_max) {
@@ -56,12 +69,11 @@ mod tests {
     use prost::Message;
 
     use super::*;
-    use crate::pb::quorate::operate::ImportedKey;
 
     #[test]
     fn too_many_keys_and_too_large_values_are_refused() {
         let empty_keys = b"\x0a\0".repeat(1 << 20);
-        assert!(decode(empty_keys.into(), 9).unwrap_err().message.contains("import is too large"));
+        assert!(count_keys(&empty_keys).unwrap_err().message.contains("import is too large"));
         let key = ImportedKey { key: "key".into(), value: "value".into(), ..Default::default() };
         let message = Bytes::from(ImportRequest { keys: vec![key] }.encode_to_vec());
         assert!(decode(message.clone(), 8).is_ok() && decode(message, 7).is_err());
