@@ -16,11 +16,13 @@ use std::time::{Duration, Instant};
 use bytes::BytesMut;
 use quorate_redis::reply::Reply;
 use quorate_redis::resp::Version;
+use quorate_redis::resp::pieces::Pieces;
 use tokio::io::AsyncWrite;
 
 use crate::api::grpc::offload;
 use crate::api::shutdown::Shutdown;
-use crate::memory::{Charge, Consumer};
+use crate::member::time_slice;
+use crate::memory::{Charge, Consumer, SMALL_BYTES_MAX};
 use crate::tls::{READ_BYTES, Socket};
 use crate::{clock, limits};
 
@@ -128,6 +130,15 @@ impl Connection {
         self.memory.append(memory, self.output.len());
     }
 
+    /// Sends replies as fast as the client reads them, without a copy of the whole. Not cancel-safe.
+    pub(super) async fn send_pieces(&mut self, mut pieces: Pieces) -> io::Result<()> {
+        while pieces.write(&mut self.output, SMALL_BYTES_MAX) {
+            while !self.send_more(true).await? {}
+            time_slice::yield_if_over().await;
+        }
+        Ok(())
+    }
+
     /// Records that the output has a pub/sub message of `bytes`.
     pub(super) fn count_message(&mut self, bytes: usize) {
         self.message_bytes += bytes;
@@ -198,8 +209,8 @@ impl Connection {
         .await
     }
 
-    /// Waits until the unsent replies are below their limit. Input is buffered meanwhile, because many clients read only
-    /// once they have sent all their commands.
+    /// Waits until the unsent replies are below their limit. Input is buffered meanwhile, because many clients read
+    /// only once they have sent all their commands.
     pub(super) async fn wait_sent(&mut self) -> io::Result<()> {
         let bytes_max = self.output_bytes_max.min(self.consumer().buffered_bytes_max());
         while self.unsent_bytes() > bytes_max {

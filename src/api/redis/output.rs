@@ -2,21 +2,17 @@
 //!
 //! A reply shares most of its data with the stored values, so it needs little memory until it is encoded. Reads reserve
 //! the memory for the encoding before they return (see `batch`). For all other commands, this module waits for the
-//! memory after the command has run.
+//! memory after the command has run. If there is none, the reply is sent in pieces, because it cannot be produced
+//! again.
 
 use std::sync::Arc;
 
-use quorate_redis::reply::{Data, Error, Reply};
+use quorate_redis::reply::{Data, Reply};
+use quorate_redis::resp::pieces::Pieces;
 
 use super::connection::Connection;
 use super::session::Session;
-use crate::memory::{Charge, SMALL_BYTES_MAX};
-
-/// The error that is sent instead of a reply for which this member has no memory.
-pub(super) const OMITTED: Error = Error::new(
-    "OOM the reply does not fit into the memory of this member; request less at a time. If the command writes, it was \
-     executed",
-);
+use crate::memory::Charge;
 
 /// The memory that `replies` take together with their encoding.
 pub(super) fn memory_bytes(replies: &[Reply]) -> usize {
@@ -41,10 +37,10 @@ pub(super) fn own_bytes(reply: &Reply) -> usize {
 }
 
 impl Session {
-    /// Appends `replies` to the output, and returns their encoded size.
+    /// Appends `replies` to the output, and returns by how much it has grown.
     pub(super) async fn write_replies(
         &mut self,
-        mut replies: Vec<Reply>,
+        replies: Vec<Reply>,
         connection: &mut Connection,
     ) -> usize {
         let reserved = self.reply_memory.take();
@@ -54,24 +50,18 @@ impl Session {
         let mut memory = reserved.unwrap_or_else(|| Charge::new(self.memory.consumer()));
         if !memory.try_reserve(memory_bytes(&replies)) {
             let own: usize = replies.iter().map(own_bytes).sum();
-            memory.hold(own);
+            // Count at most as much as for an oversized response. Evicting the client would lose popped elements.
+            memory.hold(own.min(memory.consumer().buffered_bytes_max()));
             let encoded = replies.iter().map(Reply::bytes).sum();
             // Box this rarely used future, so that it does not enlarge the future of every call.
             if Box::pin(connection.send_during(memory.reserve(encoded))).await.is_err() {
-                self.omit_large(&mut replies);
+                let pieces = Pieces::new(self.version, replies);
+                self.is_closing |= Box::pin(connection.send_pieces(pieces)).await.is_err();
+                return 0;
             }
         }
         let before = connection.unsent_bytes();
         connection.write(self.version, replies, memory).await;
         connection.unsent_bytes() - before
-    }
-
-    /// Replaces the large replies by errors.
-    fn omit_large(&mut self, replies: &mut [Reply]) {
-        for reply in replies.iter_mut().filter(|reply| reply.bytes() > SMALL_BYTES_MAX / 16) {
-            // If the omitted reply is a pub/sub message, the subscriber has missed it and must be disconnected.
-            self.is_closing |= matches!(reply, Reply::Push(_));
-            *reply = Reply::Error(OMITTED);
-        }
     }
 }

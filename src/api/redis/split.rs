@@ -8,11 +8,12 @@ use std::time::Duration;
 use quorate_redis::reply::Reply;
 use quorate_redis::split::{Split, may_split};
 
-use super::batch::{WriteFailure, is_unknown, touches_keys};
-use super::output::{OMITTED, memory_bytes};
+use super::batch::{WriteFailure, is_unknown, to_redis_error, touches_keys};
+use super::output::memory_bytes;
 use super::session::Session;
 use crate::clock;
 use crate::member::Error;
+use crate::memory::OutOfMemory;
 use crate::pb::quorate::command::{RedisCommand, RedisCommands};
 
 /// How long a part of a write that has begun waits for room in the member's queue. After that, the write fails.
@@ -70,9 +71,9 @@ impl Session {
                 Ok(replies) => {
                     reply_bytes += replies.as_deref().map_or(0, memory_bytes);
                     replies.into_iter().flatten().for_each(|reply| split.add(reply));
-                    // Stop at half of the free memory, where the reply can still be sent.
+                    // Stop at half of the free memory.
                     if !self.memory.consumer().has_room_for(reply_bytes / 3 * 2) {
-                        split.stop_growing(OMITTED);
+                        split.stop_growing(to_redis_error(&OutOfMemory.into()));
                     }
                 }
                 Err(error) if split.has_begun() || is_unknown(&error) => {

@@ -1,5 +1,7 @@
 //! Redis's protocol: parses commands, and encodes replies in versions 2 and 3.
 
+pub mod pieces;
+
 use std::borrow::Cow;
 
 use bytes::{Buf, Bytes, BytesMut};
@@ -324,24 +326,15 @@ impl Version {
             Reply::NullArray if is_resp3 => out.extend_from_slice(b"_\r\n"),
             Reply::Null => out.extend_from_slice(b"$-1\r\n"),
             Reply::NullArray => out.extend_from_slice(b"*-1\r\n"),
-            Reply::Array(all) => self.write_all(out, b'*', all.len(), all),
-            Reply::Map(all) if is_resp3 => self.write_all(out, b'%', all.len() / 2, all),
-            Reply::Set(all) if is_resp3 => self.write_all(out, b'~', all.len(), all),
-            Reply::Push(all) if is_resp3 => self.write_all(out, b'>', all.len(), all),
-            Reply::Named(all) if is_resp3 => self.write_all(out, b'%', all.len() / 2, all),
-            Reply::Pairs(all) | Reply::Named(all)
-                if is_resp3 || matches!(reply, Reply::Named(_)) =>
-            {
-                head(out, b'*', all.len() / 2);
-                all.chunks(2).for_each(|pair| self.write_all(out, b'*', pair.len(), pair));
-            }
-            Reply::Map(all)
+            Reply::Array(all)
+            | Reply::Map(all)
             | Reply::Set(all)
             | Reply::Push(all)
             | Reply::Pairs(all)
-            | Reply::Named(all) => {
-                self.write_all(out, b'*', all.len(), all);
-            }
+            | Reply::Named(all) => match self.begin_elements(reply, out) {
+                true => all.chunks(2).for_each(|pair| self.write_array(pair, out)),
+                false => all.iter().for_each(|reply| self.write(reply, out)),
+            },
             Reply::Double(text) if is_resp3 => line_of(out, b',', text.as_bytes()),
             Reply::Double(text) => bulk(out, text.as_bytes()),
             Reply::BigNumber(text) if is_resp3 => line_of(out, b'(', &on_one_line(text)),
@@ -355,8 +348,29 @@ impl Version {
         }
     }
 
-    fn write_all(self, out: &mut Vec<u8>, kind: u8, count: usize, all: &[Reply]) {
+    /// If `reply` has elements, writes their header. Returns whether they follow as arrays of two.
+    fn begin_elements(self, reply: &Reply, out: &mut Vec<u8>) -> bool {
+        let (kind, count, is_paired) = match (reply, self == Version::Resp3) {
+            (Reply::Map(all) | Reply::Named(all), true) => (b'%', all.len() / 2, false),
+            (Reply::Set(all), true) => (b'~', all.len(), false),
+            (Reply::Push(all), true) => (b'>', all.len(), false),
+            (Reply::Pairs(all), true) | (Reply::Named(all), false) => (b'*', all.len() / 2, true),
+            (
+                Reply::Array(all)
+                | Reply::Map(all)
+                | Reply::Set(all)
+                | Reply::Push(all)
+                | Reply::Pairs(all),
+                _,
+            ) => (b'*', all.len(), false),
+            _ => return false,
+        };
         head(out, kind, count);
+        is_paired
+    }
+
+    fn write_array(self, all: &[Reply], out: &mut Vec<u8>) {
+        head(out, b'*', all.len());
         all.iter().for_each(|reply| self.write(reply, out));
     }
 }
