@@ -1,4 +1,4 @@
-//! A cache takes its share of the memory of small members, without any setting but its policy.
+//! Small members stay within their memory, and a cache takes its share of it without any setting but its policy.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use rustix::process::Signal;
 use super::small_cluster::{SmallCluster, with_memory, within_memory};
 use crate::support::client::{channel, kv, put};
 use crate::support::redis::Redis;
-use crate::support::server::Server;
+use crate::support::server::{Launch, Server};
 
 const MEMORY_MIB: u64 = 128;
 const TIMEOUT: Duration = Duration::from_secs(120);
@@ -101,4 +101,59 @@ async fn full_api_keeps_its_reserve_for_locks_while_another_grows() {
         kv.put(put(format!("{number:03000}"), "")).await.unwrap();
     }
     assert_eq!(redis.call("set lock me nx px 5000").await, "+OK");
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn large_member_admits_only_what_fits_into_a_small_voter() {
+    let Some(mut cluster) = SmallCluster::start_with(3, 768, &FLAGS, &[]).await else { return };
+    let small = &mut cluster.members[2];
+    small.kill().await;
+    *small = Server::launch(Launch { within: with_memory(MEMORY_MIB), ..small.launched().clone() });
+    small.until_ready().await;
+    let mut redis = Redis::to(&cluster.members[0]).await;
+    let mut set = async |mib: usize| {
+        redis.call_bytes(&[b"set", b"key", &vec![b'x'; mib << 20]]).await.unwrap()
+    };
+    let writes = async {
+        // Each of these ends the leader's streams.
+        for _ in 0..20 {
+            assert_eq!(set(4).await, "+OK");
+        }
+        let refusal = set(60).await;
+        assert!(refusal.starts_with("-OOM the member is short of memory"), "{refusal}");
+    };
+    within_memory(&cluster.members[2..], MEMORY_MIB, writes).await;
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn reply_that_is_built_in_steps_stays_within_the_memory() {
+    let Some(cluster) = SmallCluster::start_with(1, 512, &FLAGS, &with_memory(MEMORY_MIB)).await
+    else {
+        return;
+    };
+    let mut redis = Redis::to(&cluster.members[0]).await;
+    // The read follows a write, so it goes through the log.
+    redis.send("hset hash field value\r\nhrandfield hash -4000000 withvalues\r\n").await;
+    assert_eq!(redis.next().await, ":1");
+    let reply = within_memory(&cluster.members, MEMORY_MIB, redis.next()).await;
+    assert!(reply.starts_with("-OOM"), "{reply:.100}");
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn pop_returns_its_elements_although_their_copy_does_not_fit() {
+    let Some(cluster) = SmallCluster::start_with(1, 512, &FLAGS, &with_memory(MEMORY_MIB)).await
+    else {
+        return;
+    };
+    let mut redis = Redis::to(&cluster.members[0]).await;
+    let push = format!("rpush list {}", "x".repeat(40_000));
+    let mut count = 0;
+    while redis.call(&push).await.starts_with(':') {
+        count += 1;
+    }
+    let reply = within_memory(&cluster.members, MEMORY_MIB, redis.call("lpop list 4000")).await;
+    assert!(count > 1000 && reply.len() > count * 40_000, "{count}: {reply:.100}");
 }
