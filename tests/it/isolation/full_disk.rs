@@ -238,12 +238,20 @@ async fn scripts_of_locks_work_on_a_full_disk() {
 /// Another program fills the disk, so the member has no space to store data that it has accepted.
 #[tokio::test]
 async fn writing_the_state_pauses_until_there_is_space() {
-    let Some(mut cluster) = start(1).await else { return };
+    // The state needs 2 MiB, so giving up a spare file of this size does not help.
+    let flags = ["--quorate-wal-segment-bytes=1048576", FLAGS[1]];
+    let Some(mut cluster) = SmallCluster::start_with(1, DISK_MIB, &flags, &[]).await else {
+        return;
+    };
     let member = &mut cluster.members[0];
     let mut redis = Redis::to(member).await;
     assert_eq!(redis.call("set lock me").await, "+OK");
     let ballast = cluster.disks[0].dir.path().join("ballast");
     fs::write(&ballast, vec![1; DISK_MIB << 20]).expect_err("the disk is full");
+    // Leave enough for the log, which waits as soon as it finds the disk completely full.
+    let file = fs::File::options().write(true).open(&ballast).unwrap();
+    file.set_len(file.metadata().unwrap().len() - (512 << 10)).unwrap();
+    drop(file);
     assert_eq!(redis.call("del lock").await, ":1");
     member.until_line("writing it is paused", TIMEOUT).await;
     let metrics = http_get(member.endpoint(), "/metrics").await;
