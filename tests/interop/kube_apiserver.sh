@@ -48,7 +48,9 @@ if ! python3 "$here/kube_apiserver/objects.py" "$port" secret "${2:-50000}"; the
     tail -n 20 "$scratch/apiserver.log" >&2
     exit 1
 fi
-if grep -E 'etcdserver: |retrying of unary invoker failed|watch chan error' "$scratch/apiserver.log" >&2; then
+# After five minutes, the API server begins to ask for compacted revisions of idle resources, also from etcd.
+if grep -E 'etcdserver: |retrying of unary invoker failed|watch chan error' "$scratch/apiserver.log" |
+    grep -v 'required revision has been compacted' >&2; then
     echo "the API server has logged these storage errors" >&2
     exit 1
 fi
