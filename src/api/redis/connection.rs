@@ -234,11 +234,9 @@ impl Connection {
             if !takes_input || self.input.len() + READ_BYTES > input_bytes_max {
                 return Poll::Pending;
             }
-            Poll::Ready(match ready!(self.poll_receive(context)) {
-                Ok(true) => Ok(false),
-                Ok(false) => Err(io::ErrorKind::UnexpectedEof.into()),
-                Err(error) => Err(error),
-            })
+            // A client that has shut down its sending side may still read. If it is gone, sending fails.
+            let is_open = ready!(self.poll_receive(context))?;
+            if is_open { Poll::Ready(Ok(false)) } else { Poll::Pending }
         });
         let sent = tokio::time::timeout(STALL_TIMEOUT, step).await;
         sent.unwrap_or_else(|_| {
@@ -348,11 +346,12 @@ mod tests {
 
     /// Regression: replies above the limit closed the connection, although the client was reading.
     #[tokio::test]
-    async fn reading_client_gets_replies_above_the_limit() {
+    async fn half_closed_client_gets_replies_above_the_limit() {
         let (mut client, mut connection) = pair().await;
         connection.output.extend_from_slice(&vec![7; 50 << 20]);
         let received = async {
             client.write_all(b"PING\r\n").await.unwrap();
+            client.shutdown().await.unwrap();
             let mut received = vec![0; 50 << 20];
             client.read_exact(&mut received).await.unwrap();
         };
