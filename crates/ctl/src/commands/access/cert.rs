@@ -147,7 +147,9 @@ pub(crate) fn run(args: &CertArgs, out: &mut dyn Write) -> Result<(), Error> {
     let wanted = wanted(args)?;
     create_dir(&args.dir)?;
     let ca = load_or_create_ca(&args.dir, out)?;
-    let ca_pem = fs::read_to_string(args.dir.join("ca.crt"))?;
+    let ca_path = args.dir.join("ca.crt");
+    check_ca_expiry(&ca_path, args.days, out)?;
+    let ca_pem = fs::read_to_string(ca_path)?;
     for certificate in &wanted {
         let directory = args.dir.join(&certificate.name);
         if !args.renew && exists(&directory.join("tls.crt"), &directory.join("tls.key"))? {
@@ -184,6 +186,33 @@ pub(crate) fn run(args: &CertArgs, out: &mut dyn Write) -> Result<(), Error> {
     next_steps(args, out)
 }
 
+/// The days until a certificate expires, rounded up; `None` if the file is not a certificate.
+fn days_left(certificate: &Path) -> Option<u64> {
+    let holder = CertificateInfo::read(&CertificateDer::from_pem_file(certificate).ok()?)?;
+    let seconds = holder.not_after.saturating_sub_unsigned(since_epoch().as_secs());
+    Some(seconds.max(0).unsigned_abs().div_ceil(24 * 3600))
+}
+
+/// Fails if the CA has expired, and warns if it expires within `days`: its certificates stop working with it.
+fn check_ca_expiry(certificate: &Path, days: u64, out: &mut dyn Write) -> Result<(), Error> {
+    let path = certificate.display();
+    match days_left(certificate) {
+        Some(0) => {
+            let text = format!("the CA {path} has expired; create a new one with another --dir");
+            return Err(Error::General(text));
+        }
+        Some(left) if left < days => {
+            let left = counted(left, "day");
+            writeln!(
+                out,
+                "{path}: the CA expires in {left}, and its certificates stop working then"
+            )?;
+        }
+        _ => {}
+    }
+    Ok(())
+}
+
 /// Lists the certificates in `dir` that were not renewed, with the time they have left.
 fn list_others(dir: &Path, renewed: &[Wanted], out: &mut dyn Write) -> Result<(), Error> {
     let entries = fs::read_dir(dir).and_then(Iterator::collect::<io::Result<Vec<_>>>);
@@ -194,10 +223,7 @@ fn list_others(dir: &Path, renewed: &[Wanted], out: &mut dyn Write) -> Result<()
     for directory in directories {
         let certificate = directory.join("tls.crt");
         // Files that are not certificates are skipped.
-        let der = CertificateDer::from_pem_file(&certificate).ok();
-        let Some(holder) = der.and_then(|der| CertificateInfo::read(&der)) else { continue };
-        let seconds = holder.not_after.saturating_sub_unsigned(since_epoch().as_secs());
-        let days = seconds.max(0).unsigned_abs().div_ceil(24 * 3600);
+        let Some(days) = days_left(&certificate) else { continue };
         let end = match days {
             0 => "has expired".to_owned(),
             _ => format!("expires in {}", counted(days, "day")),
@@ -556,6 +582,22 @@ mod tests {
         let [ann, m2] = others[..] else { panic!("{text}") };
         assert!(ann.ends_with("ann: not renewed, expires in 7 days; to renew it: --client=ann"));
         assert!(m2.ends_with("to renew it: m2=ADDRESS"), "{m2}");
+    }
+
+    #[test]
+    fn renewal_reports_the_expiry_of_the_ca() {
+        let dir = tempfile::tempdir().unwrap();
+        assert!(!init(dir.path(), &[]).unwrap().contains("the CA expires"));
+        let key =
+            KeyPair::from_pem(&fs::read_to_string(dir.path().join("ca.key")).unwrap()).unwrap();
+        let renew_with_ca_of = |days| {
+            let mut ca = ca_parameters().unwrap();
+            set_validity(&mut ca, days);
+            fs::write(dir.path().join("ca.crt"), ca.self_signed(&key).unwrap().pem()).unwrap();
+            init(dir.path(), &["--renew"])
+        };
+        assert!(renew_with_ca_of(7).unwrap().contains("the CA expires in 7 days"));
+        assert!(renew_with_ca_of(0).unwrap_err().contains("has expired"));
     }
 
     #[test]
