@@ -3,7 +3,8 @@
 use std::fs::{self, File};
 
 use quorate::pb::etcdserverpb::alarm_request::AlarmAction;
-use quorate::pb::etcdserverpb::{AlarmRequest, AlarmType};
+use quorate::pb::etcdserverpb::lease_client::LeaseClient;
+use quorate::pb::etcdserverpb::{AlarmRequest, AlarmType, LeaseGrantRequest};
 use rustix::process::Signal;
 
 use super::contest::{Candidate, Contest, LONG_TTL, POLITE, SHORT_TTL, TIMEOUT, until};
@@ -131,6 +132,16 @@ fn mirror_copies_a_revision_that_exceeds_a_request() {
     let _mirror = logged(&source, "log", &format!("make-mirror --rev=2 {}", copy.endpoints));
     let count = || copy.ctl(&["get", "k", "--prefix", "--keys-only"]).matches('k').count();
     until("all keys are copied", || (count() == 120).then_some(()));
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn term_lease_that_blocks_a_queue_is_named() {
+    let (server, contest) = Contest::alone();
+    let grant = LeaseGrantRequest { id: 0x41b9_51de_2944_e369, ttl: 600 };
+    LeaseClient::new(client::channel(server.endpoint(), TIMEOUT)).lease_grant(grant).await.unwrap();
+    let _candidate = logged(&contest, "log", "elect job a -- echo leading");
+    until_logged(&contest, "log", "the previous holder to stop (term lease 41b951de2944e369)");
 }
 
 #[test]

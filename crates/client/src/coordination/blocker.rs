@@ -17,10 +17,18 @@ const FIRST_READ_DELAY: Duration = Duration::from_secs(1);
 /// The interval at which waiting clients read what they also watch.
 pub(super) const REREAD_INTERVAL: Duration = Duration::from_secs(4);
 
+/// What a candidate waits for.
+#[derive(PartialEq, Eq)]
+pub(super) enum Awaited {
+    /// An older key in the queue.
+    Key(Bytes),
+    /// The end of the predecessor's term, which has this lease.
+    Term(i64),
+}
+
 /// What keeps a candidate from its turn.
 pub(super) struct Blocker {
-    /// An older key in the queue; `None` if only the predecessor's term is left.
-    pub(super) key: Option<Bytes>,
+    pub(super) awaited: Awaited,
     read_at: Instant,
     was_read: bool,
     is_missing: bool,
@@ -28,19 +36,22 @@ pub(super) struct Blocker {
 }
 
 impl Blocker {
-    pub(super) fn new(key: Option<Bytes>) -> Self {
+    pub(super) fn new(awaited: Awaited) -> Self {
         let read_at = now() + FIRST_READ_DELAY;
-        Self { key, read_at, was_read: false, is_missing: false, is_permanent: false }
+        Self { awaited, read_at, was_read: false, is_missing: false, is_permanent: false }
     }
 
     /// A phrase that can follow "waiting for".
     pub(super) fn describe(&self) -> String {
-        match self.key.as_deref().map(escaped) {
-            None => "the previous holder to stop".to_owned(),
-            Some(key) if self.is_permanent => {
+        match &self.awaited {
+            Awaited::Term(lease) => {
+                format!("the previous holder to stop (term lease {lease:016x})")
+            }
+            Awaited::Key(key) if self.is_permanent => {
+                let key = escaped(key);
                 format!("the key {key}, which has no lease: delete it, or choose another name")
             }
-            Some(key) => format!("the owner of the key {key}"),
+            Awaited::Key(key) => format!("the owner of the key {}", escaped(key)),
         }
     }
 
@@ -52,7 +63,7 @@ impl Blocker {
                 return;
             }
             // The watch reports outages.
-            if let Some(key) = &self.key
+            if let Awaited::Key(key) = &self.awaited
                 && let Ok(kv) = client.get(key).await
             {
                 self.is_missing = kv.is_none();

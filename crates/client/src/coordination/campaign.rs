@@ -31,7 +31,7 @@ use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 use tonic::Code;
 
-use super::blocker::Blocker;
+use super::blocker::{Awaited, Blocker};
 use super::expiry::{Expiry, Loss, RETRY_PAUSE, Renewer};
 use super::lease;
 use super::queue::{Entry, Notice, Queue, Ticket};
@@ -200,7 +200,7 @@ impl Campaign {
             self.queue.enter(lease, self.value.clone()).await?;
         self.has_entered = true;
         self.find_predecessor(notice).await?;
-        let mut blocker = Blocker::new(None);
+        let mut blocker = Blocker::new(Awaited::Term(self.queue.term_lease));
         let mut watcher = self.queue.watch(revision);
         // The notice `Ended` is attached to the term lease. So once the notice is deleted, assume without a request
         // that the lease is gone. This is safe: if the lease does still exist, the grant in `begin_term` fails.
@@ -214,8 +214,10 @@ impl Campaign {
                 }
                 patience = left.max(POLL_INTERVAL);
             }
-            if blocker.key.as_ref() != ahead.front() {
-                blocker = Blocker::new(ahead.front().cloned());
+            let awaited =
+                ahead.front().cloned().map_or(Awaited::Term(self.queue.term_lease), Awaited::Key);
+            if blocker.awaited != awaited {
+                blocker = Blocker::new(awaited);
             }
             if let Some(time) = self.give_up_at {
                 let held = || Error::Held { blocker: blocker.describe() };

@@ -28,7 +28,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::client::{Client, Repeat};
 use crate::clock::uptime;
-use crate::coordination::blocker::{Blocker, REREAD_INTERVAL};
+use crate::coordination::blocker::{Awaited, Blocker, REREAD_INTERVAL};
 use crate::coordination::expiry::RETRY_PAUSE;
 use crate::coordination::keep_alive::KeepAlive;
 use crate::coordination::lease;
@@ -200,7 +200,7 @@ impl<'a> Candidate<'a> {
             let response = self.client.range(&before).await?;
             let Some(kv) = response.kvs.first() else { return Ok(()) };
             let revision = response.header.unwrap_or_default().revision;
-            let mut blocker = Blocker::new(Some(kv.key.clone()));
+            let mut blocker = Blocker::new(Awaited::Key(kv.key.clone()));
             let gone = async {
                 tokio::select! {
                     () = self.wait_for_deletion(kv.key.clone(), revision) => {}
