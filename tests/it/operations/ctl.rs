@@ -289,6 +289,11 @@ fn top_shows_the_state_of_members() {
     assert_eq!(member["watchers"], 0);
     let text = ctl.run(&["top", "--interval=100ms", "--count=2"]);
     assert_eq!(text.matches("1 of 1 members answer").count(), 2, "{text}");
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("http://{}", silent.local_addr().unwrap());
+    ctl.run(&["member", "add", "late", "--learner", "--peer-urls", &url]);
+    let text = ctl.run(&["top", "--interval=10ms"]);
+    assert!(text.contains(&format!("problem: the member at {url} has not joined")), "{text}");
 }
 
 #[test]

@@ -38,6 +38,10 @@ impl Report {
         !self.status.errors.iter().any(|error| error == NO_LEADER)
     }
 
+    fn is_stalled(&self) -> bool {
+        self.status.errors.iter().any(|error| error == STALLED)
+    }
+
     fn full_disk(&self) -> Option<&String> {
         self.status.errors.iter().find(|error| is_full_disk(error))
     }
@@ -77,8 +81,7 @@ async fn count_voters(session: &Session) -> Option<usize> {
 /// Why the cluster may not serve requests. `voters` is `None` if the members could not be listed.
 fn reasons(reports: &[Report], voters: Option<usize>) -> Vec<String> {
     let mut reasons: Vec<String> = reports.iter().filter_map(Report::full_disk).cloned().collect();
-    let stalled =
-        reports.iter().filter(|report| report.status.errors.iter().any(|it| it == STALLED));
+    let stalled = reports.iter().filter(|report| report.is_stalled());
     reasons.extend(stalled.map(|report| format!("{}: {STALLED}; check its disk", report.name)));
     let Some(alone) = reports.iter().find(|report| !report.has_leader()) else { return reasons };
     if let Some(other) = reports.iter().find(|report| report.has_leader()) {
@@ -92,7 +95,14 @@ fn reasons(reports: &[Report], voters: Option<usize>) -> Vec<String> {
     let Some(voters) = voters.or(members) else { return reasons };
     let majority = voters / 2 + 1;
     let running = reports.iter().filter(|report| !report.status.is_learner).count();
-    if running < majority {
+    // A member that cannot save its vote does not learn of a new leader.
+    let may_be_outdated = reports.iter().all(|it| it.full_disk().is_some() || it.is_stalled());
+    if running < majority && may_be_outdated {
+        let name = &alone.name;
+        reasons.push(format!(
+            "{name} has no leader, perhaps because of its disk: try the other members"
+        ));
+    } else if running < majority {
         reasons.push(format!(
             "the cluster has no leader and accepts no writes: {majority} of its {voters} members must run. Start the \
              other members, or repair the network if they run. If their disks are lost, see \"Survive a lost \
@@ -130,7 +140,10 @@ mod tests {
             (vec![member("a", true, false)], vec![]),
             (vec![member("a", true, true)], vec!["the disk of a is full"]),
             (vec![member("a", false, false)], vec![lost]),
-            (vec![member("a", false, true)], vec!["the disk of a is full", lost]),
+            (
+                vec![member("a", false, true)],
+                vec!["the disk of a is full", "try the other members"],
+            ),
             (
                 vec![member("a", false, false), member("b", false, false)],
                 vec!["although 2 of its 3 members run"],

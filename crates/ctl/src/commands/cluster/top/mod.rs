@@ -27,7 +27,7 @@ use self::screen::{ClusterState, Row};
 use crate::client::Client;
 use crate::commands::cluster::member;
 use crate::commands::reader_and_format;
-use crate::error::Error;
+use crate::error::{Error, NO_LEADER};
 use crate::flags::{GlobalFlags, parse_uint};
 use crate::go;
 use crate::terminal::Keys;
@@ -112,6 +112,8 @@ struct Top<'a> {
     /// unreachable from this machine.
     endpoints: BTreeMap<u64, String>,
     members: BTreeMap<u64, Watched>,
+    /// The peer URLs of the members that have never started, and so have no client URL.
+    unstarted: Vec<String>,
 }
 
 struct Watched {
@@ -125,7 +127,13 @@ impl<'a> Top<'a> {
     async fn new(client: &'a Client, flags: &GlobalFlags) -> Result<Top<'a>, Error> {
         let command_timeout = flags.command_timeout.min(TIMEOUT);
         let flags = GlobalFlags { command_timeout, ..flags.clone() };
-        let mut top = Top { client, flags, endpoints: BTreeMap::new(), members: BTreeMap::new() };
+        let mut top = Top {
+            client,
+            flags,
+            endpoints: BTreeMap::new(),
+            members: BTreeMap::new(),
+            unstarted: Vec::new(),
+        };
         let mut clients = Vec::new();
         for endpoint in &top.flags.endpoints {
             clients.push((endpoint.clone(), top.client_of(endpoint)?));
@@ -170,10 +178,11 @@ impl<'a> Top<'a> {
     async fn refresh(&mut self) -> Result<(), Error> {
         let list = member::list(self.client, false).await?;
         self.members.retain(|id, _| list.members.iter().any(|member| member.id == *id));
+        self.unstarted.clear();
         for member in list.members {
             let announced = member.client_ur_ls.first();
-            // Skip a member that has not joined yet: it has no URLs.
             let Some(endpoint) = self.endpoints.get(&member.id).or(announced).cloned() else {
+                self.unstarted.push(member.peer_ur_ls.join(","));
                 continue;
             };
             let known = self.members.remove(&member.id).filter(|it| it.endpoint == endpoint);
@@ -200,6 +209,12 @@ impl<'a> Top<'a> {
         let newest = readings.iter().map(applied).max().unwrap_or_default();
         let mut state = ClusterState::default();
         state.problems.extend(failure.map(|error| error.to_string()));
+        let unstarted =
+            self.unstarted.iter().map(|url| format!("the member at {url} has not joined yet"));
+        state.problems.extend(unstarted);
+        let mut answers = readings.iter().flat_map(|reading| &reading.answer);
+        state.has_leader =
+            answers.any(|it| it.status.errors.iter().all(|error| error != NO_LEADER));
         for (watched, reading) in self.members.values_mut().zip(readings) {
             let last = watched.last.as_ref();
             let row = Row::new(&watched.member, &watched.endpoint, &reading, last, newest);

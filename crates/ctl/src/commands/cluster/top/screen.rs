@@ -10,6 +10,7 @@ use super::apis;
 use super::reading::{Answer, Reading};
 use super::writers::{self, Writer};
 use crate::client::metrics::FAULTS;
+use crate::error::NO_LEADER;
 use crate::go;
 use crate::print::aligned;
 use crate::terminal::paint::{self, Paint};
@@ -36,6 +37,8 @@ const LEAVE: &[u8] = b"\x1b[?25h\x1b[?1049l";
 /// The state of all members at one moment.
 #[derive(Default)]
 pub(super) struct ClusterState {
+    /// Whether any member has a leader.
+    pub(super) has_leader: bool,
     cluster: u64,
     revision: i64,
     revisions_per_second: Option<f64>,
@@ -197,8 +200,8 @@ impl ClusterState {
         }
         let named = |problem: &String| format!("{name}: {problem}");
         let errors = answer.status.errors.iter();
-        let errors =
-            errors.map(|it| if FAULTS.contains(&it.as_str()) { named(it) } else { it.clone() });
+        let is_own = |error: &str| FAULTS.contains(&error) || error == NO_LEADER && self.has_leader;
+        let errors = errors.map(|it| if is_own(it) { named(it) } else { it.clone() });
         for problem in errors.chain(answer.metrics.problems.iter().map(named)) {
             if !self.problems.contains(&problem) {
                 self.problems.push(problem);
