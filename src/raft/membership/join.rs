@@ -134,8 +134,9 @@ pub(super) enum NoMembership {
     #[error("no member responds at the listed peer URLs")]
     Unreachable,
     #[error(
-        "the members at the listed peer URLs have no leader. If they have no majority because this member has lost its \
-         data, start the one with the newest data once with --force-new-cluster, and add this member again"
+        "the members at the listed peer URLs have no leader. Start the members that are down; during a restore, start \
+         the restored one. Only if they cannot regain a majority, start the one with the newest data once with \
+         --force-new-cluster, and add this member again"
     )]
     NoLeader,
 }
