@@ -25,6 +25,9 @@ use crate::terminal::progress::byte_bar;
 /// The directory of an incomplete copy. The server checks for the same name.
 const PART: &str = "restore.part";
 
+/// Where a member without settings listens for the others.
+const DEFAULT_PEER_URL: &str = "http://localhost:2380";
+
 /// Maximum of `--bump-revision`. Revisions are positive 64-bit integers, and this limit leaves room for the snapshot's
 /// revisions and for all later writes.
 const BUMP_REVISION_MAX: u64 = 1 << 62;
@@ -58,7 +61,7 @@ pub(crate) struct RestoreOptions {
     #[arg(long, default_value = "etcd-cluster")]
     initial_cluster_token: String,
     /// URLs at which the other members reach this one, separated by commas
-    #[arg(long, default_value = "http://localhost:2380")]
+    #[arg(long, default_value = DEFAULT_PEER_URL)]
     initial_advertise_peer_urls: String,
     /// Accept a file without a checksum, such as a copy of etcd's database
     #[arg(long)]
@@ -103,7 +106,11 @@ impl RestoreOptions {
             out,
             "Start the member with: quorate --name={name} --data-dir={}",
             data_dir.display()
-        )
+        )?;
+        if self.initial_advertise_peer_urls != DEFAULT_PEER_URL {
+            writeln!(out, "Keep its other settings, such as --listen-peer-urls and certificates.")?;
+        }
+        Ok(())
     }
 }
 
@@ -137,7 +144,7 @@ pub(crate) fn create(
         return Err(Error::BadArgs(text));
     }
     let cluster = match &args.initial_cluster {
-        cluster if cluster.is_empty() => format!("{}=http://localhost:2380", args.name),
+        cluster if cluster.is_empty() => format!("{}={DEFAULT_PEER_URL}", args.name),
         cluster => cluster.clone(),
     };
     let advertised = &args.initial_advertise_peer_urls;
