@@ -15,6 +15,7 @@ use super::handshake::TlsAcceptor;
 use super::listen::{Listener, Protocol};
 use crate::api::grpc::CommonName;
 use crate::api::redis;
+use crate::limits::LOG_RETAINED_BYTES_MAX;
 use crate::tasks;
 use crate::tls::DetachedSocket;
 
@@ -26,9 +27,8 @@ const DESCRIPTORS_RESERVED: u64 = 256;
 /// hundred descriptors for its value files.
 const DESCRIPTORS_RESERVED_MAX: u64 = 1024;
 
-/// The number of file descriptors that peer connections must leave free. It is lower than the number for clients, so
-/// that peers can still connect when clients have used up their descriptors.
-const DESCRIPTORS_RESERVED_FROM_PEERS: u64 = DESCRIPTORS_RESERVED / 2;
+/// The number of log segments that [`DESCRIPTORS_RESERVED`] includes.
+const SEGMENTS_RESERVED: u64 = 16;
 
 /// `TCP_NOTSENT_LOWAT`: the maximum number of unsent bytes that the kernel buffers for a client that does not read. By
 /// default the kernel buffers up to 4 MiB, and that memory counts towards the limit of a container.
@@ -43,17 +43,23 @@ pub(crate) struct Connection {
     pub(crate) user: Option<CommonName>,
 }
 
-/// The lowest file descriptor number that connections may not use, so that `reserved` descriptors remain for files. At
-/// most a quarter of the process's limit is reserved.
-fn descriptor_limit(reserved: u64) -> u64 {
-    let limit = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
-    limit - reserved.min(limit / 4)
+/// The number of file descriptors that the process may have.
+fn process_limit() -> u64 {
+    getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX)
 }
 
-/// The number of descriptors that client connections must leave free.
-fn reserved_from_clients() -> u64 {
-    let limit = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
-    (limit / 16).clamp(DESCRIPTORS_RESERVED, DESCRIPTORS_RESERVED_MAX)
+/// The lowest of `limit` file descriptors that client connections may not use. Each segment of the log stays open, so
+/// small segments take up to another quarter.
+fn client_limit(limit: u64, segment_bytes: u64) -> u64 {
+    let reserved = (limit / 16).clamp(DESCRIPTORS_RESERVED, DESCRIPTORS_RESERVED_MAX);
+    let segments = (LOG_RETAINED_BYTES_MAX / segment_bytes).saturating_sub(SEGMENTS_RESERVED);
+    limit - reserved.min(limit / 4) - segments.min(limit / 4)
+}
+
+/// The lowest of `limit` file descriptors that peer connections may not use. They leave at most half as many free as
+/// clients do, so that peers can still connect when clients have used up their descriptors.
+fn peer_limit(limit: u64) -> u64 {
+    limit - DESCRIPTORS_RESERVED.min(limit / 4) / 2
 }
 
 /// Accepts client connections and assigns them to the worker threads round-robin.
@@ -70,12 +76,12 @@ pub(crate) struct Dispatcher {
 }
 
 impl Dispatcher {
-    /// `tls_acceptor` is `None` if no port uses TLS.
-    pub(crate) fn new(tls_acceptor: Option<Arc<TlsAcceptor>>) -> Self {
+    /// `tls_acceptor` is `None` if no port uses TLS. `segment_bytes` is the size of a log segment.
+    pub(crate) fn new(tls_acceptor: Option<Arc<TlsAcceptor>>, segment_bytes: u64) -> Self {
         Dispatcher {
             tls_acceptor,
             workers: Vec::new(),
-            descriptor_limit: descriptor_limit(reserved_from_clients()),
+            descriptor_limit: client_limit(process_limit(), segment_bytes),
             is_full: AtomicBool::new(false),
         }
     }
@@ -172,7 +178,7 @@ pub(super) async fn accept_all(
         Ok(acceptor) => acceptor,
         Err(error) => return tracing::error!(%error, "cannot accept connections"),
     };
-    let descriptor_limit = descriptor_limit(DESCRIPTORS_RESERVED_FROM_PEERS);
+    let descriptor_limit = peer_limit(process_limit());
     loop {
         let (stream, from) = acceptor.next().await;
         if stream.as_raw_fd() as u64 >= descriptor_limit {
@@ -185,6 +191,23 @@ pub(super) async fn accept_all(
             tls_acceptor.accept(stream, from, policy, Box::new(on_accept));
         } else if let Ok(stream) = stream.into_std() {
             drop(arrivals.send(DetachedSocket::plain(stream)));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn clients_leave_descriptors_to_peers_and_to_small_segments() {
+        for (limit, segment_mib, expected) in [
+            (512, 64, (384, 448)),
+            (1024, 64, (768, 896)),
+            (1024, 1, (528, 896)),
+            (65_536, 64, (64_512, 65_408)),
+        ] {
+            assert_eq!((client_limit(limit, segment_mib << 20), peer_limit(limit)), expected);
         }
     }
 }

@@ -11,7 +11,6 @@ use std::ffi::OsString;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use quorate::clock;
 use quorate::pb::etcdserverpb::lease_client::LeaseClient;
 use quorate::pb::etcdserverpb::{LeaseGrantRequest, LeaseKeepAliveRequest};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -286,9 +285,9 @@ async fn clients_cannot_use_up_file_descriptors() {
         stream.write_all(&greeting()).await.ok();
         streams.push(stream);
     }
-    let until = clock::now() + Duration::from_secs(4);
-    while clock::now() < until {
-        kv.put(put("meanwhile", "x".repeat(100_000))).await.expect("served");
+    // Each value fills a segment of the log, which takes a descriptor.
+    for _ in 0..150 {
+        kv.put(put("meanwhile", "x".repeat(1_000_000))).await.expect("served");
     }
     assert!(server.ended().is_none(), "{}", server.recent_log());
 
