@@ -6,12 +6,18 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use rustix::param::page_size;
 
+use crate::limits;
+
 /// The maximum size of the *reserve*: the memory that writes must leave free for scripts, deletions and compactions. Up
 /// to this maximum, the reserve is an eighth of the memory limit.
 const RESERVE_BYTES_MAX: u64 = 512 << 20;
 
 /// Some requests are served however little is free. A small member keeps this much for them, but at most 3/16.
 const RESERVE_BYTES_MIN: u64 = 48 << 20;
+
+/// The data leaves this much memory above the reserve, but at most half the reserve's size. It is for writes in flight
+/// and the storage's backlog. Without it, a cache would start to evict only where writes are already refused.
+const MARGIN_BYTES_MAX: u64 = limits::STORAGE_BACKLOG_BYTES_MAX as u64;
 
 /// Writes that need no more than this may use most of the reserve, so that clients can still acquire locks.
 const SMALL_WRITE_BYTES: u64 = 32 * 1024;
@@ -74,13 +80,13 @@ impl ProcessMemory {
 
     /// The size to which the data may grow, given that it counts as `data_bytes` now.
     ///
-    /// This is normally a fixed part of the limit. It is up to half less if the measured memory would reach the reserve
-    /// earlier, as with much history, fragmentation or many clients.
+    /// This is normally a fixed part of the limit. It is up to half less if the measured memory would come close to the
+    /// reserve earlier, as with much history, fragmentation or many clients.
     pub fn data_bytes_max(&self, data_bytes: u64) -> u64 {
         let Some(limit) = self.limit else { return u64::MAX };
         let planned = limit / 16 * 13 - FIXED_BYTES.min(limit / 8 * 3);
-        let measured =
-            self.unused_bytes().saturating_add(data_bytes).saturating_sub(self.reserve_bytes());
+        let kept = self.reserve_bytes() + MARGIN_BYTES_MAX.min(self.reserve_bytes() / 2);
+        let measured = self.unused_bytes().saturating_add(data_bytes).saturating_sub(kept);
         measured.clamp(planned / 2, planned)
     }
 
@@ -140,10 +146,18 @@ mod tests {
     #[test]
     fn room_for_data_shrinks_with_the_measured_memory_but_only_by_half() {
         let memory = ProcessMemory::new(Some(256 * MIB));
-        for (resident, expected) in [(130, 144), (200, 108), (256, 72)] {
+        for (resident, expected) in [(130, 144), (200, 92), (256, 72)] {
             memory.resident_bytes.store(resident * MIB, Relaxed);
             assert_eq!(memory.data_bytes_max(100 * MIB), expected * MIB);
         }
+    }
+
+    /// Regression: a cache that had evicted down to its share still refused writes.
+    #[test]
+    fn full_share_leaves_room_for_writes() {
+        let (limit, overhead) = (128 * MIB, 50 * MIB);
+        let data_bytes = ProcessMemory::fixed(limit, overhead).data_bytes_max(0);
+        assert!(ProcessMemory::fixed(limit, overhead + data_bytes).reserve(8 * MIB, 0).is_some());
     }
 
     #[test]
