@@ -15,7 +15,6 @@ use super::handshake::TlsAcceptor;
 use super::listen::{Listener, Protocol};
 use crate::api::grpc::CommonName;
 use crate::api::redis;
-use crate::limits::LOG_RETAINED_BYTES_MAX;
 use crate::tasks;
 use crate::tls::DetachedSocket;
 
@@ -26,9 +25,6 @@ const DESCRIPTORS_RESERVED: u64 = 256;
 /// If the process's limit is high, clients leave a sixteenth of it free, up to this number. A large store needs several
 /// hundred descriptors for its value files.
 const DESCRIPTORS_RESERVED_MAX: u64 = 1024;
-
-/// The number of log segments that [`DESCRIPTORS_RESERVED`] includes.
-const SEGMENTS_RESERVED: u64 = 16;
 
 /// `TCP_NOTSENT_LOWAT`: the maximum number of unsent bytes that the kernel buffers for a client that does not read. By
 /// default the kernel buffers up to 4 MiB, and that memory counts towards the limit of a container.
@@ -48,12 +44,10 @@ fn process_limit() -> u64 {
     getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX)
 }
 
-/// The lowest of `limit` file descriptors that client connections may not use. Each segment of the log stays open, so
-/// small segments take up to another quarter.
-fn client_limit(limit: u64, segment_bytes: u64) -> u64 {
+/// The lowest of `limit` file descriptors that client connections may not use.
+fn client_limit(limit: u64) -> u64 {
     let reserved = (limit / 16).clamp(DESCRIPTORS_RESERVED, DESCRIPTORS_RESERVED_MAX);
-    let segments = (LOG_RETAINED_BYTES_MAX / segment_bytes).saturating_sub(SEGMENTS_RESERVED);
-    limit - reserved.min(limit / 4) - segments.min(limit / 4)
+    limit - reserved.min(limit / 4)
 }
 
 /// The lowest of `limit` file descriptors that peer connections may not use. They leave at most half as many free as
@@ -76,12 +70,12 @@ pub(crate) struct Dispatcher {
 }
 
 impl Dispatcher {
-    /// `tls_acceptor` is `None` if no port uses TLS. `segment_bytes` is the size of a log segment.
-    pub(crate) fn new(tls_acceptor: Option<Arc<TlsAcceptor>>, segment_bytes: u64) -> Self {
+    /// `tls_acceptor` is `None` if no port uses TLS.
+    pub(crate) fn new(tls_acceptor: Option<Arc<TlsAcceptor>>) -> Self {
         Dispatcher {
             tls_acceptor,
             workers: Vec::new(),
-            descriptor_limit: client_limit(process_limit(), segment_bytes),
+            descriptor_limit: client_limit(process_limit()),
             is_full: AtomicBool::new(false),
         }
     }
@@ -200,14 +194,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn clients_leave_descriptors_to_peers_and_to_small_segments() {
-        for (limit, segment_mib, expected) in [
-            (512, 64, (384, 448)),
-            (1024, 64, (768, 896)),
-            (1024, 1, (528, 896)),
-            (65_536, 64, (64_512, 65_408)),
-        ] {
-            assert_eq!((client_limit(limit, segment_mib << 20), peer_limit(limit)), expected);
+    fn clients_leave_descriptors_to_peers_at_any_limit() {
+        for (limit, expected) in [(512, (384, 448)), (1024, (768, 896)), (65_536, (64_512, 65_408))]
+        {
+            assert_eq!((client_limit(limit), peer_limit(limit)), expected);
         }
     }
 }

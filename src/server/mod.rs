@@ -376,7 +376,7 @@ impl WorkerThreads<'_> {
         stopped: &watch::Receiver<bool>,
         ready: oneshot::Sender<()>,
     ) -> Result<Arc<Dispatcher>, ServerError> {
-        let mut dispatcher = Dispatcher::new(tls_acceptor, self.config.wal_segment_bytes);
+        let mut dispatcher = Dispatcher::new(tls_acceptor);
         let mut ready = Some(ready);
         let registry = ClientRegistry::new(
             self.config.redis.is_protected,

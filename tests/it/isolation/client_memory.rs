@@ -365,11 +365,10 @@ async fn evicted_client_is_no_longer_blocked() {
 async fn idle_clients_leave_file_descriptors_to_other_apis() {
     /// Of 1,000 descriptors, 750 are for connections. DynamoDB clients get half of these.
     const ADMITTED: usize = 375;
-    let flags = [&FLAGS[..], &["--quorate-wal-segment-bytes=16777216"]].concat();
     let scratch = tempfile::tempdir().unwrap();
     let mut member = Server::launch(Launch {
         within: ["sh", "-c", "ulimit -n 1000 && exec \"$0\" \"$@\""].map(OsString::from).to_vec(),
-        ..Launch::alone(&program_under_test(), scratch.path(), &flags)
+        ..Launch::alone(&program_under_test(), scratch.path(), &FLAGS)
     });
     member.wait_until_ready();
     let mut idle = Vec::new();

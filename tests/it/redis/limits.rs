@@ -147,10 +147,9 @@ async fn silent_clients_leave_file_descriptors_to_other_protocols() {
     let scratch = tempfile::tempdir().unwrap();
     let limited = format!("ulimit -n {DESCRIPTORS} && exec \"$0\" \"$@\"");
     let zookeeper = "--quorate-zookeeper-urls=zookeeper://127.0.0.1:0";
-    let segments = "--quorate-wal-segment-bytes=16777216";
     let mut member = Server::launch(Launch {
         within: ["sh", "-c", &limited].map(OsString::from).to_vec(),
-        ..Launch::alone(&program, scratch.path(), &[URLS, zookeeper, segments])
+        ..Launch::alone(&program, scratch.path(), &[URLS, zookeeper])
     });
     member.wait_until_ready();
     let at = address(&member).await;
