@@ -135,8 +135,8 @@ pub(super) enum NoMembership {
     Unreachable,
     #[error(
         "the members at the listed peer URLs have no leader. Start the members that are down; during a restore, start \
-         the restored one. Only if they cannot regain a majority, start the one with the newest data once with \
-         --force-new-cluster, and add this member again"
+         the restored one. Only if the cluster cannot regain a majority, start the member with the newest data once \
+         with --force-new-cluster, and add this member again"
     )]
     NoLeader,
 }
