@@ -30,6 +30,7 @@ use crate::support::faults::page::Page;
 use crate::support::files::files_below;
 use crate::support::ports::free_port;
 use crate::support::program::quoratectl;
+use crate::support::purge::write_until_purged;
 use crate::support::server::{Launch, MemberAddresses, Server, program_under_test};
 use crate::support::{number, seed};
 
@@ -188,6 +189,7 @@ async fn damaged_leader_hands_over_and_reports_the_damage() {
     members.cluster.members[2].kill().await;
     // So much data is sent as files.
     members.write(240, 100_000).await;
+    write_until_purged(members.cluster.members[0].endpoint()).await;
     members.damage();
     members.cluster.members[2].restart();
     members.until_ready(2).await;
@@ -219,6 +221,8 @@ async fn damaged_leader_repairs_itself_after_a_wiped_follower() {
     }
     members.cluster.members.iter_mut().for_each(Server::wait_until_ready);
     members.cluster.make_leader(0).await;
+    // The leader finds the damage only if it has to send a snapshot.
+    write_until_purged(members.cluster.members[0].endpoint()).await;
     members.damage();
     members.wipe(2).await;
     members.until_notified(&format!("STATUS={DAMAGED}")).await;

@@ -10,6 +10,7 @@ use rustix::process::Signal;
 
 use super::small_cluster::{SmallCluster, with_memory, within_memory};
 use crate::support::client::{channel, kv, put};
+use crate::support::purge::write_until_purged;
 use crate::support::redis::Redis;
 use crate::support::server::{Launch, Server};
 
@@ -72,6 +73,9 @@ async fn full_member_catches_up_by_snapshot_within_its_memory() {
     cluster.members[2].signal(Signal::TERM);
     cluster.members[2].until_exit(TIMEOUT).await;
     fill(&cluster.members[0], "new", MEMORY_MIB).await;
+    for member in &cluster.members[..2] {
+        write_until_purged(member.endpoint()).await;
+    }
     cluster.members[2].restart();
     let installed = cluster.members[2].until_line("applied snapshot", TIMEOUT);
     within_memory(&cluster.members, MEMORY_MIB, installed).await;
