@@ -14,7 +14,8 @@
 #   lifecycle   elections, configuration and backups keep working through an hour of the runbook's procedures
 #   restore     1 GiB (QUORATE_RESTORE_MIB) from a bucket that fails a fifth of the requests and is away for two minutes
 #   strict      the limits on downtime and latency, one test at a time; needs an otherwise idle machine
-#   isolation   large commands of every API, and random programs of them, cost no other client its lock
+#   isolation   large commands of every API, and random programs of them, cost no other client its lock; needs an
+#               otherwise idle machine, because three members share its CPU for entries that take many seconds
 #   fuzz        random input for every decoder, 30 seconds each
 #   sanitizers  the tests of scripts and their fuzzer, with Lua under ASan and UBSan
 #   clients     real clients, applications of Redis libraries, and kube-apiserver
