@@ -27,7 +27,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: restore
-          image: quorate:0.5.0
+          image: quorate:0.6.0
           # The first two flags keep fencing tokens growing, and make watchers read their keys again. If the cluster has
           # been restored since the snapshot, add the amount that was skipped then. The other flags are those of
           # quorate-0 in quorate.yaml.

@@ -58,6 +58,7 @@ pub const LEVELS: &[(&str, &str)] = &[
          rollbacks; request ids",
     ),
     ("0.5.0", "retention of history; imports in one revision; owners of queue entries"),
+    ("0.6.0", "the same entries and files as level 4"),
 ];
 
 /// The latest feature level, which this release supports.
@@ -77,6 +78,10 @@ pub const V0_4: Level = Level(3);
 /// The feature level of release 0.5.0. Wherever `apply` computes or stores something differently from release 0.4.0, it
 /// checks this level.
 pub const V0_5: Level = Level(4);
+
+/// The feature level of release 0.6.0. Wherever `apply` computes or stores something differently from release 0.5.0, it
+/// checks this level.
+pub const V0_6: Level = Level(5);
 
 /// The release that introduced `level`; empty if this release does not know the level.
 pub fn release_of(level: Level) -> &'static str {
