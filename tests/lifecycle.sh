@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs a command with the programs that tests/it/lifecycle needs, which it installs or builds:
+# Runs a command with the programs that tests/process/lifecycle needs, which it installs or builds:
 #
 #   tests/lifecycle.sh tests/run.sh --nocapture lifecycle::
 #

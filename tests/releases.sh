@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Builds the releases that users upgrade from, and a next release. Then runs `tests/it/compatibility/releases.rs`, which
+# Builds the releases that users upgrade from, and a next release. Then runs `tests/process/compatibility/releases.rs`, which
 # mixes members of each release with members of this tree.
 #
 #   tests/releases.sh [--last] [FILTER...]

@@ -17,7 +17,7 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 need_nextest
 
 # Cargo builds quoratectl for its test `prompt`.
-targets=(--test=it --test=prompt)
+targets=(--test=process --test=prompt)
 export QUORATE_TEST_CTL_IS_BUILT=1
 ignored=all
 options=()

@@ -1,6 +1,6 @@
 //! Checks the rules of `CONTRIBUTING.md` that a program can check: layers, pure crates, sizes, words and file headers.
 //!
-//! The checks read the sources as text, so they neither depend on the crates nor need them to be built. Each rule takes
+//! The checks read the sources as text, so they do not need the server to be built. Each rule takes
 //! a path and a text and returns findings. The tests next to each rule prove that it finds a planted violation.
 
 #[path = "tidy/cycles.rs"]
@@ -13,8 +13,6 @@ mod layers;
 mod links;
 #[path = "tidy/purity.rs"]
 mod purity;
-#[path = "tidy/selections.rs"]
-mod selections;
 #[path = "tidy/size.rs"]
 mod size;
 #[path = "tidy/source.rs"]
@@ -50,7 +48,6 @@ fn the_repository_follows_the_rules() {
     assert!(files.contains_key("src/lib.rs"), "started outside of the repository");
     let mut findings: Vec<Finding> =
         files.iter().flat_map(|(path, text)| check_file(path, text)).collect();
-    findings.extend(selections::check(&files));
     findings.extend(size::check_directories(files.keys()));
     findings.extend(dependencies::check(&files));
     findings.extend(links::check(&files, |path| root().join(path).exists()));
@@ -147,7 +144,7 @@ fn is_product_code(path: &str) -> bool {
 }
 
 fn root() -> PathBuf {
-    std::env::var_os("CARGO_MANIFEST_DIR").expect("cargo sets it for tests").into()
+    support::repository().to_owned()
 }
 
 /// The source directories of all packages: `src/` and `crates/*/src/`.

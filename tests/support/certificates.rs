@@ -10,30 +10,32 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use hyper_util::rt::TokioIo;
-use quorate::tls::{self, Socket};
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, KeyUsagePurpose};
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::{ClientConfig, RootCertStore};
 use tempfile::TempDir;
 use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
 use tonic::codegen::Service;
 use tonic::codegen::http::Uri;
 use tonic::transport::{Channel, Endpoint};
 
+type Socket = tokio_rustls::client::TlsStream<TcpStream>;
+
 /// A CA, and a directory with its certificate `ca.pem` and the certificates that it has issued.
-pub(crate) struct Authority {
+pub struct Authority {
     folder: TempDir,
     issuer: Issuer<'static, KeyPair>,
 }
 
 impl Authority {
-    pub(crate) fn new() -> Authority {
+    pub fn new() -> Authority {
         Authority::named("etcd-ca")
     }
 
     /// A CA with this common name.
-    pub(crate) fn named(name: &str) -> Authority {
+    pub fn named(name: &str) -> Authority {
         let key = KeyPair::generate().unwrap();
         let mut parameters = CertificateParams::default();
         parameters.distinguished_name.push(DnType::CommonName, name);
@@ -47,18 +49,18 @@ impl Authority {
 
     /// Issues a certificate with the common name `name` that is valid for localhost. Writes `<name>.crt` and
     /// `<name>.key`, and returns the certificate.
-    pub(crate) fn issue(&self, name: &str) -> Vec<u8> {
+    pub fn issue(&self, name: &str) -> Vec<u8> {
         self.issue_for(name, None)
     }
 
     /// As [`Authority::issue`]. With a `lifetime`, the certificate expires that long from now.
-    pub(crate) fn issue_for(&self, name: &str, lifetime: Option<Duration>) -> Vec<u8> {
+    pub fn issue_for(&self, name: &str, lifetime: Option<Duration>) -> Vec<u8> {
         let hosts = vec!["localhost".to_owned(), Ipv4Addr::LOCALHOST.to_string()];
         let key = KeyPair::generate().unwrap();
         let parameters = CertificateParams::new(hosts);
         let mut parameters = parameters.unwrap();
         if let Some(lifetime) = lifetime {
-            let now = Duration::from_millis(quorate::clock::unix_ms());
+            let now = Duration::from_millis(quorate_tasks::clock::unix_ms());
             parameters.not_after = time::OffsetDateTime::UNIX_EPOCH + now + lifetime;
         }
         parameters.distinguished_name.push(DnType::CommonName, name);
@@ -68,18 +70,18 @@ impl Authority {
         certificate.der().to_vec()
     }
 
-    pub(crate) fn file(&self, name: &str) -> PathBuf {
+    pub fn file(&self, name: &str) -> PathBuf {
         self.folder.path().join(name)
     }
 
     /// Splits `flags` at whitespace, and replaces each `@` with the CA's directory.
-    pub(crate) fn flags(&self, flags: &str) -> Vec<String> {
+    pub fn flags(&self, flags: &str) -> Vec<String> {
         let folder = format!("{}/", self.folder.path().display());
         flags.split_whitespace().map(|flag| flag.replace('@', &folder)).collect()
     }
 
     /// A client that trusts this CA, and presents the certificate of `name` if one is given.
-    pub(crate) fn client(&self, name: Option<&str>) -> ClientConfig {
+    pub fn client(&self, name: Option<&str>) -> ClientConfig {
         let builder = client_of(&self.file("ca.pem"));
         let mut config = match name {
             None => builder.with_no_client_auth(),
@@ -95,7 +97,7 @@ impl Authority {
 }
 
 /// A client that trusts the certificate in `file`.
-pub(crate) fn client_of(
+pub fn client_of(
     file: &Path,
 ) -> rustls::ConfigBuilder<ClientConfig, rustls::client::WantsClientCert> {
     let mut roots = RootCertStore::empty();
@@ -107,13 +109,20 @@ pub(crate) fn client_of(
 }
 
 /// Connects to the `https` URL `endpoint`.
-pub(crate) async fn connect(endpoint: &str, config: ClientConfig) -> io::Result<Socket> {
+pub async fn connect(endpoint: &str, config: ClientConfig) -> io::Result<Socket> {
     let at = endpoint.strip_prefix("https://").expect("a URL of this test");
-    tls::connect(Arc::new(config), at, TcpStream::connect(at).await?).await
+    let stream = TcpStream::connect(at).await?;
+    TlsConnector::from(Arc::new(config)).connect(server_name(at), stream).await
+}
+
+/// The host of `address`, which must be in the server's certificate.
+pub fn server_name(address: &str) -> ServerName<'static> {
+    let (host, _) = address.rsplit_once(':').expect("an address has a port");
+    ServerName::try_from(host.to_owned()).expect("a host of this test")
 }
 
 /// As [`super::client::channel`], over TLS.
-pub(crate) fn channel(endpoint: &str, config: ClientConfig, deadline: Duration) -> Channel {
+pub fn channel(endpoint: &str, config: ClientConfig, deadline: Duration) -> Channel {
     let plain = endpoint.replace("https://", "http://");
     let plain = Endpoint::from_shared(plain).expect("a client URL is a URL");
     plain.timeout(deadline).connect_with_connector_lazy(Dialer(endpoint.to_owned(), config))

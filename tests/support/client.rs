@@ -3,10 +3,10 @@
 use std::io::{Read, Write};
 use std::time::Duration;
 
-use quorate::pb::etcdserverpb::kv_client::KvClient;
-use quorate::pb::etcdserverpb::maintenance_client::MaintenanceClient;
-use quorate::pb::etcdserverpb::watch_client::WatchClient;
-use quorate::pb::etcdserverpb::{
+use quorate_proto::etcdserverpb::kv_client::KvClient;
+use quorate_proto::etcdserverpb::maintenance_client::MaintenanceClient;
+use quorate_proto::etcdserverpb::watch_client::WatchClient;
+use quorate_proto::etcdserverpb::{
     HashKvRequest, PutRequest, RangeRequest, RangeResponse, ResponseHeader, SnapshotRequest,
 };
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -18,39 +18,39 @@ const RESPONSE_BYTES_MAX: usize = 64 << 20;
 
 /// A lazy connection to `endpoint` that reconnects after errors. Each request fails after `deadline`, and its outcome
 /// is then unknown.
-pub(crate) fn channel(endpoint: &str, deadline: Duration) -> Channel {
+pub fn channel(endpoint: &str, deadline: Duration) -> Channel {
     let endpoint = Endpoint::from_shared(endpoint.to_owned()).expect("a client URL is a URL");
     endpoint.connect_timeout(deadline).timeout(deadline).tcp_nodelay(true).connect_lazy()
 }
 
 /// The KV service behind `channel`.
-pub(crate) fn kv(channel: Channel) -> KvClient<Channel> {
+pub fn kv(channel: Channel) -> KvClient<Channel> {
     KvClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX)
 }
 
 /// The maintenance service behind `channel`.
-pub(crate) fn maintenance(channel: Channel) -> MaintenanceClient<Channel> {
+pub fn maintenance(channel: Channel) -> MaintenanceClient<Channel> {
     MaintenanceClient::new(channel)
 }
 
 /// A put of `key`.
-pub(crate) fn put(key: impl Into<Vec<u8>>, value: impl Into<Vec<u8>>) -> PutRequest {
+pub fn put(key: impl Into<Vec<u8>>, value: impl Into<Vec<u8>>) -> PutRequest {
     PutRequest { key: key.into().into(), value: value.into().into(), ..PutRequest::default() }
 }
 
 /// A linearizable read of `key`.
-pub(crate) fn get(key: impl Into<Vec<u8>>) -> RangeRequest {
+pub fn get(key: impl Into<Vec<u8>>) -> RangeRequest {
     RangeRequest { key: key.into().into(), ..RangeRequest::default() }
 }
 
 /// The revision of a header.
-pub(crate) fn revision(header: &Option<ResponseHeader>) -> i64 {
+pub fn revision(header: &Option<ResponseHeader>) -> i64 {
     header.as_ref().expect("an answer has a header").revision
 }
 
 /// Reads all keys that begin with `prefix`, linearizably and page by page. Returns the pages, and the one revision at
 /// which they were all read.
-pub(crate) async fn read_all(endpoint: &str, prefix: &str) -> (i64, Vec<RangeResponse>) {
+pub async fn read_all(endpoint: &str, prefix: &str) -> (i64, Vec<RangeResponse>) {
     let mut kv = kv(channel(endpoint, Duration::from_secs(60)));
     let mut end = prefix.as_bytes().to_vec();
     *end.last_mut().expect("a prefix is not empty") += 1;
@@ -82,7 +82,7 @@ pub(crate) async fn read_all(endpoint: &str, prefix: &str) -> (i64, Vec<RangeRes
 }
 
 /// Downloads a snapshot of a member, as `snapshot save` does.
-pub(crate) async fn save(endpoint: &str) -> Vec<u8> {
+pub async fn save(endpoint: &str) -> Vec<u8> {
     let mut client = maintenance(channel(endpoint, Duration::from_secs(60)));
     let mut parts = client.snapshot(SnapshotRequest {}).await.expect("a snapshot").into_inner();
     let mut file = Vec::new();
@@ -100,7 +100,7 @@ pub(crate) async fn save(endpoint: &str) -> Vec<u8> {
 
 /// The hash of a member's data, the compact revision and the hashed revision. All three are equal on members with the
 /// same data.
-pub(crate) async fn hash(endpoint: &str, at_revision: i64) -> (u32, i64, i64) {
+pub async fn hash(endpoint: &str, at_revision: i64) -> (u32, i64, i64) {
     let channel = channel(endpoint, Duration::from_secs(120));
     // Do a linearizable read first, so that the member has applied the revision.
     kv(channel.clone()).range(get("hash")).await.expect("a ready member reads");
@@ -111,7 +111,7 @@ pub(crate) async fn hash(endpoint: &str, at_revision: i64) -> (u32, i64, i64) {
 }
 
 /// Panics unless all members have the same data up to one revision, and returns that revision.
-pub(crate) async fn assert_same_data(endpoints: &[String]) -> i64 {
+pub async fn assert_same_data(endpoints: &[String]) -> i64 {
     let mut any = kv(channel(&endpoints[0], Duration::from_secs(60)));
     let answer = any.range(get("hash")).await.expect("a ready member reads").into_inner();
     let at_revision = revision(&answer.header);
@@ -125,12 +125,12 @@ pub(crate) async fn assert_same_data(endpoints: &[String]) -> i64 {
 }
 
 /// The Watch service behind `channel`.
-pub(crate) fn watch(channel: Channel) -> WatchClient<Channel> {
+pub fn watch(channel: Channel) -> WatchClient<Channel> {
     WatchClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX)
 }
 
 /// Probes `/readyz` at this local port, on which nothing may listen yet. Blocks the thread.
-pub(crate) fn check_ready(port: u16) -> Result<(), String> {
+pub fn check_ready(port: u16) -> Result<(), String> {
     let mut response = String::new();
     let read = std::net::TcpStream::connect(("127.0.0.1", port)).and_then(|mut stream| {
         stream.set_read_timeout(Some(Duration::from_secs(20)))?;
@@ -142,13 +142,13 @@ pub(crate) fn check_ready(port: u16) -> Result<(), String> {
 }
 
 /// The response of the member at `endpoint` to an HTTP GET of `path`.
-pub(crate) async fn http_get(endpoint: &str, path: &str) -> String {
+pub async fn http_get(endpoint: &str, path: &str) -> String {
     http_request(endpoint, "GET", path, "").await.1
 }
 
 /// Sends an HTTP/1 request, and returns the headers and the body of the response. `more` holds extra header lines, each
 /// ending in CRLF.
-pub(crate) async fn http_request(
+pub async fn http_request(
     endpoint: &str,
     method: &str,
     path: &str,
@@ -182,17 +182,12 @@ fn joined(mut body: &str) -> String {
 }
 
 /// The status and the body of the response to a POST of `body`.
-pub(crate) async fn http_post(endpoint: &str, path: &str, body: &str) -> (u16, String) {
+pub async fn http_post(endpoint: &str, path: &str, body: &str) -> (u16, String) {
     http_post_with(endpoint, path, "", body).await
 }
 
 /// As [`http_post`], with the extra header lines `more`, each ending in CRLF.
-pub(crate) async fn http_post_with(
-    endpoint: &str,
-    path: &str,
-    more: &str,
-    body: &str,
-) -> (u16, String) {
+pub async fn http_post_with(endpoint: &str, path: &str, more: &str, body: &str) -> (u16, String) {
     let address = endpoint.trim_start_matches("http://");
     let mut stream = TcpStream::connect(address).await.expect("a member listens");
     let request = format!(

@@ -3,8 +3,8 @@
 use std::path::Path;
 use std::time::Duration;
 
-use quorate::clock;
-use quorate::pb::etcdserverpb::{MoveLeaderRequest, StatusRequest, StatusResponse};
+use quorate_proto::etcdserverpb::{MoveLeaderRequest, StatusRequest, StatusResponse};
+use quorate_tasks::clock;
 
 use super::client;
 use super::server::{MemberAddresses, Server};
@@ -14,19 +14,19 @@ const LEADER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A running cluster. Dropping it kills every member.
 #[derive(Debug)]
-pub(crate) struct Cluster {
+pub struct Cluster {
     /// The members, in the order of their names.
-    pub(crate) members: Vec<Server>,
+    pub members: Vec<Server>,
 }
 
 impl Cluster {
     /// Starts `count` members of `program` and waits until each one serves.
-    pub(crate) fn start(program: &Path, count: usize) -> Cluster {
+    pub fn start(program: &Path, count: usize) -> Cluster {
         Cluster::start_with(program, count, &[])
     }
 
     /// As [`Cluster::start`], with more flags for each member.
-    pub(crate) fn start_with(program: &Path, count: usize, extra: &[&str]) -> Cluster {
+    pub fn start_with(program: &Path, count: usize, extra: &[&str]) -> Cluster {
         let all_addresses: Vec<MemberAddresses> =
             (1..=count).map(|number| MemberAddresses::free(&format!("member{number}"))).collect();
         let mut members: Vec<Server> = all_addresses
@@ -40,12 +40,12 @@ impl Cluster {
     }
 
     /// The client URLs of all members.
-    pub(crate) fn endpoints(&self) -> Vec<String> {
+    pub fn endpoints(&self) -> Vec<String> {
         self.members.iter().map(|member| member.endpoint().to_owned()).collect()
     }
 
     /// The client URL of a member that is not the leader.
-    pub(crate) async fn follower(&self) -> String {
+    pub async fn follower(&self) -> String {
         let leader = self.leader().await;
         let follower = self.members.iter().enumerate().find(|(at, _)| *at != leader);
         let (_, follower) = follower.expect("a cluster has more members than its leader");
@@ -53,7 +53,7 @@ impl Cluster {
     }
 
     /// Waits until the leader and at least one other member agree on who leads, and returns the index of the leader.
-    pub(crate) async fn leader(&self) -> usize {
+    pub async fn leader(&self) -> usize {
         let deadline = clock::now() + LEADER_TIMEOUT;
         loop {
             let mut known = Vec::new();
@@ -76,7 +76,7 @@ impl Cluster {
     }
 
     /// Transfers leadership to the member `at`, which must be able to lead.
-    pub(crate) async fn make_leader(&self, at: usize) {
+    pub async fn make_leader(&self, at: usize) {
         let deadline = clock::now() + LEADER_TIMEOUT;
         loop {
             let leader = self.leader().await;
@@ -94,7 +94,7 @@ impl Cluster {
 }
 
 /// The status of the member at `endpoint`, if it responds in time.
-pub(crate) async fn status(endpoint: &str) -> Option<StatusResponse> {
+pub async fn status(endpoint: &str) -> Option<StatusResponse> {
     let mut client = client::maintenance(client::channel(endpoint, Duration::from_millis(500)));
     client.status(StatusRequest {}).await.ok().map(tonic::Response::into_inner)
 }

@@ -4,7 +4,7 @@ use std::io;
 use std::time::Duration;
 
 use hmac::{Hmac, Mac};
-use quorate::clock;
+use quorate_tasks::clock;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
@@ -15,22 +15,22 @@ use super::server::Server;
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The address of a member's DynamoDB port since its last start.
-pub(crate) async fn address(member: &Server) -> String {
+pub async fn address(member: &Server) -> String {
     let line = member.until_line("serving DynamoDB's clients", TIMEOUT).await;
     let (_, rest) = line.split_once("\"address\":\"").expect("the line has the address");
     rest.split('"').next().unwrap().to_owned()
 }
 
 /// A response: the status, the header lines and the body.
-pub(crate) struct Response {
-    pub(crate) status: u16,
-    pub(crate) headers: String,
-    pub(crate) body: Vec<u8>,
+pub struct Response {
+    pub status: u16,
+    pub headers: String,
+    pub body: Vec<u8>,
 }
 
 impl Response {
     /// The body, or the name of the error without its prefix.
-    pub(crate) fn result(&self) -> Result<Value, String> {
+    pub fn result(&self) -> Result<Value, String> {
         let body: Value = serde_json::from_slice(&self.body).unwrap_or_default();
         match body["__type"].as_str().and_then(|name| name.split('#').next_back()) {
             Some(name) => Err(name.to_owned()),
@@ -41,24 +41,24 @@ impl Response {
 }
 
 /// A client of one member.
-pub(crate) struct DynamoDb {
+pub struct DynamoDb {
     address: String,
     stream: Option<BufReader<TcpStream>>,
     /// The id of an access key and its secret.
-    pub(crate) key: Option<(String, String)>,
+    pub key: Option<(String, String)>,
 }
 
 impl DynamoDb {
-    pub(crate) async fn to(member: &Server) -> DynamoDb {
+    pub async fn to(member: &Server) -> DynamoDb {
         DynamoDb::at(&address(member).await)
     }
 
-    pub(crate) fn at(address: &str) -> DynamoDb {
+    pub fn at(address: &str) -> DynamoDb {
         DynamoDb { address: address.to_owned(), stream: None, key: None }
     }
 
     /// Sends a request with the additional header lines `extra`, each with its line end.
-    pub(crate) async fn send(
+    pub async fn send(
         &mut self,
         operation: &str,
         body: &[u8],
@@ -84,11 +84,7 @@ impl DynamoDb {
     }
 
     /// The result of a request, or the name of the error. Panics if the connection is lost.
-    pub(crate) async fn call(
-        &mut self,
-        operation: &str,
-        parameters: &Value,
-    ) -> Result<Value, String> {
+    pub async fn call(&mut self, operation: &str, parameters: &Value) -> Result<Value, String> {
         let sent = self.send(operation, parameters.to_string().as_bytes(), "").await;
         sent.expect("the connection lives").result()
     }
@@ -115,7 +111,7 @@ async fn exchange(
 }
 
 /// Sends a request to one member after another until there is a result, as an SDK behind a load balancer would.
-pub(crate) async fn call_any(
+pub async fn call_any(
     addresses: impl Fn(usize) -> String,
     operation: &str,
     parameters: &Value,
@@ -137,7 +133,7 @@ pub(crate) async fn call_any(
 }
 
 /// Parameters of CreateTable for a table with the partition key `id`.
-pub(crate) fn table(name: &str) -> Value {
+pub fn table(name: &str) -> Value {
     json!({
         "TableName": name,
         "BillingMode": "PAY_PER_REQUEST",

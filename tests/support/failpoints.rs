@@ -1,11 +1,11 @@
 //! All failpoints of the program, and the scenario that reaches each.
 //!
-//! A new failpoint must be added here: `it/durability/failpoints.rs` compares this list with `src/`, and then crashes a
+//! A new failpoint must be added here: `process/durability/failpoints/mod.rs` compares this list with `src/`, and then crashes a
 //! member at each one.
 
 /// The scenario around the member that crashes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Scenario {
+pub enum Scenario {
     /// A single member is started for the first time and written to.
     First,
     /// A single member is killed, restarted and written to.
@@ -32,20 +32,20 @@ pub(crate) enum Scenario {
 
 /// A failpoint in `src/`.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Failpoint {
+pub struct Failpoint {
     /// The name in `fail_point!`.
-    pub(crate) name: &'static str,
+    pub name: &'static str,
     /// The scenario that reaches it.
-    pub(crate) scenario: Scenario,
+    pub scenario: Scenario,
     /// Maximum number of times that the member passes the failpoint before it crashes there.
-    pub(crate) passes_max: u32,
+    pub passes_max: u32,
     /// Other failpoints to enable, so that this failpoint is reached more often.
-    pub(crate) with: &'static str,
+    pub with: &'static str,
 }
 
 /// Failpoints that are not ordinary crash points. Each either makes some event more frequent, or crashes the member
 /// only when it handles a particular key. The test passes that key as the failpoint's argument.
-pub(crate) const KNOBS: [&str; 9] = [
+pub const KNOBS: [&str; 9] = [
     "apply_put_of_key",
     "exchange_is_unknown",
     "fold_often",
@@ -57,8 +57,8 @@ pub(crate) const KNOBS: [&str; 9] = [
     "zero_estimates",
 ];
 
-/// Failpoints of a takeover from etcd, in order; `it/operations/takeover.rs` crashes a member at each.
-pub(crate) const TAKEOVER: [&str; 6] = [
+/// Failpoints of a takeover from etcd, in order; `process/operations/takeover.rs` crashes a member at each.
+pub const TAKEOVER: [&str; 6] = [
     "switch_before_exchange",
     "switch_between_names",
     "switch_before_flush",
@@ -82,7 +82,7 @@ const fn often(with: &'static str, point: Failpoint) -> Failpoint {
 }
 
 /// All failpoints, grouped by subsystem.
-pub(crate) const FAILPOINTS: &[Failpoint] = &[
+pub const FAILPOINTS: &[Failpoint] = &[
     // The log: records.
     at("log_before_write", Scenario::First, 60),
     at("log_after_write", Scenario::First, 60),

@@ -9,7 +9,7 @@ use std::time::SystemTime;
 use flate2::read::GzDecoder;
 
 /// All files below `dir`, sorted.
-pub(crate) fn files_below(dir: &Path) -> Vec<PathBuf> {
+pub fn files_below(dir: &Path) -> Vec<PathBuf> {
     let mut files = Vec::new();
     let entries = fs::read_dir(dir).unwrap_or_else(|error| panic!("list {dir:?}: {error}"));
     for entry in entries {
@@ -22,14 +22,14 @@ pub(crate) fn files_below(dir: &Path) -> Vec<PathBuf> {
 
 /// A fingerprint that distinguishes two states of a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Print {
+pub struct Print {
     bytes: usize,
     crc32c: u32,
     modified: SystemTime,
 }
 
 /// The fingerprints of all files below `dir` except `except`, a path relative to `dir`.
-pub(crate) fn prints(dir: &Path, except: &str) -> BTreeMap<PathBuf, Print> {
+pub fn prints(dir: &Path, except: &str) -> BTreeMap<PathBuf, Print> {
     let mut files = files_below(dir);
     files.retain(|path| *path != dir.join(except));
     let print = |path: PathBuf| {
@@ -42,8 +42,8 @@ pub(crate) fn prints(dir: &Path, except: &str) -> BTreeMap<PathBuf, Print> {
 }
 
 /// Unpacks the etcd data of the fixture `name`: the database into the directory `member`, and the log into `wal_dir`.
-pub(crate) fn left_by_etcd(name: &str, member: &Path, wal_dir: &Path) {
-    let fixture = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures").join(name);
+pub fn left_by_etcd(name: &str, member: &Path, wal_dir: &Path) {
+    let fixture = crate::repository().join("tests/fixtures").join(name);
     let log = wal_dir.join("0000000000000000-0000000000000000.wal");
     for (packed, path) in [("snap.gz", member.join("snap/db")), ("wal.gz", log)] {
         let packed = File::open(fixture.join(packed)).expect("a fixture");

@@ -15,6 +15,7 @@
 //! | `QUORATE_FUZZ_INPUT` | checks only this file |
 //! | `QUORATE_SEED` | repeats the mutations of an earlier run |
 //! | `QUORATE_BLESS=1` | writes the samples of a target into its corpus, if that is empty |
+#![allow(unreachable_pub, reason = "other crates include this file as a private module")]
 
 use std::fs;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
@@ -54,7 +55,7 @@ const NUMBERS: [u64; 16] = [
 
 /// Runs `check` on `samples`, on the corpus of `target`, and on mutations of them. `replay` is the argument of `cargo
 /// test` that runs only this target.
-pub(crate) fn fuzz(
+pub fn fuzz(
     target: &str,
     replay: &str,
     samples: &[Vec<u8>],
@@ -121,7 +122,7 @@ fn now() -> std::time::Instant {
 
 /// The inputs stored in the corpus of `target`.
 fn corpus(target: &str, samples: &[Vec<u8>]) -> Vec<Vec<u8>> {
-    let packages = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors();
+    let packages = crate::repository().ancestors();
     let mut folders = packages.map(|package| package.join("tests/corpus"));
     let folder = folders.find(|folder| folder.exists()).expect("it is in the repository");
     let folder = folder.join(target);
@@ -139,14 +140,14 @@ fn corpus(target: &str, samples: &[Vec<u8>]) -> Vec<Vec<u8>> {
 }
 
 /// Derives new inputs from existing ones.
-pub(crate) struct Mutator {
-    pub(crate) random: Rng,
-    pub(crate) donors: Vec<Vec<u8>>,
+pub struct Mutator {
+    pub random: Rng,
+    pub donors: Vec<Vec<u8>>,
 }
 
 impl Mutator {
     /// A new input.
-    pub(crate) fn draw(&mut self) -> Vec<u8> {
+    pub fn draw(&mut self) -> Vec<u8> {
         let at = self.random.usize(..self.donors.len());
         let mut input = self.donors[at].clone();
         for _ in 0..self.random.u32(1..=MUTATIONS_MAX) {
@@ -157,7 +158,7 @@ impl Mutator {
     }
 
     /// Applies one mutation to `input`.
-    pub(crate) fn mutate(&mut self, input: &mut Vec<u8>) {
+    pub fn mutate(&mut self, input: &mut Vec<u8>) {
         if self.random.bool()
             && let Some(mut fields) = parse(input, 0)
         {

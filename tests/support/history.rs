@@ -5,19 +5,19 @@
 
 use std::time::Duration;
 
-use quorate::pb::etcdserverpb::request_op::Request;
-use quorate::pb::etcdserverpb::{
+use quorate_proto::etcdserverpb::request_op::Request;
+use quorate_proto::etcdserverpb::{
     CompactionRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse,
     LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse,
     LeaseRevokeRequest, LeaseRevokeResponse, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
     PutRequest, PutResponse, RangeRequest, RangeResponse, RequestOp, ResponseHeader, TxnRequest,
     TxnResponse, WatchCreateRequest, WatchResponse,
 };
-use quorate::pb::mvccpb::KeyValue;
+use quorate_proto::mvccpb::KeyValue;
 
 /// A request of a client.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) enum Op {
+pub enum Op {
     Range(RangeRequest),
     Put(PutRequest),
     Delete(DeleteRangeRequest),
@@ -32,7 +32,7 @@ pub(crate) enum Op {
 
 impl Op {
     /// Whether it can modify the store or a lease.
-    pub(crate) fn writes(&self) -> bool {
+    pub fn writes(&self) -> bool {
         match self {
             Op::Range(_) | Op::TimeToLive(_) => false,
             Op::Txn(txn) => txn_writes(txn),
@@ -42,7 +42,7 @@ impl Op {
     }
 
     /// Whether it may be answered from a stale state.
-    pub(crate) fn is_serializable(&self) -> bool {
+    pub fn is_serializable(&self) -> bool {
         match self {
             Op::Range(range) => range.serializable,
             Op::Txn(txn) => txn.success.iter().chain(&txn.failure).all(|op| {
@@ -64,7 +64,7 @@ fn txn_writes(txn: &TxnRequest) -> bool {
 
 /// A response to a client.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) enum Reply {
+pub enum Reply {
     Range(RangeResponse),
     Put(PutResponse),
     Delete(DeleteRangeResponse),
@@ -78,7 +78,7 @@ pub(crate) enum Reply {
 
 impl Reply {
     /// The response header.
-    pub(crate) fn header(&self) -> Option<&ResponseHeader> {
+    pub fn header(&self) -> Option<&ResponseHeader> {
         match self {
             Reply::Range(reply) => reply.header.as_ref(),
             Reply::Put(reply) => reply.header.as_ref(),
@@ -93,14 +93,14 @@ impl Reply {
     }
 
     /// The revision in the header; 0 without one.
-    pub(crate) fn revision(&self) -> i64 {
+    pub fn revision(&self) -> i64 {
         self.header().map_or(0, |header| header.revision)
     }
 }
 
 /// How a call ended.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) enum Outcome {
+pub enum Outcome {
     Ok(Reply),
     /// A member refused the call with this error text. It is never applied.
     Refused(String),
@@ -115,7 +115,7 @@ impl Outcome {
     ///
     /// Only the codes of deterministic refusals prove that the call had no effect. If a client knows that the request
     /// was never sent, it returns [`Outcome::Unsent`] instead of calling this function.
-    pub(crate) fn failed(code: tonic::Code, text: &str) -> Outcome {
+    pub fn failed(code: tonic::Code, text: &str) -> Outcome {
         use tonic::Code;
         let is_certain = match code {
             Code::InvalidArgument | Code::OutOfRange | Code::NotFound => true,
@@ -128,7 +128,7 @@ impl Outcome {
     }
 
     /// The reply, if there is one.
-    pub(crate) fn reply(&self) -> Option<&Reply> {
+    pub fn reply(&self) -> Option<&Reply> {
         match self {
             Outcome::Ok(reply) => Some(reply),
             Outcome::Refused(_) | Outcome::Unsent(_) | Outcome::Unknown(_) => None,
@@ -138,43 +138,43 @@ impl Outcome {
 
 /// One call of a client. A client has at most one call in flight.
 #[derive(Debug, Clone)]
-pub(crate) struct Call {
-    pub(crate) client: usize,
-    pub(crate) op: Op,
-    pub(crate) called_at: Duration,
+pub struct Call {
+    pub client: usize,
+    pub op: Op,
+    pub called_at: Duration,
     /// When the client received the outcome. If that is `Unknown`, the call may still take effect later.
-    pub(crate) returned_at: Duration,
-    pub(crate) outcome: Outcome,
+    pub returned_at: Duration,
+    pub outcome: Outcome,
 }
 
 impl Call {
     /// The header revision of its reply; `None` without a reply.
-    pub(crate) fn revision(&self) -> Option<i64> {
+    pub fn revision(&self) -> Option<i64> {
         self.outcome.reply().map(Reply::revision)
     }
 }
 
 /// The responses to one watcher, over all streams on which it was resumed.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Watched {
+pub struct Watched {
     /// A number that is unique in the history.
-    pub(crate) watcher: usize,
-    pub(crate) streams: Vec<WatchedStream>,
+    pub watcher: usize,
+    pub streams: Vec<WatchedStream>,
 }
 
 /// The responses to one watcher on one stream.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct WatchedStream {
-    pub(crate) request: WatchCreateRequest,
+pub struct WatchedStream {
+    pub request: WatchCreateRequest,
     /// All responses with the times of their arrival, `created` and `canceled` included.
-    pub(crate) responses: Vec<(Duration, WatchResponse)>,
+    pub responses: Vec<(Duration, WatchResponse)>,
 }
 
 /// The store at the start of the run.
 #[derive(Debug, Clone)]
-pub(crate) struct Base {
-    pub(crate) revision: i64,
-    pub(crate) kvs: Vec<KeyValue>,
+pub struct Base {
+    pub revision: i64,
+    pub kvs: Vec<KeyValue>,
 }
 
 impl Default for Base {
@@ -186,16 +186,16 @@ impl Default for Base {
 
 /// Everything that clients observed in one run.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct History {
-    pub(crate) base: Base,
+pub struct History {
+    pub base: Base,
     /// Ordered by `returned_at`.
-    pub(crate) calls: Vec<Call>,
-    pub(crate) watches: Vec<Watched>,
+    pub calls: Vec<Call>,
+    pub watches: Vec<Watched>,
 }
 
 impl History {
     /// The number of events sent to watchers.
-    pub(crate) fn events(&self) -> u64 {
+    pub fn events(&self) -> u64 {
         let streams = self.watches.iter().flat_map(|watched| &watched.streams);
         let responses = streams.flat_map(|stream| &stream.responses);
         responses.map(|(_, response)| response.events.len() as u64).sum()

@@ -10,11 +10,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
-use quorate::clock;
-use quorate::pb::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
-use quorate::pb::etcdserverpb::kv_client::KvClient;
-use quorate::pb::etcdserverpb::request_op::Request;
-use quorate::pb::etcdserverpb::{Compare, RequestOp, TxnRequest};
+use quorate_proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
+use quorate_proto::etcdserverpb::kv_client::KvClient;
+use quorate_proto::etcdserverpb::request_op::Request;
+use quorate_proto::etcdserverpb::{Compare, RequestOp, TxnRequest};
+use quorate_tasks::clock;
 use tonic::transport::Channel;
 
 use super::client::{channel, get, kv, put, read_all, revision};
@@ -33,16 +33,16 @@ const COUNTERS: usize = 3;
 
 /// The number of clients of each kind.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Clients {
+pub struct Clients {
     /// Clients that write a new key each time.
-    pub(crate) putters: usize,
+    pub putters: usize,
     /// Clients that increment shared counters.
-    pub(crate) counters: usize,
+    pub counters: usize,
 }
 
 /// The acknowledged and the uncertain writes.
 #[derive(Debug, Default)]
-pub(crate) struct Ledger {
+pub struct Ledger {
     /// Keys whose write was acknowledged, with its revision.
     puts: BTreeMap<String, i64>,
     /// Keys whose write has an unknown outcome.
@@ -62,7 +62,7 @@ struct Counter {
 
 /// A running load.
 #[derive(Debug)]
-pub(crate) struct Load {
+pub struct Load {
     endpoints: Vec<String>,
     clients: Clients,
     seed: u64,
@@ -74,7 +74,7 @@ pub(crate) struct Load {
 
 impl Load {
     /// A load of `clients` on the members at `endpoints`; [`Load::run`] runs it.
-    pub(crate) fn new(endpoints: Vec<String>, clients: Clients, seed: u64) -> Load {
+    pub fn new(endpoints: Vec<String>, clients: Clients, seed: u64) -> Load {
         let stopped = Cell::new(false);
         let ledger = RefCell::default();
         let next = RefCell::new(vec![0; clients.putters]);
@@ -82,7 +82,7 @@ impl Load {
     }
 
     /// Writes until [`Load::stop`]. Calling `run` again resumes the load.
-    pub(crate) async fn run(&self) {
+    pub async fn run(&self) {
         self.stopped.set(false);
         let putters = join_all((0..self.clients.putters).map(|client| self.put_keys(client)));
         let counters = join_all((0..self.clients.counters).map(|client| self.count(client)));
@@ -90,24 +90,24 @@ impl Load {
     }
 
     /// Stops the clients after their current requests.
-    pub(crate) fn stop(&self) {
+    pub fn stop(&self) {
         self.stopped.set(true);
     }
 
     /// The number of acknowledged writes.
-    pub(crate) fn acknowledged(&self) -> usize {
+    pub fn acknowledged(&self) -> usize {
         self.ledger.borrow().acks.len()
     }
 
     /// The number of writes with unknown outcome.
-    pub(crate) fn in_doubt(&self) -> usize {
+    pub fn in_doubt(&self) -> usize {
         let ledger = self.ledger.borrow();
         ledger.in_doubt.len() + ledger.counters.values().map(|count| count.in_doubt).sum::<usize>()
     }
 
     /// Waits until `count` more writes are acknowledged. Panics if the time `limit` passes without an acknowledged
     /// write.
-    pub(crate) async fn until_more(&self, count: usize, limit: Duration) {
+    pub async fn until_more(&self, count: usize, limit: Duration) {
         let enough = self.acknowledged() + count;
         let began = clock::now();
         while self.acknowledged() < enough {
@@ -118,7 +118,7 @@ impl Load {
     }
 
     /// The longest interval between two successive acknowledgements. Only intervals that end within `from..to` count.
-    pub(crate) fn longest_gap(&self, from: Instant, to: Instant) -> Duration {
+    pub fn longest_gap(&self, from: Instant, to: Instant) -> Duration {
         let ledger = self.ledger.borrow();
         let pairs = ledger.acks.windows(2).filter(|pair| pair[1] >= from && pair[1] < to);
         pairs.map(|pair| pair[1] - pair[0]).max().unwrap_or_default()
@@ -210,7 +210,7 @@ impl Load {
     }
 
     /// Panics unless the member at `endpoint` has every acknowledged write, and none was applied twice.
-    pub(crate) async fn check(&self, endpoint: &str) {
+    pub async fn check(&self, endpoint: &str) {
         self.check_puts(endpoint).await;
         self.check_counters(endpoint).await;
     }

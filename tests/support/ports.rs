@@ -15,7 +15,7 @@ const PORTS: Range<u16> = 10_000..20_000;
 const BLOCK_PORTS: u16 = 50;
 
 /// A free TCP port on the loopback address that no other running test was given.
-pub(crate) fn free_port() -> u16 {
+pub fn free_port() -> u16 {
     static UNUSED: Mutex<Range<u16>> = Mutex::new(0..0);
     let mut unused = UNUSED.lock();
     loop {

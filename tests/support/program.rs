@@ -1,52 +1,61 @@
-//! Programs other than the server under test.
+//! The programs under test, and a helper that runs any program.
+//!
+//! Cargo tells a test the path of a program only within the program's own package. So the server and `quoratectl` are
+//! found relative to the test executable, and refused if they are older than their sources.
 
 use std::env;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::sync::LazyLock;
 
-/// The command-line client: `QUORATE_TEST_CTL` if it is set. It is a separate package, which cargo builds only on
-/// request.
-pub(crate) fn quoratectl() -> &'static Path {
-    static PROGRAM: LazyLock<PathBuf> = LazyLock::new(|| {
-        if let Some(program) = env::var_os("QUORATE_TEST_CTL") {
-            return program.into();
-        }
-        let program = Path::new(env!("CARGO_BIN_EXE_quorate")).with_file_name("quoratectl");
-        // `tests/run.sh` builds it once, because nextest runs each test in a process of its own.
-        if env::var_os("QUORATE_TEST_CTL_IS_BUILT").is_some() {
-            return program;
-        }
-        let target = program.parent().and_then(Path::parent).expect("cargo's folder for a profile");
-        let mut cargo = Command::new(env::var_os("CARGO").unwrap_or("cargo".into()));
-        // Remove the variables that cargo has set for this test. The build script of `ring` reruns whenever they
-        // change. If they stayed set, this build would recompile `ring` and the server, and the next ordinary build
-        // would recompile them again.
-        for (name, _) in env::vars_os() {
-            let prefixes = ["CARGO_PKG_", "CARGO_MANIFEST_"];
-            if name.to_str().is_some_and(|name| prefixes.iter().any(|it| name.starts_with(it))) {
-                cargo.env_remove(name);
-            }
-        }
-        // Build one of quoratectl's tests, which also builds the binary. Unlike `cargo build`, this reuses the
-        // dependencies that were compiled for the current tests.
-        cargo
-            .args(["test", "--locked", "--no-run", "--test", "prompt", "--target-dir"])
-            .arg(target);
-        let directory =
-            program.parent().and_then(Path::file_name).expect("it is named after the profile");
-        output(cargo.arg("--profile").arg(if directory == "debug" {
-            "dev".as_ref()
-        } else {
-            directory
-        }));
-        program
-    });
+use crate::{repository, stale};
+
+/// The server: `QUORATE_TEST_SERVER` if it is set, otherwise the one that was built with the tests.
+pub fn program_under_test() -> PathBuf {
+    static PROGRAM: LazyLock<PathBuf> =
+        LazyLock::new(|| find("QUORATE_TEST_SERVER", "quorate", "."));
+    PROGRAM.clone()
+}
+
+/// The command-line client: `QUORATE_TEST_CTL` if it is set, otherwise the one that was built with the tests.
+pub fn quoratectl() -> &'static Path {
+    static PROGRAM: LazyLock<PathBuf> =
+        LazyLock::new(|| find("QUORATE_TEST_CTL", "quoratectl", "crates/ctl"));
     &PROGRAM
 }
 
+/// Cargo's output directory for the profile of this test, such as `target/debug`.
+pub fn directory() -> PathBuf {
+    let test = env::current_exe().expect("a test knows its path");
+    test.ancestors().nth(2).expect("cargo puts tests into PROFILE/deps").to_owned()
+}
+
+/// The path in `variable`, or else the program `name` of the package in the directory `package`.
+fn find(variable: &str, name: &str, package: &str) -> PathBuf {
+    if let Some(program) = env::var_os(variable) {
+        return program.into();
+    }
+    let program = directory().join(name);
+    let remedy = format!(
+        "run `cargo build` with the same profile and features first, or use tests/run.sh, or set {variable}"
+    );
+    assert!(program.exists(), "{} does not exist; {remedy}", program.display());
+    // `tests/run.sh` has just built the programs. It starts a process for each test, so with this check an edit during
+    // the run would fail all remaining tests.
+    if env::var_os("QUORATE_TEST_PROGRAMS_ARE_BUILT").is_none()
+        && let Some(source) = stale::newer_source(&program, repository(), Path::new(package))
+    {
+        panic!(
+            "{} is stale, because {} has changed; {remedy}",
+            program.display(),
+            source.display()
+        );
+    }
+    program
+}
+
 /// The output of `command`, which must succeed.
-pub(crate) fn output(command: &mut Command) -> Output {
+pub fn output(command: &mut Command) -> Output {
     let output = command.output().unwrap_or_else(|error| panic!("{command:?}: {error}"));
     let text = |bytes: &[u8]| bytes.escape_ascii().to_string().replace("\\n", "\n");
     assert!(

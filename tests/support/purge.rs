@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use quorate::clock;
-use quorate::pb::quorate::operate::ReadLogRequest;
-use quorate::pb::quorate::operate::operate_client::OperateClient;
+use quorate_proto::quorate::operate::ReadLogRequest;
+use quorate_proto::quorate::operate::operate_client::OperateClient;
+use quorate_tasks::clock;
 use tonic::Code;
 
 use super::client::{channel, kv, put};
@@ -15,7 +15,7 @@ const TIME_LIMIT: Duration = Duration::from_secs(120);
 /// writes would not do, because a purge runs on a timer and waits for a checkpoint.
 ///
 /// The member needs a low `--snapshot-count` and `--snapshot-catchup-entries`.
-pub(crate) async fn write_until_purged(endpoint: &str) {
+pub async fn write_until_purged(endpoint: &str) {
     let channel = channel(endpoint, TIME_LIMIT);
     let mut operate = OperateClient::new(channel.clone()).max_decoding_message_size(usize::MAX);
     let mut kv = kv(channel);

@@ -10,27 +10,27 @@ use super::server::Server;
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A client of one member.
-pub(crate) struct Redis(BufReader<TcpStream>);
+pub struct Redis(BufReader<TcpStream>);
 
 impl Redis {
     /// Connects to the Redis port of a member.
-    pub(crate) async fn to(member: &Server) -> Redis {
+    pub async fn to(member: &Server) -> Redis {
         Redis::at(&address(member).await).await.expect("a member that serves takes connections")
     }
 
     /// Connects to the Redis server at `address`.
-    pub(crate) async fn at(address: &str) -> std::io::Result<Redis> {
+    pub async fn at(address: &str) -> std::io::Result<Redis> {
         Ok(Redis(BufReader::new(TcpStream::connect(address).await?)))
     }
 
     /// The response to a command, with its lines joined; an error if the connection has ended.
-    pub(crate) async fn try_call(&mut self, command: &str) -> std::io::Result<String> {
+    pub async fn try_call(&mut self, command: &str) -> std::io::Result<String> {
         self.0.get_mut().write_all(format!("{command}\r\n").as_bytes()).await?;
         self.read().await
     }
 
     /// The response to a command of arbitrary bytes.
-    pub(crate) async fn call_bytes(&mut self, words: &[&[u8]]) -> std::io::Result<String> {
+    pub async fn call_bytes(&mut self, words: &[&[u8]]) -> std::io::Result<String> {
         let mut command = format!("*{}\r\n", words.len()).into_bytes();
         for word in words {
             command.extend_from_slice(format!("${}\r\n", word.len()).as_bytes());
@@ -42,7 +42,7 @@ impl Redis {
     }
 
     /// The bulk string with which a command is answered.
-    pub(crate) async fn call_for_bytes(&mut self, command: &str) -> Vec<u8> {
+    pub async fn call_for_bytes(&mut self, command: &str) -> Vec<u8> {
         self.send(&format!("{command}\r\n")).await;
         let mut line = String::new();
         self.0.read_line(&mut line).await.expect("the connection lives");
@@ -54,12 +54,12 @@ impl Redis {
     }
 
     /// Sends commands whose responses are read later.
-    pub(crate) async fn send(&mut self, lines: &str) {
+    pub async fn send(&mut self, lines: &str) {
         self.0.get_mut().write_all(lines.as_bytes()).await.expect("the connection lives");
     }
 
     /// The next response.
-    pub(crate) async fn read(&mut self) -> std::io::Result<String> {
+    pub async fn read(&mut self) -> std::io::Result<String> {
         let mut left = 1;
         let mut all = Vec::new();
         while left > 0 {
@@ -85,25 +85,25 @@ impl Redis {
     }
 
     /// The next response or push message; panics without one.
-    pub(crate) async fn next(&mut self) -> String {
+    pub async fn next(&mut self) -> String {
         let answer = tokio::time::timeout(TIMEOUT, self.read());
         answer.await.expect("a message comes in time").expect("the connection lives")
     }
 
     /// The response to a command; panics without one.
-    pub(crate) async fn call(&mut self, command: &str) -> String {
+    pub async fn call(&mut self, command: &str) -> String {
         let answer = tokio::time::timeout(TIMEOUT, self.try_call(command));
         answer.await.expect("an answer comes in time").expect("the connection lives")
     }
 }
 
 /// The address of a member's Redis port since its last start.
-pub(crate) async fn address(member: &Server) -> String {
+pub async fn address(member: &Server) -> String {
     logged_address(member, "serving Redis's clients").await
 }
 
 /// The address of a member's Sentinel port since its last start.
-pub(crate) async fn sentinel_address(member: &Server) -> String {
+pub async fn sentinel_address(member: &Server) -> String {
     logged_address(member, "serving Sentinel clients").await
 }
 

@@ -14,10 +14,10 @@ static CUTS: AtomicIsize = AtomicIsize::new(0);
 
 /// The network link of one process.
 #[derive(Clone, Default)]
-pub(crate) struct Link(Arc<AtomicBool>);
+pub struct Link(Arc<AtomicBool>);
 
 impl Link {
-    pub(crate) fn set_cut(&self, is_cut: bool) {
+    pub fn set_cut(&self, is_cut: bool) {
         let was_cut = self.0.swap(is_cut, Ordering::SeqCst);
         CUTS.fetch_add(isize::from(is_cut) - isize::from(was_cut), Ordering::SeqCst);
     }
@@ -28,7 +28,7 @@ impl Link {
 }
 
 /// Forwards connections until it is dropped.
-pub(crate) struct Relay {
+pub struct Relay {
     address: SocketAddr,
     is_dropped: Arc<AtomicBool>,
 }
@@ -37,10 +37,7 @@ impl Relay {
     /// Forwards to the URL `target`. Given the source port of a connection, `route` returns the links that the
     /// connection passes through. It is called only while some link is cut, because [`port_owner`] can take longer than
     /// members wait for a new connection.
-    pub(crate) fn start(
-        target: &str,
-        route: impl Fn(u16) -> Vec<Link> + Send + Sync + 'static,
-    ) -> Relay {
+    pub fn start(target: &str, route: impl Fn(u16) -> Vec<Link> + Send + Sync + 'static) -> Relay {
         let route = Arc::new(route);
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let relay = Relay { address: listener.local_addr().unwrap(), is_dropped: Arc::default() };
@@ -69,13 +66,13 @@ impl Relay {
     }
 
     /// Forwards to the URL `target` over one link.
-    pub(crate) fn with_link(target: &str) -> (Relay, Link) {
+    pub fn with_link(target: &str) -> (Relay, Link) {
         let link = Link::default();
         let links = vec![link.clone()];
         (Relay::start(target, move |_| links.clone()), link)
     }
 
-    pub(crate) fn url(&self) -> String {
+    pub fn url(&self) -> String {
         format!("http://{}", self.address)
     }
 }
@@ -89,7 +86,7 @@ impl Drop for Relay {
 }
 
 /// The index of the process in `pids` that has a TCP socket with this local port.
-pub(crate) fn port_owner(pids: &[u32], port: u16) -> Option<usize> {
+pub fn port_owner(pids: &[u32], port: u16) -> Option<usize> {
     let table = fs::read_to_string("/proc/net/tcp").unwrap();
     let local = format!(": 0100007F:{port:04X} ");
     let inodes = table.split(&local).skip(1).filter_map(|rest| rest.split_whitespace().nth(7));

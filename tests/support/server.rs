@@ -12,16 +12,17 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, TryRecvError, channel}
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use quorate::clock;
+use quorate_tasks::clock;
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
 use super::ports::free_port;
+pub use super::program::program_under_test;
 use super::watchdog;
 
 /// A variable that selects small log segments, unless a test sets the flag itself; etcd ignores it. With the default
 /// size, each member would zero-fill 128 MiB.
-pub(crate) const SMALL_SEGMENTS: (&str, &str) =
+pub const SMALL_SEGMENTS: (&str, &str) =
     ("QUORATE_DEFAULT_FLAGS", "--quorate-wal-segment-bytes=1048576");
 
 /// The line on stderr after which a member serves clients.
@@ -39,17 +40,9 @@ const SHOWN_LINES_MAX: usize = 60;
 /// Polling interval for conditions without a notification.
 const POLL: Duration = Duration::from_millis(10);
 
-/// The binary under test: `QUORATE_TEST_SERVER` if it is set, otherwise the one built with the tests.
-pub(crate) fn program_under_test() -> PathBuf {
-    match std::env::var_os("QUORATE_TEST_SERVER") {
-        Some(path) => PathBuf::from(path),
-        None => PathBuf::from(env!("CARGO_BIN_EXE_quorate")),
-    }
-}
-
 /// Whether a member exited correctly after SIGTERM. The exit status must show that signal. Older releases exit with
 /// status 0 instead, which is also accepted.
-pub(crate) fn ended_well(status: ExitStatus) -> bool {
+pub fn ended_well(status: ExitStatus) -> bool {
     status.success() || status.signal() == Some(Signal::TERM.as_raw())
 }
 
@@ -59,18 +52,18 @@ fn free_url() -> String {
 
 /// The name and the addresses of a member.
 #[derive(Clone, Debug)]
-pub(crate) struct MemberAddresses {
+pub struct MemberAddresses {
     /// The value of `--name`.
-    pub(crate) name: String,
+    pub name: String,
     /// Where clients connect.
-    pub(crate) client_url: String,
+    pub client_url: String,
     /// Where the other members connect.
-    pub(crate) peer_url: String,
+    pub peer_url: String,
 }
 
 impl MemberAddresses {
     /// A member with two free ports.
-    pub(crate) fn free(name: &str) -> MemberAddresses {
+    pub fn free(name: &str) -> MemberAddresses {
         MemberAddresses { name: name.to_owned(), client_url: free_url(), peer_url: free_url() }
     }
 
@@ -82,27 +75,27 @@ impl MemberAddresses {
 
 /// How to start a member, initially and after each crash.
 #[derive(Clone, Debug)]
-pub(crate) struct Launch {
-    pub(crate) program: PathBuf,
+pub struct Launch {
+    pub program: PathBuf,
     /// A command through which the binary is run, such as `nsenter` or `env`. The binary's path and its flags are
     /// appended to this command. Usually empty.
-    pub(crate) within: Vec<OsString>,
+    pub within: Vec<OsString>,
     /// The name and addresses of this member.
-    pub(crate) addresses: MemberAddresses,
+    pub addresses: MemberAddresses,
     /// All members of the new cluster, including this member. If the list is empty, the member starts without the
     /// `--initial-*` flags, which works if it already has data.
-    pub(crate) all: Vec<MemberAddresses>,
+    pub all: Vec<MemberAddresses>,
     /// The value of `--data-dir`.
-    pub(crate) data_dir: PathBuf,
+    pub data_dir: PathBuf,
     /// Additional flags.
-    pub(crate) extra: Vec<String>,
+    pub extra: Vec<String>,
     /// Additional environment variables.
-    pub(crate) environment: Vec<(OsString, OsString)>,
+    pub environment: Vec<(OsString, OsString)>,
 }
 
 impl Launch {
     /// A single-member cluster.
-    pub(crate) fn alone(program: &Path, data_dir: &Path, extra: &[&str]) -> Launch {
+    pub fn alone(program: &Path, data_dir: &Path, extra: &[&str]) -> Launch {
         let addresses = MemberAddresses::free("alone");
         Launch {
             program: program.to_owned(),
@@ -116,7 +109,7 @@ impl Launch {
     }
 
     /// Uses log segments of the size that users get, instead of [`SMALL_SEGMENTS`].
-    pub(crate) fn with_default_segments(mut self) -> Launch {
+    pub fn with_default_segments(mut self) -> Launch {
         self.environment.push((SMALL_SEGMENTS.0.into(), OsString::new()));
         self
     }
@@ -164,7 +157,7 @@ impl Launch {
 
 /// A member process. Dropping the `Server` kills the process, and removes the data directory if the `Server` owns it.
 #[derive(Debug)]
-pub(crate) struct Server {
+pub struct Server {
     launch: Launch,
     child: Child,
     log: Arc<Mutex<Vec<String>>>,
@@ -174,12 +167,12 @@ pub(crate) struct Server {
 
 impl Server {
     /// Starts `program` as the only member of a new cluster and waits until it is ready.
-    pub(crate) fn start_alone(program: &Path) -> Server {
+    pub fn start_alone(program: &Path) -> Server {
         Server::start_alone_with(program, &[])
     }
 
     /// As [`Server::start_alone`], with additional flags.
-    pub(crate) fn start_alone_with(program: &Path, extra: &[&str]) -> Server {
+    pub fn start_alone_with(program: &Path, extra: &[&str]) -> Server {
         let addresses = MemberAddresses::free("alone");
         let mut server =
             Server::spawn(program, &addresses, std::slice::from_ref(&addresses), extra);
@@ -189,7 +182,7 @@ impl Server {
 
     /// Starts `program` as the member at `addresses` in the cluster `all`, with the flags `extra`. Does not wait until
     /// it is ready, since that requires a majority of the members.
-    pub(crate) fn spawn(
+    pub fn spawn(
         program: &Path,
         addresses: &MemberAddresses,
         all: &[MemberAddresses],
@@ -211,7 +204,7 @@ impl Server {
 
     /// Starts a member whose data directory is kept when the `Server` is dropped. Does not wait until the member is
     /// ready.
-    pub(crate) fn launch(launch: Launch) -> Server {
+    pub fn launch(launch: Launch) -> Server {
         let log = Arc::new(Mutex::new(Vec::new()));
         let mut child = launch.spawn();
         let ready = drain(&mut child, Arc::clone(&log));
@@ -219,7 +212,7 @@ impl Server {
     }
 
     /// Restarts the member after it has exited, with the same ports and data, and clears its log lines.
-    pub(crate) fn restart(&mut self) {
+    pub fn restart(&mut self) {
         assert!(self.ended().is_some(), "member {} still runs", self.launch.addresses.name);
         self.log = Arc::new(Mutex::new(Vec::new()));
         self.child = self.launch.spawn();
@@ -227,7 +220,7 @@ impl Server {
     }
 
     /// As [`Server::restart`], with another program from now on.
-    pub(crate) fn restart_as(&mut self, program: &Path) {
+    pub fn restart_as(&mut self, program: &Path) {
         self.launch.program = program.to_owned();
         self.restart();
     }
@@ -235,7 +228,7 @@ impl Server {
     /// Waits until the member has reported that it serves clients.
     ///
     /// Panics with the member's last log lines if it exits first, or takes too long.
-    pub(crate) fn wait_until_ready(&mut self) {
+    pub fn wait_until_ready(&mut self) {
         match self.ready.recv_timeout(Duration::from_secs(READY_SECONDS_MAX)) {
             Ok(()) => {}
             Err(RecvTimeoutError::Timeout) => self.fail("is not ready in time"),
@@ -244,7 +237,7 @@ impl Server {
     }
 
     /// As [`Server::wait_until_ready`], without blocking the other tasks of this thread.
-    pub(crate) async fn until_ready(&mut self) {
+    pub async fn until_ready(&mut self) {
         let deadline = clock::now() + Duration::from_secs(READY_SECONDS_MAX);
         loop {
             match self.ready.try_recv() {
@@ -258,23 +251,23 @@ impl Server {
     }
 
     /// Sends SIGKILL and waits until the process has exited.
-    pub(crate) async fn kill(&mut self) {
+    pub async fn kill(&mut self) {
         self.child.kill().expect("a child can be killed");
         self.until_exit(Duration::from_secs(20)).await;
     }
 
     /// Sends `signal`, for example to pause the process.
-    pub(crate) fn signal(&self, signal: Signal) {
+    pub fn signal(&self, signal: Signal) {
         kill_process(self.pid(), signal).expect("a child can be signalled");
     }
 
     /// The exit status, if the process has exited.
-    pub(crate) fn ended(&mut self) -> Option<ExitStatus> {
+    pub fn ended(&mut self) -> Option<ExitStatus> {
         self.child.try_wait().expect("a child can be asked")
     }
 
     /// Waits until the process exits by itself, and returns its status.
-    pub(crate) async fn until_exit(&mut self, limit: Duration) -> ExitStatus {
+    pub async fn until_exit(&mut self, limit: Duration) -> ExitStatus {
         let deadline = clock::now() + limit;
         loop {
             if let Some(status) = self.ended() {
@@ -286,19 +279,19 @@ impl Server {
     }
 
     /// As [`Server::until_silent`], but blocks the thread.
-    pub(crate) fn wait_until_silent(&self) {
+    pub fn wait_until_silent(&self) {
         while self.ready.recv().is_ok() {}
     }
 
     /// Waits until all output of an exited member has been read.
-    pub(crate) async fn until_silent(&self) {
+    pub async fn until_silent(&self) {
         while !matches!(self.ready.try_recv(), Err(TryRecvError::Disconnected)) {
             tokio::time::sleep(POLL).await;
         }
     }
 
     /// Waits until the member has logged a line that contains `text`, and returns the line.
-    pub(crate) async fn until_line(&self, text: &str, limit: Duration) -> String {
+    pub async fn until_line(&self, text: &str, limit: Duration) -> String {
         let deadline = clock::now() + limit;
         loop {
             if let Some(line) = self.line(text) {
@@ -316,13 +309,13 @@ impl Server {
     }
 
     /// A line that contains `text`, logged by the member since its last start.
-    pub(crate) fn line(&self, text: &str) -> Option<String> {
+    pub fn line(&self, text: &str) -> Option<String> {
         let log = self.log.lock().expect("the log reader does not panic");
         log.iter().find(|line| line.contains(text)).cloned()
     }
 
     /// Reads a memory size such as `VmRSS` from the line `field` of `/proc/<pid>/status`, and returns it in bytes.
-    pub(crate) fn memory_bytes(&self, field: &str) -> Option<u64> {
+    pub fn memory_bytes(&self, field: &str) -> Option<u64> {
         let path = format!("/proc/{}/status", self.process_id());
         let status = std::fs::read_to_string(path).ok()?;
         let line = status.lines().find_map(|line| line.strip_prefix(field)?.strip_prefix(':'))?;
@@ -331,17 +324,17 @@ impl Server {
     }
 
     /// The URL that clients use.
-    pub(crate) fn endpoint(&self) -> &str {
+    pub fn endpoint(&self) -> &str {
         &self.launch.addresses.client_url
     }
 
     /// How the member was started.
-    pub(crate) fn launched(&self) -> &Launch {
+    pub fn launched(&self) -> &Launch {
         &self.launch
     }
 
     /// The id of the member's running process, or of its last process if it has exited.
-    pub(crate) fn process_id(&self) -> u32 {
+    pub fn process_id(&self) -> u32 {
         self.child.id()
     }
 
@@ -355,7 +348,7 @@ impl Server {
     }
 
     /// The newest lines of the member's stderr.
-    pub(crate) fn recent_log(&self) -> String {
+    pub fn recent_log(&self) -> String {
         let log = self.log.lock().expect("the log reader does not panic");
         log[log.len().saturating_sub(SHOWN_LINES_MAX)..].join("\n")
     }

@@ -17,7 +17,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
-use quorate::clock;
+use quorate_tasks::clock;
 use rustix::process::Signal;
 use serde_json::Value;
 
@@ -32,7 +32,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 const AT_ONCE: usize = 4;
 
 /// Starts `program` once for each case of `topic`.
-pub(crate) async fn run(program: &Path, topic: &Topic) -> Vec<Outcome> {
+pub async fn run(program: &Path, topic: &Topic) -> Vec<Outcome> {
     let cases = topic.cases.iter().map(|case| run_case(program, case));
     stream::iter(cases).buffered(AT_ONCE).collect().await
 }

@@ -2,13 +2,14 @@
 //!
 //! A skip is printed, and appended to the file that `QUORATE_REPORT` names, in the format of `tests/report.sh`.
 //! `.ci/run` lists these lines at the end. This source file is also compiled into the tests of other crates.
+#![allow(unreachable_pub, reason = "other crates include this file as a private module")]
 
 use std::fs::File;
 use std::io::{self, Write};
 use std::{env, thread};
 
 /// Reports that the current test omits some or all of its checks.
-pub(crate) fn skip(reason: &str) {
+pub fn skip(reason: &str) {
     let thread = thread::current();
     let test = thread.name().unwrap_or("a test");
     let line = format!("skipped: {test}: {}\n", reason.replace('\n', " "));
@@ -24,7 +25,7 @@ pub(crate) fn skip(reason: &str) {
 
 /// The program or address of a real server to compare with, from one of the variables that `tests/oracles.sh` sets.
 /// Reports a skip if `variable` is not set.
-pub(crate) fn oracle(variable: &str) -> Option<String> {
+pub fn oracle(variable: &str) -> Option<String> {
     let value = env::var(variable).ok();
     if value.is_none() {
         skip(&format!("{variable} is not set; see tests/oracles.sh"));

@@ -5,35 +5,35 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use bytes::Bytes;
-use quorate::pb::etcdserverpb::compare::TargetUnion;
-use quorate::pb::etcdserverpb::request_op::Request;
-use quorate::pb::etcdserverpb::response_op::Response;
-use quorate::pb::etcdserverpb::{
+use quorate_proto::etcdserverpb::compare::TargetUnion;
+use quorate_proto::etcdserverpb::request_op::Request;
+use quorate_proto::etcdserverpb::response_op::Response;
+use quorate_proto::etcdserverpb::{
     Compare, DeleteRangeRequest, DeleteRangeResponse, PutRequest, PutResponse, RangeRequest,
     RangeResponse, RequestOp, ResponseOp, TxnRequest, TxnResponse,
 };
-use quorate::pb::mvccpb::{Event, KeyValue};
+use quorate_proto::mvccpb::{Event, KeyValue};
 
 use super::history::{Op, Reply};
 
 /// Pairs by key.
-pub(crate) type Pairs = BTreeMap<Bytes, KeyValue>;
+pub type Pairs = BTreeMap<Bytes, KeyValue>;
 
 /// A store at one revision.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Store {
-    pub(crate) revision: i64,
-    pub(crate) pairs: Pairs,
+pub struct Store {
+    pub revision: i64,
+    pub pairs: Pairs,
 }
 
 /// The response to an operation, without headers, and its changes.
-pub(crate) type Done = (Reply, Vec<Event>);
+pub type Done = (Reply, Vec<Event>);
 
 impl Store {
     /// The result of `op` in this state, or the reason for its refusal. [`Store::apply`] makes the changes.
     ///
     /// Supports only operations that read or change pairs. Leases, compactions and past revisions are not modelled.
-    pub(crate) fn run(&self, op: &Op) -> Result<Done, String> {
+    pub fn run(&self, op: &Op) -> Result<Done, String> {
         let mut step = Step { store: self, changed: BTreeMap::new(), events: Vec::new() };
         let reply = match op {
             Op::Range(range) => Reply::Range(step.range(range)),
@@ -50,7 +50,7 @@ impl Store {
     }
 
     /// Applies the changes of one revision.
-    pub(crate) fn apply(&mut self, revision: i64, events: &[Event]) {
+    pub fn apply(&mut self, revision: i64, events: &[Event]) {
         self.revision = revision;
         for event in events {
             let kv = event.kv.as_ref().expect("an event has a pair");
@@ -62,7 +62,7 @@ impl Store {
     }
 
     /// The deletion of all keys of a lease, sorted.
-    pub(crate) fn expiry(&self, lease: i64) -> Vec<Event> {
+    pub fn expiry(&self, lease: i64) -> Vec<Event> {
         let keys = self.pairs.values().filter(|kv| kv.lease == lease);
         keys.map(|kv| deletion(&kv.key, self.revision + 1)).collect()
     }
@@ -74,7 +74,7 @@ fn deletion(key: &Bytes, revision: i64) -> Event {
 }
 
 /// Whether `key` is in the API's range from `start` to `end`.
-pub(crate) fn inside(key: &[u8], start: &[u8], end: &[u8]) -> bool {
+pub fn inside(key: &[u8], start: &[u8], end: &[u8]) -> bool {
     match end {
         b"" => key == start,
         b"\0" => key >= start,
@@ -198,7 +198,7 @@ fn path(store: &Store, txn: &TxnRequest) -> Path {
 
 /// Whether `compare` holds for every key in its range. If the range has no keys, `compare` is tested against a single
 /// pair whose fields are all zero.
-pub(crate) fn holds(pairs: &Pairs, compare: &Compare) -> bool {
+pub fn holds(pairs: &Pairs, compare: &Compare) -> bool {
     let from = (Bound::Included(&compare.key[..]), Bound::Unbounded);
     let in_range = |key: &Bytes| inside(key, &compare.key, &compare.range_end);
     let mut found = pairs.range::<[u8], _>(from).take_while(|(key, _)| in_range(key)).peekable();
@@ -222,7 +222,7 @@ pub(crate) fn holds(pairs: &Pairs, compare: &Compare) -> bool {
 /// in `kvs`, and whether the limit has cut off any pairs.
 ///
 /// Follows etcd's order exactly: fetch, filter, sort, limit.
-pub(crate) fn select(mut kvs: Vec<KeyValue>, range: &RangeRequest) -> (Vec<KeyValue>, i64, bool) {
+pub fn select(mut kvs: Vec<KeyValue>, range: &RangeRequest) -> (Vec<KeyValue>, i64, bool) {
     let count = kvs.len() as i64;
     if range.count_only {
         return (Vec::new(), count, false);

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use futures_util::stream;
-use quorate::pb::etcdserverpb::watch_request::RequestUnion;
-use quorate::pb::etcdserverpb::{
+use quorate_proto::etcdserverpb::watch_request::RequestUnion;
+use quorate_proto::etcdserverpb::{
     WatchCancelRequest, WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse,
 };
 use tokio::sync::mpsc;
@@ -18,7 +18,7 @@ use super::client;
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// One watch stream.
-pub(crate) struct Watch {
+pub struct Watch {
     requests: Option<mpsc::UnboundedSender<WatchRequest>>,
     responses: Responses,
 }
@@ -31,7 +31,7 @@ enum Responses {
 }
 
 /// A watch of one key, or of the range up to `end`.
-pub(crate) fn create(key: &str, end: &str, start_revision: i64) -> WatchCreateRequest {
+pub fn create(key: &str, end: &str, start_revision: i64) -> WatchCreateRequest {
     WatchCreateRequest {
         key: key.to_owned().into(),
         range_end: end.to_owned().into(),
@@ -44,17 +44,17 @@ impl Watch {
     /// Opens a stream to the member at `endpoint`.
     ///
     /// Nothing is sent before the first response is read.
-    pub(crate) fn open(endpoint: &str) -> Watch {
+    pub fn open(endpoint: &str) -> Watch {
         Watch::open_with(endpoint, false)
     }
 
     /// As [`Watch::open`], with the metadata `hasleader` if requested.
-    pub(crate) fn open_with(endpoint: &str, has_leader: bool) -> Watch {
+    pub fn open_with(endpoint: &str, has_leader: bool) -> Watch {
         Watch::open_on(client::channel(endpoint, Duration::from_secs(5)), has_leader)
     }
 
     /// As [`Watch::open_with`], on an existing connection.
-    pub(crate) fn open_on(channel: Channel, has_leader: bool) -> Watch {
+    pub fn open_on(channel: Channel, has_leader: bool) -> Watch {
         let (requests, mut received) = mpsc::unbounded_channel();
         let mut request = Request::new(stream::poll_fn(move |context| received.poll_recv(context)));
         if has_leader {
@@ -72,27 +72,27 @@ impl Watch {
     }
 
     /// Requests a new watcher.
-    pub(crate) fn create(&self, request: WatchCreateRequest) {
+    pub fn create(&self, request: WatchCreateRequest) {
         self.send(RequestUnion::CreateRequest(request));
     }
 
     /// Requests the cancellation of a watcher.
-    pub(crate) fn cancel(&self, watch_id: i64) {
+    pub fn cancel(&self, watch_id: i64) {
         self.send(RequestUnion::CancelRequest(WatchCancelRequest { watch_id }));
     }
 
     /// Requests a progress notification for the stream.
-    pub(crate) fn request_progress(&self) {
+    pub fn request_progress(&self) {
         self.send(RequestUnion::ProgressRequest(WatchProgressRequest {}));
     }
 
     /// Closes the client's half.
-    pub(crate) fn half_close(&mut self) {
+    pub fn half_close(&mut self) {
         self.requests = None;
     }
 
     /// The next response, or the status that ended the stream.
-    pub(crate) async fn try_next(&mut self) -> Result<WatchResponse, Status> {
+    pub async fn try_next(&mut self) -> Result<WatchResponse, Status> {
         if let Responses::Awaited(awaited) = &mut self.responses {
             self.responses = Responses::Open(Box::new(awaited.await?.into_inner()));
         }
@@ -101,13 +101,13 @@ impl Watch {
     }
 
     /// The next response; panics without one.
-    pub(crate) async fn next(&mut self) -> WatchResponse {
+    pub async fn next(&mut self) -> WatchResponse {
         let next = tokio::time::timeout(TIMEOUT, self.try_next()).await;
         next.expect("a response in time").expect("the stream goes on")
     }
 
     /// Reads until `count` events have arrived, and returns their mod revisions.
-    pub(crate) async fn revisions(&mut self, count: usize) -> Vec<i64> {
+    pub async fn revisions(&mut self, count: usize) -> Vec<i64> {
         let mut revisions = Vec::new();
         while revisions.len() < count {
             let response = self.next().await;

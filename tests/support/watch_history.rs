@@ -7,18 +7,18 @@
 
 use std::collections::BTreeMap;
 
-use quorate::pb::etcdserverpb::WatchResponse;
-use quorate::pb::mvccpb::{Event, KeyValue};
+use quorate_proto::etcdserverpb::WatchResponse;
+use quorate_proto::mvccpb::{Event, KeyValue};
 
 /// The events of one watcher, over all the streams on which it was resumed.
 #[derive(Debug)]
-pub(crate) struct Recorder {
+pub struct Recorder {
     /// First key of the watched range; empty for all keys.
-    pub(crate) key: String,
+    pub key: String,
     /// End of the range, exclusive; empty for a single key.
-    pub(crate) end: String,
+    pub end: String,
     /// Whether the watcher requested previous pairs.
-    pub(crate) prev_kv: bool,
+    pub prev_kv: bool,
     /// The received revisions, as contiguous ranges. A new range begins when a compaction makes the watcher skip
     /// revisions.
     spans: Vec<Span>,
@@ -33,7 +33,7 @@ struct Span {
 }
 
 impl Recorder {
-    pub(crate) fn new(key: &str, end: &str, prev_kv: bool, start: i64) -> Recorder {
+    pub fn new(key: &str, end: &str, prev_kv: bool, start: i64) -> Recorder {
         let span = Span { start, floor: start - 1, events: BTreeMap::new() };
         Recorder { key: key.to_owned(), end: end.to_owned(), prev_kv, spans: vec![span] }
     }
@@ -43,17 +43,17 @@ impl Recorder {
     }
 
     /// The revision up to which the watcher has received all events.
-    pub(crate) fn floor(&self) -> i64 {
+    pub fn floor(&self) -> i64 {
         self.spans.last().expect("there is a first span").floor
     }
 
     /// The number of events received.
-    pub(crate) fn events(&self) -> usize {
+    pub fn events(&self) -> usize {
         self.spans.iter().flat_map(|span| span.events.values()).map(Vec::len).sum()
     }
 
     /// Records a response other than the one that creates the watcher.
-    pub(crate) fn take(&mut self, response: &WatchResponse) {
+    pub fn take(&mut self, response: &WatchResponse) {
         let header = response.header.as_ref().expect("a response has a header").revision;
         if response.compact_revision > 0 {
             let start = response.compact_revision;
@@ -90,13 +90,13 @@ fn revision(event: &Event) -> i64 {
 
 /// The history of the store, merged from all recorders.
 #[derive(Debug, Default)]
-pub(crate) struct History {
+pub struct History {
     events: BTreeMap<i64, Vec<Event>>,
 }
 
 impl History {
     /// Merges the events of the recorders that watch all keys.
-    pub(crate) fn of(recorders: &[Recorder]) -> History {
+    pub fn of(recorders: &[Recorder]) -> History {
         let mut history = History::default();
         for recorder in recorders.iter().filter(|recorder| recorder.end == "\0") {
             for (revision, events) in recorder.spans.iter().flat_map(|span| &span.events) {
@@ -111,7 +111,7 @@ impl History {
     }
 
     /// Panics unless every revision up to `last` is present and each recorder has received the right events.
-    pub(crate) fn check(&self, recorders: &[Recorder], last: i64) {
+    pub fn check(&self, recorders: &[Recorder], last: i64) {
         let found: Vec<i64> = self.events.keys().copied().collect();
         let first = *found.first().expect("something happened");
         let wanted: Vec<i64> = (first..=last).collect();

@@ -16,7 +16,7 @@ thread_local! {
 }
 
 /// Fails the run if the current test is still running [`TIMEOUT`] after its first call of this function.
-pub(crate) fn arm() {
+pub fn arm() {
     let runs_slow_tests = env::args().any(|argument| argument.ends_with("-ignored"));
     if env::var_os("NEXTEST").is_none() && !runs_slow_tests {
         RUNNING.with(|_| ());

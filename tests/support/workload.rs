@@ -9,14 +9,14 @@ use bytes::Bytes;
 use fastrand::Rng;
 use futures_util::FutureExt;
 use futures_util::future::{LocalBoxFuture, join, join_all};
-use quorate::pb::etcdserverpb::{RangeRequest, WatchCreateRequest, WatchResponse};
+use quorate_proto::etcdserverpb::{RangeRequest, WatchCreateRequest, WatchResponse};
 
 use super::history::{Call, History, Op, Outcome, Reply, Watched};
 
 mod holders;
 mod lists;
 mod pairs;
-pub(crate) mod request;
+pub mod request;
 mod watchers;
 
 use watchers::Watcher;
@@ -30,7 +30,7 @@ const COMPACTION_PAUSES: Range<u32> = 50..500;
 /// One client's connection to the cluster, over a simulated or a real network.
 ///
 /// The futures run on the thread of the test and need not be `Send`.
-pub(crate) trait ClusterClient {
+pub trait ClusterClient {
     /// A stream with one watcher.
     type Watch: WatchStream;
 
@@ -51,7 +51,7 @@ pub(crate) trait ClusterClient {
 }
 
 /// A stream with one watcher; dropping it cancels the watcher.
-pub(crate) trait WatchStream {
+pub trait WatchStream {
     /// The next response; `None` when the stream has ended or failed. Cancel-safe: dropping the future loses no
     /// response.
     async fn next(&mut self) -> Option<WatchResponse>;
@@ -61,15 +61,15 @@ pub(crate) trait WatchStream {
 }
 
 /// A client: its connection, and the history that records its calls.
-pub(crate) struct Client<'h, D> {
-    pub(crate) number: usize,
-    pub(crate) connection: D,
-    pub(crate) history: &'h RefCell<History>,
+pub struct Client<'h, D> {
+    pub number: usize,
+    pub connection: D,
+    pub history: &'h RefCell<History>,
 }
 
 impl<D: ClusterClient> Client<'_, D> {
     /// Sends a request and records the call. If the future is dropped, the outcome is recorded as unknown.
-    pub(crate) async fn call(&self, op: Op) -> Outcome {
+    pub async fn call(&self, op: Op) -> Outcome {
         let called_at = self.connection.now();
         let mut pending = Pending { client: self, op: Some(op.clone()), called_at };
         let outcome = self.connection.call(op).await;
@@ -105,32 +105,32 @@ impl<D: ClusterClient> Drop for Pending<'_, '_, D> {
 
 /// The number of clients of each kind, and their pace.
 #[derive(Debug, Clone)]
-pub(crate) struct Mix {
+pub struct Mix {
     /// The number of members; client `n` starts at member `n` modulo this.
-    pub(crate) members: usize,
+    pub members: usize,
     /// Clients that get, put, replace and delete a few hot keys.
-    pub(crate) registers: usize,
+    pub registers: usize,
     /// Clients that change several keys in one Txn.
-    pub(crate) txns: usize,
+    pub txns: usize,
     /// Clients that append to several lists in one Txn.
-    pub(crate) appenders: usize,
+    pub appenders: usize,
     /// Clients that read ranges: linearizably, serializably, and at past revisions.
-    pub(crate) readers: usize,
+    pub readers: usize,
     /// Clients that hold leases, and let some of them expire.
-    pub(crate) leases: usize,
+    pub leases: usize,
     /// Clients that compete for the same lock.
-    pub(crate) locks: usize,
+    pub locks: usize,
     /// The number of watchers with a randomly drawn key range. In addition, each member gets one watcher of all keys.
-    pub(crate) watchers: usize,
+    pub watchers: usize,
     /// Whether the workload compacts the history. It compacts only revisions that every watcher of all keys has
     /// received.
-    pub(crate) compacts: bool,
+    pub compacts: bool,
     /// The longest pause between two calls of a client.
-    pub(crate) pause_max: Duration,
+    pub pause_max: Duration,
     /// The shortest TTL of a lease, in seconds; at least the server's minimum.
-    pub(crate) ttl_seconds_min: i64,
+    pub ttl_seconds_min: i64,
     /// The size of the occasional large values.
-    pub(crate) value_bytes_max: usize,
+    pub value_bytes_max: usize,
 }
 
 impl Default for Mix {
@@ -158,7 +158,7 @@ impl Default for Mix {
 /// The test calls `run` while it injects faults. After all faults have ended, the test calls `stop`. The clients then
 /// finish their calls, and read all keys at each member once more. `run` returns when all watchers have received all
 /// events. The history can be read at any time, even after `run` was cancelled.
-pub(crate) struct Workload {
+pub struct Workload {
     seed: u64,
     mix: Mix,
     stopped: Cell<bool>,
@@ -182,7 +182,7 @@ const LISTS: usize = 3;
 
 impl Workload {
     /// Clients as in `mix`, whose random choices are drawn from `seed`.
-    pub(crate) fn new(seed: u64, mix: Mix) -> Workload {
+    pub fn new(seed: u64, mix: Mix) -> Workload {
         Workload {
             seed,
             mix,
@@ -199,7 +199,7 @@ impl Workload {
 
     /// Runs all clients. `open(n)` creates the connection of client `n`, which starts at member `n` modulo the number
     /// of members.
-    pub(crate) async fn run<D: ClusterClient>(&self, open: impl Fn(usize) -> D) {
+    pub async fn run<D: ClusterClient>(&self, open: impl Fn(usize) -> D) {
         let base = self.history.borrow().base.revision;
         let mut rng = Rng::with_seed(self.seed);
         let number = Cell::new(0);
@@ -240,17 +240,17 @@ impl Workload {
     }
 
     /// Lets `run` finish. All faults must have ended.
-    pub(crate) fn stop(&self) {
+    pub fn stop(&self) {
         self.stopped.set(true);
     }
 
     /// The history so far.
-    pub(crate) fn history(&self) -> &RefCell<History> {
+    pub fn history(&self) -> &RefCell<History> {
         &self.history
     }
 
     /// The complete history.
-    pub(crate) fn into_history(self) -> History {
+    pub fn into_history(self) -> History {
         self.history.into_inner()
     }
 

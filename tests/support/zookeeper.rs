@@ -17,27 +17,27 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// What a client receives.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) enum Message {
+pub enum Message {
     Event { kind: EventKind, path: String, zxid: i64 },
     Reply { xid: i32, reply: Reply<'static> },
 }
 
 /// A connection with an established session.
-pub(crate) struct ZooKeeper {
+pub struct ZooKeeper {
     stream: TcpStream,
     /// The session as the server has confirmed it.
-    pub(crate) session: ConnectResponse,
+    pub session: ConnectResponse,
     /// The xid and the operation of each request that is still waiting for its reply.
     sent: VecDeque<(i32, i32)>,
     last_xid: i32,
     /// The highest zxid of a reply.
-    pub(crate) last_zxid: i64,
+    pub last_zxid: i64,
     /// Events that arrived before the reply of [`ZooKeeper::call`].
-    pub(crate) events: Vec<(EventKind, String)>,
+    pub events: Vec<(EventKind, String)>,
 }
 
 /// A request for a new session.
-pub(crate) fn new_session(timeout_ms: i32) -> ConnectRequest {
+pub fn new_session(timeout_ms: i32) -> ConnectRequest {
     ConnectRequest {
         last_zxid_seen: 0,
         timeout_ms,
@@ -48,48 +48,48 @@ pub(crate) fn new_session(timeout_ms: i32) -> ConnectRequest {
 }
 
 /// Creates a node that every client may use.
-pub(crate) fn create(path: &str, flags: i32) -> Request<'_> {
+pub fn create(path: &str, flags: i32) -> Request<'_> {
     create_with(path, flags, anyone(31).to_vec())
 }
 
 /// Creates a node with an access control list.
-pub(crate) fn create_with(path: &str, flags: i32, acl: Vec<Acl>) -> Request<'_> {
+pub fn create_with(path: &str, flags: i32, acl: Vec<Acl>) -> Request<'_> {
     let data = Some(&b"data"[..]);
     Request::Write(Write::Create(Create { op: op::CREATE, path, data, acl, flags, ttl_ms: -1 }))
 }
 
 /// Deletes a node of any version.
-pub(crate) fn delete(path: &str) -> Request<'_> {
+pub fn delete(path: &str) -> Request<'_> {
     Request::Write(Write::Delete { path, version: -1 })
 }
 
 /// Sets the data of a node of any version.
-pub(crate) fn set_data<'a>(path: &'a str, data: &'a [u8]) -> Request<'a> {
+pub fn set_data<'a>(path: &'a str, data: &'a [u8]) -> Request<'a> {
     Request::Write(Write::SetData { path, data: Some(data), version: -1 })
 }
 
 /// Reads the Stat of a node.
-pub(crate) fn exists(path: &str, watch: bool) -> Request<'_> {
+pub fn exists(path: &str, watch: bool) -> Request<'_> {
     Request::Read(Read::Exists { path, watch })
 }
 
 /// Reads a node.
-pub(crate) fn get_data(path: &str, watch: bool) -> Request<'_> {
+pub fn get_data(path: &str, watch: bool) -> Request<'_> {
     Request::Read(Read::GetData { path, watch })
 }
 
 /// Lists the children of a node.
-pub(crate) fn get_children(path: &str, watch: bool) -> Request<'_> {
+pub fn get_children(path: &str, watch: bool) -> Request<'_> {
     Request::Read(Read::GetChildren { path, watch, has_stat: false })
 }
 
 /// The address of a member's ZooKeeper port since its last start.
-pub(crate) async fn address(member: &Server) -> String {
+pub async fn address(member: &Server) -> String {
     address_in("serving ZooKeeper's clients", member).await
 }
 
 /// The address of a member's admin server.
-pub(crate) async fn admin_address(member: &Server) -> String {
+pub async fn admin_address(member: &Server) -> String {
     address_in("serving ZooKeeper's admin commands", member).await
 }
 
@@ -110,7 +110,7 @@ async fn read_frame(stream: &mut TcpStream) -> Result<Vec<u8>> {
 }
 
 /// The reply to a four-letter word.
-pub(crate) async fn admin_word(address: &str, word: &str) -> String {
+pub async fn admin_word(address: &str, word: &str) -> String {
     let mut stream = TcpStream::connect(address).await.expect("the member listens");
     stream.write_all(word.as_bytes()).await.expect("the member reads");
     let mut answer = String::new();
@@ -121,7 +121,7 @@ pub(crate) async fn admin_word(address: &str, word: &str) -> String {
 
 impl ZooKeeper {
     /// Sends a connect request. The session in the response is 0 if it was refused.
-    pub(crate) async fn connect(address: &str, request: &ConnectRequest) -> Result<ZooKeeper> {
+    pub async fn connect(address: &str, request: &ConnectRequest) -> Result<ZooKeeper> {
         let mut stream = TcpStream::connect(address).await?;
         stream.set_nodelay(true)?;
         let mut out = Vec::new();
@@ -136,13 +136,13 @@ impl ZooKeeper {
     }
 
     /// Opens a new session with a timeout of ten seconds.
-    pub(crate) async fn open(address: &str) -> ZooKeeper {
+    pub async fn open(address: &str) -> ZooKeeper {
         let client = ZooKeeper::connect(address, &new_session(10_000)).await;
         client.expect("a member that serves takes connections")
     }
 
     /// A request to continue this session.
-    pub(crate) fn continuation(&self) -> ConnectRequest {
+    pub fn continuation(&self) -> ConnectRequest {
         ConnectRequest {
             last_zxid_seen: self.last_zxid,
             session: self.session.session,
@@ -152,7 +152,7 @@ impl ZooKeeper {
     }
 
     /// Sends requests at once, without waiting for replies. Returns the xid of the first one.
-    pub(crate) async fn send(&mut self, requests: &[Request<'_>]) -> i32 {
+    pub async fn send(&mut self, requests: &[Request<'_>]) -> i32 {
         let mut out = Vec::new();
         let first = self.last_xid + 1;
         for request in requests {
@@ -166,7 +166,7 @@ impl ZooKeeper {
     }
 
     /// Sends a ping, whose reply must be the next message, even if other requests are outstanding.
-    pub(crate) async fn ping(&mut self) {
+    pub async fn ping(&mut self) {
         let mut out = Vec::new();
         Request::Ping.encode(PING_XID, &mut out);
         self.send_raw(&out).await;
@@ -175,12 +175,12 @@ impl ZooKeeper {
     }
 
     /// Sends bytes as they are.
-    pub(crate) async fn send_raw(&mut self, bytes: &[u8]) {
+    pub async fn send_raw(&mut self, bytes: &[u8]) {
         drop(self.stream.write_all(bytes).await);
     }
 
     /// The next message. Replies must come in the order of their requests.
-    pub(crate) async fn receive(&mut self) -> Result<Message> {
+    pub async fn receive(&mut self) -> Result<Message> {
         let frame = read_frame(&mut self.stream).await?;
         let xid = i32::from_be_bytes(frame[..4].try_into().expect("four bytes"));
         if xid == NOTIFICATION_XID {
@@ -197,7 +197,7 @@ impl ZooKeeper {
     }
 
     /// Returns the next reply. Events that arrive before the reply are stored in `events`.
-    pub(crate) async fn reply(&mut self) -> Result<Reply<'static>> {
+    pub async fn reply(&mut self) -> Result<Reply<'static>> {
         loop {
             match self.receive().await? {
                 Message::Reply { reply, .. } => return Ok(reply),
@@ -207,7 +207,7 @@ impl ZooKeeper {
     }
 
     /// The result of a request; an error if the connection has ended.
-    pub(crate) async fn try_call(
+    pub async fn try_call(
         &mut self,
         request: Request<'_>,
     ) -> Result<std::result::Result<Response<'static>, Code>> {
@@ -216,7 +216,7 @@ impl ZooKeeper {
     }
 
     /// The result of a request.
-    pub(crate) async fn call(
+    pub async fn call(
         &mut self,
         request: Request<'_>,
     ) -> std::result::Result<Response<'static>, Code> {
@@ -224,13 +224,13 @@ impl ZooKeeper {
     }
 
     /// Sends a `sync`, so that all pending events arrive. Returns the events since the previous call of this function.
-    pub(crate) async fn take_events(&mut self) -> Vec<(EventKind, String)> {
+    pub async fn take_events(&mut self) -> Vec<(EventKind, String)> {
         self.call(Request::Sync { path: "/" }).await.expect("a sync succeeds");
         std::mem::take(&mut self.events)
     }
 
     /// Whether the server has closed the connection without another reply.
-    pub(crate) async fn is_closed(&mut self) -> bool {
+    pub async fn is_closed(&mut self) -> bool {
         loop {
             match self.receive().await {
                 Ok(Message::Event { .. }) => {}

@@ -69,7 +69,7 @@ fn tests_reuse_the_dependencies_of_the_programs() {
                 "-e",
                 edges,
             ])
-            .current_dir(env!("CARGO_MANIFEST_DIR"))
+            .current_dir(crate::root())
             .output()
             .unwrap();
         assert!(output.status.success(), "{output:?}");

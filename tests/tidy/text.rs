@@ -14,6 +14,9 @@ pub(crate) fn check(path: &str, text: &str) -> Vec<Finding> {
         findings.extend(check_header(path, text));
         findings.extend(check_unfinished(path, text));
     }
+    if can_mention_files(path) && path != "tests/report.sh" {
+        findings.extend(check_skips(path, text));
+    }
     findings
 }
 
@@ -28,7 +31,7 @@ pub(crate) fn can_mention_files(path: &str) -> bool {
     // The following files are exempt, because they mention files that exist only in other releases, in a patch, or in a
     // package.
     let is_exempt =
-        ["CHANGELOG.md", "tests/it/sim/mutants.rs", "tests/tidy", "crates/proto/tests/"];
+        ["CHANGELOG.md", "tests/internals/sim/mutants.rs", "tests/tidy", "crates/proto/tests/"];
     is_text && !is_generated(path) && !is_exempt.iter().any(|exempt| path.starts_with(exempt))
 }
 
@@ -39,6 +42,15 @@ pub(crate) fn mentioned_files(line: &str) -> impl Iterator<Item = &str> {
         let is_ours = ["src/", "crates/", "docs/", "tests/"].iter().any(|it| word.starts_with(it));
         is_ours && [".rs", ".md", ".sh", ".patch", ".proto"].iter().any(|end| word.ends_with(end))
     })
+}
+
+/// Finds skips that are only printed, which `.ci/run` would mistake for passed checks.
+fn check_skips(path: &str, text: &str) -> Vec<Finding> {
+    let calls = ["println!(\"skip", "echo 'skip", "echo \"skip"];
+    let rule = "report a skip through tests/support/skip.rs or tests/report.sh";
+    let lines = text.lines().enumerate();
+    let skips = lines.filter(|(_, line)| calls.iter().any(|call| line.contains(call)));
+    skips.map(|(number, _)| Finding::new(path, number + 1, rule)).collect()
 }
 
 fn check_header(path: &str, text: &str) -> Vec<Finding> {
@@ -113,7 +125,7 @@ fn check_machine_traces(path: &str, text: &str) -> Vec<Finding> {
 #[test]
 fn missing_headers_unfinished_work_and_traces_are_found() {
     finds("src/a.rs", "// plain\n", "does not open with `//!`");
-    finds("tests/it/a.rs", "use std::fs;\n", "does not open with `//!`");
+    finds("tests/process/a.rs", "use std::fs;\n", "does not open with `//!`");
     finds("tests/scripts/mvcc/a", "put a=1\n", "does not open with `#`");
     passes("tests/scripts/mvcc/a", "# A put.\nput a=1\n");
     for word in [concat!("TO", "DO"), concat!("FIX", "ME"), concat!("dbg", "!")] {
@@ -131,4 +143,10 @@ fn missing_headers_unfinished_work_and_traces_are_found() {
 fn mentioned_files_are_recognized() {
     let line = "// See `src/net/listen.rs`, docs/a.md. Not src/net, lib.rs or x/src/a.rs.";
     assert_eq!(mentioned_files(line).collect::<Vec<_>>(), ["src/net/listen.rs", "docs/a.md"]);
+}
+
+#[test]
+fn hidden_skips_are_found() {
+    finds("tests/process/a.rs", "//! A.\neprintln!(\"skipped: no root\");\n", "2: report a skip");
+    finds("tests/a.sh", "echo 'skipped: no root'\n", "1: report a skip");
 }

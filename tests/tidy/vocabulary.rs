@@ -52,7 +52,7 @@ const ALLOWED: &[(&str, &str)] = &[
     ("crates/state/src/auth/tests.rs", "nobody"),
     ("crates/zookeeper/tests/", "nobody"),
     ("tests/interop/ctl_users.sh", "nobody"),
-    ("tests/it/etcd/auth.rs", "nobody"),
+    ("tests/process/etcd/auth.rs", "nobody"),
     ("tests/scripts/conformance/", "nobody"),
     ("tests/support/conformance/", "nobody"),
     // A trait of serde.

@@ -20,17 +20,19 @@ use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate::pb::etcdserverpb::request_op::Request;
-use quorate::pb::etcdserverpb::response_op::Response;
-use quorate::pb::etcdserverpb::{RangeRequest, RangeResponse, RequestOp, TxnRequest, TxnResponse};
+use quorate_proto::etcdserverpb::request_op::Request;
+use quorate_proto::etcdserverpb::response_op::Response;
+use quorate_proto::etcdserverpb::{
+    RangeRequest, RangeResponse, RequestOp, TxnRequest, TxnResponse,
+};
 
 use super::{Verdict, Violation};
-use crate::support::history::{Call, History, Op, Outcome, Reply};
+use crate::history::{Call, History, Op, Outcome, Reply};
 
 const SOURCE: &str = "Elle (Kingsbury, Alvaro 2020): strict serializability of list-append Txns";
 
 /// Prefix of the keys that hold lists.
-pub(crate) const PREFIX: &[u8] = b"a/";
+pub const PREFIX: &[u8] = b"a/";
 
 /// The part of a Txn that concerns lists.
 #[derive(Debug)]
@@ -45,7 +47,7 @@ struct Txn<'h> {
 }
 
 /// Checks all transactions on lists.
-pub(crate) fn check_history(history: &History) -> Verdict {
+pub fn check_history(history: &History) -> Verdict {
     let mut verdict = Verdict::default();
     let observed = observed(history);
     let mut txns = Vec::new();

@@ -16,18 +16,18 @@ use std::time::Duration;
 use super::revisions::{Seen, Writer, Writers};
 use super::timeline::Timeline;
 use super::{Verdict, Violation, show};
-use crate::support::history::{Call, History, Op, Outcome, Reply};
+use crate::history::{Call, History, Op, Outcome, Reply};
 
 const SOURCE: &str =
     "etcd API guarantees: a lease lives at least its TTL after its last keep-alive";
 
 /// Tolerances for the end of a lease.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Tolerance {
+pub struct Tolerance {
     /// How early a lease may expire. This allows for rounding in clocks.
-    pub(crate) early: Duration,
+    pub early: Duration,
     /// How long after its TTL a lease may expire, because of elections and other times without a leader.
-    pub(crate) late: Duration,
+    pub late: Duration,
 }
 
 impl Default for Tolerance {
@@ -62,7 +62,7 @@ impl Lease<'_> {
 }
 
 /// Checks all leases.
-pub(crate) fn check_history(
+pub fn check_history(
     history: &History,
     timeline: &Timeline,
     writers: &Writers<'_>,

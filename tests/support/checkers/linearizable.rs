@@ -19,17 +19,17 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate::pb::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
-use quorate::pb::etcdserverpb::request_op::Request;
-use quorate::pb::etcdserverpb::response_op::Response;
-use quorate::pb::etcdserverpb::{
+use quorate_proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
+use quorate_proto::etcdserverpb::request_op::Request;
+use quorate_proto::etcdserverpb::response_op::Response;
+use quorate_proto::etcdserverpb::{
     DeleteRangeRequest, DeleteRangeResponse, PutRequest, PutResponse, RangeRequest, RangeResponse,
     RequestOp, TxnRequest, TxnResponse,
 };
 
 use super::{Verdict, Violation};
-use crate::support::history::{Call, History, Op, Outcome, Reply};
-use crate::support::store::inside;
+use crate::history::{Call, History, Op, Outcome, Reply};
+use crate::store::inside;
 
 const SOURCE: &str = "Herlihy and Wing 1990: linearizability of each register";
 
@@ -76,7 +76,7 @@ struct Register<'h> {
 }
 
 /// Checks every key.
-pub(crate) fn check_history(history: &History) -> Verdict {
+pub fn check_history(history: &History) -> Verdict {
     let mut registers = registers(history);
     let mut verdict = Verdict::default();
     let mut steps = 0;
@@ -236,7 +236,7 @@ fn keys_in<'k>(
 
 /// The value that `key` must have if the compares of `txn` hold; `None` if the compares do not determine the value.
 fn expected(txn: &TxnRequest, key: &Bytes) -> Option<Value> {
-    let is_about = |compare: &&quorate::pb::etcdserverpb::Compare| {
+    let is_about = |compare: &&quorate_proto::etcdserverpb::Compare| {
         compare.key == key && compare.range_end.is_empty()
     };
     txn.compare.iter().filter(is_about).find_map(|compare| {

@@ -10,16 +10,14 @@ use std::fmt;
 
 use super::history::{Call, History};
 
-pub(crate) mod append;
-pub(crate) mod lease;
-pub(crate) mod linearizable;
-pub(crate) mod revisions;
-pub(crate) mod serializable;
+pub mod append;
+pub mod lease;
+pub mod linearizable;
+pub mod revisions;
+pub mod serializable;
 mod show;
-pub(crate) mod timeline;
-pub(crate) mod watch;
-
-mod tests;
+pub mod timeline;
+pub mod watch;
 
 use lease::Tolerance;
 use timeline::Timeline;
@@ -29,25 +27,25 @@ const CALLS_MAX: usize = 12;
 
 /// A violated guarantee.
 #[derive(Debug, Clone)]
-pub(crate) struct Violation {
+pub struct Violation {
     /// The name of the checker and of its violated rule.
-    pub(crate) rule: &'static str,
+    pub rule: &'static str,
     /// The source of the rule.
-    pub(crate) source: &'static str,
+    pub source: &'static str,
     /// What was expected, and what was observed.
-    pub(crate) text: String,
+    pub text: String,
     /// The calls involved.
-    pub(crate) calls: Vec<String>,
+    pub calls: Vec<String>,
 }
 
 impl Violation {
     /// A violation of `rule` without calls.
-    pub(crate) fn new(rule: &'static str, source: &'static str, text: String) -> Violation {
+    pub fn new(rule: &'static str, source: &'static str, text: String) -> Violation {
         Violation { rule, source, text, calls: Vec::new() }
     }
 
     /// Adds the calls involved.
-    pub(crate) fn of<'c>(mut self, calls: impl IntoIterator<Item = &'c Call>) -> Violation {
+    pub fn of<'c>(mut self, calls: impl IntoIterator<Item = &'c Call>) -> Violation {
         self.calls.extend(calls.into_iter().take(CALLS_MAX).map(show::call));
         self
     }
@@ -65,18 +63,18 @@ impl fmt::Display for Violation {
 
 /// The results of all checkers.
 #[derive(Debug, Default)]
-pub(crate) struct Verdict {
-    pub(crate) violations: Vec<Violation>,
+pub struct Verdict {
+    pub violations: Vec<Violation>,
     /// The parts of the history that were too complex to check, or were not observed completely. A history with
     /// undecided parts does not pass.
-    pub(crate) undecided: Vec<String>,
+    pub undecided: Vec<String>,
     /// Descriptions of what was checked.
-    pub(crate) checked: Vec<String>,
+    pub checked: Vec<String>,
 }
 
 impl Verdict {
     /// Whether everything was checked and nothing was violated.
-    pub(crate) fn is_good(&self) -> bool {
+    pub fn is_good(&self) -> bool {
         self.violations.is_empty() && self.undecided.is_empty()
     }
 
@@ -112,7 +110,7 @@ impl fmt::Display for Verdict {
 }
 
 /// Runs all checkers on `history`.
-pub(crate) fn check_history(history: &History, tolerance: Tolerance) -> Verdict {
+pub fn check_history(history: &History, tolerance: Tolerance) -> Verdict {
     let (timeline, mut verdict) = Timeline::of(history);
     let (writers, found) = revisions::check_history(history, &timeline);
     verdict.add(found);

@@ -18,35 +18,32 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate::pb::etcdserverpb::request_op::Request;
-use quorate::pb::etcdserverpb::response_op::Response;
-use quorate::pb::etcdserverpb::{RequestOp, ResponseOp, TxnRequest, TxnResponse};
-use quorate::pb::mvccpb::Event;
+use quorate_proto::etcdserverpb::request_op::Request;
+use quorate_proto::etcdserverpb::response_op::Response;
+use quorate_proto::etcdserverpb::{RequestOp, ResponseOp, TxnRequest, TxnResponse};
+use quorate_proto::mvccpb::Event;
 
 use super::timeline::{Timeline, parts};
 use super::{Verdict, Violation, show};
-use crate::support::history::{Call, History, Op, Outcome, Reply};
-use crate::support::store::{Store, inside};
+use crate::history::{Call, History, Op, Outcome, Reply};
+use crate::store::{Store, inside};
 
 const SOURCE: &str =
     "etcd API guarantees: KV operations are atomic, durable, strictly serializable";
 
 /// The cause of a revision.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Writer<'h> {
+pub enum Writer<'h> {
     Call(&'h Call),
     /// The expiry of this lease.
     Expiry(i64),
 }
 
 /// The cause of each revision, as far as it is known.
-pub(crate) type Writers<'h> = BTreeMap<i64, Writer<'h>>;
+pub type Writers<'h> = BTreeMap<i64, Writer<'h>>;
 
 /// Checks all writes, and returns the cause of each revision.
-pub(crate) fn check_history<'h>(
-    history: &'h History,
-    timeline: &Timeline,
-) -> (Writers<'h>, Verdict) {
+pub fn check_history<'h>(history: &'h History, timeline: &Timeline) -> (Writers<'h>, Verdict) {
     let seen = Seen::of(history);
     let mut search = Search::new(history, timeline, &seen);
     search.run();
@@ -64,14 +61,14 @@ pub(crate) fn check_history<'h>(
 }
 
 /// The highest revision known to any client, over time.
-pub(crate) struct Seen {
+pub struct Seen {
     /// Pairs of a time and the highest revision known at that time. Both values are ascending.
     known: Vec<(Duration, i64)>,
 }
 
 impl Seen {
     /// Collects the revisions from replies and watchers.
-    pub(crate) fn of(history: &History) -> Seen {
+    pub fn of(history: &History) -> Seen {
         let replies =
             history.calls.iter().filter_map(|call| Some((call.returned_at, call.revision()?)));
         let streams = history.watches.iter().flat_map(|watched| &watched.streams);
@@ -92,7 +89,7 @@ impl Seen {
     }
 
     /// The highest revision that any client knew before `time`.
-    pub(crate) fn before(&self, time: Duration) -> i64 {
+    pub fn before(&self, time: Duration) -> i64 {
         match self.known.partition_point(|(at, _)| *at < time) {
             0 => 0,
             count => self.known[count - 1].1,
@@ -100,14 +97,14 @@ impl Seen {
     }
 
     /// The first time at which any client knew `revision` or a later revision.
-    pub(crate) fn first(&self, revision: i64) -> Option<Duration> {
+    pub fn first(&self, revision: i64) -> Option<Duration> {
         let at = self.known.partition_point(|(_, known)| *known < revision);
         self.known.get(at).map(|(at, _)| *at)
     }
 }
 
 /// Whether a reply reports a change.
-pub(crate) fn changed(reply: &Reply) -> bool {
+pub fn changed(reply: &Reply) -> bool {
     match reply {
         Reply::Put(_) => true,
         Reply::Delete(reply) => reply.deleted > 0,
@@ -127,7 +124,7 @@ fn txn_changed(reply: &TxnResponse) -> bool {
 }
 
 /// The reply without its headers.
-pub(crate) fn bare(reply: &Reply) -> Reply {
+pub fn bare(reply: &Reply) -> Reply {
     let mut reply = reply.clone();
     match &mut reply {
         Reply::Range(reply) => reply.header = None,

@@ -10,13 +10,13 @@ use std::collections::BTreeMap;
 use super::revisions::{Seen, bare};
 use super::timeline::Timeline;
 use super::{Verdict, Violation, show};
-use crate::support::history::{Call, History, Op, Outcome, Reply};
+use crate::history::{Call, History, Op, Outcome, Reply};
 
 const SOURCE: &str =
     "etcd API guarantees: a read shows the store at one revision, which may be old";
 
 /// Checks all reads.
-pub(crate) fn check_history(history: &History, timeline: &Timeline) -> Verdict {
+pub fn check_history(history: &History, timeline: &Timeline) -> Verdict {
     let mut verdict = Verdict::default();
     let mut reads = BTreeMap::<i64, Vec<&Call>>::new();
     for call in &history.calls {
@@ -26,7 +26,7 @@ pub(crate) fn check_history(history: &History, timeline: &Timeline) -> Verdict {
     }
     let count: usize = reads.values().map(Vec::len).sum();
     let mut store = timeline.start();
-    let mut check = |store: &crate::support::store::Store, calls: Vec<&Call>| {
+    let mut check = |store: &crate::store::Store, calls: Vec<&Call>| {
         for call in calls {
             let wanted = store.run(&call.op).map(|(reply, _)| reply);
             let reply = call.outcome.reply().map(bare);

@@ -7,38 +7,38 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use quorate::pb::mvccpb::{Event, KeyValue};
+use quorate_proto::mvccpb::{Event, KeyValue};
 
 use super::{Verdict, Violation, show};
-use crate::support::history::{Base, History, WatchedStream};
-use crate::support::store::{Pairs, Store};
+use crate::history::{Base, History, WatchedStream};
+use crate::store::{Pairs, Store};
 
 const SOURCE: &str = "etcd API guarantees: a revision for each change, events ordered and complete";
 
 /// All changes since the start of the run.
 #[derive(Debug, Default)]
-pub(crate) struct Timeline {
+pub struct Timeline {
     base: Base,
     /// The changes of each revision, in order, without previous pairs.
     events: BTreeMap<i64, Vec<Event>>,
 }
 
 /// Whether this watcher receives all changes of the store, and never gets a revision in fragments.
-pub(crate) fn sees_all(stream: &WatchedStream) -> bool {
+pub fn sees_all(stream: &WatchedStream) -> bool {
     let request = &stream.request;
     let is_all = request.key.is_empty() || request.key[..] == *b"\0";
     is_all && request.range_end[..] == *b"\0" && request.filters.is_empty() && !request.fragment
 }
 
 /// The key and the revision of an event.
-pub(crate) fn parts(event: &Event) -> (&Bytes, i64) {
+pub fn parts(event: &Event) -> (&Bytes, i64) {
     let kv = event.kv.as_ref().expect("an event has a pair");
     (&kv.key, kv.mod_revision)
 }
 
 impl Timeline {
     /// Merges what the watchers of `history` received, and reports contradictions between them.
-    pub(crate) fn of(history: &History) -> (Timeline, Verdict) {
+    pub fn of(history: &History) -> (Timeline, Verdict) {
         let mut timeline = Timeline { base: history.base.clone(), events: BTreeMap::new() };
         let mut verdict = Verdict::default();
         let streams = history.watches.iter().flat_map(|watched| &watched.streams);
@@ -110,18 +110,18 @@ impl Timeline {
     }
 
     /// The last revision.
-    pub(crate) fn last(&self) -> i64 {
+    pub fn last(&self) -> i64 {
         self.events.last_key_value().map_or(self.base.revision, |(revision, _)| *revision)
     }
 
     /// The store at the start of the run.
-    pub(crate) fn start(&self) -> Store {
+    pub fn start(&self) -> Store {
         let pairs = self.base.kvs.iter().map(|kv| (kv.key.clone(), kv.clone())).collect();
         Store { revision: self.base.revision, pairs }
     }
 
     /// The changes by revision.
-    pub(crate) fn events(&self) -> &BTreeMap<i64, Vec<Event>> {
+    pub fn events(&self) -> &BTreeMap<i64, Vec<Event>> {
         &self.events
     }
 }

@@ -8,19 +8,19 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
-use quorate::pb::etcdserverpb::WatchResponse;
-use quorate::pb::mvccpb::{Event, KeyValue};
+use quorate_proto::etcdserverpb::WatchResponse;
+use quorate_proto::mvccpb::{Event, KeyValue};
 
 use super::timeline::{Timeline, parts};
 use super::{Verdict, Violation, show};
-use crate::support::history::{History, Op, WatchedStream};
-use crate::support::store::inside;
+use crate::history::{History, Op, WatchedStream};
+use crate::store::inside;
 
 const SOURCE: &str =
     "etcd API guarantees: watches are ordered, unique, reliable, atomic, resumable, bookmarkable";
 
 /// Checks all watchers.
-pub(crate) fn check_history(history: &History, timeline: &Timeline) -> Verdict {
+pub fn check_history(history: &History, timeline: &Timeline) -> Verdict {
     let checker = Checker { timeline, prevs: prevs(timeline), compacted: compacted(history) };
     let mut verdict = Verdict::default();
     let mut events = 0;
@@ -53,7 +53,7 @@ fn name(stream: &WatchedStream) -> String {
 ///
 /// If `response` reports that the watcher's next revision was compacted, the watcher skips ahead to the compact
 /// revision.
-pub(crate) fn advance(floor: i64, response: &WatchResponse) -> i64 {
+pub fn advance(floor: i64, response: &WatchResponse) -> i64 {
     let header = response.header.as_ref().map_or(0, |header| header.revision);
     match response {
         WatchResponse { compact_revision, .. } if *compact_revision > 0 => {

@@ -23,7 +23,7 @@ const MESSAGE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The next event of a call.
 #[derive(Clone, Debug)]
-pub(crate) enum Next {
+pub enum Next {
     Message(Bytes),
     /// The status after the last message. It is returned again by every later read.
     End(Status),
@@ -33,11 +33,11 @@ pub(crate) enum Next {
 
 /// One call of a case.
 #[derive(Debug)]
-pub(crate) struct Call {
+pub struct Call {
     /// How its responses are printed.
-    pub(crate) shape: Shape,
+    pub shape: Shape,
     /// What its watchers have received so far.
-    pub(crate) watched: WatchLog,
+    pub watched: WatchLog,
     requests: Option<UnboundedSender<Bytes>>,
     answers: UnboundedReceiver<Result<Bytes, Status>>,
     put_back: VecDeque<Bytes>,
@@ -47,7 +47,7 @@ pub(crate) struct Call {
 
 impl Call {
     /// Starts a call of the method `path`; requests are sent with [`Call::send`].
-    pub(crate) fn open(client: &Client, path: &str, metadata: &[Metadata], shape: Shape) -> Call {
+    pub fn open(client: &Client, path: &str, metadata: &[Metadata], shape: Shape) -> Call {
         let (requests, mut queue) = unbounded_channel();
         let (answer, answers) = unbounded_channel();
         let mut client = client.clone();
@@ -73,33 +73,33 @@ impl Call {
     }
 
     /// Sends one message, unless the call has ended.
-    pub(crate) fn send(&self, message: Bytes) {
+    pub fn send(&self, message: Bytes) {
         let requests = self.requests.as_ref().expect("a case does not send after `close`");
         requests.send(message).ok();
     }
 
     /// Closes the client's half of the call.
-    pub(crate) fn close(&mut self) {
+    pub fn close(&mut self) {
         self.requests = None;
     }
 
     /// Whether both halves are open, as far as the client knows.
-    pub(crate) fn is_open(&self) -> bool {
+    pub fn is_open(&self) -> bool {
         self.requests.is_some() && self.end.is_none()
     }
 
     /// Whether the case has read everything, including the end.
-    pub(crate) fn has_ended(&self) -> bool {
+    pub fn has_ended(&self) -> bool {
         self.end.is_some() && self.put_back.is_empty()
     }
 
     /// Waits for the next message or the end.
-    pub(crate) async fn next(&mut self) -> Next {
+    pub async fn next(&mut self) -> Next {
         self.next_within(MESSAGE_TIMEOUT).await
     }
 
     /// As [`Call::next`], with another timeout.
-    pub(crate) async fn next_within(&mut self, limit: Duration) -> Next {
+    pub async fn next_within(&mut self, limit: Duration) -> Next {
         if let Some(message) = self.put_back.pop_front() {
             return Next::Message(message);
         }
@@ -118,7 +118,7 @@ impl Call {
     }
 
     /// The next message or the end, if it has already arrived.
-    pub(crate) fn next_now(&mut self) -> Next {
+    pub fn next_now(&mut self) -> Next {
         if let Some(message) = self.put_back.pop_front() {
             return Next::Message(message);
         }
@@ -133,14 +133,14 @@ impl Call {
     }
 
     /// Puts `messages` back, so that the next reads return them in this order, before any other message.
-    pub(crate) fn put_back(&mut self, messages: Vec<Bytes>) {
+    pub fn put_back(&mut self, messages: Vec<Bytes>) {
         for message in messages.into_iter().rev() {
             self.put_back.push_front(message);
         }
     }
 
     /// Whether a message or the end of the call has arrived. The message stays unread.
-    pub(crate) fn has_answered(&mut self) -> bool {
+    pub fn has_answered(&mut self) -> bool {
         match self.next_now() {
             Next::Message(message) => {
                 self.put_back(vec![message]);

@@ -18,33 +18,33 @@ use tonic::metadata::{AsciiMetadataKey, AsciiMetadataValue};
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status};
 
-use crate::support::client::http_get;
+use crate::client::http_get;
 
 /// One metadata entry of a request.
-pub(crate) type Metadata = (String, Bytes);
+pub type Metadata = (String, Bytes);
 
 /// A response at the HTTP level.
 #[derive(Clone, Debug)]
-pub(crate) struct HttpAnswer {
-    pub(crate) status: StatusCode,
+pub struct HttpAnswer {
+    pub status: StatusCode,
     /// Headers and trailers combined.
-    pub(crate) fields: HeaderMap,
-    pub(crate) body: Bytes,
+    pub fields: HeaderMap,
+    pub body: Bytes,
 }
 
 /// A connection to one member.
 #[derive(Clone, Debug)]
-pub(crate) struct Client {
+pub struct Client {
     endpoint: String,
     channel: Channel,
     grpc: Grpc<Channel>,
     /// The default token, for requests that do not set the metadata `token` themselves.
-    pub(crate) token: Option<Bytes>,
+    pub token: Option<Bytes>,
 }
 
 impl Client {
     /// Connects to `endpoint`, a URL.
-    pub(crate) async fn connect(endpoint: &str) -> Client {
+    pub async fn connect(endpoint: &str) -> Client {
         let channel = Endpoint::from_shared(endpoint.to_owned())
             .expect("an endpoint is a URL")
             .connect()
@@ -55,7 +55,7 @@ impl Client {
     }
 
     /// The values of the member's metrics `names`; 0 for a missing one.
-    pub(crate) async fn metrics(&self, names: &[String]) -> Vec<f64> {
+    pub async fn metrics(&self, names: &[String]) -> Vec<f64> {
         let text = http_get(&self.endpoint, "/metrics").await;
         let value = |name: &String| {
             let line = text.lines().find_map(|line| line.strip_prefix(&**name)?.strip_prefix(' '));
@@ -65,7 +65,7 @@ impl Client {
     }
 
     /// The URL of the member.
-    pub(crate) fn endpoint(&self) -> &str {
+    pub fn endpoint(&self) -> &str {
         &self.endpoint
     }
 
@@ -73,7 +73,7 @@ impl Client {
     ///
     /// # Errors
     /// A description of the error that broke the stream.
-    pub(crate) async fn http(
+    pub async fn http(
         &mut self,
         method: &str,
         path: &str,
@@ -103,7 +103,7 @@ impl Client {
     ///
     /// # Errors
     /// The status of the response if it is not OK.
-    pub(crate) async fn call(
+    pub async fn call(
         &mut self,
         path: &str,
         body: Bytes,
@@ -124,7 +124,7 @@ impl Client {
     ///
     /// # Errors
     /// The status of the response if it is not OK.
-    pub(crate) async fn exchange(
+    pub async fn exchange(
         &mut self,
         path: &str,
         messages: impl Stream<Item = Bytes> + Send + 'static,

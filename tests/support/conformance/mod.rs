@@ -100,14 +100,14 @@
 //! sends text, and `call` holds an open call. `print` formats responses. `session` runs one case, and `run` runs all
 //! cases. `table` writes tests/conformance.md.
 
-pub(crate) mod call;
-pub(crate) mod client;
-pub(crate) mod print;
-pub(crate) mod request;
-pub(crate) mod run;
-pub(crate) mod scope;
-pub(crate) mod script;
-pub(crate) mod session;
-pub(crate) mod table;
+pub mod call;
+pub mod client;
+pub mod print;
+pub mod request;
+pub mod run;
+pub mod scope;
+pub mod script;
+pub mod session;
+pub mod table;
 mod users;
-pub(crate) mod web;
+pub mod web;

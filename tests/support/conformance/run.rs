@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use prost::Message;
-use quorate::pb::etcdserverpb::{RangeRequest, RangeResponse};
+use quorate_proto::etcdserverpb::{RangeRequest, RangeResponse};
 use tonic::Code;
 
 use super::call::{Call, Next};
@@ -21,13 +21,13 @@ const CASE_SECONDS_MAX: u64 = 600;
 
 /// The output of one case.
 #[derive(Clone, Debug)]
-pub(crate) struct Outcome {
-    pub(crate) output: Vec<String>,
+pub struct Outcome {
+    pub output: Vec<String>,
 }
 
 /// A member that scripts are run against.
 #[derive(Debug)]
-pub(crate) struct Target {
+pub struct Target {
     client: Client,
     identity: Identity,
     nonce: u32,
@@ -36,7 +36,7 @@ pub(crate) struct Target {
 
 impl Target {
     /// Connects to `endpoint`. The cases of this run use keys and leases that no other run uses.
-    pub(crate) async fn connect(endpoint: &str) -> Target {
+    pub async fn connect(endpoint: &str) -> Target {
         let client = Client::connect(endpoint).await;
         // Keep the nonce below 2^31, so that the lease ids derived from it are positive.
         let nonce = fastrand::u32(1..1 << 31);
@@ -47,7 +47,7 @@ impl Target {
     ///
     /// # Errors
     /// The reason why the server cannot run the topic.
-    pub(crate) async fn run(&mut self, topic: &Topic) -> Result<Vec<Outcome>, String> {
+    pub async fn run(&mut self, topic: &Topic) -> Result<Vec<Outcome>, String> {
         if topic.needs_fresh_store() && self.revision().await != 1 {
             return Err("the store is not fresh".to_owned());
         }
@@ -99,7 +99,7 @@ impl Target {
 }
 
 /// The differences between the expected and the actual lines; empty if there are none.
-pub(crate) fn difference(topic: &Topic, case: &Case, came: &[String]) -> String {
+pub fn difference(topic: &Topic, case: &Case, came: &[String]) -> String {
     let expected = case.expected();
     if expected == came {
         return String::new();

@@ -21,7 +21,7 @@ const PRINTED_RUN_MAX: usize = 20;
 
 /// The names and numbers that are relative to one case.
 #[derive(Clone, Debug)]
-pub(crate) struct Scope {
+pub struct Scope {
     prefix: Vec<u8>,
     base: i64,
     leases: i64,
@@ -37,7 +37,7 @@ impl Scope {
     /// The scope of case `number` in the run `nonce`. `base` is the store's revision at the start of the case.
     ///
     /// The prefix always has the same length, so that error messages that contain sizes are the same in every run.
-    pub(crate) fn new(nonce: u32, number: u32, base: i64) -> Scope {
+    pub fn new(nonce: u32, number: u32, base: i64) -> Scope {
         let prefix = format!("{nonce:08x}/{number:04}/").into_bytes();
         let leases = (i64::from(nonce) << 20) + i64::from(number) * LEASES_PER_CASE;
         let chosen = RefCell::default();
@@ -46,7 +46,7 @@ impl Scope {
     }
 
     /// Parses a key: `/a` is below the prefix of this case, any other key is used unchanged.
-    pub(crate) fn key(&self, text: &str) -> Bytes {
+    pub fn key(&self, text: &str) -> Bytes {
         match text.strip_prefix('/') {
             Some(rest) => [self.prefix.as_slice(), &self.bytes(rest)].concat().into(),
             None => self.bytes(text),
@@ -54,13 +54,13 @@ impl Scope {
     }
 
     /// The key that the runner puts for the fence at the end of a case. No script can write this key.
-    pub(crate) fn fence_key(&self) -> Bytes {
+    pub fn fence_key(&self) -> Bytes {
         [b"fence/", self.prefix.as_slice()].concat().into()
     }
 
     /// Parses a value or other bytes. A final `{L1}` is replaced by the id of that lease in hexadecimal digits, as at
     /// the end of lock and election keys.
-    pub(crate) fn bytes(&self, text: &str) -> Bytes {
+    pub fn bytes(&self, text: &str) -> Bytes {
         let named = text.strip_suffix('}').and_then(|text| text.rsplit_once('{'));
         match named.filter(|(_, lease)| lease.starts_with(['L', 'N'])) {
             Some((text, lease)) => {
@@ -72,7 +72,7 @@ impl Scope {
     }
 
     /// Parses a number: decimal, `max`, `min`, `rev`, `rev+N`, `rev-N`, `LN`, `NN`, `MN` or `own`.
-    pub(crate) fn number(&self, text: &str) -> i64 {
+    pub fn number(&self, text: &str) -> i64 {
         let decimal = |text: &str| -> i64 {
             text.parse().unwrap_or_else(|_| panic!("`{text}` is not a number"))
         };
@@ -104,17 +104,17 @@ impl Scope {
     }
 
     /// Assigns the next name `M1`, `M2`… to an added member.
-    pub(crate) fn learn_member(&self, id: u64) {
+    pub fn learn_member(&self, id: u64) {
         self.members.borrow_mut().push(id);
     }
 
     /// Assigns the name `own` to the member that responds.
-    pub(crate) fn learn_own(&self, id: u64) {
+    pub fn learn_own(&self, id: u64) {
         self.own.set(id);
     }
 
     /// Assigns the next name `N1`, `N2`… to a lease whose id was chosen by the server.
-    pub(crate) fn learn_lease(&self, lease: i64) {
+    pub fn learn_lease(&self, lease: i64) {
         let mut chosen = self.chosen.borrow_mut();
         if lease > 0 && self.number_of(lease).is_none() && !chosen.contains(&lease) {
             chosen.push(lease);
@@ -122,7 +122,7 @@ impl Scope {
     }
 
     /// Every lease that the case may have granted.
-    pub(crate) fn all_leases(&self) -> Vec<i64> {
+    pub fn all_leases(&self) -> Vec<i64> {
         let given = (1..LEASES_PER_CASE).map(|number| self.leases + number);
         given.chain(self.chosen.borrow().iter().copied()).collect()
     }
@@ -134,7 +134,7 @@ impl Scope {
     }
 
     /// Formats a key.
-    pub(crate) fn show_key(&self, key: &[u8]) -> String {
+    pub fn show_key(&self, key: &[u8]) -> String {
         match key.strip_prefix(self.prefix.as_slice()) {
             Some(rest) => {
                 self.show_lease_key(rest).unwrap_or_else(|| format!("/{}", show_bytes(rest)))
@@ -145,13 +145,13 @@ impl Scope {
     }
 
     /// Formats a value.
-    pub(crate) fn show_value(&self, value: &[u8]) -> String {
+    pub fn show_value(&self, value: &[u8]) -> String {
         format!("\"{}\"", show_bytes(value))
     }
 
     /// Formats a revision relative to the start of the case. Revisions of 0 and below have special meanings and stay
     /// absolute.
-    pub(crate) fn show_revision(&self, revision: i64) -> String {
+    pub fn show_revision(&self, revision: i64) -> String {
         if revision <= 0 {
             return revision.to_string();
         }
@@ -159,7 +159,7 @@ impl Scope {
     }
 
     /// Formats a compact revision. A compact revision from before the start of the case is shown as `earlier`.
-    pub(crate) fn show_compact_revision(&self, revision: i64) -> String {
+    pub fn show_compact_revision(&self, revision: i64) -> String {
         if (1..=self.base).contains(&revision) {
             return "earlier".to_owned();
         }
@@ -178,7 +178,7 @@ impl Scope {
     }
 
     /// Formats a lease id.
-    pub(crate) fn show_lease(&self, lease: i64) -> String {
+    pub fn show_lease(&self, lease: i64) -> String {
         if let Some(number) = self.number_of(lease) {
             return format!("L{number}");
         }
@@ -207,7 +207,7 @@ fn unescape(text: &str) -> Vec<u8> {
 
 /// Formats bytes so that [`unescape`] can parse them again. The exception is a long value whose bytes are not all
 /// equal: only its length is printed.
-pub(crate) fn show_bytes(bytes: &[u8]) -> String {
+pub fn show_bytes(bytes: &[u8]) -> String {
     let uniform = bytes.windows(2).all(|pair| pair[0] == pair[1]);
     if bytes.len() > PRINTED_RUN_MAX && uniform {
         return format!("{}*{}", show_bytes(&bytes[..1]), bytes.len());
@@ -219,7 +219,7 @@ pub(crate) fn show_bytes(bytes: &[u8]) -> String {
 }
 
 /// Formats bytes as text; only bytes that are not printable ASCII are escaped.
-pub(crate) fn show_text(bytes: &[u8]) -> String {
+pub fn show_text(bytes: &[u8]) -> String {
     let show = |&byte: &u8| match byte {
         0x20..=0x7e => char::from(byte).to_string(),
         _ => format!("\\x{byte:02x}"),

@@ -19,39 +19,39 @@ const NEEDS_METHOD: &str = "# needs: method ";
 
 /// One script file.
 #[derive(Clone, Debug)]
-pub(crate) struct Topic {
+pub struct Topic {
     /// The path of the file.
-    pub(crate) path: PathBuf,
+    pub path: PathBuf,
     /// The comment block at the start of the file.
-    pub(crate) head: Vec<String>,
-    pub(crate) cases: Vec<Case>,
+    pub head: Vec<String>,
+    pub cases: Vec<Case>,
 }
 
 /// One block of a script: a name, requests, and the response of a real etcd.
 #[derive(Clone, Debug)]
-pub(crate) struct Case {
+pub struct Case {
     /// The line number at which the case starts, from 1.
-    pub(crate) line: usize,
+    pub line: usize,
     /// Comments and requests, as written in the file.
-    pub(crate) source: Vec<String>,
+    pub source: Vec<String>,
     /// The response of etcd.
-    pub(crate) recorded: Vec<String>,
+    pub recorded: Vec<String>,
     /// The response of Quorate, if it differs on purpose.
-    pub(crate) deviation: Option<Deviation>,
+    pub deviation: Option<Deviation>,
 }
 
 /// A deliberate difference from etcd.
 #[derive(Clone, Debug)]
-pub(crate) struct Deviation {
+pub struct Deviation {
     /// The reason, as shown in the compatibility table.
-    pub(crate) reason: String,
+    pub reason: String,
     /// The response of Quorate.
-    pub(crate) output: Vec<String>,
+    pub output: Vec<String>,
 }
 
 impl Topic {
     /// All topics below `folder`, sorted by path. Topics that need a fresh store are moved to the front.
-    pub(crate) fn load_all(folder: &Path) -> Vec<Topic> {
+    pub fn load_all(folder: &Path) -> Vec<Topic> {
         let mut topics: Vec<Topic> =
             script_paths(folder).iter().map(|path| Topic::load(path)).collect();
         topics.sort_by_key(|topic| (!topic.needs_fresh_store(), topic.path.clone()));
@@ -74,25 +74,25 @@ impl Topic {
     }
 
     /// The title of the topic, from the first line of the file.
-    pub(crate) fn title(&self) -> &str {
+    pub fn title(&self) -> &str {
         self.head[0].trim_start_matches('#').trim()
     }
 
     /// Whether the cases hold only at revision 1.
-    pub(crate) fn needs_fresh_store(&self) -> bool {
+    pub fn needs_fresh_store(&self) -> bool {
         self.head.iter().any(|line| line == NEEDS_FRESH)
     }
 
     /// The methods that the cases need, each with a message for probing it.
     ///
     /// If the server responds to any of these methods with Unimplemented, the run fails.
-    pub(crate) fn needed_methods(&self) -> Vec<(&str, &str)> {
+    pub fn needed_methods(&self) -> Vec<(&str, &str)> {
         let needs = self.head.iter().filter_map(|line| line.strip_prefix(NEEDS_METHOD));
         needs.map(|need| need.split_once(" body=").unwrap_or((need, ""))).collect()
     }
 
     /// Writes the file with the recorded responses of `self`.
-    pub(crate) fn save(&self) {
+    pub fn save(&self) {
         let mut text = self.head.join("\n");
         text.push('\n');
         for case in &self.cases {
@@ -128,17 +128,17 @@ impl Case {
     }
 
     /// The first comment.
-    pub(crate) fn name(&self) -> &str {
+    pub fn name(&self) -> &str {
         self.source[0].trim_start_matches('#').trim()
     }
 
     /// The request lines.
-    pub(crate) fn requests(&self) -> Vec<&str> {
+    pub fn requests(&self) -> Vec<&str> {
         self.source.iter().map(String::as_str).filter(|line| !line.starts_with('#')).collect()
     }
 
     /// The response expected from a Quorate server.
-    pub(crate) fn expected(&self) -> &[String] {
+    pub fn expected(&self) -> &[String] {
         self.deviation.as_ref().map_or(&self.recorded, |deviation| &deviation.output)
     }
 

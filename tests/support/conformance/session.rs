@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use prost::Message;
-use quorate::clock;
-use quorate::pb::etcdserverpb::{
+use quorate_proto::etcdserverpb::{
     LeaseKeepAliveRequest, LeaseRevokeRequest, PutRequest, RangeRequest, RangeResponse,
     WatchResponse,
 };
+use quorate_tasks::clock;
 use tonic::Status;
 
 use super::call::{Call, Next};
@@ -33,7 +33,7 @@ const SILENCE: Duration = Duration::from_millis(300);
 const FENCE_WATCHER: i64 = 1 << 40;
 
 /// A case in progress.
-pub(crate) struct Session<'a> {
+pub struct Session<'a> {
     client: &'a mut Client,
     scope: &'a Scope,
     printer: Printer<'a>,
@@ -47,7 +47,7 @@ pub(crate) struct Session<'a> {
 
 impl<'a> Session<'a> {
     /// A case that has not started.
-    pub(crate) fn new(
+    pub fn new(
         client: &'a mut Client,
         scope: &'a Scope,
         identity: &'a mut Identity,
@@ -59,7 +59,7 @@ impl<'a> Session<'a> {
     }
 
     /// Executes one line with the lines below it.
-    pub(crate) async fn run(&mut self, line: &str, below: &[String]) {
+    pub async fn run(&mut self, line: &str, below: &[String]) {
         let (word, rest) = line.split_once(' ').unwrap_or((line, ""));
         match word {
             "users" => {
@@ -355,7 +355,7 @@ impl<'a> Session<'a> {
     }
 
     /// Ends the case: prints the unread messages of its calls, and revokes its leases.
-    pub(crate) async fn finish(mut self) -> Vec<String> {
+    pub async fn finish(mut self) -> Vec<String> {
         if self.has_users {
             self.become_user("root").await;
         }

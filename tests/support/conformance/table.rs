@@ -15,7 +15,7 @@ const END: &str = "<!-- compatibility:end -->";
 
 /// One row of the table.
 #[derive(Clone, Debug)]
-pub(crate) struct Row {
+pub struct Row {
     title: String,
     cases: usize,
     agree: usize,
@@ -32,7 +32,7 @@ struct Note {
 
 impl Row {
     /// Compares the two runs of one topic.
-    pub(crate) fn compare(topic: &Topic, etcd: &[Outcome], quorate: &[Outcome]) -> Row {
+    pub fn compare(topic: &Topic, etcd: &[Outcome], quorate: &[Outcome]) -> Row {
         let mut row = Row {
             title: topic.title().to_owned(),
             cases: topic.cases.len(),
@@ -50,7 +50,7 @@ impl Row {
     }
 
     /// The row of a topic that could not be run against Quorate.
-    pub(crate) fn missing(topic: &Topic, reason: &str) -> Row {
+    pub fn missing(topic: &Topic, reason: &str) -> Row {
         Row {
             title: topic.title().to_owned(),
             cases: topic.cases.len(),
@@ -60,7 +60,7 @@ impl Row {
     }
 
     /// The number of cases with different results.
-    pub(crate) fn differ(&self) -> usize {
+    pub fn differ(&self) -> usize {
         self.cases - self.agree
     }
 }
@@ -79,7 +79,7 @@ fn note(case: &Case, ours: &Outcome) -> Note {
 /// Writes the table of `rows` between the markers of the page at `path`.
 ///
 /// If the file does not exist, it is created with nothing but the markers and the table.
-pub(crate) fn write(path: &Path, rows: &[Row]) {
+pub fn write(path: &Path, rows: &[Row]) {
     let text = fs::read_to_string(path).unwrap_or_else(|_| format!("{BEGIN}\n{END}\n"));
     let (before, rest) = text.split_once(BEGIN).expect("the page has the begin marker");
     let (_, after) = rest.split_once(END).expect("the page has the end marker");

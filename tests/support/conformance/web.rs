@@ -26,7 +26,7 @@ const LINE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// One request of a case.
 #[derive(Debug)]
-pub(crate) struct Web {
+pub struct Web {
     method: String,
     path: String,
     headers: Vec<(String, String)>,
@@ -38,7 +38,7 @@ pub(crate) struct Web {
 }
 
 #[derive(Debug)]
-pub(crate) struct WebAnswer {
+pub struct WebAnswer {
     status: StatusCode,
     headers: HeaderMap,
     body: String,
@@ -46,7 +46,7 @@ pub(crate) struct WebAnswer {
 
 impl Web {
     /// Parses `PATH [method=…] [lines=…] [brief] [header.NAME=VALUE] [BODY]`; lines below belong to the body.
-    pub(crate) fn read(line: &str, below: &[String], scope: &Scope) -> Web {
+    pub fn read(line: &str, below: &[String], scope: &Scope) -> Web {
         let (path, mut rest) = line.split_once(' ').unwrap_or((line, ""));
         let mut web = Web {
             method: "POST".to_owned(),
@@ -76,7 +76,7 @@ impl Web {
     }
 
     /// Sends the request to `endpoint` on a new connection.
-    pub(crate) async fn send(&self, endpoint: &str) -> WebAnswer {
+    pub async fn send(&self, endpoint: &str) -> WebAnswer {
         let address = endpoint.trim_start_matches("http://");
         let stream = TcpStream::connect(address).await.expect("a member listens");
         let (mut sender, connection) =
@@ -113,7 +113,7 @@ impl Web {
     }
 
     /// Formats `answer` as lines.
-    pub(crate) fn print(&self, answer: &WebAnswer, scope: &Scope) -> Vec<String> {
+    pub fn print(&self, answer: &WebAnswer, scope: &Scope) -> Vec<String> {
         let mut head = answer.status.as_u16().to_string();
         let headers = [
             "content-type",

@@ -8,16 +8,16 @@ use std::error::Error;
 use std::time::{Duration, Instant};
 
 use futures_util::stream;
-use quorate::clock;
-use quorate::pb::etcdserverpb::lease_client::LeaseClient;
-use quorate::pb::etcdserverpb::{WatchCreateRequest, WatchResponse};
+use quorate_proto::etcdserverpb::lease_client::LeaseClient;
+use quorate_proto::etcdserverpb::{WatchCreateRequest, WatchResponse};
+use quorate_tasks::clock;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{ConnectError, Response, Status};
 
-use crate::support::client;
-use crate::support::history::{Op, Outcome, Reply};
-use crate::support::watch::Watch;
-use crate::support::workload::{ClusterClient, WatchStream};
+use crate::client;
+use crate::history::{Op, Outcome, Reply};
+use crate::watch::Watch;
+use crate::workload::{ClusterClient, WatchStream};
 
 /// The error of a call that was never sent.
 const NO_CONNECTION: &str = "no connection";
@@ -32,7 +32,7 @@ const PROBES: u32 = 4;
 
 /// A client connection to the members at some endpoints.
 #[derive(Debug)]
-pub(crate) struct RealClient {
+pub struct RealClient {
     endpoints: Vec<String>,
     start: Instant,
     at: Cell<usize>,
@@ -42,7 +42,7 @@ pub(crate) struct RealClient {
 
 impl RealClient {
     /// A client that starts at member `at` modulo the number of members. Times are relative to `start`.
-    pub(crate) fn new(endpoints: &[String], at: usize, start: Instant) -> RealClient {
+    pub fn new(endpoints: &[String], at: usize, start: Instant) -> RealClient {
         let at = at % endpoints.len();
         let channel = RefCell::new(client::channel(&endpoints[at], DEADLINE));
         RealClient { endpoints: endpoints.to_vec(), start, at: Cell::new(at), channel }
@@ -140,7 +140,7 @@ fn was_never_sent(status: &Status) -> bool {
 }
 
 /// A watch stream to one member.
-pub(crate) struct RealWatch {
+pub struct RealWatch {
     /// `None` once it has ended.
     watch: Option<Watch>,
 }

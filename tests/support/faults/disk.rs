@@ -12,13 +12,13 @@ const GRAIN_BYTES: u64 = 64 << 10;
 
 /// A mounted disk. Dropping it unmounts it.
 #[derive(Debug)]
-pub(crate) struct Disk {
+pub struct Disk {
     mount_point: PathBuf,
 }
 
 impl Disk {
     /// Mounts a new disk of `mib` MiB, with all its files below `dir`. Returns the reason if that is not possible.
-    pub(crate) fn mount(dir: &Path, mib: u64) -> Result<Disk, String> {
+    pub fn mount(dir: &Path, mib: u64) -> Result<Disk, String> {
         let image = dir.join("image");
         let mount_point = dir.join("disk");
         fs::create_dir_all(&mount_point).expect("make a directory");
@@ -33,12 +33,12 @@ impl Disk {
     }
 
     /// The mount point.
-    pub(crate) fn mount_point(&self) -> &Path {
+    pub fn mount_point(&self) -> &Path {
         &self.mount_point
     }
 
     /// Allocates all space but about `left` bytes.
-    pub(crate) fn fill(&self, left: u64) {
+    pub fn fill(&self, left: u64) {
         for number in 0_u64.. {
             let all = statvfs(&self.mount_point).expect("a mounted disk reports its free space");
             let free = all.f_bavail * all.f_frsize;
@@ -57,12 +57,12 @@ impl Disk {
     }
 
     /// Whether [`Disk::fill`] has allocated space that is still in use.
-    pub(crate) fn is_filled(&self) -> bool {
+    pub fn is_filled(&self) -> bool {
         self.ballast().exists()
     }
 
     /// Frees the space that [`Disk::fill`] allocated; false if there is none.
-    pub(crate) fn free(&self) -> bool {
+    pub fn free(&self) -> bool {
         let was_full = self.is_filled();
         if was_full {
             fs::remove_dir_all(self.ballast()).expect("remove the ballast");

@@ -4,8 +4,8 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use quorate::clock;
-use quorate::pb::etcdserverpb::StatusRequest;
+use quorate_proto::etcdserverpb::StatusRequest;
+use quorate_tasks::clock;
 use rustix::process::Signal;
 use tempfile::TempDir;
 
@@ -13,9 +13,9 @@ use super::disk::Disk;
 use super::machine::{compile, is_root, scratch, sweep};
 use super::network::Network;
 use super::page::Page;
-use crate::support::client;
-use crate::support::server::{Launch, MemberAddresses, Server, program_under_test};
-use crate::support::skip::skip;
+use crate::client;
+use crate::server::{Launch, MemberAddresses, Server, program_under_test};
+use crate::skip::skip;
 
 /// Small segments and few retained entries, so that logs are purged and lagging members receive a snapshot.
 const FLAGS: [&str; 3] = [
@@ -41,10 +41,10 @@ const NO_SPACE_LINE: &str = "free some disk space";
 
 /// One member and its environment.
 #[derive(Debug)]
-pub(crate) struct Member {
-    pub(crate) server: Server,
-    pub(crate) page: Page,
-    pub(crate) disk: Option<Disk>,
+pub struct Member {
+    pub server: Server,
+    pub page: Page,
+    pub disk: Option<Disk>,
     /// Whether the member was stopped by the test, or exited for lack of disk space.
     is_down: bool,
     /// Whether the member was started and has not become ready yet.
@@ -55,27 +55,27 @@ pub(crate) struct Member {
 
 /// How members reacted to full disks.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct NoSpace {
+pub struct NoSpace {
     /// Members that reported a lack of space and kept running.
-    pub(crate) waited: usize,
+    pub waited: usize,
     /// Members that reported a lack of space and exited.
-    pub(crate) ended: usize,
+    pub ended: usize,
 }
 
 /// The members of one cluster. Dropping it kills the processes first, and then removes their disks and network.
 #[derive(Debug)]
-pub(crate) struct Fleet {
-    pub(crate) members: Vec<Member>,
+pub struct Fleet {
+    pub members: Vec<Member>,
     /// `None` without root.
-    pub(crate) network: Option<Network>,
-    pub(crate) no_space: NoSpace,
+    pub network: Option<Network>,
+    pub no_space: NoSpace,
     library: PathBuf,
     _scratch: TempDir,
 }
 
 impl Fleet {
     /// Starts a new cluster of `count` members and waits until all are ready.
-    pub(crate) async fn start(count: usize) -> Fleet {
+    pub async fn start(count: usize) -> Fleet {
         sweep();
         let scratch = scratch();
         let library = Page::library(scratch.path());
@@ -119,22 +119,22 @@ impl Fleet {
     }
 
     /// The client URLs of all members.
-    pub(crate) fn endpoints(&self) -> Vec<String> {
+    pub fn endpoints(&self) -> Vec<String> {
         self.members.iter().map(|member| member.server.endpoint().to_owned()).collect()
     }
 
     /// A command prefix that runs a program with the same clock shift and flush delays as the member `at`.
-    pub(crate) fn interposed(&self, at: usize) -> Vec<OsString> {
+    pub fn interposed(&self, at: usize) -> Vec<OsString> {
         self.members[at].page.within(&self.library)
     }
 
     /// The network. Panics if the fleet has no network, so only network faults may call this.
-    pub(crate) fn network(&mut self) -> &mut Network {
+    pub fn network(&mut self) -> &mut Network {
         self.network.as_mut().expect("this fault is only drawn where there is a network")
     }
 
     /// The member that most members report as the leader. Falls back to the first member if no member responds.
-    pub(crate) async fn leader(&self) -> usize {
+    pub async fn leader(&self) -> usize {
         let statuses = self.members.iter().map(|member| status(member.server.endpoint()));
         let answers = futures_util::future::join_all(statuses).await;
         let votes = |id: u64| answers.iter().flatten().filter(|(_, leader)| *leader == id).count();
@@ -146,7 +146,7 @@ impl Fleet {
     }
 
     /// Sends SIGKILL to the member; false if it was already down.
-    pub(crate) async fn kill(&mut self, at: usize) -> bool {
+    pub async fn kill(&mut self, at: usize) -> bool {
         self.check_exits();
         let member = &mut self.members[at];
         let was_up = !std::mem::replace(&mut member.is_down, true);
@@ -157,7 +157,7 @@ impl Fleet {
     }
 
     /// Sends SIGTERM to the member; false if it was already down.
-    pub(crate) fn terminate(&mut self, at: usize) -> bool {
+    pub fn terminate(&mut self, at: usize) -> bool {
         self.check_exits();
         let member = &mut self.members[at];
         let was_up = !std::mem::replace(&mut member.is_down, true);
@@ -168,7 +168,7 @@ impl Fleet {
     }
 
     /// Restarts the member if it is down; does not wait until it is ready.
-    pub(crate) async fn restart(&mut self, at: usize) {
+    pub async fn restart(&mut self, at: usize) {
         self.check_exits();
         let member = &mut self.members[at];
         if !member.is_down {
@@ -198,7 +198,7 @@ impl Fleet {
     }
 
     /// Pauses or resumes the process; false if it is down.
-    pub(crate) fn pause(&mut self, at: usize, is_paused: bool) -> bool {
+    pub fn pause(&mut self, at: usize, is_paused: bool) -> bool {
         self.check_exits();
         let member = &mut self.members[at];
         if !member.is_down {
@@ -209,7 +209,7 @@ impl Fleet {
 
     /// Allocates all space but `left` bytes on the member's disk; false if the member is down or has no disk of its
     /// own.
-    pub(crate) fn fill_disk(&mut self, at: usize, left: u64) -> bool {
+    pub fn fill_disk(&mut self, at: usize, left: u64) -> bool {
         let member = &mut self.members[at];
         let Some(disk) = member.disk.as_ref().filter(|_| !member.is_down) else { return false };
         member.had_full_disk = true;
@@ -218,7 +218,7 @@ impl Fleet {
     }
 
     /// Frees the space.
-    pub(crate) fn free_disk(&mut self, at: usize) {
+    pub fn free_disk(&mut self, at: usize) {
         self.check_exits();
         let member = &self.members[at];
         if let Some(disk) = &member.disk {
@@ -229,7 +229,7 @@ impl Fleet {
     }
 
     /// Panics if a member has exited for no valid reason.
-    pub(crate) fn check_exits(&mut self) {
+    pub fn check_exits(&mut self) {
         for (at, member) in self.members.iter_mut().enumerate() {
             let Some(status) = member.server.ended().filter(|_| !member.is_down) else { continue };
             // Reads the member's remaining output, whose last lines give the reason.
@@ -245,7 +245,7 @@ impl Fleet {
     }
 
     /// Ends all faults and waits until every member is ready.
-    pub(crate) async fn heal(&mut self) {
+    pub async fn heal(&mut self) {
         for at in 0..self.members.len() {
             self.pause(at, false);
             self.free_disk(at);
@@ -259,7 +259,7 @@ impl Fleet {
     }
 
     /// Starts all members that are down, and waits until every member is ready.
-    pub(crate) async fn until_ready(&mut self) {
+    pub async fn until_ready(&mut self) {
         for at in 0..self.members.len() {
             self.restart(at).await;
         }
@@ -271,7 +271,7 @@ impl Fleet {
     }
 
     /// The last log lines of all members, for the report of a violation.
-    pub(crate) fn recent_log(&self) -> String {
+    pub fn recent_log(&self) -> String {
         let words = self.members.iter().enumerate();
         words
             .map(|(at, member)| format!("-- member {at}:\n{}\n", member.server.recent_log()))

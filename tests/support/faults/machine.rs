@@ -16,23 +16,23 @@ use tempfile::TempDir;
 const PREFIX: &str = "quorate-faults-";
 
 /// Prefix of bridges. Their alias contains the process id.
-pub(crate) const BRIDGE_PREFIX: &str = "qo";
+pub const BRIDGE_PREFIX: &str = "qo";
 
 /// Prefix of the alias of a bridge; the process id follows.
-pub(crate) const ALIAS: &str = "quorate fault test of process ";
+pub const ALIAS: &str = "quorate fault test of process ";
 
 /// The prefix of names created by this process.
-pub(crate) fn own_prefix() -> String {
+pub fn own_prefix() -> String {
     format!("{PREFIX}{}-", std::process::id())
 }
 
 /// Creates a scratch directory. If this run is killed before it removes the directory, a later run removes it.
-pub(crate) fn scratch() -> TempDir {
+pub fn scratch() -> TempDir {
     tempfile::Builder::new().prefix(&own_prefix()).tempdir().expect("a scratch directory")
 }
 
 /// Runs a command to completion and returns its output, or a description of the error.
-pub(crate) fn run<S: AsRef<OsStr>>(words: &[S]) -> Result<String, String> {
+pub fn run<S: AsRef<OsStr>>(words: &[S]) -> Result<String, String> {
     let shown = || words.iter().map(|word| word.as_ref().display().to_string()).collect::<Vec<_>>();
     let (program, arguments) = words.split_first().expect("a command has a program");
     let output = Command::new(program).args(arguments).output();
@@ -45,12 +45,12 @@ pub(crate) fn run<S: AsRef<OsStr>>(words: &[S]) -> Result<String, String> {
 }
 
 /// As [`run`], with the command in one line, separated by spaces.
-pub(crate) fn run_line(line: &str) -> Result<String, String> {
+pub fn run_line(line: &str) -> Result<String, String> {
     run(&line.split(' ').collect::<Vec<_>>())
 }
 
 /// Compiles the C `source` with the compiler that also links Rust programs.
-pub(crate) fn compile(dir: &Path, name: &str, source: &str, flags: &[&str]) -> PathBuf {
+pub fn compile(dir: &Path, name: &str, source: &str, flags: &[&str]) -> PathBuf {
     let from = dir.join(format!("{name}.c"));
     let to = dir.join(name);
     fs::write(&from, source).expect("write a source file");
@@ -62,12 +62,12 @@ pub(crate) fn compile(dir: &Path, name: &str, source: &str, flags: &[&str]) -> P
 }
 
 /// Whether this process may make namespaces, links and mounts.
-pub(crate) fn is_root() -> bool {
+pub fn is_root() -> bool {
     rustix::process::geteuid().is_root()
 }
 
 /// Removes the remains of runs whose process no longer exists.
-pub(crate) fn sweep() {
+pub fn sweep() {
     if is_root() {
         sweep_namespaces();
         sweep_bridges();

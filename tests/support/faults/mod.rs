@@ -26,11 +26,11 @@
 //! Without root there are no namespaces and no small disks. Then the members use the loopback address, and the faults
 //! are limited to kills, pauses, restarts, clock jumps and slow flushes.
 
-pub(crate) mod connection;
-pub(crate) mod disk;
-pub(crate) mod fleet;
-pub(crate) mod machine;
-pub(crate) mod network;
-pub(crate) mod page;
-pub(crate) mod report;
-pub(crate) mod schedule;
+pub mod connection;
+pub mod disk;
+pub mod fleet;
+pub mod machine;
+pub mod network;
+pub mod page;
+pub mod report;
+pub mod schedule;

@@ -23,7 +23,7 @@ const PEER_PORT: u16 = 2380;
 
 /// The network of one fleet. Dropping it removes everything.
 #[derive(Debug)]
-pub(crate) struct Network {
+pub struct Network {
     /// The second and third byte of all IPv4 addresses in this network, chosen at random.
     subnet: (u8, u8),
     count: usize,
@@ -33,7 +33,7 @@ pub(crate) struct Network {
 
 /// How blocked packets appear to the sender.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Cut {
+pub enum Cut {
     /// Packets vanish.
     Silent,
     /// Sending fails at once.
@@ -42,12 +42,12 @@ pub(crate) enum Cut {
 
 /// The parameters of a bad link.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct LinkQuality {
-    pub(crate) delay_us: u64,
+pub struct LinkQuality {
+    pub delay_us: u64,
     /// Maximum additional delay. It reorders packets.
-    pub(crate) jitter_us: u64,
-    pub(crate) lost_permille: u64,
-    pub(crate) twice_permille: u64,
+    pub jitter_us: u64,
+    pub lost_permille: u64,
+    pub twice_permille: u64,
 }
 
 /// A running `wire` process. Dropping it kills the process and removes its routes.
@@ -66,7 +66,7 @@ impl Drop for Wire {
 
 impl Network {
     /// Creates a network for `count` members. Returns the reason if that is not possible.
-    pub(crate) fn build(count: usize, wire_program: PathBuf) -> Result<Network, String> {
+    pub fn build(count: usize, wire_program: PathBuf) -> Result<Network, String> {
         let mut problem = String::new();
         for _ in 0..SUBNETS_TRIED_MAX {
             // Pick a subnet from the address range that is reserved for network tests. The bridge is named after the
@@ -126,18 +126,18 @@ impl Network {
     }
 
     /// The member's client URL and peer URL.
-    pub(crate) fn urls(&self, member: usize) -> (String, String) {
+    pub fn urls(&self, member: usize) -> (String, String) {
         let address = self.address(member);
         (format!("http://{address}:{CLIENT_PORT}"), format!("http://{address}:{PEER_PORT}"))
     }
 
     /// The command prefix that runs a program in the member's namespace.
-    pub(crate) fn within(&self, member: usize) -> Vec<OsString> {
+    pub fn within(&self, member: usize) -> Vec<OsString> {
         vec!["nsenter".into(), format!("--net=/run/netns/{}", self.space(member)).into()]
     }
 
     /// Blocks packets from `from` to `to`, in this direction only.
-    pub(crate) fn cut(&self, from: usize, to: usize, how: Cut) {
+    pub fn cut(&self, from: usize, to: usize, how: Cut) {
         let space = self.space(from);
         let to = self.address(to);
         self.must(&match how {
@@ -151,7 +151,7 @@ impl Network {
     }
 
     /// Undoes [`Network::cut`].
-    pub(crate) fn join(&self, from: usize, to: usize) {
+    pub fn join(&self, from: usize, to: usize) {
         let space = self.space(from);
         let to = self.address(to);
         // One of these two commands fails, depending on the kind of cut.
@@ -160,20 +160,20 @@ impl Network {
     }
 
     /// Takes the member's link up or down.
-    pub(crate) fn set_link(&self, member: usize, is_in: bool) {
+    pub fn set_link(&self, member: usize, is_in: bool) {
         let state = if is_in { "up" } else { "down" };
         self.must(&format!("ip link set {} {state}", self.port(member)));
     }
 
     /// Sets whether the member's bridge port is isolated. Isolated members cannot reach each other, but can reach every
     /// other address.
-    pub(crate) fn isolate(&self, member: usize, is_isolated: bool) {
+    pub fn isolate(&self, member: usize, is_isolated: bool) {
         let state = if is_isolated { "on" } else { "off" };
         self.must(&format!("bridge link set dev {} isolated {state}", self.port(member)));
     }
 
     /// Limits the member's bandwidth to `kbit` kilobits per second; `None` removes the limit.
-    pub(crate) fn throttle(&self, member: usize, kbit: Option<u64>) {
+    pub fn throttle(&self, member: usize, kbit: Option<u64>) {
         let space = self.space(member);
         match kbit {
             Some(kbit) => self.must(&format!(
@@ -184,7 +184,7 @@ impl Network {
     }
 
     /// Routes packets from `from` to the members `to` over a bad link, until [`Network::repair`].
-    pub(crate) fn degrade(&mut self, from: usize, to: &[usize], quality: LinkQuality) {
+    pub fn degrade(&mut self, from: usize, to: &[usize], quality: LinkQuality) {
         self.repair(from);
         let LinkQuality { delay_us, jitter_us, lost_permille, twice_permille } = quality;
         let numbers = [delay_us, jitter_us, lost_permille, twice_permille, fastrand::u64(1..)];
@@ -210,12 +210,12 @@ impl Network {
     }
 
     /// Removes the member's bad link, if it has one.
-    pub(crate) fn repair(&mut self, from: usize) {
+    pub fn repair(&mut self, from: usize) {
         self.wires.retain(|wire| wire.from != from);
     }
 
     /// Ends all network faults.
-    pub(crate) fn heal(&mut self) {
+    pub fn heal(&mut self) {
         self.wires.clear();
         for from in 0..self.count {
             self.set_link(from, true);

@@ -17,19 +17,19 @@ const PAGE_BYTES: u64 = 24;
 
 /// The page of one member. It must not be truncated while a member runs.
 #[derive(Debug)]
-pub(crate) struct Page {
+pub struct Page {
     path: PathBuf,
     file: File,
 }
 
 impl Page {
     /// Compiles the library into `dir`.
-    pub(crate) fn library(dir: &Path) -> PathBuf {
+    pub fn library(dir: &Path) -> PathBuf {
         compile(dir, "interpose", include_str!("interpose.c"), &["-shared", "-fPIC"])
     }
 
     /// Creates a page with no clock shift and no flush delay.
-    pub(crate) fn new(dir: &Path) -> Page {
+    pub fn new(dir: &Path) -> Page {
         std::fs::create_dir_all(dir).expect("make a directory");
         let path = dir.join("page");
         let file = File::create(&path).expect("make a file");
@@ -38,7 +38,7 @@ impl Page {
     }
 
     /// The command prefix that loads `library` with this page into a program.
-    pub(crate) fn within(&self, library: &Path) -> Vec<OsString> {
+    pub fn within(&self, library: &Path) -> Vec<OsString> {
         let setting = |name: &str, path: &Path| {
             let mut setting = OsString::from(name);
             setting.push(path);
@@ -50,17 +50,17 @@ impl Page {
     }
 
     /// Shifts the wall clock by `milliseconds` relative to the machine's.
-    pub(crate) fn shift_clock(&self, milliseconds: i64) {
+    pub fn shift_clock(&self, milliseconds: i64) {
         self.write(CLOCK_AT, milliseconds * 1_000_000);
     }
 
     /// Delays every flush by `longer`.
-    pub(crate) fn slow_flushes(&self, longer: Duration) {
+    pub fn slow_flushes(&self, longer: Duration) {
         self.write(FLUSH_AT, i64::try_from(longer.as_nanos()).expect("not for years"));
     }
 
     /// The number of flushes that have been delayed so far, including flushes that are still in progress.
-    pub(crate) fn count_slow_flushes(&self) -> i64 {
+    pub fn count_slow_flushes(&self) -> i64 {
         let bytes = std::fs::read(&self.path).expect("read a page");
         let number = bytes[SLOW_FLUSHES_AT as usize..].first_chunk();
         i64::from_ne_bytes(*number.expect("the last number"))

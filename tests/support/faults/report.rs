@@ -7,35 +7,35 @@ use std::time::Duration;
 
 use super::fleet::NoSpace;
 use super::schedule::Kind;
-use crate::support::history::{Call, History, Op, Outcome};
+use crate::history::{Call, History, Op, Outcome};
 
 /// Maximum number of failure reasons that are listed.
 const REASONS_SHOWN: usize = 8;
 
 /// The statistics of one run.
 #[derive(Debug)]
-pub(crate) struct Report {
-    pub(crate) members: usize,
-    pub(crate) seed: u64,
+pub struct Report {
+    pub members: usize,
+    pub seed: u64,
     /// The duration of faults and load.
-    pub(crate) took: Duration,
-    pub(crate) phases: usize,
-    pub(crate) faults: BTreeMap<Kind, usize>,
-    pub(crate) no_space: NoSpace,
+    pub took: Duration,
+    pub phases: usize,
+    pub faults: BTreeMap<Kind, usize>,
+    pub no_space: NoSpace,
     /// The longest time from the end of all faults to a successful write at every member.
-    pub(crate) longest_recovery: Duration,
-    pub(crate) operations: BTreeMap<&'static str, Counts>,
+    pub longest_recovery: Duration,
+    pub operations: BTreeMap<&'static str, Counts>,
     /// The number of failures by error text.
-    pub(crate) reasons: BTreeMap<String, usize>,
-    pub(crate) watch_streams: usize,
-    pub(crate) events: usize,
+    pub reasons: BTreeMap<String, usize>,
+    pub watch_streams: usize,
+    pub events: usize,
     /// The longest time without an acknowledged write, even while faults were active, and when that time began.
-    pub(crate) longest_gap: (Duration, Duration),
+    pub longest_gap: (Duration, Duration),
 }
 
 /// The outcomes of the operations of one kind.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Counts {
+pub struct Counts {
     ok: usize,
     refused: usize,
     unsent: usize,
@@ -44,7 +44,7 @@ pub(crate) struct Counts {
 
 impl Report {
     /// Adds the calls of `history`.
-    pub(crate) fn read(&mut self, history: &History) {
+    pub fn read(&mut self, history: &History) {
         for call in &history.calls {
             let counts = self.operations.entry(kind(&call.op)).or_default();
             let (kind, text, count) = match &call.outcome {
@@ -69,7 +69,7 @@ impl Report {
 
 /// Whether a call is an acknowledged write that needed a majority. Keep-alives do not count, since a leader may answer
 /// them alone.
-pub(crate) fn is_acknowledged_write(call: &Call) -> bool {
+pub fn is_acknowledged_write(call: &Call) -> bool {
     let is_keep_alive = matches!(call.op, Op::KeepAlive(_));
     matches!(call.outcome, Outcome::Ok(_)) && call.op.writes() && !is_keep_alive
 }

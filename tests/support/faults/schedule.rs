@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use fastrand::Rng;
-use quorate::clock;
+use quorate_tasks::clock;
 
 use super::fleet::Fleet;
 use super::network::{Cut, LinkQuality};
@@ -18,7 +18,7 @@ const NOTICED_AFTER: Duration = Duration::from_millis(500);
 
 /// All kinds of faults.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Kind {
+pub enum Kind {
     /// kill -9 of the leader.
     KillLeader,
     /// kill -9 of another member.
@@ -55,7 +55,7 @@ pub(crate) enum Kind {
 
 impl Kind {
     /// All kinds that can be injected into a fleet.
-    pub(crate) fn all(has_network: bool) -> Vec<Kind> {
+    pub fn all(has_network: bool) -> Vec<Kind> {
         use Kind::*;
         let process = vec![KillLeader, KillFollower, KillAll, Pause, Restarts, ClockJump, SlowDisk];
         let rest = [Split, SplitRefused, OneWay, Partial, Flap, Delay, BadLink, SlowLink, FullDisk];
@@ -64,7 +64,7 @@ impl Kind {
     }
 
     /// Whether this fault leaves a majority of healthy members that can reach each other and their clients.
-    pub(crate) fn leaves_majority(self) -> bool {
+    pub fn leaves_majority(self) -> bool {
         self != Kind::KillAll
     }
 }
@@ -94,8 +94,8 @@ impl fmt::Display for Kind {
 
 /// One fault of a schedule.
 #[derive(Debug, Clone)]
-pub(crate) struct Fault {
-    pub(crate) kind: Kind,
+pub struct Fault {
+    pub kind: Kind,
     /// When the fault starts, relative to the start of the phase.
     at: Duration,
     /// The duration.
@@ -118,7 +118,7 @@ impl fmt::Display for Fault {
 }
 
 /// Draws the faults of one phase, so that each of `kinds` occurs within `span`.
-pub(crate) fn plan(rng: &mut Rng, members: usize, kinds: &[Kind], span: Duration) -> Vec<Fault> {
+pub fn plan(rng: &mut Rng, members: usize, kinds: &[Kind], span: Duration) -> Vec<Fault> {
     let mut faults = Vec::new();
     for &kind in kinds {
         let begin = span.mul_f64(0.4 * rng.f64() * f64::from(kinds.len() > 1));
@@ -166,23 +166,23 @@ enum Undo {
 
 /// Injects scheduled faults into a fleet, and counts them.
 #[derive(Debug)]
-pub(crate) struct Nemesis {
+pub struct Nemesis {
     start: Instant,
     rng: Rng,
     /// The number of injected faults per kind.
-    pub(crate) done: BTreeMap<Kind, usize>,
+    pub done: BTreeMap<Kind, usize>,
     /// The nemesis sets this flag to make the workload write a lot of data, so that a full disk has an effect.
     needs_bulk: Rc<Cell<bool>>,
 }
 
 impl Nemesis {
     /// A nemesis whose log lines show times since `start`.
-    pub(crate) fn new(start: Instant, rng: Rng, needs_bulk: Rc<Cell<bool>>) -> Nemesis {
+    pub fn new(start: Instant, rng: Rng, needs_bulk: Rc<Cell<bool>>) -> Nemesis {
         Nemesis { start, rng, done: BTreeMap::new(), needs_bulk }
     }
 
     /// Prints a line with the current time.
-    pub(crate) fn print(&self, text: impl fmt::Display) {
+    pub fn print(&self, text: impl fmt::Display) {
         eprintln!("{:8.2} s  {text}", (clock::now() - self.start).as_secs_f64());
     }
 
@@ -190,7 +190,7 @@ impl Nemesis {
     ///
     /// `goes_on` returns whether a write was acknowledged after a given time. If `goes_on` is given, each fault stays
     /// active until a write has succeeded despite the fault. Panics if no write succeeds within `outage_max`.
-    pub(crate) async fn run(
+    pub async fn run(
         &mut self,
         fleet: &mut Fleet,
         plan: Vec<Fault>,

@@ -19,7 +19,7 @@ const SECTOR_BYTES: u64 = 512;
 
 /// What a power loss does to changes that were not synced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Loss {
+pub enum Loss {
     /// All are lost.
     Everything,
     /// All survive, as if only the process had been killed.
@@ -32,7 +32,7 @@ pub(crate) enum Loss {
 
 impl Loss {
     /// Draws one at random.
-    pub(crate) fn draw(rng: &mut Rng) -> Loss {
+    pub fn draw(rng: &mut Rng) -> Loss {
         match rng.u8(..10) {
             0..3 => Loss::Everything,
             3 => Loss::Nothing,
@@ -82,11 +82,11 @@ impl Name {
 type Names = BTreeMap<PathBuf, Node>;
 
 /// The contents of a directory: `None` for subdirectories.
-pub(crate) type Image = BTreeMap<PathBuf, Option<Vec<u8>>>;
+pub type Image = BTreeMap<PathBuf, Option<Vec<u8>>>;
 
 /// A simulated disk: its durable state, and the changes that are not synced yet.
 #[derive(Clone, Debug)]
-pub(crate) struct Disk {
+pub struct Disk {
     root: PathBuf,
     files: Vec<File>,
     inodes: HashMap<u64, FileId>,
@@ -107,7 +107,7 @@ enum Synced {
 
 impl Disk {
     /// A disk on which everything below `root` is durable.
-    pub(crate) fn of(root: &Path) -> Disk {
+    pub fn of(root: &Path) -> Disk {
         let mut disk = Disk {
             root: root.to_owned(),
             files: Vec::new(),
@@ -141,7 +141,7 @@ impl Disk {
     }
 
     /// Applies the recorded changes. Syncs of paths for which `lies` returns true have no effect.
-    pub(crate) fn replay(&mut self, records: &[Record], lies: &dyn Fn(&Path) -> bool) {
+    pub fn replay(&mut self, records: &[Record], lies: &dyn Fn(&Path) -> bool) {
         for (at, record) in records.iter().enumerate() {
             if let Some(Record::Failed { bytes: done }) = records.get(at + 1) {
                 // A failed change has no effect; a short write wrote only its first bytes.
@@ -241,7 +241,7 @@ impl Disk {
     }
 
     /// The contents of the disk after a power loss at this point.
-    pub(crate) fn cut(&self, loss: Loss, rng: &mut Rng) -> Image {
+    pub fn cut(&self, loss: Loss, rng: &mut Rng) -> Image {
         let moment = rng.usize(..=self.next);
         let mut names = self.durable.clone();
         let chance = [0.1, 0.5, 0.9][rng.usize(..3)];
@@ -274,7 +274,7 @@ impl Disk {
 
     /// Panics unless the files below `root` match this model. A mismatch means that `file_layer.c` has missed a change.
     /// The last recorded change is exempt, because it may have been made only in part, or not at all.
-    pub(crate) fn assert_complete(&self, root: &Path, last: Option<&Record>) {
+    pub fn assert_complete(&self, root: &Path, last: Option<&Record>) {
         let expected = self.cut(Loss::Nothing, &mut Rng::with_seed(0));
         let found = read_image(root);
         let last_inode = match last {
@@ -385,7 +385,7 @@ fn tear(bytes: &mut Vec<u8>, at: u64, data: &[u8], rng: &mut Rng) {
 }
 
 /// Reads everything below `root`.
-pub(crate) fn read_image(root: &Path) -> Image {
+pub fn read_image(root: &Path) -> Image {
     let mut image = Image::new();
     let entries = fs::read_dir(root).unwrap_or_else(|error| panic!("list {root:?}: {error}"));
     for entry in entries {
@@ -402,7 +402,7 @@ pub(crate) fn read_image(root: &Path) -> Image {
 }
 
 /// Replaces everything below `root`.
-pub(crate) fn write_image(root: &Path, image: &Image) {
+pub fn write_image(root: &Path, image: &Image) {
     if root.exists() {
         fs::remove_dir_all(root).expect("remove what was there");
     }

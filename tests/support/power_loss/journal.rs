@@ -10,7 +10,7 @@ const HEAD_BYTES: usize = 32;
 
 /// One change made by the program. Files are identified by their inode, directories by their path.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Record {
+pub enum Record {
     /// Created an empty file.
     Create {
         path: PathBuf,
@@ -65,7 +65,7 @@ pub(crate) enum Record {
 /// Parses all complete records of `journal`. The journal may end with a partial record, whose change was never made.
 ///
 /// Panics if the program made a call that the layer does not support.
-pub(crate) fn parse(mut journal: &[u8]) -> Vec<Record> {
+pub fn parse(mut journal: &[u8]) -> Vec<Record> {
     let mut records = Vec::new();
     while let Some((head, rest)) = journal.split_at_checked(HEAD_BYTES) {
         let word = |at: usize| u32::from_le_bytes(head[at..at + 4].try_into().unwrap());

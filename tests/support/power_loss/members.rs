@@ -7,18 +7,18 @@ use std::time::Duration;
 
 use fastrand::Rng;
 use futures_util::future::join_all;
-use quorate::pb::etcdserverpb::request_op::Request;
-use quorate::pb::etcdserverpb::{CompactionRequest, RequestOp, TxnRequest};
+use quorate_proto::etcdserverpb::request_op::Request;
+use quorate_proto::etcdserverpb::{CompactionRequest, RequestOp, TxnRequest};
 use rustix::process::Signal;
 use tempfile::TempDir;
 
 use super::SimulatedDisk;
 use super::disk::Loss;
-use crate::support::client::{channel, get, kv, put, read_all, revision};
-use crate::support::server::{Launch, MemberAddresses, Server, program_under_test};
+use crate::client::{channel, get, kv, put, read_all, revision};
+use crate::server::{Launch, MemberAddresses, Server, program_under_test};
 
 /// Timeout for a member to start, to stop or to respond.
-pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
+pub const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Small segments and frequent snapshots, so that every kind of disk write occurs often.
 const FLAGS: [&str; 3] =
@@ -31,9 +31,9 @@ const SYNC_US_MAX: u32 = 4000;
 const CHURN_KEYS: usize = 30;
 
 /// A member with a simulated disk that can lose power.
-pub(crate) struct Member {
-    pub(crate) launch: Launch,
-    pub(crate) disk: SimulatedDisk,
+pub struct Member {
+    pub launch: Launch,
+    pub disk: SimulatedDisk,
     server: Option<Server>,
 }
 
@@ -58,30 +58,30 @@ impl Member {
     }
 
     /// Starts the member, without waiting until it is ready.
-    pub(crate) fn start(&mut self) {
+    pub fn start(&mut self) {
         self.server = Some(Server::launch(self.launch.clone()));
     }
 
     /// The process, which may have exited.
-    pub(crate) fn running(&mut self) -> &mut Server {
+    pub fn running(&mut self) -> &mut Server {
         self.server.as_mut().expect("it was started")
     }
 
     /// The URL that clients use.
-    pub(crate) fn endpoint(&self) -> String {
+    pub fn endpoint(&self) -> String {
         self.launch.addresses.client_url.clone()
     }
 }
 
 /// Members that lose power together.
-pub(crate) struct Cluster {
-    pub(crate) members: Vec<Member>,
+pub struct Cluster {
+    pub members: Vec<Member>,
     scratch: TempDir,
 }
 
 impl Cluster {
     /// `count` members of a new cluster, none of them started.
-    pub(crate) fn new(count: usize, rng: &mut Rng) -> Cluster {
+    pub fn new(count: usize, rng: &mut Rng) -> Cluster {
         let scratch = tempfile::tempdir().expect("a scratch directory");
         let all_addresses: Vec<MemberAddresses> =
             (1..=count).map(|number| MemberAddresses::free(&format!("member{number}"))).collect();
@@ -94,19 +94,19 @@ impl Cluster {
     }
 
     /// The client URLs of all members.
-    pub(crate) fn endpoints(&self) -> Vec<String> {
+    pub fn endpoints(&self) -> Vec<String> {
         self.members.iter().map(Member::endpoint).collect()
     }
 
     /// Starts the members of `which` in a random order.
-    pub(crate) fn start(&mut self, which: &[usize], rng: &mut Rng) {
+    pub fn start(&mut self, which: &[usize], rng: &mut Rng) {
         let mut order = which.to_vec();
         rng.shuffle(&mut order);
         order.iter().for_each(|&at| self.members[at].start());
     }
 
     /// Waits until the members of `which` are ready; panics if one refuses to start.
-    pub(crate) async fn ready(&mut self, which: &[usize]) -> Vec<String> {
+    pub async fn ready(&mut self, which: &[usize]) -> Vec<String> {
         let members = self.members.iter_mut().enumerate().filter(|(at, _)| which.contains(at));
         join_all(members.map(|(_, member)| member.running().until_ready())).await;
         let endpoints: Vec<String> = which.iter().map(|&at| self.members[at].endpoint()).collect();
@@ -117,7 +117,7 @@ impl Cluster {
     }
 
     /// Kills all running members at once. Panics if any member has refused to start or has already exited.
-    pub(crate) async fn kill(&mut self) {
+    pub async fn kill(&mut self) {
         let mut running: Vec<&mut Server> =
             self.members.iter_mut().filter_map(|member| member.server.as_mut()).collect();
         for server in &mut running {
@@ -134,12 +134,12 @@ impl Cluster {
     }
 
     /// Applies a power loss to the disks of the killed members; returns what each one lost.
-    pub(crate) fn cut(&mut self, rng: &mut Rng) -> Vec<Loss> {
+    pub fn cut(&mut self, rng: &mut Rng) -> Vec<Loss> {
         self.cut_to(Loss::draw, rng)
     }
 
     /// As [`Cluster::cut`], with `draw` choosing what is lost.
-    pub(crate) fn cut_to(&mut self, draw: fn(&mut Rng) -> Loss, rng: &mut Rng) -> Vec<Loss> {
+    pub fn cut_to(&mut self, draw: fn(&mut Rng) -> Loss, rng: &mut Rng) -> Vec<Loss> {
         let killed = self.members.iter_mut().filter(|member| member.server.is_some());
         let cut = killed.map(|member| {
             let loss = draw(rng);
@@ -161,7 +161,7 @@ impl Drop for Cluster {
 }
 
 /// Waits until a linearizable read at `endpoint` succeeds.
-pub(crate) async fn until_reads(endpoint: &str) {
+pub async fn until_reads(endpoint: &str) {
     let mut kv = kv(channel(endpoint, Duration::from_secs(5)));
     for _ in 0..200 {
         if kv.range(get("ready")).await.is_ok() {
@@ -174,7 +174,7 @@ pub(crate) async fn until_reads(endpoint: &str) {
 
 /// Keys that are repeatedly written together and compacted, so that the storage constantly removes records, merges
 /// sparse leaves and reuses their space.
-pub(crate) struct Churn {
+pub struct Churn {
     endpoints: Vec<String>,
     tried: Cell<u64>,
     acknowledged: Cell<u64>,
@@ -183,13 +183,13 @@ pub(crate) struct Churn {
 
 impl Churn {
     /// A load on the members at `endpoints`.
-    pub(crate) fn new(endpoints: Vec<String>) -> Churn {
+    pub fn new(endpoints: Vec<String>) -> Churn {
         let number = || Cell::new(0);
         Churn { endpoints, tried: number(), acknowledged: number(), stopped: Cell::new(false) }
     }
 
     /// Writes until [`Churn::stop`].
-    pub(crate) async fn run(&self, seed: u64) {
+    pub async fn run(&self, seed: u64) {
         self.stopped.set(false);
         let mut rng = Rng::with_seed(seed);
         let deadline = Duration::from_secs(2);
@@ -216,12 +216,12 @@ impl Churn {
     }
 
     /// Stops the load after the current request.
-    pub(crate) fn stop(&self) {
+    pub fn stop(&self) {
         self.stopped.set(true);
     }
 
     /// Panics unless the keys were written together and the last acknowledged write is there.
-    pub(crate) async fn check(&self, endpoint: &str) {
+    pub async fn check(&self, endpoint: &str) {
         let (_, pages) = read_all(endpoint, "churn/").await;
         let kvs: Vec<_> = pages.iter().flat_map(|page| &page.kvs).collect();
         let acknowledged = self.acknowledged.get();

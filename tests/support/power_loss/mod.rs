@@ -17,11 +17,11 @@
 //!
 //! A test needs one [`SimulatedDisk`] per program.
 
-pub(crate) mod disk;
-pub(crate) mod journal;
-pub(crate) mod members;
-pub(crate) mod models;
-pub(crate) mod thin;
+pub mod disk;
+pub mod journal;
+pub mod members;
+pub mod models;
+pub mod thin;
 
 use std::ffi::OsString;
 use std::fs;
@@ -35,7 +35,7 @@ use self::disk::{Disk, Image, Loss, read_image, write_image};
 
 /// Records what the program does to files below one directory, and computes what remains after a power loss.
 #[derive(Debug)]
-pub(crate) struct SimulatedDisk {
+pub struct SimulatedDisk {
     root: PathBuf,
     journal: PathBuf,
     sync_us: u32,
@@ -49,7 +49,7 @@ pub(crate) struct SimulatedDisk {
 impl SimulatedDisk {
     /// A disk for a program that keeps its files below the existing directory `root`. Records are written to the file
     /// `journal`, which is outside of `root`. Each sync takes up to `sync_us` microseconds.
-    pub(crate) fn new(root: &Path, journal: &Path, sync_us: u32) -> SimulatedDisk {
+    pub fn new(root: &Path, journal: &Path, sync_us: u32) -> SimulatedDisk {
         let root = root.canonicalize().expect("the root exists");
         let disk = Disk::of(&root);
         let started_on = [read_image(&root), Image::new()];
@@ -57,12 +57,12 @@ impl SimulatedDisk {
     }
 
     /// From now on syncs of paths that contain `part` return success without making anything durable.
-    pub(crate) fn ignore_syncs(&mut self, part: &'static str) {
+    pub fn ignore_syncs(&mut self, part: &'static str) {
         self.lie = Some(part);
     }
 
     /// The environment variables for starting the program.
-    pub(crate) fn environment(&self) -> Vec<(OsString, OsString)> {
+    pub fn environment(&self) -> Vec<(OsString, OsString)> {
         let variable = |name: &str, value: OsString| (OsString::from(name), value);
         vec![
             variable("LD_PRELOAD", layer().into()),
@@ -73,7 +73,7 @@ impl SimulatedDisk {
     }
 
     /// Processes the journal. Must be called once after each exit of the program.
-    pub(crate) fn ended(&mut self) {
+    pub fn ended(&mut self) {
         let records = journal::parse(&fs::read(&self.journal).unwrap_or_default());
         let lie = self.lie;
         let lies = |path: &Path| lie.is_some_and(|part| path.to_str().unwrap().contains(part));
@@ -82,17 +82,17 @@ impl SimulatedDisk {
     }
 
     /// Draws one possible state of the disk, assuming that the power was lost at the moment when the program exited.
-    pub(crate) fn draw(&self, loss: Loss, rng: &mut Rng) -> Image {
+    pub fn draw(&self, loss: Loss, rng: &mut Rng) -> Image {
         self.disk.cut(loss, rng)
     }
 
     /// The current contents of the disk.
-    pub(crate) fn image(&self) -> Image {
+    pub fn image(&self) -> Image {
         read_image(&self.root)
     }
 
     /// Replaces all files with those of `image`, and makes them durable. Then the program may be restarted.
-    pub(crate) fn put(&mut self, image: Image) {
+    pub fn put(&mut self, image: Image) {
         write_image(&self.root, &image);
         self.started_on.swap(0, 1);
         self.started_on[0] = image;
@@ -104,7 +104,7 @@ impl SimulatedDisk {
     }
 
     /// Applies a power loss to the disk after the program was killed.
-    pub(crate) fn cut(&mut self, loss: Loss, rng: &mut Rng) {
+    pub fn cut(&mut self, loss: Loss, rng: &mut Rng) {
         self.ended();
         let left = self.draw(loss, rng);
         self.put(left);
@@ -129,18 +129,18 @@ impl Drop for SimulatedDisk {
 fn layer() -> &'static Path {
     static LAYER: OnceLock<PathBuf> = OnceLock::new();
     LAYER.get_or_init(|| {
-        let dir = Path::new(env!("CARGO_TARGET_TMPDIR"));
+        let dir = crate::program::directory();
         let path = dir.join("file_layer.so");
         // Build under a name that is unique to this process, because another test process may be building the library,
         // too.
         let unfinished = dir.join(format!("file_layer.{}.so", std::process::id()));
-        let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support/power_loss/file_layer.c");
+        let source = crate::repository().join("tests/support/power_loss/file_layer.c");
         let mut compiler = Command::new("cc");
         compiler.args(["-O1", "-Wall", "-Werror", "-shared", "-fPIC", "-o"]).arg(&unfinished);
-        let output = compiler.args([source, "-ldl", "-lpthread"]).output();
+        let output = compiler.arg(&source).args(["-ldl", "-lpthread"]).output();
         let output = output.expect("Rust links with cc, so it is there");
         let said = output.stderr.escape_ascii();
-        assert!(output.status.success(), "cc cannot compile {source}: {said}");
+        assert!(output.status.success(), "cc cannot compile {source:?}: {said}");
         fs::rename(&unfinished, &path).expect("name the layer");
         path
     })

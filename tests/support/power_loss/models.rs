@@ -8,12 +8,12 @@ use futures_util::future::join;
 use quorate_zookeeper::{Code, Response};
 use serde_json::json;
 
-use crate::support::dynamodb::{self, DynamoDb};
-use crate::support::server::Server;
-use crate::support::zookeeper::{self, ZooKeeper, create, get_data, new_session, set_data};
+use crate::dynamodb::{self, DynamoDb};
+use crate::server::Server;
+use crate::zookeeper::{self, ZooKeeper, create, get_data, new_session, set_data};
 
 /// The flags that a member needs for this load.
-pub(crate) const FLAGS: [&str; 2] = [
+pub const FLAGS: [&str; 2] = [
     "--quorate-zookeeper-urls=zookeeper://127.0.0.1:0",
     "--quorate-dynamodb-urls=http://127.0.0.1:0",
 ];
@@ -22,14 +22,14 @@ const KEYS: usize = 8;
 const VALUE_BYTES: usize = 30_000;
 
 /// The ports of a member since its last start.
-pub(crate) struct Addresses {
+pub struct Addresses {
     zookeeper: String,
     dynamodb: String,
 }
 
 impl Addresses {
     /// The addresses of `member`, which must be ready.
-    pub(crate) async fn of(member: &Server) -> Addresses {
+    pub async fn of(member: &Server) -> Addresses {
         let zookeeper = zookeeper::address(member).await;
         Addresses { zookeeper, dynamodb: dynamodb::address(member).await }
     }
@@ -68,14 +68,14 @@ fn value(number: usize) -> String {
 
 /// The writes of both clients.
 #[derive(Default)]
-pub(crate) struct ModelChurn {
+pub struct ModelChurn {
     znodes: Writes,
     items: Writes,
 }
 
 impl ModelChurn {
     /// Writes through one member. Each client stops at its first failure, at the latest when the member is killed.
-    pub(crate) async fn run(&self, at: &Addresses) {
+    pub async fn run(&self, at: &Addresses) {
         join(self.write_znodes(&at.zookeeper), self.write_items(&at.dynamodb)).await;
     }
 
@@ -112,7 +112,7 @@ impl ModelChurn {
 
     /// Panics unless the member has, for each key, the last acknowledged write or a later write. The member's state
     /// must be up to date.
-    pub(crate) async fn check(&self, at: &Addresses) {
+    pub async fn check(&self, at: &Addresses) {
         if self.znodes.keys().next().is_some() {
             let mut client = ZooKeeper::open(&at.zookeeper).await;
             for key in self.znodes.keys() {
@@ -130,7 +130,7 @@ impl ModelChurn {
     }
 
     /// The numbers of writes that were sent through ZooKeeper and DynamoDB.
-    pub(crate) fn tried(&self) -> [usize; 2] {
+    pub fn tried(&self) -> [usize; 2] {
         [self.znodes.tried.get(), self.items.tried.get()]
     }
 }

@@ -9,14 +9,14 @@ use std::fs::{self, OpenOptions};
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
-use crate::support::faults::machine::{run, run_line};
+use crate::faults::machine::{run, run_line};
 
 /// The nominal size of the volume.
 const VOLUME_BYTES: u64 = 64 << 20;
 
 /// A mounted volume. Dropping it unmounts it.
 #[derive(Debug)]
-pub(crate) struct ThinVolume {
+pub struct ThinVolume {
     store: PathBuf,
     mount_point: PathBuf,
 }
@@ -24,7 +24,7 @@ pub(crate) struct ThinVolume {
 impl ThinVolume {
     /// Mounts a new volume below `dir` with space for `room_kib` KiB of data. Returns the reason if that is not
     /// possible.
-    pub(crate) fn mount(dir: &Path, room_kib: u64) -> Result<ThinVolume, String> {
+    pub fn mount(dir: &Path, room_kib: u64) -> Result<ThinVolume, String> {
         let volume = ThinVolume { store: dir.join("store"), mount_point: dir.join("place") };
         fs::create_dir_all(&volume.store).expect("make a directory");
         fs::create_dir_all(&volume.mount_point).expect("make a directory");
@@ -45,12 +45,12 @@ impl ThinVolume {
     }
 
     /// The mount point.
-    pub(crate) fn mount_point(&self) -> &Path {
+    pub fn mount_point(&self) -> &Path {
         &self.mount_point
     }
 
     /// Resizes the backing store, so that it has `room_kib` KiB of free space.
-    pub(crate) fn give(&self, room_kib: u64) -> Result<(), String> {
+    pub fn give(&self, room_kib: u64) -> Result<(), String> {
         let used = rustix::fs::statvfs(&self.store).expect("a mounted disk tells its space");
         let used_kib = (used.f_blocks - used.f_bfree) * used.f_frsize / 1024;
         let size_kib = used_kib + room_kib;
@@ -58,7 +58,7 @@ impl ThinVolume {
     }
 
     /// Writes all cached data back, and then leaves `room_kib` KiB free in the backing store.
-    pub(crate) fn limit(&self, room_kib: u64) -> Result<(), String> {
+    pub fn limit(&self, room_kib: u64) -> Result<(), String> {
         // Use `lose_power` instead of a sync, because it also moves metadata from the journal to its final blocks.
         self.lose_power()?;
         self.give(room_kib)
@@ -66,14 +66,14 @@ impl ThinVolume {
 
     /// Mounts the file system again if it has become read-only. That happens when ext4 aborts its journal. It does so
     /// if it cannot write a metadata block that was allocated after `mkfs`, such as a directory or a list of extents.
-    pub(crate) fn repair(&self) -> Result<(), String> {
+    pub fn repair(&self) -> Result<(), String> {
         let probe =
             fs::File::create(self.mount_point.join("probe")).and_then(|file| file.sync_all());
         probe.or_else(|_| self.lose_power())
     }
 
     /// Writes back the dirty pages, and then drops the kernel's page cache for the volume. No file may be open.
-    pub(crate) fn lose_power(&self) -> Result<(), String> {
+    pub fn lose_power(&self) -> Result<(), String> {
         run(&["umount".as_ref(), self.mount_point.as_os_str()])?;
         self.plug_in()
     }

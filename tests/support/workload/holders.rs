@@ -4,15 +4,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use fastrand::Rng;
-use quorate::pb::etcdserverpb::request_op::Request;
-use quorate::pb::etcdserverpb::{
+use quorate_proto::etcdserverpb::request_op::Request;
+use quorate_proto::etcdserverpb::{
     LeaseGrantRequest, LeaseKeepAliveRequest, LeaseRevokeRequest, LeaseTimeToLiveRequest,
     PutRequest, RangeRequest,
 };
 
 use super::request::{delete, end, get, if_created_at, put, txn};
 use super::{Client, ClusterClient, Workload};
-use crate::support::history::{Op, Reply};
+use crate::history::{Op, Reply};
 
 /// The lock for which the clients compete.
 const LOCK: &str = "k/lock";

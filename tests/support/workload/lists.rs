@@ -2,13 +2,13 @@
 
 use bytes::Bytes;
 use fastrand::Rng;
-use quorate::pb::etcdserverpb::TxnRequest;
-use quorate::pb::etcdserverpb::request_op::Request;
-use quorate::pb::etcdserverpb::response_op::Response;
+use quorate_proto::etcdserverpb::TxnRequest;
+use quorate_proto::etcdserverpb::request_op::Request;
+use quorate_proto::etcdserverpb::response_op::Response;
 
 use super::request::{get, if_changed_at, put, txn};
 use super::{Client, ClusterClient, LISTS, Workload};
-use crate::support::history::{Op, Reply};
+use crate::history::{Op, Reply};
 
 /// A list that exceeds this size is continued under a new key, its next generation.
 const LIST_BYTES_MAX: usize = 200;

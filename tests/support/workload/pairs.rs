@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use fastrand::Rng;
-use quorate::pb::etcdserverpb::request_op::Request;
-use quorate::pb::etcdserverpb::{
+use quorate_proto::etcdserverpb::request_op::Request;
+use quorate_proto::etcdserverpb::{
     CompactionRequest, DeleteRangeRequest, PutRequest, RangeRequest, TxnRequest,
 };
 
@@ -11,7 +11,7 @@ use super::request::{
     all, below, delete, end, get, if_changed_at, if_created_at, if_value, put, txn,
 };
 use super::{COMPACTION_PAUSES, Client, ClusterClient, Workload};
-use crate::support::history::{Op, Reply};
+use crate::history::{Op, Reply};
 
 /// The number of hot keys.
 const REGISTERS: usize = 5;
@@ -162,9 +162,9 @@ impl Workload {
 }
 
 /// The mod revision of the only key of a read; 0 if it does not exist.
-fn changed_at(op: &quorate::pb::etcdserverpb::ResponseOp) -> i64 {
+fn changed_at(op: &quorate_proto::etcdserverpb::ResponseOp) -> i64 {
     match &op.response {
-        Some(quorate::pb::etcdserverpb::response_op::Response::ResponseRange(reply)) => {
+        Some(quorate_proto::etcdserverpb::response_op::Response::ResponseRange(reply)) => {
             reply.kvs.first().map_or(0, |kv| kv.mod_revision)
         }
         _ => 0,

@@ -6,12 +6,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use fastrand::Rng;
 use futures_util::future::{Either, select};
-use quorate::pb::etcdserverpb::{WatchCreateRequest, WatchResponse};
+use quorate_proto::etcdserverpb::{WatchCreateRequest, WatchResponse};
 
 use super::request::{below, end};
 use super::{ClusterClient, FAILURE_PAUSE, WatchStream, Workload};
-use crate::support::checkers::watch::advance;
-use crate::support::history::WatchedStream;
+use crate::checkers::watch::advance;
+use crate::history::WatchedStream;
 
 /// A watcher that receives nothing for this long requests a progress notification.
 const QUIET: Duration = Duration::from_millis(300);

@@ -168,27 +168,31 @@ fn bytecode_is_refused() {
     check(100_000, &cases);
 }
 
-/// Regression: each of these scripts requested many gigabytes within a single call, where no limit was checked. Each
-/// script must be aborted once it has requested 512 MiB.
-#[test]
-#[ignore = "slow"]
-fn single_calls_cannot_take_all_memory() {
-    const VARIABLES: &str =
-        "local s, t = ('x'):rep(2^23), {} for i = 1, 7000 do t[i] = s end local n = 7000";
-    for call in [
-        "redis.call('del', unpack(t))",
-        "struct.pack(('s'):rep(n), unpack(t))",
-        "s:gsub('.+', ('%0'):rep(n))",
-        "(s .. s .. s):match(('(.'):rep(32) .. '*' .. (')'):rep(32))",
-        "local function f(...) return 1 + f(...) end f(unpack(t))",
-        "local keyed = {[s] = 1} for i = 1, n do t[i] = keyed end cjson.encode(t)",
-        "local function f(c) return c == 'a' and s or string.gsub('ab', '.', f) end f()",
-    ] {
-        for rules in [Rules::Level1, Rules::default()] {
-            let reply = eval(rules, 500_000_000, format!("{VARIABLES}; {call}").as_bytes());
-            let is_ended =
-                reply.contains("memory") || rules == Rules::Level1 && reply.contains("steps");
-            assert!(is_ended, "{call} at {rules:?}: {reply}");
+mod long {
+    use super::*;
+
+    /// Regression: each of these scripts requested many gigabytes within a single call, where no limit was checked. Each
+    /// script must be aborted once it has requested 512 MiB.
+    #[test]
+    #[ignore = "slow"]
+    fn single_calls_cannot_take_all_memory() {
+        const VARIABLES: &str =
+            "local s, t = ('x'):rep(2^23), {} for i = 1, 7000 do t[i] = s end local n = 7000";
+        for call in [
+            "redis.call('del', unpack(t))",
+            "struct.pack(('s'):rep(n), unpack(t))",
+            "s:gsub('.+', ('%0'):rep(n))",
+            "(s .. s .. s):match(('(.'):rep(32) .. '*' .. (')'):rep(32))",
+            "local function f(...) return 1 + f(...) end f(unpack(t))",
+            "local keyed = {[s] = 1} for i = 1, n do t[i] = keyed end cjson.encode(t)",
+            "local function f(c) return c == 'a' and s or string.gsub('ab', '.', f) end f()",
+        ] {
+            for rules in [Rules::Level1, Rules::default()] {
+                let reply = eval(rules, 500_000_000, format!("{VARIABLES}; {call}").as_bytes());
+                let is_ended =
+                    reply.contains("memory") || rules == Rules::Level1 && reply.contains("steps");
+                assert!(is_ended, "{call} at {rules:?}: {reply}");
+            }
         }
     }
 }

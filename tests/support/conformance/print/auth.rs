@@ -1,8 +1,8 @@
 //! Prints responses of the Auth service.
 
 use bytes::Bytes;
-use quorate::pb::authpb::permission::Type;
-use quorate::pb::etcdserverpb::{
+use quorate_proto::authpb::permission::Type;
+use quorate_proto::etcdserverpb::{
     AuthRoleGetResponse, AuthUserAddResponse, AuthUserGetResponse, AuthenticateResponse,
 };
 

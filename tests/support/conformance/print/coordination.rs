@@ -1,13 +1,13 @@
 //! Prints the responses for leases, locks and elections.
 
 use bytes::Bytes;
-use quorate::pb::etcdserverpb::{
+use quorate_proto::etcdserverpb::{
     LeaseKeepAliveResponse, LeaseLeasesResponse, LeaseTimeToLiveResponse,
 };
-use quorate::pb::v3electionpb::{
+use quorate_proto::v3electionpb::{
     CampaignResponse, LeaderResponse, ProclaimResponse, ResignResponse,
 };
-use quorate::pb::v3lockpb::{LockResponse, UnlockResponse};
+use quorate_proto::v3lockpb::{LockResponse, UnlockResponse};
 
 use super::super::request::Shape;
 use super::{Printer, decode};
@@ -17,7 +17,7 @@ use super::{Printer, decode};
 const PASSED_SECONDS_MAX: i64 = 20;
 
 /// Formats the `remaining` seconds of a lease whose TTL is `granted`.
-pub(crate) fn show_remaining(remaining: i64, granted: i64) -> String {
+pub fn show_remaining(remaining: i64, granted: i64) -> String {
     let is_full = remaining > 0 && (granted - PASSED_SECONDS_MAX..=granted).contains(&remaining);
     if is_full { "full".to_owned() } else { remaining.to_string() }
 }

@@ -2,19 +2,19 @@
 
 use bytes::Bytes;
 use prost::Message;
-use quorate::pb::etcdserverpb::response_op::Response as Op;
-use quorate::pb::etcdserverpb::{
+use quorate_proto::etcdserverpb::response_op::Response as Op;
+use quorate_proto::etcdserverpb::{
     AlarmResponse, AuthStatusResponse, CompactionResponse, DeleteRangeResponse, HashKvResponse,
     HashResponse, LeaseGrantResponse, LeaseRevokeResponse, MemberListResponse, PutResponse,
     RangeResponse, RangeStreamResponse, ResponseHeader, StatusResponse, TxnResponse,
 };
-use quorate::pb::mvccpb::KeyValue;
+use quorate_proto::mvccpb::KeyValue;
 use tonic::{Code, Status};
 
 mod auth;
 mod coordination;
 mod operate;
-pub(crate) mod watch;
+pub mod watch;
 
 use super::client::HttpAnswer;
 use super::request::{Shape, Step};
@@ -23,7 +23,7 @@ pub(super) use coordination::show_remaining;
 
 /// The cluster id, member id and term in the latest response header. All responses of a run come from the same member.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Identity {
+pub struct Identity {
     cluster_id: u64,
     member_id: u64,
     raft_term: u64,
@@ -52,7 +52,7 @@ impl Identity {
 
 /// Collects the lines of one case.
 #[derive(Debug)]
-pub(crate) struct Printer<'a> {
+pub struct Printer<'a> {
     scope: &'a Scope,
     identity: &'a mut Identity,
     hashes: Vec<u32>,
@@ -61,12 +61,12 @@ pub(crate) struct Printer<'a> {
 
 impl<'a> Printer<'a> {
     /// A printer without lines.
-    pub(crate) fn new(scope: &'a Scope, identity: &'a mut Identity) -> Printer<'a> {
+    pub fn new(scope: &'a Scope, identity: &'a mut Identity) -> Printer<'a> {
         Printer { scope, identity, hashes: Vec::new(), lines: Vec::new() }
     }
 
     /// Returns the lines. Each run of equal lines is folded into a single line with a count.
-    pub(crate) fn finish(self) -> Vec<String> {
+    pub fn finish(self) -> Vec<String> {
         let mut folded: Vec<(String, usize)> = Vec::new();
         for (index, line) in self.lines.iter().enumerate() {
             // A line with indented lines below it is not folded.
@@ -84,7 +84,7 @@ impl<'a> Printer<'a> {
     }
 
     /// Prints the response to `step`.
-    pub(crate) fn answer(&mut self, step: &Step, answer: Result<Vec<Bytes>, Status>) {
+    pub fn answer(&mut self, step: &Step, answer: Result<Vec<Bytes>, Status>) {
         if step.shape == Shape::Grant
             && let Ok([message]) = answer.as_deref()
         {
@@ -168,19 +168,19 @@ impl<'a> Printer<'a> {
     }
 
     /// Prints a message of an open call, with the call's name.
-    pub(crate) fn named_message(&mut self, name: &str, shape: Shape, message: &Bytes) {
+    pub fn named_message(&mut self, name: &str, shape: Shape, message: &Bytes) {
         let before = self.lines.len();
         self.message(shape, message);
         self.lines[before] = format!("{name} {}", self.lines[before]);
     }
 
     /// Prints a remark of the runner itself.
-    pub(crate) fn remark(&mut self, text: String) {
+    pub fn remark(&mut self, text: String) {
         self.line(0, text);
     }
 
     /// Prints how the call `name` ended.
-    pub(crate) fn end(&mut self, name: &str, status: &Status) {
+    pub fn end(&mut self, name: &str, status: &Status) {
         if status.code() == Code::Ok {
             return self.line(0, format!("{name} end"));
         }
@@ -383,7 +383,7 @@ impl<'a> Printer<'a> {
     }
 
     /// Prints the parts of an HTTP response that gRPC uses.
-    pub(crate) fn http(&mut self, answer: Result<HttpAnswer, String>) {
+    pub fn http(&mut self, answer: Result<HttpAnswer, String>) {
         let answer = match answer {
             Ok(answer) => answer,
             Err(error) => return self.line(0, format!("http broken: {error}")),

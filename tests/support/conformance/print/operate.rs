@@ -1,7 +1,7 @@
 //! Prints the responses to administrative requests.
 
 use bytes::Bytes;
-use quorate::pb::etcdserverpb::{
+use quorate_proto::etcdserverpb::{
     DefragmentResponse, DowngradeResponse, MemberAddResponse, MoveLeaderResponse,
 };
 

@@ -6,15 +6,15 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use quorate::pb::etcdserverpb::WatchResponse;
-use quorate::pb::mvccpb::Event;
-use quorate::pb::mvccpb::event::EventType;
+use quorate_proto::etcdserverpb::WatchResponse;
+use quorate_proto::mvccpb::Event;
+use quorate_proto::mvccpb::event::EventType;
 
 use super::{Printer, decode};
 
 /// What the watchers of one stream have received so far.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct WatchLog {
+pub struct WatchLog {
     watchers: BTreeMap<i64, Watched>,
 }
 
@@ -30,7 +30,7 @@ struct Watched {
 
 impl WatchLog {
     /// Checks and records a response that is not printed.
-    pub(crate) fn note(&mut self, message: &Bytes) {
+    pub fn note(&mut self, message: &Bytes) {
         self.check(&decode(message));
     }
 
@@ -76,7 +76,7 @@ impl WatchLog {
 
 impl Printer<'_> {
     /// Prints complete responses, grouped by watcher.
-    pub(crate) fn watch_responses(&mut self, name: &str, messages: &[Bytes], log: &mut WatchLog) {
+    pub fn watch_responses(&mut self, name: &str, messages: &[Bytes], log: &mut WatchLog) {
         let mut responses: Vec<WatchResponse> = messages.iter().map(decode).collect();
         responses.sort_by_key(|response| response.watch_id);
         for response in &responses {
@@ -89,7 +89,7 @@ impl Printer<'_> {
 
     /// Prints only the events. Use this where the server is free to split the events into responses in any way, so that
     /// neither the responses nor their header revisions are predictable.
-    pub(crate) fn watch_events(&mut self, name: &str, messages: &[Bytes], log: &mut WatchLog) {
+    pub fn watch_events(&mut self, name: &str, messages: &[Bytes], log: &mut WatchLog) {
         let mut watchers: BTreeMap<i64, (bool, Vec<Event>)> = BTreeMap::new();
         for message in messages {
             let mut response: WatchResponse = decode(message);
@@ -113,7 +113,7 @@ impl Printer<'_> {
     }
 
     /// Prints the number of events in each response.
-    pub(crate) fn watch_answers(&mut self, name: &str, messages: &[Bytes], log: &mut WatchLog) {
+    pub fn watch_answers(&mut self, name: &str, messages: &[Bytes], log: &mut WatchLog) {
         let mut responses: Vec<WatchResponse> = messages.iter().map(decode).collect();
         responses.sort_by_key(|response| response.watch_id);
         for response in &responses {

@@ -1,8 +1,8 @@
 //! Parses requests that change or list users and roles.
 
 use prost::Message;
-use quorate::pb::authpb::{Permission, UserAddOptions};
-use quorate::pb::etcdserverpb::*;
+use quorate_proto::authpb::{Permission, UserAddOptions};
+use quorate_proto::etcdserverpb::*;
 
 use super::super::scope::Scope;
 use super::{Fields, Shape};

@@ -1,13 +1,13 @@
 //! Parses requests for leases, locks and elections.
 
 use prost::Message;
-use quorate::pb::etcdserverpb::{
+use quorate_proto::etcdserverpb::{
     LeaseKeepAliveRequest, LeaseLeasesRequest, LeaseTimeToLiveRequest,
 };
-use quorate::pb::v3electionpb::{
+use quorate_proto::v3electionpb::{
     CampaignRequest, LeaderKey, LeaderRequest, ProclaimRequest, ResignRequest,
 };
-use quorate::pb::v3lockpb::{LockRequest, UnlockRequest};
+use quorate_proto::v3lockpb::{LockRequest, UnlockRequest};
 
 use super::super::scope::Scope;
 use super::{Fields, Shape};

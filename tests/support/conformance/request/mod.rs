@@ -2,9 +2,9 @@
 
 use bytes::Bytes;
 use prost::Message;
-use quorate::pb::etcdserverpb::compare::TargetUnion;
-use quorate::pb::etcdserverpb::request_op::Request as Op;
-use quorate::pb::etcdserverpb::{
+use quorate_proto::etcdserverpb::compare::TargetUnion;
+use quorate_proto::etcdserverpb::request_op::Request as Op;
+use quorate_proto::etcdserverpb::{
     AlarmRequest, CompactionRequest, Compare, DeleteRangeRequest, HashKvRequest, LeaseGrantRequest,
     LeaseRevokeRequest, MemberListRequest, PutRequest, RangeRequest, RequestOp, StatusRequest,
     TxnRequest,
@@ -13,7 +13,7 @@ use quorate::pb::etcdserverpb::{
 mod auth;
 mod coordination;
 mod operate;
-pub(crate) mod watch;
+pub mod watch;
 
 use super::client::Metadata;
 use super::scope::Scope;
@@ -23,23 +23,23 @@ const INDENT: usize = 2;
 
 /// One request of a case, ready to be sent.
 #[derive(Clone, Debug)]
-pub(crate) struct Step {
+pub struct Step {
     /// The HTTP method; POST for gRPC.
-    pub(crate) method: String,
+    pub method: String,
     /// The gRPC method.
-    pub(crate) path: String,
+    pub path: String,
     /// The encoded message.
-    pub(crate) body: Bytes,
+    pub body: Bytes,
     /// The type of the response.
-    pub(crate) shape: Shape,
-    pub(crate) metadata: Vec<Metadata>,
+    pub shape: Shape,
+    pub metadata: Vec<Metadata>,
     /// Whether only errors are printed.
-    pub(crate) quiet: bool,
+    pub quiet: bool,
 }
 
 /// The message type that is used to decode and print a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Shape {
+pub enum Shape {
     Range,
     Stream,
     Put,
@@ -81,7 +81,7 @@ pub(crate) enum Shape {
 }
 
 /// The lines of a case, each with the indented lines below it.
-pub(crate) fn split(lines: &[&str]) -> Vec<(String, Vec<String>)> {
+pub fn split(lines: &[&str]) -> Vec<(String, Vec<String>)> {
     let lines = repeat(lines);
     let mut all = Vec::new();
     let mut rest = lines.as_slice();
@@ -116,7 +116,7 @@ fn split_below(lines: &[String]) -> (&[String], &[String]) {
 }
 
 /// The fields of one line.
-pub(crate) struct Fields<'a> {
+pub struct Fields<'a> {
     line: &'a str,
     words: Vec<&'a str>,
 }
@@ -190,7 +190,7 @@ impl<'a> Fields<'a> {
 }
 
 /// Parses one request with the lines below it.
-pub(crate) fn step(line: &str, below: &[String], scope: &Scope) -> Step {
+pub fn step(line: &str, below: &[String], scope: &Scope) -> Step {
     let (quiet, line) = match line.strip_prefix("quiet ") {
         Some(rest) => (true, rest),
         None => (false, line),

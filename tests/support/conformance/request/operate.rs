@@ -1,7 +1,7 @@
 //! Parses administrative requests.
 
 use prost::Message;
-use quorate::pb::etcdserverpb::{
+use quorate_proto::etcdserverpb::{
     DefragmentRequest, DowngradeRequest, MemberAddRequest, MemberPromoteRequest,
     MemberRemoveRequest, MemberUpdateRequest, MoveLeaderRequest,
 };

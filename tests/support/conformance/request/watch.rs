@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use prost::Message;
-use quorate::pb::etcdserverpb::watch_request::RequestUnion;
-use quorate::pb::etcdserverpb::{
+use quorate_proto::etcdserverpb::watch_request::RequestUnion;
+use quorate_proto::etcdserverpb::{
     WatchCancelRequest, WatchCreateRequest, WatchProgressRequest, WatchRequest,
 };
 
@@ -14,7 +14,7 @@ use super::Fields;
 const FILTERS: [&str; 2] = ["NOPUT", "NODELETE"];
 
 /// A message that creates a watcher.
-pub(crate) fn create(fields: &mut Fields<'_>, scope: &Scope) -> Bytes {
+pub fn create(fields: &mut Fields<'_>, scope: &Scope) -> Bytes {
     let filters = fields.take("filters").unwrap_or_default();
     let filter = |name: &str| -> i32 {
         let known = FILTERS.iter().position(|known| *known == name);
@@ -34,18 +34,18 @@ pub(crate) fn create(fields: &mut Fields<'_>, scope: &Scope) -> Bytes {
 }
 
 /// A message that cancels a watcher.
-pub(crate) fn cancel(fields: &mut Fields<'_>, scope: &Scope) -> Bytes {
+pub fn cancel(fields: &mut Fields<'_>, scope: &Scope) -> Bytes {
     let watch_id = fields.number("watch_id", scope);
     encode(RequestUnion::CancelRequest(WatchCancelRequest { watch_id }))
 }
 
 /// A message that requests the progress of the watchers.
-pub(crate) fn progress() -> Bytes {
+pub fn progress() -> Bytes {
     encode(RequestUnion::ProgressRequest(WatchProgressRequest {}))
 }
 
 /// A message that creates the watcher `id` on one key.
-pub(crate) fn create_on(key: &Bytes, id: i64) -> Bytes {
+pub fn create_on(key: &Bytes, id: i64) -> Bytes {
     encode(RequestUnion::CreateRequest(WatchCreateRequest {
         key: key.clone(),
         watch_id: id,

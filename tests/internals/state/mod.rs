@@ -1,0 +1,6 @@
+//! The state machine alone, without a process.
+
+mod bench;
+pub(crate) mod model;
+mod script;
+mod scripts;

@@ -1,5 +1,0 @@
-//! The state machine alone, without a process.
-
-mod bench;
-pub(crate) mod model;
-mod scripts;

@@ -1,0 +1,175 @@
+//! TLS between members, and between members and clients, with and without client certificates.
+//!
+//! `src/tls/tests.rs` tests which certificates a handshake accepts; these tests use whole members.
+//!
+//! | variable | meaning |
+//! |---|---|
+//! | `ETCDCTL` | an etcdctl to connect with; without it only our own client is tested |
+
+use std::process::Command;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use quorate_tasks::clock;
+use rustls::ClientConfig;
+use support::certificates::{Authority, channel, client_of, connect};
+use support::client::{get, kv, put};
+use support::server::{MemberAddresses, Server, program_under_test};
+use support::skip::oracle;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The addresses of a member, with `https` URLs.
+fn addresses(name: &str) -> MemberAddresses {
+    let MemberAddresses { name, client_url, peer_url } = MemberAddresses::free(name);
+    let secure = |url: String| url.replace("http://", "https://");
+    MemberAddresses { name, client_url: secure(client_url), peer_url: secure(peer_url) }
+}
+
+fn start(all: &[MemberAddresses], flags: &[String]) -> Vec<Server> {
+    let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
+    let program = program_under_test();
+    let mut servers: Vec<Server> =
+        all.iter().map(|addresses| Server::spawn(&program, addresses, all, &flags)).collect();
+    servers.iter_mut().for_each(Server::wait_until_ready);
+    servers
+}
+
+/// The flags with which kubeadm starts a member.
+const KUBEADM: &str = "--cert-file=@server.crt --key-file=@server.key --trusted-ca-file=@ca.pem \
+    --client-cert-auth=true --peer-cert-file=@peer.crt --peer-key-file=@peer.key \
+    --peer-trusted-ca-file=@ca.pem --peer-client-cert-auth=true";
+
+fn with_certificates() -> Authority {
+    let authority = Authority::new();
+    for name in ["server", "peer", "client"] {
+        authority.issue(name);
+    }
+    authority
+}
+
+/// Requests `path` over HTTP/1.1, as curl does.
+async fn page(server: &Server, mut config: ClientConfig, path: &str) -> String {
+    config.alpn_protocols = vec![b"http/1.1".to_vec()];
+    let mut socket = connect(server.endpoint(), config).await.unwrap();
+    let request = format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
+    socket.write_all(request.as_bytes()).await.unwrap();
+    let mut answer = Vec::new();
+    socket.read_to_end(&mut answer).await.unwrap();
+    String::from_utf8(answer).unwrap()
+}
+
+#[tokio::test]
+async fn kubeadm_cluster_serves_clients_of_its_authority() {
+    let authority = with_certificates();
+    let servers = start(&["a", "b", "c"].map(addresses), &authority.flags(KUBEADM));
+    let client =
+        |at: usize, name| kv(channel(servers[at].endpoint(), authority.client(name), TIMEOUT));
+    client(0, Some("client")).put(put("k", "v")).await.unwrap();
+    let found = client(1, Some("client")).range(get("k")).await.unwrap().into_inner();
+    assert_eq!(found.kvs[0].value, "v");
+    client(2, None).range(get("k")).await.expect_err("it shows no certificate");
+    let metrics = page(&servers[0], authority.client(Some("client")), "/metrics").await;
+    let left = "quorate_certificate_seconds_left{flag=\"peer-cert-file\"} ";
+    let left = metrics.lines().find_map(|line| line.strip_prefix(left)).expect("a gauge");
+    assert!(left.parse::<i64>().unwrap() > 0);
+
+    let at = servers[0].endpoint().trim_start_matches("https://");
+    let mut plain = TcpStream::connect(at).await.unwrap();
+    plain.write_all(b"GET /health HTTP/1.1\r\nHost: h\r\n\r\n").await.unwrap();
+    let mut answer = Vec::new();
+    // The member sends a TLS alert or nothing.
+    plain.read_to_end(&mut answer).await.ok();
+    assert!(!answer.starts_with(b"HTTP"), "a plain connection to an https URL is not served");
+
+    let Some(etcdctl) = oracle("ETCDCTL") else { return };
+    let endpoints: Vec<&str> = servers.iter().map(Server::endpoint).collect();
+    let run = |words: &[&str]| {
+        let mut command = Command::new(&etcdctl);
+        command.args(["--endpoints", &endpoints.join(",")]).args(words);
+        for (flag, file) in
+            [("--cacert", "ca.pem"), ("--cert", "client.crt"), ("--key", "client.key")]
+        {
+            command.arg(flag).arg(authority.file(file));
+        }
+        let output = command.output().unwrap();
+        assert!(output.status.success(), "{words:?}: {output:?}");
+        String::from_utf8(output.stdout).unwrap()
+    };
+    assert_eq!(run(&["put", "k", "w"]), "OK\n");
+    assert_eq!(run(&["get", "k"]), "k\nw\n");
+    let health = run(&["endpoint", "health"]);
+    assert_eq!(health.matches("is healthy").count(), 3, "{health}");
+}
+
+#[tokio::test]
+async fn members_can_use_self_signed_certificates() {
+    let flags = ["--auto-tls", "--peer-auto-tls"].map(str::to_owned);
+    let servers = start(&["a", "b", "c"].map(addresses), &flags);
+    let own = servers[0].launched().data_dir.join("fixtures/client/cert.pem");
+    let mut config = client_of(&own).with_no_client_auth();
+    config.alpn_protocols = vec![b"h2".to_vec()];
+    kv(channel(servers[0].endpoint(), config, TIMEOUT)).put(put("k", "v")).await.unwrap();
+}
+
+/// As in etcd, an `http` and an `https` URL may share a port.
+#[tokio::test]
+async fn one_port_serves_http_and_https() {
+    let authority = with_certificates();
+    let addresses = addresses("a");
+    let plain = addresses.client_url.replace("https://", "http://");
+    let mut flags = authority.flags("--cert-file=@server.crt --key-file=@server.key");
+    flags.push(format!("--listen-client-urls={plain},{}", addresses.client_url));
+    flags.extend(authority.flags("--peer-cert-file=@peer.crt --peer-key-file=@peer.key"));
+    flags.extend(authority.flags("--peer-trusted-ca-file=@ca.pem"));
+    let servers = start(&[addresses], &flags);
+    let secure = channel(servers[0].endpoint(), authority.client(None), TIMEOUT);
+    kv(secure).put(put("k", "v")).await.unwrap();
+    let plain = support::client::channel(&plain, TIMEOUT);
+    assert_eq!(kv(plain).range(get("k")).await.unwrap().into_inner().count, 1);
+}
+
+#[tokio::test]
+async fn new_certificate_is_loaded_and_invalid_one_ignored() {
+    let authority = with_certificates();
+    let servers = start(&[addresses("a")], &authority.flags(KUBEADM));
+    let serves = async || {
+        let client = authority.client(Some("client"));
+        kv(channel(servers[0].endpoint(), client, TIMEOUT)).put(put("k", "v")).await.is_ok()
+    };
+    std::fs::write(authority.file("server.crt"), "no certificate").unwrap();
+    servers[0].until_line("cannot load new certificates", TIMEOUT).await;
+    assert!(serves().await, "the old one stays in force");
+    let other_authority = with_certificates();
+    for file in ["server.key", "server.crt"] {
+        std::fs::copy(other_authority.file(file), authority.file(file)).unwrap();
+    }
+    servers[0].until_line("loaded new certificates", TIMEOUT).await;
+    assert!(!serves().await, "the client does not know who has signed the new one");
+}
+
+/// Connections that send part of a ClientHello or nothing do not delay other clients, and are closed after a timeout.
+#[tokio::test]
+#[ignore = "slow"]
+async fn slow_handshakes_time_out_without_delaying_others() {
+    let authority = with_certificates();
+    let servers = start(&[addresses("a")], &authority.flags(KUBEADM));
+    let at = servers[0].endpoint().trim_start_matches("https://");
+    let slow = join_all((0..500).map(async |number| {
+        let mut stream = TcpStream::connect(at).await.unwrap();
+        stream.write_all(&[0x16, 3, 1, 2, 0, 1, 0, 1, 0xfc, 3, 3][..number % 12]).await.unwrap();
+        stream
+    }));
+    let slow = slow.await;
+    let client = authority.client(Some("client"));
+    let begun = clock::now();
+    kv(channel(servers[0].endpoint(), client, TIMEOUT)).put(put("k", "v")).await.unwrap();
+    assert!(begun.elapsed() < Duration::from_secs(5), "an honest client waits");
+    let ended = join_all(slow.into_iter().map(async |mut stream| {
+        // A reset counts as closed, too.
+        stream.read_to_end(&mut Vec::new()).await.ok();
+    }));
+    tokio::time::timeout(Duration::from_secs(60), ended).await.expect("they are sent away");
+}

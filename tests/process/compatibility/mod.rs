@@ -1,0 +1,9 @@
+//! Compatibility with the data, messages and interfaces of earlier releases.
+
+mod interface;
+mod platforms;
+mod releases;
+mod rust_interface;
+mod upgrade_apis;
+pub(crate) mod upgrade_redis;
+mod wire;

@@ -1,0 +1,9 @@
+//! No acknowledged write is lost in a crash, a disk failure or a power loss.
+
+mod bad_disks;
+pub(crate) mod broken_environment;
+mod crash;
+mod failpoints;
+mod forged;
+mod power_loss;
+mod restored_disks;

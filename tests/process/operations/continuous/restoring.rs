@@ -1,0 +1,140 @@
+//! What a restore carries, the space that it takes, how other members join it, and objects that get lost.
+
+use support::client::{assert_same_data, http_get};
+use support::server::MemberAddresses;
+
+use super::*;
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn empty_members_wait_for_the_restored_one_and_get_everything_from_it() {
+    let operator = Operator::new("backup");
+    let (source, endpoints) = start_alone(&[]).await;
+    ctl(&source, "retention set kept --keep=24h");
+    ctl(&source, "put kept old");
+    let uploader = operator.upload(&endpoints, "");
+    operator.until_covered(&source).await;
+    ctl(&source, "put kept new");
+    let lease = ctl(&source, "lease grant 3600");
+    write_round(&source, 1).await;
+    operator.until_covered(&source).await;
+    let history = ctl(&source, "history kept");
+    drop((uploader, source));
+
+    let all: Vec<MemberAddresses> = ["a", "b", "c", "d", "e"].map(MemberAddresses::free).into();
+    let start = |at: usize| {
+        let flag = ["--initial-cluster-state=existing", "--quorate-self-repair"][at % 2];
+        let alone = Launch::alone(
+            &program_under_test(),
+            &operator.path(&all[at].name),
+            &[&APIS[..], &[flag]].concat(),
+        );
+        Server::launch(Launch { addresses: all[at].clone(), all: all.clone(), ..alone })
+    };
+    // They are a majority.
+    let mut members = vec![start(1), start(2), start(3)];
+    members[1].until_line("; retrying", DEADLINE).await;
+    let initial: Vec<_> = all.iter().map(|it| format!("{}={}", it.name, it.peer_url)).collect();
+    let (initial, url) = (initial.join(","), &all[0].peer_url);
+    operator.run(&format!("restore URL --data-dir=a --name=a --initial-cluster={initial} --initial-advertise-peer-urls={url}"));
+    for late in [0, 4] {
+        members.push(start(late));
+        members.last_mut().unwrap().until_ready().await;
+    }
+    for member in &mut members[..3] {
+        member.until_ready().await;
+    }
+    for member in &members {
+        assert_round(member, 1).await;
+        assert_eq!(ctl(member, "history kept"), history);
+        assert!(ctl(member, "lease list").contains(lease.split(' ').nth(1).unwrap()));
+        assert_eq!(ctl(member, "member list").lines().count(), all.len());
+    }
+    assert_same_data(&all.iter().map(|it| it.client_url.clone()).collect::<Vec<_>>()).await;
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn restores_write_no_uncompressed_copy() {
+    let operator = Operator::new("backup");
+    let (member, endpoints) = start_alone(&[]).await;
+    for number in 0..10 {
+        kv(channel(member.endpoint(), DEADLINE))
+            .put(put(number.to_string(), "v".repeat(1_000_000)))
+            .await
+            .unwrap();
+    }
+    let metrics = http_get(member.endpoint(), "/metrics").await;
+    assert!(metrics.contains("\nquorate_db_uncompressed_bytes 10000"), "{metrics}");
+    operator.save(&member, ENCRYPT);
+    operator.run("restore URL --identity=key --data-dir=data/snapshot");
+    let _uploader = operator.upload(&endpoints, "");
+    operator.until_covered(&member).await;
+    operator.run("restore URL --data-dir=data/continuous");
+    assert!(disk_bytes(&operator.path("data")) < 1_000_000);
+    assert!(operator.log().contains("without --encrypt-to"), "{}", operator.log());
+
+    File::options()
+        .write(true)
+        .open(&operator.objects("base-")[0])
+        .unwrap()
+        .set_len(1 << 43)
+        .unwrap();
+    assert!(operator.error("restore URL --data-dir=large").contains("not enough disk space"));
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn damaged_bases_fail_a_verification_but_no_restore() {
+    let operator = Operator::new("backup");
+    let (member, endpoints) = start_alone(&[]).await;
+    let uploader = operator.upload(&endpoints, "--every=300ms");
+    operator.until("two bases", async || operator.objects("base-").len() >= 2).await;
+    write_round(&member, 1).await;
+    let count = operator.objects("base-").len();
+    operator.until("more bases", async || operator.objects("base-").len() >= count + 2).await;
+    uploader.stop();
+    operator.run("verify URL --all --max-age=1h");
+    assert!(operator.error("verify URL --max-age=1ms").contains("older than --max-age"));
+    let bases = operator.objects("base-");
+    fs::write(&bases[1], "damage").unwrap();
+    operator.run("verify URL");
+    assert!(
+        operator
+            .error("verify URL --all")
+            .contains(bases[1].file_name().unwrap().to_str().unwrap())
+    );
+    bases[2..].iter().for_each(|base| fs::write(base, "damage").unwrap());
+    operator.error("verify URL --metrics-dir=.");
+    let metrics = fs::read_to_string(operator.path("quorate_backup_verify.prom")).unwrap();
+    assert!(metrics.contains("\nquorate_backup_verify_failures 1\n"), "{metrics}");
+    assert_round(&operator.restore("").await.0, 1).await;
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn the_uploader_replaces_what_is_lost() {
+    let operator = Operator::new("backup");
+    let (member, endpoints) = start_alone(&[]).await;
+    let url = MemberAddresses::free("uploader").client_url;
+    let flags =
+        url.replace("http://", "--check-interval=1s --upload-interval=200ms --listen-metrics=");
+    let _uploader = operator.upload(&endpoints, &flags);
+    operator.until_covered(&member).await;
+    for round in 1..=3 {
+        write_round(&member, round).await;
+        operator.until_covered(&member).await;
+        match round {
+            1 => fs::rename(operator.path("backup"), operator.path("lost")).unwrap(),
+            2 => operator.objects("log-").iter().for_each(|path| fs::remove_file(path).unwrap()),
+            _ => fs::write(operator.objects("base-").pop().unwrap(), "damage").unwrap(),
+        }
+        operator
+            .until("base", async || operator.log().matches("Saved ").count() > round as usize)
+            .await;
+        operator.until_covered(&member).await;
+        assert_eq!(operator.metric("gaps_total"), Some(round.into()), "{}", operator.log());
+        assert!(http_get(&url, "/readyz").await.ends_with("ok\n"));
+        assert_round(&operator.restore("").await.0, round).await;
+    }
+}
