@@ -167,6 +167,8 @@ impl Watches {
         let first = (number, *connections.start(), Watch::Data);
         let last = (number, *connections.end(), Watch::Recursive);
         let all = self.watchers.range(first..=last);
+        #[cfg(test)]
+        let all = all.inspect(|_| tests::VISITS.set(tests::VISITS.get() + 1));
         all.map(|(&(_, connection, watch), &zxid)| Watcher { connection, zxid, watch })
     }
 
@@ -401,9 +403,16 @@ impl Watches {
 
 #[cfg(test)]
 mod tests {
+    use std::cell::Cell;
+
     use super::*;
 
-    /// Regression: each of these calls searched all watchers of the path, so that this test would take minutes.
+    thread_local! {
+        /// The number of watchers that `Watches::watchers`, the only scan of the table, has visited on this thread.
+        pub(super) static VISITS: Cell<u64> = const { Cell::new(0) };
+    }
+
+    /// Regression: each of these calls searched all watchers of the path.
     #[test]
     fn many_watchers_of_a_path_are_removed_in_linear_time() {
         const CONNECTIONS: u64 = 50_000;
@@ -413,10 +422,13 @@ mod tests {
             watches.add(connection, "/a", Watch::Child, 0);
         }
         for connection in 0..CONNECTIONS {
+            VISITS.set(0);
             assert_eq!(watches.remove(connection, "/a", 1), Ok(()));
             assert_eq!(watches.bytes_of(connection), WATCH_BYTES + 2);
             watches.close(connection);
             assert_eq!(watches.bytes_of(connection), 0);
+            // A few looks at the connection's two watches, and at whether the path has any other.
+            assert!((1..=12).contains(&VISITS.get()), "{} watchers were visited", VISITS.get());
         }
         assert!(watches.is_empty() && watches.paths.is_empty());
     }

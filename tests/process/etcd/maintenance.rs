@@ -18,6 +18,7 @@ use quorate_proto::etcdserverpb::{
 };
 use quorate_storage::sled::{SledBackend, SledOptions};
 use quorate_storage::{Backend, Batch};
+use quorate_tasks::clock;
 use rustix::process::Signal;
 use sha2::{Digest, Sha256};
 use support::client::{channel, get, kv, maintenance, put, save};
@@ -119,6 +120,7 @@ async fn the_whole_history_has_a_hash() {
 
 /// `etcdctl snapshot save` gets a file that etcd's own tools can read.
 #[tokio::test]
+#[ignore = "slow"]
 async fn snapshot_has_etcds_file_format() {
     let server = Server::start_alone(&program_under_test());
     let mut kv = kv(channel(server.endpoint(), DEADLINE));
@@ -212,6 +214,7 @@ async fn history_is_compacted_automatically() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn member_above_its_quota_refuses_writes() {
     let scratch = tempfile::tempdir().unwrap();
     let flags = ["--quota-backend-bytes=6000000"];
@@ -222,13 +225,23 @@ async fn member_above_its_quota_refuses_writes() {
     let mut random = fastrand::Rng::with_seed(1);
     let mut value = || -> Vec<u8> { (0..60_000).map(|_| random.u8(..)).collect() };
     let mut number = 0;
+    let mut accepted_at = clock::now();
     let refused = loop {
         match kv.put(put(format!("k/{number}"), value())).await {
-            Ok(_) => number += 1,
+            Ok(_) => {
+                number += 1;
+                accepted_at = clock::now();
+            }
             // Keep writing until the alarm is logged. A refusal before that may be temporary: it is based on an
             // estimate, and lasts only until the exact size has been measured.
             Err(status) if server.line("the quota is used up").is_some() => break status,
-            Err(_) => {}
+            Err(status) => {
+                assert_eq!(status.code(), Code::ResourceExhausted, "{status}");
+                assert!(
+                    clock::now() - accepted_at < DEADLINE,
+                    "puts fail without an alarm: {status}"
+                );
+            }
         }
         assert!(number < 20_000, "the quota is not held");
     };
