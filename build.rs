@@ -1,7 +1,7 @@
 //! Records the commit for `--version`. The server and `quoratectl` share this script.
 //!
-//! Only release builds and `cargo install --git` record it, because a package is compiled again whenever the commit
-//! changes. `QUORATE_GIT_SHA` takes precedence, for sources without a repository.
+//! Only the profiles `release` and `dist` and `cargo install --git` record it, because a package is compiled again
+//! whenever the commit changes. `QUORATE_GIT_SHA` takes precedence, for sources without a repository.
 
 use std::env;
 use std::path::{Path, PathBuf};
@@ -28,8 +28,10 @@ fn commit() -> Option<String> {
         // Cargo needs no git program. Its checkouts never change, and are named after their commits.
         return head().or_else(|| Some(root.file_name()?.to_str()?.to_owned()));
     }
-    // `PROFILE` is also "release" for the profile of the long tests.
-    if env::var("OPT_LEVEL").ok()? != "3" {
+    // `PROFILE` is also "release" for the long tests, so take the profile from `TARGET/PROFILE/build/PACKAGE/out`.
+    let out = PathBuf::from(env::var_os("OUT_DIR")?);
+    let profile = out.ancestors().nth(3)?;
+    if !profile.ends_with("release") && !profile.ends_with("dist") {
         return None;
     }
     for name in ["HEAD", "refs/heads", "reftable"] {

@@ -430,9 +430,9 @@ def apis(bench: Bench) -> None:
 
 def add_common(parser):
     """Adds the options of every mode."""
-    parser.add_argument("--quorate", default="target/release/quorate", help="server A")
+    parser.add_argument("--quorate", default="target/dist/quorate", help="server A")
     parser.add_argument("--etcd", default="etcd", help="server B")
-    parser.add_argument("--ctl", default="target/release/quoratectl", help="load generator")
+    parser.add_argument("--ctl", default="target/dist/quoratectl", help="load generator")
     parser.add_argument("--only", default="AB", choices=["A", "B", "AB"], help="sides to run")
     parser.add_argument("--flag", action="append", default=[],
                         help="further flag for all servers; etcd does not get --quorate-NAME=VALUE")

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Compares servers on slow networks and disks, and while their leader fails.
 
-    benches/distance.py MODE Quorate=target/release/quorate etcd=PATH [NAME=PATH...]
+    benches/distance.py MODE Quorate=target/dist/quorate etcd=PATH [NAME=PATH...]
 
 Prints each run to stderr, then a Markdown table. docs/benchmarks.md explains the modes. Servers use free loopback ports
 and temporary directories, and are stopped at the end, also on Ctrl-C. Needs Linux 5.19, Python 3.11 and cc.

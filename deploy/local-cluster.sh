@@ -11,8 +11,8 @@
 #   --fresh      delete the data of an earlier run first
 #   -- FLAG...   further flags for every member, e.g. -- --log-level=debug
 #
-# QUORATE_BIN names a server binary to use in place of target/release/quorate, which is built if it is missing. Only the
-# processes started here are stopped, by their process ids.
+# QUORATE_BIN names a server binary to use in place of the development build, which is brought up to date first. Only
+# the processes started here are stopped, by their process ids.
 set -euo pipefail
 repository=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 
@@ -46,10 +46,11 @@ client_port() { echo $((first_port + ($1 == 1 ? 0 : $1 * step))); }
 client_url() { echo "http://127.0.0.1:$(client_port "$1")"; }
 peer_url() { echo "http://127.0.0.1:$(($(client_port "$1") + 1))"; }
 
-server=${QUORATE_BIN:-${CARGO_TARGET_DIR:-$repository/target}/release/quorate}
-if [ ! -x "$server" ]; then
-    [ -z "${QUORATE_BIN:-}" ] || fail "QUORATE_BIN=$QUORATE_BIN is not a program"
-    (cd "$repository" && cargo build --locked --release --bin quorate --bin quoratectl)
+server=${QUORATE_BIN:-${CARGO_TARGET_DIR:-$repository/target}/debug/quorate}
+if [ -n "${QUORATE_BIN:-}" ]; then
+    [ -x "$server" ] || fail "QUORATE_BIN=$QUORATE_BIN is not a program"
+else
+    (cd "$repository" && cargo build --locked --bin quorate --bin quoratectl)
 fi
 # A second cluster in the same directory would delete or overwrite files of the running one.
 for lock in "$base"/n*.data/member/LOCK; do

@@ -13,7 +13,7 @@ for tool in cargo python3; do
     command -v "$tool" >/dev/null || fail "$tool is missing; it collects the licence notices"
 done
 
-target=${CARGO_TARGET_DIR:-$repository/target}/release
+target=${CARGO_TARGET_DIR:-$repository/target}/dist
 server=${QUORATE_BIN:-$target/quorate}
 client=${QUORATECTL_BIN:-$target/quoratectl}
 if [ -z "${QUORATE_BIN:-}${QUORATECTL_BIN:-}" ]; then
@@ -21,7 +21,7 @@ if [ -z "${QUORATE_BIN:-}${QUORATECTL_BIN:-}" ]; then
     if [ -e "$repository/.git" ] && [ -n "$(git -C "$repository" status --porcelain --untracked-files=no)" ]; then
         export QUORATE_GIT_SHA=${QUORATE_GIT_SHA:-$(git -C "$repository" rev-parse --short=12 HEAD)-dirty}
     fi
-    (cd "$repository" && cargo build --locked --release --bin quorate --bin quoratectl)
+    (cd "$repository" && cargo build --locked --profile=dist --bin quorate --bin quoratectl)
 elif [ ! -x "$server" ] || [ ! -x "$client" ]; then
     fail "$server or $client is not a program"
 fi

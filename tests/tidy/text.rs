@@ -28,10 +28,8 @@ pub(crate) fn is_generated(path: &str) -> bool {
 /// Whether the files that are mentioned in the file at `path` must exist.
 pub(crate) fn can_mention_files(path: &str) -> bool {
     let is_text = [".rs", ".md", ".sh", ".proto"].iter().any(|end| path.ends_with(end));
-    // The following files are exempt, because they mention files that exist only in other releases, in a patch, or in a
-    // package.
-    let is_exempt =
-        ["CHANGELOG.md", "tests/internals/sim/mutants.rs", "tests/tidy", "crates/proto/tests/"];
+    // The following files are exempt, because they mention files that exist only in other releases or in a patch.
+    let is_exempt = ["CHANGELOG.md", "tests/internals/sim/mutants.rs", "tests/tidy"];
     is_text && !is_generated(path) && !is_exempt.iter().any(|exempt| path.starts_with(exempt))
 }
 

@@ -1,8 +1,8 @@
 //! The messages of etcd's API and Quorate's own, generated from the `.proto` files in `proto/`.
 //!
 //! The types are checked in under `generated/`, so that a build needs no protobuf compiler. After changing a `.proto`
-//! file, run `QUORATE_BLESS=1 cargo test -p quorate-proto` to regenerate them. That test fails as long as they are out
-//! of date. Every `bytes` field is a shared [`bytes::Bytes`].
+//! file, run `QUORATE_BLESS=1 cargo test -p quorate-proto-generator` to regenerate them. `.ci/run` fails as long as
+//! they are out of date. Every `bytes` field is a shared [`bytes::Bytes`].
 #![allow(
     missing_docs,
     unreachable_pub,

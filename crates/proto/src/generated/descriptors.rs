@@ -1,4 +1,4 @@
-// This file is made by tests/fresh.rs.
+// This file is made by generator/fresh.rs.
 &[
     File { name: "etcd/kv.proto", imports: &[], encoded: include_bytes!("mvccpb.binpb"), symbols: &[
         "mvccpb.Event",

@@ -1,4 +1,4 @@
-// This file is made by tests/fresh.rs.
+// This file is made by generator/fresh.rs.
 static MVCCPB_KEYVALUE: Message = Message { name: "mvccpb.KeyValue", fields: &[
     Field { number: 1, name: "key", json_name: "key", kind: Kind::Bytes, is_repeated: false, oneof: "" },
     Field { number: 2, name: "create_revision", json_name: "createRevision", kind: Kind::Int64, is_repeated: false, oneof: "" },

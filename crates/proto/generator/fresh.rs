@@ -1,6 +1,7 @@
 //! Checks that the generated types and descriptors match the `.proto` files.
 //!
-//! `QUORATE_BLESS=1` generates them again.
+//! `QUORATE_BLESS=1` generates them again. This is a package of its own, which `.ci/run proto` tests, because
+//! the generators would add a minute to the build of `cargo test`.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -48,7 +49,7 @@ const OPERATE: &str = "Operate";
 
 /// The source of the tables of `quorate_proto::describe`.
 fn tables(files: &FileDescriptorSet) -> String {
-    let mut text = String::from("// This file is made by tests/fresh.rs.\n");
+    let mut text = String::from("// This file is made by generator/fresh.rs.\n");
     let mut methods = String::new();
     let mut requests = BTreeSet::new();
     for file in files.file.iter().filter(|file| DESCRIBED.contains(&file.package())) {
@@ -172,7 +173,7 @@ fn write_descriptors(sources: &Path, out: &Path) {
         .expect("it can be written");
     let files =
         protox::compile(REFLECTED, [sources, derived.path()]).expect("the files are well formed");
-    let mut table = String::from("// This file is made by tests/fresh.rs.\n&[\n");
+    let mut table = String::from("// This file is made by generator/fresh.rs.\n&[\n");
     for mut file in files.file {
         // Keep only the source locations that have comments, because tools show the comments. The remaining locations
         // would double the size.
@@ -226,7 +227,7 @@ fn add_types(
     }
 }
 
-/// Makes the clients in a generated file use `src/unary.rs`. tonic's generator has no option for that.
+/// Makes the clients in a generated file use `crates/proto/src/unary.rs`. tonic's generator has no option for that.
 fn with_shared_calls(file: Vec<u8>) -> Vec<u8> {
     let Ok(text) = str::from_utf8(&file) else { return file };
     text.replace("self.inner.unary(", "crate::unary::call(&mut self.inner, ").into_bytes()
@@ -234,7 +235,7 @@ fn with_shared_calls(file: Vec<u8>) -> Vec<u8> {
 
 #[test]
 fn generated_types_are_fresh() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let fresh = tempfile::tempdir().expect("a scratch directory");
     let sources = root.join("../../proto");
     write_descriptors(&sources, fresh.path());
@@ -252,6 +253,9 @@ fn generated_types_are_fresh() {
             fs::write(&kept, &made).expect("the repository can be written");
         }
         let is_fresh = fs::read(&kept).is_ok_and(|kept| kept == made);
-        assert!(is_fresh, "{kept:?} is out of date: QUORATE_BLESS=1 cargo test -p quorate-proto");
+        assert!(
+            is_fresh,
+            "{kept:?} is out of date: QUORATE_BLESS=1 cargo test -p quorate-proto-generator"
+        );
     }
 }
