@@ -26,7 +26,7 @@ use tokio::time::Instant;
 use support::checkers::lease::Tolerance;
 use support::checkers::timeline::Timeline;
 use support::checkers::{
-    Verdict, append, check_history, lease, linearizable, revisions, serializable, watch,
+    Verdict, append, check_history, lease, linearizable, revisions, serializable, timeline, watch,
 };
 
 /// A fault of the model.
@@ -383,7 +383,7 @@ impl ModelWatch {
         if !request.prev_kv {
             events.iter_mut().for_each(|event| event.prev_kv = None);
         }
-        let is_some = !super::timeline::sees_all(&support::history::WatchedStream {
+        let is_some = !timeline::sees_all(&support::history::WatchedStream {
             request: request.clone(),
             ..Default::default()
         });

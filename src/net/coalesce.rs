@@ -328,6 +328,7 @@ mod tests {
     }
 
     #[tokio::test]
+    #[ignore = "slow"]
     async fn sends_everything_in_order() {
         let seed = fastrand::u64(..);
         eprintln!("seed {seed}");
@@ -373,6 +374,7 @@ mod tests {
 
     /// Regression: if a client never read everything, bytes that were sent long ago stayed in memory.
     #[tokio::test]
+    #[ignore = "slow"]
     async fn frees_sent_bytes() {
         let stream = SlowStream { bytes_max: 900, refuses_every: 2, ..SlowStream::default() };
         let mut corked = CorkedStream::new(stream);

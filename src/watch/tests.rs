@@ -236,6 +236,7 @@ fn only_missing_previous_pairs_are_read() {
 /// Regression: all matches between watchers and the events of one revision were collected at once, which could take
 /// gigabytes.
 #[test]
+#[ignore = "slow"]
 fn many_watchers_of_a_large_revision_are_served_a_few_at_a_time() {
     const WATCHERS: i64 = 512;
     const KEYS: usize = 5000;

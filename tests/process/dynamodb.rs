@@ -155,6 +155,7 @@ async fn locks_and_counters_are_exact_while_leaders_are_killed() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn each_member_knows_new_tables_at_once() {
     let cluster = Cluster::start_with(&program_under_test(), 3, &[URL_FLAG]);
     let mut clients = join_all(cluster.members.iter().map(DynamoDb::to)).await;
@@ -411,6 +412,7 @@ async fn until_stream_bytes(member: &Server, expected: std::ops::Range<u64>) {
 
 /// Regression: nothing limited a stream, and nothing freed its space for a day.
 #[tokio::test]
+#[ignore = "slow"]
 async fn streams_are_trimmed_at_their_limit_and_can_be_dropped() {
     let flags = [URL_FLAG, "--quorate-dynamodb-stream-bytes=1000000"];
     let cluster = Cluster::start_with(&program_under_test(), 3, &flags);

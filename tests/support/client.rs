@@ -146,6 +146,18 @@ pub async fn http_get(endpoint: &str, path: &str) -> String {
     http_request(endpoint, "GET", path, "").await.1
 }
 
+/// The value of the metric `name`, which includes its labels, on the member at `endpoint`.
+pub async fn metric(endpoint: &str, name: &str) -> f64 {
+    let page = http_get(endpoint, "/metrics").await;
+    sample(&page, name).unwrap_or_else(|| panic!("there is no metric {name}"))
+}
+
+/// The value of the metric `name` in a page of Prometheus's text format.
+pub fn sample(page: &str, name: &str) -> Option<f64> {
+    let value = page.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '))?;
+    Some(value.parse().expect("a sample is a number"))
+}
+
 /// Sends an HTTP/1 request, and returns the headers and the body of the response. `more` holds extra header lines, each
 /// ending in CRLF.
 pub async fn http_request(

@@ -122,7 +122,7 @@ fn now() -> std::time::Instant {
 
 /// The inputs stored in the corpus of `target`.
 fn corpus(target: &str, samples: &[Vec<u8>]) -> Vec<Vec<u8>> {
-    let packages = crate::repository().ancestors();
+    let packages = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors();
     let mut folders = packages.map(|package| package.join("tests/corpus"));
     let folder = folders.find(|folder| folder.exists()).expect("it is in the repository");
     let folder = folder.join(target);

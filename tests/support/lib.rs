@@ -2,7 +2,7 @@
 //!
 //! This crate does not depend on the server, so a change of the server does not recompile it.
 #![expect(clippy::unwrap_used, reason = "helpers of a test fail it by a panic, as tests do")]
-#![expect(missing_docs, reason = "only tests use this crate")]
+#![expect(missing_docs, async_fn_in_trait, reason = "only tests use this crate")]
 
 use std::env;
 use std::path::{Path, PathBuf};
@@ -13,6 +13,7 @@ pub mod checkers;
 pub mod client;
 pub mod cluster;
 pub mod conformance;
+pub mod ctl;
 pub mod deploy;
 pub mod dynamodb;
 pub mod failpoints;
@@ -35,6 +36,7 @@ pub mod settings;
 pub mod skip;
 pub mod stale;
 pub mod store;
+pub mod wait;
 pub mod watch;
 pub mod watch_history;
 pub mod watchdog;

@@ -46,6 +46,12 @@ pub fn ended_well(status: ExitStatus) -> bool {
     status.success() || status.signal() == Some(Signal::TERM.as_raw())
 }
 
+/// The value of [`Launch::within`] for a member with `mib` of memory.
+pub fn with_memory(mib: u64) -> Vec<OsString> {
+    let limit = format!("ulimit -m {} && exec \"$0\" \"$@\"", mib << 10);
+    ["sh", "-c", &limit].map(OsString::from).into()
+}
+
 fn free_url() -> String {
     format!("http://127.0.0.1:{}", free_port())
 }

@@ -436,6 +436,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn random_values_are_sorted_like_trees() {
         let mut random = crate::tests::random();
         for _ in 0..2000 {

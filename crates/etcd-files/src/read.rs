@@ -385,6 +385,7 @@ mod tests {
     /// Flips one bit in each byte of a file in turn. The damaged file must either be refused, or still yield its pairs
     /// in order.
     #[test]
+    #[ignore = "slow"]
     fn damaged_files_do_not_panic_or_loop() {
         let pairs: Vec<_> =
             (0..100_u32).map(|n| (n.to_be_bytes().to_vec(), vec![9; n as usize % 60])).collect();

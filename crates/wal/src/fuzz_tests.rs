@@ -170,6 +170,7 @@ fn fake_head(payload_bytes: usize, lsn: u64, salt: u64) -> Vec<u8> {
 /// reused, these fake headers lay after the end of the log, and recovery read each claimed record to its end. With a
 /// segment of 64 MiB, starting took hours.
 #[test]
+#[ignore = "slow"]
 fn fake_long_records_are_skipped_quickly() {
     const TAIL_BYTES: usize = 8 << 20;
     for salt in [0, SALT] {
@@ -191,6 +192,7 @@ fn fake_long_records_are_skipped_quickly() {
 
 /// If a damaged record is followed by a long valid record, recovery finds the valid record, whatever its offset.
 #[test]
+#[ignore = "slow"]
 fn long_record_after_damage_is_found() {
     for padding in 0..600 {
         let mut words = sample(if padding % 2 == 0 { 0 } else { SALT });

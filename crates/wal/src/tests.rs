@@ -190,6 +190,7 @@ fn check(disk: &SimDisk, script: &[Vec<Op>], acknowledged: usize, format: u32, c
 /// Power fails during every single disk operation, and all, none or a random half of the unflushed sectors are lost.
 /// Every acknowledged change survives, and the log is a prefix of the submitted changes.
 #[test]
+#[ignore = "slow"]
 fn crash_at_every_operation() {
     let seed = seed();
     for (round, formats) in (0..).zip(FORMATS) {

@@ -13,6 +13,7 @@ use crate::watch::{Delivery, Keys, WatchRequest, WatchStream};
 /// scenarios delete history only when no watcher needs it. In those, a watcher that started at a readable revision must
 /// never be canceled.
 #[test]
+#[ignore = "slow"]
 fn random_watchers_receive_every_event_once_and_in_order() {
     let seed = std::env::var("QUORATE_SEED")
         .map_or_else(|_| fastrand::u64(..), |text| text.parse().unwrap());

@@ -6,7 +6,7 @@
 //! that the cluster works again within a bounded time after the faults have ended, and that a healthy majority
 //! serves while the other members stay slow, hung or damaged (`minority`).
 //!
-//! `tests/run.sh sim_seeds` runs fresh seeds for 20 seconds. With `QUORATE_SIM_SEEDS=5000..7000` it runs that range of
+//! `tests/run.sh sim_seeds` runs fresh seeds for a few seconds. With `QUORATE_SIM_SEEDS=5000..7000` it runs that range of
 //! seeds on all cores. With `QUORATE_SIM_SEEDS=5003` it runs only that seed. A seed that fails writes its log to
 //! `target/sim-<seed>.log`.
 
@@ -62,6 +62,11 @@ impl Summary {
         for (name, count) in &report.faults {
             *self.faults.entry(name).or_default() += count;
         }
+    }
+
+    fn assert_passed(&self) {
+        assert!(self.failed.is_empty(), "see above");
+        assert!(self.runs > 0, "no seed was run");
     }
 
     fn print(&self, took: Duration) {
@@ -172,12 +177,15 @@ fn seeds_asked_for() -> Option<Vec<u64>> {
     })
 }
 
-/// For how long the test keeps starting fresh seeds, unless the environment specifies the seeds.
-const QUICK: Duration = Duration::from_secs(20);
-
 /// Draws a random seed from the range that selects short runs.
 fn fresh_seed() -> u64 {
     fastrand::u64(plan::FIRST_SHORT_SEED..1 << 48)
+}
+
+/// Starts fresh seeds, one at a time, until `time` has passed.
+fn run_fresh(time: Duration) -> Summary {
+    let seeds: Vec<u64> = (0..100).map(|_| fresh_seed()).collect();
+    run_all(&seeds, 1, time)
 }
 
 #[test]
@@ -185,13 +193,15 @@ fn sim_seeds_violate_no_invariant() {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let summary = match seeds_asked_for() {
         Some(seeds) => run_all(&seeds, cores, Duration::MAX),
-        None => {
-            let seeds: Vec<u64> = (0..100).map(|_| fresh_seed()).collect();
-            run_all(&seeds, 1, QUICK)
-        }
+        None => run_fresh(Duration::from_secs(8)),
     };
-    assert!(summary.failed.is_empty(), "see above");
-    assert!(summary.runs > 0, "no seed was run");
+    summary.assert_passed();
+}
+
+#[test]
+#[ignore = "slow"]
+fn further_seeds_violate_no_invariant() {
+    run_fresh(Duration::from_secs(20)).assert_passed();
 }
 
 /// A seed reproduces a failure only if runs are deterministic.

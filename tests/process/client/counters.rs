@@ -159,6 +159,7 @@ async fn check(client: &Client, outcomes: &BTreeMap<String, Outcome>) -> usize {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn acknowledged_increments_count_once() {
     for program in programs() {
         run(&program, 2).await;

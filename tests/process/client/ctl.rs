@@ -1,11 +1,11 @@
 //! `quoratectl` has the failover and the request ids of the library.
 
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::time::Duration;
 
 use rustix::process::Signal;
 use support::cluster::Cluster;
-use support::program::quoratectl;
+use support::ctl::command_line;
 use support::server::{Server, program_under_test};
 
 use super::proxy::{Mode, Proxy};
@@ -13,9 +13,7 @@ use super::setup::{connect, soon};
 
 /// Runs a command that must succeed, without blocking the proxies.
 async fn ctl(endpoints: &str, line: &str) {
-    let mut command = Command::new(quoratectl());
-    command.args(["--command-timeout=30s", "--endpoints", endpoints]).args(line.split(' '));
-    let mut child = command.stdout(Stdio::null()).spawn().unwrap();
+    let mut child = command_line(endpoints, line).stdout(Stdio::null()).spawn().unwrap();
     let mut ticks = tokio::time::interval(Duration::from_millis(5));
     soon(async {
         while child.try_wait().unwrap().is_none() {

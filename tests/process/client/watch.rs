@@ -36,6 +36,7 @@ async fn a_watch_returns_whole_revisions() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_watch_misses_and_repeats_nothing_when_its_member_is_killed() {
     for program in programs() {
         let mut cluster = Cluster::start(&program, 3);

@@ -54,7 +54,6 @@ mod busy {
     use super::*;
 
     #[tokio::test]
-    #[ignore = "slow"]
     async fn killed_leader_is_replaced_at_once() {
         kill_idle_and_busy_leader("http", &[]).await;
     }

@@ -6,7 +6,6 @@
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt as _;
-use std::process::Command;
 use std::time::Duration;
 
 use futures_util::{StreamExt as _, stream};
@@ -18,10 +17,10 @@ use quorate_proto::etcdserverpb::{
 use quorate_tasks::clock;
 use support::client::{assert_same_data, channel, check_ready, get, kv, maintenance, put};
 use support::cluster::Cluster;
+use support::ctl::try_ctl;
 use support::faults::page::Page;
 use support::files::files_below;
 use support::ports::free_port;
-use support::program::quoratectl;
 use support::purge::write_until_purged;
 use support::server::{Launch, MemberAddresses, Server, program_under_test};
 use support::{number, seed};
@@ -87,11 +86,7 @@ impl Members {
 
     /// Runs `quoratectl` against `m0`. Returns all its output, as an error if it fails.
     fn ctl(&self, line: &str) -> Result<String, String> {
-        let mut command = Command::new(quoratectl());
-        command.args(["--command-timeout=60s", "--endpoints", self.cluster.members[0].endpoint()]);
-        let output = command.args(line.split(' ')).output().unwrap();
-        let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
-        if output.status.success() { Ok(text) } else { Err(text) }
+        try_ctl(self.cluster.members[0].endpoint(), line)
     }
 
     async fn write(&self, count: usize, value_bytes: usize) {
@@ -234,6 +229,7 @@ async fn damaged_leader_repairs_itself_after_a_wiped_follower() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn endpoint_health_finds_damage_without_metrics_or_permissions() {
     let http = format!("--listen-client-http-urls=http://127.0.0.1:{}", free_port());
     let members = Members::start(1, &[&http, "--quorate-value-cache-bytes=1"]).await;

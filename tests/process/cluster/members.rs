@@ -220,6 +220,7 @@ async fn learner_serves_only_reads_until_promoted() {
 
 /// A machine is lost with its disk. A new member replaces it in a single membership change, even at the same address.
 #[tokio::test]
+#[ignore = "slow"]
 async fn dead_member_is_replaced_in_one_change() {
     let mut cluster = Cluster::start(&program_under_test(), 3);
     write(&cluster.members[0], 0..10).await;

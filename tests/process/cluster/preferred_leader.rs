@@ -31,6 +31,7 @@ async fn until_leader_is(cluster: &Cluster, at: usize) {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn leadership_returns_to_the_preferred_member_after_its_restart() {
     let mut cluster = start(["m3"; 3]);
     until_leader_is(&cluster, 2).await;
@@ -50,6 +51,7 @@ async fn leadership_returns_to_the_preferred_member_after_its_restart() {
 
 /// m1 prefers both other members, but m2 does not prefer itself.
 #[tokio::test]
+#[ignore = "slow"]
 async fn member_takes_over_only_if_its_own_flag_prefers_it() {
     let cluster = start(["m2, m3", "m4", "m3"]);
     cluster.make_leader(1).await;

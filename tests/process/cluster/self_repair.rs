@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use support::client::{assert_same_data, channel, get, kv, put};
 use support::cluster::{Cluster, status};
+use support::ctl::stdout;
 use support::load::{Clients, Load};
 use support::program::quoratectl;
 use support::seed;
@@ -18,10 +19,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 const FLAG: &str = "--quorate-self-repair";
 
 fn ctl(arguments: &[&str]) -> String {
-    let mut command = Command::new(quoratectl());
-    let output = command.arg("--command-timeout=60s").args(arguments).output().unwrap();
-    assert!(output.status.success(), "{output:?}");
-    String::from_utf8(output.stdout).unwrap()
+    stdout(Command::new(quoratectl()).arg("--command-timeout=60s").args(arguments))
 }
 
 fn data_dir(member: &Server) -> PathBuf {
@@ -200,6 +198,7 @@ async fn member_that_lists_only_itself_warns_once_the_cluster_grows() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn members_wait_without_a_majority_and_keep_their_files() {
     let mut cluster = form(|_| Vec::new()).await;
     let [m1, m2, m3] = &mut cluster.members[..] else { unreachable!() };

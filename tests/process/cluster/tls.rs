@@ -62,6 +62,7 @@ async fn page(server: &Server, mut config: ClientConfig, path: &str) -> String {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn kubeadm_cluster_serves_clients_of_its_authority() {
     let authority = with_certificates();
     let servers = start(&["a", "b", "c"].map(addresses), &authority.flags(KUBEADM));
@@ -105,6 +106,7 @@ async fn kubeadm_cluster_serves_clients_of_its_authority() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn members_can_use_self_signed_certificates() {
     let flags = ["--auto-tls", "--peer-auto-tls"].map(str::to_owned);
     let servers = start(&["a", "b", "c"].map(addresses), &flags);

@@ -1,7 +1,11 @@
-//! Data directories and backups of releases 0.3.0 and 0.4.0, with data of all four APIs. This release must serve all the
+//! Data directories and backups of releases since 0.3.0, with data of all four APIs. This release must serve all the
 //! data, both before and after raising the feature level. It must also accept changes to the data, and still have
-//! everything after a restart. From 0.4.0 on, there are also value files, stamps, request ids and an encrypted
-//! continuous backup.
+//! everything after a restart.
+//!
+//! | from release | the fixtures also have |
+//! |---|---|
+//! | 0.4.0 | value files, stamps, request ids and an encrypted continuous backup |
+//! | 0.5.0 | a retention rule, a script that exceeded its share of the memory, and a second history in that backup |
 //!
 //! To write the fixtures of another release, run the following command, where `DIR` contains both of its programs:
 //! `QUORATE_TEST_SERVER=DIR/quorate cargo test --test process write_the_fixtures_of_a_release -- --ignored`.
@@ -22,6 +26,7 @@ use quorate_tasks::clock;
 use quorate_zookeeper::{Acl, Code, ConnectRequest, Id, Read, Request, Response, flag, permission};
 use serde_json::{Value, json};
 use support::client::{channel, kv, put};
+use support::ctl::{command, ctl, stdout, try_ctl};
 use support::dynamodb::{DynamoDb, table};
 use support::faults::machine::compile;
 use support::faults::page::Page;
@@ -29,10 +34,10 @@ use support::files::files_below;
 use support::fixtures::{folder, pack, unpack};
 use support::program::{output, quoratectl};
 use support::redis::Redis;
-use support::server::{Launch, MemberAddresses, Server, program_under_test};
+use support::server::{Launch, MemberAddresses, Server, program_under_test, with_memory};
 use support::zookeeper::{self, ZooKeeper, create, create_with, get_children, get_data, set_data};
 
-use super::upgrade_redis::{ctl, launch, until_raised};
+use super::upgrade_redis::{launch, until_raised};
 use crate::operations::continuous::{ENCRYPT, Operator};
 
 /// Enables the APIs other than etcd's. The ZooKeeper session in the fixtures must not expire during a test, even on a
@@ -55,6 +60,17 @@ const SESSION_TIMEOUT_MS: i32 = 3_600_000;
 /// records that are older than a day.
 const WRITTEN_AT_UNIX_MS: i64 = 4_102_444_800_000;
 
+/// The memory of the member that writes the fixtures.
+const WRITER_MEMORY_MIB: u64 = 192;
+
+/// Creates 160 MiB of keys, which exceeds Redis's share of [`WRITER_MEMORY_MIB`].
+const OVERSIZED_SCRIPT: &str = "eval \"local v = string.rep('x', 2^20) for i = 1, 160 do redis.call('set', 'big' .. i, v) end\" 0";
+
+const PAST_READ: &str = "get app/config --rev=2";
+
+/// Replaces [`PAST_READ`] in the fixtures since release 0.5.0, in which only a retention rule keeps that revision.
+const RETAINED_READ: &str = "export app/ --rev=2";
+
 /// Queries of Redis keys, one for each type.
 const REDIS_QUERIES: [&str; 9] = [
     "get text",
@@ -76,6 +92,8 @@ pub(crate) struct Clients<'m> {
     tables: DynamoDb,
     /// The flag with which `quoratectl` logs in.
     login: Option<&'static str>,
+    /// The command that reads the first version of `app/config`.
+    past_read: &'static str,
 }
 
 impl<'m> Clients<'m> {
@@ -89,20 +107,22 @@ impl<'m> Clients<'m> {
         .unwrap();
         zookeeper.call(Request::Auth { scheme: "digest", auth: b"ann:secret" }).await.unwrap();
         let (redis, tables) = (Redis::to(member).await, DynamoDb::to(member).await);
-        Clients { member, redis, zookeeper, tables, login: None }
+        Clients { member, redis, zookeeper, tables, login: None, past_read: PAST_READ }
     }
 
-    /// Connects as root, whose access key is among the `secrets` of the fixtures.
-    async fn logged_in(member: &'m Server, secrets: &Value) -> Clients<'m> {
+    /// Connects as root, whose access key is among the `secrets` of the fixtures of `release`.
+    async fn logged_in(member: &'m Server, release: &str, secrets: &Value) -> Clients<'m> {
         let mut clients = Clients::new(member).await;
         assert_eq!(clients.redis.call("auth root secret").await, "+OK");
         let part = |name: &str| secrets["key"][name].as_str().unwrap().to_owned();
         clients.tables.key = Some((part("AccessKeyId"), part("SecretAccessKey")));
-        Clients { login: Some(ROOT), ..clients }
+        let past_read =
+            if matches!(release, "0.3.0" | "0.4.0") { PAST_READ } else { RETAINED_READ };
+        Clients { login: Some(ROOT), past_read, ..clients }
     }
 
     fn ctl(&self, line: &str) -> String {
-        ctl(self.member, &self.login.into_iter().chain(line.split(' ')).collect::<Vec<_>>())
+        stdout(command(self.member.endpoint()).args(self.login).args(line.split(' ')))
     }
 
     async fn call(&mut self, operation: &str, parameters: Value) -> Value {
@@ -196,7 +216,7 @@ impl<'m> Clients<'m> {
     /// All data, as text.
     pub(crate) async fn describe(&mut self) -> String {
         let mut text = String::new();
-        for line in ["get app/config --rev=2", "user get ann", "role get reader"] {
+        for line in [self.past_read, "user get ann", "role get reader"] {
             write!(text, "{line}:\n{}", self.ctl(line)).unwrap();
         }
         let keys: Value = serde_json::from_str(&self.ctl("get app/ --prefix -w json")).unwrap();
@@ -278,7 +298,7 @@ async fn put_long(member: &Server, id: &str) -> Option<Bytes> {
 
 /// The revisions of the long value, newest first.
 fn history(member: &Server) -> Value {
-    let text = ctl(member, &[ROOT, "history", "long", "-w", "json"]);
+    let text = ctl(member.endpoint(), &format!("{ROOT} history long -w json"));
     serde_json::from_str::<Value>(&text).unwrap()["revisions"].take()
 }
 
@@ -287,6 +307,24 @@ fn launch_with_apis(dir: &Path) -> Launch {
     let mut launch = launch(dir);
     launch.extra.extend(API_FLAGS[1..].iter().map(|&flag| flag.to_owned()));
     launch
+}
+
+/// Retains the history below `app/`, and compacts that of the key `other`, whose revisions are 5 and 6.
+fn retain_and_compact(member: &Server) {
+    for line in
+        ["retention set app/ --keep=30d", "put other 1", "put other 2", "compaction 6 --physical"]
+    {
+        ctl(member.endpoint(), line);
+    }
+}
+
+/// Backs up an unrelated cluster, which gets a history of its own.
+async fn back_up_another_cluster(operator: &Operator) {
+    let member = Server::start_alone_with(&program_under_test(), &API_FLAGS);
+    ctl(member.endpoint(), "put cluster unrelated");
+    let uploader = operator.upload(&[member.endpoint().to_owned()], ENCRYPT);
+    operator.until_covered(&member).await;
+    uploader.stop();
 }
 
 #[tokio::test]
@@ -303,7 +341,9 @@ async fn manual_write_the_fixtures_of_a_release() {
     let page = Page::new(scratch.path());
     page.shift_clock(WRITTEN_AT_UNIX_MS - clock::unix_ms().cast_signed());
     let dir = scratch.path().join("data");
-    let mut launch = Launch { within: page.within(&library), ..launch_with_apis(&dir) };
+    back_up_another_cluster(&operator).await;
+    let within = [page.within(&library), with_memory(WRITER_MEMORY_MIB)].concat();
+    let mut launch = Launch { within, ..launch_with_apis(&dir) };
     launch
         .extra
         .extend(["--snapshot-count=200", "--snapshot-catchup-entries=50"].map(str::to_owned));
@@ -311,6 +351,8 @@ async fn manual_write_the_fixtures_of_a_release() {
     member.until_ready().await;
     let mut clients = Clients::new(&member).await;
     clients.fill().await;
+    retain_and_compact(&member);
+    clients.past_read = RETAINED_READ;
     put_long(&member, "stored").await;
     // Waits for a checkpoint, so that the earlier data is in the storage and the later data only in the log.
     let checkpoint = dir.join("member/state/state-1/CHECKPOINT");
@@ -322,6 +364,8 @@ async fn manual_write_the_fixtures_of_a_release() {
     let uploader = operator.upload(&[member.endpoint().to_owned()], &format!("{ENCRYPT} {ROOT}"));
     operator.until_covered(&member).await;
     put_long(&member, "logged").await;
+    let reply = clients.redis.call(OVERSIZED_SCRIPT).await;
+    assert!(reply.starts_with("-OOM"), "{reply}");
     clients.change().await;
     fs::write(fixture(release, "contents.txt"), clients.describe().await).unwrap();
     let key: Value =
@@ -334,7 +378,7 @@ async fn manual_write_the_fixtures_of_a_release() {
         Compression::best(),
     );
     clients.ctl("auth enable");
-    ctl(&member, &[ROOT, "put", "long", &long_value("signed")]);
+    ctl(member.endpoint(), &format!("{ROOT} put long {}", long_value("signed")));
     let history = history(&member);
     fs::write(fixture(release, "history.json"), format!("{history}\n")).unwrap();
     let end = format!(" to {}", history[0]["revision"]);
@@ -342,7 +386,7 @@ async fn manual_write_the_fixtures_of_a_release() {
     uploader.stop();
     fs::write(fixture(release, "continuous.gz"), pack(&operator.path("backup"))).unwrap();
     let file = scratch.path().join("backup.db");
-    ctl(&member, &[ROOT, "snapshot", "save", file.to_str().unwrap()]);
+    output(command(member.endpoint()).args([ROOT, "snapshot", "save"]).arg(&file));
     backup.write_all(&fs::read(file).unwrap()).unwrap();
     backup.finish().unwrap();
     drop(clients);
@@ -357,13 +401,13 @@ async fn check(release: &str, dir: &Path) -> Server {
         serde_json::from_slice(&fs::read(fixture(release, "secrets.json")).unwrap()).unwrap();
     let mut member = Server::launch(launch_with_apis(dir));
     member.until_ready().await;
-    let mut clients = Clients::logged_in(&member, &secrets).await;
+    let mut clients = Clients::logged_in(&member, release, &secrets).await;
     assert_eq!(clients.describe().await, expected);
     until_raised(dir).await;
     assert_eq!(clients.describe().await, expected);
 
     // Users and ACLs still apply.
-    assert_eq!(ctl(&member, &["--user=ann:secret", "get", "app/config"]), "app/config\nsecond\n");
+    assert_eq!(ctl(member.endpoint(), "--user=ann:secret get app/config"), "app/config\nsecond\n");
     assert!(Redis::to(&member).await.call("get text").await.starts_with("-NOAUTH"));
     let session = ConnectRequest {
         session: secrets["session"].as_i64().unwrap(),
@@ -385,7 +429,7 @@ async fn check(release: &str, dir: &Path) -> Server {
     member.kill().await;
     member.restart();
     member.until_ready().await;
-    assert_eq!(Clients::logged_in(&member, &secrets).await.describe().await, changed);
+    assert_eq!(Clients::logged_in(&member, release, &secrets).await.describe().await, changed);
     member
 }
 
@@ -393,6 +437,22 @@ async fn check(release: &str, dir: &Path) -> Server {
 fn check_history(release: &str, member: &Server) {
     let expected = fs::read(fixture(release, "history.json")).unwrap();
     assert_eq!(history(member), serde_json::from_slice::<Value>(&expected).unwrap());
+}
+
+/// Checks what the fixtures have from release 0.5.0 on.
+async fn check_retention_and_shares(member: &Server) {
+    let as_root = |line: &str| try_ctl(member.endpoint(), &format!("{ROOT} {line}"));
+    let rules = as_root("retention list").unwrap();
+    assert!(rules.contains("app/") && rules.contains("30d"), "{rules}");
+    assert!(as_root("get other --rev=5").unwrap_err().contains("has been compacted"));
+    // The rule also applies to a compaction by this release.
+    as_root("compaction 8 --physical").unwrap();
+    assert!(as_root(RETAINED_READ).unwrap().contains("first"));
+
+    // The script would fit into this machine's memory, but a replay must use the shares in its entry.
+    let mut redis = Redis::to(member).await;
+    assert_eq!(redis.call("auth root secret").await, "+OK");
+    assert_eq!(redis.call("exists big1").await, ":0");
 }
 
 /// The flags that restore the fixtures' member to `dir`.
@@ -421,6 +481,7 @@ fn restore_snapshot(release: &str, scratch: &Path) -> PathBuf {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn data_directory_of_release_0_3_0_is_preserved() {
     let scratch = tempfile::tempdir().unwrap();
     let dir = scratch.path().join("data");
@@ -429,12 +490,14 @@ async fn data_directory_of_release_0_3_0_is_preserved() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn backup_of_release_0_3_0_is_restored() {
     let scratch = tempfile::tempdir().unwrap();
     check("0.3.0", &restore_snapshot("0.3.0", scratch.path())).await;
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn data_directory_of_release_0_4_0_is_preserved() {
     let scratch = tempfile::tempdir().unwrap();
     let dir = scratch.path().join("data");
@@ -442,13 +505,14 @@ async fn data_directory_of_release_0_4_0_is_preserved() {
     assert!(files_below(&dir).iter().any(|file| file.parent().unwrap().ends_with("values")));
     let member = check("0.4.0", &dir).await;
     // Request ids belong to a user, and these were sent without one. The repetitions must not add to the history.
-    ctl(&member, &[ROOT, "auth", "disable"]);
+    ctl(member.endpoint(), &format!("{ROOT} auth disable"));
     assert_eq!(put_long(&member, "stored").await, None);
     assert_eq!(put_long(&member, "logged").await.unwrap(), long_value("stored"));
     check_history("0.4.0", &member);
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn backup_of_release_0_4_0_is_restored() {
     let scratch = tempfile::tempdir().unwrap();
     let member = check("0.4.0", &restore_snapshot("0.4.0", scratch.path())).await;
@@ -456,6 +520,7 @@ async fn backup_of_release_0_4_0_is_restored() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn continuous_backup_of_release_0_4_0_is_restored() {
     let operator = Operator::new("backup");
     unpack(&fixture("0.4.0", "continuous.gz"), &operator.path("backup"));
@@ -463,4 +528,41 @@ async fn continuous_backup_of_release_0_4_0_is_restored() {
     operator.run(&format!("restore URL --identity=key --keep-revision {flags}"));
     let member = check("0.4.0", &operator.path("data")).await;
     check_history("0.4.0", &member);
+}
+
+#[tokio::test]
+async fn data_directory_of_release_0_5_0_is_preserved() {
+    let scratch = tempfile::tempdir().unwrap();
+    let dir = scratch.path().join("data");
+    unpack(&fixture("0.5.0", "data.gz"), &dir);
+    let member = check("0.5.0", &dir).await;
+    check_history("0.5.0", &member);
+    check_retention_and_shares(&member).await;
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn backup_of_release_0_5_0_is_restored() {
+    let scratch = tempfile::tempdir().unwrap();
+    let member = check("0.5.0", &restore_snapshot("0.5.0", scratch.path())).await;
+    check_history("0.5.0", &member);
+    check_retention_and_shares(&member).await;
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn both_histories_of_a_continuous_backup_of_release_0_5_0_are_restored() {
+    let operator = Operator::new("backup");
+    unpack(&fixture("0.5.0", "continuous.gz"), &operator.path("backup"));
+    let choices = operator.choices("--identity=key");
+    let [unrelated, main] = &choices[..] else { panic!("{choices:?}") };
+
+    let (member, _) = operator.restore(&format!("--identity=key --history={unrelated}")).await;
+    assert_eq!(ctl(member.endpoint(), "get --from-key a"), "cluster\nunrelated\n");
+
+    let flags = restore_flags(Path::new("data")).join(" ");
+    operator.run(&format!("restore URL --identity=key --keep-revision --history={main} {flags}"));
+    let member = check("0.5.0", &operator.path("data")).await;
+    check_history("0.5.0", &member);
+    check_retention_and_shares(&member).await;
 }

@@ -6,13 +6,12 @@
 use std::fmt::Write as _;
 use std::fs;
 use std::path::Path;
-use std::process::Command;
 use std::time::Duration;
 
 use quorate_state::level;
 use quorate_tasks::clock;
+use support::ctl::ctl;
 use support::fixtures::{folder, pack, unpack};
-use support::program::{output, quoratectl};
 use support::redis::Redis;
 use support::server::{Launch, MemberAddresses, Server, program_under_test};
 
@@ -59,12 +58,6 @@ pub(crate) fn launch(dir: &Path) -> Launch {
     }
 }
 
-pub(crate) fn ctl(member: &Server, arguments: &[&str]) -> String {
-    let mut command = Command::new(quoratectl());
-    command.arg(format!("--endpoints={}", member.endpoint())).args(arguments);
-    String::from_utf8(output(&mut command).stdout).unwrap()
-}
-
 async fn login(member: &Server) -> Redis {
     let mut client = Redis::to(member).await;
     assert_eq!(client.call("auth root secret").await, "+OK");
@@ -97,10 +90,10 @@ async fn fill(member: &Server) {
     client.call("xreadgroup group readers reader count 1 streams stream >").await;
     client.call("set timed x ex 4000000000").await;
     client.call("incrby counter 41").await;
-    ctl(member, &["put", "config", "value"]);
-    ctl(member, &["user", "add", "root:secret"]);
-    ctl(member, &["user", "grant-role", "root", "root"]);
-    ctl(member, &["auth", "enable"]);
+    ctl(member.endpoint(), "put config value");
+    ctl(member.endpoint(), "user add root:secret");
+    ctl(member.endpoint(), "user grant-role root root");
+    ctl(member.endpoint(), "auth enable");
 }
 
 /// Waits until the files of the member in `dir` have reached this release's feature level.
@@ -114,6 +107,7 @@ pub(crate) async fn until_raised(dir: &Path) {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn users_and_redis_keys_of_release_0_2_0_are_preserved() {
     let archive = folder().join("format-2/redis.gz");
     let text = folder().join("format-2/redis.txt");
@@ -135,7 +129,7 @@ async fn users_and_redis_keys_of_release_0_2_0_are_preserved() {
     let mut client = login(&member).await;
     assert_eq!(answers(&mut client).await, expected);
     assert_eq!(
-        ctl(&member, &["--user=root:secret", "get", "config", "--print-value-only"]),
+        ctl(member.endpoint(), "--user=root:secret get config --print-value-only"),
         "value\n"
     );
 

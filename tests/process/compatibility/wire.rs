@@ -3,7 +3,6 @@
 //! set. `QUORATE_BLESS=1` adds lines to that file; existing lines must never change.
 
 use std::fmt::{Debug, Write as _};
-use std::path::Path;
 
 use prost::Message;
 use quorate_proto::etcdserverpb::alarm_request::AlarmAction;

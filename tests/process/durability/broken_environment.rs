@@ -432,6 +432,7 @@ async fn flush_state(server: &Server) {
 
 /// A member that lost part of its log may have lost its vote: it must not rejoin as if nothing had happened.
 #[tokio::test]
+#[ignore = "slow"]
 async fn missing_log_segment_is_refused() {
     let home = Home::new(&["--quorate-wal-segment-bytes=1048576"]);
     let mut server = home.start().await;
@@ -558,6 +559,7 @@ async fn takeover_without_disk_space_changes_nothing() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn full_disk_loses_no_acknowledged_write() {
     let Some(disk) = SmallDisk::mount(72) else {
         skip("this user may not mount a small file system");

@@ -479,7 +479,6 @@ mod busy {
     use super::*;
 
     #[tokio::test]
-    #[ignore = "slow"]
     async fn single_member_loses_nothing_on_power_loss() {
         survive_power_cuts(1, "single_member_loses_nothing").await;
     }

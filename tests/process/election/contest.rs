@@ -9,11 +9,12 @@ use std::io::Read;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use quorate_tasks::clock;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
-use support::program::{output, quoratectl};
+use support::ctl::stdout;
+use support::program::quoratectl;
 use support::server::{Server, program_under_test};
+use support::wait::block_until;
 use tempfile::TempDir;
 
 /// How long a test waits for something that should happen. It is shorter than [`LONG_TTL`].
@@ -37,22 +38,6 @@ const PROLOGUE: &str = r#"
     flock -n 9 || echo "$0" >>overlaps
     started() { echo "$0 $QUORATE_FENCING_TOKEN $QUORATE_LOCK_KEY $$ $PPID" >>terms; }
 "#;
-
-/// Waits until `look` returns something.
-#[track_caller]
-pub(super) fn until<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
-    let began = clock::now();
-    loop {
-        if let Some(found) = look() {
-            return found;
-        }
-        let waited = clock::now() - began;
-        assert!(waited < TIMEOUT, "timed out waiting until {what}");
-        std::thread::sleep(
-            (waited / 50).clamp(Duration::from_millis(1), Duration::from_millis(50)),
-        );
-    }
-}
 
 /// One run of a program.
 #[derive(Clone, Debug)]
@@ -104,7 +89,7 @@ impl Contest {
 
     /// The output of a command that must succeed.
     pub(super) fn ctl(&self, arguments: &[&str]) -> String {
-        String::from_utf8(output(&mut self.command(arguments)).stdout).unwrap()
+        stdout(&mut self.command(arguments))
     }
 
     /// Starts a candidate that runs the shell commands `script`.
@@ -143,7 +128,7 @@ impl Contest {
     /// Waits for the start of the program with this number, counted from 0.
     #[track_caller]
     pub(super) fn term(&self, number: usize) -> Term {
-        until(&format!("program {number} starts"), || self.terms().into_iter().nth(number))
+        block_until(&format!("program {number} starts"), || self.terms().into_iter().nth(number))
     }
 
     /// Whether any program, or a child of a program, is still running. The check takes the file lock, so call it only
@@ -164,7 +149,9 @@ impl Contest {
     /// Waits until the queue has this length, and returns it.
     #[track_caller]
     pub(super) fn queue_of(&self, length: usize) -> Vec<String> {
-        until(&format!("{length} are queued"), || self.queue().filter(|it| it.len() == length))
+        block_until(&format!("{length} are queued"), || {
+            self.queue().filter(|it| it.len() == length)
+        })
     }
 
     /// All leases of the cluster.
@@ -197,7 +184,7 @@ impl Candidate {
     /// Waits for the exit, and returns the exit code and standard error.
     #[track_caller]
     pub(super) fn exit(&mut self) -> (Option<i32>, String) {
-        let status = until("quoratectl exits", || self.0.try_wait().unwrap());
+        let status = block_until("quoratectl exits", || self.0.try_wait().unwrap());
         let mut text = String::new();
         self.0.stderr.take().unwrap().read_to_string(&mut text).unwrap();
         (status.code(), text)

@@ -4,8 +4,9 @@ use std::fs;
 use std::path::Path;
 
 use rustix::process::Signal;
+use support::wait::block_until;
 
-use super::contest::{Candidate, Contest, LONG_TTL, POLITE, STUBBORN, until};
+use super::contest::{Candidate, Contest, LONG_TTL, POLITE, STUBBORN};
 
 fn elect(contest: &Contest, flags: &[&str], script: &str) -> Candidate {
     contest.start(&[&["elect", "job", "a", "--ttl=300"], flags].concat(), "a", script)
@@ -37,7 +38,7 @@ fn unhealthy_program_is_killed_and_hands_over() {
         elect(&contest, &[check, "--health-interval=10ms", "--stop-timeout=100ms"], STUBBORN);
     let key = contest.term(0).key;
     let _second = contest.elect("b", LONG_TTL, POLITE);
-    until("checks have passed", || {
+    block_until("checks have passed", || {
         (contest.file("checks").matches(&key).count() > 3).then_some(())
     });
     fs::write(contest.folder.path().join("sick"), "").unwrap();

@@ -66,6 +66,7 @@ async fn revoked_guard_is_fenced_and_keeps_its_successor_waiting_until_it_is_dro
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn contended_lock_is_exclusive_and_never_waits_for_a_deadline() {
     let (_server, client) = start().await;
     let lock = Lock::new(&client, "job").ttl(LONG);

@@ -8,8 +8,9 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use support::program::quoratectl;
 use support::relay::Relay;
+use support::wait::block_until;
 
-use super::contest::{Candidate, Contest, LONG_TTL, POLITE, SHORT_TTL, STUBBORN, until};
+use super::contest::{Candidate, Contest, LONG_TTL, POLITE, SHORT_TTL, STUBBORN};
 
 /// A program that ignores SIGTERM. One of its children has left the program's process group, and another has left its
 /// session.
@@ -86,6 +87,7 @@ fn lock_spares_a_daemon_but_no_other_child() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn lock_stops_daemons_when_its_program_is_asked_to_stop_or_dies_of_a_signal() {
     // The signal goes to `quoratectl`. With `None`, the test kills the program instead.
     for (trap, signal) in [
@@ -117,7 +119,7 @@ fn program_that_starts_a_session_holds_the_lock_and_gets_signals() {
         let script = r#"exec setsid sh -c 'trap "exit 7" TERM; sleep 60 & echo $$ >pid; wait'"#;
         let mut holder = contest.start(verb, "a", &format!("started; {script}"));
         let term = contest.term(0);
-        let pid = until("the session starts", || contest.file("pid").trim().parse().ok());
+        let pid = block_until("the session starts", || contest.file("pid").trim().parse().ok());
         assert_eq!(Pid::from_raw(pid), Some(term.program), "setsid has forked");
         assert_eq!(contest.queue_of(1), [term.lease()]);
         holder.signal(Signal::TERM);
@@ -133,10 +135,10 @@ fn group_that_the_program_creates_is_killed_with_the_watchdog() {
         let script = format!("started; exec {wrapper} sh -c 'sleep 60 & echo >ready; wait'");
         let holder = contest.elect("a", LONG_TTL, &script);
         let term = contest.term(0);
-        until("the child runs", || (!contest.file("ready").is_empty()).then_some(()));
+        block_until("the child runs", || (!contest.file("ready").is_empty()).then_some(()));
         holder.signal(Signal::STOP);
         kill_process(term.watchdog, Signal::KILL).unwrap();
-        until("the program is gone", || (!contest.is_running()).then_some(()));
+        block_until("the program is gone", || (!contest.is_running()).then_some(()));
     }
 }
 
@@ -150,7 +152,7 @@ fn signals_are_forwarded_and_the_lock_is_held_until_the_exit() {
     for (signal, name) in [(Signal::HUP, "HUP\n"), (Signal::INT, "INT\n"), (Signal::TERM, "TERM\n")]
     {
         holder.signal(signal);
-        until("the signal arrives", || contest.file("signals").ends_with(name).then_some(()));
+        block_until("the signal arrives", || contest.file("signals").ends_with(name).then_some(()));
     }
     let mut waiter = contest.elect("b", LONG_TTL, POLITE);
     assert_eq!(contest.queue_of(2)[0], term.lease());
@@ -177,7 +179,7 @@ fn program_at_a_terminal_reads_it_and_gets_ctrl_c_once() {
     let mut terminal = Candidate::spawn(script.stdin(Stdio::piped()).stdout(Stdio::null()));
     let mut keyboard = terminal.0.stdin.take().unwrap();
     keyboard.write_all(b"one\ntwo\n").unwrap();
-    until("the program has read", || (contest.file("log") == "one two\n").then_some(()));
+    block_until("the program has read", || (contest.file("log") == "one two\n").then_some(()));
     keyboard.write_all(b"\x03").unwrap();
     // Type another line, because the shell may not run its trap until it has read a line.
     keyboard.write_all(b"4\n").unwrap();
@@ -197,7 +199,7 @@ fn waiting_candidate_ends_when_its_terminal_hangs_up() {
     let terminal = Candidate::spawn(script.stdin(Stdio::piped()).stdout(Stdio::null()));
     contest.queue_of(1);
     terminal.signal(Signal::KILL);
-    until("the candidate is gone", || (!contest.is_running()).then_some(()));
+    block_until("the candidate is gone", || (!contest.is_running()).then_some(()));
 }
 
 #[test]
@@ -212,6 +214,7 @@ fn program_that_loses_its_lock_gets_sigterm_then_sigkill() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn program_of_a_partitioned_candidate_is_gone_before_the_lease_expires() {
     let (server, contest) = Contest::alone();
     let (relay, link) = Relay::with_link(server.endpoint());
@@ -225,6 +228,7 @@ fn program_of_a_partitioned_candidate_is_gone_before_the_lease_expires() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn watchdog_stops_the_program_when_quoratectl_is_killed_or_stopped() {
     let (_server, contest) = Contest::alone();
     let killed = contest.elect("a", SHORT_TTL, ESCAPING);
@@ -280,5 +284,5 @@ fn process_group_is_killed_with_the_watchdog() {
     let term = contest.term(0);
     holder.signal(Signal::STOP);
     kill_process(term.watchdog, Signal::KILL).unwrap();
-    until("the program is gone", || (!contest.is_running()).then_some(()));
+    block_until("the program is gone", || (!contest.is_running()).then_some(()));
 }

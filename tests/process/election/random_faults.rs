@@ -9,9 +9,10 @@ use rustix::process::{Signal, kill_process};
 use support::cluster::Cluster;
 use support::relay::{Link, Relay, port_owner};
 use support::server::{MemberAddresses, Server, program_under_test};
+use support::wait::block_until;
 use support::{is_strict, number, seed};
 
-use super::contest::{Candidate, Contest, POLITE, STUBBORN, TIMEOUT, Term, until};
+use super::contest::{Candidate, Contest, POLITE, STUBBORN, TIMEOUT, Term};
 
 const TTL_SECONDS: u64 = 3;
 
@@ -118,7 +119,7 @@ impl Run {
     fn settle(&mut self) -> Term {
         let began = clock::now();
         let mut reported = String::new();
-        until("five candidates are queued behind a running program", || {
+        block_until("five candidates are queued behind a running program", || {
             self.replace_candidates();
             let term = self.contest.terms().pop()?;
             let queue = self.contest.queue();
@@ -135,7 +136,7 @@ impl Run {
     }
 
     fn successor_of(&mut self, term: &Term) {
-        until("the next program starts", || {
+        block_until("the next program starts", || {
             self.replace_candidates();
             self.contest.terms().pop().filter(|next| next.token > term.token)
         });
@@ -199,7 +200,9 @@ impl Run {
         self.members.links.iter().for_each(|link| link.set_cut(false));
         for endpoint in self.members.cluster.endpoints() {
             let mut read = self.contest.command(&["get", "job", "--endpoints", &endpoint]);
-            until("the member is back", || read.output().unwrap().status.success().then_some(()));
+            block_until("the member is back", || {
+                read.output().unwrap().status.success().then_some(())
+            });
         }
     }
 

@@ -9,8 +9,9 @@ use rustix::process::Signal;
 use support::client;
 use support::program::output;
 use support::server::Server;
+use support::wait::block_until;
 
-use super::contest::{Candidate, Contest, LONG_TTL, POLITE, SHORT_TTL, TIMEOUT, until};
+use super::contest::{Candidate, Contest, LONG_TTL, POLITE, SHORT_TTL, TIMEOUT};
 
 /// Starts a command whose output and errors go to the file `log`.
 fn logged(contest: &Contest, log: &str, line: &str) -> Candidate {
@@ -22,7 +23,9 @@ fn logged(contest: &Contest, log: &str, line: &str) -> Candidate {
 
 #[track_caller]
 fn until_logged(contest: &Contest, log: &str, text: &str) {
-    until(&format!("{log} contains {text:?}"), || contest.file(log).contains(text).then_some(()));
+    block_until(&format!("{log} contains {text:?}"), || {
+        contest.file(log).contains(text).then_some(())
+    });
 }
 
 /// Restores the member from the file `backup`.
@@ -62,7 +65,7 @@ async fn candidates_and_observers_continue_after_a_restore_to_a_lower_revision()
     restore(&mut server, &contest, &[]).await;
     contest.queue_of(3);
     until_logged(&contest, "events", "restored from a backup");
-    until("the watch continues", || {
+    block_until("the watch continues", || {
         contest.ctl(&["put", "other", "again"]);
         contest.file("events").contains("again").then_some(())
     });
@@ -109,7 +112,7 @@ async fn candidate_waits_while_the_quota_is_full() {
 async fn mirror_copies_again_after_a_restore() {
     let ((mut server, source), (_other, copy)) = (Contest::alone(), Contest::alone());
     let until_copied =
-        |value| until(value, || copy.ctl(&["get", "k"]).contains(value).then_some(()));
+        |value| block_until(value, || copy.ctl(&["get", "k"]).contains(value).then_some(()));
     source.ctl(&["put", "k", "saved"]);
     source.ctl(&["snapshot", "save", "backup"]);
     let _mirror = logged(&source, "log", &format!("make-mirror --resume {}", copy.endpoints));
@@ -131,7 +134,7 @@ fn mirror_copies_a_revision_that_exceeds_a_request() {
     assert!(String::from_utf8(imported.stderr).unwrap().contains("--split"));
     let _mirror = logged(&source, "log", &format!("make-mirror --rev=2 {}", copy.endpoints));
     let count = || copy.ctl(&["get", "k", "--prefix", "--keys-only"]).matches('k').count();
-    until("all keys are copied", || (count() == 120).then_some(()));
+    block_until("all keys are copied", || (count() == 120).then_some(()));
 }
 
 #[tokio::test]

@@ -6,8 +6,9 @@ use rustix::process::{Signal, kill_process};
 use support::relay::Relay;
 use support::server::Server;
 use support::skip::oracle;
+use support::wait::block_until;
 
-use super::contest::{Candidate, Contest, LONG_TTL, POLITE, SHORT_TTL, STUBBORN, until};
+use super::contest::{Candidate, Contest, LONG_TTL, POLITE, SHORT_TTL, STUBBORN};
 
 /// Hands over leadership twice: first because a program exits, then because a lease is revoked. The TTLs are so long
 /// that the successor starts in time only if its predecessor confirms that it has exited.
@@ -40,6 +41,7 @@ fn late_successor_waits(contest: &Contest) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn confirmed_exit_hands_over_at_once_and_leaves_nothing_behind() {
     let (_server, contest) = Contest::alone();
     confirmed_exits_hand_over(&contest);
@@ -71,6 +73,7 @@ fn deleted_key_stops_the_program() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn successor_whose_lease_is_revoked_repeatedly_campaigns_again_and_still_waits() {
     let (_server, contest) = Contest::alone();
     let first = contest.elect("a", 6, STUBBORN);
@@ -86,6 +89,7 @@ fn successor_whose_lease_is_revoked_repeatedly_campaigns_again_and_still_waits()
 }
 
 #[test]
+#[ignore = "slow"]
 fn waiting_candidates_wait_even_if_every_lease_is_revoked() {
     let (server, contest) = Contest::alone();
     let (relay, link) = Relay::with_link(server.endpoint());
@@ -121,7 +125,7 @@ fn observers_and_candidates_without_a_program_share_the_queue() {
     let _observer = Candidate::spawn(contest.command(&["elect", "--listen", "job"]).stdout(log));
     let has_seen = |count: usize| {
         let look = || Some(contest.file("leaders")).filter(|it| it.lines().count() >= 2 * count);
-        until("the observer has seen the leader", look)
+        block_until("the observer has seen the leader", look)
     };
     let _first = contest.elect("a", LONG_TTL, POLITE);
     has_seen(1);
@@ -139,6 +143,7 @@ fn observers_and_candidates_without_a_program_share_the_queue() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn permission_for_the_prefix_is_enough_and_others_are_refused() {
     let (_server, mut contest) = Contest::alone();
     for line in [

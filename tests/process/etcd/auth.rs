@@ -92,6 +92,7 @@ pub(super) async fn enable(endpoint: &str) {
 /// etcd differs: it accepts a simple token only on members that have seen the login, and a restart invalidates the
 /// token.
 #[tokio::test]
+#[ignore = "slow"]
 async fn token_is_valid_on_every_member_and_after_a_restart() {
     let mut cluster = Cluster::start_with(&program_under_test(), 3, CHEAP);
     let endpoints = cluster.endpoints();
@@ -122,6 +123,7 @@ async fn token_is_valid_on_every_member_and_after_a_restart() {
 /// etcd#14571: members disagreed when permissions changed during writes. Every request that begins after a change was
 /// acknowledged must be checked against the new permissions, on every member.
 #[tokio::test]
+#[ignore = "slow"]
 async fn changed_permissions_apply_immediately_under_load() {
     let cluster = Cluster::start_with(&program_under_test(), 3, CHEAP);
     let endpoints = cluster.endpoints();

@@ -13,7 +13,7 @@
 //! | `QUORATE_TOPIC` | only scripts with this in their paths |
 
 use std::env;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use support::client::http_get;
 use support::cluster::Cluster;

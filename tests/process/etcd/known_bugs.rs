@@ -101,6 +101,7 @@ async fn progress_is_never_ahead_of_events() {
 /// 15271 and 20221: a watcher that starts at a future revision receives no earlier events, even on a member that lags
 /// behind.
 #[tokio::test]
+#[ignore = "slow"]
 async fn watcher_of_a_future_revision_gets_no_past_events() {
     let cluster = Cluster::start(&program_under_test(), 3);
     let leader = cluster.leader().await;

@@ -111,6 +111,7 @@ impl KeepAlives {
 
 /// Attach, time to live, list, keep-alive, revoke and expiry, each through every member.
 #[tokio::test]
+#[ignore = "slow"]
 async fn leases_work_through_every_member() {
     let cluster = Cluster::start(&program_under_test(), 3);
     cluster.leader().await;

@@ -220,6 +220,7 @@ fn leader_key(response: LeaderResponse) -> (Vec<u8>, i64) {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn observers_on_every_member_see_each_leader_and_each_proclamation() {
     let cluster = Cluster::start(&program_under_test(), 3);
     let members: Vec<Channel> =

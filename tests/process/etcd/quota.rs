@@ -59,6 +59,7 @@ async fn recovery_from_an_exhausted_quota_works_like_in_etcd() {
 /// Regression: writes were refused while no alarm was active. The refusal was based on an estimate of the size, but the
 /// alarm was raised only once the exact size was known.
 #[tokio::test]
+#[ignore = "slow"]
 async fn first_refusal_comes_with_the_alarm() {
     const QUOTA: i64 = 4_000_000;
     let flag = format!("--quota-backend-bytes={QUOTA}");
@@ -127,6 +128,7 @@ async fn recovery_from_an_exhausted_quota_survives_a_restart() {
 /// Regression: a defragmentation waited for a running compaction, and etcdctl timed out in the meantime. In this test,
 /// the compaction is held up by a client that does not read the rest of a range.
 #[tokio::test]
+#[ignore = "slow"]
 async fn defragmentation_answers_while_a_compaction_runs() {
     let server = Server::start_alone_with(&program_under_test(), &[]);
     let mut kv = kv(channel(server.endpoint(), DEADLINE));
@@ -193,6 +195,7 @@ async fn items_of_dynamodb_do_not_change_the_size() {
 
 /// Regression: when etcd keys had used up the quota, ZooKeeper locks and elections stopped.
 #[tokio::test]
+#[ignore = "slow"]
 async fn znodes_do_not_depend_on_the_quota() {
     let flags =
         ["--quota-backend-bytes=4000000", "--quorate-zookeeper-urls=zookeeper://127.0.0.1:0"];

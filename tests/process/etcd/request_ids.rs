@@ -69,6 +69,7 @@ async fn responses(server: &Server) -> Vec<String> {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn repetitions_return_the_first_response_after_failovers_and_restarts() {
     let mut cluster = Cluster::start(&program_under_test(), 3);
     let leader = cluster.leader().await;

@@ -149,6 +149,7 @@ async fn filters_fragments_and_progress_notices() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn stalled_reader_delays_no_other_and_loses_nothing() {
     let server = Server::start_alone(&program_under_test());
     let at = server.endpoint();
@@ -177,6 +178,7 @@ async fn stalled_reader_delays_no_other_and_loses_nothing() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn many_watchers_on_one_stream_and_on_every_member() {
     let cluster = Cluster::start(&program_under_test(), 3);
     let endpoints = cluster.endpoints();

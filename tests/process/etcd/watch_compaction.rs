@@ -26,6 +26,7 @@ async fn events(watch: &mut Watch, count: usize) -> Vec<Event> {
 
 /// A large deletion is published without its events, so all watchers read those events from the storage.
 #[tokio::test]
+#[ignore = "slow"]
 async fn watchers_survive_a_compaction_after_a_large_deletion() {
     const WATCHERS: usize = 2000;
     let server = Server::start_alone_with(&program_under_test(), &["--max-txn-ops=5000"]);

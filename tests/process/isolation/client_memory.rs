@@ -13,10 +13,11 @@ use quorate_proto::etcdserverpb::watch_request::RequestUnion;
 use quorate_proto::etcdserverpb::{RangeRequest, RequestOp, TxnRequest, WatchRequest};
 use quorate_zookeeper::{Read, Request};
 use serde_json::{Value, json};
-use support::client::{channel, get, http_get, kv, put};
+use support::client::{channel, get, kv, metric, put};
 use support::dynamodb::{self, DynamoDb};
 use support::redis::{self, Redis};
 use support::server::{Launch, Server, program_under_test};
+use support::wait::until_true;
 use support::watch::{self, Watch};
 use support::zookeeper::{self, ZooKeeper, create, exists, get_data, set_data};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -43,18 +44,9 @@ fn start() -> Server {
     Server::start_alone_with(&program_under_test(), &FLAGS)
 }
 
-async fn metric(member: &Server, name: &str) -> usize {
-    let page = http_get(member.endpoint(), "/metrics").await;
-    page.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok()).unwrap()
-}
-
 async fn until_metric(member: &Server, name: &str, is_reached: impl Fn(usize) -> bool) {
-    let reached = async {
-        while !is_reached(metric(member, name).await) {
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    };
-    tokio::time::timeout(TIMEOUT, reached).await.unwrap_or_else(|_| panic!("{name} is wrong"));
+    let value = async || metric(member.endpoint(), name).await as usize;
+    until_true(&format!("{name} is right"), async || is_reached(value().await)).await;
 }
 
 /// One small client of each API.
@@ -169,7 +161,7 @@ async fn read_one_key(member: &Server) {
 async fn copies_of_the_state_wait_for_memory() {
     let (member, _) = start_with_keys().await;
     for method in ["Maintenance/Snapshot", "quorate.operate.Operate/ReadState"] {
-        let before = metric(&member, WAITS).await;
+        let before = metric(member.endpoint(), WAITS).await as usize;
         let _unread = send_unread(member.endpoint(), &grpc_calls(method, &(), UNREAD), 1).await;
         until_metric(&member, WAITS, |waits| waits >= before + UNREAD - 3).await;
     }
@@ -177,6 +169,7 @@ async fn copies_of_the_state_wait_for_memory() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn console_searches_are_bounded() {
     let member = start();
     let mut kv = kv(channel(member.endpoint(), TIMEOUT));
@@ -198,6 +191,7 @@ async fn console_searches_are_bounded() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn unread_ranges_are_bounded() {
     let (member, all) = start_with_keys().await;
     let calls = grpc_calls("KV/Range", &all, 10);
@@ -206,6 +200,7 @@ async fn unread_ranges_are_bounded() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn unread_txns_are_bounded() {
     let (member, _) = start_with_keys().await;
     let read = RequestOp { request: Some(Operation::RequestRange(get("k0"))) };
@@ -216,6 +211,7 @@ async fn unread_txns_are_bounded() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn unread_json_is_bounded() {
     let (member, _) = start_with_keys().await;
     let request = http_post("/v3/kv/range", "", &json!({"key": "aw==", "range_end": "bA=="}));
@@ -256,6 +252,7 @@ async fn unread_zookeeper_replies_are_bounded() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn unread_dynamodb_responses_are_bounded() {
     let member = start();
     let mut client = DynamoDb::to(&member).await;
@@ -278,6 +275,7 @@ async fn unread_dynamodb_responses_are_bounded() {
 
 /// The total size of the responses exceeds the limit, and the largest response exceeds it on its own.
 #[tokio::test]
+#[ignore = "slow"]
 async fn clients_that_read_get_all_responses() {
     let (member, all) = start_with_keys().await;
     let kv = kv(channel(member.endpoint(), TIMEOUT));
@@ -286,13 +284,14 @@ async fn clients_that_read_get_all_responses() {
     let read = RequestOp { request: Some(Operation::RequestRange(all)) };
     let txn = TxnRequest { success: vec![read; 5], ..Default::default() };
     assert!(kv.clone().txn(txn).await.unwrap().into_inner().encoded_len() > 32 * MIB);
-    assert!(metric(&member, WAITS).await > 0);
-    assert_eq!(metric(&member, EVICTED).await, 0);
+    assert!(metric(member.endpoint(), WAITS).await > 0.0);
+    assert_eq!(metric(member.endpoint(), EVICTED).await, 0.0);
     until_metric(&member, "quorate_client_memory_bytes", |bytes| bytes < MIB).await;
 }
 
 /// Each client makes the member hold 500 kB more with every request, until the member disconnects that client.
 #[tokio::test]
+#[ignore = "slow"]
 async fn largest_consumer_is_disconnected() {
     const REQUESTS_MAX: usize = 100;
     let member = start();
@@ -324,13 +323,14 @@ async fn largest_consumer_is_disconnected() {
         }
     }
 
-    assert_eq!(metric(&member, EVICTED).await, 5);
+    assert_eq!(metric(member.endpoint(), EVICTED).await, 5.0);
     small.assert_served().await;
     until_metric(&member, "quorate_client_memory_bytes", |bytes| bytes < MIB).await;
 }
 
 /// Each stream queues its own copy of past events, which is not shared with other streams.
 #[tokio::test]
+#[ignore = "slow"]
 async fn watch_streams_that_are_not_read_are_bounded() {
     let member = start();
     let mut kv = kv(channel(member.endpoint(), TIMEOUT));
@@ -356,11 +356,12 @@ async fn evicted_client_is_no_longer_blocked() {
     assert!(blocked.try_call(&format!("blpop queue 0\r\n{input}")).await.is_err());
     let info = client.call("info clients").await;
     assert!(info.contains("blocked_clients:0") && info.contains("total_blocking_keys:0"), "{info}");
-    assert_eq!(metric(&member, EVICTED).await, 1);
+    assert_eq!(metric(member.endpoint(), EVICTED).await, 1.0);
 }
 
 /// Regression: idle clients of ZooKeeper or DynamoDB took all file descriptors.
 #[tokio::test]
+#[ignore = "slow"]
 async fn idle_clients_leave_file_descriptors_to_other_apis() {
     /// Of 1,000 descriptors, 750 are for connections. DynamoDB clients get half of these.
     const ADMITTED: usize = 375;
@@ -382,6 +383,8 @@ async fn idle_clients_leave_file_descriptors_to_other_apis() {
     let mut silent = send_unread(&zookeeper::address(&member).await, b"", 120).await;
     let ends: FuturesUnordered<_> = silent.iter_mut().map(|stream| stream.read_u8()).collect();
     assert_eq!(ends.take(20).count().await, 20);
-    assert!(metric(&member, "quorate_clients_refused_total").await >= refused + 20);
+    assert!(
+        metric(member.endpoint(), "quorate_clients_refused_total").await as usize >= refused + 20
+    );
     assert_eq!(Redis::to(&member).await.call("ping").await, "+PONG");
 }

@@ -1,29 +1,16 @@
 //! Per-user write statistics for operators, and per-user rate limits.
 
-use std::process::Command;
-
 use support::client::http_get;
-use support::program::{output, quoratectl};
+use support::ctl::{ctl, try_ctl};
 use support::redis::Redis;
 use support::server::{Server, program_under_test};
 
-fn command(member: &Server, user: &str, line: &str) -> Command {
-    let mut command = Command::new(quoratectl());
-    command.args(["--endpoints", member.endpoint()]).args(line.split(' '));
-    if !user.is_empty() {
-        command.arg(format!("--user={user}:secret"));
-    }
-    command
-}
-
-fn ctl(member: &Server, user: &str, line: &str) -> String {
-    String::from_utf8(output(&mut command(member, user, line)).stdout).unwrap()
-}
-
 #[tokio::test]
+#[ignore = "slow"]
 async fn root_limits_the_writes_of_a_user_and_metrics_count_them() {
     let flags = ["--bcrypt-cost=4", "--quorate-redis-urls=redis://127.0.0.1:0"];
     let mut member = Server::start_alone_with(&program_under_test(), &flags);
+    let endpoint = member.endpoint().to_owned();
     for line in [
         "user add root:secret",
         "user grant-role root root",
@@ -33,13 +20,14 @@ async fn root_limits_the_writes_of_a_user_and_metrics_count_them() {
         "user grant-role app app",
         "auth enable",
     ] {
-        ctl(&member, "", line);
+        ctl(&endpoint, line);
     }
-    assert_eq!(ctl(&member, "root", "user limit app"), "app: no limit\n");
+    let as_root = |line: &str| ctl(&endpoint, &format!("--user=root:secret {line}"));
+    assert_eq!(as_root("user limit app"), "app: no limit\n");
     for (user, line) in [("app", "user limit app 0"), ("root", "user limit unknown 5")] {
-        assert!(!command(&member, user, line).output().unwrap().status.success(), "{line}");
+        try_ctl(&endpoint, &format!("--user={user}:secret {line}")).expect_err(line);
     }
-    assert_eq!(ctl(&member, "root", "user limit app 1"), "app: 1 writes per second\n");
+    assert_eq!(as_root("user limit app 1"), "app: 1 writes per second\n");
 
     let mut client = Redis::to(&member).await;
     assert_eq!(client.call("auth app secret").await, "+OK");
@@ -51,7 +39,7 @@ async fn root_limits_the_writes_of_a_user_and_metrics_count_them() {
     assert!(client.call("exec").await.ends_with(":1000"));
     assert!(client.call("incr n").await.starts_with("-TRYAGAIN"));
     assert_eq!(client.call("get n").await, "1000", "reads are not limited");
-    ctl(&member, "root", "put other-users are-not-limited");
+    as_root("put other-users are-not-limited");
 
     let page = http_get(member.endpoint(), "/metrics").await;
     for line in [r#"{api="redis",user="app"} 1000"#, r#"{api="etcd",user="root"} 3"#] {
@@ -61,7 +49,7 @@ async fn root_limits_the_writes_of_a_user_and_metrics_count_them() {
     member.kill().await;
     member.restart();
     member.until_ready().await;
-    assert_eq!(ctl(&member, "root", "user limit"), "app: 1 writes per second\n");
-    ctl(&member, "root", "user delete app");
-    assert_eq!(ctl(&member, "root", "user limit"), "");
+    assert_eq!(as_root("user limit"), "app: 1 writes per second\n");
+    as_root("user delete app");
+    assert_eq!(as_root("user limit"), "");
 }

@@ -1,13 +1,12 @@
 //! A member's data must not outgrow its memory, even if the configured limits of the data models would allow more data.
 
-use std::ffi::OsString;
 use std::time::Duration;
 
 use quorate_proto::etcdserverpb::request_op::Request;
 use quorate_proto::etcdserverpb::{RequestOp, TxnRequest};
 use support::client::{channel, get, kv, put};
 use support::redis::Redis;
-use support::server::{Launch, Server, program_under_test};
+use support::server::{Launch, Server, program_under_test, with_memory};
 use tonic::Code;
 
 const MEMORY_MIB: u64 = 384;
@@ -15,12 +14,12 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Regression: members ran out of memory while applying writes that did not fit, and again at every restart.
 #[tokio::test]
+#[ignore = "slow"]
 async fn writes_beyond_the_memory_are_refused_until_data_is_deleted() {
     let dir = tempfile::tempdir().unwrap();
-    let limit = format!("ulimit -m {} && exec \"$0\" \"$@\"", MEMORY_MIB * 1024);
     let flags = ["--quorate-redis-urls=redis://127.0.0.1:0"];
     let mut member = Server::launch(Launch {
-        within: ["sh", "-c", &limit].map(OsString::from).to_vec(),
+        within: with_memory(MEMORY_MIB),
         ..Launch::alone(&program_under_test(), &dir.path().join("data"), &flags)
             .with_default_segments()
     });

@@ -1,6 +1,5 @@
 //! Short requests with large effects: deletions of many keys, the end of a large lease, and new indexes.
 
-use std::ffi::OsString;
 use std::time::Duration;
 
 use quorate_proto::etcdserverpb::kv_client::KvClient;
@@ -12,7 +11,7 @@ use quorate_proto::etcdserverpb::{
 use serde_json::json;
 use support::client::{channel, get, kv, put, revision};
 use support::dynamodb::{self, DynamoDb};
-use support::server::{Launch, Server, program_under_test};
+use support::server::{Launch, Server, program_under_test, with_memory};
 use support::watch::{Watch, create};
 use tonic::Status;
 use tonic::transport::Channel;
@@ -31,7 +30,7 @@ async fn with_small_memory(dir: &tempfile::TempDir) -> Server {
     let flags =
         ["--quorate-dynamodb-urls=http://127.0.0.1:0", "--quorate-value-cache-bytes=1048576"];
     let mut member = Server::launch(Launch {
-        within: ["sh", "-c", "ulimit -m 131072 && exec \"$0\" \"$@\""].map(OsString::from).to_vec(),
+        within: with_memory(128),
         ..Launch::alone(&program_under_test(), &dir.path().join("data"), &flags)
             .with_default_segments()
     });

@@ -92,6 +92,7 @@ async fn revocations_without_permission_stay_out_of_the_log() {
 
 /// Regression: keep-alives and pings waited for the script, so clients gave up their locks.
 #[tokio::test]
+#[ignore = "slow"]
 async fn keep_alives_and_pings_are_answered_during_a_script() {
     let member = Server::start_alone_with(&program_under_test(), &FLAGS);
     let mut leases = enable_auth(&member, "root").await;

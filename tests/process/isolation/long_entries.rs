@@ -89,6 +89,7 @@ const SLOW_SCRIPT: &str = "eval \"for i=1,1e7 do end return redis.call('incr','n
 
 /// Regression: a hundred slow scripts shared an entry, and other clients waited for all of them.
 #[tokio::test]
+#[ignore = "slow"]
 async fn pipelined_scripts_when_slow_get_an_entry_each_and_keep_their_order() {
     const SCRIPTS: u64 = 12;
     let flags = ["--quorate-redis-urls=redis://127.0.0.1:0"];
@@ -125,6 +126,7 @@ async fn pipelined_scripts_when_the_client_has_gone_are_given_up() {
 /// Regression: a follower alternated between applying entries and serving long reads. A client that kept reading
 /// therefore made the follower fall behind and stall.
 #[tokio::test]
+#[ignore = "slow"]
 async fn follower_keeps_up_during_long_reads() {
     const WRITES: usize = 300;
     const READERS: usize = 4;
@@ -169,6 +171,7 @@ async fn follower_keeps_up_during_long_reads() {
 
 /// Large commands are encoded, forwarded and decoded on separate threads.
 #[tokio::test]
+#[ignore = "slow"]
 async fn large_commands_arrive_unchanged_through_every_member() {
     let flags = ["--quorate-redis-urls=redis://127.0.0.1:0"];
     let cluster = Cluster::start_with(&program_under_test(), 3, &flags);

@@ -10,9 +10,9 @@ use rustix::process::Signal;
 use support::client::{channel, kv, put};
 use support::purge::write_until_purged;
 use support::redis::Redis;
-use support::server::{Launch, Server};
+use support::server::{Launch, Server, with_memory};
 
-use super::small_cluster::{SmallCluster, with_memory, within_memory};
+use super::small_cluster::{SmallCluster, within_memory};
 
 const MEMORY_MIB: u64 = 128;
 const TIMEOUT: Duration = Duration::from_secs(120);

@@ -57,12 +57,6 @@ impl SmallCluster {
     }
 }
 
-/// The command prefix for a member with `mib` of memory.
-pub(super) fn with_memory(mib: u64) -> Vec<OsString> {
-    let limit = format!("ulimit -m {} && exec \"$0\" \"$@\"", mib << 10);
-    ["sh", "-c", &limit].map(OsString::from).into()
-}
-
 /// Runs `work`. Panics if a member exits meanwhile, or if a container with `mib` of memory would have killed it.
 pub(super) async fn within_memory<T>(
     members: &[Server],

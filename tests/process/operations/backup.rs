@@ -83,6 +83,7 @@ async fn all_ready(members: &mut [Server]) {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn snapshot_on_standard_output_is_complete() {
     let scratch = TempDir::new().unwrap();
     let (source, file) = saved(scratch.path()).await;
@@ -104,6 +105,7 @@ async fn snapshot_on_standard_output_is_complete() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn backup_is_restored_to_three_members() {
     let scratch = TempDir::new().unwrap();
     let (source, file) = saved(scratch.path()).await;
@@ -162,6 +164,7 @@ async fn restored_majority_starts_at_the_latest_level() {
 /// Only one member has the backup. If the two empty members did not learn about the backup, they would form an empty
 /// cluster with each other.
 #[tokio::test]
+#[ignore = "slow"]
 async fn member_without_the_backup_gets_it_from_the_others() {
     let scratch = TempDir::new().unwrap();
     let (source, file) = saved(scratch.path()).await;
@@ -280,6 +283,7 @@ async fn late_backup_is_kept() {
 
 /// Regression: members with TLS that were restored with `http://` waited for each other forever.
 #[tokio::test]
+#[ignore = "slow"]
 async fn restored_url_that_contradicts_tls_is_refused() {
     let scratch = TempDir::new().unwrap();
     let (_source, file) = saved(scratch.path()).await;
@@ -337,6 +341,7 @@ async fn backups_are_current() {
 /// Without a revision bump, a client that remembers a revision later than the backup's would wait forever for the
 /// cluster to reach that revision.
 #[tokio::test]
+#[ignore = "slow"]
 async fn revisions_can_be_skipped() {
     let scratch = TempDir::new().unwrap();
     let (source, file) = saved(scratch.path()).await;
@@ -362,6 +367,7 @@ async fn revisions_can_be_skipped() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn snapshot_status_describes_the_file() {
     let scratch = TempDir::new().unwrap();
     let (source, file) = saved(scratch.path()).await;

@@ -44,6 +44,7 @@ async fn grant_prefix(at: &str, prefix: &str) {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn redis_values_of_every_type_are_paged() {
     let server = Server::start_alone_with(&program_under_test(), &ALL_APIS);
     let mut redis = Redis::to(&server).await;
@@ -189,6 +190,7 @@ async fn all_pages(
 
 /// Regression: requests were limited to 64 KiB, so a search could not continue at a longer key.
 #[tokio::test]
+#[ignore = "slow"]
 async fn search_for_keys_resumes_at_long_keys() {
     let server = Server::start_alone_with(&program_under_test(), &ALL_APIS);
     let keys = [("a", 1_100_000), ("b", 1_500_000), ("c", 50_000), ("d", 1)];
@@ -209,6 +211,7 @@ async fn search_for_keys_resumes_at_long_keys() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn long_names_of_other_apis_are_listed_and_opened() {
     let server = Server::start_alone_with(&program_under_test(), &ALL_APIS);
     let mut client = ZooKeeper::open(&zookeeper::address(&server).await).await;

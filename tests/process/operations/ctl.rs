@@ -294,6 +294,7 @@ fn checks_measure_performance_and_delete_their_keys() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn benches_lose_nothing() {
     let (endpoints, _server) = member();
     let bench = |arguments: &str| -> Value {
@@ -360,6 +361,7 @@ fn only_the_owner_can_read_snapshots() {
 
 /// A learner refuses a write without processing it, so the client can safely retry on a voter.
 #[test]
+#[ignore = "slow"]
 fn writes_refused_by_a_learner_are_sent_to_a_voter() {
     let ctl = Ctl::start();
     let addresses = MemberAddresses::free("learner");

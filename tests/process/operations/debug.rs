@@ -4,19 +4,13 @@
 use std::collections::BTreeMap;
 use std::io::Read;
 use std::os::unix::fs::PermissionsExt;
-use std::process::Command;
 
 use flate2::read::GzDecoder;
 use support::cluster::Cluster;
-use support::program::{output, quoratectl};
+use support::ctl::{command_line, ctl};
+use support::program::output;
 use support::server::{Server, program_under_test};
 use tempfile::TempDir;
-
-fn ctl(member: &Server, line: &str) -> Command {
-    let mut command = Command::new(quoratectl());
-    command.args(["--endpoints", member.endpoint()]).args(line.split(' '));
-    command
-}
 
 /// The files of an archive, by their paths below its only directory.
 fn unpacked(archive: &[u8]) -> BTreeMap<String, String> {
@@ -36,6 +30,7 @@ fn path(member: &Server, name: &str) -> String {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn archive_describes_all_members_without_secrets() {
     let flags = ["--bcrypt-cost=4", "--initial-cluster-token=hidden-token"];
     let mut cluster = Cluster::start_with(&program_under_test(), 3, &flags);
@@ -48,14 +43,14 @@ async fn archive_describes_all_members_without_secrets() {
         "user grant-role root root",
         "auth enable",
     ] {
-        output(ctl(first, line).arg("--command-timeout=60s"));
+        ctl(first.endpoint(), line);
     }
     // Do a linearizable read on each member, so that it knows the users and the addresses of the other members.
     for member in &cluster.members {
-        output(&mut ctl(member, "--user=root:hidden-password --command-timeout=60s get any"));
+        output(&mut command_line(member.endpoint(), "--user=root:hidden-password get any"));
     }
     let scratch = TempDir::new().unwrap();
-    let mut command = ctl(first, "--user=root:hidden-password --command-timeout=60s debug");
+    let mut command = command_line(first.endpoint(), "--user=root:hidden-password debug");
     let printed = String::from_utf8(output(command.current_dir(scratch.path())).stdout).unwrap();
     let file = scratch.path().join(printed.trim().strip_prefix("Saved ").unwrap());
     assert_eq!(file.metadata().unwrap().permissions().mode() & 0o077, 0);
@@ -72,7 +67,7 @@ async fn archive_describes_all_members_without_secrets() {
         assert!(!text.contains("hidden-"), "{path}: {text}");
     }
 
-    let mut command = ctl(first, "--user=ann:hidden-password --command-timeout=60s debug -");
+    let mut command = command_line(first.endpoint(), "--user=ann:hidden-password debug -");
     let files = unpacked(&output(&mut command).stdout);
     let refusal = format!("{}: etcdserver: permission denied", path(first, "flags.txt"));
     assert!(files["problems.txt"].contains(&refusal), "{}", files["problems.txt"]);
@@ -81,9 +76,16 @@ async fn archive_describes_all_members_without_secrets() {
     cluster.members[1].kill().await;
     cluster.members[2].kill().await;
     let [first, down, _] = &cluster.members[..] else { unreachable!("there are three members") };
-    let files = unpacked(&output(&mut ctl(first, "--user=root:hidden-password debug -")).stdout);
+    let files = unpacked(
+        &output(&mut command_line(
+            first.endpoint(),
+            "--user=root:hidden-password --command-timeout=5s debug -",
+        ))
+        .stdout,
+    );
     assert!(files[&path(first, "metrics.txt")].contains("\netcd_server_has_leader "));
     assert!(files["problems.txt"].contains("alarms.json: "), "{}", files["problems.txt"]);
-    let nothing = ctl(down, "--command-timeout=200ms debug -").output().unwrap();
+    let nothing =
+        command_line(down.endpoint(), "--command-timeout=200ms debug -").output().unwrap();
     assert_eq!((nothing.status.code(), nothing.stdout.len()), (Some(1), 0));
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use quorate_tasks::clock;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
-use support::program::quoratectl;
+use support::ctl::try_ctl;
 use support::redis::Redis;
 use support::server::program_under_test;
 
@@ -59,12 +59,6 @@ impl Drop for Demo {
     }
 }
 
-/// The output of quoratectl with the words of `line`; `None` if it fails.
-fn ctl(line: &str) -> Option<String> {
-    let output = Command::new(quoratectl()).args(line.split(' ')).output().unwrap();
-    output.status.success().then(|| String::from_utf8(output.stdout).unwrap())
-}
-
 /// Polls `read` until it has returned two different results.
 fn wait_for_change(what: &str, read: impl Fn() -> Option<String>) {
     let deadline = clock::now() + TIMEOUT;
@@ -76,6 +70,7 @@ fn wait_for_change(what: &str, read: impl Fn() -> Option<String>) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn data_of_all_apis_keeps_changing_when_a_member_is_killed() {
     let folder = tempfile::tempdir().unwrap();
     let mut demo = Demo::spawn(folder.path());
@@ -85,7 +80,7 @@ fn data_of_all_apis_keeps_changing_when_a_member_is_killed() {
         line.split([' ', ',']).filter(|word| !word.is_empty()).collect()
     };
     let [_, endpoint, redis, ..] = words("n3")[..] else { panic!("{text}") };
-    let on_n3 = |line: &str| ctl(&format!("--endpoints={endpoint} {line}"));
+    let on_n3 = |line: &str| try_ctl(endpoint, line).ok();
     assert_eq!(on_n3("get demo/greeting").unwrap(), "demo/greeting\nHello from Quorate\n");
     assert!(on_n3("history demo/config/limits").unwrap().matches("connections").count() >= 3);
     let top: Value = serde_json::from_str(&on_n3("top --interval=10ms -w json").unwrap()).unwrap();

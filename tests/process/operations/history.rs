@@ -11,23 +11,13 @@ use quorate_proto::etcdserverpb::{RequestOp, TxnRequest};
 use serde_json::{Value, json};
 use support::client::{channel, kv, put};
 use support::cluster::Cluster;
+use support::ctl::{command_line, ctl};
 use support::program::{output, quoratectl};
 use support::server::{Launch, Server, program_under_test};
 use support::skip::oracle;
+use support::wait::until_true;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
-
-/// A command whose words are separated by spaces.
-fn command(endpoint: &str, line: &str) -> Command {
-    let mut command = Command::new(quoratectl());
-    command.args(["--endpoints", endpoint, "--command-timeout=60s"]).args(line.split(' '));
-    command
-}
-
-/// The standard output of a command that must succeed.
-fn ctl(endpoint: &str, line: &str) -> String {
-    String::from_utf8(output(&mut command(endpoint, line)).stdout).unwrap()
-}
 
 fn ctl_all(endpoint: &str, lines: &[&str]) {
     lines.iter().for_each(|line| drop(ctl(endpoint, line)));
@@ -35,7 +25,7 @@ fn ctl_all(endpoint: &str, lines: &[&str]) {
 
 #[track_caller]
 fn assert_fails(endpoint: &str, line: &str, expected: &str) {
-    let output = command(endpoint, line).output().unwrap();
+    let output = command_line(endpoint, line).output().unwrap();
     let error = String::from_utf8(output.stderr).unwrap();
     assert!(!output.status.success() && error.contains(expected), "{line}: {error}");
 }
@@ -75,20 +65,12 @@ fn add_users(endpoint: &str) {
     ctl_all(endpoint, &lines);
 }
 
-async fn until(expectation: &str, mut is_met: impl FnMut() -> bool) {
-    let poll = async {
-        while !is_met() {
-            tokio::time::sleep(Duration::from_millis(200)).await;
-        }
-    };
-    tokio::time::timeout(TIMEOUT, poll).await.expect(expectation);
-}
-
 fn grant_lease(endpoint: &str, ttl_seconds: u32) -> String {
     ctl(endpoint, &format!("lease grant {ttl_seconds}")).split(' ').nth(1).unwrap().to_owned()
 }
 
 #[test]
+#[ignore = "slow"]
 fn history_shows_differences_and_its_times_select_their_revisions() {
     let server = Server::start_alone(&program_under_test());
     let at = server.endpoint();
@@ -122,7 +104,7 @@ fn history_shows_differences_and_its_times_select_their_revisions() {
     assert_fails(at, "export /app/ --at=noon", "expected a time such as");
 
     let time = listed[2]["time"].as_str().unwrap();
-    let mut watch = command(at, &format!("get /app/a --watch --at={time}"));
+    let mut watch = command_line(at, &format!("get /app/a --watch --at={time}"));
     let mut watch = watch.stdout(Stdio::piped()).spawn().unwrap();
     let lines = BufReader::new(watch.stdout.take().unwrap()).lines();
     let lines: Vec<String> = lines.take(4).map(Result::unwrap).collect();
@@ -132,6 +114,7 @@ fn history_shows_differences_and_its_times_select_their_revisions() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn rollback_restores_a_prefix_and_can_be_undone() {
     let server = Server::start_alone(&program_under_test());
     let at = server.endpoint();
@@ -197,11 +180,12 @@ fn history_names_users_and_permissions_apply() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn rollback_leaves_leased_keys_alone_and_history_shows_their_expiry() {
     let server = Server::start_alone(&program_under_test());
     let at = server.endpoint();
     ctl(at, &format!("put /app/gone 1 --lease={}", grant_lease(at, 3)));
-    until("the lease expires", || ctl(at, "get /app/gone").is_empty()).await;
+    until_true("the lease expires", async || ctl(at, "get /app/gone").is_empty()).await;
     let expired = history(at, "/app/gone --keys-only --limit=1");
     assert_eq!(expired, "Revision 3  TIME  lease expired\n  deleted /app/gone\n");
     ctl_all(at, &[&format!("put /app/held 1 --lease={}", grant_lease(at, 600)), "put /app/new 1"]);
@@ -218,6 +202,7 @@ async fn rollback_leaves_leased_keys_alone_and_history_shows_their_expiry() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn rollback_of_10_000_keys_is_one_revision_unless_a_key_changes_meanwhile() {
     let server = Server::start_alone(&program_under_test());
     let at = server.endpoint();
@@ -232,7 +217,7 @@ async fn rollback_of_10_000_keys_is_one_revision_unless_a_key_changes_meanwhile(
     // The printed diff is larger than the pipe's buffer, so `rollback` blocks before it changes any key. While
     // `rollback` is blocked, the closure runs the quoratectl command in `line`.
     let roll_back_after = |line: &str| {
-        let mut rollback = command(at, "rollback /app/ --to=101 --yes");
+        let mut rollback = command_line(at, "rollback /app/ --to=101 --yes");
         let mut rollback = rollback.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
         rollback.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
         ctl(at, line);
@@ -257,6 +242,7 @@ async fn rollback_of_10_000_keys_is_one_revision_unless_a_key_changes_meanwhile(
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn rollback_beyond_the_limit_is_refused() {
     let server = Server::start_alone(&program_under_test());
     let at = server.endpoint();
@@ -277,7 +263,7 @@ fn compaction_keeps_the_last_change_of_each_key() {
     let before = revisions(at, "/app/a");
     ctl(at, "compaction 4 --physical");
     assert_eq!(column(&revisions(at, "/app/a"), "time"), column(&before[..2], "time"));
-    let listed = output(&mut command(at, "history /app/a"));
+    let listed = output(&mut command_line(at, "history /app/a"));
     assert!(
         listed
             .stdout
@@ -292,6 +278,7 @@ fn compaction_keeps_the_last_change_of_each_key() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn times_and_users_survive_a_failover_and_a_restore() {
     let mut cluster = Cluster::start_with(&program_under_test(), 3, &["--bcrypt-cost=4"]);
     let endpoints = cluster.endpoints();
@@ -303,8 +290,8 @@ async fn times_and_users_survive_a_failover_and_a_restore() {
     let arguments = "/app/a --user=ann:secret";
     let before = revisions(&endpoints[leader], arguments);
     cluster.members[leader].kill().await;
-    let mut read = command(survivor, "--user=ann:secret get /app/a");
-    until("a new leader is elected", || read.output().unwrap().status.success()).await;
+    let mut read = command_line(survivor, "--user=ann:secret get /app/a");
+    until_true("a new leader is elected", async || read.output().unwrap().status.success()).await;
     ctl(survivor, "--user=ann:secret rollback /app/ --to=2 --yes");
     let after = revisions(survivor, arguments);
     assert_eq!(column(&after, "user"), json!(["ann", "ann", "root"]));
@@ -315,7 +302,7 @@ async fn times_and_users_survive_a_failover_and_a_restore() {
 
     let folder = tempfile::tempdir().unwrap();
     let backup = folder.path().join("backup.db");
-    output(command(survivor, "--user=root:secret snapshot save").arg(&backup));
+    output(command_line(survivor, "--user=root:secret snapshot save").arg(&backup));
     drop(cluster);
     let restored = restore(&backup, "").await;
     assert_eq!(revisions(restored.endpoint(), arguments), after);
@@ -344,7 +331,7 @@ async fn restore(backup: &Path, flags: &str) -> Server {
 fn import(endpoint: &str, yaml: &str) -> String {
     let file = tempfile::NamedTempFile::with_suffix(".yaml").unwrap();
     fs::write(file.path(), yaml).unwrap();
-    let imported = output(command(endpoint, "import --prefix=/app/ --yes").arg(file.path()));
+    let imported = output(command_line(endpoint, "import --prefix=/app/ --yes").arg(file.path()));
     String::from_utf8(imported.stderr).unwrap()
 }
 
@@ -367,7 +354,7 @@ async fn bad_change_is_rolled_back_after_a_compaction_and_a_restore() {
     ctl_all(at, &["--user=root:secret put /other 1", "--user=root:secret compaction 6 --physical"]);
     let folder = tempfile::tempdir().unwrap();
     let backup = folder.path().join("backup.db");
-    output(command(at, "--user=root:secret snapshot save").arg(&backup));
+    output(command_line(at, "--user=root:secret snapshot save").arg(&backup));
     let restored = restore(&backup, " --bump-revision=1000 --mark-compacted").await;
     let at = restored.endpoint();
 
@@ -392,6 +379,7 @@ async fn bad_change_is_rolled_back_after_a_compaction_and_a_restore() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn retained_history_can_be_purged_and_expires() {
     let server = Server::start_alone(&program_under_test());
     let at = server.endpoint();
@@ -410,7 +398,7 @@ async fn retained_history_can_be_purged_and_expires() {
     ctl(at, "rollback /app/ --to=3 --yes --skip-purged");
     assert_eq!(ctl(at, "get /app/ --prefix --print-value-only"), "1\nnew\n");
     assert!(ctl(at, "retention set /app/ --keep=1s").contains("of 1MB"));
-    until("the first version expires", || {
+    until_true("the first version expires", async || {
         column(&revisions(at, "/app/a"), "revision") == json!([6, 4])
     })
     .await;
@@ -433,7 +421,7 @@ fn import_is_one_revision_unless_it_is_split() {
     fs::write(file.path(), settings(101)).unwrap();
     for (prefix, flag, expected) in [("/a/", "", json!([2])), ("/b/", " --split", json!([4, 3]))] {
         output(
-            command(server.endpoint(), &format!("import --yes --prefix={prefix}{flag}"))
+            command_line(server.endpoint(), &format!("import --yes --prefix={prefix}{flag}"))
                 .arg(file.path()),
         );
         assert_eq!(

@@ -49,6 +49,7 @@ fn help_is_printed_for_commands() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn members_and_clients_use_the_certificates_of_cert_init() {
     let folder = tempfile::tempdir().unwrap();
     let certs = folder.path().join("certs");

@@ -6,7 +6,7 @@ use quorate_proto::etcdserverpb::cluster_client::ClusterClient;
 use quorate_proto::etcdserverpb::{
     DeleteRangeRequest, MemberListRequest, RequestOp, TxnRequest, request_op::Request,
 };
-use support::client::{channel, get, http_get, http_request, kv, put};
+use support::client::{channel, get, http_get, http_request, kv, metric, put};
 use support::cluster::{Cluster, status};
 use support::server::{Launch, MemberAddresses, Server, program_under_test};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -14,13 +14,6 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 const DEADLINE: Duration = Duration::from_secs(60);
-
-/// The value of the metric `name`.
-async fn metric(endpoint: &str, name: &str) -> f64 {
-    let answer = http_get(endpoint, "/metrics").await;
-    let line = answer.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
-    line.unwrap_or_else(|| panic!("no {name}")).parse().expect("a number")
-}
 
 #[tokio::test]
 async fn probes_respond_like_etcds() {

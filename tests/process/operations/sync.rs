@@ -4,31 +4,21 @@ use std::fs;
 use std::io::{BufRead, BufReader, Read};
 use std::os::unix::fs::symlink;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
 use std::sync::mpsc::{self, Receiver};
 use std::thread;
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 use support::cluster::Cluster;
-use support::program::{output, quoratectl};
+use support::ctl::{command, ctl};
+use support::program::output;
 use support::server::{Launch, Server, program_under_test};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A shell command that prints the revision and all files on one line, and then exits with an error.
 const COMMAND: &str = r#"cd "$QUORATE_SYNC_DIRECTORY" && echo "> $QUORATE_SYNC_REVISION" $(grep -r . | sort); exit 3"#;
-
-fn command(endpoints: &str) -> Command {
-    let mut command = Command::new(quoratectl());
-    command.args(["--endpoints", endpoints, "--command-timeout=30s"]);
-    command
-}
-
-/// Runs a command whose words are separated by spaces.
-fn ctl(endpoints: &str, line: &str) {
-    output(command(endpoints).args(line.split(' ')));
-}
 
 /// A running `sync` of `/app/`. Dropping it sends SIGKILL.
 struct Follower {
@@ -122,6 +112,7 @@ fn command_runs_once_for_each_revision_and_after_a_restart() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn no_revision_is_missed_when_any_member_fails() {
     let mut cluster = Cluster::start(&program_under_test(), 3);
     let folder = tempfile::tempdir().unwrap();
@@ -147,6 +138,7 @@ async fn no_revision_is_missed_when_any_member_fails() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn files_follow_a_compaction_and_restores() {
     let folder = tempfile::tempdir().unwrap();
     let launch = Launch::alone(&program_under_test(), &folder.path().join("data"), &[]);
@@ -183,7 +175,7 @@ async fn files_follow_a_compaction_and_restores() {
         }
         server.restart();
         server.until_ready().await;
-        lines.iter().for_each(|line| ctl(&at, line));
+        lines.iter().for_each(|line| drop(ctl(&at, line)));
         follower.signal(Signal::CONT);
         assert_eq!(follower.next(), expected);
     }

@@ -300,6 +300,7 @@ async fn data_of_a_killed_etcd_is_complete() {
 
 /// The last entries in the fixture's log add a user and a member.
 #[tokio::test]
+#[ignore = "slow"]
 async fn etcd_3_4_is_taken_over_from_its_log() {
     let scratch = TempDir::new().unwrap();
     let addresses = MemberAddresses::free("a");

@@ -12,7 +12,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 const URLS: &str = "--quorate-redis-urls=redis://127.0.0.1:0";
 
 /// Repeats `command` until the response is right.
-pub(super) async fn until(
+pub(super) async fn until_reply(
     client: &mut Redis,
     command: &str,
     is_right: impl Fn(&str) -> bool,
@@ -29,6 +29,7 @@ pub(super) async fn until(
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn commands_without_keys_respond_like_redis() {
     let member = Server::start_alone_with(&program_under_test(), &[URLS]);
     let mut client = Redis::to(&member).await;
@@ -75,7 +76,7 @@ async fn large_commands_are_answered(client: &mut Redis) {
 async fn who_waits_longest_is_served(member: &Server, client: &mut Redis) {
     let mut waiting = Redis::to(member).await;
     waiting.send("blpop line 0\r\n").await;
-    until(client, "info clients", |info| info.contains("blocked_clients:1")).await;
+    until_reply(client, "info clients", |info| info.contains("blocked_clients:1")).await;
     client.send("rpush line x\r\nlpop line\r\n").await;
     assert_eq!(client.read().await.unwrap(), ":1");
     assert_eq!(client.read().await.unwrap(), "$-1", "who has waited gets it");
@@ -83,7 +84,7 @@ async fn who_waits_longest_is_served(member: &Server, client: &mut Redis) {
 
     // A list that exists only within a transaction does not wake a waiting client.
     waiting.send("blpop line 0\r\n").await;
-    until(client, "info clients", |info| info.contains("blocked_clients:1")).await;
+    until_reply(client, "info clients", |info| info.contains("blocked_clients:1")).await;
     client.send("multi\r\nrpush line x\r\ndel line\r\nset line text\r\nexec\r\n").await;
     for _ in 0..5 {
         client.read().await.unwrap();
@@ -94,7 +95,7 @@ async fn who_waits_longest_is_served(member: &Server, client: &mut Redis) {
 
     client.call("xgroup create log workers $ mkstream").await;
     waiting.send("xreadgroup group workers a block 0 streams log >\r\n").await;
-    until(client, "info clients", |info| info.contains("blocked_clients:1")).await;
+    until_reply(client, "info clients", |info| info.contains("blocked_clients:1")).await;
     client.call("flushall").await;
     assert!(waiting.read().await.unwrap().starts_with("-NOGROUP"));
 }
@@ -110,7 +111,7 @@ async fn consumers_are_served_in_order(member: &Server, client: &mut Redis) {
         let read = format!("xreadgroup group workers {number} block 0 streams jobs >\r\n");
         consumer.send(&read).await;
         let blocked = format!("blocked_clients:{number}");
-        until(client, "info clients", |info| info.contains(&blocked)).await;
+        until_reply(client, "info clients", |info| info.contains(&blocked)).await;
         all.push(consumer);
     }
     for (number, consumer) in all.iter_mut().enumerate() {

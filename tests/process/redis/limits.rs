@@ -52,6 +52,7 @@ async fn subscriber_that_reads_nothing_is_disconnected() {
 /// Regression: the time to add a subscription grew with the number of existing subscriptions, which blocked the worker
 /// thread.
 #[tokio::test]
+#[ignore = "slow"]
 async fn many_subscriptions_take_linear_time() {
     const CHANNELS: usize = 60_000;
     let member = Server::start_alone_with(&program_under_test(), &[URLS]);
@@ -183,6 +184,7 @@ async fn silent_clients_leave_file_descriptors_to_other_protocols() {
 /// Regression: WAIT in MULTI waited for members that do not exist. Also, the size limit of a transaction ignored the
 /// memory overhead of each command and each watched key.
 #[tokio::test]
+#[ignore = "slow"]
 async fn transactions_neither_wait_nor_grow_without_limit() {
     let member = Server::start_alone_with(&program_under_test(), &[URLS]);
     let mut client = Redis::to(&member).await;

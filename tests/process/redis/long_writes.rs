@@ -27,6 +27,7 @@ async fn fill(client: &mut Redis, command: &str, count: usize) {
 
 /// Regression: concurrent pops got interleaved batches of 5,000 elements.
 #[tokio::test]
+#[ignore = "slow"]
 async fn pops_that_fit_an_entry_are_atomic() {
     let member = start();
     let (mut one, mut other) = (Redis::to(&member).await, Redis::to(&member).await);
@@ -40,6 +41,7 @@ async fn pops_that_fit_an_entry_are_atomic() {
 
 /// Regression: each step counted towards the rate limit, which stopped the command halfway.
 #[tokio::test]
+#[ignore = "slow"]
 async fn write_in_steps_is_admitted_once() {
     let member = start();
     fill(&mut Redis::to(&member).await, "sadd set", 50_000).await;

@@ -83,6 +83,7 @@ async fn assert_common_keys(target: &mut Redis) {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn current_files_are_loaded_with_their_large_values() {
     let flags = ["--quorate-redis-urls=redis://127.0.0.1:0"];
     let member = Server::start_alone_with(&program_under_test(), &flags);

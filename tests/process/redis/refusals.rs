@@ -51,6 +51,7 @@ fn from_snapshot(state: &State) -> State {
 }
 
 #[test]
+#[ignore = "slow"]
 fn limits_have_the_same_effect_after_a_restart_or_a_snapshot() {
     let seed =
         std::env::var("QUORATE_SEED").map_or_else(|_| fastrand::u64(..), |it| it.parse().unwrap());

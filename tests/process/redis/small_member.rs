@@ -1,19 +1,16 @@
 //! A member with little memory refuses or evicts, survives, and still grants locks.
 
-use std::ffi::OsString;
-
 use support::redis::Redis;
-use support::server::{Launch, Server, program_under_test};
+use support::server::{Launch, Server, program_under_test, with_memory};
 use tempfile::TempDir;
 
 const MEMORY_BYTES: u64 = 192 << 20;
 
 async fn start() -> (TempDir, Server, Redis) {
     let dir = tempfile::tempdir().unwrap();
-    let limit = format!("ulimit -m {} && exec \"$0\" \"$@\"", MEMORY_BYTES / 1024);
     let flags = ["--quorate-redis-urls=redis://127.0.0.1:0"];
     let mut member = Server::launch(Launch {
-        within: ["sh", "-c", &limit].map(OsString::from).to_vec(),
+        within: with_memory(MEMORY_BYTES >> 20),
         ..Launch::alone(&program_under_test(), &dir.path().join("data"), &flags)
     });
     member.until_ready().await;

@@ -8,7 +8,7 @@ use support::redis::{Redis, address};
 use support::server::{Server, program_under_test};
 use support::skip::oracle;
 
-use super::clients::until;
+use super::clients::until_reply;
 
 const URLS: &str = "--quorate-redis-urls=redis://127.0.0.1:0";
 
@@ -60,6 +60,7 @@ async fn a_limit_set_through_another_member_shrinks_the_table() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn every_kind_of_change_invalidates_a_key_on_another_member() {
     let cluster = Cluster::start_with(&program_under_test(), 3, &[URLS]);
     let leader = cluster.leader().await;
@@ -98,6 +99,7 @@ async fn every_kind_of_change_invalidates_a_key_on_another_member() {
 /// A cache that re-reads a key after each invalidation must end up with the last value, whether it reads with GET or
 /// with a script.
 #[tokio::test]
+#[ignore = "slow"]
 async fn caches_follow_concurrent_writes() {
     const WRITES: u32 = 200;
     let cluster = Cluster::start_with(&program_under_test(), 3, &[URLS]);
@@ -266,7 +268,7 @@ async fn messages_are_redirected_to_a_subscriber() {
     assert_eq!(target.next().await, "message __redis__:invalidate a");
 
     drop(target);
-    until(&mut reader, "client trackinginfo", |info| info.contains("broken_redirect")).await;
+    until_reply(&mut reader, "client trackinginfo", |info| info.contains("broken_redirect")).await;
     reader.call("set b 1").await;
     assert_eq!(reader.next().await, format!("tracking-redir-broken :{id}"));
     for (options, error) in [

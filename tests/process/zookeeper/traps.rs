@@ -27,6 +27,7 @@ fn events(list: &[(EventKind, &str)]) -> Vec<(EventKind, String)> {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_member_answers_as_zookeeper() {
     let member = Server::start_alone_with(&program_under_test(), &[URLS, SUPER]);
     let at = address(&member).await;

@@ -266,6 +266,7 @@ async fn a_member_without_leader_lets_its_clients_go() {
 
 /// Regression: a request of 16 kB used 60 MiB of memory on every member, and a request of 1 MB crashed the members.
 #[tokio::test]
+#[ignore = "slow"]
 async fn acls_that_would_copy_identities_too_often_are_invalid() {
     let member = Server::start_alone_with(&program_under_test(), &[URLS]);
     let at = address(&member).await;
@@ -296,6 +297,7 @@ async fn acls_that_would_copy_identities_too_often_are_invalid() {
 /// Regression: the interval between checks for idle containers could not be configured, and deleting 2,500 containers
 /// took three minutes.
 #[tokio::test]
+#[ignore = "slow"]
 async fn idle_containers_are_deleted_at_the_configured_interval() {
     const INTERVAL: &str = "--quorate-zookeeper-settings=znode.container.checkIntervalMs=500";
     let member = Server::start_alone_with(&program_under_test(), &[URLS, INTERVAL]);

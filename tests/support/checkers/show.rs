@@ -18,7 +18,7 @@ use crate::history::{Call, Op, Outcome, Reply};
 const PAIRS_MAX: usize = 8;
 
 /// A call in one line.
-pub fn call(call: &Call) -> String {
+pub(crate) fn call(call: &Call) -> String {
     let Call { client, op: request, called_at, returned_at, outcome } = call;
     let end = match outcome {
         Outcome::Ok(response) => format!("revision {}: {}", response.revision(), reply(response)),
@@ -29,7 +29,7 @@ pub fn call(call: &Call) -> String {
     format!("client {client} [{called_at:?} … {returned_at:?}] {} → {end}", op(request))
 }
 
-pub fn op(op: &Op) -> String {
+pub(crate) fn op(op: &Op) -> String {
     match op {
         Op::Range(range) => show_range(range),
         Op::Put(put) => show_put(put),
@@ -115,7 +115,7 @@ fn show_compare(compare: &Compare) -> String {
 }
 
 /// A reply, without its header.
-pub fn reply(reply: &Reply) -> String {
+pub(crate) fn reply(reply: &Reply) -> String {
     match reply {
         Reply::Range(range) => range_response(range),
         Reply::Put(put) => put_response(put),
@@ -129,7 +129,7 @@ pub fn reply(reply: &Reply) -> String {
     }
 }
 
-pub fn pair(kv: &KeyValue) -> String {
+pub(crate) fn pair(kv: &KeyValue) -> String {
     let KeyValue { key, value, create_revision, mod_revision, version, lease } = kv;
     let lease = if *lease == 0 { String::new() } else { format!(" lease {lease}") };
     let at = format!("mod {mod_revision}, create {create_revision}, version {version}");
@@ -170,7 +170,7 @@ fn txn_response(reply: &TxnResponse) -> String {
 }
 
 /// Events in one line.
-pub fn events<'e>(events: impl IntoIterator<Item = &'e Event>) -> String {
+pub(crate) fn events<'e>(events: impl IntoIterator<Item = &'e Event>) -> String {
     let mut line = String::new();
     for event in events {
         let kv = event.kv.as_ref().expect("an event has a pair");

@@ -18,7 +18,7 @@ use tonic::metadata::{AsciiMetadataKey, AsciiMetadataValue};
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status};
 
-use crate::client::http_get;
+use crate::client::{http_get, sample};
 
 /// One metadata entry of a request.
 pub type Metadata = (String, Bytes);
@@ -57,11 +57,7 @@ impl Client {
     /// The values of the member's metrics `names`; 0 for a missing one.
     pub async fn metrics(&self, names: &[String]) -> Vec<f64> {
         let text = http_get(&self.endpoint, "/metrics").await;
-        let value = |name: &String| {
-            let line = text.lines().find_map(|line| line.strip_prefix(&**name)?.strip_prefix(' '));
-            line.map_or(0.0, |value| value.parse().expect("a number"))
-        };
-        names.iter().map(value).collect()
+        names.iter().map(|name| sample(&text, name).unwrap_or(0.0)).collect()
     }
 
     /// The URL of the member.

@@ -40,7 +40,7 @@ adduser name=other password=other
 authenable";
 
 /// Creates the users and enables auth. From then on `client` is root.
-pub async fn create(client: &mut Client, scope: &Scope) {
+pub(crate) async fn create(client: &mut Client, scope: &Scope) {
     for line in CREATE.lines() {
         let step = request::step(line, &[], scope);
         let answer = client.call(&step.path, step.body, &[]).await;
@@ -50,7 +50,7 @@ pub async fn create(client: &mut Client, scope: &Scope) {
 }
 
 /// A token for the user `name`, whose password is its name.
-pub async fn token(client: &mut Client, name: &str) -> Bytes {
+pub(crate) async fn token(client: &mut Client, name: &str) -> Bytes {
     let request = AuthenticateRequest { name: name.to_owned(), password: name.to_owned() };
     let body = request.encode_to_vec().into();
     let answer = client.call("/etcdserverpb.Auth/Authenticate", body, &[]).await;
@@ -60,7 +60,7 @@ pub async fn token(client: &mut Client, name: &str) -> Bytes {
 }
 
 /// Disables auth and removes the users; the case may already have done a part of that.
-pub async fn remove(client: &mut Client, scope: &Scope) {
+pub(crate) async fn remove(client: &mut Client, scope: &Scope) {
     let of = |verb: &str, field: &str| NAMES.map(|name| format!("{verb} {field}={name}"));
     let lines = ["authdisable".to_owned()].into_iter();
     for line in lines.chain(of("deleteuser", "name")).chain(of("deleterole", "role")) {

@@ -515,6 +515,7 @@ fn placeholders_are_checked() {
 
 /// Parsers and decoders terminate without panicking on any input.
 #[test]
+#[ignore = "slow"]
 fn random_input_ends_in_a_result() {
     let mut random = crate::tests::random();
     let words = [

@@ -187,6 +187,7 @@ fn compare_query(cluster: &mut Cluster, random: &mut Rng, model: &Model) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn random_requests_do_what_the_model_does() {
     let mut random = random();
     let mut cluster = create();

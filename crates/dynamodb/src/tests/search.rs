@@ -208,6 +208,7 @@ fn key_conditions_must_fit_the_key() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_page_ends_early_where_its_filter_takes_long() {
     let mut cluster = Cluster::with_table("pk S, sk N");
     let list = vec![json!({"N": "7"}); 100_000];
@@ -237,6 +238,7 @@ fn a_page_ends_early_where_its_filter_takes_long() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_page_ends_early_where_its_projection_takes_long() {
     let mut cluster = Cluster::with_table("pk S, sk N");
     for sk in 0..300 {

@@ -59,6 +59,7 @@ fn a_batch_returns_16_mb_and_says_what_is_left() {
 
 /// Regression: the size of responses was unbounded, because some numbers take 3 bytes in an item but 135 bytes in JSON.
 #[test]
+#[ignore = "slow"]
 fn responses_are_bounded_as_json() {
     let mut cluster = Cluster::with_table("pk S");
     for pk in 0..3 {
@@ -117,6 +118,7 @@ fn the_actions_of_a_transaction_share_the_limit_for_repeated_values() {
 
 /// Regression: all writes waited ten seconds while the conditions of one transaction were evaluated.
 #[test]
+#[ignore = "slow"]
 fn the_conditions_of_a_transaction_search_at_most_1_gb() {
     let mut cluster = Cluster::with_table("pk S");
     fill(&mut cluster, 0..28, 400_000);

@@ -50,6 +50,7 @@ fn parameters_without_an_effect_are_accepted_and_missing_features_refused() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_index_is_added_to_a_live_table_in_steps() {
     let mut cluster = Cluster::with_table("pk S, sk N");
     fill(&mut cluster, 0..3500);

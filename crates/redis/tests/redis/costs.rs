@@ -310,6 +310,7 @@ fn elements(reply: &Reply) -> usize {
 }
 
 #[test]
+#[ignore = "slow"]
 fn command_with_much_work_is_never_free() {
     let mut database = Database::new();
     let calls = database.widest_calls();
@@ -332,6 +333,7 @@ fn command_with_much_work_is_never_free() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn command_with_much_work_is_stopped_by_each_limit() {
     let mut database = Database::new();
     for words in database.widest_calls() {

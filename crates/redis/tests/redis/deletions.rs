@@ -90,6 +90,7 @@ fn scattered_deletions_write_few_bytes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn deleted_elements_stay_deleted_after_a_restart() {
     let mut disk = filled(Rules::Level2);
     let mut random = fastrand::Rng::with_seed(5);

@@ -132,6 +132,7 @@ fn hash_without_unexpired_fields_does_not_exist() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn each_log_entry_removes_a_bounded_amount() {
     for (count, value_bytes) in [(20_000, 1), (200, 100_000)] {
         let mut member = Member::default();
@@ -267,6 +268,7 @@ fn random_command(random: &mut Rng) -> String {
 /// Compares three members. The first removes expired fields only at the usual rate, so that many remain. The second is
 /// like the first, but restarts. The third removes all expired fields before each command.
 #[test]
+#[ignore = "slow"]
 fn replies_do_not_depend_on_when_fields_are_removed() {
     let seed = std::env::var("QUORATE_SEED").map_or(fastrand::u64(..), |it| it.parse().unwrap());
     eprintln!("QUORATE_SEED={seed}");

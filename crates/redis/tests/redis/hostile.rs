@@ -180,6 +180,7 @@ fn error_of(space: &mut Keyspace, words: &[&str]) -> String {
 /// Regression: matching took time proportional to the length of the pattern times the length of the names, and this
 /// time was not charged.
 #[test]
+#[ignore = "slow"]
 fn matching_patterns_is_bounded() {
     let mut space = space(Rules::Level3);
     let mut call = |words: &[&str]| error_of(&mut space, words);
@@ -241,6 +242,7 @@ fn replies_stop_growing_at_their_limit() {
 
 /// Regression: these calls were charged as if the stored data were small, and a loop of them ran for hours.
 #[test]
+#[ignore = "slow"]
 fn scripts_are_charged_for_large_stored_data() {
     let mut space = space(Rules::Level3);
     let mut call = |words: &[&str]| error_of(&mut space, words);

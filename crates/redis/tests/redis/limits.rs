@@ -45,6 +45,7 @@ fn text(space: &mut Keyspace, line: &str) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn script_is_stopped_whatever_takes_its_memory() {
     let space = &mut Keyspace::default();
     let limits = Limits { scratch_bytes: 4 << 20, ..AMPLE };

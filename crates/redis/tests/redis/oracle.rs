@@ -1,5 +1,5 @@
 //! The real Redis server at `REDIS_SERVER`. Tests delete or replace its keys, so only one test may use it at a time.
-//! For cargo-nextest, these tests are in the group `redis-oracle` of `.config/nextest.toml`.
+//! For cargo-nextest, their modules are in the group `redis-oracle` of `.config/nextest.toml`.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 

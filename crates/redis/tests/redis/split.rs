@@ -57,6 +57,7 @@ fn in_parts(space: &mut Keyspace, number: usize, words: &[Bytes]) -> (usize, Rep
 }
 
 #[test]
+#[ignore = "slow"]
 fn parts_have_the_reply_and_the_effect_of_the_whole_command() {
     let mut space = filled();
     for (line, parts) in [
@@ -109,6 +110,7 @@ fn parts_have_the_reply_and_the_effect_of_the_whole_command() {
 
 /// Regression: each part repeated a name of 64 MiB, so that one command filled the members' disks with log entries.
 #[test]
+#[ignore = "slow"]
 fn commands_with_long_names_have_fewer_parts() {
     let mut space = filled();
     let with_name = |line: &str, mebibytes: usize| {

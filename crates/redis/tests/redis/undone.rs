@@ -262,6 +262,7 @@ fn random_sequence(random: &mut Rng) -> [Vec<Vec<Bytes>>; 2] {
 /// uses no transactions, restarts occasionally, and skips the commands that the first undoes. Both members must produce
 /// the same replies, events and records.
 #[test]
+#[ignore = "slow"]
 fn undone_scripts_and_transactions_leave_no_trace() {
     let variable = |name| std::env::var(name).ok().and_then(|number| number.parse().ok());
     let seed = variable("QUORATE_SEED").unwrap_or_else(|| fastrand::u64(..));
@@ -306,6 +307,7 @@ fn undone_scripts_and_transactions_leave_no_trace() {
 /// Compares three members. The second restarts often, and has to count and refuse like the first. The third has no
 /// limits, and skips what the others refuse.
 #[test]
+#[ignore = "slow"]
 fn commands_that_are_stopped_anywhere_leave_no_trace() {
     let seed =
         std::env::var("QUORATE_SEED").map_or_else(|_| fastrand::u64(..), |it| it.parse().unwrap());

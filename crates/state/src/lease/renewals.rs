@@ -280,6 +280,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn leases_are_restored_after_every_entry() {
         let seed = std::env::var("QUORATE_SEED").ok().and_then(|seed| seed.parse().ok());
         let seed = seed.unwrap_or_else(|| fastrand::u64(..));

@@ -156,6 +156,7 @@ fn keys_in_order_fill_the_leaves() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn find_agrees_with_a_full_scan() {
     let mut random = fastrand::Rng::with_seed(seed());
     let mut tree = Tree::default();

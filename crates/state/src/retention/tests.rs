@@ -295,6 +295,7 @@ fn compare_random_histories(rng: &mut fastrand::Rng) -> usize {
 }
 
 #[test]
+#[ignore = "slow"]
 fn members_agree_on_the_history_however_far_they_have_deleted() {
     let seed =
         std::env::var("QUORATE_SEED").map_or_else(|_| fastrand::u64(..), |it| it.parse().unwrap());

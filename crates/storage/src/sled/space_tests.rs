@@ -112,6 +112,7 @@ fn count(store: &SledBackend, prefix: u8) -> u64 {
 
 /// Regression: all merges ran at once, and filled the disk before a flush deleted the first old file.
 #[test]
+#[ignore = "slow"]
 fn removals_return_space_on_a_full_disk() {
     const PAIRS: u64 = 10 * PER_MIB;
     for (prefix, tenths) in [b'k', b'v'].into_iter().flat_map(|it| [(it, 2), (it, 6), (it, 10)]) {

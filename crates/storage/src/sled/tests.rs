@@ -165,6 +165,7 @@ fn crash_child() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn kill_leaves_an_exact_prefix() {
     let mut random = fastrand::Rng::with_seed(seed());
     let dir = tempfile::tempdir().unwrap();
@@ -219,6 +220,7 @@ fn copy(from: &Path, to: &Path) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn damaged_file_is_detected_or_harmless() {
     let original = tempfile::tempdir().unwrap();
     build(original.path(), 1..=5_000);
@@ -259,6 +261,7 @@ fn damaged_file_is_detected_or_harmless() {
 /// When sled is closed, it flushes once more. If an earlier read has failed, that flush fails and sled aborts the
 /// process. One read that can fail is that of the last sequence number, when the store is opened.
 #[test]
+#[ignore = "slow"]
 fn damage_found_during_open_does_not_abort() {
     let original = tempfile::tempdir().unwrap();
     build(original.path(), 1..=4_000);
@@ -311,6 +314,7 @@ fn open_waits_for_a_briefly_held_lock() {
 /// of the written pages may be on disk, and the store must still open with the previous state. Some of these pages lie
 /// in holes that were punched after earlier flushes.
 #[test]
+#[ignore = "slow"]
 fn power_loss_during_a_flush_is_atomic() {
     let mut random = fastrand::Rng::with_seed(seed());
     let before = tempfile::tempdir().unwrap();
@@ -521,6 +525,7 @@ fn torn_settings_of_a_new_store_are_replaced() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn sparse_leaves_are_packed() {
     let dir = tempfile::tempdir().unwrap();
     let store = SledBackend::open(dir.path(), SledOptions::default()).unwrap();

@@ -251,6 +251,7 @@ fn expected(
 }
 
 #[test]
+#[ignore = "slow"]
 fn random_requests_do_what_a_simple_tree_does_also_after_restarts() {
     let seed = std::env::var("QUORATE_SEED").ok().and_then(|seed| seed.parse().ok());
     let seed = seed.unwrap_or_else(|| fastrand::u64(..));

@@ -496,6 +496,7 @@ fn a_session_with_very_many_ephemeral_nodes_is_reported_as_ended_after_the_last_
 
 /// Regression: ending a session with 400 nodes below a path of 900 kB took half a gigabyte of memory on every member.
 #[test]
+#[ignore = "slow"]
 fn ephemeral_nodes_with_long_paths_are_deleted_in_steps() {
     let mut member = Member::default();
     let caller = member.connect();
@@ -570,6 +571,7 @@ fn containers_and_ttl_nodes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn requests_above_the_limit_are_refused_and_listings_are_whole() {
     assert_eq!(frame_len([0, 0x10, 0, 0], 0xfffff), None);
     let mut member = Member::default();

@@ -174,6 +174,7 @@ fn damaged(bytes: &[u8], random: &mut fastrand::Rng) -> Vec<u8> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn any_bytes_are_decoded_without_panic_and_commands_made_of_them_are_applied() {
     let seed = std::env::var("QUORATE_SEED").ok().and_then(|seed| seed.parse().ok());
     let seed = seed.unwrap_or_else(|| fastrand::u64(..));

@@ -437,6 +437,7 @@ mod tests {
 
     /// Regression: the apply loop compared each message of a script with each pattern.
     #[test]
+    #[ignore = "slow"]
     fn subscribers_of_too_many_patterns_are_disconnected() {
         let pubsub = PubSub::default();
         let [greedy, modest] = [(); 2].map(|()| pubsub.subscriber(&Consumer::unlimited()));

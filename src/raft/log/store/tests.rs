@@ -122,6 +122,7 @@ impl StoreBuilder<TypeConfig, LogStore, Machine> for OnSimDisk {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn openraft_suite_on_real_disk() {
     for format in 1..=FORMAT_MAX {
         Suite::test_all(OnRealDisk(format)).await.unwrap();

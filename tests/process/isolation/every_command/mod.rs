@@ -22,11 +22,11 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use quorate_tasks::clock;
-use support::server::Server;
+use support::server::{Server, with_memory};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use super::small_cluster::{SmallCluster, with_memory};
+use super::small_cluster::SmallCluster;
 use bystander::Bystander;
 
 const DISK_MIB: usize = 1536;

@@ -10,10 +10,11 @@ use futures_util::future::join_all;
 use quorate_proto::etcdserverpb::AlarmRequest;
 use quorate_tasks::clock;
 use support::client::{assert_same_data, channel, maintenance};
+use support::server::with_memory;
 
 use super::bystander::{self, Bystander};
 use super::{Addresses, FLAGS, TIMEOUT, dynamodb, etcd, redis, zookeeper};
-use crate::isolation::small_cluster::{SmallCluster, with_memory, within_memory};
+use crate::isolation::small_cluster::{SmallCluster, within_memory};
 
 const MEMORY_MIB: u64 = 256;
 const DISK_MIB: usize = 512;

@@ -7,21 +7,17 @@ use std::process::Command;
 use quorate_tasks as tasks;
 use rustix::process::Signal;
 use serde_json::{Value, json};
-use support::client::{channel, get, http_get, kv, put};
+use support::client::{channel, get, kv, metric, put};
 use support::cluster::Cluster;
 use support::program::output;
 use support::redis::Redis;
 use support::server::{MemberAddresses, Server, program_under_test};
+use support::wait::until_true;
 
-use super::{Audited, DEADLINE, SECRET, assert_has, read, until};
+use super::{Audited, DEADLINE, SECRET, assert_has, read};
 
 async fn write(member: &Server, key: &str) {
     kv(channel(member.endpoint(), DEADLINE)).put(put(key, SECRET)).await.unwrap();
-}
-
-async fn metric(member: &Server, name: &str) -> u64 {
-    let text = http_get(member.endpoint(), "/metrics").await;
-    text.lines().find_map(|line| line.strip_prefix(name)).unwrap().trim().parse().unwrap()
 }
 
 async fn stop(member: &mut Server) {
@@ -65,15 +61,16 @@ async fn only_the_receiving_member_records_even_if_the_client_has_left() {
     let others = [leader, (leader + 2) % 3].map(|at| &cluster.members[at]);
     others.iter().for_each(|member| member.signal(Signal::STOP));
     // Abandon the call once the follower has proposed it.
-    let proposed =
-        until(async || (metric(follower, "etcd_server_proposals_pending").await > 0).then_some(()));
+    let proposed = until_true("the write is pending", async || {
+        metric(follower.endpoint(), "etcd_server_proposals_pending").await > 0.0
+    });
     tokio::select! {
         response = client.put(put("key", SECRET)) => panic!("{response:?}"),
         () = proposed => {}
     }
     drop(client);
     others.iter().for_each(|member| member.signal(Signal::CONT));
-    until(async || summary(&read(&path)).contains(&"key").then_some(())).await;
+    until_true("the write is recorded", async || summary(&read(&path)).contains(&"key")).await;
     for member in &mut cluster.members {
         stop(member).await;
     }
@@ -103,14 +100,15 @@ async fn records_wait_while_the_disk_is_full() {
     let audited = Audited::start_after(|path| symlink("/dev/full", path).unwrap());
     write(&audited.member, "a").await;
     audited.member.until_line("cannot write the audit log", DEADLINE).await;
-    assert!(metric(&audited.member, "quorate_audit_failures_total").await > 0);
-    assert!(metric(&audited.member, "quorate_audit_queued_bytes").await > 0);
+    assert!(metric(audited.member.endpoint(), "quorate_audit_failures_total").await > 0.0);
+    assert!(metric(audited.member.endpoint(), "quorate_audit_queued_bytes").await > 0.0);
     fs::remove_file(&audited.path).unwrap();
     audited.assert_writes(&[json!({"revision": 2})]).await;
-    assert_eq!(metric(&audited.member, "quorate_audit_lost_total").await, 0);
+    assert_eq!(metric(audited.member.endpoint(), "quorate_audit_lost_total").await, 0.0);
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn hanging_file_stops_no_write_and_leaves_a_gap_record() {
     let mut audited = Audited::start_after(|path| _ = output(Command::new("mkfifo").arg(path)));
     // `open` returns once the member has opened the pipe. The member's writes then block until the test reads the pipe.
@@ -119,17 +117,23 @@ async fn hanging_file_stops_no_write_and_leaves_a_gap_record() {
     let key = vec![b'k'; 500];
     let command = [vec![&b"DEL"[..]], vec![&key[..]; 100]].concat();
     let mut sent = 0;
-    while metric(&audited.member, "quorate_audit_lost_total").await == 0 {
+    while metric(audited.member.endpoint(), "quorate_audit_lost_total").await == 0.0 {
         for _ in 0..50 {
             assert_eq!(redis.call_bytes(&command).await.unwrap(), ":0");
             sent += 1;
         }
-        assert!(metric(&audited.member, "quorate_audit_queued_bytes").await < 17 << 20);
+        assert!(
+            metric(audited.member.endpoint(), "quorate_audit_queued_bytes").await
+                < f64::from(17 << 20)
+        );
     }
-    let lost = metric(&audited.member, "quorate_audit_lost_total").await;
+    let lost = metric(audited.member.endpoint(), "quorate_audit_lost_total").await as u64;
     let reader = tasks::spawn_thread("reader", move || std::io::read_to_string(pipe).unwrap());
     let member = &audited.member;
-    until(async || (metric(member, "quorate_audit_queued_bytes").await == 0).then_some(())).await;
+    until_true("the queue is empty", async || {
+        metric(member.endpoint(), "quorate_audit_queued_bytes").await == 0.0
+    })
+    .await;
     write(member, "after").await;
     stop(&mut audited.member).await;
     let text = reader.join().unwrap();

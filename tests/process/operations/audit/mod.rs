@@ -7,10 +7,10 @@ mod file;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use quorate_tasks::clock;
 use serde_json::Value;
 use support::client::http_post_with;
 use support::server::{Server, program_under_test};
+use support::wait::until;
 use tempfile::TempDir;
 
 const DEADLINE: Duration = Duration::from_secs(30);
@@ -49,7 +49,7 @@ impl Audited {
     /// Waits for one write record per element of `expected`. Checks the fields of these records, and that there are no
     /// further write records.
     async fn assert_writes(&self, expected: &[Value]) -> Vec<Value> {
-        let records = until(async || {
+        let records = until("the records are written", async || {
             let mut records = read(&self.path);
             records.retain(|record| record["event"] == "write");
             (records.len() >= expected.len()).then_some(records)
@@ -64,18 +64,6 @@ impl Audited {
         }
         assert_eq!(records.len(), expected.len(), "{records:#?}");
         records
-    }
-}
-
-/// Polls until `look` finds something.
-async fn until<T>(mut look: impl AsyncFnMut() -> Option<T>) -> T {
-    let deadline = clock::now() + DEADLINE;
-    loop {
-        if let Some(found) = look().await {
-            return found;
-        }
-        assert!(clock::now() < deadline, "it did not happen in time");
-        tokio::time::sleep(Duration::from_millis(10)).await;
     }
 }
 

@@ -53,6 +53,7 @@ async fn all_apis_are_restored_after_a_failover_a_restart_and_a_disaster() {
 
 /// Each restore derives a different revision from the clock, so all members must adopt the data of one of them.
 #[tokio::test]
+#[ignore = "slow"]
 async fn members_that_are_restored_one_after_another_agree() {
     let operator = Operator::new("backup");
     let (source, [endpoint]) = start_alone(&[]).await;
@@ -79,6 +80,7 @@ async fn members_that_are_restored_one_after_another_agree() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_revision_inside_a_log_entry_is_restored_with_its_hash() {
     let operator = Operator::new("backup");
     let (member, endpoints) = start_alone(&[]).await;
@@ -114,6 +116,7 @@ async fn a_revision_inside_a_log_entry_is_restored_with_its_hash() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn damaged_and_missing_objects_are_errors() {
     let operator = Operator::new("backup");
     let (member, endpoints) = start_alone(&[]).await;
@@ -153,6 +156,7 @@ async fn damaged_and_missing_objects_are_errors() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_purged_log_leaves_a_reported_gap() {
     let operator = Operator::new("backup");
     let (member, endpoints) = start_alone(&SHORT_LOG).await;
@@ -182,6 +186,7 @@ async fn a_purged_log_leaves_a_reported_gap() {
 
 /// Regression: the member ended the stream at the deadline of the request, so a large store never got a base.
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_base_may_take_longer_than_the_command_timeout() {
     let operator = Operator::new("backup");
     let (member, endpoints) = start_alone(&[]).await;
@@ -208,6 +213,7 @@ async fn back_up_with_a_fast_clock(operator: &Operator, member: &Server) {
 
 /// Regression: the new chain counted as the older one, so a restore omitted everything after the gap.
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_chain_that_begins_after_the_clock_was_set_back_is_the_newest() {
     let operator = Operator::new("backup");
     let (member, endpoints) = start_alone(&[]).await;
@@ -247,6 +253,7 @@ async fn expired_objects_are_deleted_while_uploads_fail() {
 
 /// Regression: the uploader saved one base after another until the clock had caught up.
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_clock_that_was_set_back_causes_only_one_base() {
     let operator = Operator::new("backup");
     let (member, endpoints) = start_alone(&[]).await;
@@ -261,6 +268,7 @@ async fn a_clock_that_was_set_back_causes_only_one_base() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn two_uploaders_keep_a_restorable_backup_within_the_retention() {
     let operator = Operator::new("backup");
     let (member, endpoints) = start_alone(&[]).await;

@@ -76,7 +76,7 @@ async fn a_copy_of_a_disk_deletes_no_snapshot_of_the_original() {
         if has_moved {
             launch.addresses.client_url = MemberAddresses::free("copy").client_url;
         } else {
-            ctl(&original, "put key value");
+            ctl(original.endpoint(), "put key value");
         }
         let saved = operator.save(&original, "");
         original.kill().await;

@@ -24,7 +24,8 @@ use quorate_proto::quorate::operate::operate_client::OperateClient;
 use quorate_tasks::clock;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
-use support::client::{channel, get, kv, put, revision};
+use support::client::{channel, get, kv, put, revision, sample};
+use support::ctl::ctl;
 use support::dynamodb::{DynamoDb, table};
 use support::program::{output, quoratectl};
 use support::redis::Redis;
@@ -167,13 +168,11 @@ impl Operator {
     /// The value of the metric `quorate_backup_<name>` of the uploader.
     fn metric(&self, name: &str) -> Option<u64> {
         let metrics = fs::read_to_string(self.path(self.url).join("quorate_backup.prom")).ok()?;
-        metrics
-            .lines()
-            .find_map(|line| line.strip_prefix(&format!("quorate_backup_{name} "))?.parse().ok())
+        sample(&metrics, &format!("quorate_backup_{name}")).map(|value| value as u64)
     }
 
     /// The histories that an ambiguous restore offers, oldest first.
-    fn choices(&self, flags: &str) -> Vec<String> {
+    pub(crate) fn choices(&self, flags: &str) -> Vec<String> {
         let error = self.error(&format!("restore URL --data-dir=refused {flags}"));
         let ids: Vec<_> =
             error.split("  --history=").skip(1).map(|rest| rest[..8].to_owned()).collect();
@@ -226,15 +225,6 @@ async fn start_alone(more: &[&str]) -> (Server, [String; 1]) {
     until_raised(&member.launched().data_dir).await;
     let endpoints = [member.endpoint().to_owned()];
     (member, endpoints)
-}
-
-/// Runs `quoratectl` against `member`, and returns its output.
-fn ctl(member: &Server, line: &str) -> String {
-    let mut command = Command::new(quoratectl());
-    String::from_utf8(
-        output(command.args(["--endpoints", member.endpoint()]).args(line.split(' '))).stdout,
-    )
-    .unwrap()
 }
 
 /// The bytes of the files below `path`. Files may disappear meanwhile.

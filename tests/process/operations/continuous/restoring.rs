@@ -10,15 +10,15 @@ use super::*;
 async fn empty_members_wait_for_the_restored_one_and_get_everything_from_it() {
     let operator = Operator::new("backup");
     let (source, endpoints) = start_alone(&[]).await;
-    ctl(&source, "retention set kept --keep=24h");
-    ctl(&source, "put kept old");
+    ctl(source.endpoint(), "retention set kept --keep=24h");
+    ctl(source.endpoint(), "put kept old");
     let uploader = operator.upload(&endpoints, "");
     operator.until_covered(&source).await;
-    ctl(&source, "put kept new");
-    let lease = ctl(&source, "lease grant 3600");
+    ctl(source.endpoint(), "put kept new");
+    let lease = ctl(source.endpoint(), "lease grant 3600");
     write_round(&source, 1).await;
     operator.until_covered(&source).await;
-    let history = ctl(&source, "history kept");
+    let history = ctl(source.endpoint(), "history kept");
     drop((uploader, source));
 
     let all: Vec<MemberAddresses> = ["a", "b", "c", "d", "e"].map(MemberAddresses::free).into();
@@ -46,9 +46,9 @@ async fn empty_members_wait_for_the_restored_one_and_get_everything_from_it() {
     }
     for member in &members {
         assert_round(member, 1).await;
-        assert_eq!(ctl(member, "history kept"), history);
-        assert!(ctl(member, "lease list").contains(lease.split(' ').nth(1).unwrap()));
-        assert_eq!(ctl(member, "member list").lines().count(), all.len());
+        assert_eq!(ctl(member.endpoint(), "history kept"), history);
+        assert!(ctl(member.endpoint(), "lease list").contains(lease.split(' ').nth(1).unwrap()));
+        assert_eq!(ctl(member.endpoint(), "member list").lines().count(), all.len());
     }
     assert_same_data(&all.iter().map(|it| it.client_url.clone()).collect::<Vec<_>>()).await;
 }

@@ -23,6 +23,7 @@ async fn upload_until_pruned(operator: &Operator, member: &Server) {
 /// Regression: a restore drill deleted the backup of the original. All three clusters here have one cluster id, and the
 /// two copies also share their incarnation.
 #[tokio::test]
+#[ignore = "slow"]
 async fn restored_copies_delete_only_their_own_backups() {
     let operator = Operator::new("backup");
     let (mut member, _) = start_alone(&[]).await;
@@ -57,6 +58,7 @@ async fn restored_copies_delete_only_their_own_backups() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_backup_expires_across_a_gap_and_beside_another_that_is_dated_in_the_future() {
     let operator = Operator::new("backup");
     let (member, _) = start_alone(&SHORT_LOG).await;

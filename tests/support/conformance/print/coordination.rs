@@ -17,7 +17,7 @@ use super::{Printer, decode};
 const PASSED_SECONDS_MAX: i64 = 20;
 
 /// Formats the `remaining` seconds of a lease whose TTL is `granted`.
-pub fn show_remaining(remaining: i64, granted: i64) -> String {
+pub(crate) fn show_remaining(remaining: i64, granted: i64) -> String {
     let is_full = remaining > 0 && (granted - PASSED_SECONDS_MAX..=granted).contains(&remaining);
     if is_full { "full".to_owned() } else { remaining.to_string() }
 }
