@@ -19,16 +19,17 @@
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
-# 0.1.0 (feature level 0, log format 1), 0.2.0 (level 1, format 2), 0.3.0 (level 2) and 0.4.0 (level 3).
-last=78caaeb6
-releases=(7d85cd2 bd8c99c 17a4ed03 "$last" next)
-# The tests of each release, as nextest filtersets. A new test runs with the last release.
-declare -A tests=(
-    [7d85cd2]='test(::rolling_upgrade) | test(::members_of_two_releases)'
-    [bd8c99c]='test(::rolling_upgrade) | test(::members_of_two_releases)'
-    [17a4ed03]='not (test(::new_command) | test(::uploaders))'
-    [$last]='not test(::new_command)'
-    [next]='test(::new_command)'
+# 0.1.0 (feature level 0, log format 1), 0.2.0 (level 1, format 2), 0.3.0 (level 2), 0.4.0 (level 3) and 0.5.0 (level 4).
+last=cc3e93fe
+releases=(7d85cd2 bd8c99c 17a4ed03 78caaeb6 "$last" next)
+# The modules whose tests run with each release, as regular expressions. A new module runs with the last release.
+declare -A modules=(
+    [7d85cd2]=since_0_1
+    [bd8c99c]=since_0_1
+    [17a4ed03]='since_0_[13]'
+    [78caaeb6]='since_0_[134]'
+    [$last]='since_\w+'
+    [next]=next
 )
 if [ "${1:-}" = --last ]; then
     releases=("$last")
@@ -78,7 +79,11 @@ provide_old() {
     export QUORATE_OLD_SERVER=$programs/quorate-$1 QUORATE_OLD_CTL=$programs/quoratectl-$1
     local missing=()
     [ -x "$QUORATE_OLD_SERVER" ] || missing+=(quorate)
-    [ -x "$QUORATE_OLD_CTL" ] || [ "$1" != "$last" ] || missing+=(quoratectl)
+    # Only the tests of later releases use their quoratectl.
+    case $1 in
+        7d85cd2 | bd8c99c | 17a4ed03) ;;
+        *) [ -x "$QUORATE_OLD_CTL" ] || missing+=(quoratectl) ;;
+    esac
     [ ${#missing[@]} -gt 0 ] || return 0
     check_out "$1"
     build "$1" "${missing[@]}"
@@ -114,8 +119,9 @@ for release in "${releases[@]}"; do
     if [ "$release" = next ]; then provide_next; else provide_old "$release"; fi
     say "testing this tree alongside $release"
     status=0
-    TMPDIR=$scratch tests/run.sh --suite=releases --profile="${QUORATE_PROFILE:-optimized}" --features=failpoints \
-        --filterset="${tests[$release]}" "$@" || status=$?
+    TMPDIR=$scratch tests/run.sh --suite=ci --profile="${QUORATE_PROFILE:-optimized}" --features=failpoints \
+        --test-threads=1 --success-output=immediate --ignore-default-filter \
+        --filterset="test(/^compatibility::releases::${modules[$release]}::/)" "$@" || status=$?
     if [ "$status" -eq "$no_tests" ] && [ $# -gt 0 ]; then continue; fi
     [ "$status" -eq 0 ] || failed+=("$release")
     runs=$((runs + 1))
