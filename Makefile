@@ -2,11 +2,11 @@
 .PHONY: verify fix cluster
 
 verify:
-	.ci/run format lint build runners test slow docs deny
+	.ci/run
 
 fix:
-	cargo clippy --fix --allow-dirty --allow-staged --all-targets
-	cargo fmt
+	cargo clippy --fix --allow-dirty --allow-staged --workspace --all-targets
+	cargo fmt --all
 
 # Three members on this machine until Ctrl-C.
 cluster:

@@ -28,7 +28,7 @@
 #
 # Each step stops its own processes, is limited to an hour and a half, and prints how many tests it ran and what it
 # skipped. A selection that matches no test fails. If a step fails, the others still run, and the script fails at the
-# end. QUORATE_PROFILE selects another of cargo's profiles than `optimized`, such as `dev` or `release`.
+# end. QUORATE_PROFILE selects another of cargo's profiles than `optimized`, such as `dev` or `dist`.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 # shellcheck source=tests/tools.sh
@@ -53,7 +53,8 @@ fresh_seeds() {
 step_gate() {
     # The lifecycle test shares the CPU with the others here, so its services get longer to recover.
     QUORATE_SIM_SEEDS=$(fresh_seeds 200) QUORATE_RECOVERY_SECONDS=90 \
-        tests/lifecycle.sh tests/run.sh "${build[@]}" --suite=gate --test-threads=$(($(nproc) + 2))
+        tests/lifecycle.sh tests/run.sh "${build[@]}" --test-threads=$(($(nproc) + 2)) \
+        sim:: ::failpoints:: durability::power_loss:: lifecycle::
     tests/releases.sh --last rolling_upgrade
 }
 
@@ -61,7 +62,7 @@ step_slow() {
     QUORATE_KILLS=${QUORATE_KILLS:-50} tests/oracles.sh tests/run.sh "${build[@]}" --suite=slow --tests --slow
 }
 
-step_sim() { QUORATE_SIM_SEEDS=$(fresh_seeds 2000) run --suite=sim; }
+step_sim() { QUORATE_SIM_SEEDS=$(fresh_seeds 2000) run --success-output=immediate sim::; }
 
 step_model() { tests/model/check.sh; }
 
@@ -69,32 +70,34 @@ step_faults() {
     QUORATE_KILLS=${QUORATE_KILLS:-50} QUORATE_POWER_CYCLES=${QUORATE_POWER_CYCLES:-60} \
         QUORATE_CHANGES=${QUORATE_CHANGES:-50} QUORATE_FAULT_MINUTES=${QUORATE_FAULT_MINUTES:-20} \
         QUORATE_ELECTION_FAULTS=${QUORATE_ELECTION_FAULTS:-200} QUORATE_REPAIRS=${QUORATE_REPAIRS:-50} \
-        run --suite=faults
+        run durability::crash:: durability::power_loss:: ::failpoints:: cluster::replacement:: cluster::faults:: \
+        cluster::health:: election::random_faults::
 }
 
 step_lifecycle() {
     QUORATE_LIFECYCLE_MINUTES=${QUORATE_LIFECYCLE_MINUTES:-60} \
-        tests/lifecycle.sh tests/run.sh "${build[@]}" --suite=lifecycle --nocapture
+        tests/lifecycle.sh tests/run.sh "${build[@]}" --nocapture lifecycle::
 }
 
 step_restore() {
     need_debian curl curl
     need_conda minio minio-server=2025.01
     MINIO=$tools/bin/minio QUORATE_RESTORE_MIB=${QUORATE_RESTORE_MIB:-1024} \
-        QUORATE_OUTAGE_SECONDS=${QUORATE_OUTAGE_SECONDS:-120} run --suite=restore --nocapture
+        QUORATE_OUTAGE_SECONDS=${QUORATE_OUTAGE_SECONDS:-120} run --nocapture continuous::outage::
 }
 
 step_strict() {
     export QUORATE_STRICT=1
-    run --suite=strict
+    run --test-threads=1 --success-output=immediate durability::crash:: cluster::replacement:: \
+        election::random_faults:: etcd::lease::busy::
     tests/releases.sh --last rolling_upgrade_can_be_reverted
 }
 
 # The random programs cover Redis. Each of its commands at the largest size, QUORATE_CASES=redis, takes 15 minutes more.
-step_isolation() { QUORATE_CASES=${QUORATE_CASES:-etcd,zookeeper,dynamodb} run --suite=isolation --nocapture; }
+step_isolation() { QUORATE_CASES=${QUORATE_CASES:-etcd,zookeeper,dynamodb} run --nocapture every_command::; }
 
 # The fuzz tests of private decoders are unit tests of their packages.
-step_fuzz() { QUORATE_FUZZ_SECONDS=${QUORATE_FUZZ_SECONDS:-30} run --suite=fuzz --tests; }
+step_fuzz() { QUORATE_FUZZ_SECONDS=${QUORATE_FUZZ_SECONDS:-30} run --tests fuzz; }
 
 step_sanitizers() { tests/sanitizers.sh; }
 
@@ -115,14 +118,14 @@ step_install() { tests/install.sh; }
 
 step_machines() {
     run --no-run
-    rm -rf "$target/dist"
+    rm -rf "$target/packages"
     DPKG_DEB_COMPRESSOR_LEVEL=1 QUORATE_BIN=$programs/quorate QUORATECTL_BIN=$programs/quoratectl \
-        deploy/package.sh "$target/dist"
+        deploy/package.sh "$target/packages"
     tests/interop/etcd-oracle.sh "$tools/etcd"
     need_conda kube-apiserver kubernetes-server=1.34
     local status=0
-    tests/machines/runbook.sh "$target/dist" || status=1
-    tests/machines/kubeadm.sh "$target/dist" "$tools/etcd" "$tools/bin/kube-apiserver" || status=1
+    tests/machines/runbook.sh "$target/packages" || status=1
+    tests/machines/kubeadm.sh "$target/packages" "$tools/etcd" "$tools/bin/kube-apiserver" || status=1
     tests/report.sh ran 2
     return "$status"
 }

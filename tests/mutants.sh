@@ -44,7 +44,7 @@ for package in quorate $(sed -nE 's,^\+\+\+ b/crates/([^/]+)/.*,quorate-\1,p' "$
     patched+=(--config=profile.optimized.package."$package".{opt-level=1,codegen-units=8})
 done
 status=0
-CARGO_TARGET_DIR=$target "$tree/tests/run.sh" --suite=mutants --profile=optimized --features=failpoints --test=internals \
-    --nocapture "${patched[@]}" || status=$?
+CARGO_TARGET_DIR=$target "$tree/tests/run.sh" --profile=optimized --features=failpoints --test=internals \
+    --nocapture "${patched[@]}" --ignore-default-filter sim::mutants:: || status=$?
 if [ "${QUORATE_BLESS:-0}" = 1 ]; then cp "$tree/tests/mutants.md" tests/mutants.md; fi
 exit "$status"

@@ -4,21 +4,21 @@
 #
 #   tests/run.sh [OPTION...] [FILTER...]      the tests whose names contain one of the filters
 #
-#   --suite=NAME      only the tests of this profile in .config/nextest.toml, with its timeout
+#   --suite=NAME      only the tests of this profile in .config/nextest.toml, with its timeout: `ci` or `slow`
 #   --profile=NAME    the cargo profile
 #   --slow            only the tests that `cargo test` leaves out
 #
 # Other options, such as --features=failpoints and --nocapture, go to `cargo nextest run`. Without an option that
-# selects targets, the tests are those of tests/it and crates/ctl/tests.
+# selects targets, the tests are those of tests/process, tests/internals and crates/ctl/tests; --tests selects all.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 # shellcheck source=tests/tools.sh
 . tests/tools.sh
 need_nextest
 
-# Cargo builds quoratectl for its test `prompt`.
-targets=(--test=process --test=prompt)
-export QUORATE_TEST_CTL_IS_BUILT=1
+# Cargo builds a program for the tests of its own package: the server for `internals`, and quoratectl for `prompt`.
+targets=(--test=process --test=internals --test=prompt)
+export QUORATE_TEST_PROGRAMS_ARE_BUILT=1
 ignored=all
 options=()
 for argument in "$@"; do
@@ -27,9 +27,9 @@ for argument in "$@"; do
         --profile=*) options+=("--cargo-profile=${argument#*=}") ;;
         --slow) ignored=only ;;
         --tests) targets=(--tests) ;;
-        --lib | --test=* | --bin=*)
+        --lib | --test | --test=* | --bin | --bin=* | -p | --package | --package=*)
             targets=() options+=("$argument")
-            unset QUORATE_TEST_CTL_IS_BUILT
+            unset QUORATE_TEST_PROGRAMS_ARE_BUILT
             ;;
         *) options+=("$argument") ;;
     esac

@@ -17,4 +17,5 @@ export ASAN_OPTIONS=verify_asan_link_order=0:detect_leaks=0:detect_stack_use_aft
 export UBSAN_OPTIONS=print_stacktrace=1
 
 # After a crash of the fuzzer, the last lines have the seed of the script and the report.
-tests/run.sh --suite=sanitizers --package=quorate-redis --test=redis "$@"
+tests/run.sh --package=quorate-redis --test=redis "$@" \
+    unsafe_scripts:: hostile:: interpreters:: steps:: undone:: corrected:: fuzz_scripts::

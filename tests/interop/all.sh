@@ -9,8 +9,7 @@ cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 profile=${1:?a profile of cargo, such as dev or release}
 shift
 programs=${CARGO_TARGET_DIR:-target}/${profile/#dev/debug}
-# Selecting a test gives the dependencies the same features as in `cargo test`, so its build is reused.
-cargo build --locked --profile="$profile" --bins --test=prompt "$@"
+cargo build --locked --profile="$profile" --bins "$@"
 
 script_seconds_max=1200
 scratch=$(mktemp -d)
