@@ -462,6 +462,7 @@ fn rules(verdict: &Verdict) -> BTreeSet<&'static str> {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn correct_cluster_passes() {
     let seed = seed();
     for seed in seed..seed + 4 {

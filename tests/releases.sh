@@ -19,7 +19,7 @@
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
-# 0.1.0 (feature level 0, log format 1), 0.2.0 (level 1, format 2), 0.3.0 (level 2), 0.4.0 (level 3) and 0.5.0 (level 4).
+# Releases 0.1.0 to 0.5.0, which have the feature levels 0 to 4. The first one has log format 1, and the others format 2.
 last=cc3e93fe
 releases=(7d85cd2 bd8c99c 17a4ed03 78caaeb6 "$last" next)
 # The modules whose tests run with each release, as regular expressions. A new module runs with the last release.

@@ -1,7 +1,7 @@
 //! All failpoints of the program, and the scenario that reaches each.
 //!
-//! A new failpoint must be added here: `process/durability/failpoints/mod.rs` compares this list with `src/`, and then crashes a
-//! member at each one.
+//! A new failpoint must be added here: `process/durability/failpoints/mod.rs` compares this list with `src/`, and then
+//! crashes a member at each one.
 
 /// The scenario around the member that crashes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

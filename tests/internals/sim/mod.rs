@@ -6,8 +6,8 @@
 //! that the cluster works again within a bounded time after the faults have ended, and that a healthy majority
 //! serves while the other members stay slow, hung or damaged (`minority`).
 //!
-//! `tests/run.sh sim_seeds` runs fresh seeds for a few seconds. With `QUORATE_SIM_SEEDS=5000..7000` it runs that range of
-//! seeds on all cores. With `QUORATE_SIM_SEEDS=5003` it runs only that seed. A seed that fails writes its log to
+//! `tests/run.sh sim_seeds` runs fresh seeds for a few seconds. With `QUORATE_SIM_SEEDS=5000..7000` it runs that range
+//! of seeds on all cores. With `QUORATE_SIM_SEEDS=5003` it runs only that seed. A seed that fails writes its log to
 //! `target/sim-<seed>.log`.
 
 mod clients;

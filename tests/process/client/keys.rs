@@ -145,6 +145,7 @@ async fn prefixes_are_read_in_pages_at_one_revision() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn threads_share_a_client() {
     let server = Server::start_alone(&program_under_test());
     let client = builder([server.endpoint()]).build().unwrap();

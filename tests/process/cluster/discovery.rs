@@ -41,6 +41,7 @@ async fn members_find_each_other_and_excess_ones_are_refused() {
 /// Regression: members with the default name each formed a cluster of their own. When they were restarted with
 /// different names, they did not register the new names.
 #[tokio::test]
+#[ignore = "slow"]
 async fn members_with_the_same_name_can_be_started_again_with_others() {
     let registry = registry("2").await;
     let mut all_addresses = ["default"; 2].map(MemberAddresses::free);

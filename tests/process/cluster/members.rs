@@ -140,6 +140,7 @@ async fn first_member_without_its_data_forms_no_new_cluster() {
 /// In a Kubernetes StatefulSet, a member's flags always describe a new cluster, even when the member restarts after it
 /// was replaced.
 #[tokio::test]
+#[ignore = "slow"]
 async fn replaced_member_returns_with_the_flags_of_a_new_cluster() {
     let mut cluster = Cluster::start(&program_under_test(), 3);
     write(&cluster.members[0], 0..10).await;

@@ -167,7 +167,8 @@ async fn change_and_compare(cluster: &Cluster) -> String {
     data
 }
 
-/// Writes at least several hundred entries through the member at `endpoint`. Some values are long enough for value files.
+/// Writes at least several hundred entries through the member at `endpoint`. Some values are long enough for value
+/// files.
 async fn write(endpoint: &str, prefix: &str) {
     let writer = |writer| {
         let mut kv = kv(channel(endpoint, TIMEOUT));

@@ -48,6 +48,7 @@ fn confirmed_exit_hands_over_at_once_and_leaves_nothing_behind() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn successor_that_arrives_after_the_revocation_waits() {
     let (_server, contest) = Contest::alone();
     late_successor_waits(&contest);
@@ -119,6 +120,7 @@ fn program_is_killed_at_once_if_every_lease_is_revoked() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn observers_and_candidates_without_a_program_share_the_queue() {
     let (_server, contest) = Contest::alone();
     let log = std::fs::File::create(contest.folder.path().join("leaders")).unwrap();

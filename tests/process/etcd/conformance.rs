@@ -143,7 +143,21 @@ async fn compare_with_recorded(endpoint: &str, topics: Vec<Topic>, is_etcd: bool
 
 /// A single member responds to every script as etcd does.
 #[tokio::test]
+#[ignore = "slow"]
 async fn single_member_responds_like_etcd() {
+    compare_single_member(topics).await;
+}
+
+/// As above, without the two scripts that make thousands of calls, and the two that report the auth revision after them.
+#[tokio::test]
+async fn single_member_responds_to_the_short_scripts_like_etcd() {
+    let long =
+        ["watch/history.script", "auth/calls.script", "auth/off.script", "gateway/services.script"];
+    let is_short = |topic: &Topic| !long.iter().any(|script| topic.path.ends_with(script));
+    compare_single_member(|| topics().into_iter().filter(is_short).collect()).await;
+}
+
+async fn compare_single_member(topics: impl Fn() -> Vec<Topic>) {
     if is_recording() {
         return skip("the responses are being recorded");
     }

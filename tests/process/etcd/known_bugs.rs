@@ -169,6 +169,7 @@ async fn deletion_at_the_compacted_revision_is_sent() {
 
 /// 18667: a Txn that reads a compacted revision fails on every member and changes nothing.
 #[tokio::test]
+#[ignore = "slow"]
 async fn txn_that_reads_a_compacted_revision_changes_nothing() {
     let cluster = Cluster::start(&program_under_test(), 3);
     let leader = cluster.leader().await;

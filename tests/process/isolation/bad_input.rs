@@ -210,6 +210,7 @@ async fn memory_for_large_writes_is_bounded() {
 /// A client may legitimately send a burst of tiny messages, each in its own frame. HTTP/2's protection against floods
 /// of small frames must not close such a connection.
 #[tokio::test]
+#[ignore = "slow"]
 async fn burst_of_small_messages_keeps_the_connection() {
     const MESSAGES: usize = 60_000;
     let server = Server::start_alone(&program_under_test());

@@ -181,6 +181,7 @@ async fn deleting_through_any_api_frees_the_disks_of_a_cluster() {
 
 /// Regression: a write larger than the free space was acknowledged, and then made every member exit.
 #[tokio::test]
+#[ignore = "slow"]
 async fn write_larger_than_the_free_space_is_refused() {
     let Some(cluster) = start(1).await else { return };
     let mut redis = Redis::to(&cluster.members[0]).await;

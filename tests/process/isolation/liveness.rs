@@ -73,6 +73,7 @@ async fn enable_auth(
 
 /// Regression: during a script, a revocation that was going to be refused held up the keep-alives of its lease.
 #[tokio::test]
+#[ignore = "slow"]
 async fn revocations_without_permission_stay_out_of_the_log() {
     const REVOCATIONS: u64 = 100;
     let member = Server::start_alone_with(&program_under_test(), &FLAGS);

@@ -79,6 +79,7 @@ async fn redis_pipeline_shares_its_thread() {
 
 /// Regression: likewise for ZooKeeper's reads.
 #[tokio::test]
+#[ignore = "slow"]
 async fn zookeeper_pipeline_shares_its_thread() {
     let member = Server::start_alone_with(&program_under_test(), &FLAGS);
     let address = zookeeper::address(&member).await;

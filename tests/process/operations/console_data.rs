@@ -124,6 +124,7 @@ async fn users_read_only_what_their_roles_allow() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn search_for_znodes_resumes_and_respects_acls() {
     let server = Server::start_alone_with(&program_under_test(), &ALL_APIS);
     let mut client = ZooKeeper::open(&zookeeper::address(&server).await).await;

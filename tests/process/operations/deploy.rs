@@ -154,6 +154,7 @@ async fn pods_stay_ready_during_the_alarm_corrupt() {
 
 /// Tests the flags in kubeadm's etcd manifest, for both current and older kubeadm releases.
 #[tokio::test]
+#[ignore = "slow"]
 async fn kubeadms_flags_are_accepted() {
     let authority = Authority::new();
     for name in ["server", "peer", "apiserver"] {

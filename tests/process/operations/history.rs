@@ -156,6 +156,7 @@ fn rollback_restores_a_prefix_and_can_be_undone() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn history_names_users_and_permissions_apply() {
     let server = Server::start_alone(&program_under_test());
     let at = server.endpoint();

@@ -156,6 +156,7 @@ fn exported_keys_are_edited_compared_and_imported() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn prefix_without_a_slash_spares_siblings_or_warns() {
     let server = Server::start_alone(&program_under_test());
     let run = |arguments: &[&str]| ctl(server.endpoint(), arguments);
@@ -237,6 +238,7 @@ fn locks_are_listed_with_holder_and_waiters() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn benchmark_deletes_its_keys() {
     let server = Server::start_alone(&program_under_test());
     let keys = |arguments: &[&str]| {

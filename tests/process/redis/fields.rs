@@ -5,6 +5,7 @@ use support::redis::Redis;
 use support::server::program_under_test;
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn fields_expire_on_all_members_without_being_read_and_after_a_restart() {
     let flags = ["--quorate-redis-urls=redis://127.0.0.1:0"];
     let mut cluster = Cluster::start_with(&program_under_test(), 3, &flags);

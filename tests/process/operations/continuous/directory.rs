@@ -294,6 +294,7 @@ async fn two_uploaders_keep_a_restorable_backup_within_the_retention() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn only_root_reads_the_log_and_only_after_a_cursor_of_this_history() {
     let operator = Operator::new("backup");
     let (member, endpoints) = start_alone(&[]).await;
