@@ -5,8 +5,8 @@
 #   tests/long.sh            all other steps, which takes hours: before a release
 #   tests/long.sh STEP...    only these
 #
-#   gate        200 fresh seeds of the simulation, failpoints, power loss, three minutes of the lifecycle, and a
-#               rolling upgrade from the last release
+#   gate        the slow unit tests of wal, storage and state, 200 fresh seeds of the simulation, failpoints, power loss,
+#               three minutes of the lifecycle, and a rolling upgrade from the last release
 #   slow        the slow tests, which `cargo test` leaves out
 #   sim         2,000 fresh seeds of the simulation (QUORATE_SIM_SEEDS=A..B: these)
 #   model       the model check of early commits, and its planted bugs
@@ -51,6 +51,8 @@ fresh_seeds() {
 }
 
 step_gate() {
+    # In the build of `cargo test`, because optimising all unit tests would take longer than these run.
+    tests/run.sh --tests --slow --filterset='package(quorate-wal) | package(quorate-storage) | package(quorate-state)'
     # The lifecycle test shares the CPU with the others here, so its services get longer to recover.
     QUORATE_SIM_SEEDS=$(fresh_seeds 200) QUORATE_RECOVERY_SECONDS=90 \
         tests/lifecycle.sh tests/run.sh "${build[@]}" --test-threads=$(($(nproc) + 2)) \

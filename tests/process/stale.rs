@@ -23,7 +23,7 @@ the-client.workspace = true
 "#;
 
 /// A workspace after `cargo test`: each file, and its content.
-const FILES: [(&str, &str); 15] = [
+const FILES: [(&str, &str); 17] = [
     ("Cargo.toml", ROOT_MANIFEST),
     (
         "store/Cargo.toml",
@@ -35,6 +35,8 @@ const FILES: [(&str, &str); 15] = [
     ("tests.rs", ""),
     ("log/a b.rs", ""),
     ("client/lib.rs", ""),
+    ("store/input", ""),
+    ("debug/build/the-store-5/output", "cargo::rerun-if-changed=input\n"),
     ("debug/deps/server-1", ""),
     ("debug/deps/server-1.d", "server-1: main.rs\n\nmain.rs:\n"),
     ("debug/deps/server-2.d", "server-2: main.rs tests.rs\n\nmain.rs:\ntests.rs:\n"),
@@ -65,7 +67,7 @@ fn only_a_changed_source_of_the_program_makes_it_stale() {
         touch(unused, 2000);
         assert_eq!(newer(), None, "{unused}");
     }
-    for used in ["main.rs", "log/a b.rs"] {
+    for used in ["main.rs", "log/a b.rs", "store/input"] {
         touch(used, 2000);
         assert_eq!(newer(), Some(PathBuf::from(used)));
         touch(used, u32::MAX.into());

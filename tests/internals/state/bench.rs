@@ -1,5 +1,5 @@
 //! Benchmarks of the state and of watch delivery, not tests. They run with
-//! `cargo test --release --test internals bench -- --ignored --nocapture`.
+//! `cargo test --profile=dist --test internals bench -- --ignored --nocapture`.
 
 use std::hint::black_box;
 use std::ops::ControlFlow;
