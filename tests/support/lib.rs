@@ -2,7 +2,12 @@
 //!
 //! This crate does not depend on the server, so a change of the server does not recompile it.
 #![expect(clippy::unwrap_used, reason = "helpers of a test fail it by a panic, as tests do")]
-#![expect(missing_docs, async_fn_in_trait, reason = "only tests use this crate")]
+#![expect(
+    missing_docs,
+    async_fn_in_trait,
+    clippy::new_without_default,
+    reason = "only tests use this crate"
+)]
 
 use std::env;
 use std::path::{Path, PathBuf};
