@@ -39,14 +39,16 @@ export DYNAMODB_URLS="${dynamodb_urls[*]}"
 "$scratch/python/bin/python" "$scratch/streams.py"
 
 # Count and take locks while the leader is killed.
-"$scratch/python/bin/python" "$scratch/count.py" &
+"$scratch/python/bin/python" "$scratch/count.py" "$scratch/counting" &
 count=$!
 coordinate=''
 if [ -x "$scratch/coordinate" ]; then
     "$scratch/coordinate" 6 &
     coordinate=$!
 fi
-sleep 2
+# Wait until the Python program counts, because it creates its table through one member. If it has failed, `wait` below
+# reports that.
+until [ -e "$scratch/counting" ] || ! kill -0 "$count" 2>/dev/null; do sleep 0.05; done
 leader=''
 for number in 0 1 2; do
     page=$(curl -s "$(cut -d, -f$((number + 1)) <<<"$endpoints")/metrics")

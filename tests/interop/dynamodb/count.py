@@ -1,7 +1,12 @@
-"""Increments a counter from several threads while a member dies. boto3 retries requests; no retry may count twice."""
+"""Increments a counter from several threads while a member dies. boto3 retries requests; no retry may count twice.
+
+Creates the file that its argument names once it is counting.
+"""
 import os
+import sys
 import threading
 import time
+from pathlib import Path
 
 import boto3
 from botocore.config import Config
@@ -38,6 +43,8 @@ def count(url):
                 ReturnValues="UPDATED_NEW",
             )
             counted.append(int(answer["Attributes"]["n"]["N"]))
+            if len(counted) >= len(threads):
+                Path(sys.argv[1]).touch()
         except (BotoCoreError, ClientError) as error:
             # All attempts have failed, because this client knows only the member that has died.
             doubtful.append(error)
