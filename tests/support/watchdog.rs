@@ -15,7 +15,7 @@ thread_local! {
     static RUNNING: Sender<()> = spawn_watchdog();
 }
 
-/// Fails the run if the current test is still running [`TIMEOUT`] after its first call of this function.
+/// Fails the run if the current test is still running ten minutes after its first call of this function.
 pub fn arm() {
     let runs_slow_tests = env::args().any(|argument| argument.ends_with("-ignored"));
     if env::var_os("NEXTEST").is_none() && !runs_slow_tests {

@@ -205,7 +205,7 @@ fn unescape(text: &str) -> Vec<u8> {
     bytes
 }
 
-/// Formats bytes so that [`unescape`] can parse them again. The exception is a long value whose bytes are not all
+/// Formats bytes so that `unescape` can parse them again. The exception is a long value whose bytes are not all
 /// equal: only its length is printed.
 pub fn show_bytes(bytes: &[u8]) -> String {
     let uniform = bytes.windows(2).all(|pair| pair[0] == pair[1]);
