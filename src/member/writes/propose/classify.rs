@@ -32,32 +32,39 @@ impl Proposer {
         connection: Option<&Connection>,
     ) -> Lane {
         let lane = lane_by_form(command, bytes, &self.hooks);
+        // Only a small command that looks expensive can earn a better lane.
         if lane != Lane::Heavy || bytes > SMALL_BYTES_MAX {
             return lane;
         }
-        let is_light = connection.is_some_and(|it| it.probation.load(Relaxed) == 0);
+        let is_light = connection.is_some_and(|connection| connection.probation.load(Relaxed) == 0);
         let lane = if is_light { Lane::Light } else { Lane::Heavy };
         let Some(node) = self.node.get().and_then(Weak::upgrade) else { return lane };
         let may_pipeline =
-            !node.distance().is_zero() && self.queue.lock().distrusted_until <= Some(clock::now());
+            !node.distance().is_zero() && self.queue.lock().trusts_brief(clock::now());
         let is_short = |state: &State| {
             state.plan([(command, true)], &Preloaded::default()) != ApplyPlan::Offload
         };
         let hooks = self.hooks.of(Api::of(command)).zip(command.body.as_ref());
         // The estimate takes time, so skip it if it would make little difference.
+        let is_worth_estimating = may_pipeline || !is_light;
+        // A command is brief if its front end says so, or else if the estimate does.
         let is_brief = hooks.is_some_and(|(hooks, body)| hooks.is_brief(&node, body))
-            || (may_pipeline || !is_light)
-                && node.replica().state.try_read().as_deref().is_some_and(is_short);
+            || (is_worth_estimating
+                && node.replica().state.try_read().as_deref().is_some_and(is_short));
         match (is_brief, may_pipeline) {
+            // `Brief` has one entry in flight at a time, so a command that may be pipelined goes to `Small`.
             (true, true) => Lane::Small,
             (true, false) => Lane::Brief,
             (false, _) => lane,
         }
     }
 
-    /// The lane that the origin of `group` has chosen, or else the last lane of its commands.
+    /// The lane that the origin of `group` has chosen, or else the most expensive lane of its commands.
     pub(super) fn lane_of_group(&self, group: &Group) -> Lane {
-        let lanes = group.commands.iter().map(|it| lane_by_form(it, it.encoded_len(), &self.hooks));
+        let lanes = group
+            .commands
+            .iter()
+            .map(|command| lane_by_form(command, command.encoded_len(), &self.hooks));
         Lane::of_sequence(group.sequence).or_else(|| lanes.max()).unwrap_or(Lane::Small)
     }
 }
@@ -74,7 +81,7 @@ fn lane_by_form(command: &Command, bytes: usize, hooks: &Hooks) -> Lane {
 fn lane_of_body(command: &Body, hooks: &Hooks) -> Lane {
     match command {
         model_command!() => {
-            hooks.of(Api::of_body(command)).map_or(Lane::Small, |it| it.lane(command))
+            hooks.of(Api::of_body(command)).map_or(Lane::Small, |hooks| hooks.lane(command))
         }
         Body::LeaseRenew(_) => Lane::Renewal,
         Body::LeaseRevoke(_) => Lane::Urgent,

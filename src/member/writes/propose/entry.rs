@@ -24,6 +24,9 @@ const UNESTIMATED_COMMANDS_MAX: usize = 64;
 /// The time that is charged for replicating and storing a byte.
 const NANOS_PER_BYTE: u64 = 10;
 
+/// Stands for this member in a [`path`].
+pub(super) const THIS_MEMBER: u64 = 0;
+
 /// A command of this member's clients.
 pub(super) struct QueuedCommand {
     pub(super) command: Command,
@@ -42,6 +45,7 @@ pub(super) struct ForwardedGroup {
     pub(super) done: oneshot::Sender<Result<(), WriteError>>,
 }
 
+/// An item of the queue.
 #[expect(clippy::large_enum_variant, reason = "a box would add an allocation to the usual case")]
 pub(super) enum Waiting {
     Local(QueuedCommand),
@@ -66,7 +70,7 @@ impl Waiting {
 
     /// The number of requests. A command may bundle many.
     pub(super) fn weight(&self) -> usize {
-        self.commands().iter().map(|it| it.body.as_ref().map_or(1, requests_in)).sum()
+        self.commands().iter().map(|command| command.body.as_ref().map_or(1, requests_in)).sum()
     }
 
     /// The charge for the bytes. The time to apply is charged once it is known.
@@ -85,9 +89,10 @@ impl Waiting {
 
 /// The API, user, member and connection of `command`. This member is 0. Users with equal hashes share their turns.
 pub(super) fn path(command: &Command, member: u64, connection: Option<&Connection>) -> [u64; 4] {
+    // The member's own commands count as one more user, beyond the range of the hashes.
     let user =
         if command.is_own { u64::MAX } else { crc32c::crc32c(command.user.as_bytes()).into() };
-    [Api::of(command) as u64, user, member, connection.map_or(0, |it| it.id)]
+    [Api::of(command) as u64, user, member, connection.map_or(0, |connection| connection.id)]
 }
 
 /// A log entry that is being built.
@@ -106,15 +111,23 @@ pub(super) struct EntryBuilder {
 
 impl EntryBuilder {
     pub(super) fn new(lane: Lane, term: u64, bytes_max: usize) -> EntryBuilder {
-        let (commands, groups, forwarded) = Default::default();
-        EntryBuilder { lane, bytes_max, term, bytes: 0, commands, groups, forwarded }
+        EntryBuilder {
+            lane,
+            bytes_max,
+            term,
+            bytes: 0,
+            commands: Vec::new(),
+            groups: Vec::new(),
+            forwarded: Vec::new(),
+        }
     }
 
     /// Whether `next` can be added.
     pub(super) fn fits(&self, next: &Waiting) -> bool {
-        let (Waiting::Local(next), Some(first)) = (next, self.commands.first()) else {
-            return self.bytes < self.bytes_max;
-        };
+        // A forwarded group and the first command may exceed the limit, so that an item of any size gets an entry.
+        let has_room = self.bytes < self.bytes_max;
+        let Waiting::Local(next) = next else { return has_room };
+        let Some(first) = self.commands.first() else { return has_room };
         let spread = next.deadline.max(first.deadline) - next.deadline.min(first.deadline);
         self.bytes + next.bytes <= self.bytes_max
             && self.commands.len() < limits::PROPOSAL_COMMANDS_MAX
@@ -123,38 +136,46 @@ impl EntryBuilder {
 
     /// Adds a command, or a group of a follower if that may still be written.
     pub(super) fn add(&mut self, next: Waiting) {
-        let next = match next {
-            Waiting::Forwarded(group) => group,
+        match next {
             Waiting::Local(queued) => {
                 self.bytes += queued.bytes;
-                return self.commands.push(queued);
+                self.commands.push(queued);
             }
-        };
+            Waiting::Forwarded(forwarded) => self.add_forwarded(forwarded),
+        }
+    }
+
+    fn add_forwarded(&mut self, next: ForwardedGroup) {
         if next.term != self.term {
             // The follower will resend the group to the current leader.
             next.done.send(Err(WriteError::NotAppended)).ok();
-        } else if !next.done.is_closed() {
-            self.bytes += next.bytes;
-            self.groups.push(next.group);
-            self.forwarded.push(next.done);
+            return;
         }
-        // If neither branch applies, the follower has given up. Drop the group, so that its writes cannot take effect
-        // later.
+        // The follower has given up. Drop the group, so that its writes cannot take effect later.
+        if next.done.is_closed() {
+            return;
+        }
+        self.bytes += next.bytes;
+        self.groups.push(next.group);
+        self.forwarded.push(next.done);
     }
 
     /// Removes and returns the commands that exceed the budget of a group. The first command always stays. Without
     /// `state`, the apply time cannot be estimated, and a fixed limit is used instead.
     pub(super) fn split_off_excess(&mut self, state: Option<&State>) -> Vec<QueuedCommand> {
+        if self.commands.len() <= 1 {
+            return Vec::new();
+        }
         let affordable = match state {
-            _ if self.commands.len() <= 1 => return Vec::new(),
             Some(state) => limits::estimated(
                 state.affordable(self.commands.iter().map(|queued| &queued.command)),
                 self.commands.len(),
             ),
             None => {
-                // An entry that runs out of time cannot defer etcd's commands.
-                let is_expensive = |it: &QueuedCommand| {
-                    self.lane > Lane::Brief && Api::of(&it.command) == Api::Etcd
+                // An entry that runs out of time cannot defer etcd's commands, so stop before an expensive one.
+                let is_expensive = |queued: &QueuedCommand| {
+                    matches!(self.lane, Lane::Light | Lane::Heavy)
+                        && Api::of(&queued.command) == Api::Etcd
                 };
                 let first_expensive = self.commands.iter().position(is_expensive);
                 first_expensive.unwrap_or(self.commands.len()).min(UNESTIMATED_COMMANDS_MAX)

@@ -10,6 +10,8 @@ pub(super) const SMALL_BYTES_MAX: usize = 16 * 1024;
 const LANE_SHIFT: u32 = 52;
 
 /// Where a command waits for its log entry. Members exchange the numbers.
+///
+/// The lanes are ordered from the most urgent to the most expensive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Lane {
     /// Renewals of leases and sessions. They get an entry at once.
@@ -46,12 +48,13 @@ impl Lane {
 
     /// Adds this lane to a group's `sequence` number.
     pub(super) fn tag(self, sequence: u64) -> u64 {
+        debug_assert_eq!(sequence >> LANE_SHIFT, 0, "the bits for the lane are free");
         sequence | (self as u64 + 1) << LANE_SHIFT
     }
 
     /// Whether the commands are of a kind that may take long, depending on the state.
     pub(super) fn is_expensive(self) -> bool {
-        self >= Lane::Brief
+        matches!(self, Lane::Brief | Lane::Light | Lane::Heavy)
     }
 
     /// The rate to which the lane is throttled while the storage has `backlog_bytes` to write. This keeps the backlog
@@ -59,7 +62,9 @@ impl Lane {
     pub(super) fn bytes_per_second(self, backlog_bytes: usize) -> Option<usize> {
         let quarters = backlog_bytes / (limits::STORAGE_BACKLOG_BYTES_MAX / 4);
         match (self, quarters) {
+            // Leases are never throttled, and nothing is below half of the limit.
             (Lane::Renewal | Lane::Urgent, _) | (_, 0 | 1) => None,
+            // Up to three quarters, the lanes that tend to store little keep a higher rate.
             (Lane::Small | Lane::Brief | Lane::Light, 2) => Some(4 * 1024 * 1024),
             _ => Some(256 * 1024),
         }

@@ -57,6 +57,7 @@ pub(super) struct Conditions {
     pub(super) backlog_bytes: usize,
 }
 
+/// The waiting commands of all lanes.
 #[derive(Default)]
 pub(super) struct Queue {
     lanes: [LaneQueue; Lane::ALL.len()],
@@ -64,11 +65,12 @@ pub(super) struct Queue {
     /// See [`PAUSE_MAX`].
     paused_until: Option<Instant>,
     /// Brief commands are not pipelined before this time.
-    pub(super) distrusted_until: Option<Instant>,
+    distrusted_until: Option<Instant>,
     pub(super) last_sequence: u64,
     pub(super) closed: bool,
 }
 
+/// The waiting commands of one lane, and what is known about its recent entries.
 #[derive(Default)]
 pub(super) struct LaneQueue {
     pub(super) turns: Turns<Waiting>,
@@ -87,8 +89,15 @@ pub(super) struct LaneQueue {
     pub(super) took: Duration,
     /// Limits the entries of an expensive lane after a slow one, so that turns are short.
     commands_max: Option<usize>,
-    /// The sequence number of the group that was last answered, and the number of commands queued at that time.
-    answered: Option<(u64, usize)>,
+    answered: Option<AnsweredGroup>,
+}
+
+/// The last group whose clients got their responses.
+#[derive(Clone, Copy)]
+struct AnsweredGroup {
+    sequence: u64,
+    /// The number of commands that were queued just before.
+    queued_commands: usize,
 }
 
 impl Queue {
@@ -97,23 +106,34 @@ impl Queue {
         self.lanes.iter().map(|lane| lane.commands).sum()
     }
 
+    /// The encoded size of the queued commands.
+    fn bytes(&self) -> usize {
+        self.lanes.iter().map(|lane| lane.bytes).sum()
+    }
+
     /// Whether `next` may be queued, if the queue should take at most `memory_bytes`.
     pub(super) fn has_room(&self, lane: Lane, next: &Waiting, memory_bytes: usize) -> bool {
-        let (commands, bytes) = match lane {
-            Lane::Urgent => (self[lane].commands, self[lane].bytes),
-            _ => (self.len(), self.lanes.iter().map(|lane| lane.bytes).sum()),
-        };
+        // Urgent commands have the limits to themselves, so that a full queue does not keep them out.
+        let is_urgent = lane == Lane::Urgent;
+        let commands = if is_urgent { self[lane].commands } else { self.len() };
+        let bytes = if is_urgent { self[lane].bytes } else { self.bytes() };
         if commands < limits::PROPOSALS_QUEUED_MAX
             && bytes + next.bytes() <= limits::PROPOSALS_QUEUED_BYTES_MAX
             && bytes + commands * COMMAND_BYTES < memory_bytes
         {
             return true;
         }
-        let (turns, path @ [api, user, ..]) = (&self[lane].turns, next.path());
-        (next.bytes() <= SMALL_BYTES_MAX || lane == Lane::Renewal)
-            && (turns.len_of(&[api, user]) < RESERVED_COMMANDS || turns.len_of(&path) == 0)
+        // The queue is full. Only small commands and renewals may use the reserve; see `RESERVED_COMMANDS`.
+        if next.bytes() > SMALL_BYTES_MAX && lane != Lane::Renewal {
+            return false;
+        }
+        let turns = &self[lane].turns;
+        let connection_path = next.path();
+        let [api, user, ..] = connection_path;
+        turns.len_of(&[api, user]) < RESERVED_COMMANDS || turns.len_of(&connection_path) == 0
     }
 
+    /// Queues `next` behind the other commands of its connection.
     pub(super) fn push(&mut self, lane: Lane, next: Waiting) {
         let is_throttled = self.rate(lane).is_some();
         let queue = &mut self[lane];
@@ -131,8 +151,12 @@ impl Queue {
     /// Puts commands back, ahead of those that their connections have submitted later.
     pub(super) fn put_back(&mut self, lane: Lane, commands: Vec<QueuedCommand>) {
         for queued in commands.into_iter().rev() {
-            let (deadline, next) = (queued.deadline, Waiting::Local(queued));
-            let is_earlier = |it: &_| matches!(it, Waiting::Local(it) if it.deadline < deadline);
+            let deadline = queued.deadline;
+            let next = Waiting::Local(queued);
+            let is_earlier = |other: &Waiting| match other {
+                Waiting::Local(other) => other.deadline < deadline,
+                Waiting::Forwarded(_) => false,
+            };
             self[lane].count(&next);
             self[lane].turns.insert(&next.path(), next, is_earlier);
         }
@@ -144,74 +168,121 @@ impl Queue {
     /// between. The caller would consider the commands not yet due, and no timer would be left to write them.
     pub(super) fn is_due(&self, lane: Lane, now: Instant) -> bool {
         let queue = &self[lane];
+        if queue.commands == 0 {
+            return false;
+        }
         match lane {
-            _ if queue.commands == 0 => false,
             Lane::Renewal => true,
             Lane::Urgent | Lane::Small | Lane::Large => {
                 let overlap_at = self.overlap_at(lane);
+                // Wait for more commands, unless these are urgent, fill an entry, complete a batch, or are next in the
+                // pipeline.
                 let is_ready = lane == Lane::Urgent
                     || queue.bytes >= limits::PROPOSAL_BYTES_MAX
                     || queue.batching.is_due(queue.commands, queue.weight, now)
                     || overlap_at.is_some_and(|at| at <= now);
-                is_ready
-                    && (queue.attempts < limits::PROPOSALS_IN_FLIGHT_MAX || overlap_at.is_some())
+                // A pipeline has its own limit of attempts in flight.
+                let has_room =
+                    queue.attempts < limits::PROPOSALS_IN_FLIGHT_MAX || overlap_at.is_some();
+                is_ready && has_room
             }
             // One expensive entry is in flight at a time, so other writes wait for at most one.
-            _ if self.conditions.is_leader => {
-                Lane::ALL.into_iter().all(|it| !it.is_expensive() || self[it].attempts == 0)
+            Lane::Brief | Lane::Light | Lane::Heavy if self.conditions.is_leader => {
+                let mut expensive = Lane::ALL.into_iter().filter(|lane| lane.is_expensive());
+                expensive.all(|lane| self[lane].attempts == 0)
             }
+            // A follower forwards one group of each expensive lane, and the leader chooses among them.
             Lane::Brief | Lane::Light | Lane::Heavy => queue.attempts == 0,
         }
     }
 
     /// When the next attempt may overlap the last one; `None` if there is no pipeline, or if it is full.
     fn overlap_at(&self, lane: Lane) -> Option<Instant> {
-        let (queue, pipeline) = (&self[lane], self.conditions.pipeline);
+        let queue = &self[lane];
+        let pipeline = self.conditions.pipeline;
         let has_room = pipeline.overlap >= queue.attempts.max(1)
             && queue.attempt_bytes < limits::PROPOSALS_IN_FLIGHT_MAX * limits::PROPOSAL_BYTES_MAX;
-        Some(queue.started_at.filter(|_| has_room)? + pipeline.gap)
+        if !has_room {
+            return None;
+        }
+        Some(queue.started_at? + pipeline.gap)
     }
 
+    /// The bytes per second to which `lane` is throttled, if it is.
     fn rate(&self, lane: Lane) -> Option<usize> {
         lane.bytes_per_second(self.conditions.backlog_bytes)
     }
 
     /// If `lane` is throttled or paused at `now`, returns when to check again.
     fn held_until(&self, lane: Lane, now: Instant) -> Option<Instant> {
+        let ends = [self.throttle_end(lane, now), self.pause_end(lane)];
+        let last_end = ends.into_iter().flatten().max()?;
+        (now < last_end).then_some(last_end)
+    }
+
+    /// If `lane` is throttled, when its rate allows the next entry. That time may have passed.
+    fn throttle_end(&self, lane: Lane, now: Instant) -> Option<Instant> {
         let queue = &self[lane];
-        let throttled = self.rate(lane).zip(queue.started_at).map(|(rate, started_at)| {
-            let time = Duration::from_secs_f64(queue.last_bytes as f64 / rate as f64);
-            (started_at + time.min(THROTTLE_MAX)).min(now + THROTTLE_POLL)
-        });
-        let is_slow = lane == Lane::Heavy || lane.is_expensive() && queue.took >= SLOW;
-        throttled.max(self.paused_until.filter(|_| is_slow)).filter(|until| now < *until)
+        let rate = self.rate(lane)?;
+        let started_at = queue.started_at?;
+        let time = Duration::from_secs_f64(queue.last_bytes as f64 / rate as f64);
+        // Check again before then, because the storage may catch up.
+        Some((started_at + time.min(THROTTLE_MAX)).min(now + THROTTLE_POLL))
+    }
+
+    /// If `lane` is slow, the end of the last pause; see [`PAUSE_MAX`]. That time may have passed.
+    fn pause_end(&self, lane: Lane) -> Option<Instant> {
+        let is_slow = lane == Lane::Heavy || (lane.is_expensive() && self[lane].took >= SLOW);
+        if is_slow { self.paused_until } else { None }
     }
 
     /// When [`Queue::next_entry`] may have another result than at `now`; `None` if that depends on other events.
     pub(super) fn due_at(&self, now: Instant) -> Option<Instant> {
         let due_at = |lane| match lane {
+            // A lane that is due waits only for its throttle or pause.
             _ if self.is_due(lane, now) => self.held_until(lane, now),
+            // These lanes wait for the gap in the pipeline, or else for returning clients.
             Lane::Small | Lane::Large => self.overlap_at(lane).or(self[lane].batching.due_at(now)),
+            // The others wait for a command, or for the end of an attempt.
             _ => None,
         };
         Lane::ALL.into_iter().filter_map(due_at).filter(|at| now < *at).min()
     }
 
-    /// Fills an entry from the first lane that is due. The expensive lanes take turns.
-    pub(super) fn next_entry(&mut self, now: Instant) -> Option<EntryBuilder> {
+    /// The lane that gets the next entry, if any is due and not held.
+    fn next_lane(&self, now: Instant) -> Option<Lane> {
         let is_due = |lane: &Lane| self.is_due(*lane, now) && self.held_until(*lane, now).is_none();
-        let due = Lane::ALL.into_iter().filter(is_due);
-        let lane = due.min_by_key(|lane| self[*lane].started_at.filter(|_| lane.is_expensive()))?;
+        let mut next = None;
+        let mut earliest_start: Option<Instant> = None;
+        for lane in Lane::ALL.into_iter().filter(is_due) {
+            // Cheap lanes go first. They precede the expensive ones in `Lane::ALL`.
+            if !lane.is_expensive() {
+                return Some(lane);
+            }
+            // Expensive lanes take turns: first one that has had no entry yet, or else the longest waiting.
+            let Some(started_at) = self[lane].started_at else { return Some(lane) };
+            if earliest_start.is_none_or(|earliest| started_at < earliest) {
+                earliest_start = Some(started_at);
+                next = Some(lane);
+            }
+        }
+        next
+    }
+
+    /// Fills an entry from the next lane that is due.
+    pub(super) fn next_entry(&mut self, now: Instant) -> Option<EntryBuilder> {
+        let lane = self.next_lane(now)?;
         // A throttled lane gets sixteen entries per second, so that no turn is far off.
         let bytes_max = self.rate(lane).map_or(limits::PROPOSAL_BYTES_MAX, |rate| rate / 16);
         let mut entry = EntryBuilder::new(lane, self.conditions.term, bytes_max);
         let queue = &mut self[lane];
+        // Leave the commands beyond `commands_max` in the queue.
         let left = queue.commands_max.map_or(0, |max| queue.commands.saturating_sub(max));
         while queue.commands > left
-            && let Some((next, _)) = queue.turns.pop(|next| entry.fits(next).then(|| next.cost()))
+            && let Some(turn) = queue.turns.pop(|next| entry.fits(next).then(|| next.cost()))
         {
-            queue.uncount(&next);
-            entry.add(next);
+            queue.uncount(&turn.item);
+            entry.add(turn.item);
         }
         Some(entry)
     }
@@ -225,12 +296,20 @@ impl Queue {
         took: Duration,
         role: Role,
     ) {
-        let (queue, now) = (&mut self[lane], clock::now());
+        let queue = &mut self[lane];
+        let now = clock::now();
+        debug_assert!(queue.attempts > 0, "an attempt finishes once, after it has started");
         queue.attempts -= 1;
         queue.attempt_bytes -= bytes;
-        let answered = queue.answered.filter(|(sequence, _)| local_sequence == Some(*sequence));
-        let waiting = answered.map_or(queue.commands, |(_, queued)| queued.min(queue.commands));
+        let waiting = match queue.answered {
+            // Leave out what was queued after the responses to this attempt.
+            Some(answered) if local_sequence == Some(answered.sequence) => {
+                answered.queued_commands.min(queue.commands)
+            }
+            _ => queue.commands,
+        };
         queue.batching.finished(FinishedAttempt { commands, waiting, took }, role, now);
+        // After a long entry, the leader lets the requests that waited for the state reach the log.
         if role != Role::Follower && lane.is_expensive() && queue.took >= PAUSE_MAX {
             self.paused_until = Some(now + (queue.took / 4).min(PAUSE_MAX));
         }
@@ -241,10 +320,14 @@ impl Queue {
         let queue = &mut self[lane];
         queue.took = took;
         queue.last_bytes = queue.last_bytes.max(stored);
-        queue.commands_max = match lane.is_expensive() && took >= SLOW {
-            true => Some(((commands as f64 * SLOW.div_duration_f64(took)) as usize).max(1)),
-            false => queue.commands_max.and_then(|max| max.checked_mul(2)),
-        };
+        if lane.is_expensive() && took >= SLOW {
+            // Shrink the next entry to as many commands as would have taken `SLOW`.
+            let affordable = (commands as f64 * SLOW.div_duration_f64(took)) as usize;
+            queue.commands_max = Some(affordable.max(1));
+        } else if let Some(max) = queue.commands_max {
+            // Double the limit after each fast entry. It is lifted when it overflows.
+            queue.commands_max = max.checked_mul(2);
+        }
         if took >= PAUSE_MAX {
             self.distrust(took);
         }
@@ -254,7 +337,16 @@ impl Queue {
     /// pipeline of such entries would take.
     pub(super) fn distrust(&mut self, took: Duration) {
         let time = (took * limits::PIPELINE_DEPTH_MAX as u32).min(DISTRUST_MAX);
-        self.distrusted_until = self.distrusted_until.max(Some(clock::now() + time));
+        let until = clock::now() + time;
+        // Never shorten an earlier distrust.
+        if self.distrusted_until.is_none_or(|before| before < until) {
+            self.distrusted_until = Some(until);
+        }
+    }
+
+    /// Whether brief commands may be pipelined at `now`; see [`Queue::distrust`].
+    pub(super) fn trusts_brief(&self, now: Instant) -> bool {
+        self.distrusted_until.is_none_or(|until| until <= now)
     }
 
     /// Removes the groups whose followers have given up, and the commands whose deadline has passed at `now`. While the
@@ -264,8 +356,8 @@ impl Queue {
         for (lane, queue) in Lane::ALL.into_iter().zip(&mut self.lanes) {
             let may_stay = is_busy && lane.is_expensive();
             let is_expired = |waiting: &Waiting| match waiting {
-                Waiting::Local(it) => {
-                    it.deadline <= now && (!may_stay || it.slot.sender.is_closed())
+                Waiting::Local(queued) => {
+                    queued.deadline <= now && (!may_stay || queued.slot.sender.is_closed())
                 }
                 Waiting::Forwarded(group) => group.done.is_closed(),
             };
@@ -280,18 +372,25 @@ impl Queue {
 impl LaneQueue {
     /// Records the start of a write attempt.
     pub(super) fn started(&mut self, size: AttemptSize, now: Instant) {
+        debug_assert!(size.commands > 0, "an empty entry is not written");
+        debug_assert!(
+            !size.lane.is_expensive() || self.attempts == 0,
+            "an expensive lane has one attempt in flight at a time"
+        );
         self.attempts += 1;
         self.attempt_bytes += size.bytes;
-        (self.started_at, self.last_bytes) = (Some(now), size.bytes);
+        self.started_at = Some(now);
+        self.last_bytes = size.bytes;
         self.batching.started(size.commands);
     }
 
     /// Records that the clients of this member's group `sequence` are about to get their responses.
     pub(super) fn answering(&mut self, sequence: u64) {
-        self.answered = Some((sequence, self.commands));
+        self.answered = Some(AnsweredGroup { sequence, queued_commands: self.commands });
     }
 
     fn count(&mut self, added: &Waiting) {
+        debug_assert!(!added.commands().is_empty(), "an item has at least one command");
         self.commands += added.commands().len();
         self.bytes += added.bytes();
         self.weight += added.weight();
@@ -301,6 +400,10 @@ impl LaneQueue {
         self.commands -= taken.commands().len();
         self.bytes -= taken.bytes();
         self.weight -= taken.weight();
+        debug_assert!(
+            self.commands > 0 || (self.bytes == 0 && self.weight == 0),
+            "the totals of an empty lane are 0"
+        );
     }
 }
 

@@ -43,7 +43,10 @@ impl Drop for Revoking<'_> {
     fn drop(&mut self) {
         for id in &self.ids {
             let mut counts = self.revocations.0.lock();
-            if let Some(count @ 2..) = counts.remove(id) {
+            let count = counts.remove(id).unwrap_or(0);
+            debug_assert!(count > 0, "`begin` has counted the revocation");
+            // Other revocations of the same lease are still in flight.
+            if count > 1 {
                 counts.insert(*id, count - 1);
             }
         }

@@ -1,9 +1,17 @@
 //! Tests of the contents and order of log entries.
 
+use std::sync::atomic::Ordering::Relaxed;
+
+use super::dispatch::Next;
+use super::queue::Conditions;
 use super::*;
+use crate::member::pipeline::Pipeline;
+use crate::member::writes::batching::Role;
 use crate::pb::etcdserverpb::{DeleteRangeRequest, PutRequest};
 use crate::pb::quorate::command::LeaseRenew;
 use crate::pb::quorate::command::command::Body;
+use crate::raft::EntryUsage;
+use crate::state::Applied;
 use crate::watch::{Feed, Hub};
 
 const TERM: u64 = 5;
@@ -15,6 +23,16 @@ const LEADER: Conditions = Conditions {
     pipeline: Pipeline { overlap: 0, gap: Duration::ZERO },
     backlog_bytes: 0,
 };
+
+impl Next {
+    /// The attempt, if an entry was due.
+    fn due(self) -> Option<Attempt> {
+        match self {
+            Next::Write(attempt) => Some(attempt),
+            Next::WakeAt(_) | Next::Idle => None,
+        }
+    }
+}
 
 /// Creates a proposer with one worker thread.
 fn proposer() -> Proposer {
@@ -41,7 +59,7 @@ fn follower_group(sequence: u64) -> Group {
 
 /// The origins of the groups in the next entry.
 fn next_origins(proposer: &Proposer) -> Vec<u64> {
-    let attempt = proposer.next_attempt(LEADER, None).expect("something is due");
+    let attempt = proposer.next_attempt(LEADER, None).due().expect("something is due");
     attempt.proposal.groups.iter().map(|group| group.origin).collect()
 }
 
@@ -60,12 +78,12 @@ fn leader_and_follower_take_turns() {
 fn abandoned_group_is_not_proposed() {
     let proposer = proposer();
     drop(proposer.submit_forwarded(follower_group(1), TERM));
-    assert!(proposer.next_attempt(LEADER, None).is_err());
+    assert!(proposer.next_attempt(LEADER, None).due().is_none());
     drop(proposer.submit_forwarded(follower_group(2), TERM));
     let _waits = proposer.submit_forwarded(follower_group(3), TERM);
     proposer.fail_timed_out(clock::now(), false, |_| Error::Timeout);
     assert_eq!(proposer.queue.lock().len(), 1);
-    let attempt = proposer.next_attempt(LEADER, None).expect("one group is still waiting");
+    let attempt = proposer.next_attempt(LEADER, None).due().expect("one group is still waiting");
     assert_eq!(attempt.proposal.groups.len(), 1);
     assert_eq!(attempt.proposal.groups[0].sequence, 3);
     assert!(proposer.is_idle());
@@ -78,7 +96,7 @@ fn full_entry_does_not_wait_for_the_previous_one() {
     let _first = proposer.submit(0, put(20 << 10)).unwrap();
     assert_eq!(next_origins(&proposer), [1]);
     let _second = proposer.submit(0, put(20 << 10)).unwrap();
-    assert!(proposer.next_attempt(LEADER, None).is_err(), "it waits for others");
+    assert!(proposer.next_attempt(LEADER, None).due().is_none(), "it waits for others");
     let _large = proposer.submit(0, put(600 << 10)).unwrap();
     assert_eq!(next_origins(&proposer), [1]);
 }
@@ -88,7 +106,7 @@ fn full_entry_does_not_wait_for_the_previous_one() {
 fn outcome_of_a_long_script_is_awaited() {
     let proposer = proposer();
     let mut receiver = proposer.submit(0, put(1)).expect("the queue has space");
-    let _attempt = proposer.next_attempt(LEADER, None).expect("the command is due");
+    let _attempt = proposer.next_attempt(LEADER, None).due().expect("the command is due");
     let late = clock::now() + Duration::from_secs(60);
     proposer.fail_timed_out(late, true, |_| Error::Timeout);
     assert!(!proposer.pending.lock().is_empty(), "it may be applied soon");
@@ -137,7 +155,7 @@ fn propose_with_timeout(proposer: &mut Proposer, seconds: u64) -> Group {
 }
 
 fn next_group(proposer: &Proposer) -> Group {
-    proposer.next_attempt(LEADER, None).expect("the command is due").proposal.groups.remove(0)
+    proposer.next_attempt(LEADER, None).due().expect("the command is due").proposal.groups.remove(0)
 }
 
 /// Regression: a command that was queued again after a change of leader timed out only after all commands that were
@@ -202,11 +220,15 @@ fn submit_for(proposer: &Proposer, connection: &Arc<Connection>, command: Comman
 async fn apply_next(proposer: &Proposer) -> u8 {
     let attempt = loop {
         match proposer.next_attempt(LEADER, None) {
-            Ok(attempt) => break attempt,
-            Err(at) => tokio::time::sleep_until(at.expect("a command waits").into()).await,
+            Next::Write(attempt) => break attempt,
+            Next::WakeAt(at) => tokio::time::sleep_until(at.into()).await,
+            Next::Idle => panic!("no command waits"),
         }
     };
-    assert!(proposer.next_attempt(LEADER, None).is_err(), "one entry is in flight at a time");
+    assert!(
+        proposer.next_attempt(LEADER, None).due().is_none(),
+        "one entry is in flight at a time"
+    );
     assert_eq!(attempt.size().commands, 1);
     let Some(Body::DeleteRange(range)) = &attempt.proposal.groups[0].commands[0].body else {
         panic!("the command is not expensive")
@@ -226,12 +248,12 @@ async fn distant_members_pipeline_entries_up_to_a_limit() {
     let distant = Conditions { pipeline: Pipeline::new(32 * MS), ..LEADER };
     submit_all(&proposer, [put(1)]);
     for _ in 0..limits::PIPELINE_DEPTH_MAX {
-        assert!(proposer.next_attempt(distant, None).is_ok());
+        assert!(proposer.next_attempt(distant, None).due().is_some());
         submit_all(&proposer, [put(1)]);
-        assert!(proposer.next_attempt(distant, None).is_err(), "a burst shares an entry");
+        assert!(proposer.next_attempt(distant, None).due().is_none(), "a burst shares an entry");
         tokio::time::advance(distant.pipeline.gap).await;
     }
-    assert!(proposer.next_attempt(distant, None).is_err());
+    assert!(proposer.next_attempt(distant, None).due().is_none());
 }
 
 #[test]
@@ -250,7 +272,7 @@ fn renewals_and_small_writes_pass_large_and_expensive_ones() {
     let proposer = proposer();
     submit_all(&proposer, [expensive(1), expensive(2)]);
     while proposer.submit(0, put(1 << 20)).is_ok() {}
-    while proposer.next_attempt(LEADER, None).is_ok() {}
+    while proposer.next_attempt(LEADER, None).due().is_some() {}
     let renewal = Command::from(Body::LeaseRenew(LeaseRenew::default()));
     submit_all(&proposer, [put(1), renewal.clone()]);
     assert_eq!(next_group(&proposer).commands, [renewal]);
@@ -292,11 +314,12 @@ async fn users_get_equal_time_however_many_connections_they_have() {
 
 #[test]
 fn follower_forwards_one_group_of_each_expensive_lane() {
-    let (proposer, light) = (proposer(), Connection::new());
+    let proposer = proposer();
+    let light = Connection::new();
     light.probation.store(0, Relaxed);
     let next = || {
         let attempt =
-            proposer.next_attempt(Conditions { is_leader: false, ..LEADER }, None).ok()?;
+            proposer.next_attempt(Conditions { is_leader: false, ..LEADER }, None).due()?;
         Some(proposer.lane_of_group(&attempt.proposal.groups[0]))
     };
     submit_all(&proposer, [expensive(1), expensive(2)]);

@@ -10,13 +10,15 @@ use std::time::Duration;
 pub(super) struct Turns<T> {
     items: VecDeque<T>,
     children: BTreeMap<u64, Turns<T>>,
-    /// The `used`, `arrival` and key of each child with items.
-    order: BTreeSet<(Duration, u64, u64)>,
+    /// The children with items, from the one that has used the least.
+    order: BTreeSet<Rank>,
     /// The number of items, including those of the children.
     len: usize,
+    /// What this node and its children have been charged, in the parent's virtual time.
     used: Duration,
     /// The parent's `arrivals` when this node last began to wait.
     arrival: u64,
+    /// Incremented whenever a child without items is changed.
     arrivals: u64,
     /// The virtual time: no child counts as having used less.
     floor: Duration,
@@ -25,10 +27,33 @@ pub(super) struct Turns<T> {
     prefers_newest: bool,
 }
 
+/// The position of a child among those that wait. The fields are compared in this order.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    used: Duration,
+    arrival: u64,
+    key: u64,
+}
+
+/// An item whose turn has come, and what was charged for it.
+pub(super) struct Turn<T> {
+    pub(super) item: T,
+    cost: Duration,
+}
+
 impl<T> Default for Turns<T> {
     fn default() -> Self {
-        let (items, children, order, len, used, arrival, arrivals, floor) = Default::default();
-        Turns { items, children, order, len, used, arrival, arrivals, floor, prefers_newest: false }
+        Turns {
+            items: VecDeque::new(),
+            children: BTreeMap::new(),
+            order: BTreeSet::new(),
+            len: 0,
+            used: Duration::ZERO,
+            arrival: 0,
+            arrivals: 0,
+            floor: Duration::ZERO,
+            prefers_newest: false,
+        }
     }
 }
 
@@ -53,21 +78,30 @@ impl<T> Turns<T> {
     }
 
     /// Takes the next item and charges its `cost`. The item stays if its cost is `None`.
-    pub(super) fn pop(&mut self, cost: impl Fn(&T) -> Option<Duration>) -> Option<(T, Duration)> {
-        let (item, cost) = if let Some(next) = self.items.front() {
+    pub(super) fn pop(&mut self, cost: impl Fn(&T) -> Option<Duration>) -> Option<Turn<T>> {
+        let turn = if let Some(next) = self.items.front() {
             let cost = cost(next)?;
-            (self.items.pop_front()?, cost)
+            Turn { item: self.items.pop_front()?, cost }
         } else {
-            let mut ties = self.order.range(..=(self.order.first()?.0, u64::MAX, u64::MAX));
-            let &(used, _, key) = if self.prefers_newest { ties.next_back() } else { ties.next() }?;
-            let taken = self.update(key, |child| child.pop(cost))?;
-            self.floor = used;
+            let next = self.next_child()?;
+            let turn = self.update(next.key, |child| child.pop(cost))?;
+            self.floor = next.used;
             self.prefers_newest = !self.prefers_newest;
-            taken
+            turn
         };
         self.len -= 1;
-        self.used += cost;
-        Some((item, cost))
+        self.used += turn.cost;
+        Some(turn)
+    }
+
+    /// The waiting child that has used the least.
+    fn next_child(&self) -> Option<Rank> {
+        let oldest = *self.order.first()?;
+        if !self.prefers_newest {
+            return Some(oldest);
+        }
+        let last_tie = Rank { used: oldest.used, arrival: u64::MAX, key: u64::MAX };
+        self.order.range(..=last_tie).next_back().copied()
     }
 
     /// Charges `cost` to each node on `path`.
@@ -87,6 +121,7 @@ impl<T> Turns<T> {
         removed: &mut Vec<T>,
     ) {
         let before = removed.len();
+        // Rebuild the queue without its expired items. For an empty queue, that frees the buffer.
         if self.items.is_empty() || self.items.iter().any(expired) {
             for item in std::mem::take(&mut self.items) {
                 if expired(&item) { removed.push(item) } else { self.items.push_back(item) }
@@ -96,21 +131,42 @@ impl<T> Turns<T> {
         for key in self.children.keys().copied().collect::<Vec<_>>() {
             self.update(key, |child| child.sweep(forgiven, expired, removed));
         }
-        self.children.retain(|_, it| it.len > 0 || it.used > self.floor || !it.children.is_empty());
+        // Forget a child that has no items and no debt, and no children that do.
+        self.children.retain(|_, child| {
+            child.len > 0 || child.used > self.floor || !child.children.is_empty()
+        });
         self.len -= removed.len() - before;
+        debug_assert_eq!(
+            self.len,
+            self.items.len() + self.children.values().map(|child| child.len).sum::<usize>(),
+            "`len` includes the items of the children"
+        );
+        debug_assert_eq!(
+            self.order.len(),
+            self.children.values().filter(|child| child.len > 0).count(),
+            "each child with items has one rank"
+        );
+    }
+
+    /// The rank of this node as the child `key` of its parent.
+    fn rank(&self, key: u64) -> Rank {
+        Rank { used: self.used, arrival: self.arrival, key }
     }
 
     /// Changes the child `key`, and keeps `order` consistent.
     fn update<R>(&mut self, key: u64, change: impl FnOnce(&mut Self) -> R) -> R {
         let child = self.children.entry(key).or_default();
-        if !self.order.remove(&(child.used, child.arrival, key)) {
+        let was_waiting = self.order.remove(&child.rank(key));
+        debug_assert_eq!(was_waiting, child.len > 0, "a child waits while it has items");
+        if !was_waiting {
             self.arrivals += 1;
             child.arrival = self.arrivals;
         }
+        // An idle child saves up nothing.
         child.used = child.used.max(self.floor);
         let result = change(child);
         if child.len > 0 {
-            self.order.insert((child.used, child.arrival, key));
+            self.order.insert(child.rank(key));
         }
         result
     }

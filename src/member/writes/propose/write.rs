@@ -1,4 +1,17 @@
-//! Writes an entry to the log, locally or through the leader. A write is only retried if that is certainly safe.
+//! Writes an entry to the log, locally or through the leader, and decides when a write is proposed twice.
+//!
+//! A command is proposed again in two cases, and only while its request has not timed out:
+//!
+//! 1. **It reached no log** ([`WriteError::NotAppended`]), for example because there was no leader.
+//!    [`Proposer::write_attempt`] sends the same group again.
+//! 2. **Its entry was certainly lost** with its leader. After [`WriteError::Unknown`], [`Proposer::settle`] waits until
+//!    this member has applied an entry of a later leader. No entry of the earlier leader can follow that one, so a
+//!    group that is still pending will never be applied. Its commands return to the queue.
+//!
+//! In case of doubt, the command is left to be applied or to time out. Only the origin of a group proposes it again: a
+//! leader tries a forwarded group once, and reports the result to the follower.
+//!
+//! **Invariant:** no command is applied twice.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
@@ -14,6 +27,14 @@ use crate::pb::quorate::command::{Group, Proposal};
 use crate::raft::replication::offload;
 use crate::raft::{LeaderTerm, Node, SentWrite, WriteError};
 
+/// How a write attempt has ended.
+pub(super) enum Ending {
+    /// Nothing is left to do: our group was written, has failed or has timed out, or the entry had none.
+    Done,
+    /// Our group may or may not be in a log. It is up to [`Proposer::settle`].
+    Unsettled(UnsettledGroup),
+}
+
 /// This member's own group of commands, after a write attempt whose outcome is unknown.
 pub(super) struct UnsettledGroup {
     group: Group,
@@ -22,15 +43,11 @@ pub(super) struct UnsettledGroup {
 }
 
 impl Proposer {
-    /// Writes an attempt to the log, here or through the leader. Retries only if that is certainly safe. Returns our
-    /// group if its outcome is unknown.
-    pub(super) async fn write_attempt(
-        &self,
-        node: &Node,
-        mut attempt: Attempt,
-    ) -> Option<UnsettledGroup> {
+    /// Writes an attempt to the log, here or through the leader. Retries only if that is certainly safe.
+    pub(super) async fn write_attempt(&self, node: &Node, mut attempt: Attempt) -> Ending {
         loop {
             let leader = node.leader_term().unwrap_or_default();
+            // Refuse groups that were forwarded for another term. Their followers may consider them lost.
             if leader.term != attempt.term {
                 complete_forwarded(&mut attempt, Err(WriteError::NotAppended));
                 attempt.term = leader.term;
@@ -39,29 +56,35 @@ impl Proposer {
             match self.write_once(node, leader, &mut attempt).await {
                 Ok(()) => {
                     complete_forwarded(&mut attempt, Ok(()));
-                    return None;
+                    return Ending::Done;
                 }
+                // The entry is in no log, so it is safe to send our group again.
                 Err(WriteError::NotAppended) => {
                     complete_forwarded(&mut attempt, Err(WriteError::NotAppended));
-                    let sequence = attempt.local_sequence?;
+                    let Some(sequence) = attempt.local_sequence else { return Ending::Done };
                     self.mark_not_appended(sequence);
+                    // Wait unless the leader has changed, or an immediate error would make this a busy loop.
                     if node.leader_term().unwrap_or_default() == leader {
                         node.wait_leader_change(limits::PROPOSE_RETRY).await;
                     }
                     if !self.may_retry(sequence) {
-                        return None;
+                        return Ending::Done;
                     }
                 }
                 Err(WriteError::Unknown) => {
+                    // The entry may be in a log, so sending it again could apply it twice.
                     complete_forwarded(&mut attempt, Err(WriteError::Unknown));
-                    attempt.local_sequence?;
-                    let group = attempt.proposal.groups.pop()?;
-                    return Some(UnsettledGroup { group, sent, deadline: attempt.deadline });
+                    // Only our own group is left, if the entry had one.
+                    let Some(group) = attempt.proposal.groups.pop() else { return Ending::Done };
+                    let deadline = attempt.deadline;
+                    return Ending::Unsettled(UnsettledGroup { group, sent, deadline });
                 }
                 Err(WriteError::Stopped) => {
                     complete_forwarded(&mut attempt, Err(WriteError::Stopped));
-                    self.fail(attempt.local_sequence, || Error::Stopped);
-                    return None;
+                    if let Some(sequence) = attempt.local_sequence {
+                        self.fail(sequence, || Error::Stopped);
+                    }
+                    return Ending::Done;
                 }
             }
         }
@@ -74,17 +97,20 @@ impl Proposer {
         leader: LeaderTerm,
         attempt: &mut Attempt,
     ) -> Result<(), WriteError> {
+        // Encode a large entry first, on another thread, so that its timestamp is fresh when it is appended.
         let mut encoded = None;
         if node.is_leader() {
             let level = node.peers().version().cluster_version().level;
             encoded = offload::encode_if_large(level, &mut attempt.proposal, attempt.bytes).await?;
         }
+        // Only a leader gets a timestamp.
         let mut timestamp_ms = node.wait_timestamp_ms(attempt.deadline).await;
         if timestamp_ms.is_some() && !node.has_leader() {
             // Refuse the write here. openraft would refuse it too, but if the request timed out before openraft
             // responded, the outcome would be unknown.
             return Err(WriteError::NotAppended);
         }
+        // After a wait for other members, the timestamp is old, and this member may no longer lead.
         if timestamp_ms.is_some() && self.prepare(node, &mut attempt.proposal).await {
             timestamp_ms = node.wait_timestamp_ms(attempt.deadline).await;
         }
@@ -102,6 +128,7 @@ impl Proposer {
                 attempt.lane.is_expensive(),
             )
         });
+        // Front ends may change the proposal for this try. They learn the result below, in reverse order.
         let amendments = self.hooks.amend(node, &mut attempt.proposal);
         let revoking = self.revocations.begin(&attempt.proposal);
         // Discard the encoded groups if front ends have changed them. That is rare.
@@ -132,6 +159,8 @@ impl Proposer {
     /// way, a leader failure only delays the clients' requests instead of failing them.
     pub(super) async fn settle(&self, node: &Node, unsettled: UnsettledGroup) {
         let UnsettledGroup { group, sent, deadline } = unsettled;
+        // The outcome stays unknown at the deadline, if a snapshot has skipped entries, or if the leader may run a
+        // release that appends a forwarded write in any term. The requests are then left to time out.
         if !node.wait_settled(sent, deadline).await {
             return;
         }
@@ -142,6 +171,8 @@ impl Proposer {
     /// pending.
     pub(super) fn queue_again(&self, group: Group) {
         let Some(pending) = self.pending.lock().remove(&group.sequence) else { return };
+        debug_assert!(!pending.is_not_appended, "`write_attempt` no longer retries the group");
+        debug_assert_eq!(pending.slots.len(), group.commands.len(), "one slot for each command");
         let PendingGroup { lane, slots, connections, deadline, .. } = pending;
         let commands = group.commands.into_iter().zip(slots).zip(connections);
         let commands = commands.map(|((command, slot), connection)| QueuedCommand {
@@ -167,6 +198,7 @@ impl Proposer {
     fn may_retry(&self, sequence: u64) -> bool {
         let mut pending = self.pending.lock();
         let Some(group) = pending.get_mut(&sequence) else { return false };
+        debug_assert!(group.is_not_appended, "only a group that is in no log is sent again");
         group.is_not_appended = false;
         true
     }
@@ -182,6 +214,7 @@ impl Proposer {
         complete_forwarded(attempt, Err(WriteError::NotAppended));
         match offload::encode_first_group(&mut attempt.proposal, attempt.bytes).await? {
             Some(group) => node.forward(group, leader, &attempt.applied, attempt.deadline).await,
+            // The entry had only groups of followers.
             None => Err(WriteError::NotAppended),
         }
     }
@@ -189,7 +222,9 @@ impl Proposer {
 
 /// Reports the result to each follower that has a group in the attempt, and removes those groups from the attempt.
 fn complete_forwarded(attempt: &mut Attempt, result: Result<(), WriteError>) {
-    attempt.proposal.groups.truncate(usize::from(attempt.local_sequence.is_some()));
+    // Our own group comes first, and stays.
+    let own_groups = usize::from(attempt.local_sequence.is_some());
+    attempt.proposal.groups.truncate(own_groups);
     for done in attempt.forwarded.drain(..) {
         // The receiver is gone if the follower gave up. It learns the outcome when it applies the entry.
         done.send(result).ok();
