@@ -2,6 +2,22 @@
 //!
 //! It reserves what a command needs on its way through the log, and refuses early what will probably not fit. What a
 //! command really uses is counted when it is applied; see `limits`.
+//!
+//! # Why a write is refused for memory
+//!
+//! Every member holds several copies of a command until it is applied, and replays it after a restart. A command that
+//! exhausts the memory would therefore stop all members, again and again. [`Writes::reserve_memory`] refuses it with
+//! [`Error::NoMemory`] if its copies do not fit:
+//!
+//! 1. into the free memory of the voter that has the least, or
+//! 2. into this member's memory, less its reserve and the reservations of other writes in flight.
+//!
+//! Clients must still be able to take and release locks, and to free memory. So small writes may use most of the
+//! reserve, and [`Writes::reserve`] admits commands that need no space, and short scripts that add no data.
+//!
+//! Two later checks also concern memory. The proposer refuses a command with [`Error::TooManyRequests`] if its queue is
+//! full. And `apply` refuses it with [`RequestError::NoMemory`], on all members alike, if it exceeds its API's share of
+//! the data or the scratch memory of its entry.
 
 use std::future::ready;
 use std::sync::atomic::Ordering::Relaxed;
@@ -54,12 +70,14 @@ impl Writes {
         let may_exceed_quota = self.quota.is_exceeded.load(Relaxed)
             && Api::of_body(&command) == Api::Etcd
             && properties(&command).adds_data;
+        // A revocation needs a permission only while authentication is enabled.
         let lease_to_check = match &command {
             Body::LeaseRevoke(request) if self.node.replica().auth_revision() != 0 => {
                 Some(request.id)
             }
             _ => None,
         };
+        // The usual case: nothing has to be waited for.
         if !may_exceed_quota
             && lease_to_check.is_none()
             && let Some(space) = self.try_space(&command)
@@ -86,6 +104,7 @@ impl Writes {
         Space::of(command, None::<&State>).or_else(of_state)
     }
 
+    /// The part of admission that never waits: the feature level, the rate limit, `space`, and room in the queue.
     fn admit_with_space(
         &self,
         client: &Client,
@@ -93,7 +112,8 @@ impl Writes {
         space: Space,
     ) -> Result<Admitted, Error> {
         let level = self.node.peers().version().cluster_version().level;
-        if properties(&command).level > level || client.has_request_id() && level < V0_4 {
+        // Refuse what a member of an earlier release could not apply.
+        if properties(&command).level > level || (client.has_request_id() && level < V0_4) {
             return Err(Error::NotCapable);
         }
         // These commands are exempt, so that a user over the rate limit can still release locks, and root can still
@@ -117,6 +137,7 @@ impl Writes {
     /// Reserves `space`. An open-ended command (one whose growth is not known in advance, such as a script) is also
     /// limited to the memory and disk space that is left.
     fn reserve(&self, command: &mut Body, space: Space) -> Result<Option<Reservation>, Error> {
+        // A command that needs no space, such as an ordinary deletion, is admitted even by a full member.
         if space == Space::default() {
             return Ok(None);
         }
@@ -129,9 +150,10 @@ impl Writes {
             let is_short = space.is_only_open_ended && space.stored_bytes <= SHORT_SCRIPTS_BYTES;
             let hooks = self.hooks.of(Api::of_body(command));
             let limit_growth = |command: &mut Body, bytes| {
-                hooks.is_some_and(|it| it.limit_growth(&self.node, command, bytes))
+                hooks.is_some_and(|hooks| hooks.limit_growth(&self.node, command, bytes))
             };
             match reservation {
+                // The known part fits. The rest may take the room that is left.
                 Ok(_) => _ = limit_growth(command, room_bytes.max(SMALL_COMMAND_BYTES)),
                 Err(_) if is_short && limit_growth(command, 0) => return Ok(None),
                 Err(_) => {}
@@ -151,33 +173,47 @@ impl Writes {
         })
     }
 
+    /// Reserves the disk space and the memory that `command` is known to need.
     fn reserve_fixed(&self, command: &Body, space: Space) -> Result<Reservation, Error> {
         let disk = match space.stored_bytes {
             0 => None,
             bytes => Some(self.node.replica().reserve_disk(bytes).ok_or(RequestError::NoSpace)?),
         };
-        // Overwriting a key adds to its history, which has no share.
+        let memory = self.reserve_memory(command, space)?;
+        Ok(Reservation { _disk: disk, _memory: memory })
+    }
+
+    /// Reserves the memory for the copies of `command`. A small command needs no reservation.
+    ///
+    /// # Errors
+    /// [`Error::NoMemory`] if this member or another voter lacks the memory.
+    fn reserve_memory(
+        &self,
+        command: &Body,
+        space: Space,
+    ) -> Result<Option<Box<MemoryReservation>>, Error> {
+        // A small write may use the reserve. A put without a lease gets less of it: it is no lock, and overwriting a
+        // key adds to its history, which has no share.
         let may_be_lock = !matches!(command, Body::Put(put) if put.lease == 0);
         if self.memory.admits_small(space.memory_bytes, may_be_lock) {
-            return Ok(Reservation { _disk: disk, _memory: None });
+            return Ok(None);
         }
         // Every voter holds copies of the command, too, though about half as many.
-        if space.memory_bytes / 2
-            > self.proposer.limiter.voters_free_bytes(&self.node).max(ANY_VOTER_BYTES)
-        {
+        let voters_free_bytes = self.proposer.limiter.voters_free_bytes(&self.node);
+        if space.memory_bytes / 2 > voters_free_bytes.max(ANY_VOTER_BYTES) {
             return Err(Error::NoMemory);
         }
-        let reserve = || self.memory.reserve(space.memory_bytes, space.stored_bytes);
-        let mut memory = reserve();
-        if memory.is_none() {
-            // Measure before refusing: recent writes count as growth, although they may have replaced or evicted data.
-            self.memory.measure();
-            if self.memory.admits_small(space.memory_bytes, may_be_lock) {
-                return Ok(Reservation { _disk: disk, _memory: None });
-            }
-            memory = reserve();
+        let reserve = || self.memory.reserve(space.memory_bytes, space.stored_bytes).map(Box::new);
+        if let Some(reservation) = reserve() {
+            return Ok(Some(reservation));
         }
-        Ok(Reservation { _disk: disk, _memory: Some(Box::new(memory.ok_or(Error::NoMemory)?)) })
+        // Measure before refusing: recent writes count as growth, although they may have replaced or evicted data.
+        self.memory.measure();
+        if self.memory.admits_small(space.memory_bytes, may_be_lock) {
+            return Ok(None);
+        }
+        let reservation = reserve().ok_or(Error::NoMemory)?;
+        Ok(Some(reservation))
     }
 
     /// Checks that `client` may revoke the lease `id`.
@@ -203,6 +239,7 @@ impl Writes {
     async fn check_quota(&self) -> Result<(), Error> {
         let decided = async {
             loop {
+                // Subscribe first, so that a check that ends in between is not missed.
                 let checked = self.quota.checked.notified();
                 if !self.quota.is_exceeded.load(Relaxed) {
                     return Ok(());

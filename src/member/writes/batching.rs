@@ -97,9 +97,11 @@ impl Batching {
     /// Whether to start an attempt now. `waiting` is the number of queued commands, and `weight` is their cost,
     /// expressed as an equivalent number of plain commands.
     pub(crate) fn is_due(&self, waiting: usize, weight: usize, now: Instant) -> bool {
+        // Another entry beside those in flight has to be worth its fixed cost.
         if self.in_flight > 0 {
             return weight >= PROPOSAL_COMMANDS_ENOUGH;
         }
+        // While the wait for returning clients lasts, expect them all. Otherwise one command is enough.
         let enough = if self.due_at(now).is_some() {
             self.expected.min(PROPOSAL_COMMANDS_ENOUGH)
         } else {

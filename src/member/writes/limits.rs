@@ -55,10 +55,12 @@ impl Limiter {
             inner.usage = state.share_usage(&inner.limits).into();
         }
         let Inner { data_bytes, history_bytes, .. } = *inner;
+        // The history has no share, so it reduces the room for data, but to no less than a quarter.
         let with_history = memory.data_bytes_max(data_bytes + history_bytes);
         inner.samples.truncate(SAMPLES - 1);
         inner.samples.push_front(with_history.saturating_sub(history_bytes).max(with_history / 4));
         inner.capacity = node.exchange_capacity(Capacity {
+            // The best recent sample counts; see `SAMPLES`.
             data_bytes: inner.samples.iter().copied().max().unwrap_or(0),
             memory_bytes: memory.free_bytes().saturating_add(data_bytes),
             // The leader's own disk is checked for each entry, so an outdated sample must not count.
@@ -88,7 +90,9 @@ impl Limiter {
         bytes: usize,
         is_expensive: bool,
     ) -> Limits {
-        let (limits, replica) = (self.current(node), node.replica());
+        let limits = self.current(node);
+        let replica = node.replica();
+        // The entries that are in the log but not applied will need disk space first.
         let ahead = replica.log.last_index().unwrap_or(0).saturating_sub(node.applied_index());
         let commands = proposal.groups.iter().map(|group| group.commands.len()).sum();
         let reserved_bytes = Cost::contained_disk_bytes(commands, bytes);
@@ -114,6 +118,7 @@ impl Limiter {
 }
 
 impl Inner {
+    /// Derives the limits from the last capacity and the data in `state`.
     fn update(&mut self, state: &State) {
         self.data_bytes = state.data_bytes();
         self.history_bytes = state.history_memory_bytes();

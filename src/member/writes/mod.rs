@@ -134,6 +134,7 @@ impl Writes {
         has_leader: bool,
         elected_at: Option<Instant>,
     ) -> Error {
+        // Report the missing leader only for a write that certainly has no effect.
         if timed_out.is_not_appended && !has_leader {
             return Error::TimeoutNoLeader;
         }

@@ -56,6 +56,7 @@ impl RateLimiter {
         let passed = now.saturating_duration_since(std::mem::replace(&mut bucket.filled_at, now));
         let refilled = bucket.tokens + passed.as_secs_f64() * bucket.per_second;
         bucket.tokens = refilled.min(bucket.per_second);
+        // One token admits any number of writes, or a pipeline longer than the bucket would be refused forever.
         let is_permitted = bucket.tokens >= 1.0;
         if is_permitted {
             bucket.tokens -= writes as f64;
