@@ -75,16 +75,20 @@ impl SharedCoordination {
         permissions: u64,
         now: Instant,
     ) -> Option<Arc<Coordination>> {
-        self.0.retain(|it| {
-            it.permissions == permissions && now.saturating_duration_since(it.at) < SHARED_FOR
+        self.0.retain(|cached| {
+            cached.permissions == permissions
+                && now.saturating_duration_since(cached.at) < SHARED_FOR
         });
-        self.0.iter().find(|it| it.caller == *caller).map(|it| Arc::clone(&it.found))
+        self.0
+            .iter()
+            .find(|cached| cached.caller == *caller)
+            .map(|cached| Arc::clone(&cached.found))
     }
 
     /// Adds `result` to the cache for other clients, and returns its content.
     pub(crate) fn add(&mut self, result: SharedResult) -> Arc<Coordination> {
         while self.0.len() == SHARED_MAX
-            || self.0.iter().map(|it| it.found.bytes).sum::<usize>() > SHARED_BYTES_MAX
+            || self.0.iter().map(|cached| cached.found.bytes).sum::<usize>() > SHARED_BYTES_MAX
         {
             self.0.remove(0);
         }

@@ -33,6 +33,12 @@ pub struct Leases {
     pub(super) shared_coordination: Arc<tokio::sync::Mutex<SharedCoordination>>,
 }
 
+/// The first lease of a request that its client may not renew.
+struct RefusedLease {
+    position: usize,
+    error: Error,
+}
+
 impl Leases {
     /// Grants a lease. Id 0 requests an automatic id; TTLs below the minimum are raised to it.
     ///
@@ -50,6 +56,7 @@ impl Leases {
             let command = Body::LeaseGrant(LeaseGrantRequest { id, ttl });
             let applied = self.writes.propose(client, command).await?;
             let is_taken = matches!(applied.outcome, Err(RequestError::LeaseExists));
+            // Try again only if an automatic id has collided with an existing lease.
             if !is_taken || request.id != 0 {
                 return Ok(applied);
             }
@@ -71,16 +78,17 @@ impl Leases {
         } else {
             None
         };
-        let (permitted, error) = match refused {
-            Some((at, error)) => (&lease_ids[..at], Some(error)),
-            None => (lease_ids, None),
+        let permitted = match &refused {
+            Some(refused) => &lease_ids[..refused.position],
+            None => lease_ids,
         };
-        (self.lessor.keep_alive(permitted, Some(client.worker().id), &self.node), error)
+        let accepted = self.lessor.keep_alive(permitted, Some(client.worker().id), &self.node);
+        (accepted, refused.map(|refused| refused.error))
     }
 
     /// The position of the first lease that `client` may not renew, and the reason. While expensive work is blocking
     /// the state, the check is skipped if `client` has passed it before for all of `ids`.
-    async fn first_refused_lease(&self, client: &Client, ids: &[i64]) -> Option<(usize, Error)> {
+    async fn first_refused_lease(&self, client: &Client, ids: &[i64]) -> Option<RefusedLease> {
         let renewers = self.lessor.renewers();
         let is_held_up = self.node.replica().state.is_held_up();
         if is_held_up
@@ -89,10 +97,11 @@ impl Leases {
             return None;
         }
         let state = self.reads.state().await;
-        for (at, &id) in ids.iter().enumerate() {
+        for (position, &id) in ids.iter().enumerate() {
             if let Err(refusal) = state.permits(client.caller(), Access::Lease(id)) {
-                return Some((at, RequestError::from(refusal).into()));
+                return Some(RefusedLease { position, error: RequestError::from(refusal).into() });
             }
+            // Remember only leases that exist, because only their removal clears the cache.
             if state.lease(id).is_some() {
                 renewers.insert(id, client.caller(), state.auth().active_revision());
             }
@@ -117,6 +126,7 @@ impl Leases {
                 return Err(if has_leader { Error::Timeout } else { Error::NoLeader });
             }
             let reply = if self.node.is_leader() {
+                // Confirm the leadership first, because the table of a deposed leader is stale.
                 match self.reads.barrier(client.worker()).await {
                     Err(Error::Timeout) if self.node.leader().is_none() => {
                         return Err(Error::NoLeader);
@@ -133,6 +143,7 @@ impl Leases {
                     self.access.permits(client, Access::Keys(keys)).await?;
                     return Ok(time);
                 }
+                // The leader is unknown or unreachable, or has no lease table yet.
                 None => self.node.wait_leader_change(limits::LEASE_ENDING_POLL).await,
             }
         }
@@ -173,6 +184,7 @@ impl Leases {
         if !self.node.is_leader() {
             return None;
         }
+        // As for a linearizable read, confirm the leadership and apply what was committed.
         let index = self.reads.read_rounds.add_peer().await.ok()?;
         let mut applied = self.node.replica().applied();
         let reached = applied.wait_for(|at| *at >= index);

@@ -4,8 +4,8 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::keep_alives::{KeepAliveResults, QueuedKeepAlive};
-use super::{Inner, LEASE_RENEW_FULL, Lessor, TTL_EXPIRING};
+use super::keep_alives::{KeepAliveResults, LeaseTtl, QueuedKeepAlive};
+use super::{Inner, LEASE_RENEW_FULL, Lessor, TTL_EXPIRING, TTL_NOT_FOUND};
 use crate::member::Error;
 use crate::member::pipeline::{Pacer, Slot};
 use crate::raft::Node;
@@ -33,6 +33,7 @@ impl Lessor {
             let wake_at = {
                 let inner = self.inner.lock();
                 let poll_at = clock::now() + limits::LEASE_ENDING_POLL;
+                // Poll while keep-alives are queued. Otherwise only deferred ones need a timer.
                 if inner.waiting.is_empty() { inner.deferred.retry_at } else { Some(poll_at) }
             };
             match wake_at {
@@ -53,6 +54,7 @@ impl Lessor {
                     "renewals",
                     Arc::clone(&self).run_batch(Arc::clone(&node), batch, pacer.begin()),
                 );
+                // Under high load, let the next batch fill up, so that fewer entries are written.
                 if is_large {
                     self.wait_for_batch(started_at).await;
                 }
@@ -82,6 +84,7 @@ impl Lessor {
                 () = overdue => {}
             }
         };
+        // Wait before the batch is queued again, or an immediate failure would make this a busy loop.
         if renewed.is_none() {
             node.wait_leader_change(limits::LEASE_ENDING_POLL).await;
         }
@@ -111,12 +114,13 @@ impl Lessor {
         for keep_alive in waiting {
             let is_expired =
                 inner.table.as_ref().is_some_and(|table| table.is_expired(keep_alive.id, now_ms));
-            if is_expired && keep_alive.worker.is_none() {
-                // The receiver is gone if the other member gave up.
+            if is_expired && keep_alive.is_forwarded() {
+                // The other member defers the keep-alive itself. The receiver is gone if it gave up.
                 keep_alive.sender.send(Ok(TTL_EXPIRING)).ok();
             } else if is_expired {
                 expired.push(keep_alive);
             } else if batch.len() == LEASE_RENEWALS_MAX {
+                // Leave it for the next batch.
                 inner.waiting.push(keep_alive);
             } else {
                 batch.push(keep_alive);
@@ -127,23 +131,20 @@ impl Lessor {
     }
 
     /// Answers a batch. Keep-alives without a result are queued again. Keep-alives of expiring leases are deferred.
-    fn complete_batch(&self, batch: Vec<QueuedKeepAlive>, renewed: Option<Vec<(i64, i64)>>) {
+    fn complete_batch(&self, batch: Vec<QueuedKeepAlive>, renewed: Option<Vec<LeaseTtl>>) {
         let mut answers = KeepAliveResults::new(self.workers.len());
         let mut again = Vec::new();
         let mut expired = Vec::new();
-        let ttl_of = |renewed: &[(i64, i64)], id| {
-            renewed.binary_search_by_key(&id, |&(id, _)| id).map_or(0, |at| renewed[at].1)
-        };
         for keep_alive in batch {
             match &renewed {
                 Some(renewed) => match ttl_of(renewed, keep_alive.id) {
                     // Another member defers the keep-alive itself. Deferring it here would hold up the keep-alives of
                     // other clients in the same request.
-                    TTL_EXPIRING if keep_alive.worker.is_some() => expired.push(keep_alive),
+                    TTL_EXPIRING if !keep_alive.is_forwarded() => expired.push(keep_alive),
                     ttl_seconds => answers.add(keep_alive, Ok(ttl_seconds)),
                 },
                 // Fail a keep-alive that another member has forwarded. That member has to find the new leader itself.
-                None if keep_alive.worker.is_none() => {
+                None if keep_alive.is_forwarded() => {
                     answers.add(keep_alive, Err(Error::LeaderChanged))
                 }
                 None => again.push(keep_alive),
@@ -176,5 +177,13 @@ impl Lessor {
             answers.add(keep_alive, Err(if has_leader { Error::Timeout } else { Error::NoLeader }));
         }
         answers.deliver(&self.workers);
+    }
+}
+
+/// The TTL of the lease `id` in `renewed`, which is ordered by id.
+fn ttl_of(renewed: &[LeaseTtl], id: i64) -> i64 {
+    match renewed.binary_search_by_key(&id, |ttl| ttl.id) {
+        Ok(at) => renewed[at].seconds,
+        Err(_) => TTL_NOT_FOUND,
     }
 }

@@ -1,5 +1,13 @@
 //! Expires leases: a task on the leader proposes the removal of leases whose time to live is over.
 //!
+//! **Who.** Only the leader decides, in [`Lessor::expire_leases`], because only it has a lease table. It writes a
+//! `LeaseExpire` to its own log, and never forwards one. Every member removes the lease and its keys when it applies
+//! that entry, without reading a clock. The command has no effect if an earlier entry has renewed the lease meanwhile.
+//!
+//! **By which clock.** By the leader's copy of the [cluster clock](crate::raft::ClusterClock), in [`expiry_cutoff_ms`].
+//! It advances by monotonic time, and a new leader continues it from the timestamps in the log. So a wall clock that
+//! jumps expires no lease.
+//!
 //! A lease may outlive its TTL for these reasons:
 //! - After a leader change, every lease is extended by [`limits::LEASE_SLACK`] (see `table`). It is also extended by
 //!   the age of the last timestamp in the log (see [`Lessor::write_timestamps`]).
@@ -11,6 +19,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Lessor;
+use super::table::ExpiredLease;
 use crate::pb::quorate::command::command::Body;
 use crate::pb::quorate::command::{Command, LeaseExpire};
 use crate::raft::Node;
@@ -30,6 +39,7 @@ impl Lessor {
     /// Expires leases, a few at a time.
     pub(super) async fn expire_leases(self: Arc<Self>, node: Arc<Node>) {
         loop {
+            // Sleep while this member is not the leader, or has no lease to check.
             let Some(next) = self.next_check_ms(&node) else {
                 self.expiry_changed.notified().await;
                 continue;
@@ -42,6 +52,7 @@ impl Lessor {
                 continue;
             }
             if self.expire_batch(&node).await {
+                // Retry the keep-alives that have waited for these leases to be removed.
                 self.inner.lock().deferred.retry_at = Some(clock::now());
                 self.keep_alives_queued.notify_one();
                 tokio::time::sleep(LEASE_EXPIRE_PAUSE).await;
@@ -63,13 +74,14 @@ impl Lessor {
         if expired.is_empty() {
             return false;
         }
-        let command = |&(id, expires_at_ms): &(i64, u64)| {
+        let command = |&ExpiredLease { id, expires_at_ms }: &ExpiredLease| {
             Command::from(Body::LeaseExpire(LeaseExpire { id, expires_at_ms }))
         };
         let written = self.write(node, expired.iter().map(command).collect()).await;
         if written.is_err() {
+            // Check these leases again. An expiry that is applied twice has no effect the second time.
             if let Some(table) = &mut self.inner.lock().table {
-                expired.iter().for_each(|&(id, _)| table.keep(id));
+                expired.iter().for_each(|lease| table.keep(lease.id));
             }
             // Wait before retrying: without a quorum, the next attempt would fail immediately.
             node.wait_leader_change(limits::LEASE_ENDING_POLL).await;
@@ -77,7 +89,8 @@ impl Lessor {
         true
     }
 
-    async fn take_expired(&self, node: &Node) -> Vec<(i64, u64)> {
+    /// Takes the expired leases for one entry. From now on, they are not renewed.
+    async fn take_expired(&self, node: &Node) -> Vec<ExpiredLease> {
         let state = node.replica().state.read_async().await;
         let expiry_cutoff_ms = expiry_cutoff_ms(node);
         let mut inner = self.inner.lock();
@@ -85,9 +98,9 @@ impl Lessor {
         let mut expired = Vec::new();
         let mut weight = 0;
         while weight < LEASE_EXPIRE_BATCH {
-            let Some((id, expires_at_ms)) = table.take_expired(expiry_cutoff_ms) else { break };
-            weight += 1 + state.lease(id).map_or(0, |lease| lease.keys().len());
-            expired.push((id, expires_at_ms));
+            let Some(next) = table.take_expired(expiry_cutoff_ms) else { break };
+            weight += 1 + state.lease(next.id).map_or(0, |lease| lease.keys().len());
+            expired.push(next);
         }
         expired
     }

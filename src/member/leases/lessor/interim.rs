@@ -12,6 +12,7 @@
 use std::collections::HashSet;
 use std::sync::{Arc, Weak};
 
+use super::keep_alives::LeaseTtl;
 use super::known::Removals;
 use super::{Lessor, TTL_EXPIRING};
 use crate::limits::{LEASE_SLACK, LEASE_STAMP_AGE_MAX};
@@ -42,7 +43,8 @@ impl Lessor {
         &self,
         node: &Node,
         ids: Vec<i64>,
-    ) -> Option<Vec<(i64, i64)>> {
+    ) -> Option<Vec<LeaseTtl>> {
+        debug_assert!(ids.is_sorted(), "the results are searched by id");
         let leader = node.leader_term()?;
         let removals = self.unapplied_removals(node, leader.term).await?;
         let timestamp_ms = node.timestamp_ms();
@@ -51,10 +53,15 @@ impl Lessor {
             let is_doubtful = removals.contains(&id) || self.revocations.contains(id);
             let ttl =
                 self.inner.lock().known.ttl_seconds.get(&id).map(|ttl| ttl - uncertain_seconds);
-            (id, ttl.filter(|ttl| *ttl > 0 && !is_doubtful).unwrap_or(TTL_EXPIRING))
+            match ttl {
+                Some(seconds) if seconds > 0 && !is_doubtful => LeaseTtl { id, seconds },
+                // The lease is unknown, may be removed, or is too short for a promise. Its keep-alives are retried.
+                _ => LeaseTtl { id, seconds: TTL_EXPIRING },
+            }
         };
-        if ids.iter().map(answer).all(|(_, ttl)| ttl == TTL_EXPIRING) {
-            return Some(ids.iter().map(|id| (*id, TTL_EXPIRING)).collect());
+        // Write no entry if it would allow no answer.
+        if ids.iter().map(answer).all(|ttl| ttl.seconds == TTL_EXPIRING) {
+            return Some(ids.iter().map(|&id| LeaseTtl { id, seconds: TTL_EXPIRING }).collect());
         }
         let renew = Body::LeaseRenew(LeaseRenew { ids: ids.clone() });
         let groups = vec![self.group(vec![Command::from(renew)])];
@@ -65,6 +72,7 @@ impl Lessor {
         if self.is_primary() || node.leader_term() != Some(leader) {
             return None;
         }
+        // Compute the answers again, because a revocation may have been appended during the write.
         Some(ids.iter().map(answer).collect())
     }
 

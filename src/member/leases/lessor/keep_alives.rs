@@ -17,6 +17,20 @@ pub(super) struct QueuedKeepAlive {
     pub(super) sender: oneshot::Sender<Renewal>,
 }
 
+impl QueuedKeepAlive {
+    /// Whether another member has forwarded the keep-alive. That member retries it if necessary.
+    pub(super) fn is_forwarded(&self) -> bool {
+        self.worker.is_none()
+    }
+}
+
+/// The answer to the keep-alives of one lease.
+pub(super) struct LeaseTtl {
+    pub(super) id: i64,
+    /// The TTL that is promised, or `TTL_EXPIRING`, or `TTL_NOT_FOUND`.
+    pub(super) seconds: i64,
+}
+
 /// Results of keep-alives, grouped so that each worker thread gets one message.
 pub(super) struct KeepAliveResults {
     by_worker: Vec<Vec<(oneshot::Sender<Renewal>, Renewal)>>,

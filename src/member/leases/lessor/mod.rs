@@ -18,10 +18,11 @@
 //! | file | contents |
 //! |---|---|
 //! | `batches` | taking keep-alives from the queue, and answering them |
-//! | `expiry` | proposing the expiry of leases |
+//! | `expiry` | who expires a lease, and by which clock |
 //! | `interim` | renewals by a new leader that is still applying an expensive entry |
 //! | `keep_alives` | queued keep-alives, and their results |
 //! | `known` | which leases exist, on every member |
+//! | `observe` | following the changes that applied entries make to leases |
 //! | `renewal` | writing renewals to the log, and when they may be answered |
 //! | `renewers` | who has renewed which lease, for permission checks while the state is busy |
 //! | `table` | when each lease expires |
@@ -43,8 +44,8 @@ use crate::member::Error;
 use crate::member::worker::{Renewal, Worker};
 use crate::member::writes::propose::Revocations;
 use crate::pb::quorate::command::{Command, Group, Proposal};
-use crate::raft::{GroupId, Leadership, Node, WriteError};
-use crate::state::{Applied, LeaseExpireResult, LeaseInfo, Response};
+use crate::raft::{Leadership, Node, WriteError};
+use crate::state::{Applied, LeaseInfo, Response};
 use crate::{clock, limits, tasks};
 
 mod batches;
@@ -52,6 +53,7 @@ mod expiry;
 mod interim;
 mod keep_alives;
 mod known;
+mod observe;
 mod renewal;
 mod renewers;
 mod table;
@@ -73,6 +75,9 @@ const SORTED_PER_LOCK: usize = 1000;
 /// A special TTL, which means that the lease is about to be removed, or is not known to exist. A member that has
 /// forwarded a keep-alive and receives this TTL retries the keep-alive.
 const TTL_EXPIRING: i64 = -1;
+
+/// As in etcd, the TTL of a lease that does not exist.
+const TTL_NOT_FOUND: i64 = 0;
 
 /// The epoch that marks the lessor's groups of commands. Proposers ignore these groups: their epoch is never 0.
 const EPOCH: u64 = 0;
@@ -127,9 +132,16 @@ struct Inner {
     waiting: Vec<QueuedKeepAlive>,
     deferred: Deferred,
     last_sequence: u64,
-    /// The entries of renewals in flight, by sequence number, with their results once they are applied.
-    renewals: BTreeMap<u64, Option<Vec<LeaseInfo>>>,
+    /// The entries of renewals in flight, by sequence number.
+    renewals: BTreeMap<u64, RenewalEntry>,
     known: KnownLeases,
+}
+
+/// How far an entry of renewals has come on this member.
+enum RenewalEntry {
+    Unapplied,
+    /// It has renewed these leases. Its other leases do not exist.
+    Applied(Vec<LeaseInfo>),
 }
 
 /// Keep-alives that are put on hold because their leases are expiring.
@@ -141,15 +153,17 @@ struct Deferred {
 }
 
 impl Inner {
-    /// Answers a keep-alive that needs no log entry.
+    /// Answers a keep-alive that needs no log entry. Returns its TTL, or `None` if it has to be queued.
     fn renew_now(&mut self, id: i64, worker: Option<usize>, now_ms: u64) -> Option<i64> {
         match self.table.as_mut()?.keep_alive(id, now_ms) {
             KeepAliveOutcome::Renewed(ttl_seconds) => Some(ttl_seconds),
+            // Another member waits for the removal itself, so that the rest of its request is not held up.
             KeepAliveOutcome::Expired if worker.is_none() => Some(TTL_EXPIRING),
             KeepAliveOutcome::Expired | KeepAliveOutcome::NeedsEntry => None,
         }
     }
 
+    /// Queues a keep-alive, or refuses it through the receiver if the queue is full.
     fn enqueue(
         &mut self,
         id: i64,
@@ -176,6 +190,10 @@ impl Inner {
 
     /// Queues the deferred keep-alives again when their time has come.
     fn requeue_deferred(&mut self, now: Instant) {
+        debug_assert!(
+            self.deferred.keep_alives.is_empty() || self.deferred.retry_at.is_some(),
+            "deferred keep-alives have a time for their retry"
+        );
         if self.deferred.retry_at.is_some_and(|until| until <= now) {
             self.waiting.append(&mut self.deferred.keep_alives);
             self.deferred.retry_at = None;
@@ -241,16 +259,18 @@ impl Lessor {
         let deadline = now + self.request_timeout;
         node.replica().clock.update_suspended(clock::suspended(), now);
         let mut inner = self.inner.lock();
-        let waited = inner.waiting.len();
+        let waiting_before = inner.waiting.len();
         let now_ms = node.clock_ms();
         // Check that the cluster clock is confirmed only after reading `now_ms`. If the clock was set back before that
         // read, the check then fails.
         let clock = &node.replica().clock;
         let is_current = !clock.is_paused(now) && clock.is_confirmed(inner.term);
         let renew_now = |inner: &mut Inner, id| {
+            // A follower may already have told a client that a lease with a revocation in flight is gone.
             let is_certain = is_current && !self.revocations.contains(id);
             let renewed = if is_certain { inner.renew_now(id, worker, now_ms) } else { None };
             if renewed.is_none() {
+                // The lease must not expire while its keep-alive is waiting.
                 inner.table.as_mut()?.extend_unless_expired(id, now_ms);
             }
             renewed
@@ -262,10 +282,11 @@ impl Lessor {
         let taken: Vec<KeepAlive> = taken.collect();
         let waiting = inner.waiting.len();
         drop(inner);
-        if waiting > waited {
+        if waiting > waiting_before {
             self.keep_alives_queued.notify_one();
         }
-        if (waited..waiting).contains(&(LEASE_RENEW_FULL - 1)) {
+        // Notify only if these keep-alives have filled the batch.
+        if waiting_before < LEASE_RENEW_FULL && waiting >= LEASE_RENEW_FULL {
             self.batch_full.notify_one();
         }
         let answered =
@@ -296,71 +317,6 @@ impl Lessor {
         self.inner.lock().table.is_some()
     }
 
-    /// Records the changes that a group made to leases.
-    pub(crate) fn observe(&self, group: GroupId, outcomes: &[Applied]) {
-        let mut inner = self.inner.lock();
-        for applied in outcomes {
-            if let Ok(response) = &applied.outcome {
-                inner.known.observe(response);
-            }
-            match &applied.outcome {
-                Ok(Response::LeaseGrant(lease)) => {
-                    self.counts.granted.fetch_add(1, Ordering::Relaxed);
-                    if let Some(table) = &mut inner.table {
-                        self.observe_grant(table, lease);
-                    }
-                }
-                Ok(Response::LeaseRevoke(id)) => {
-                    self.counts.revoked.fetch_add(1, Ordering::Relaxed);
-                    self.renewers.remove(*id);
-                    if let Some(table) = &mut inner.table {
-                        table.revoke(*id);
-                    }
-                }
-                Ok(Response::LeaseRenew(leases)) => {
-                    if let Some(table) = &mut inner.table {
-                        leases.iter().for_each(|lease| table.renew(lease));
-                    }
-                    if group.origin == self.member_id
-                        && group.epoch == EPOCH
-                        && let Some(result) = inner.renewals.get_mut(&group.sequence)
-                    {
-                        *result = Some(leases.clone());
-                    }
-                }
-                Ok(Response::LeaseExpire(expiry)) => self.observe_expiry(&mut inner, *expiry),
-                Ok(_) | Err(_) => {}
-            }
-        }
-    }
-
-    fn observe_grant(&self, table: &mut LeaseTable, lease: &LeaseInfo) {
-        if table.grant(lease) {
-            self.expiry_changed.notify_one();
-        }
-        // Extend the lease: an expensive entry may have delayed the grant, and the client could not renew meanwhile.
-        let now_ms = self.node.get().and_then(Weak::upgrade).map_or(0, |node| node.clock_ms());
-        table.extend(lease.id, now_ms.saturating_sub(table::SLACK_MS));
-    }
-
-    fn observe_expiry(
-        &self,
-        inner: &mut Inner,
-        LeaseExpireResult { id, is_expired }: LeaseExpireResult,
-    ) {
-        if is_expired {
-            self.counts.revoked.fetch_add(1, Ordering::Relaxed);
-            self.renewers.remove(id);
-        }
-        let Some(table) = &mut inner.table else { return };
-        if is_expired {
-            self.counts.expired.fetch_add(1, Ordering::Relaxed);
-            table.revoke(id);
-        } else {
-            table.keep(id);
-        }
-    }
-
     /// Maintains a lease table for as long as this member is the leader and its cluster clock is confirmed.
     async fn follow_leadership(self: Arc<Self>, node: Arc<Node>) {
         let mut leadership = node.watch_leadership();
@@ -370,22 +326,26 @@ impl Lessor {
             let now = *leadership.borrow_and_update();
             let leader_term = now.is_leader.then_some(now.term);
             if table_term != leader_term {
+                // A table is valid for one term, because another leader may have extended leases since.
                 table_term = None;
                 self.demote();
             }
             if table_term.is_none() && leader_term.is_some() && self.promote(&node, now).await {
                 table_term = leader_term;
             }
+            // A leader without a table waits for its clock to be confirmed.
             let is_waiting = table_term != leader_term;
             let may_stamp = node.timestamp_ms().is_some();
-            let more = tokio::select! {
+            let is_running = tokio::select! {
                 biased;
                 changed = leadership.changed() => changed.is_ok(),
+                // An entry with its own timestamp confirms the clock.
                 () = self.write_timestamp(&node), if is_waiting && may_stamp => true,
+                // It may not create a timestamp before it has applied the entries of earlier terms.
                 changed = applied.changed(), if is_waiting && !may_stamp => changed.is_ok(),
                 () = self.write_timestamps(&node), if table_term.is_some() => true,
             };
-            if !more {
+            if !is_running {
                 return;
             }
         }
@@ -444,6 +404,7 @@ impl Lessor {
             inner.term = term;
             std::mem::replace(&mut inner.table, table)
         };
+        // Free the old table outside the lock, because it may be large.
         drop(before);
         self.expiry_changed.notify_one();
         self.keep_alives_queued.notify_one();
@@ -454,12 +415,14 @@ impl Lessor {
         self.propose(node, vec![self.group(commands)]).await
     }
 
+    /// Wraps `commands` in a group with the lessor's next sequence number.
     fn group(&self, commands: Vec<Command>) -> Group {
         let mut inner = self.inner.lock();
         inner.last_sequence += 1;
         Group { origin: self.member_id, epoch: EPOCH, sequence: inner.last_sequence, commands }
     }
 
+    /// Writes `groups` with this leader's timestamp. Fails if this member does not lead.
     async fn propose(&self, node: &Node, groups: Vec<Group>) -> Result<(), WriteError> {
         let time_unix_ms = node.timestamp_ms().ok_or(WriteError::NotAppended)?;
         let leader = node.leader_term().ok_or(WriteError::NotAppended)?;

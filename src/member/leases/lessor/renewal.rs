@@ -11,8 +11,8 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use super::keep_alives::KeepAliveResults;
-use super::{Lessor, QueuedKeepAlive, TTL_EXPIRING};
+use super::keep_alives::{KeepAliveResults, LeaseTtl};
+use super::{Lessor, QueuedKeepAlive, RenewalEntry, TTL_EXPIRING};
 use crate::clock;
 use crate::level::V0_4;
 use crate::limits::LEASE_STAMP_AGE_MAX;
@@ -34,23 +34,31 @@ impl Lessor {
         &self,
         node: &Node,
         mut ids: Vec<i64>,
-    ) -> Option<Vec<(i64, i64)>> {
+    ) -> Option<Vec<LeaseTtl>> {
         ids.sort_unstable();
         ids.dedup();
         let renewed = if self.is_primary() {
             self.renew_with_table(node, ids).await?
         } else if node.is_leader() && node.replica().has_expensive_work() {
+            // A new leader gets its table only after the expensive entry, and clients cannot wait that long.
             self.renew_without_table(node, ids).await?
         } else {
+            // A follower asks the leader. On a leader that is about to get its table, this fails and is retried.
             let ttls = node.forward_renewals(ids.clone(), self.request_timeout).await?;
-            return (ttls.len() == ids.len()).then(|| ids.into_iter().zip(ttls).collect());
+            if ttls.len() != ids.len() {
+                return None;
+            }
+            let renewed = ids.into_iter().zip(ttls).map(|(id, seconds)| LeaseTtl { id, seconds });
+            return Some(renewed.collect());
         };
-        let answered = renewed.iter().filter(|(_, ttl)| *ttl != TTL_EXPIRING).count();
+        let answered = renewed.iter().filter(|ttl| ttl.seconds != TTL_EXPIRING).count();
         self.counts.renewed.fetch_add(answered as u64, Relaxed);
         Some(renewed)
     }
 
-    async fn renew_with_table(&self, node: &Node, ids: Vec<i64>) -> Option<Vec<(i64, i64)>> {
+    /// Like [`Lessor::renew_batch`], for the primary lessor. `ids` are sorted.
+    async fn renew_with_table(&self, node: &Node, ids: Vec<i64>) -> Option<Vec<LeaseTtl>> {
+        debug_assert!(ids.is_sorted(), "the results are searched by id");
         let term = self.inner.lock().term;
         let renew = Body::LeaseRenew(LeaseRenew { ids: ids.clone() });
         let group = self.group(vec![Command::from(renew)]);
@@ -61,48 +69,62 @@ impl Lessor {
             ..Proposal::default()
         };
         let leader = node.leader_term()?;
-        self.inner.lock().renewals.insert(sequence, None);
+        self.inner.lock().renewals.insert(sequence, RenewalEntry::Unapplied);
         let written = self.write_renewals(node, leader, &proposal).await;
 
         let mut inner = self.inner.lock();
-        let applied = inner.renewals.remove(&sequence).flatten();
+        let entry = inner.renewals.remove(&sequence);
+        debug_assert!(entry.is_some(), "only this call removes its entry");
         written?;
-        if let Some(leases) = applied {
-            return Some(leases.into_iter().map(|lease| (lease.id, lease.ttl_seconds)).collect());
+        // The usual case: the entry is applied, and its result shows which leases exist.
+        if let Some(RenewalEntry::Applied(leases)) = entry {
+            let renewed = leases
+                .into_iter()
+                .map(|lease| LeaseTtl { id: lease.id, seconds: lease.ttl_seconds });
+            return Some(renewed.collect());
         }
-        // Ignore the table of an earlier term: it lacks the changes made by the leaders in between.
+        // The entry is only committed, so answer from the table. Ignore the table of an earlier term: it lacks the
+        // changes made by the leaders in between.
         let table = inner.table.as_ref().filter(|_| term == node.leadership().term)?;
-        let ttl_of = |id| table.ttl_seconds(id).filter(|_| !self.revocations.contains(id));
-        Some(ids.into_iter().map(|id| (id, ttl_of(id).unwrap_or(TTL_EXPIRING))).collect())
+        let answer = |id| match table.ttl_seconds(id) {
+            Some(seconds) if !self.revocations.contains(id) => LeaseTtl { id, seconds },
+            // An unapplied entry may grant or remove the lease. Its keep-alives are retried.
+            _ => LeaseTtl { id, seconds: TTL_EXPIRING },
+        };
+        Some(ids.into_iter().map(answer).collect())
     }
 
     /// Answers and removes the keep-alives of `batch` whose leases have time left without another renewal. Cancel-safe.
     pub(super) async fn answer_from_durable(&self, node: &Node, batch: &mut Vec<QueuedKeepAlive>) {
         let term = self.inner.lock().term;
-        let (mut lead, mut ttl_min) = (Duration::ZERO, 1);
+        let mut successor_lead = Duration::ZERO;
+        let mut ttl_min = 1;
+        // Unless this member is the only voter, the promise must also hold under a successor.
         if !node.can_read_locally() {
             // A successor's clock does not pause with this one, but resumes at most this long after the last timestamp.
-            lead = LEASE_STAMP_AGE_MAX;
+            successor_lead = LEASE_STAMP_AGE_MAX;
             ttl_min = CAUTIOUS_SECONDS_MIN;
             let is_able =
                 self.is_primary() && node.peers().version().cluster_version().level >= V0_4;
-            if batch.is_empty()
-                || !is_able
-                || node.read_index(self.election_timeout).await.is_none()
-            {
+            if batch.is_empty() || !is_able {
+                return;
+            }
+            // A majority must confirm that this member still leads.
+            if node.read_index(self.election_timeout).await.is_none() {
                 return;
             }
         }
         let inner = self.inner.lock();
         let is_current = node.leader_term() == Some(LeaderTerm { term, member: self.member_id });
         let Some(table) = inner.table.as_ref().filter(|_| is_current) else { return };
-        let now_ms = node.clock_ms() + lead.as_millis() as u64;
+        let now_ms = node.clock_ms() + successor_lead.as_millis() as u64;
         let mut answers = KeepAliveResults::new(self.workers.len());
         for keep_alive in std::mem::take(batch) {
             match table.durable_seconds(keep_alive.id, now_ms) {
                 Some(ttl) if ttl >= ttl_min && !self.revocations.contains(keep_alive.id) => {
                     answers.add(keep_alive, Ok(ttl))
                 }
+                // Too little can be promised, so the keep-alive continues to wait for its entry.
                 _ => batch.push(keep_alive),
             }
         }
@@ -121,6 +143,7 @@ impl Lessor {
         let appended = tokio::time::timeout_at(deadline, node.append(leader, proposal));
         let entry = appended.await.ok()?.ok()?;
         let (committed, applied) = entry.into_stages();
+        // If applying takes long, the commit is enough.
         let unapplied = async {
             tokio::time::sleep(APPLY_WAIT).await;
             committed.await;

@@ -18,7 +18,7 @@ pub(super) struct LeaseTable {
     leases: HashMap<i64, Lease>,
     /// When to check each lease for expiry. Renewals do not update this set, so a renewed lease may be checked once
     /// before it is due.
-    checks: BTreeSet<(u64, i64)>,
+    checks: BTreeSet<Check>,
     /// Incremented whenever an expiry time is set. The lease then stores the current count in its field `order`.
     expiries_set: u64,
 }
@@ -31,10 +31,50 @@ struct Lease {
     expires_at_ms: u64,
     /// The actual expiry time; never earlier than `expires_at_ms`.
     actual_expiry_ms: u64,
-    /// When to check the lease; `None` while its expiry is being proposed.
-    check_at_ms: Option<u64>,
+    status: Status,
     /// The value of `expiries_set` when the expiry time was set; 0 if an earlier leader set it. This breaks ties
     /// between leases that expire in the same millisecond.
+    order: u64,
+}
+
+impl Lease {
+    fn ttl_ms(&self) -> u64 {
+        self.ttl_seconds.unsigned_abs().saturating_mul(1000)
+    }
+
+    fn is_expired(&self, now_ms: u64) -> bool {
+        self.status == Status::Expiring || self.actual_expiry_ms <= now_ms
+    }
+}
+
+/// Whether the expiry of a lease is being proposed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Status {
+    /// The lease has one [`Check`], at this time.
+    CheckAt(u64),
+    /// Its expiry is being proposed. It has no check, and its keep-alives wait.
+    Expiring,
+}
+
+/// When to check a lease for expiry. Checks are ordered by time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Check {
+    at_ms: u64,
+    id: i64,
+}
+
+/// A lease whose expiry is to be proposed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct ExpiredLease {
+    pub(super) id: i64,
+    /// The replicated expiry time. `apply` keeps the lease if that has changed.
+    pub(super) expires_at_ms: u64,
+}
+
+/// Sorts leases by their actual expiry, and then by when that was set.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct ExpiryOrder {
+    at_ms: u64,
     order: u64,
 }
 
@@ -55,9 +95,9 @@ impl LeaseTable {
         let mut checks = Vec::new();
         let track = |LeaseInfo { id, ttl_seconds, expires_at_ms }| {
             let actual_expiry_ms = expires_at_ms.saturating_add(SLACK_MS);
-            checks.push((actual_expiry_ms, id));
-            let check_at_ms = Some(actual_expiry_ms);
-            (id, Lease { ttl_seconds, expires_at_ms, actual_expiry_ms, check_at_ms, order: 0 })
+            checks.push(Check { at_ms: actual_expiry_ms, id });
+            let status = Status::CheckAt(actual_expiry_ms);
+            (id, Lease { ttl_seconds, expires_at_ms, actual_expiry_ms, status, order: 0 })
         };
         let leases = leases.map(track).collect();
         LeaseTable { leases, checks: checks.into_iter().collect(), expiries_set: 0 }
@@ -71,15 +111,16 @@ impl LeaseTable {
     /// Adds a new lease. Returns true if it is now the next lease to check.
     pub(super) fn grant(&mut self, granted: &LeaseInfo) -> bool {
         let &LeaseInfo { id, ttl_seconds, expires_at_ms } = granted;
-        let check_at_ms = Some(expires_at_ms);
+        let status = Status::CheckAt(expires_at_ms);
         self.expiries_set += 1;
         let actual_expiry_ms = expires_at_ms;
         let order = self.expiries_set;
-        let lease = Lease { ttl_seconds, expires_at_ms, actual_expiry_ms, check_at_ms, order };
+        let lease = Lease { ttl_seconds, expires_at_ms, actual_expiry_ms, status, order };
+        // Remove the check of an earlier lease with this id, if there is one.
         self.revoke(id);
         self.leases.insert(id, lease);
-        self.checks.insert((expires_at_ms, id));
-        self.checks.first() == Some(&(expires_at_ms, id))
+        self.checks.insert(Check { at_ms: expires_at_ms, id });
+        self.checks.first() == Some(&Check { at_ms: expires_at_ms, id })
     }
 
     /// Applies a renewal from the log.
@@ -95,19 +136,20 @@ impl LeaseTable {
 
     /// Removes a lease.
     pub(super) fn revoke(&mut self, id: i64) {
-        let lease = self.leases.remove(&id);
-        if let Some(check_at_ms) = lease.and_then(|lease| lease.check_at_ms) {
-            self.checks.remove(&(check_at_ms, id));
+        let Some(lease) = self.leases.remove(&id) else { return };
+        if let Status::CheckAt(at_ms) = lease.status {
+            let had_check = self.checks.remove(&Check { at_ms, id });
+            debug_assert!(had_check, "a lease has a check unless it is expiring");
         }
     }
 
     /// Keeps a lease whose proposed expiry was not applied; it will be checked again.
     pub(super) fn keep(&mut self, id: i64) {
         if let Some(lease) = self.leases.get_mut(&id)
-            && lease.check_at_ms.is_none()
+            && lease.status == Status::Expiring
         {
-            lease.check_at_ms = Some(lease.actual_expiry_ms);
-            self.checks.insert((lease.actual_expiry_ms, id));
+            lease.status = Status::CheckAt(lease.actual_expiry_ms);
+            self.checks.insert(Check { at_ms: lease.actual_expiry_ms, id });
         }
     }
 
@@ -116,10 +158,10 @@ impl LeaseTable {
         // An unknown lease needs a log entry. It may have been granted by a leader whose entries this member has not
         // applied yet.
         let Some(lease) = self.leases.get_mut(&id) else { return KeepAliveOutcome::NeedsEntry };
-        if lease.check_at_ms.is_none() || lease.actual_expiry_ms <= now_ms {
+        if lease.is_expired(now_ms) {
             return KeepAliveOutcome::Expired;
         }
-        let ttl_ms = lease.ttl_seconds.unsigned_abs().saturating_mul(1000);
+        let ttl_ms = lease.ttl_ms();
         let actual_expiry_ms = now_ms.saturating_add(ttl_ms);
         // The gap between the new and the replicated expiry is the age of the last replicated renewal.
         let is_old = actual_expiry_ms.saturating_sub(lease.expires_at_ms) > SLACK_MS;
@@ -136,7 +178,7 @@ impl LeaseTable {
     /// client.
     pub(super) fn extend(&mut self, id: i64, from_ms: u64) {
         if let Some(lease) = self.leases.get_mut(&id) {
-            let ttl_ms = lease.ttl_seconds.unsigned_abs().saturating_mul(1000);
+            let ttl_ms = lease.ttl_ms();
             lease.actual_expiry_ms = lease.actual_expiry_ms.max(from_ms.saturating_add(ttl_ms));
         }
     }
@@ -150,7 +192,7 @@ impl LeaseTable {
 
     /// The TTL of a lease that exists and whose expiry has not been proposed.
     pub(super) fn ttl_seconds(&self, id: i64) -> Option<i64> {
-        let lease = self.leases.get(&id).filter(|lease| lease.check_at_ms.is_some());
+        let lease = self.leases.get(&id).filter(|lease| lease.status != Status::Expiring);
         lease.map(|lease| lease.ttl_seconds)
     }
 
@@ -164,12 +206,15 @@ impl LeaseTable {
     /// Whether a lease has expired but still exists.
     pub(super) fn is_expired(&self, id: i64, now_ms: u64) -> bool {
         let lease = self.leases.get(&id);
-        lease.is_some_and(|lease| lease.check_at_ms.is_none() || lease.actual_expiry_ms <= now_ms)
+        lease.is_some_and(|lease| lease.is_expired(now_ms))
     }
 
-    /// Sort key for the order of expiry.
-    pub(super) fn expiry_order(&self, id: i64) -> (u64, u64) {
-        self.leases.get(&id).map_or((0, 0), |lease| (lease.actual_expiry_ms, lease.order))
+    /// Sort key for the order of expiry. A lease that no longer exists comes first.
+    pub(super) fn expiry_order(&self, id: i64) -> ExpiryOrder {
+        match self.leases.get(&id) {
+            Some(lease) => ExpiryOrder { at_ms: lease.actual_expiry_ms, order: lease.order },
+            None => ExpiryOrder { at_ms: 0, order: 0 },
+        }
     }
 
     /// Remaining lifetime of a lease in milliseconds.
@@ -179,24 +224,31 @@ impl LeaseTable {
 
     /// When the next lease must be checked.
     pub(super) fn next_check_ms(&self) -> Option<u64> {
-        self.checks.first().map(|&(at_ms, _)| at_ms)
+        self.checks.first().map(|check| check.at_ms)
     }
 
-    /// Returns an expired lease with its replicated expiry time, and marks its expiry as proposed.
-    pub(super) fn take_expired(&mut self, now_ms: u64) -> Option<(i64, u64)> {
+    /// Returns an expired lease, and marks its expiry as proposed.
+    pub(super) fn take_expired(&mut self, now_ms: u64) -> Option<ExpiredLease> {
         loop {
-            let (at_ms, id) = *self.checks.first()?;
+            let Check { at_ms, id } = *self.checks.first()?;
             if at_ms > now_ms {
                 return None;
             }
             self.checks.pop_first();
             let lease = self.leases.get_mut(&id).expect("revoked leases have no check");
+            debug_assert_eq!(lease.status, Status::CheckAt(at_ms), "a lease has one check");
+            debug_assert!(at_ms <= lease.actual_expiry_ms, "an expiry never moves back");
+            debug_assert!(
+                lease.expires_at_ms <= lease.actual_expiry_ms,
+                "no lease expires before its replicated time"
+            );
             if lease.actual_expiry_ms <= now_ms {
-                lease.check_at_ms = None;
-                return Some((id, lease.expires_at_ms));
+                lease.status = Status::Expiring;
+                return Some(ExpiredLease { id, expires_at_ms: lease.expires_at_ms });
             }
-            lease.check_at_ms = Some(lease.actual_expiry_ms);
-            self.checks.insert((lease.actual_expiry_ms, id));
+            // The lease was extended after this check was scheduled.
+            lease.status = Status::CheckAt(lease.actual_expiry_ms);
+            self.checks.insert(Check { at_ms: lease.actual_expiry_ms, id });
         }
     }
 }
@@ -204,6 +256,10 @@ impl LeaseTable {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn expired(id: i64, expires_at_ms: u64) -> ExpiredLease {
+        ExpiredLease { id, expires_at_ms }
+    }
 
     fn lease(id: i64, renewed_at_ms: u64) -> LeaseInfo {
         LeaseInfo { id, ttl_seconds: 10, expires_at_ms: renewed_at_ms + 10_000 }
@@ -218,12 +274,12 @@ mod tests {
         assert_eq!(table.keep_alive(1, 1001), KeepAliveOutcome::NeedsEntry);
         assert_eq!(table.keep_alive(9, 0), KeepAliveOutcome::NeedsEntry);
         // The keep-alive has extended it until 11,000.
-        assert_eq!(table.take_expired(10_999), Some((2, 10_500)));
+        assert_eq!(table.take_expired(10_999), Some(expired(2, 10_500)));
         assert_eq!(table.take_expired(10_999), None);
         assert_eq!(table.next_check_ms(), Some(11_000));
         assert_eq!(table.keep_alive(2, 10_999), KeepAliveOutcome::Expired);
         assert_eq!(table.keep_alive(1, 11_000), KeepAliveOutcome::Expired);
-        assert_eq!(table.take_expired(11_000), Some((1, 10_000)));
+        assert_eq!(table.take_expired(11_000), Some(expired(1, 10_000)));
     }
 
     #[test]
@@ -234,10 +290,10 @@ mod tests {
         table.extend_unless_expired(1, 7000);
         table.extend_unless_expired(2, 10_000);
         assert_eq!(table.durable_seconds(1, 7500), Some(3));
-        assert_eq!(table.take_expired(16_999), Some((2, 10_000)));
+        assert_eq!(table.take_expired(16_999), Some(expired(2, 10_000)));
         assert_eq!(table.take_expired(16_999), None);
         assert_eq!((table.ttl_seconds(1), table.ttl_seconds(2)), (Some(10), None));
-        assert_eq!(table.take_expired(17_000), Some((1, 10_000)));
+        assert_eq!(table.take_expired(17_000), Some(expired(1, 10_000)));
     }
 
     #[test]
@@ -267,7 +323,7 @@ mod tests {
         table.renew(&lease(1, 5000));
         assert_eq!(table.remaining_ms(1, 1000), Some(14_000));
         assert_eq!(table.take_expired(11_299), None);
-        assert_eq!(table.take_expired(11_300), Some((2, 10_300)));
+        assert_eq!(table.take_expired(11_300), Some(expired(2, 10_300)));
         table.revoke(2);
         assert!(!table.is_expired(2, 20_000));
         assert_eq!(table.next_check_ms(), Some(15_000));
@@ -279,7 +335,7 @@ mod tests {
     fn lease_is_checked_again_if_its_expiry_fails() {
         let mut table = LeaseTable::default();
         table.grant(&lease(1, 0));
-        assert_eq!(table.take_expired(10_000), Some((1, 10_000)));
+        assert_eq!(table.take_expired(10_000), Some(expired(1, 10_000)));
         assert_eq!(table.take_expired(10_000), None);
         table.renew(&lease(1, 9000));
         assert!(table.is_expired(1, 10_000));
