@@ -132,7 +132,7 @@ pub const LOG_PINNED_TIMES_MAX: u64 = 16;
 pub const CHECKPOINT_POLL: Duration = Duration::from_millis(500);
 
 /// The maximum size of the log that is kept for slow followers. A follower that falls further behind gets a snapshot,
-/// unless the state is more than eight times as large; see `raft/apply/checkpoints.rs`.
+/// unless the state is more than eight times as large; see `raft/engine/checkpoints.rs`.
 pub const LOG_RETAINED_BYTES_MAX: u64 = 256 * 1024 * 1024;
 
 /// The removal of expired keys and outdated records pauses while the storage backlog exceeds this size. The pause is

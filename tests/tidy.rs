@@ -13,6 +13,8 @@ mod layers;
 mod links;
 #[path = "tidy/purity.rs"]
 mod purity;
+#[path = "tidy/raft_parts.rs"]
+mod raft_parts;
 #[path = "tidy/size.rs"]
 mod size;
 #[path = "tidy/source.rs"]

@@ -13,7 +13,7 @@ use crate::identity::{Identity, MemberId};
 use crate::level::{ClusterVersion, Level, V0_2};
 use crate::member::{FrontEnds, Member, MemberBuilder, MemberOptions, WorkerThread};
 use crate::metrics::Metrics;
-use crate::raft::codec::Membership;
+use crate::raft::codec::MembershipConfig;
 use crate::raft::log::LogStore;
 use crate::raft::peers::Peers;
 use crate::raft::types::{MemberNode, StoredMembership};
@@ -162,7 +162,7 @@ impl InitialMembership {
         let me = identity.member_id.0;
         let is_alone = !self.joins && self.identity == identity && self.members.keys().eq([&me]);
         if is_alone && !log.has_seen_term() {
-            let members = Membership::new(vec![[me].into()], self.members.clone());
+            let members = MembershipConfig::new(vec![[me].into()], self.members.clone());
             let members = members.expect("the voter is a member");
             log.adopt_membership(&StoredMembership::new(None, members), None);
         }
@@ -563,15 +563,15 @@ impl PreparedMember {
         let (member, worker_threads) = builder.start(Arc::clone(&node));
         self.service.set_node(Arc::clone(&node), Arc::clone(&member) as _);
         // Only the initial members form the cluster; the others wait for a leader.
-        if self.forms && !node.is_initialized().await? {
+        if self.forms && !node.membership.is_initialized().await? {
             if self.is_restart && self.membership.members.len() == 1 {
                 // Wait before forming the cluster, because the disk may be an old copy from before the first vote. In
                 // that case, members that were added after the copy was made will send requests during the wait.
                 tokio::time::sleep(call_wait).await;
             }
-            node.initialize(self.membership.members).await?;
+            node.membership.initialize(self.membership.members).await?;
         }
-        node.skip_first_election_timeout().await;
+        node.elections.skip_first_election_timeout().await;
         Ok((member, worker_threads))
     }
 }

@@ -134,21 +134,15 @@ impl MemberBuilder {
         self.lessor.start(&node);
         let member = Arc::new(self.assemble(&node, read_rounds));
         let on_fatal = Arc::clone(&self.on_fatal);
-        let replica = Arc::clone(node.replica());
         let quota_bytes = self.options.quota_bytes.cast_unsigned();
-        Arc::clone(&self.compactor).start(
-            self.compactor_woken,
-            replica,
-            quota_bytes,
-            move |error| {
-                on_fatal(&error.to_string());
-            },
-        );
+        Arc::clone(&self.compactor).start(self.compactor_woken, &node, quota_bytes, move |error| {
+            on_fatal(&error.to_string());
+        });
         self.compactor.wake();
         let history = Arc::new(StateHistory {
             memory: Arc::clone(&self.memory),
             large_read: Default::default(),
-            replica: Arc::clone(node.replica()),
+            state: Arc::clone(&node.state),
             compactor: Arc::clone(&self.compactor),
             on_fatal: Arc::clone(&self.on_fatal),
         });

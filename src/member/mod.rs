@@ -165,7 +165,7 @@ impl Member {
     /// Refuses new writes, waits for the outcomes of earlier ones, transfers leadership and stops raft.
     pub async fn stop(&self, transfer_leadership: Duration) {
         self.writes.finish().await;
-        self.node.transfer_leadership(transfer_leadership).await;
+        self.node.elections.transfer_leadership(transfer_leadership).await;
         self.node.stop().await;
     }
 

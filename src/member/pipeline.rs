@@ -13,7 +13,7 @@ use tokio::sync::Notify;
 use crate::raft::Node;
 use crate::{clock, limits};
 
-/// How many rounds may overlap per millisecond of distance.
+/// How many rounds may overlap per millisecond of latency.
 const ROUNDS_PER_MS: usize = 4;
 
 /// At most this many rounds begin per round trip.
@@ -32,11 +32,11 @@ pub(super) struct Pipeline {
 }
 
 impl Pipeline {
-    /// The pipeline for a [`Node::distance`].
-    pub(super) fn new(distance: Duration) -> Pipeline {
+    /// The pipeline that hides a [`latency`](crate::raft::HealthMonitor::pipeline_latency).
+    pub(super) fn new(latency: Duration) -> Pipeline {
         let overlap =
-            (distance.as_millis() as usize * ROUNDS_PER_MS).min(limits::PIPELINE_DEPTH_MAX - 1);
-        let gap = distance / ROUNDS_PER_ROUND_TRIP;
+            (latency.as_millis() as usize * ROUNDS_PER_MS).min(limits::PIPELINE_DEPTH_MAX - 1);
+        let gap = latency / ROUNDS_PER_ROUND_TRIP;
         Pipeline { overlap, gap: if gap < GAP_MIN { Duration::ZERO } else { gap } }
     }
 }
@@ -61,7 +61,7 @@ impl Pacer {
     /// Waits until another round may begin.
     pub(super) async fn ready(&self, node: &Node) {
         while let count @ 1.. = self.in_flight.count.load(Relaxed) {
-            let Pipeline { overlap, gap } = Pipeline::new(node.distance());
+            let Pipeline { overlap, gap } = Pipeline::new(node.health.pipeline_latency());
             if count <= overlap {
                 if let Some(at) = self.began_at.map(|at| at + gap).filter(|at| clock::now() < *at) {
                     tokio::time::sleep_until(at.into()).await;

@@ -73,7 +73,7 @@ pub(super) async fn agree(node: &Node) -> bool {
     if count == 0 || others.len() < count / 2 {
         return false;
     }
-    let time_of_day = &node.replica().time_of_day;
+    let time_of_day = &node.clocks.time_of_day;
     let tie_breaker = time_of_day.is_agreed().then(|| agreed_ahead_ms(node));
     let ahead_ms = median_ahead_ms(node, others, tie_breaker).await;
     time_of_day.set(clock::unix_ms().saturating_add_signed(ahead_ms));
@@ -82,7 +82,7 @@ pub(super) async fn agree(node: &Node) -> bool {
 
 /// How far the time of day of `node` is ahead of its wall clock.
 fn agreed_ahead_ms(node: &Node) -> i64 {
-    node.replica().time_of_day.unix_ms().wrapping_sub(clock::unix_ms()).cast_signed()
+    node.clocks.time_of_day.unix_ms().wrapping_sub(clock::unix_ms()).cast_signed()
 }
 
 /// Polls the other `members`. For each member that responds, returns how far its wall clock is ahead of this member's.
@@ -131,12 +131,12 @@ fn median(mut ahead_ms: Vec<i64>) -> i64 {
 /// The time of day according to the entries that `node` has applied.
 pub(crate) async fn applied_unix_ms(node: &Node) -> u64 {
     // Lock asynchronously: this runs on the raft thread, which must not block while a long entry is being applied.
-    unix_ms_in(&*node.replica().state.read_async().await, node)
+    unix_ms_in(&*node.state.read_async().await, node)
 }
 
 /// The time of day according to `state`.
 pub(crate) fn unix_ms_in(state: &State, node: &Node) -> u64 {
-    state.stored_unix_ms(node.clock_ms())
+    state.stored_unix_ms(node.clocks.now_ms())
 }
 
 #[cfg(test)]

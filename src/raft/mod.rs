@@ -2,7 +2,7 @@
 //!
 //! openraft runs elections, replication and commits. This module supplies its disk ([`log`] on top of [`crate::wal`]),
 //! its network (`network`, `service`) and its state machine, and offers the rest of the member a small interface,
-//! [`Node`]: propose an entry, get a read index, transfer leadership.
+//! [`Node`]: propose an entry, get a read index, find the leader.
 //!
 //! ```text
 //!   member ── write/read_index ──► Node ──► openraft ──► LogStore ──► wal
@@ -19,28 +19,31 @@
 //! - A write is retried only if it certainly reached no log.
 //! - Every call between members carries the identities of the caller and the receiver, and the receiver checks them.
 //!
-//! # Files
+//! # Parts
 //!
-//! - `node`: [`Node`], this member's openraft instance, its background tasks and the interface for the layers above
-//! - `options`: options of a node, and the openraft configuration that follows from them
-//! - `runtime`: the async runtime for openraft
-//! - `types`: the type parameters for openraft
-//! - `replica`: the state with its log, clock and peers, which most other files share
-//! - `proposal`: the payload of a log entry
-//! - `codec`: the encoding of entries, votes and memberships, on the network and on disk
-//! - `log/`: openraft's log storage
-//! - `snapshot`: sends, receives and installs snapshots
-//! - `read_index`: the index that must be applied before a linearizable read
-//! - `apply/`: applies committed entries to the state, and keeps the state on disk
-//! - `election/`: who leads: campaigns, heartbeats, failover and transfers
-//! - `replication/`: how entries reach the members, and when they count as committed or lost
-//! - `time/`: the clocks that the members share
-//! - `network/`: openraft's outgoing calls
+//! Each part imports only those that follow it in this list; `tests/tidy/raft_parts.rs` checks that.
+//!
 //! - `service`: answers the calls of other members
-//! - `peers/`: connections to other members, and the identity that every call carries
-//! - `health/`: the health status, its exchange between members, and what follows from it
+//! - `node/`: [`Node`], the interface for the layers above
+//! - `network/`: openraft's outgoing calls
 //! - `membership/`: forms clusters, and adds, replaces and removes members
-//! - `recovery/`: keeps members that lost a part of their log from voting wrongly, and gets past entries that crash them
+//! - `recovery/`: keeps members that lost a part of their log from voting wrongly
+//! - `read_index`: the index that must be applied before a linearizable read
+//! - `replication/`: how a follower receives entries, and when it knows that they are committed
+//! - `health/`: this member's health status, and what a leader does about it
+//! - `election/`: who leads: campaigns, heartbeats, failover and transfers
+//! - `engine/`: the running openraft instance, its checkpoints, and the assumptions about openraft
+//! - `apply/`: applies committed entries to the state
+//! - `snapshot/`: sends, receives and installs snapshots
+//! - `replica/`: the state with its lock, its files and its disk space
+//! - `peers/`: connections to other members, and the identity and health that calls carry
+//! - `log/`: openraft's log storage
+//! - `time/`: the clocks that the members share
+//! - `codec/`: the encoding of entries, votes and memberships, on the network and on disk
+//! - `proposal`: the payload of a log entry
+//! - `options`: options of a node, and the openraft configuration that follows from them
+//! - `types`: the types that all parts share
+//! - `runtime`: the async runtime for openraft
 
 use std::time::{Duration, Instant};
 
@@ -50,6 +53,7 @@ use crate::state::{Applied, Event, Notices};
 mod apply;
 pub mod codec;
 mod election;
+mod engine;
 mod health;
 pub mod log;
 mod membership;
@@ -61,18 +65,20 @@ pub mod proposal;
 mod read_index;
 mod recovery;
 mod replica;
-pub(crate) mod replication;
+mod replication;
 mod runtime;
 mod service;
 mod snapshot;
 mod time;
 pub mod types;
 
-pub use apply::state_dir::{Adopt, SledStateDir, StagedFiles, StagedStore, StateDir};
-pub use apply::state_lock::{StateLock, StateSummary};
+pub use apply::crashing_entry::EntryStatus;
+pub use election::Elections;
+pub use election::leadership::Leadership;
+pub use engine::log_reader::LogReader;
 pub(crate) use health::Candidates;
-pub use health::{Capacity, Health, Problem};
-pub use membership::bootstrap_plan::{BaseSnapshot, BootstrapPlan, BootstrapStatus};
+pub use health::HealthMonitor;
+pub use membership::Membership;
 pub use membership::empty_disk::{InitialData, bootstrap_plan};
 pub use membership::fault_tolerance::{FaultTolerance, MemberHealth};
 pub use membership::force_new_cluster::{
@@ -81,24 +87,32 @@ pub use membership::force_new_cluster::{
 pub use membership::join::{
     FoundCluster, MemberNotAdded, find_cluster, find_members, find_replacement,
 };
-pub use membership::member_list::list_members;
 pub use membership::self_repair::SelfRepair;
-pub use node::{AppendedEntry, Leadership, Node, NodeParts};
+pub use node::clocks::Clocks;
+pub use node::feature_level::wait_first_level;
+pub use node::start::NodeParts;
+pub use node::{AppendedEntry, Node};
 pub use options::{NodeOptions, StartError};
+pub use peers::bootstrap_plan::{BaseSnapshot, BootstrapPlan, BootstrapStatus};
+pub use peers::health::{Capacity, Health, Problem};
 pub use peers::{
     Connector, MeteredBody, MeteredService, PeerConnection, PeerError, PeerVersion, RemovedMembers,
     TcpConnector, Transport, TransportError,
 };
 pub use quorate_space::{DiskReservation, SMALL_COMMAND_BYTES};
-pub use recovery::crashing_entry::EntryStatus;
+pub use recovery::Recovery;
 pub use recovery::rejoin::rejoin_check;
-pub use recovery::replay_marker::Markers;
-pub use replica::Replica;
-pub use replication::lost_writes::{LeaderTerm, SentWrite};
-pub use replication::sole_member::SoleMember;
+pub use replica::disk_space::DiskSpace;
+pub use replica::lost_writes::SentWrite;
+pub use replica::member_list::list_members;
+pub use replica::replay_marker::Markers;
+pub use replica::sole_member::SoleMember;
+pub use replica::state_dir::{Adopt, SledStateDir, StagedFiles, StagedStore, StateDir};
+pub use replica::state_lock::{StateLock, StateSummary};
 pub use service::{Broker, PeerRequestHandler, PeerService};
 pub use snapshot::{OutgoingSnapshot, ReceivedSnapshot, SnapshotData};
 pub use time::cluster_clock::ClusterClock;
+pub use types::LeaderTerm;
 
 /// Identifies a group of commands, so that the member that batched the commands can recognise their results.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

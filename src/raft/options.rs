@@ -63,7 +63,7 @@ pub(super) fn raft_config(options: &NodeOptions) -> Result<Config, StartError> {
         // Use a large queue: it grows while an expensive entry is applied, and openraft stops responding if it is full.
         state_machine_channel_size: Some(65_536),
         snapshot_policy: SnapshotPolicy::Never,
-        // `checkpoint_and_purge` decides about purging, based on bytes and entries.
+        // `checkpoints.rs` decides about purging, based on bytes and entries.
         max_in_snapshot_log_to_keep: u64::MAX / 4,
         purge_batch_size: 1,
         install_snapshot_timeout: 60_000,

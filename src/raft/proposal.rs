@@ -65,7 +65,7 @@ impl EncodedGroups {
 
     /// Adds the timestamps and limits of `proposal` and returns the complete payload. The groups of `proposal` must
     /// not have changed since they were encoded. Returns `None` if they were encoded for a level other than `level`.
-    pub(super) fn finish(mut self, level: Level, proposal: &Proposal) -> Option<Bytes> {
+    pub(crate) fn finish(mut self, level: Level, proposal: &Proposal) -> Option<Bytes> {
         let Proposal { time_unix_ms, time_of_day_ms, limits, groups: _ } = *proposal;
         // The timestamps can follow the groups, because protobuf allows fields in any order.
         Proposal { time_unix_ms, time_of_day_ms, limits, groups: Vec::new() }

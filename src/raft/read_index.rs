@@ -30,8 +30,10 @@ use futures_util::{Stream, StreamExt};
 use openraft::{LinearizerOption, RaftState};
 use tonic::{Status, Streaming};
 
-use super::node::Node;
-use super::peers::{ConfirmedRound, wire};
+use super::election::leadership::LeaderView;
+use super::engine::Engine;
+use super::peers::{Confirmations, ConfirmedRound, wire};
+use super::replication::early_commit::Announcer;
 use super::types::{LogId, TypeConfig, Vote};
 use crate::clock;
 use crate::pb::quorate::peer::{ConfirmReply, ConfirmRequest};
@@ -87,13 +89,35 @@ async fn first_index(
     }
 }
 
-impl Node {
+/// The part of a node that runs read rounds, and answers those of other members.
+pub(super) struct ReadIndex {
+    engine: Arc<Engine>,
+    view: Arc<LeaderView>,
+    announcer: Arc<Announcer>,
+    /// The streams on which read rounds request confirmations from other voters.
+    pub(super) confirmations: Confirmations,
+}
+
+impl ReadIndex {
+    pub(super) fn new(
+        engine: &Arc<Engine>,
+        view: &Arc<LeaderView>,
+        announcer: &Arc<Announcer>,
+    ) -> Arc<ReadIndex> {
+        Arc::new(ReadIndex {
+            engine: Arc::clone(engine),
+            view: Arc::clone(view),
+            announcer: Arc::clone(announcer),
+            confirmations: Confirmations::default(),
+        })
+    }
+
     /// Runs one read round. Returns the cluster's committed index at some moment during the call, `None` if the round
     /// failed.
-    pub async fn read_index(&self, timeout: Duration) -> Option<u64> {
-        let leadership = self.leadership();
-        let round = self.confirmations().last_round();
-        let hedge_delay = round.hedge_delay(self.election_timeout() / 4);
+    pub(super) async fn run_round(&self, timeout: Duration) -> Option<u64> {
+        let leadership = self.view.leadership();
+        let round = self.confirmations.last_round();
+        let hedge_delay = round.hedge_delay(self.engine.election_timeout() / 4);
         if leadership.is_leader {
             let confirmed = self.confirmed_read_index(&round.members, hedge_delay);
             // Wait twice the hedge delay before falling back to heartbeats: one delay for the preferred voters, and one
@@ -102,20 +126,29 @@ impl Node {
                 .await;
         }
         let leader = leadership.leader?;
-        let requested = async { self.peers().read_index(leader, timeout).await.ok() };
-        if !self.replica().log.is_majority([leader, self.member_id()]) {
+        let requested = async { self.engine.peers.read_index(leader, timeout).await.ok() };
+        if !self.engine.replica.log.is_majority([leader, self.engine.member_id]) {
             // This member's confirmation is not enough, so offering it would only add a round trip.
             return requested.await;
         }
         first_index(self.read_index_from(leader), hedge_delay, requested).await
     }
 
+    /// Waits up to `timeout` for this member to apply everything that was committed before the call. Returns whether it
+    /// has caught up.
+    pub(super) async fn is_up_to_date(&self, timeout: Duration) -> bool {
+        let Some(index) = self.run_round(timeout / 2).await else { return false };
+        let mut applied = self.engine.replica.applied();
+        let caught_up = applied.wait_for(|applied| *applied >= index);
+        matches!(tokio::time::timeout(timeout / 2, caught_up).await, Ok(Ok(_)))
+    }
+
     /// Returns the read index of this leader, confirmed by as few voters as possible. Requests go to the `preferred`
     /// voters first. If one of those requests fails or takes longer than `hedge_delay`, all remaining voters are asked
     /// as well. Returns `None` if no majority confirms the index.
     async fn confirmed_read_index(&self, preferred: &[u64], hedge_delay: Duration) -> Option<u64> {
-        let me = self.member_id();
-        let read = self.raft().with_raft_state(move |state| UnconfirmedIndex::of(me, state));
+        let me = self.engine.member_id;
+        let read = self.engine.raft.with_raft_state(move |state| UnconfirmedIndex::of(me, state));
         let unconfirmed = read.await.ok()??;
         let index = self.announcer.read_index(unconfirmed.committed);
         let needed = unconfirmed.confirmations_needed();
@@ -125,7 +158,7 @@ impl Node {
         let vote = &unconfirmed.vote;
         let request_confirmation = |member: u64| async move {
             let began = clock::now();
-            let reply = self.confirmations().request(self.peers(), member, vote).await;
+            let reply = self.confirmations.request(&self.engine.peers, member, vote).await;
             let holds = reply.is_some_and(|reply| reply.holds);
             holds.then(|| (member, clock::now().saturating_duration_since(began)))
         };
@@ -151,18 +184,22 @@ impl Node {
                 replies.extend(others.drain(..).map(request_confirmation));
             }
         }
-        self.confirmations().record(round);
+        debug_assert!(
+            2 * (round.members.len() + 1) > unconfirmed.voters.len(),
+            "the leader and the voters that have confirmed it are a majority"
+        );
+        self.confirmations.record(round);
         Some(index)
     }
 
     /// The read index of this leader, confirmed by a round of heartbeats.
     async fn heartbeat_read_index(&self, timeout: Duration) -> Option<u64> {
         // Reads must not interrupt a pause of the heartbeats.
-        let may_send = self.raft().runtime_config().is_heartbeat_enabled();
+        let may_send = self.engine.raft.runtime_config().is_heartbeat_enabled();
         // Zero age: only acknowledgements of heartbeats sent after this call count.
         let option =
             LinearizerOption::new(Some(Duration::ZERO), may_send).with_wait_timeout(timeout);
-        match self.raft().get_read_linearizer(option).await {
+        match self.engine.raft.get_read_linearizer(option).await {
             Ok(linearizer) => Some(self.announcer.read_index(*linearizer.read_log_id().log_id())),
             Err(error) => {
                 tracing::debug!(%error, "read round failed");
@@ -174,15 +211,15 @@ impl Node {
     /// Requests the read index from `leader`. The request counts as this member's confirmation. Returns `None` if the
     /// request fails, or if this member and the leader do not form a majority.
     async fn read_index_from(&self, leader: u64) -> Option<u64> {
-        let vote = self.replica().log.saved_vote()?;
+        let vote = self.engine.replica.log.saved_vote()?;
         if vote.leader_id.node_id != leader {
             return None;
         }
         let began = clock::now();
-        let reply = self.confirmations().request(self.peers(), leader, &vote).await?;
+        let reply = self.confirmations.request(&self.engine.peers, leader, &vote).await?;
         let index = wire::number_from_pb(reply.read_index?).ok()?;
         let round_trip = clock::now().saturating_duration_since(began);
-        self.confirmations().record(ConfirmedRound { members: vec![leader], round_trip });
+        self.confirmations.record(ConfirmedRound { members: vec![leader], round_trip });
         Some(index)
     }
 
@@ -192,10 +229,10 @@ impl Node {
         from: u64,
         requests: Streaming<ConfirmRequest>,
     ) -> impl Stream<Item = Result<ConfirmReply, Status>> + Send + 'static {
-        let node = Arc::clone(self);
+        let this = Arc::clone(self);
         requests.then(move |request| {
-            let node = Arc::clone(&node);
-            async move { node.confirm(from, request?).await }
+            let this = Arc::clone(&this);
+            async move { this.confirm(from, request?).await }
         })
     }
 
@@ -203,14 +240,14 @@ impl Node {
         let vote = wire::vote_from_pb(request.vote);
         let vote = vote.map_err(|error| Status::invalid_argument(error.to_string()))?;
         let holds = move |own: &Vote| own.leader_id == vote.leader_id;
-        let me = self.member_id();
+        let me = self.engine.member_id;
         if vote.leader_id.node_id != me {
-            let holds = self.replica().log.saved_vote().is_some_and(|own| holds(&own));
+            let holds = self.engine.replica.log.saved_vote().is_some_and(|own| holds(&own));
             return Ok(ConfirmReply { sequence: request.sequence, holds, read_index: None });
         }
         // The request is from a follower of this leader. If leader and follower form a majority, reply with the read
         // index.
-        let read = self.raft().with_raft_state(move |state| {
+        let read = self.engine.raft.with_raft_state(move |state| {
             let holds = holds(state.vote_ref());
             let unconfirmed = if holds { UnconfirmedIndex::of(me, state) } else { None };
             let is_majority = |index: &UnconfirmedIndex| {

@@ -9,19 +9,18 @@ use futures_util::stream::BoxStream;
 use futures_util::{Stream, StreamExt};
 use tonic::{Request, Response, Status, Streaming};
 
-use super::election::campaigns::pre_vote_response;
+use super::WriteError;
+use super::apply::crashing_entry::EntryStatus;
+use super::codec::{self, offload};
 use super::log::LogStore;
-use super::membership::bootstrap_plan::{BaseSnapshot, BootstrapStatus};
 use super::membership::empty_disk::is_blank;
 use super::membership::join::STARTING_BLANK;
 use super::node::Node;
+use super::peers::bootstrap_plan::{BaseSnapshot, BootstrapStatus};
 use super::peers::{NOT_APPENDED, Peers, wire};
-use super::recovery::crashing_entry::EntryStatus;
 use super::recovery::rejoin::rejoin_reply;
 use super::replication::deferred::defer;
-use super::replication::{appends, offload};
 use super::snapshot::receive_snapshot;
-use super::{WriteError, codec};
 use crate::config::SkipEntry;
 use crate::limits;
 use crate::pb::quorate::command::Group;
@@ -96,10 +95,13 @@ struct Running {
 impl PeerService {
     /// Creates the service. If the member has data, call [`PeerService::set_log`] before serving any request.
     pub fn new(peers: Arc<Peers>) -> Arc<Self> {
-        let log = OnceLock::new();
-        let running = OnceLock::new();
-        let (bootstrap_status, entry_status) = Default::default();
-        Arc::new(PeerService { peers, bootstrap_status, entry_status, log, running })
+        Arc::new(PeerService {
+            peers,
+            bootstrap_status: BootstrapStatus::default(),
+            entry_status: Arc::default(),
+            log: OnceLock::new(),
+            running: OnceLock::new(),
+        })
     }
 
     /// What this member reports to other members about an entry that crashes members.
@@ -152,20 +154,16 @@ impl PeerService {
         is_pre_vote: bool,
     ) -> Result<Response<VoteResponse>, Status> {
         let (from, running) = self.check(&request)?;
-        let log = &running.node.replica().log;
-        let own = log.saved_vote();
+        let own = running.node.engine.replica.log.saved_vote();
         let request =
             wire::vote_request_from_pb(request.into_inner(), from, own).map_err(malformed)?;
-        let raft = running.node.raft();
-        let answer = match running.node.refuse_vote(&request) {
-            Some(refusal) => refusal,
-            None if is_pre_vote && log.flush_times().holds_up_raft() => pre_vote_response(false),
-            None if is_pre_vote && request.leadership_transfer_from.is_some() => {
-                pre_vote_response(running.node.shares_suspicion(&request).await)
-            }
-            None if is_pre_vote => raft.pre_vote(request).await.map_err(unavailable)?,
-            None => raft.vote(request).await.map_err(unavailable)?,
+        let elections = &running.node.elections;
+        let answer = if is_pre_vote {
+            elections.pre_vote(request).await
+        } else {
+            elections.vote(request).await
         };
+        let answer = answer.map_err(unavailable)?;
         Ok(Response::new(wire::vote_response_to_pb(&answer)))
     }
 }
@@ -180,10 +178,10 @@ impl Peer for PeerService {
     ) -> Result<Response<Self::AppendStream>, Status> {
         let (sender, running) = self.check_leader(&request)?;
         self.peers.health().read_briefing(request.metadata());
-        let responses = appends::serve(&running.node, &self.peers, sender, request.into_inner());
+        let responses = running.node.follower.serve(sender, request.into_inner());
         let mut response: Response<Self::AppendStream> = Response::new(responses);
         self.peers.version().write_metadata(response.metadata_mut());
-        let backlog_bytes = running.node.replica.state.backlog_bytes();
+        let backlog_bytes = running.node.state.backlog_bytes();
         self.peers.health().write_report(backlog_bytes, response.metadata_mut());
         Ok(response)
     }
@@ -204,10 +202,11 @@ impl Peer for PeerService {
         request: Request<Streaming<SnapshotFrame>>,
     ) -> Result<Response<SnapshotReply>, Status> {
         let (from, running) = self.check_leader(&request)?;
-        let replica = running.node.replica();
+        let replica = &running.node.engine.replica;
         let _one_at_a_time = replica.snapshot_lock.lock().await;
         let (vote, snapshot) = receive_snapshot(replica, from, request.into_inner()).await?;
-        let snapshot_installed = running.node.raft().install_full_snapshot(vote, snapshot).await;
+        let snapshot_installed =
+            running.node.engine.raft.install_full_snapshot(vote, snapshot).await;
         let response =
             snapshot_installed.map_err(|fatal| Status::unavailable(fatal.to_string()))?;
         Ok(Response::new(SnapshotReply { vote: Some(codec::vote_to_pb(&response.vote)) }))
@@ -218,7 +217,7 @@ impl Peer for PeerService {
         request: Request<KeptFilesRequest>,
     ) -> Result<Response<KeptFilesReply>, Status> {
         let (from, running) = self.check_leader(&request)?;
-        let replica = running.node.replica();
+        let replica = &running.node.engine.replica;
         let kept = replica.kept_files_expiry.list(&replica.state_dir, from).await;
         let files = kept.into_iter().map(|(name, bytes)| KeptFile { name, bytes }).collect();
         Ok(Response::new(KeptFilesReply { files }))
@@ -231,7 +230,7 @@ impl Peer for PeerService {
         let (from, running) = self.check(&request)?;
         let asked =
             wire::transfer_request_from_pb(request.into_inner(), from).map_err(malformed)?;
-        let answer = running.node.accept_transfer(asked).await.map_err(unavailable)?;
+        let answer = running.node.elections.accept_transfer(asked).await.map_err(unavailable)?;
         Ok(Response::new(wire::transfer_reply_to_pb(&answer)))
     }
 
@@ -253,7 +252,7 @@ impl Peer for PeerService {
         request: Request<Streaming<ConfirmRequest>>,
     ) -> Result<Response<Self::ConfirmStream>, Status> {
         let (from, running) = self.check(&request)?;
-        let answers = running.node.serve_confirmations(from, request.into_inner());
+        let answers = running.node.read_index.serve_confirmations(from, request.into_inner());
         Ok(Response::new(Box::pin(answers)))
     }
 
@@ -321,7 +320,7 @@ impl Peer for PeerService {
         request: Request<AwaitAppliedRequest>,
     ) -> Result<Response<AwaitAppliedReply>, Status> {
         let (_, running) = self.check(&request)?;
-        running.node.wait_applied_or_stalled(request.get_ref().index).await;
+        running.node.health.wait_applied_or_stalled(request.get_ref().index).await;
         Ok(Response::new(AwaitAppliedReply {}))
     }
 
@@ -340,13 +339,13 @@ impl Peer for PeerService {
         let from = self.peers.check(request.metadata())?;
         let caller_base = request.into_inner().base.map(BaseSnapshot::from);
         let standing = match (self.running.get(), self.log.get()) {
-            (Some(running), _) => running.node.standing_of(from).await,
+            (Some(running), _) => running.node.membership.standing_of(from).await,
             (None, Some(log)) if !is_blank(log) => Standing::Unsure,
             (None, _) => Standing::Blank,
         };
         let (base, begins_empty) = match (standing, self.running.get()) {
             (Standing::Blank, _) => self.bootstrap_status.answer(from, caller_base),
-            (Standing::New, Some(running)) => (running.node.initial_base().await, false),
+            (Standing::New, Some(running)) => (running.node.membership.initial_base().await, false),
             _ => (None, false),
         };
         let standing = standing.into();
@@ -363,7 +362,7 @@ impl Peer for PeerService {
         let from = self.peers.check(request.metadata())?;
         let last = request.into_inner().last.map(codec::log_id_from_pb);
         let reply = match (self.running.get(), self.log.get()) {
-            (Some(running), _) => running.node.rejoin_reply_for(from, last).await?,
+            (Some(running), _) => running.node.recovery.rejoin_reply_for(from, last).await?,
             (None, Some(log)) => rejoin_reply(log, self.peers.member_id()),
             (None, None) => RejoinReply::default(),
         };
@@ -387,7 +386,7 @@ impl Peer for PeerService {
         request: Request<FetchSnapshotRequest>,
     ) -> Result<Response<Self::FetchSnapshotStream>, Status> {
         let (from, running) = self.check(&request)?;
-        let frames = running.node.snapshot_past(request.into_inner().index, from).await?;
+        let frames = running.node.recovery.snapshot_past(request.into_inner().index, from).await?;
         Ok(Response::new(frames.map(Ok).boxed()))
     }
 
@@ -405,11 +404,11 @@ impl Peer for PeerService {
         };
         // Respond only if this member is up to date. Without a leader, this member cannot tell whether the newest
         // membership change is committed, and the caller may depend on that change.
-        if !running.node.is_up_to_date(limits::JOIN_REQUEST_TIMEOUT / 2).await {
+        if !running.node.read_index.is_up_to_date(limits::JOIN_REQUEST_TIMEOUT / 2).await {
             return Err(Status::unavailable("the member cannot confirm that it is up to date"));
         }
         let (stored, started) = {
-            let state = running.node.replica().state.read_async().await;
+            let state = running.node.state.read_async().await;
             (state.membership(), state.members().keys().copied().collect())
         };
         let membership = codec::decode_stored_membership(stored).map_err(malformed)?;
@@ -425,7 +424,7 @@ impl Peer for PeerService {
         let (_, running) = self.check(&request)?;
         let change = request.into_inner().change;
         let change = change.ok_or_else(|| Status::invalid_argument("no change"))?;
-        let reply = running.node.change_members(&change).await;
+        let reply = running.node.membership.change(&change).await;
         let refused = |refusal: ChangeRefusal| ChangeReply {
             refusal: refusal.into(),
             ..ChangeReply::default()

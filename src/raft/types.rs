@@ -1,4 +1,4 @@
-//! The type parameters for openraft.
+//! The types that all parts share, and the type parameters for openraft.
 
 use std::fmt;
 
@@ -32,6 +32,15 @@ pub struct MemberRole {
     pub id: u64,
     /// Whether it votes, or is a learner.
     pub is_voter: bool,
+}
+
+/// A leader and its term. Later leaders compare as greater.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct LeaderTerm {
+    /// The term.
+    pub term: u64,
+    /// The member that leads.
+    pub member: u64,
 }
 
 /// The payload of a normal entry: an encoded [`crate::pb::quorate::command::Proposal`].

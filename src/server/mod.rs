@@ -419,11 +419,12 @@ impl WorkerThreads<'_> {
                         tasks::spawn("publish", async move {
                             member.cluster.publish(&worker).await;
                             member.cluster.wait_joined().await;
-                            member.node().wait_first_level().await;
+                            crate::raft::wait_first_level(member.node()).await;
                             member.maintenance.compare_at_start().await;
                             member
                                 .node()
-                                .wait_health(|it| it.problem() < Some(Problem::NoLeader))
+                                .health
+                                .wait_for(|it| it.problem() < Some(Problem::NoLeader))
                                 .await;
                             ZooKeeperService::of(&member).publish_config(&worker).await;
                             // Fails only if the server is stopping already.

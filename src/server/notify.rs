@@ -19,10 +19,10 @@ pub(super) async fn report(node: &Node) {
             tracing::error!(%error, "failed to notify systemd for readiness");
         }
     };
-    let mut changes = node.watch_health();
+    let mut changes = node.health.watch();
     let (mut is_ready, mut shown) = (false, None);
     loop {
-        let health = node.health();
+        let health = node.health.status();
         // A rollout must not move on from a damaged member.
         if !is_ready && (!health.has(Problem::Damaged) || node.members().len() == 1) {
             is_ready = true;

@@ -129,7 +129,7 @@ impl<'c> Repair<'c> {
 
     /// Waits until this running member is damaged, and the others can do without its vote. Its next start repairs it.
     pub(super) async fn until_replaceable(&self, node: &Node) {
-        node.wait_health(|health| health.is_replaceable && self.is_on()).await;
+        node.health.wait_for(|health| health.is_replaceable && self.is_on()).await;
         tracing::error!(
             "the data is damaged, and the other members have a majority; restarting for self-repair"
         );

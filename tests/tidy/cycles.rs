@@ -21,7 +21,7 @@ pub(crate) fn find(files: &BTreeMap<String, String>) -> BTreeSet<Vec<String>> {
 }
 
 /// The modules that each module imports.
-fn imports(files: &BTreeMap<String, String>) -> BTreeMap<Module, BTreeSet<Module>> {
+pub(crate) fn imports(files: &BTreeMap<String, String>) -> BTreeMap<Module, BTreeSet<Module>> {
     let modules: BTreeMap<Module, String> =
         files.iter().map(|(path, text)| (module_of(path), product_code(text))).collect();
     let mut imports: BTreeMap<Module, BTreeSet<Module>> =

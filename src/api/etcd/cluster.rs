@@ -59,7 +59,7 @@ impl Api {
         let peer_urls = peer_urls(&urls)?;
         // Check the level here, too, because a leader of an earlier release would add an ordinary learner.
         self.member.reads.barrier(self.client.worker()).await?;
-        if self.member.node().peers().version().cluster_version().level < V0_4 {
+        if self.member.node().level() < V0_4 {
             let text = "read replicas require release 0.4.0 on all members";
             return Err(Status::new(Code::FailedPrecondition, text));
         }
@@ -69,7 +69,8 @@ impl Api {
     /// How many failures the cluster tolerates, and the progress of each member. Fails on any member but the leader.
     pub(super) fn fault_tolerance(&self, message: Bytes) -> Result<Bytes, Status> {
         let OutlookRequest {} = grpc::decode(message)?;
-        let fault_tolerance = self.member.node().fault_tolerance().ok_or(Error::NotLeader)?;
+        let fault_tolerance =
+            self.member.node().membership.fault_tolerance().ok_or(Error::NotLeader)?;
         let members = fault_tolerance.members.iter().map(|it| MemberOutlook {
             id: it.id,
             is_voter: it.is_voter,

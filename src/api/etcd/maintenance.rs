@@ -88,7 +88,7 @@ impl Api {
         if leader.is_none() {
             errors.push(Error::NoLeader.to_string());
         }
-        let health = node.health();
+        let health = node.health.status();
         let faults = [Problem::Damaged, Problem::Stalled].into_iter().filter(|it| health.has(*it));
         errors.extend(faults.map(|problem| problem.to_string()));
         if health.has(Problem::DiskFull) {
@@ -222,7 +222,7 @@ impl Api {
 
     /// Refuses to copy the state if the client should ask a healthier member.
     pub(super) fn check_source(&self) -> Result<(), Status> {
-        let Some(problem) = self.member.node().unfit_as_source() else { return Ok(()) };
+        let Some(problem) = self.member.node().health.unfit_as_source() else { return Ok(()) };
         Err(Status::new(Code::Unavailable, format!("{problem}; use another member")))
     }
 

@@ -88,7 +88,7 @@ impl Api {
 
     /// The feature level of the cluster.
     fn level(&self) -> Level {
-        self.member.node().peers().version().cluster_version().level
+        self.member.node().level()
     }
 
     fn response_bytes_max(&self) -> usize {

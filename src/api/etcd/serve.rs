@@ -160,7 +160,7 @@ impl Api {
     /// Records the client's version. Fails if the call requires a leader and this member does not follow one.
     fn check_leader(&self, call: &Call, is_stream: bool) -> Result<(), Status> {
         self.metrics.count_client(call.version()?, is_stream);
-        if call.needs_leader && !self.member.node().is_serving() {
+        if call.needs_leader && !self.member.node().health.is_serving() {
             return Err(Error::NoLeader.into());
         }
         Ok(())
@@ -176,7 +176,7 @@ impl Api {
         async move {
             tokio::select! {
                 biased;
-                () = member.node().wait_out_of_service(true), if needs_leader => Error::NoLeader.into(),
+                () = member.node().health.wait_out_of_service(true), if needs_leader => Error::NoLeader.into(),
                 () = deadlines.sleep_until(deadline), if deadline.is_some() => Status::deadline_exceeded(),
                 else => std::future::pending().await,
             }

@@ -24,12 +24,12 @@ pub(super) fn render(member: &Arc<Member>, metrics: &Metrics) -> String {
 /// etcd leader would step down in that situation.
 fn read(member: &Member, metrics: &Metrics) -> Gauges {
     let node = member.node();
-    let (leadership, health) = (node.leadership(), node.health());
+    let (leadership, health) = (node.leadership(), node.health.status());
     let size = member.reads.size();
     let revisions = member.reads.revisions();
     let watches = member.reads.watch_totals();
     metrics.leader_changes.store(node.leader_changes(), Relaxed);
-    let fault_tolerance = node.fault_tolerance();
+    let fault_tolerance = node.membership.fault_tolerance();
     let members = fault_tolerance.iter().flat_map(|fault_tolerance| &fault_tolerance.members);
     let others = members.filter(|other| other.id != member.identity().member_id.0);
     let alarms = member.reads.alarms();
@@ -44,7 +44,7 @@ fn read(member: &Member, metrics: &Metrics) -> Gauges {
         is_stalled: health.has(Problem::Stalled),
         has_leader: node.has_leader(),
         is_disk_full: health.has(Problem::DiskFull),
-        is_storage_paused: node.replica().is_storage_paused(),
+        is_storage_paused: node.disk.is_storage_paused(),
         is_storage_damaged: health.has(Problem::Damaged),
         is_leader: leadership.is_leader && node.has_leader(),
         is_learner: leadership.is_learner,
@@ -62,7 +62,7 @@ fn read(member: &Member, metrics: &Metrics) -> Gauges {
         auth_revision: member.access.auth_status().auth_revision,
         member_id: member.identity().member_id.0,
         watch_streams: watches.streams,
-        feature_level: node.peers().version().cluster_version().level.0,
+        feature_level: node.level().0,
         memory_limit_bytes: member.options().process_bytes_max.unwrap_or(0),
         shares: member
             .shares()

@@ -64,7 +64,7 @@ impl Pages {
             let name = AlarmType::try_from(alarm.alarm).map_or("UNKNOWN", |it| it.as_str_name());
             (!has(&format!("exclude={name}"))).then(|| format!("ALARM {name}"))
         });
-        let health = self.member.node().health();
+        let health = self.member.node().health.status();
         let failed = if alarm.is_some() {
             alarm
         } else if health.has(Problem::Damaged) {

@@ -48,7 +48,11 @@ impl Check {
             };
         };
         let absent = |problem: Problem| {
-            if member.node().health().has(problem) { Err(problem.to_string()) } else { Ok(()) }
+            if member.node().health.status().has(problem) {
+                Err(problem.to_string())
+            } else {
+                Ok(())
+            }
         };
         match self {
             Check::DataCorruption => {

@@ -74,7 +74,7 @@ fn raft_status(member: &Member) -> RaftStatus {
     let leadership = node.leadership();
     let leader = leadership.leader.filter(|_| node.has_leader());
     let commit = node.committed_index();
-    let fault_tolerance = node.fault_tolerance();
+    let fault_tolerance = node.membership.fault_tolerance();
     let known = fault_tolerance.iter().flat_map(|fault_tolerance| &fault_tolerance.members);
     let progress = known.map(|other| {
         let matching = commit.saturating_sub(other.entries_behind);

@@ -26,7 +26,7 @@ pub(crate) async fn disconnect_when_out_of_service(
     registry: Arc<ClientRegistry>,
 ) {
     loop {
-        member.node().wait_out_of_service(true).await;
+        member.node().health.wait_out_of_service(true).await;
         for entry in registry.entries() {
             let info = entry.info.lock();
             let awaits_messages = info.subscriptions != [0; 3] || info.tracking.is_some();
@@ -34,7 +34,7 @@ pub(crate) async fn disconnect_when_out_of_service(
                 entry.kill();
             }
         }
-        member.node().wait_out_of_service(false).await;
+        member.node().health.wait_out_of_service(false).await;
     }
 }
 
@@ -42,7 +42,7 @@ impl Session {
     /// Refuses a command and closes the connection if the member is out of service. Commands that set up a connection or
     /// inspect the member are permitted, and so are reads after READONLY.
     pub(super) fn check_service(&mut self, spec: &Spec, arguments: &[Bytes]) -> Result<(), Error> {
-        if !self.api.member.node().is_out_of_service() {
+        if !self.api.member.node().health.is_out_of_service() {
             return Ok(());
         }
         let is_permitted = match spec.name {

@@ -82,7 +82,7 @@ impl ZooKeeperApi {
         if command == "environment" {
             return answer(command, status::environment().into_iter().collect());
         }
-        if !self.member.node().is_serving() {
+        if !self.member.node().health.is_serving() {
             return answer(name, json!({ "error": words::NOT_SERVING.trim_end() }));
         }
         let is_restricted = self.member.access.is_auth_enabled() || self.config.restricts_clients();

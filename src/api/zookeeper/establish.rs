@@ -73,7 +73,7 @@ pub(super) async fn open_session(
         biased;
         opened = tokio::time::timeout(open_timeout, opened) => opened.ok(),
         () = without_leader(api, open_timeout / 3) => None,
-        () = api.member.node().wait_out_of_service(true) => None,
+        () = api.member.node().health.wait_out_of_service(true) => None,
     };
     let (grant, link) = match opened.ok_or(End::Closed("no session could be opened in time"))? {
         Ok(opened) => opened,

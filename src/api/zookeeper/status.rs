@@ -31,7 +31,7 @@ pub(super) fn with_status<T>(
     let registrations = api.service.connections();
     let connections: Vec<_> = registrations.iter().map(connection).collect();
     let totals = api.service.totals();
-    let health = member.node().fault_tolerance();
+    let health = member.node().membership.fault_tolerance();
     let is_alone = member.node().members().len() == 1;
     let followers = health.filter(|_| !is_alone).map(|health| words::Followers {
         learners: health.members.len().saturating_sub(1) as u64,

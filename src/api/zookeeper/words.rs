@@ -20,7 +20,7 @@ pub(super) async fn answer(
 ) -> String {
     let member = &api.member;
     let is_known = has_certificate || from.ip().to_canonical().is_loopback();
-    let is_serving = member.node().is_serving();
+    let is_serving = member.node().health.is_serving();
     match word {
         "ruok" => return words::RUOK.to_owned(),
         "isro" => return words::isro(is_serving, false).to_owned(),

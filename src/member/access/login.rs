@@ -56,7 +56,7 @@ pub struct AccessControl {
 impl AccessControl {
     /// Whether clients must authenticate.
     pub fn is_auth_enabled(&self) -> bool {
-        self.node.replica().auth_revision() != 0
+        self.node.auth_revision() != 0
     }
 
     /// Determines the caller from a `token`, or from the Common Name of a client certificate.
@@ -69,7 +69,7 @@ impl AccessControl {
         token: Option<&[u8]>,
         common_name: Option<&Arc<str>>,
     ) -> Result<Caller, Error> {
-        let auth_revision = self.node.replica().auth_revision();
+        let auth_revision = self.node.auth_revision();
         if auth_revision == 0 {
             return Ok(Caller::Anonymous);
         }
@@ -113,13 +113,13 @@ impl AccessControl {
         };
         let Some(signed_token) = tokens::SignedToken::decode(token) else { return Ok(None) };
         let mut user = self.signed_user(&signed_token).await;
-        if user.is_none() && signed_token.index > self.node.replica().applied_index() {
+        if user.is_none() && signed_token.index > self.node.applied_index() {
             // Catch up first: the token may have been issued by a member that has applied more entries.
             self.reads.barrier(client.worker()).await?;
             user = self.signed_user(&signed_token).await;
         }
-        let is_fresh =
-            is_known || self.authenticator.tokens.is_fresh(&signed_token, self.node.clock_ms());
+        let is_fresh = is_known
+            || self.authenticator.tokens.is_fresh(&signed_token, self.node.clocks.now_ms());
         let user = user.filter(|_| is_fresh);
         Ok(user.map(|user| self.authenticator.tokens.insert(token, user, auth_revision, now)))
     }
@@ -147,8 +147,8 @@ impl AccessControl {
         let user = self.check_password(client, name, password).await?;
         match &self.authenticator.kind {
             TokenKind::Simple => {
-                let index = self.node.replica().applied_index();
-                Ok(tokens::issue(name, self.node.clock_ms(), index, &user.token_key))
+                let index = self.node.applied_index();
+                Ok(tokens::issue(name, self.node.clocks.now_ms(), index, &user.token_key))
             }
             TokenKind::Jwt(jwt) => {
                 jwt.sign(name, user.auth_revision, clock::unix_ms() / 1000).map_err(refusal)
@@ -256,7 +256,7 @@ impl AccessControl {
     /// Logs which users have an empty password. Release 0.2.0 allowed these users to log in, as etcd does.
     pub async fn report_empty_passwords(&self) {
         let users: Vec<(String, Bytes)> = {
-            let state = self.node.replica().state.read_async().await;
+            let state = self.node.state.read_async().await;
             let auth = state.auth();
             let hash = |name: String| auth.login_hash(&name).cloned().map(|hash| (name, hash));
             auth.user_names().into_iter().filter_map(hash).collect()
@@ -297,7 +297,7 @@ impl AccessControl {
 
     /// The status of authentication on this member.
     pub fn auth_status(&self) -> AuthStatus {
-        let lock = &self.node.replica().state;
+        let lock = &self.node.state;
         lock.summarize(
             |known| AuthStatus {
                 is_enabled: known.is_auth_enabled,
@@ -330,7 +330,7 @@ impl AccessControl {
 
     /// A number that changes whenever permissions may have changed; 0 while authentication is disabled.
     pub fn permissions_version(&self) -> u64 {
-        self.node.replica().auth_revision()
+        self.node.auth_revision()
     }
 }
 

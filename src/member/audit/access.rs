@@ -8,7 +8,7 @@ use super::fields::Fields;
 use super::record::Record;
 use crate::pb::quorate::command::auth_change::Change;
 use crate::pb::quorate::command::{RateLimit, retention_change};
-use crate::raft::Replica;
+use crate::raft::StateLock;
 use crate::state::{Api, Auth};
 
 /// The user whose roles are logged with a change.
@@ -21,7 +21,7 @@ pub(super) struct Roles {
 
 impl Roles {
     /// Captures the roles of the user that `change` affects. Returns `None` if etcd logs `change` without roles.
-    pub(super) fn of(change: &Change, replica: &Replica) -> Option<Roles> {
+    pub(super) fn of(change: &Change, state: &StateLock) -> Option<Roles> {
         let (user, revoked) = match change {
             Change::UserDelete(request) => (&request.name, None),
             Change::UserChangePassword(request) => (&request.name, None),
@@ -29,7 +29,7 @@ impl Roles {
             Change::UserRevokeRole(request) => (&request.name, Some(request.role.clone())),
             _ => return None,
         };
-        let state = replica.state.try_read_briefly();
+        let state = state.try_read_briefly();
         let before = state.and_then(|state| state.auth().roles_of(user).ok()).unwrap_or_default();
         Some(Roles { user: user.clone(), before, revoked })
     }

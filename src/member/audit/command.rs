@@ -8,7 +8,7 @@ use crate::member::hooks::{Describe, Hooks};
 use crate::pb::etcdserverpb::request_op::Request;
 use crate::pb::etcdserverpb::{DeleteRangeRequest, PutRequest, RequestOp, TxnRequest};
 use crate::pb::quorate::command::command::Body;
-use crate::raft::Replica;
+use crate::raft::StateLock;
 use crate::state::{Api, Applied, OpResult, Response, TxnResult, model_command};
 
 /// The parts of a command that are kept until its outcome is known.
@@ -28,7 +28,7 @@ impl Write {
     pub(super) fn of(
         command: &Body,
         client: &Client,
-        replica: &Replica,
+        state: &StateLock,
         hooks: &Hooks,
     ) -> Option<Write> {
         let etcd = |operation: &str, fill: &dyn Fn(&mut Record)| {
@@ -76,7 +76,7 @@ impl Write {
             Body::Auth(auth) => {
                 let change = auth.change.as_ref()?;
                 let record = access::of_auth(change);
-                match Roles::of(change, replica) {
+                match Roles::of(change, state) {
                     Some(roles) => Write::OfUser(record, roles),
                     None => Write::Single(record),
                 }

@@ -33,7 +33,7 @@ pub(crate) use record::{Note, Outcome, Record};
 use super::hooks::Hooks;
 use super::{Client, Error, MemberOptions, Reply};
 use crate::pb::quorate::command::command::Body;
-use crate::raft::{Node, Replica};
+use crate::raft::{Node, StateLock};
 use crate::state::{Applied, Caller};
 use crate::tasks;
 use command::Write;
@@ -43,7 +43,7 @@ use record::Author;
 pub(super) struct AuditedWrite {
     recorder: Recorder,
     write: Write,
-    replica: Arc<Replica>,
+    state: Arc<StateLock>,
 }
 
 /// Writes the records of one request.
@@ -78,13 +78,13 @@ impl Auditor {
         if !is_wanted || *client.caller() == Caller::Member {
             return None;
         }
-        let replica = Arc::clone(self.node.replica());
-        let write = Write::of(command, client, &replica, &self.hooks)?;
+        let state = Arc::clone(&self.node.state);
+        let write = Write::of(command, client, &state, &self.hooks)?;
         let recorder = self.recorder(client);
         if let Write::Single(record) | Write::OfUser(record, _) = &write {
             record.log_request(&recorder.author);
         }
-        Some(Box::new(AuditedWrite { recorder, write, replica }))
+        Some(Box::new(AuditedWrite { recorder, write, state }))
     }
 
     pub(crate) fn recorder(&self, client: &Client) -> Recorder {
@@ -122,7 +122,7 @@ impl AuditedWrite {
             if let (Write::OfUser(record, roles), Ok(Applied { outcome: Ok(_), .. })) =
                 (&mut self.write, &reply)
             {
-                roles.add_to(record, self.replica.state.read_for_client().await.auth());
+                roles.add_to(record, self.state.read_for_client().await.auth());
             }
             self.finish(reply.as_ref());
             // The receiver is gone if the client disconnected.

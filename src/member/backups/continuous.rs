@@ -79,12 +79,12 @@ impl Backups {
         worker: &Worker,
         after: Option<LogCursor>,
     ) -> Result<LogPage, ContinuousError> {
-        let time_unix_ms = self.node.time_of_day_ms();
+        let time_unix_ms = self.node.clocks.time_of_day_ms();
         let _turn = self.log_turn(worker).await?;
         let (applied, digest) = self.applied_after(after).await?;
         let mut page = LogPage { entries: Vec::new(), end: Some(applied), digest: None };
         if let Some(after) = after.filter(|after| after.index < applied.index) {
-            page.entries = self.node.read_committed(after.index + 1, applied.index).await?;
+            page.entries = self.node.log.read_committed(after.index + 1, applied.index).await?;
             let last = page.entries.last().ok_or(ContinuousError::Purged(after.index))?;
             if last.index < applied.index {
                 page.end = Some(cursor_of(last, applied.incarnation));
@@ -111,7 +111,7 @@ impl Backups {
         let backups = Arc::clone(self);
         let copy = run_blocking(move || {
             let state = backups.reads.blocking_state();
-            let time_unix_ms = backups.node.time_of_day_ms();
+            let time_unix_ms = backups.node.clocks.time_of_day_ms();
             let digest = StateDigest { time_unix_ms, ..digest_of(&state) };
             let backend = Arc::clone(state.backend());
             Ok::<_, Error>(StateCopy {
@@ -162,10 +162,10 @@ impl Backups {
 
     /// The cursor of the entry at `index`; `None` if the log does not know that entry.
     async fn cursor_at(&self, index: u64, incarnation: u64) -> io::Result<Option<LogCursor>> {
-        if let Some(entry) = self.node.read_committed(index, index).await?.first() {
+        if let Some(entry) = self.node.log.read_committed(index, index).await?.first() {
             return Ok(Some(cursor_of(entry, incarnation)));
         }
-        let purged = self.node.last_purged().await?.filter(|purged| purged.index == index);
+        let purged = self.node.log.last_purged().await?.filter(|purged| purged.index == index);
         Ok(purged.map(|purged| LogCursor { incarnation, index, term: purged.term, checksum: 0 }))
     }
 }

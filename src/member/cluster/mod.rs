@@ -39,7 +39,7 @@ pub struct Cluster {
 impl Cluster {
     /// The members as known here, ordered by id.
     pub fn members(&self) -> Vec<etcdserverpb::Member> {
-        self.node.replica().state.summarize(|known| known.members.clone(), list_members)
+        self.node.state.summarize(|known| known.members.clone(), list_members)
     }
 
     /// Waits until this member is known to have been removed from the cluster.
@@ -58,19 +58,18 @@ impl Cluster {
     /// This member's log is marked as stale, so that the new cluster does not come back if a supervisor restarts the
     /// member.
     pub async fn wait_lost_cluster(&self) -> u64 {
-        let log = &self.node.replica().log;
         let foreign_member = self.node.peers().version().foreign_member();
         let called = tokio::time::timeout(NEW_CLUSTER_WATCH_TIME, foreign_member).await;
-        let is_imported = self.node.replica().state.read_async().await.is_imported();
+        let is_imported = self.node.state.read_async().await.is_imported();
         match called {
             // A cluster that began with imported data is exempt: restoring a backup is not a mistake, even if old
             // members are still running.
             Ok(other)
-                if !log.has_changed_members() && self.members().len() == 1 && !is_imported =>
+                if !self.node.membership.has_changed()
+                    && self.members().len() == 1
+                    && !is_imported =>
             {
-                if let Err(error) = log.mark_stale().await {
-                    tracing::warn!(%error, "cannot mark the log as stale");
-                }
+                self.node.recovery.mark_log_stale().await;
                 other
             }
             _ => std::future::pending().await,
@@ -105,7 +104,7 @@ impl Cluster {
             if !is_early
                 && !may_have_succeeded
                 && self.node.leader().is_none()
-                && self.node.protects_majority(&change)
+                && self.node.membership.protects_majority(&change)
             {
                 return Err(Error::Members(ChangeRefusal::Unhealthy));
             }
@@ -114,10 +113,10 @@ impl Cluster {
                 return Err(if has_leader { Error::Timeout } else { Error::TimeoutNoLeader });
             }
             let answer = if self.node.is_leader() {
-                let changing = tokio::time::timeout(left, self.node.change_members(&change));
+                let changing = tokio::time::timeout(left, self.node.membership.change(&change));
                 changing.await.unwrap_or(Err(ChangeRefusal::Unknown))
             } else {
-                self.node.forward_change(change.clone(), left).await
+                self.node.membership.forward_change(change.clone(), left).await
             };
             match answer {
                 Ok(reply) => return Ok(reply),
@@ -185,8 +184,8 @@ impl Cluster {
             return Ok(());
         }
         let moved = async {
-            self.node.wait_caught_up(target).await;
-            self.node.transfer_leadership_to(target).await
+            self.node.elections.wait_caught_up(target).await;
+            self.node.elections.transfer_leadership_to(target).await
         };
         match tokio::time::timeout(self.options.request_timeout, moved).await {
             Ok(true) => Ok(()),

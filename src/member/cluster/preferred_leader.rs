@@ -36,7 +36,7 @@ impl Cluster {
     /// Whether this member is preferred, healthy, and has applied all committed entries.
     pub async fn can_lead(&self) -> bool {
         self.is_preferred_leader()
-            && self.node.health().problem().is_none()
+            && self.node.health.status().problem().is_none()
             && self.reads.read_latency(POLL).await.is_some()
     }
 

@@ -85,7 +85,7 @@ impl KeyHistory {
         let (mut checked, mut checked_at) = ((0, Vec::new()), clock::now());
         loop {
             tokio::time::sleep(limits::TIMEOUT_POLL).await;
-            let current = match self.node.replica().state.try_read() {
+            let current = match self.node.state.try_read() {
                 Some(state) => (state.compact_revision(), state.retention_rules().to_vec()),
                 None => continue,
             };
@@ -119,7 +119,7 @@ impl KeyHistory {
     /// Scans the history of each rule on a blocking thread.
     async fn plan_trims(self: &Arc<Self>) -> Result<Vec<Trim>, Error> {
         // Let nothing expire by this member's clock alone.
-        let time_of_day = &self.node.replica().time_of_day;
+        let time_of_day = &self.node.clocks.time_of_day;
         let unix_ms = if time_of_day.is_agreed() { time_of_day.unix_ms() } else { 0 };
         let rules = self.reads.state().await.retention_rules().to_vec();
         let history = Arc::clone(self);

@@ -59,7 +59,7 @@ impl Leases {
         leases.truncate(LEASES_SEARCHED_MAX);
         leases.sort_unstable();
         let found = Coordination { is_complete, ..Coordination::default() };
-        let now_ms = self.node.clock_ms();
+        let now_ms = self.node.clocks.now_ms();
         let mut search = Search { caller, sees_all, now_ms, keys_left: KEYS_SEARCHED_MAX, found };
         let mut leases = leases.into_iter();
         while leases.len() > 0 {

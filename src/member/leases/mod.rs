@@ -90,7 +90,7 @@ impl Leases {
     /// the state, the check is skipped if `client` has passed it before for all of `ids`.
     async fn first_refused_lease(&self, client: &Client, ids: &[i64]) -> Option<RefusedLease> {
         let renewers = self.lessor.renewers();
-        let is_held_up = self.node.replica().state.is_held_up();
+        let is_held_up = self.node.state.is_held_up();
         if is_held_up
             && renewers.contains_all(ids, client.caller(), self.access.permissions_version())
         {
@@ -162,7 +162,7 @@ impl Leases {
             let Some(lease) = state.lease(request.id) else {
                 return Some(LeaseTimeToLiveReply { time: None });
             };
-            let remaining_ms = self.lessor.remaining_ms(request.id, self.node.clock_ms())?;
+            let remaining_ms = self.lessor.remaining_ms(request.id, self.node.clocks.now_ms())?;
             let keys = if request.keys { lease.shared_keys() } else { Vec::new() };
             (remaining_ms, lease.ttl_seconds(), keys)
         };
@@ -186,7 +186,7 @@ impl Leases {
         }
         // As for a linearizable read, confirm the leadership and apply what was committed.
         let index = self.reads.read_rounds.add_peer().await.ok()?;
-        let mut applied = self.node.replica().applied();
+        let mut applied = self.node.watch_applied();
         let reached = applied.wait_for(|at| *at >= index);
         drop(tokio::time::timeout(self.options.request_timeout, reached).await.ok()?.ok()?);
         self.local_time_to_live(&request).await

@@ -25,7 +25,7 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use super::migration;
 use crate::member::worker::Worker;
 use crate::member::{CompactionPace, OperationCounts};
-use crate::raft::Replica;
+use crate::raft::{DiskSpace, Node, StateLock};
 use crate::state::{CompactStep, State};
 use crate::storage::StorageError;
 use crate::tasks::{self, watch};
@@ -165,17 +165,19 @@ impl Compactor {
     pub(crate) fn start(
         self: Arc<Self>,
         mut woken: UnboundedReceiver<()>,
-        replica: Arc<Replica>,
+        node: &Node,
         quota_bytes: u64,
         failed: impl Fn(StorageError) + Send + 'static,
     ) {
+        let lock = Arc::clone(&node.state);
+        let disk = Arc::clone(&node.disk);
         tasks::spawn_dedicated("compactor", async move {
             while woken.recv().await.is_some() {
                 // One run covers all wake-ups so far.
                 while woken.try_recv().is_ok() {}
                 let worked = async {
-                    self.run(&replica).await?;
-                    migration::run(&replica, quota_bytes, || !woken.is_empty()).await
+                    self.run(&lock, &disk).await?;
+                    migration::run(&lock, &disk, quota_bytes, || !woken.is_empty()).await
                 };
                 if let Err(error) = worked.await {
                     return failed(error);
@@ -220,28 +222,28 @@ impl Compactor {
         }
     }
 
-    async fn run(&self, replica: &Replica) -> Result<(), StorageError> {
+    async fn run(&self, lock: &StateLock, disk: &DiskSpace) -> Result<(), StorageError> {
         let (oldest, revision) = {
-            let state = replica.state.read();
+            let state = lock.read();
             (state.oldest_revision(), state.compact_revision())
         };
         self.wait_for_watchers(oldest, revision).await;
         // Pin `revision`, so that this run deletes no history beyond it. If a later compaction is pending when the pin
         // is dropped, another run starts and waits for the watchers again.
-        let _pin = replica.state.read().pin(revision);
+        let _pin = lock.read().pin(revision);
         let began = clock::now();
-        let revision_before = replica.state.read().revision();
+        let revision_before = lock.read().revision();
         let mut new_revisions = 0;
         let mut is_deleting = false;
         loop {
             let passed = clock::now() - began;
             let speed = match &self.speed {
-                _ if is_deleting && replica.space_low() => &ON_FULL_DISK,
+                _ if is_deleting && disk.is_low() => &ON_FULL_DISK,
                 Some(speed) => speed,
                 None => Speed::at(new_revisions, passed),
             };
             let (step, deleted_revision, removed, left, newest) = {
-                let mut state = replica.state.write();
+                let mut state = lock.write();
                 let held = clock::now();
                 let before = state.compact_remaining();
                 let step = self.step(&mut state, speed)?;
@@ -268,7 +270,7 @@ impl Compactor {
             new_revisions = u64::try_from(newest - revision_before).unwrap_or(0);
             is_deleting = left > 0;
             tasks::sleep_blocking(speed.pause(removed, left)).await;
-            let backend = replica.state.backend();
+            let backend = lock.backend();
             while is_ahead(backend.background_bytes(), backend.backlog_bytes()) {
                 tasks::sleep_blocking(limits::MAINTENANCE_BACKLOG_POLL).await;
             }

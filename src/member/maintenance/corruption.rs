@@ -94,7 +94,7 @@ impl Maintenance {
             let mut compared = 0;
             while !checks.after_compaction.is_zero() {
                 tokio::time::sleep(checks.after_compaction).await;
-                let compacted = self.node.replica().state.read_async().await.compact_revision();
+                let compacted = self.node.state.read_async().await.compact_revision();
                 if compacted > compared && self.compare_at(compacted, &client).await {
                     tracing::info!(revision = compacted, "finished compaction hash check");
                     compared = compacted;
@@ -139,7 +139,7 @@ impl Maintenance {
     async fn complete_model_sums(&self, client: &Client) {
         let mut used = ModelKind::ALL.to_vec();
         {
-            let state = self.node.replica().state.read_async().await;
+            let state = self.node.state.read_async().await;
             used.retain(|kind| state.level() >= V0_3 && state.uses_model(*kind));
         }
         // Propose the commands concurrently, so that they share a log entry.
@@ -167,16 +167,16 @@ impl Maintenance {
     pub(crate) async fn hash_at(self: Arc<Self>, revision: i64) -> Option<HashReply> {
         let deadline = clock::now() + HASH_APPLY_TIMEOUT;
         loop {
-            let level = self.node.replica().state.read_async().await.level();
+            let level = self.node.state.read_async().await.level();
             let hashed = self.reads.hash(revision).await;
-            let level_now = self.node.replica().state.read_async().await.level();
+            let level_now = self.node.state.read_async().await.level();
             match hashed {
                 // The feature level has changed during the calculation, so repeat it.
                 Ok(_) if level_now != level => {}
                 Ok(answer) => {
                     let hash = answer.hash;
                     let compact_revision = answer.compact_revision;
-                    let state = self.node.replica().state.read_async().await;
+                    let state = self.node.state.read_async().await;
                     let sums = |kind| {
                         let sum = |(time_unix_ms, sum)| ModelSum { time_unix_ms, sum };
                         state.model_sums(kind).map(sum).collect()

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::raft::Replica;
+use crate::raft::{DiskSpace, StateLock};
 use crate::storage::StorageError;
 use crate::tasks;
 
@@ -18,23 +18,24 @@ const ROOM_BYTES_MIN: u64 = 1 << 30;
 /// Migrates until nothing is left, there is too little room, or `is_interrupted` returns true. Must not run
 /// concurrently with a compaction.
 pub(crate) async fn run(
-    replica: &Replica,
+    state: &StateLock,
+    disk: &DiskSpace,
     quota_bytes: u64,
     is_interrupted: impl Fn() -> bool,
 ) -> Result<(), StorageError> {
     loop {
-        let Some(mut step) = replica.state.read().begin_migration() else { return Ok(()) };
-        let backend = replica.state.backend();
+        let Some(mut step) = state.read().begin_migration() else { return Ok(()) };
+        let backend = state.backend();
         // Leave room for clients: values can grow when they move, because they are then compressed one by one.
         let is_near_quota = quota_bytes > 0 && backend.size_bytes() > quota_bytes / 4 * 3;
-        if is_near_quota || replica.disk_room_bytes() < ROOM_BYTES_MIN {
+        if is_near_quota || disk.room_bytes() < ROOM_BYTES_MIN {
             return Ok(());
         }
         step.read()?;
         loop {
             let is_busy = backend.background_bytes().saturating_add(backend.backlog_bytes())
                 > QUEUED_BYTES_MAX;
-            let is_done = !is_busy && replica.state.write().finish_migration(&mut step)?;
+            let is_done = !is_busy && state.write().finish_migration(&mut step)?;
             tasks::sleep_blocking(PAUSE).await;
             if is_interrupted() {
                 return Ok(());

@@ -87,7 +87,7 @@ impl Maintenance {
     }
 
     async fn reclaim(&self) -> Result<(), Error> {
-        let backend = self.node.replica().state.backend();
+        let backend = self.node.state.backend();
         run_blocking(move || backend.reclaim()).await?;
         self.update_quota();
         Ok(())
@@ -99,7 +99,7 @@ impl Maintenance {
         let until = clock::now() + MAINTENANCE_PAUSE_MAX;
         loop {
             tokio::time::sleep(MAINTENANCE_PAUSE).await;
-            let backlog_bytes = self.node.replica().state.backlog_bytes();
+            let backlog_bytes = self.node.state.backlog_bytes();
             if backlog_bytes <= limits::MAINTENANCE_BACKLOG_BYTES_MAX || clock::now() >= until {
                 return;
             }

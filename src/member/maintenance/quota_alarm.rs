@@ -29,7 +29,7 @@ impl Maintenance {
     pub(super) fn update_quota(&self) -> bool {
         let quota = self.options.quota_bytes.cast_unsigned();
         let margin = if self.defragmentation.is_pending() { quota / MARGIN_PART } else { 0 };
-        let is_exceeded = quota > 0 && self.node.replica().state.size_bytes() > quota + margin;
+        let is_exceeded = quota > 0 && self.node.state.size_bytes() > quota + margin;
         self.writes.quota.is_exceeded.store(is_exceeded, Relaxed);
         self.writes.quota.checked.notify_waiters();
         is_exceeded
@@ -43,7 +43,7 @@ impl Maintenance {
         if quota == 0 {
             return;
         }
-        let state = &self.node.replica().state;
+        let state = &self.node.state;
         let mut before = 0;
         let mut reclaimed_revision = 0;
         loop {

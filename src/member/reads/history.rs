@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use crate::limits;
 use crate::member::maintenance::compact::Compactor;
 use crate::memory::ProcessMemory;
-use crate::raft::Replica;
+use crate::raft::StateLock;
 use crate::state::{Event, History, HistoryLimits};
 use crate::storage::StorageError;
 use crate::watch::{HistoryRead, HistorySource, Interest, KnownEvents};
@@ -18,7 +18,7 @@ const READ_BYTES: usize = 8 << 20;
 
 /// Reads past events from this member's state.
 pub(crate) struct StateHistory {
-    pub(crate) replica: Arc<Replica>,
+    pub(crate) state: Arc<StateLock>,
     pub(crate) compactor: Arc<Compactor>,
     pub(crate) on_fatal: Arc<dyn Fn(&str) + Send + Sync>,
     pub(crate) memory: Arc<ProcessMemory>,
@@ -55,7 +55,7 @@ impl StateHistory {
         memory_bytes_max: usize,
     ) -> Result<HistoryRead, StorageError> {
         let (mut walk, backend, compact) = {
-            let state = self.replica.state.read();
+            let state = self.state.read();
             let Ok(walk) = History::resume(&state, from) else {
                 let revision = state.compact_revision();
                 let oldest = state.oldest_revision();
@@ -80,7 +80,7 @@ impl StateHistory {
         let is_wanted = |event: &&mut Event| {
             !event.is_create() && event.prev_kv.is_none() && interest(event) == Interest::WithPrev
         };
-        walk.find_prev(&self.replica.state.read(), events.iter_mut().filter(is_wanted));
+        walk.find_prev(&self.state.read(), events.iter_mut().filter(is_wanted));
         walk.read_prev(&*backend, &mut events, step.bytes_max)?;
         if walk.next() == from {
             return Ok(HistoryRead::TooLarge);

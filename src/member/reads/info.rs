@@ -41,7 +41,7 @@ pub enum QueuePosition {
 impl Reads {
     /// The current revision on this member.
     pub fn revision(&self) -> i64 {
-        self.node.replica().state.revision()
+        self.node.state.revision()
     }
 
     /// A response header with the current revision on this member.
@@ -51,7 +51,7 @@ impl Reads {
 
     /// The size of the state.
     pub fn size(&self) -> Size {
-        let state = &self.node.replica().state;
+        let state = &self.node.state;
         let keys = state.summarize(|known| known.keys, State::key_count);
         let uncompressed_bytes =
             state.summarize(|known| known.uncompressed_bytes, State::uncompressed_bytes);
@@ -60,7 +60,7 @@ impl Reads {
 
     /// The etcd version that a downgrade targets, if any. A downgrade keeps the cluster's feature level from rising.
     pub fn downgrade_target(&self) -> Option<String> {
-        self.node.replica().state.summarize(
+        self.node.state.summarize(
             |known| known.downgrade_target.clone(),
             |state| state.downgrade_target().map(str::to_owned),
         )
@@ -98,7 +98,7 @@ impl Reads {
     /// The same as for reads at that revision.
     pub async fn hash(self: &Arc<Self>, revision: i64) -> Result<HashResult, Error> {
         let reads = Arc::clone(self);
-        let mut job = HashJob::new(&*reads.node.replica().state.read_async().await, revision)?;
+        let mut job = HashJob::new(&*reads.node.state.read_async().await, revision)?;
         run_blocking(move || {
             loop {
                 let backend = Arc::clone(reads.blocking_state().backend());
@@ -117,9 +117,6 @@ impl Reads {
 
     /// The active alarms.
     pub fn alarms(&self) -> Vec<AlarmMember> {
-        self.node
-            .replica()
-            .state
-            .summarize(|known| known.alarms.clone(), |state| state.alarms().to_vec())
+        self.node.state.summarize(|known| known.alarms.clone(), |state| state.alarms().to_vec())
     }
 }

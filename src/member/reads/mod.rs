@@ -37,7 +37,7 @@ impl Reads {
     /// Locks this member's applied state for reading. While an expensive entry is being applied, this waits without
     /// blocking the other clients of the thread.
     pub async fn state(&self) -> StateGuard<'_> {
-        let lock = &self.node.replica().state;
+        let lock = &self.node.state;
         if lock.is_readable()
             && let Some(state) = lock.try_read_briefly()
         {
@@ -49,7 +49,7 @@ impl Reads {
 
     /// [`Reads::state`] for a thread that serves no clients, and may therefore block.
     pub fn blocking_state(&self) -> StateGuard<'_> {
-        self.node.replica().state.read()
+        self.node.state.read()
     }
 
     /// A response header for `revision`.
@@ -73,7 +73,8 @@ impl Reads {
     /// Like [`Reads::barrier`], but without a leader it fails with the same error as a write. Use it for the
     /// reads that etcd sends through its log.
     ///
-    /// # Errors Those of `read_barrier`, and [`Error::TimeoutNoLeader`].
+    /// # Errors
+    /// Those of [`Reads::barrier`], and [`Error::TimeoutNoLeader`].
     pub async fn log_barrier(&self, worker: &Worker) -> Result<(), Error> {
         match self.barrier(worker).await {
             Err(Error::Timeout) if self.node.leader().is_none() => Err(Error::TimeoutNoLeader),

@@ -264,7 +264,7 @@ impl Reads {
             return Ok(Err(retry));
         }
         if plan.is_cached() {
-            return Ok(Ok(plan.finish(&*self.node.replica().state.backend())?));
+            return Ok(Ok(plan.finish(&*self.node.state.backend())?));
         }
         let reads = Arc::clone(self);
         let finish = move |memory: &mut Charge| reads.finish_blocking(plan, other_bytes, memory);
@@ -299,7 +299,7 @@ impl Reads {
     /// Adds pairs that were read from disk to the value cache.
     fn cache_pairs(&self, pairs: Vec<FetchedPair>) {
         if !pairs.is_empty() {
-            self.node.replica().state.write().cache_pairs(pairs);
+            self.node.state.write().cache_pairs(pairs);
         }
     }
 }

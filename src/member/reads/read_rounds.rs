@@ -147,7 +147,7 @@ impl ReadRounds {
             peer.send(index).ok();
         }
         while node.applied_index() < index {
-            let (mut applied, mut leadership) = (node.replica().applied(), node.watch_leadership());
+            let (mut applied, mut leadership) = (node.watch_applied(), node.watch_leadership());
             if node.leader_term() != leader {
                 // The index may name an entry that the new leader lacks, and its log may never get that long.
                 leader = node.leader_term();

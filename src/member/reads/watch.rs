@@ -12,7 +12,7 @@ impl Reads {
 
     /// The current and the compact revision, which are needed to create a watcher.
     pub fn revisions(&self) -> Revisions {
-        let lock = &self.node.replica().state;
+        let lock = &self.node.state;
         lock.summarize(
             |known| Revisions { current: lock.revision(), compact: known.compact_revision },
             |state| Revisions { current: state.revision(), compact: state.compact_revision() },

@@ -72,9 +72,7 @@ impl Writes {
             && properties(&command).adds_data;
         // A revocation needs a permission only while authentication is enabled.
         let lease_to_check = match &command {
-            Body::LeaseRevoke(request) if self.node.replica().auth_revision() != 0 => {
-                Some(request.id)
-            }
+            Body::LeaseRevoke(request) if self.node.auth_revision() != 0 => Some(request.id),
             _ => None,
         };
         // The usual case: nothing has to be waited for.
@@ -100,7 +98,7 @@ impl Writes {
 
     /// Returns the space that `command` needs. If that depends on the state and the state is locked, returns `None`.
     fn try_space(&self, command: &Body) -> Option<Space> {
-        let of_state = || Space::of(command, Some(&*self.node.replica().state.try_read()?));
+        let of_state = || Space::of(command, Some(&*self.node.state.try_read()?));
         Space::of(command, None::<&State>).or_else(of_state)
     }
 
@@ -111,7 +109,7 @@ impl Writes {
         mut command: Body,
         space: Space,
     ) -> Result<Admitted, Error> {
-        let level = self.node.peers().version().cluster_version().level;
+        let level = self.node.level();
         // Refuse what a member of an earlier release could not apply.
         if properties(&command).level > level || (client.has_request_id() && level < V0_4) {
             return Err(Error::NotCapable);
@@ -144,7 +142,7 @@ impl Writes {
         let reservation = self.reserve_fixed(command, space);
         if space.is_open_ended {
             let memory_bytes = self.memory.room_bytes() / Space::DATA_COPIES;
-            let room_bytes = memory_bytes.min(self.node.replica().disk_room_bytes());
+            let room_bytes = memory_bytes.min(self.node.disk.room_bytes());
             // If the member is out of space, still admit short scripts, so that clients can release their locks. Such
             // scripts may not add data.
             let is_short = space.is_only_open_ended && space.stored_bytes <= SHORT_SCRIPTS_BYTES;
@@ -177,7 +175,7 @@ impl Writes {
     fn reserve_fixed(&self, command: &Body, space: Space) -> Result<Reservation, Error> {
         let disk = match space.stored_bytes {
             0 => None,
-            bytes => Some(self.node.replica().reserve_disk(bytes).ok_or(RequestError::NoSpace)?),
+            bytes => Some(self.node.disk.reserve(bytes).ok_or(RequestError::NoSpace)?),
         };
         let memory = self.reserve_memory(command, space)?;
         Ok(Reservation { _disk: disk, _memory: memory })

@@ -50,7 +50,7 @@ impl Limiter {
     pub(crate) fn sample(&self, node: &Node, memory: &ProcessMemory) {
         memory.measure();
         let mut inner = self.0.lock();
-        if let Some(state) = node.replica().state.try_read() {
+        if let Some(state) = node.state.try_read() {
             inner.update(&state);
             inner.usage = state.share_usage(&inner.limits).into();
         }
@@ -59,26 +59,22 @@ impl Limiter {
         let with_history = memory.data_bytes_max(data_bytes + history_bytes);
         inner.samples.truncate(SAMPLES - 1);
         inner.samples.push_front(with_history.saturating_sub(history_bytes).max(with_history / 4));
-        inner.capacity = node.exchange_capacity(Capacity {
+        inner.capacity = node.health.exchange_capacity(Capacity {
             // The best recent sample counts; see `SAMPLES`.
             data_bytes: inner.samples.iter().copied().max().unwrap_or(0),
             memory_bytes: memory.free_bytes().saturating_add(data_bytes),
             // The leader's own disk is checked for each entry, so an outdated sample must not count.
-            disk_bytes: if node.is_leader() {
-                u64::MAX
-            } else {
-                node.replica().disk.usable_bytes()
-            },
+            disk_bytes: if node.is_leader() { u64::MAX } else { node.disk.account.usable_bytes() },
         });
     }
 
     /// The current limits, with all usable disk space. On a follower, they follow from its own capacity.
     pub(crate) fn current(&self, node: &Node) -> Limits {
         let mut inner = self.0.lock();
-        if let Some(state) = node.replica().state.try_read() {
+        if let Some(state) = node.state.try_read() {
             inner.update(&state);
         }
-        let disk_bytes = inner.capacity.disk_bytes.min(node.replica().disk.usable_bytes());
+        let disk_bytes = inner.capacity.disk_bytes.min(node.disk.account.usable_bytes());
         Limits { disk_bytes, ..inner.limits }
     }
 
@@ -91,12 +87,12 @@ impl Limiter {
         is_expensive: bool,
     ) -> Limits {
         let limits = self.current(node);
-        let replica = node.replica();
         // The entries that are in the log but not applied will need disk space first.
-        let ahead = replica.log.last_index().unwrap_or(0).saturating_sub(node.applied_index());
+        let ahead = node.log.last_index().unwrap_or(0).saturating_sub(node.applied_index());
         let commands = proposal.groups.iter().map(|group| group.commands.len()).sum();
         let reserved_bytes = Cost::contained_disk_bytes(commands, bytes);
-        let room = replica.disk.entry_room(limits.disk_bytes, ahead, is_expensive, reserved_bytes);
+        let room =
+            node.disk.account.entry_room(limits.disk_bytes, ahead, is_expensive, reserved_bytes);
         Limits {
             scratch_bytes: SCRATCH_BYTES_MIN,
             disk_bytes: room.bytes,
@@ -107,7 +103,7 @@ impl Limiter {
 
     /// The free memory of the voter that has the least.
     pub(crate) fn voters_free_bytes(&self, node: &Node) -> u64 {
-        let memory_bytes = node.voters_capacity().memory_bytes;
+        let memory_bytes = node.health.voters_capacity().memory_bytes;
         memory_bytes.saturating_sub(self.0.lock().data_bytes)
     }
 

@@ -106,7 +106,7 @@ impl Writes {
         loop {
             tokio::time::sleep(TIMEOUT_POLL).await;
             let now = clock::now();
-            if self.node.replica().state.is_held_up() {
+            if self.node.state.is_held_up() {
                 busy_at = Some(now);
             }
             // Keep waiting for outcomes while the state is busy, and for a short time afterwards. A script may run for

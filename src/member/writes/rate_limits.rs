@@ -28,7 +28,7 @@ impl Writes {
     /// Loads changes of the replicated limits into the rate limiter. Called several times per second.
     pub(super) fn update_rate_limits(&self) {
         // Skip the update if the state is locked. The next call follows soon.
-        if let Some(state) = self.node.replica().state.try_read() {
+        if let Some(state) = self.node.state.try_read() {
             self.rate_limiter.update(state.rate_limits(), clock::now());
         }
     }

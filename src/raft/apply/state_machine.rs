@@ -3,7 +3,7 @@
 //! **Invariants:**
 //! - An entry is applied only after it is durable on this member's disk, so the state is never ahead of the log.
 //! - Applying waits for this member's disk and for reads in progress, but never for clients, watchers or other members.
-//! - The raft thread continues while an entry takes long to apply; see [`state_lock`](super::state_lock).
+//! - The raft thread continues while an entry takes long to apply; see [`StateLock`](crate::raft::StateLock).
 //! - The raft thread never reads from the storage. Another thread loads the values that an entry needs, or applies the
 //!   entry.
 
@@ -19,15 +19,15 @@ use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend};
 use parking_lot::RwLockWriteGuard;
 
+use super::announce;
+use super::crashing_entry::{self, EntryStatus};
 use crate::config::SkipEntry;
 use crate::pb::quorate::command::{Command, Group, Proposal, RaiseLevel};
+use crate::raft::codec::offload;
 use crate::raft::codec::{log_id_of, position};
-use crate::raft::membership::announce;
 use crate::raft::options::StartError;
-use crate::raft::recovery::crashing_entry::{self, EntryStatus};
-use crate::raft::recovery::replay_marker::{Crash, Markers};
+use crate::raft::replica::replay_marker::{Crash, Markers};
 use crate::raft::replica::{Replica, to_io_error};
-use crate::raft::replication::offload;
 use crate::raft::snapshot::{self, Snapshot, SnapshotData};
 use crate::raft::types::{LogId, SnapshotMeta, StoredMembership, TypeConfig};
 use crate::raft::{EntryUsage, GroupId, codec, proposal};
@@ -254,7 +254,7 @@ fn apply_commands(
     let state_ms = state.time_unix_ms();
     let cluster_version = state.cluster_version();
     let auth_revision = state.auth().active_revision();
-    replica.disk.state.set_tombstone_bytes(state.leased_tombstone_bytes());
+    replica.disk.account.state.set_tombstone_bytes(state.leased_tombstone_bytes());
     replica.state.applied(&state);
     drop(state);
     replica.set_auth_revision(auth_revision);

@@ -21,10 +21,10 @@ use futures_util::stream::FuturesUnordered;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::raft::{TransferLeaderRequest, VoteRequest};
 
+use super::Elections;
 use crate::level::V0_5;
 use crate::pb::quorate::peer::AwaitAppliedRequest;
 use crate::pb::quorate::peer::peer_client::PeerClient;
-use crate::raft::node::Node;
 use crate::raft::peers::wire;
 use crate::raft::types::{TypeConfig, Vote};
 
@@ -35,12 +35,12 @@ const PROBE_PAUSE: Duration = Duration::from_millis(10);
 /// How often a follower asks the others, which may notice the crash a little later.
 const ATTEMPTS: u32 = 3;
 
-impl Node {
+impl Elections {
     /// Looks for a crash of the leader whenever its connections break.
     pub(crate) async fn fail_over(self: Arc<Self>) {
         loop {
-            self.leader_contact.wait_broken().await;
-            let Some(vote) = self.replica.log.saved_vote() else { continue };
+            self.view.contact.wait_broken().await;
+            let Some(vote) = self.engine.replica.log.saved_vote() else { continue };
             for _ in 0..ATTEMPTS {
                 if !self.may_succeed(vote) || !self.suspects(vote).await {
                     break;
@@ -52,79 +52,82 @@ impl Node {
                 {
                     let leader = format!("{:x}", vote.leader_id.node_id);
                     tracing::info!(leader, "a majority cannot connect to the leader; campaigning");
-                    let request = TransferLeaderRequest::new(vote, self.member_id(), None);
+                    let request = TransferLeaderRequest::new(vote, self.engine.member_id, None);
                     // After a failure, the election timeout applies.
-                    drop(self.raft.handle_transfer_leader(request).await);
+                    drop(self.engine.raft.handle_transfer_leader(request).await);
                     break;
                 }
-                tokio::time::sleep(self.options.heartbeat_interval / 2).await;
+                tokio::time::sleep(self.engine.options.heartbeat_interval / 2).await;
             }
         }
     }
 
     /// Finds out whether the leader accepts connections, whenever a call to it has failed.
     pub(crate) async fn check_access_to_leader(self: Arc<Self>) {
-        let timeout = self.election_timeout();
+        let timeout = self.engine.election_timeout();
         loop {
             tokio::time::sleep(timeout).await;
             let mut is_locked_out = false;
             if let Some(leader) =
-                self.leader().filter(|leader| self.peers().has_failed_call(*leader))
-                && let Ok(urls) = self.peers().urls(leader)
+                self.view.leader().filter(|leader| self.engine.peers.has_failed_call(*leader))
+                && let Ok(urls) = self.engine.peers.urls(leader)
             {
                 let refusals = (0..urls.len()).map(|url| self.is_refused(leader, url, 2 * timeout));
-                is_locked_out =
-                    !join_all(refusals).await.contains(&false) && self.leader() == Some(leader);
+                is_locked_out = !join_all(refusals).await.contains(&false)
+                    && self.view.leader() == Some(leader);
             }
-            self.peers().health().set_locked_out(is_locked_out);
+            self.engine.peers.health().set_locked_out(is_locked_out);
         }
     }
 
     /// Answers the pre-vote of a member that suspects the leader.
     pub(crate) async fn shares_suspicion(&self, request: &VoteRequest<TypeConfig>) -> bool {
-        let log = &self.replica.log;
+        let log = &self.engine.replica.log;
         let Some(vote) = log.saved_vote() else { return false };
         request.last_log_id >= log.last_log_id() && self.suspects(vote).await
     }
 
     /// Whether this member still follows the leader with `vote`, and has no stream from it.
     fn is_disconnected(&self, vote: Vote) -> bool {
-        let (leader, log) = (vote.leader_id.node_id, &self.replica.log);
+        let (leader, log) = (vote.leader_id.node_id, &self.engine.replica.log);
         vote.committed
-            && leader != self.member_id()
+            && leader != self.engine.member_id
             && log.saved_vote() == Some(vote)
             && !log.flush_times().holds_up_raft()
-            && !self.leader_contact.is_connected(leader)
+            && !self.view.contact.is_connected(leader)
     }
 
     /// Whether this member may campaign to succeed the leader with `vote`.
     fn may_succeed(&self, vote: Vote) -> bool {
-        let leadership = self.leadership();
-        self.peers().version().cluster_version().level >= V0_5
+        let leadership = self.view.leadership();
+        self.engine.peers.level() >= V0_5
             && !(leadership.is_learner || leadership.is_joining)
-            && self.raft.runtime_config().is_elect_enabled()
+            && self.engine.raft.runtime_config().is_elect_enabled()
             && self.campaigns.may_begin()
             && self.is_disconnected(vote)
     }
 
     /// How long this member leaves to the voters with higher ids, so that they do not all campaign at once.
     fn turn(&self, vote: Vote) -> Duration {
-        let voters =
-            self.members().into_iter().filter(|it| it.is_voter && it.id != vote.leader_id.node_id);
-        let earlier = voters.filter(|it| it.id > self.member_id()).count() as u32;
-        self.options.heartbeat_interval / 4 * earlier
+        let voters = self
+            .engine
+            .members()
+            .into_iter()
+            .filter(|it| it.is_voter && it.id != vote.leader_id.node_id);
+        let earlier = voters.filter(|it| it.id > self.engine.member_id).count() as u32;
+        self.engine.options.heartbeat_interval / 4 * earlier
     }
 
     /// Whether the leader with `vote` has no stream to this member, and new connections fail at all of its URLs.
     async fn suspects(&self, vote: Vote) -> bool {
         let leader = vote.leader_id.node_id;
-        let Ok(urls) = self.peers().urls(leader) else { return false };
+        let Ok(urls) = self.engine.peers.urls(leader) else { return false };
         for probe in 0..PROBES {
             if probe > 0 {
                 tokio::time::sleep(PROBE_PAUSE).await;
             }
             let refusals = (0..urls.len())
-                .map(|url| self.is_refused(leader, url, self.election_timeout() / 4));
+                .map(|url| self.is_refused(leader, url, self.engine.election_timeout() / 4));
             if !self.is_disconnected(vote) || join_all(refusals).await.contains(&false) {
                 return false;
             }
@@ -135,26 +138,27 @@ impl Node {
     /// Whether a call on a new connection to the `url`th URL of `leader` fails within `timeout`. Silence proves
     /// nothing.
     async fn is_refused(&self, leader: u64, url: usize, timeout: Duration) -> bool {
-        let Ok(channel) = self.peers().connect(leader, url) else { return false };
-        let request = self.peers().request(leader, AwaitAppliedRequest { index: 0 });
+        let Ok(channel) = self.engine.peers.connect(leader, url) else { return false };
+        let request = self.engine.peers.request(leader, AwaitAppliedRequest { index: 0 });
         let call = async { PeerClient::new(channel).await_applied(request).await };
         matches!(tokio::time::timeout(timeout, call).await, Ok(Err(_)))
     }
 
     /// Whether a majority, including this member, suspects the leader with `vote` and would vote for this member.
     async fn majority_suspects(&self, vote: Vote) -> bool {
-        let me = self.member_id();
-        let membership = Arc::clone(&self.raft.server_metrics().borrow_watched().membership_config);
+        let me = self.engine.member_id;
+        let membership =
+            Arc::clone(&self.engine.raft.server_metrics().borrow_watched().membership_config);
         let mut request = VoteRequest::<TypeConfig>::new(
             Vote::new(vote.leader_id.term + 1, me),
-            self.replica.log.last_log_id(),
+            self.engine.replica.log.last_log_id(),
         );
         request.leadership_transfer_from = Some(vote);
         let message = wire::vote_request_to_pb(&request);
         let ask = |id| async move {
-            let mut call = self.peers().request(id, message);
-            call.set_timeout(self.election_timeout() / 2);
-            let mut client = PeerClient::new(self.peers().vote_channel(id).ok()?);
+            let mut call = self.engine.peers.request(id, message);
+            call.set_timeout(self.engine.election_timeout() / 2);
+            let mut client = PeerClient::new(self.engine.peers.vote_channel(id).ok()?);
             client.pre_vote(call).await.ok()?.into_inner().granted.then_some(id)
         };
         let others = membership.voter_ids().filter(|id| ![me, vote.leader_id.node_id].contains(id));

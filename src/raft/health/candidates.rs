@@ -17,8 +17,15 @@ pub(crate) struct Candidates {
     stable_min: Duration,
     /// Since when each candidate has qualified, by member id.
     since: BTreeMap<u64, Instant>,
-    /// When this member last began a transfer, and how long the candidate had to qualify before that transfer.
-    last_transfer: Option<(Instant, Duration)>,
+    last_transfer: Option<Transfer>,
+}
+
+/// A transfer that this member has begun.
+#[derive(Debug, Clone, Copy)]
+struct Transfer {
+    at: Instant,
+    /// How long the candidate had to qualify.
+    required: Duration,
 }
 
 impl Candidates {
@@ -26,12 +33,17 @@ impl Candidates {
         Candidates { stable_min, since: BTreeMap::new(), last_transfer: None }
     }
 
+    /// Records that no member qualifies.
+    pub(super) fn clear(&mut self) {
+        self.since.clear();
+    }
+
     /// Records which members qualify `now`. Returns the member to transfer leadership to, if any.
     pub(crate) fn choose(&mut self, ready: &[u64], now: Instant) -> Option<u64> {
         let since = |id: &u64| (*id, self.since.get(id).copied().unwrap_or(now));
         self.since = ready.iter().map(since).collect();
         let required = match self.last_transfer {
-            Some((at, required)) if now < at + BACKOFF_RESET => (2 * required).min(STABLE_MAX),
+            Some(last) if now < last.at + BACKOFF_RESET => (2 * last.required).min(STABLE_MAX),
             _ => self.stable_min,
         };
         let (&id, &since) = self.since.iter().min_by_key(|(_, since)| **since)?;
@@ -39,7 +51,7 @@ impl Candidates {
             return None;
         }
         self.since.clear();
-        self.last_transfer = Some((now, required));
+        self.last_transfer = Some(Transfer { at: now, required });
         Some(id)
     }
 }

@@ -33,13 +33,13 @@ use std::time::{Duration, Instant};
 use futures_util::future::join_all;
 use tonic::Status;
 
+use super::Membership;
 use crate::clock;
 use crate::level::Level;
 use crate::limits;
 use crate::pb::quorate::peer::Standing;
 use crate::raft::log::LogStore;
-use crate::raft::membership::bootstrap_plan::{BaseSnapshot, BootstrapPlan, BootstrapStatus};
-use crate::raft::node::Node;
+use crate::raft::peers::bootstrap_plan::{BaseSnapshot, BootstrapPlan, BootstrapStatus};
 use crate::raft::peers::{Peers, failure_reason};
 
 /// The time, in election timeouts, for which blank members wait for a member that does not respond. After that, they
@@ -348,16 +348,16 @@ pub(in crate::raft) fn is_blank(log: &LogStore) -> bool {
     log.last_log_id().is_none_or(|last| last.leader_id.term == 0)
 }
 
-impl Node {
+impl Membership {
     /// What this member knows about `asker`, which has no data.
     pub(in crate::raft) async fn standing_of(&self, asker: u64) -> Standing {
-        if is_blank(&self.replica().log) {
+        if is_blank(&self.engine.replica.log) {
             return Standing::Blank;
         }
         if self.has_run(asker).await {
             return Standing::Known;
         }
-        if !self.is_up_to_date(limits::JOIN_REQUEST_TIMEOUT / 4 * 3).await {
+        if !self.read_index.is_up_to_date(limits::JOIN_REQUEST_TIMEOUT / 4 * 3).await {
             return Standing::Unsure;
         }
         if self.has_run(asker).await { Standing::Known } else { Standing::New }
@@ -365,23 +365,15 @@ impl Node {
 
     /// The base snapshot with which the cluster started; `None` if it started without data.
     pub(in crate::raft) async fn initial_base(&self) -> Option<BaseSnapshot> {
-        let state = self.replica().state.read_async().await;
+        let state = self.engine.replica.state.read_async().await;
         state.is_imported().then(|| BaseSnapshot::adopted(state.cluster_version().incarnation))
-    }
-
-    /// Waits up to `timeout` for this member to apply everything that was committed before the call. Returns whether it
-    /// has caught up.
-    pub(in crate::raft) async fn is_up_to_date(&self, timeout: Duration) -> bool {
-        let Some(index) = self.read_index(timeout / 2).await else { return false };
-        let mut applied = self.replica().applied();
-        let caught_up = applied.wait_for(|applied| *applied >= index);
-        matches!(tokio::time::timeout(timeout / 2, caught_up).await, Ok(Ok(_)))
     }
 
     /// Whether `member` has published its name, or has acknowledged entries to this leader.
     async fn has_run(&self, member: u64) -> bool {
-        let is_listed = self.replica().state.read_async().await.members().contains_key(&member);
-        is_listed || self.has_acknowledged(member)
+        let is_listed =
+            self.engine.replica.state.read_async().await.members().contains_key(&member);
+        is_listed || self.engine.has_acknowledged(member)
     }
 }
 

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use openraft::RaftMetrics;
 use openraft::async_runtime::watch::WatchReceiver;
-use openraft::{Instant as _, RaftMetrics};
 
-use crate::raft::health::Problem;
-use crate::raft::node::Node;
-use crate::raft::types::{LogId, TypeConfig};
+use super::Membership;
+use crate::raft::engine::last_acknowledged;
+use crate::raft::peers::health::Problem;
+use crate::raft::types::TypeConfig;
 
 /// The health of the cluster from the leader's point of view.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -31,14 +32,6 @@ pub struct MemberHealth {
     pub entries_behind: u64,
 }
 
-/// The last entry that `follower` has acknowledged to this leader.
-pub(in crate::raft) fn last_acknowledged(
-    metrics: &RaftMetrics<TypeConfig>,
-    follower: u64,
-) -> Option<LogId> {
-    metrics.replication.as_ref()?.get(&follower).copied().flatten()
-}
-
 /// How many `active` members may fail while each of the `voter_sets` keeps a majority.
 fn failures_tolerated(voter_sets: &[BTreeSet<u64>], active: &BTreeSet<u64>) -> usize {
     let spare = voter_sets.iter().map(|voters| {
@@ -48,37 +41,27 @@ fn failures_tolerated(voter_sets: &[BTreeSet<u64>], active: &BTreeSet<u64>) -> u
     spare.min().unwrap_or(0)
 }
 
-impl Node {
+impl Membership {
     /// The members on which this leader can count: they respond, and their logs do not hang.
     pub(in crate::raft) fn active_members(
         &self,
         metrics: &RaftMetrics<TypeConfig>,
     ) -> BTreeSet<u64> {
-        let mut members = self.responding_members(metrics);
-        members
-            .retain(|id| self.peers().health().report_of(*id).problem != Some(Problem::LogHangs));
-        members
-    }
-
-    /// The members that have responded to this leader within the last election timeout, and this member.
-    pub(in crate::raft) fn responding_members(
-        &self,
-        metrics: &RaftMetrics<TypeConfig>,
-    ) -> BTreeSet<u64> {
-        let answered = metrics.heartbeat.iter().flatten().filter(|(_, at)| {
-            at.as_deref().is_some_and(|at| at.elapsed() <= self.election_timeout())
+        let mut members = self.engine.responding_members(metrics);
+        members.retain(|id| {
+            self.engine.peers.health().report_of(*id).problem != Some(Problem::LogHangs)
         });
-        answered.map(|(id, _)| *id).chain([self.member_id()]).collect()
+        members
     }
 
     /// The health of the cluster; `None` if this member does not lead.
     pub fn fault_tolerance(&self) -> Option<FaultTolerance> {
-        if !self.is_leader() {
+        if !self.view.is_leader() {
             return None;
         }
-        let metrics = self.raft().metrics();
+        let metrics = self.engine.raft.metrics();
         let metrics = metrics.borrow_watched();
-        let own = self.member_id();
+        let own = self.engine.member_id;
         let active = self.active_members(&metrics);
         let last = metrics.last_log_index.unwrap_or(0);
         let last_entry_of = |id: u64| {

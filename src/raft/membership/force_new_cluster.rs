@@ -19,7 +19,7 @@ use openraft::vote::leader_id_adv::LeaderId;
 
 use crate::identity::MemberId;
 use crate::pb::quorate::peer::RejoinRequest;
-use crate::raft::codec::{self, Membership};
+use crate::raft::codec::{self, MembershipConfig};
 use crate::raft::log::LogStore;
 use crate::raft::membership::join::has_leader;
 use crate::raft::options::StartError;
@@ -186,7 +186,7 @@ pub async fn force_new_cluster(
     let term = voted.max(logged) + 1;
     let leader_id = LeaderId { term, node_id: member };
     let membership =
-        Membership::new(vec![BTreeSet::from([member])], BTreeMap::from([(member, node)]));
+        MembershipConfig::new(vec![BTreeSet::from([member])], BTreeMap::from([(member, node)]));
     let membership = membership.map_err(|error| failed(&error))?;
     let log_id = LogId::new(leader_id, last.map_or(0, |last| last.index + 1));
     let entry = Entry { log_id, payload: EntryPayload::Membership(membership) };

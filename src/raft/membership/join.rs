@@ -317,7 +317,7 @@ mod tests {
             )
         };
         let all: BTreeMap<u64, MemberNode> = nodes.iter().map(node).collect();
-        let membership = codec::Membership::new(vec![[1].into()], all).expect("it is valid");
+        let membership = codec::MembershipConfig::new(vec![[1].into()], all).expect("it is valid");
         let started = nodes.iter().take(started).map(|(id, ..)| *id).collect();
         Members { membership: StoredMembership::new(None, membership), started }
     }

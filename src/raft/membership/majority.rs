@@ -4,22 +4,22 @@ use std::sync::Arc;
 
 use openraft::async_runtime::watch::WatchReceiver;
 
-use crate::raft::node::Node;
+use super::Membership;
 
 /// An election usually completes within this many election timeouts. A longer time without a leader means that
 /// something is wrong.
 const ELECTION_TIMEOUTS: u32 = 2;
 
-impl Node {
+impl Membership {
     /// Logs whenever the majority is lost or recovered. Runs until the node stops.
     pub(in crate::raft) async fn report_majority(self: Arc<Self>) {
-        let mut has_leader = self.watch_has_leader();
+        let mut has_leader = self.view.watch_has_leader();
         // Wait for a leader first: a new cluster has no majority to lose.
         while has_leader.wait_for(|has_leader| *has_leader).await.is_ok() {
             if has_leader.wait_for(|has_leader| !has_leader).await.is_err() {
                 return;
             }
-            let election_time_max = self.election_timeout() * ELECTION_TIMEOUTS;
+            let election_time_max = self.engine.election_timeout() * ELECTION_TIMEOUTS;
             let elected = has_leader.wait_for(|has_leader| *has_leader);
             if tokio::time::timeout(election_time_max, elected).await.is_ok() {
                 continue;
@@ -35,10 +35,10 @@ impl Node {
 
     /// Returns the number of voters that this member can reach (including itself), and the total number of voters.
     fn reachable_voters(&self) -> (usize, usize) {
-        let metrics = self.raft().server_metrics();
+        let metrics = self.engine.raft.server_metrics();
         let voters: Vec<u64> = metrics.borrow_watched().membership_config.voter_ids().collect();
         let is_reachable =
-            |id: &&u64| **id == self.member_id() || !self.peers().is_unreachable(**id);
+            |id: &&u64| **id == self.engine.member_id || !self.engine.peers.is_unreachable(**id);
         (voters.iter().filter(is_reachable).count(), voters.len())
     }
 }

@@ -9,18 +9,18 @@ use std::sync::Arc;
 
 use futures_util::future::join_all;
 
-use crate::raft::node::Node;
+use super::Membership;
 
-impl Node {
+impl Membership {
     /// Calls all known members eight times per election timeout while there is no leader.
     pub(in crate::raft) async fn detect_removal(self: Arc<Self>) {
-        let election_timeout = self.election_timeout();
+        let election_timeout = self.engine.election_timeout();
         loop {
             tokio::time::sleep(election_timeout / 8).await;
-            if self.is_leader() || self.leader_contact().is_recent(election_timeout / 4) {
+            if self.view.is_leader() || self.view.contact.is_recent(election_timeout / 4) {
                 continue;
             }
-            let peers = self.peers();
+            let peers = &self.engine.peers;
             let others = peers.others();
             let asked =
                 others.iter().map(|other| peers.standing(*other, None, election_timeout / 4));

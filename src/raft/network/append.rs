@@ -177,7 +177,7 @@ where
         let (mut input, peers, in_flight, window) = state?;
         // Forget the permits here; the acknowledgement returns them.
         window.messages.acquire().await.ok()?.forget();
-        let has_checksums = peers.version().cluster_version().level >= level::V0_2;
+        let has_checksums = peers.level() >= level::V0_2;
         let request = wire::append_request_to_pb(input.next().await?, has_checksums);
         // Computes the length without encoding.
         let bytes = request.encoded_len();
@@ -267,7 +267,7 @@ impl AppendResponses<'_> {
                     let NetworkClient { peers, target, .. } = &*self.client;
                     peers.log_problem(*target, "a member refuses to append", status.message());
                     if status.code() == tonic::Code::FailedPrecondition {
-                        // The follower has committed a conflicting entry; see `Node::reject_conflicting_history`.
+                        // The follower has committed a conflicting entry; see `Follower::reject_conflicting_history`.
                         peers.stale_disk().report_conflict(*target);
                     }
                     return Some(Err(Unreachable::new(&status).into()));

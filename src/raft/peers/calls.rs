@@ -6,8 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tonic::Code;
 
-use super::super::WriteError;
-use super::super::membership::bootstrap_plan::{BaseSnapshot, BootstrapPlan};
+use super::bootstrap_plan::{BaseSnapshot, BootstrapPlan};
 use super::channel::LastCall;
 use super::{NOT_APPENDED, Peers, unavailable, wire};
 use crate::config::SkipEntry;
@@ -22,7 +21,8 @@ use crate::pb::quorate::peer::{
     RejoinReply, RejoinRequest, SnapshotFrame, Standing, StandingRequest, Subscriptions,
     SubscriptionsRequest,
 };
-use crate::raft::replication::lost_writes::LeaderTerm;
+use crate::raft::WriteError;
+use crate::raft::types::LeaderTerm;
 use crate::storage::sled::KeptFiles;
 
 impl Peers {

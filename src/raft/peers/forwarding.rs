@@ -22,7 +22,7 @@ use crate::level::V0_3;
 use crate::pb::quorate::peer::peer_client::PeerClient;
 use crate::pb::quorate::peer::{ForwardOutcome, ForwardReply, ForwardRequest};
 use crate::raft::WriteError;
-use crate::raft::replication::lost_writes::LeaderTerm;
+use crate::raft::types::LeaderTerm;
 use crate::{clock, limits, tasks};
 
 /// A stream is opened if two groups follow each other within this time.

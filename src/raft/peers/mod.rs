@@ -12,7 +12,9 @@
 //! - `wire`: converts openraft's messages and validates incoming ones. `confirmations`: the streams for read rounds.
 //! - `version`: feature levels and the cluster incarnation. `removed_members`: refuses removed members. `stale_disk`:
 //!   detects a restored disk. `reachability`: which members cannot be reached. `distance`: how far away they are.
+//! - `health/`: the health reports of members. `bootstrap_plan`: what they report about the start of the cluster.
 
+pub(super) mod bootstrap_plan;
 mod calls;
 mod channel;
 mod coalesce;
@@ -20,6 +22,7 @@ mod confirmations;
 mod connection;
 mod distance;
 mod forwarding;
+pub(super) mod health;
 mod metered_service;
 mod page;
 mod reachability;
@@ -40,7 +43,6 @@ use crate::clock;
 use crate::identity::Identity;
 use crate::level::Level;
 use crate::metrics::{Metrics, PeerMetrics};
-use crate::raft::health::exchange::HealthExchange;
 use crate::raft::types::MemberRole;
 
 use channel::LastCall;
@@ -53,6 +55,7 @@ pub use connection::{
 };
 use distance::Distances;
 pub(crate) use forwarding::Forwarder;
+use health::HealthExchange;
 pub use metered_service::MeteredService;
 use reachability::Reachability;
 pub use removed_members::RemovedMembers;
@@ -166,6 +169,11 @@ impl Peers {
     /// The feature levels of all members, and the cluster version that this member reports.
     pub fn version(&self) -> &PeerVersion {
         &self.version
+    }
+
+    /// The feature level that is in effect.
+    pub fn level(&self) -> Level {
+        self.version().cluster_version().level
     }
 
     /// What the members have told each other about their health.

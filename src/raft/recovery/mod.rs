@@ -2,15 +2,39 @@
 //!
 //! - `rejoin`: a restarted member finds out which entries it must have before it may vote
 //! - `regression`: the leader finds out that a running follower has lost entries
-//! - `applied_marker`: records which entries a member has ever applied
-//! - `replay_marker`: records in which command a member has crashed
-//! - `crashing_entry`: the members agree to skip that command, or to install the snapshot of a member that has applied
-//!   it
-//! - `past_entry`: serves that snapshot, and purges the entry
+//! - `past_entry`: serves a snapshot to members that crash in an entry, and purges that entry
 
-pub(super) mod applied_marker;
-pub(super) mod crashing_entry;
 mod past_entry;
 pub(super) mod regression;
 pub(super) mod rejoin;
-pub(super) mod replay_marker;
+
+use std::sync::Arc;
+
+use super::election::leadership::LeaderView;
+use super::engine::Engine;
+use super::log::PurgePoint;
+use super::replication::early_commit::Announcer;
+
+/// The part of a node that helps members which have lost entries, or cannot apply one.
+pub struct Recovery {
+    engine: Arc<Engine>,
+    view: Arc<LeaderView>,
+    announcer: Arc<Announcer>,
+    purge_point: Arc<PurgePoint>,
+}
+
+impl Recovery {
+    pub(super) fn new(
+        engine: &Arc<Engine>,
+        view: &Arc<LeaderView>,
+        announcer: &Arc<Announcer>,
+        purge_point: &Arc<PurgePoint>,
+    ) -> Arc<Recovery> {
+        Arc::new(Recovery {
+            engine: Arc::clone(engine),
+            view: Arc::clone(view),
+            announcer: Arc::clone(announcer),
+            purge_point: Arc::clone(purge_point),
+        })
+    }
+}

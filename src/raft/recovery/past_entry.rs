@@ -7,13 +7,13 @@ use futures_util::Stream;
 use openraft::vote::leader_id_adv::LeaderId;
 use tonic::Status;
 
+use super::Recovery;
 use crate::pb::quorate::peer::SnapshotFrame;
-use crate::raft::node::Node;
 use crate::raft::snapshot;
 use crate::raft::types::Vote;
 use crate::{limits, tasks};
 
-impl Node {
+impl Recovery {
     /// Streams a snapshot that includes entry `index` to the member `receiver`, which crashes when it applies that
     /// entry.
     pub(in crate::raft) async fn snapshot_past(
@@ -21,14 +21,14 @@ impl Node {
         index: u64,
         receiver: u64,
     ) -> Result<impl Stream<Item = SnapshotFrame> + use<>, Status> {
-        let current = snapshot::current(&self.replica).await;
+        let current = snapshot::current(&self.engine.replica).await;
         let current = current.and_then(|current| Some((current.meta.last_log_id?, current)));
         let Some((last, current)) = current.filter(|(last, _)| last.index >= index) else {
             return Err(Status::failed_precondition("this member has not applied the entry"));
         };
         // Put a dummy vote into the header, because the header has the same format as that of a leader's snapshot. The
         // receiver discards the vote.
-        let leader_id = LeaderId { term: last.leader_id.term + 1, node_id: self.member_id() };
+        let leader_id = LeaderId { term: last.leader_id.term + 1, node_id: self.engine.member_id };
         let sent =
             snapshot::send_snapshot(receiver, Vote { leader_id, committed: true }, current, None);
         let (frames, _) = sent.map_err(|error| Status::internal(error.to_string()))?;
@@ -39,12 +39,12 @@ impl Node {
     /// Purges the log up to the entry `index` once that entry is applied, even if other members still need the purged
     /// entries.
     pub(in crate::raft) async fn purge_crashing_entry(self: Arc<Self>, index: u64) {
-        if self.replica.applied().wait_for(|applied| *applied >= index).await.is_err() {
+        if self.engine.replica.applied().wait_for(|applied| *applied >= index).await.is_err() {
             return;
         }
-        while self.replica.log.purged_index() < Some(index) {
-            let trigger = self.raft.trigger();
-            let triggered = if self.replica.checkpointed_index() >= index {
+        while self.engine.replica.log.purged_index() < Some(index) {
+            let trigger = self.engine.raft.trigger();
+            let triggered = if self.engine.replica.checkpointed_index() >= index {
                 self.purge_point.raise(index);
                 trigger.snapshot().await.and(trigger.purge_log(index).await)
             } else {

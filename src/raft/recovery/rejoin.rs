@@ -19,25 +19,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use openraft::async_runtime::watch::WatchReceiver;
-use openraft::raft::{VoteRequest, VoteResponse};
 use openraft::storage::RaftLogStorage;
 use openraft::vote::leader_id_adv::LeaderId;
 use prost::Message;
-use tokio::sync::mpsc;
 use tonic::{Code, Status};
 
+use super::Recovery;
 use crate::clock;
-use crate::pb::quorate::peer as pb;
 use crate::pb::quorate::peer::{RejoinReply, RejoinRequest};
 use crate::raft::codec;
 use crate::raft::log::LogStore;
-use crate::raft::membership::fault_tolerance::last_acknowledged;
-use crate::raft::node::Node;
 use crate::raft::options::StartError;
 use crate::raft::peers::{Peers, remedy};
-use crate::raft::recovery::regression::Conflict;
-use crate::raft::types::{LogId, StoredMembership, TypeConfig, Vote};
+use crate::raft::types::{LogId, StoredMembership, Vote};
 use crate::state::State;
 
 /// The delay before a restarting member retries unanswered requests.
@@ -175,7 +169,7 @@ async fn save_replies(log: &LogStore, replies: &[RejoinReply]) -> io::Result<()>
     Ok(())
 }
 
-impl Node {
+impl Recovery {
     /// What this member knows about the restarting member `from`, whose log ends with `last`.
     ///
     /// # Errors
@@ -186,8 +180,8 @@ impl Node {
         from: u64,
         last: Option<LogId>,
     ) -> Result<RejoinReply, Status> {
-        let log = &self.replica().log;
-        let mut reply = rejoin_reply(log, self.member_id());
+        let log = &self.engine.replica.log;
+        let mut reply = rejoin_reply(log, self.engine.member_id);
         if reply != RejoinReply::default() {
             // The member may have committed an entry early, and lost it since. An entry that was truncated here was
             // not.
@@ -196,12 +190,12 @@ impl Node {
             reply.committed = committed.as_ref().map(codec::log_id_to_pb);
         }
         let term = log.saved_vote().map(|vote| vote.leader_id);
-        if self.is_leader() && log.committed().map(|committed| committed.leader_id) < term {
+        if self.view.is_leader() && log.committed().map(|committed| committed.leader_id) < term {
             let text = "this member has just become the leader";
             let known = reply.encode_to_vec();
             return Err(Status::with_details(Code::Unavailable, text, known.into()));
         }
-        let acknowledged = self.acknowledged_by(from);
+        let acknowledged = self.engine.acknowledged_by(from);
         if acknowledged > last {
             // `allow_shorter_log` applies only once: to the next conflict, that is, the next append that does not match
             // the follower's log. That is enough. The restarting member accepts no appends yet, so the first conflict
@@ -214,99 +208,17 @@ impl Node {
         Ok(reply)
     }
 
-    /// The last entry that `follower` has acknowledged to this leader.
-    pub(in crate::raft) fn acknowledged_by(&self, follower: u64) -> Option<LogId> {
-        last_acknowledged(&self.raft().metrics().borrow_watched(), follower)
-    }
-
-    /// Refuses a candidate that lacks entries which may be committed.
-    pub(in crate::raft) fn refuse_vote(
-        &self,
-        asked: &VoteRequest<TypeConfig>,
-    ) -> Option<VoteResponse<TypeConfig>> {
-        let log = &self.replica().log;
-        let min_log_id =
-            log.min_log_id().filter(|min_log_id| asked.last_log_id.as_ref() < Some(min_log_id))?;
-        let vote = log.saved_vote().unwrap_or_else(|| codec::vote_from_pb(pb::Vote::default()));
-        Some(VoteResponse::new(vote, Some(min_log_id), false))
-    }
-
-    /// Allows this member to campaign once its log reaches the minimum log id.
-    pub(in crate::raft) async fn enable_elections(self: Arc<Self>) {
-        let is_behind = self.lacks_min_log_id();
-        if is_behind && self.replica().log.is_sole_voter(self.member_id()) {
-            tracing::warn!(
-                "this member lacks entries that others have committed, and waits for them: was its disk \
-                 restored from an older copy?"
-            );
-        }
-        while self.lacks_min_log_id() {
-            tokio::time::sleep(REJOIN_RETRY).await;
-        }
-        if is_behind {
-            tracing::info!(
-                "this member has received all entries that were committed when it started"
-            );
-        }
-        if self.delays_campaign {
-            tokio::time::sleep(self.election_timeout() / 2).await;
-            self.campaign_if_sole_voter().await;
-        }
-        self.raft().runtime_config().elect(true);
-    }
-
-    /// Lets a sole voter campaign at once instead of after an election timeout, unless other members may have newer
-    /// data.
-    pub async fn skip_first_election_timeout(&self) {
-        if !self.delays_campaign && !self.lacks_min_log_id() {
-            self.campaign_if_sole_voter().await;
-        }
-    }
-
-    fn lacks_min_log_id(&self) -> bool {
-        let log = &self.replica().log;
-        log.min_log_id().is_some_and(|min_log_id| log.last_log_id() < Some(min_log_id))
-    }
-
     /// Exits the process once another member has proved that this disk is older than the cluster.
     pub(in crate::raft) async fn stop_on_stale_disk(self: Arc<Self>) {
-        let reason = self.peers().stale_disk().detected().await;
-        if let Err(error) = self.replica().log.mark_stale().await {
+        let reason = self.engine.peers.stale_disk().detected().await;
+        self.mark_log_stale().await;
+        self.engine.replica.observer.fatal(&reason);
+    }
+
+    /// Marks the log as older than the cluster, so that the member refuses to start with it again.
+    pub async fn mark_log_stale(&self) {
+        if let Err(error) = self.engine.replica.log.mark_stale().await {
             tracing::warn!(%error, "cannot mark the log as stale");
-        }
-        self.replica().observer.fatal(&reason);
-    }
-}
-
-impl Node {
-    /// Handles the conflicts that [`ConflictReporter`](super::regression::ConflictReporter) reports. Conflicts are
-    /// normal after an election. A conflict is a log regression only if the follower had acknowledged the missing
-    /// entry.
-    pub(in crate::raft) async fn handle_log_regressions(
-        self: Arc<Self>,
-        mut conflicts: mpsc::UnboundedReceiver<Conflict>,
-    ) {
-        while let Some(Conflict { follower, missing, seen }) = conflicts.recv().await {
-            if let Some(acknowledged) = self.acknowledged_by(follower)
-                && acknowledged.index >= missing.index
-            {
-                let text = format!(
-                    "it had acknowledged entry {}, but lacks entry {}: was its disk restored from an \
-                     older copy? The missing entries are sent again",
-                    acknowledged.index, missing.index
-                );
-                self.peers().log_problem(follower, "a member lost a part of its log", &text);
-                self.allow_shorter_log(follower).await;
-            }
-            seen.send(()).ok();
-        }
-    }
-
-    /// Allows openraft to search for the end of `follower`'s log again at the next conflict.
-    pub(in crate::raft) async fn allow_shorter_log(&self, follower: u64) {
-        let allowed = self.raft().trigger().allow_next_revert(&follower, true).await;
-        if !matches!(allowed, Ok(Ok(()))) {
-            tracing::debug!(member = format!("{follower:x}"), "this member does not lead any more");
         }
     }
 }

@@ -13,67 +13,95 @@ use super::deferred::defer;
 use super::early_commit::EarlyCommit;
 use crate::level::{V0_3, V0_5};
 use crate::pb::quorate::peer::{AppendRequest, AppendResponse};
-use crate::raft::health::Problem;
-use crate::raft::node::Node;
-use crate::raft::peers::{Peers, wire};
+use crate::raft::election::leadership::LeaderView;
+use crate::raft::engine::Engine;
+use crate::raft::health::HealthMonitor;
+use crate::raft::peers::health::Problem;
+use crate::raft::peers::wire;
 use crate::raft::types::{LogId, TypeConfig, Vote};
 use crate::tasks;
 
-/// Appends the `messages` of the leader `sender`, and returns the responses in the same order.
-pub(crate) fn serve(
-    node: &Arc<Node>,
-    peers: &Arc<Peers>,
-    sender: u64,
-    messages: Streaming<AppendRequest>,
-) -> BoxStream<'static, Result<AppendResponse, Status>> {
-    let refusal = Arc::<Mutex<Option<Status>>>::default();
-    let early_commit = Arc::<Mutex<EarlyCommit>>::default();
-    node.leader_contact().stream_opened(sender);
-    let appends = AppendRequests {
-        messages,
-        sender,
-        peers: Arc::clone(peers),
-        node: Arc::clone(node),
-        refusal: Arc::clone(&refusal),
-        early_commit: Arc::clone(&early_commit),
-        is_first: true,
-        is_complete: false,
-        has_committed: false,
-    };
-    let requests = stream::unfold(appends, |mut appends| async move {
-        let request = appends.next().await?;
-        Some((request, appends))
-    });
-    let follower = Arc::clone(node);
-    let answers = node.raft().stream_append(requests).inspect(move |answer| {
-        if let Ok(Ok(matched)) = answer {
-            early_commit.lock().flushed = *matched;
-            commit_early(&follower, &early_commit);
-        }
-    });
-    // Defer replies that report no progress. They usually acknowledge only a new commit index, and the leader does
-    // not wait for them. Below feature level 2, defer nothing, because earlier releases measure the round-trip time
-    // with these replies.
-    let mut last_matched = None;
-    let peers = Arc::clone(peers);
-    let answers = defer(answers, move |answer| match answer {
-        Ok(Ok(matched)) => {
-            last_matched.replace(*matched) == Some(*matched)
-                && peers.version().cluster_version().level >= V0_3
-        }
-        _ => false,
-    });
-    let responses = answers.map(|answer| match answer {
-        Ok(result) => Ok(wire::append_result_to_pb(&result)),
-        Err(fatal) => Err(Status::unavailable(fatal.to_string())),
-    });
-    // If this member refused a request, send the refusal after the responses to all earlier requests, so that the
-    // leader learns why the stream ends.
-    let end = stream::iter(std::iter::from_fn(move || refusal.lock().take().map(Err)));
-    responses.chain(end).boxed()
+/// The part of a node that accepts entries from a leader.
+pub(in crate::raft) struct Follower {
+    engine: Arc<Engine>,
+    view: Arc<LeaderView>,
+    health: Arc<HealthMonitor>,
 }
 
-impl Node {
+impl Follower {
+    pub(in crate::raft) fn new(
+        engine: &Arc<Engine>,
+        view: &Arc<LeaderView>,
+        health: &Arc<HealthMonitor>,
+    ) -> Arc<Follower> {
+        Arc::new(Follower {
+            engine: Arc::clone(engine),
+            view: Arc::clone(view),
+            health: Arc::clone(health),
+        })
+    }
+
+    /// Appends the `messages` of the leader `sender`, and returns the responses in the same order.
+    pub(in crate::raft) fn serve(
+        self: &Arc<Self>,
+        sender: u64,
+        messages: Streaming<AppendRequest>,
+    ) -> BoxStream<'static, Result<AppendResponse, Status>> {
+        let refusal = Arc::<Mutex<Option<Status>>>::default();
+        let early_commit = Arc::<Mutex<EarlyCommit>>::default();
+        self.view.contact.stream_opened(sender);
+        let appends = AppendRequests {
+            messages,
+            sender,
+            follower: Arc::clone(self),
+            refusal: Arc::clone(&refusal),
+            early_commit: Arc::clone(&early_commit),
+            is_first: true,
+            is_complete: false,
+            has_committed: false,
+        };
+        let requests = stream::unfold(appends, |mut appends| async move {
+            let request = appends.next().await?;
+            Some((request, appends))
+        });
+        let follower = Arc::clone(self);
+        let answers = self.engine.raft.stream_append(requests).inspect(move |answer| {
+            if let Ok(Ok(matched)) = answer {
+                early_commit.lock().flushed = *matched;
+                follower.commit_early(&early_commit);
+            }
+        });
+        // Defer replies that report no progress. They usually acknowledge only a new commit index, and the leader does
+        // not wait for them. Below feature level 2, defer nothing, because earlier releases measure the round-trip time
+        // with these replies.
+        let mut last_matched = None;
+        let peers = Arc::clone(&self.engine.peers);
+        let answers = defer(answers, move |answer| match answer {
+            Ok(Ok(matched)) => {
+                last_matched.replace(*matched) == Some(*matched) && peers.level() >= V0_3
+            }
+            _ => false,
+        });
+        let responses = answers.map(|answer| match answer {
+            Ok(result) => Ok(wire::append_result_to_pb(&result)),
+            Err(fatal) => Err(Status::unavailable(fatal.to_string())),
+        });
+        // If this member refused a request, send the refusal after the responses to all earlier requests, so that the
+        // leader learns why the stream ends.
+        let end = stream::iter(std::iter::from_fn(move || refusal.lock().take().map(Err)));
+        responses.chain(end).boxed()
+    }
+
+    /// Passes a new commit index to openraft, as if the leader had sent it.
+    fn commit_early(&self, early_commit: &Mutex<EarlyCommit>) {
+        let Some((vote, entry)) = early_commit.lock().take_committed() else { return };
+        let raft = self.engine.raft.clone();
+        tasks::spawn("early-commit", async move {
+            // If openraft refuses the request, the commit index arrives from the next leader.
+            drop(raft.append_entries(heartbeat(vote, Some(entry))).await);
+        });
+    }
+
     /// Refuses a leader whose log contradicts what is committed here.
     ///
     /// openraft assumes that the leader's entries up to the committed index match the local entries. That is false if
@@ -88,7 +116,7 @@ impl Node {
         leader: u64,
         request: &AppendEntriesRequest<TypeConfig>,
     ) -> Result<(), Status> {
-        let log = &self.replica().log;
+        let log = &self.engine.replica.log;
         if log.saved_vote().is_some_and(|vote| vote > request.vote) {
             // An outdated leader. openraft rejects it.
             return Ok(());
@@ -98,18 +126,8 @@ impl Node {
         else {
             return Ok(());
         };
-        Err(self.peers().refuse_history(leader, "log", conflict.index))
+        Err(self.engine.peers.refuse_history(leader, "log", conflict.index))
     }
-}
-
-/// Passes a new commit index to openraft, as if the leader had sent it.
-fn commit_early(node: &Node, early_commit: &Mutex<EarlyCommit>) {
-    let Some((vote, entry)) = early_commit.lock().take_committed() else { return };
-    let raft = node.raft().clone();
-    tasks::spawn("early-commit", async move {
-        // If openraft refuses the request, the commit index arrives from the next leader.
-        drop(raft.append_entries(heartbeat(vote, Some(entry))).await);
-    });
 }
 
 /// A request of the leader with `vote` that matches any log.
@@ -121,8 +139,7 @@ fn heartbeat(vote: Vote, leader_commit: Option<LogId>) -> AppendEntriesRequest<T
 struct AppendRequests {
     messages: Streaming<AppendRequest>,
     sender: u64,
-    peers: Arc<Peers>,
-    node: Arc<Node>,
+    follower: Arc<Follower>,
     /// Why this member ended the stream; `None` if the leader or the network did.
     refusal: Arc<Mutex<Option<Status>>>,
     early_commit: Arc<Mutex<EarlyCommit>>,
@@ -135,7 +152,7 @@ struct AppendRequests {
 
 impl Drop for AppendRequests {
     fn drop(&mut self) {
-        self.node.leader_contact().stream_ended(self.sender, !self.is_complete);
+        self.follower.view.contact.stream_ended(self.sender, !self.is_complete);
     }
 }
 
@@ -147,7 +164,7 @@ impl AppendRequests {
             && !self.is_first
         {
             self.early_commit.lock().announced = Some(wire::log_id_from_pb(entry).ok()?);
-            commit_early(&self.node, &self.early_commit);
+            self.follower.commit_early(&self.early_commit);
             message = self.receive().await?;
         }
         let mut request = match wire::append_request_from_pb(message, self.sender) {
@@ -157,11 +174,11 @@ impl AppendRequests {
                 return None;
             }
         };
-        if let Err(status) = self.node.reject_conflicting_history(self.sender, &request) {
+        if let Err(status) = self.follower.reject_conflicting_history(self.sender, &request) {
             *self.refusal.lock() = Some(status);
             return None;
         }
-        let log = &self.node.replica().log;
+        let log = &self.follower.engine.replica.log;
         self.has_committed = self.has_committed || log.is_committed_at_leader(&request);
         if self.has_committed {
             self.early_commit.lock().vote.get_or_insert(request.vote);
@@ -171,8 +188,8 @@ impl AppendRequests {
             // index. Without the cap, entries that are later appended up to that index would never be applied.
             request.leader_commit = request.leader_commit.min(log.committed());
         }
-        self.node.leader_contact().record();
-        self.peers.contacted_by(self.sender);
+        self.follower.view.contact.record();
+        self.follower.engine.peers.contacted_by(self.sender);
         if std::mem::take(&mut self.is_first) {
             self.begin(request.vote).await?;
         }
@@ -186,7 +203,7 @@ impl AppendRequests {
                 message
             }
             Err(status) => {
-                self.peers.metrics_of(self.sender).received_failures.inc();
+                self.follower.engine.peers.metrics_of(self.sender).received_failures.inc();
                 // Report only decoding errors to the leader. A network error can be recognized by its `source` or by a
                 // different status code.
                 let is_undecodable = [Code::Internal, Code::OutOfRange].contains(&status.code());
@@ -200,27 +217,38 @@ impl AppendRequests {
 
     /// Prepares for the first request, which comes from the leader with `vote`.
     async fn begin(&mut self, vote: Vote) -> Option<()> {
-        if self.node.replica().log.saved_vote() < Some(vote) {
+        if self.follower.engine.replica.log.saved_vote() < Some(vote) {
             // Accept the new leader before its entries. Otherwise openraft acknowledges no heartbeat until they are
             // flushed, which takes a slow disk longer than the election timeout.
-            return self.node.raft().append_entries(heartbeat(vote, None)).await.ok().map(drop);
+            return self
+                .follower
+                .engine
+                .raft
+                .append_entries(heartbeat(vote, None))
+                .await
+                .ok()
+                .map(drop);
         }
         // Requests of earlier streams may still be waiting for the disk. Stop reading until they are done. Otherwise a
         // leader that keeps reconnecting would exhaust this member's memory.
-        self.node.wait_queue_drained().await.ok()?;
+        self.follower.engine.wait_queue_drained().await.ok()?;
         // A leader before 0.5.0 reads no health reports. Withhold its heartbeats while the log hangs, or it would count
         // on this member when it changes the membership.
-        if self.peers.version().supported_by(self.sender) < Some(V0_5)
-            && self.node.health().has(Problem::LogHangs)
+        if self.follower.engine.peers.version().supported_by(self.sender) < Some(V0_5)
+            && self.follower.health.status().has(Problem::LogHangs)
         {
-            let log = &self.node.replica().log;
+            let log = &self.follower.engine.replica.log;
             log.wait_durable(log.last_index()?).await.ok()?;
         }
         Some(())
     }
 
     fn refuse(&self, why: &str) {
-        self.peers.log_problem(self.sender, "cannot decode an append request of a member", why);
+        self.follower.engine.peers.log_problem(
+            self.sender,
+            "cannot decode an append request of a member",
+            why,
+        );
         *self.refusal.lock() = Some(Status::invalid_argument(why));
     }
 }

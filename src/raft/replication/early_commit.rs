@@ -38,11 +38,11 @@ const WRITER_TIME: Duration = Duration::from_millis(100);
 pub(crate) struct Announcer {
     log: LogStore,
     peers: Arc<Peers>,
-    followers: Mutex<BTreeMap<u64, Follower>>,
+    followers: Mutex<BTreeMap<u64, Recipient>>,
 }
 
 #[derive(Default)]
-struct Follower {
+struct Recipient {
     writes_until: Option<Instant>,
     announced: Option<LogId>,
 }
@@ -55,7 +55,7 @@ impl Announcer {
     /// Records that `follower` has forwarded a write.
     pub(crate) fn forwarded(&self, follower: u64) {
         let distance = self.peers.distances().to(follower);
-        if !distance.is_zero() && self.peers.version().cluster_version().level >= V0_5 {
+        if !distance.is_zero() && self.peers.level() >= V0_5 {
             let until = clock::now() + distance + WRITER_TIME;
             self.followers.lock().entry(follower).or_default().writes_until = Some(until);
         }

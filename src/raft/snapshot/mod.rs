@@ -11,13 +11,9 @@
 //!
 //! - `send`: the leader's side
 //! - `receive`: the follower's side, up to a state that can be installed
-//! - `kept_files`: deletes the value files of a transfer that is not resumed
-//! - `space`: refuses snapshots that do not fit on the disk
 
-mod kept_files;
 mod receive;
 mod send;
-mod space;
 
 use std::io;
 use std::ops::Deref;
@@ -30,10 +26,8 @@ use super::replica::{Replica, to_io_error};
 use super::types::{SnapshotMeta, TypeConfig};
 use super::{Adopt, codec};
 use crate::state::{SnapshotReader, State};
-pub(crate) use kept_files::KeptFilesExpiry;
 pub(crate) use receive::receive_snapshot;
 pub(crate) use send::{is_resumable, send_snapshot};
-pub(crate) use space::SnapshotSpace;
 
 use crate::storage::Backend;
 use crate::storage::sled::FileBlock;

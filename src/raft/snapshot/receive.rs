@@ -15,9 +15,9 @@ use crate::pb::quorate::peer::snapshot_frame::Body;
 use crate::pb::quorate::peer::{
     SnapshotBlock, SnapshotFooter, SnapshotFrame, SnapshotHeader, SnapshotRecords,
 };
-use crate::raft::apply::backlog_limit::BacklogLimit;
 use crate::raft::peers::wire;
 use crate::raft::replica::Replica;
+use crate::raft::replica::backlog_limit::BacklogLimit;
 use crate::raft::types::{SnapshotMeta, Vote};
 use crate::raft::{Adopt, StagedFiles, StagedStore, StateDir, codec};
 use crate::state::{Options, SnapshotWriter, State};

@@ -367,7 +367,7 @@ impl<'w> Nemesis<'w> {
     fn release_recovered(&mut self) {
         let hosts = self.hosts;
         let is_whole = |(victim, last): &(usize, u64)| {
-            let applied = hosts[*victim].with(|it, _| it.node().replica().applied_index());
+            let applied = hosts[*victim].with(|it, _| it.node().applied_index());
             applied.is_some_and(|applied| applied >= *last)
         };
         for (victim, _) in self.recovering.extract_if(.., |it| is_whole(it)) {

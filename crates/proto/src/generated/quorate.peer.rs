@@ -605,7 +605,7 @@ pub struct SubscriptionCount {
     #[prost(uint64, tag = "3")]
     pub subscribers: u64,
 }
-/// What became of a log entry on a member. See src/raft/recovery/crashing_entry.rs.
+/// What became of a log entry on a member. See src/raft/apply/crashing_entry.rs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum EntryFate {

@@ -27,11 +27,11 @@ impl DynamoDbService {
 
     /// Recomputes and returns the limit for streams. `stream_bytes` is their current size.
     pub(super) fn update_stream_bytes_max(&self, stream_bytes: u64) -> u64 {
-        let replica = self.node.replica();
-        let for_disk = if replica.space_low() {
+        let disk = &self.node.disk;
+        let for_disk = if disk.is_low() {
             STREAM_BYTES_KEPT
         } else {
-            stream_bytes_for_disk(stream_bytes, replica.disk.state.free_bytes())
+            stream_bytes_for_disk(stream_bytes, disk.account.state.free_bytes())
         };
         let bytes_max = for_disk.min(self.local.options.stream_bytes_max);
         *self.local.stream_bytes_max.lock() = Some(bytes_max);
@@ -44,7 +44,7 @@ impl DynamoDbService {
 
     /// Whether the cluster's feature level allows commands with an envelope.
     pub(super) fn uses_envelopes(&self) -> bool {
-        self.node.peers().version().cluster_version().level >= V0_4
+        self.node.level() >= V0_4
     }
 
     /// The envelope for a command that is proposed now; `None` below feature level 3.

@@ -41,10 +41,10 @@ impl DynamoDbService {
         let unix_seconds = self.local.wall_clock.unix_ms() / 1000;
         let (is_due, has_expiry, must_trim, totals) = {
             // Skip this check if the state is locked. The next check follows soon.
-            let Some(state) = self.node.replica().state.try_read() else { return };
+            let Some(state) = self.node.state.try_read() else { return };
             let tables = state.dynamodb();
             (
-                next_command(tables, unix_seconds, self.node.clock_ms()).is_some(),
+                next_command(tables, unix_seconds, self.node.clocks.now_ms()).is_some(),
                 tables.next_expiry(unix_seconds).is_some(),
                 self.must_trim_streams(tables),
                 tables.totals(),
@@ -73,9 +73,9 @@ impl DynamoDbService {
         let unix_seconds = self.local.wall_clock.majority_unix_ms(&self.node).await / 1000;
         for _ in 0..STEPS_MAX {
             let command = {
-                let state = self.node.replica().state.read_async().await;
+                let state = self.node.state.read_async().await;
                 let tables = state.dynamodb();
-                let due = || next_command(tables, unix_seconds, self.node.clock_ms());
+                let due = || next_command(tables, unix_seconds, self.node.clocks.now_ms());
                 let due = self.node.is_leader().then(due).flatten();
                 // To trim streams, any command will do: every command with an envelope trims them.
                 due.or_else(|| self.must_trim_streams(tables).then(Command::work))

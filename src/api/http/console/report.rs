@@ -88,7 +88,7 @@ pub(super) async fn of(member: &Arc<Member>) -> Report {
     Report {
         release: release::QUORATE_VERSION,
         read_ms: latency.map(|latency| latency.as_secs_f64() * 1000.0),
-        is_disk_full: member.node().health().has(Problem::DiskFull),
+        is_disk_full: member.node().health.status().has(Problem::DiskFull),
         redis_bytes_max: if redis.bytes_max == u64::MAX { 0 } else { redis.bytes_max },
         redis_keys: redis.keys.iter().map(|(keys, _)| *keys).collect(),
         metrics: metrics.await.expect("a panic ends the process"),

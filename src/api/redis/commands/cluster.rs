@@ -153,9 +153,7 @@ impl Session {
                 }
                 Reply::Array(shard.replicas.iter().map(|it| Reply::text(shard.line(it))).collect())
             }
-            "shards" => {
-                self.shard().await?.shards(self.is_secure, member.node().replica().applied_index())
-            }
+            "shards" => self.shard().await?.shards(self.is_secure, member.node().applied_index()),
             "slots" => self.shard().await?.slots(),
             _ => {
                 let names = SUBCOMMANDS.iter().map(|(name, _)| name.to_uppercase());

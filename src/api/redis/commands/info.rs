@@ -200,7 +200,7 @@ impl Session {
 
     fn replication_info(&self) -> String {
         let others = self.api.service.replicas_in_sync();
-        let index = self.api.member.node().replica().applied_index();
+        let index = self.api.member.node().applied_index();
         // Clients can send writes to any member, so every member reports itself as master.
         format!("role:master\nconnected_slaves:{others}\nmaster_repl_offset:{index}\n")
     }

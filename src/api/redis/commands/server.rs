@@ -83,7 +83,7 @@ impl Session {
     }
 
     pub(crate) fn role(&self) -> Reply {
-        let index = self.api.member.node().replica().applied_index();
+        let index = self.api.member.node().applied_index();
         let index = Reply::Integer(index.cast_signed());
         Reply::Array(vec![Reply::text("master"), index, Reply::Array(Vec::new())])
     }

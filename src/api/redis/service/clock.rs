@@ -87,7 +87,7 @@ impl RedisClock {
 
     /// The time that this leader has omitted from the cluster clock and has not yet added to the keys' clock.
     pub(crate) fn missing_ms(&self, node: &Node) -> u64 {
-        let omitted_ms = node.replica().clock.omitted_ms(clock::now());
+        let omitted_ms = node.clocks.cluster().omitted_ms(clock::now());
         let missing_ms = omitted_ms.saturating_sub(self.omitted_ms.load(Relaxed));
         if missing_ms > 0 && node.is_leader() { missing_ms } else { 0 }
     }
@@ -96,7 +96,7 @@ impl RedisClock {
     pub(super) fn needs_poll(&self, node: &Node, proposal: &mut Proposal) -> bool {
         first_commands(proposal).is_some()
             && self.term.load(Relaxed) != node.leadership().term
-            && node.peers().version().cluster_version().level >= V0_3
+            && node.level() >= V0_3
     }
 
     /// Adds a clock update to the first Redis commands in `proposal`, unless the clocks are already set or the proposal
@@ -114,7 +114,7 @@ impl RedisClock {
         let term = node.leadership().term;
         let missing_ms = self.missing_ms(node);
         let update = ClockUpdate { term, omitted_ms: self.omitted_ms.load(Relaxed) + missing_ms };
-        if node.peers().version().cluster_version().level < V0_3 {
+        if node.level() < V0_3 {
             redis.ahead_ms = clock::unix_ms().saturating_sub(timestamp_ms);
             return Some(update);
         }
@@ -122,7 +122,7 @@ impl RedisClock {
         let is_first = self.term.load(Relaxed) != term;
         let suspended_ms = suspended_ms().saturating_sub(self.suspended_ms.load(Relaxed));
         redis.outage_ms_max = if is_first { u64::MAX } else { suspended_ms };
-        if node.peers().version().cluster_version().level >= V0_4 {
+        if node.level() >= V0_4 {
             redis.omitted_ms = u32::try_from(missing_ms).unwrap_or(u32::MAX);
         } else {
             redis.outage_ms_max = redis.outage_ms_max.saturating_add(missing_ms);
@@ -145,10 +145,10 @@ impl RedisClock {
     /// caller must call [`RedisClock::correct`].
     pub(super) fn is_due(&self, node: &Node) -> bool {
         let is_scheduled = self.checks.fetch_add(1, Relaxed).is_multiple_of(CHECKS_PER_POLL);
-        let is_able = node.is_leader() && node.peers().version().cluster_version().level >= V0_3;
+        let is_able = node.is_leader() && node.level() >= V0_3;
         // Skip the comparison if the state is locked. The next check follows soon.
         let differs = || {
-            let state = node.replica().state.try_read();
+            let state = node.state.try_read();
             state.is_some_and(|state| self.differs_from(unix_ms_in(&state, node)))
         };
         is_able && (is_scheduled || differs()) && !self.is_polling.swap(true, Relaxed)

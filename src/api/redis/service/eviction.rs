@@ -93,7 +93,7 @@ impl RedisService {
     /// Records reads that another member has reported.
     pub(crate) fn record_remote_reads(&self, read: &[u32]) {
         // Drop the report if the state is locked. At worst, the keys are evicted a little earlier.
-        let Some(state) = self.node.replica().state.try_read() else { return };
+        let Some(state) = self.node.state.try_read() else { return };
         let newest = state.redis(0, 0, 0).newest();
         drop(state);
         self.local.usage.record_remote_reads(read, newest);
@@ -103,7 +103,7 @@ impl RedisService {
         loop {
             let count = REDIS_EVICTION_BATCH * policy.samples;
             let (excess, candidates) = {
-                let state = self.node.replica().state.read_async().await;
+                let state = self.node.state.read_async().await;
                 let excess = excess_bytes(self.within_share(RedisTotals::of(&state)));
                 if excess == 0 || !self.node.is_leader() {
                     return;

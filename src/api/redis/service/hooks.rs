@@ -29,10 +29,10 @@ impl LogHooks for LocalRedisState {
     /// That way, concurrent commands cannot each use up `room_bytes`.
     fn limit_growth(&self, node: &Node, command: &mut Body, room_bytes: u64) -> bool {
         let Body::Redis(redis) = command else { return false };
-        if node.peers().version().cluster_version().level < V0_4 {
+        if node.level() < V0_4 {
             return false;
         }
-        let state = &node.replica().state;
+        let state = &node.state;
         let bytes =
             state.summarize(|summary| summary.models.redis.bytes, |state| state.redis_bytes().0);
         // If there is no room, set the limit to 0 instead of the current size. A limit that is taken from the current
@@ -50,7 +50,7 @@ impl LogHooks for LocalRedisState {
     }
 
     fn is_brief(&self, node: &Node, command: &Body) -> bool {
-        matches!(command, Body::Redis(redis) if self.brief.contains(redis, &node.replica().state))
+        matches!(command, Body::Redis(redis) if self.brief.contains(redis, &node.state))
     }
 
     fn audit(&self, command: &Body) -> Option<Describe> {

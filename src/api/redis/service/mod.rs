@@ -96,7 +96,7 @@ impl RedisService {
     /// Appends the metrics, if the API is enabled.
     pub(crate) fn render_metrics(&self, text: &mut String) {
         if self.counts().is_enabled.load(Relaxed) {
-            let totals = self.node.replica().state.summarize(|it| it.models.redis, RedisTotals::of);
+            let totals = self.node.state.summarize(|it| it.models.redis, RedisTotals::of);
             self.counts().render(self.within_share(totals), text);
         }
     }
@@ -113,12 +113,12 @@ impl RedisService {
 
     /// Whether the cluster has reached feature level 3, which client-side caching and the expiry of fields need.
     pub fn has_level_3(&self) -> bool {
-        self.node.peers().version().cluster_version().level >= V0_4
+        self.node.level() >= V0_4
     }
 
     /// Whether the cluster has reached feature level 4, at which entries carry limits.
     pub fn has_level_4(&self) -> bool {
-        self.node.peers().version().cluster_version().level >= V0_5
+        self.node.level() >= V0_5
     }
 
     /// The release of Redis that is reported to clients.
@@ -159,7 +159,7 @@ impl RedisService {
         client: &Client,
         mut commands: RedisCommands,
     ) -> Result<Option<Vec<Reply>>, Error> {
-        commands.is_transaction &= self.node.peers().version().cluster_version().level >= V0_3;
+        commands.is_transaction &= self.node.level() >= V0_3;
         let Some(mut all) = self.write_some(client, commands).await? else { return Ok(None) };
         while let Some(part) = all.deferred.pop_front() {
             let written = self.write_part(client, part).await?;
@@ -216,9 +216,8 @@ impl RedisService {
 
     /// Statistics of the Redis keys.
     pub fn stats(&self) -> RedisStats {
-        let totals = self.within_share(
-            self.node.replica().state.summarize(|known| known.models.redis, RedisTotals::of),
-        );
+        let totals = self
+            .within_share(self.node.state.summarize(|known| known.models.redis, RedisTotals::of));
         let peak_before = self.local.bytes_peak.fetch_max(totals.bytes, Relaxed);
         RedisStats {
             bytes: totals.bytes,
@@ -249,7 +248,7 @@ impl RedisService {
     pub async fn now_ms(&self) -> u64 {
         let state = self.member.reads.state().await;
         if self.has_time(&state) {
-            state.redis(0, self.node.clock_ms(), 0).unix_ms()
+            state.redis(0, self.node.clocks.now_ms(), 0).unix_ms()
         } else {
             self.local.wall_clock.unix_ms()
         }
@@ -259,7 +258,7 @@ impl RedisService {
     /// that the majority of wall clocks shows. Until then, the state only has the cluster clock, whose starting point
     /// came from the wall clock of a single leader.
     fn has_time(&self, state: &State) -> bool {
-        let level = self.node.peers().version().cluster_version().level;
+        let level = self.node.level();
         level < V0_3 || state.uses_model(ModelKind::Redis)
     }
 
@@ -313,7 +312,7 @@ impl RedisService {
 
     /// The index of the last applied entry. No write that this member has acknowledged has a higher index.
     ///
-    /// `Replica::applied_index` cannot be used for this, because it is updated only after clients have received the
+    /// `Node::applied_index` cannot be used for this, because it is updated only after clients have received the
     /// outcomes of an entry.
     pub async fn acknowledged_index(&self) -> u64 {
         self.member.reads.state().await.applied().map_or(0, |at| at.index)
@@ -331,7 +330,7 @@ impl RedisService {
         // `entries_behind` counts from the end of the log, which is at or after the committed index. So subtracting it
         // from the committed index gives a lower bound for a member's progress.
         let committed = self.node.committed_index();
-        let known = self.node.fault_tolerance().map_or(0, |fault_tolerance| {
+        let known = self.node.membership.fault_tolerance().map_or(0, |fault_tolerance| {
             let own = self.member.identity().member_id.0;
             let others = fault_tolerance.members.iter().filter(|it| it.id != own);
             others.filter(|it| committed.saturating_sub(it.entries_behind) >= index).count()

@@ -81,12 +81,12 @@ impl RedisService {
             return Vec::new();
         }
         // Below feature level 3, an entry cannot defer scripts, so each script gets an entry of its own.
-        let has_budget = self.node.peers().version().cluster_version().level >= V0_4;
+        let has_budget = self.node.level() >= V0_4;
         let script_micros = if has_budget { SCRIPT_MICROS } else { PART_MICROS };
         // While a long script is being applied, the state is locked and the sizes of the keys cannot be read. Each
         // command whose cost depends on those sizes then becomes a part of its own.
         let costs = fixed_costs(&commands, script_micros).unwrap_or_else(|| {
-            let state = self.node.replica().state.try_read_briefly();
+            let state = self.node.state.try_read_briefly();
             let cost = |command| cost_of(command, state.as_deref(), script_micros);
             commands.iter().map(|command| cost(command).unwrap_or(PART_MICROS)).collect()
         });

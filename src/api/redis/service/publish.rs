@@ -83,7 +83,7 @@ impl RedisService {
         if request.has_missed {
             self.local.pubsub.disconnect_subscribers();
         }
-        let mut applied = self.node.replica().applied();
+        let mut applied = self.node.watch_applied();
         let reached = applied.wait_for(|at| *at >= request.applied);
         // After the timeout, deliver the message anyway.
         drop(tokio::time::timeout(limits::REDIS_PUBLISH_TIMEOUT / 2, reached).await);

@@ -127,8 +127,8 @@ impl RedisService {
         let permit = LONG_READS.with(Arc::clone).acquire_owned().await;
         // First let all entries that were waiting for the previous read be applied. If entries and long reads
         // alternated, a follower would fall further and further behind.
-        self.node.wait_backlog_applied().await;
-        self.node.replica().state.wait_readable().await;
+        self.node.health.wait_backlog_applied().await;
+        self.node.state.wait_readable().await;
         let (service, client, commands) = (Arc::clone(self), client.clone(), commands.to_vec());
         let read = tasks::spawn_blocking(move || {
             let reads =
@@ -136,7 +136,7 @@ impl RedisService {
             let execute = |state: &State| service.execute_reads(state, &client, reads);
             // Pass the permit back with the result instead of releasing it here. That way, no other long read begins
             // before the caller can reserve memory for the replies.
-            (service.node.replica().state.read_long(execute), permit)
+            (service.node.state.read_long(execute), permit)
         });
         // The task can only fail when the member is stopping: a panic exits the process.
         read.await.map(|(attempt, _permit)| attempt).map_err(|_| Error::Stopped)
@@ -183,7 +183,7 @@ impl RedisService {
     /// If it used this member's clock, it could find keys that have expired since the first attempt, and would have to
     /// be repeated once more. While many keys are expiring, a command like KEYS would be repeated again and again.
     fn view<'a>(&self, state: &'a State, number: usize, is_repeated: bool) -> View<'a> {
-        let own_ms = || self.node.clock_ms() + self.local.clock.missing_ms(&self.node);
+        let own_ms = || self.node.clocks.now_ms() + self.local.clock.missing_ms(&self.node);
         let clock_ms = if is_repeated { 0 } else { own_ms() };
         // Computing the limits takes a lock that all workers share.
         let bytes_max = match self.local.read_bytes_max.load(Relaxed) {

@@ -15,8 +15,8 @@ impl RedisService {
         self.report_missed_messages();
         let (is_unused, has_garbage, has_expired, policy, excess) = {
             // Skip this check if the state is locked. The next check follows soon.
-            let Some(state) = self.node.replica().state.try_read() else { return };
-            let clock_ms = self.node.clock_ms();
+            let Some(state) = self.node.state.try_read() else { return };
+            let clock_ms = self.node.clocks.now_ms();
             self.local.read_bytes_max.store(self.member.limits().scratch_bytes, Relaxed);
             let totals = self.within_share(RedisTotals::of(&state));
             self.local.bytes_peak.fetch_max(totals.bytes, Relaxed);
@@ -63,13 +63,13 @@ impl RedisService {
     async fn expire_keys(&self, client: &Client) {
         // Leave keys that expire after this time to the next check. Otherwise the loop might never end while many keys
         // are expiring, and the memory of removed values is only freed after the loop ends.
-        let until_ms = self.node.clock_ms();
+        let until_ms = self.node.clocks.now_ms();
         loop {
             if self.write(client, RedisCommands::default()).await.is_err() {
                 return;
             }
             let is_done = {
-                let state = self.node.replica().state.read_async().await;
+                let state = self.node.state.read_async().await;
                 !state.has_expired_redis_keys(until_ms)
             };
             if is_done || !self.node.is_leader() {
@@ -82,15 +82,15 @@ impl RedisService {
     /// Frees the memory and the records of removed keys, in steps.
     async fn free_garbage(&self) {
         loop {
-            let garbage = self.node.replica().state.write_async().await.take_redis_garbage();
+            let garbage = self.node.state.write_async().await.take_redis_garbage();
             if !garbage.is_empty() {
                 let records = garbage.into_iter().flat_map(quorate_redis::Garbage::records);
                 let freed = tasks::spawn_blocking(move || records.collect::<Vec<_>>());
                 if let Ok(records) = freed.await {
-                    self.node.replica().state.write_async().await.drop_redis_records(records);
+                    self.node.state.write_async().await.drop_redis_records(records);
                 }
             }
-            let step = self.node.replica().state.write_async().await.redis_step();
+            let step = self.node.state.write_async().await.redis_step();
             // Also stop on a storage failure. There is no need to report it, because applying the next entry will stop
             // the member.
             if !matches!(step, Ok(true)) {

@@ -44,10 +44,10 @@ impl ZooKeeperService {
 
     /// Starts an update if `/zookeeper/config` is outdated. Called several times per second.
     pub(super) fn maintain_config(self: &Arc<Self>, client: &Client) {
-        let state = self.node.replica().state.try_read();
+        let state = self.node.state.try_read();
         let is_outdated = state.is_some_and(|state| self.due_config_update(&state).is_some());
         if !is_outdated
-            || !self.node.is_serving()
+            || !self.node.health.is_serving()
             || self.local.is_updating_config.swap(true, Relaxed)
         {
             return;
@@ -62,7 +62,7 @@ impl ZooKeeperService {
 
     async fn update_config(&self, client: &Client) {
         for _ in 0..ATTEMPTS_MAX {
-            let update = self.due_config_update(&*self.node.replica().state.read_async().await);
+            let update = self.due_config_update(&*self.node.state.read_async().await);
             let Some(Update { servers, version }) = update else { return };
             let command = Command::SetConfig { servers: &servers, version };
             if self.write(client, &command).await.is_err() {

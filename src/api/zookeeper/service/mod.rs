@@ -103,7 +103,7 @@ impl ZooKeeperService {
     /// The quota to include in commands as [`Rules::bytes_max`](quorate_zookeeper::Rules::bytes_max); `None` below
     /// feature level 3.
     pub fn bytes_max(&self) -> Option<u64> {
-        let level = self.node.peers().version().cluster_version().level;
+        let level = self.node.level();
         (level >= V0_4).then_some(self.local.options.bytes_max)
     }
 
@@ -151,7 +151,7 @@ impl ZooKeeperService {
 
     /// Statistics of ZooKeeper's tree.
     pub fn totals(&self) -> ZooKeeperTotals {
-        self.node.replica().state.summarize(|known| known.models.zookeeper, ZooKeeperTotals::of)
+        self.node.state.summarize(|known| known.models.zookeeper, ZooKeeperTotals::of)
     }
 
     /// All sessions with their ephemeral nodes, as text.

@@ -49,7 +49,7 @@ fn is_for_zookeeper(group: &Group) -> bool {
 /// Whether the cluster began with imported data that has no zxids. If that was a backup, the original cluster may later
 /// have issued the larger zxids of `StartTerm`, which clients still remember.
 fn may_lack_wide_zxids(node: &Node) -> bool {
-    node.replica().state.summarize(
+    node.state.summarize(
         |known| known.is_imported && known.models.zookeeper.last_zxid == 0,
         |state| state.is_imported() && state.zookeeper().zxid() == 0,
     )
@@ -77,7 +77,7 @@ impl ZooKeeperTerm {
         let unix_ms = clock::unix_ms().cast_signed();
         let offset_ms = unix_ms.saturating_sub_unsigned(proposal.time_unix_ms);
         let is_off = offset_ms.abs_diff(self.offset_ms.load(Relaxed)) > TOLERANCE_MS;
-        let is_level_3 = node.peers().version().cluster_version().level >= V0_4;
+        let is_level_3 = node.level() >= V0_4;
         let start = if self.begun_in.load(Relaxed) != term {
             if is_level_3 && !may_lack_wide_zxids(node) {
                 Command::StartCompactTerm { unix_ms }

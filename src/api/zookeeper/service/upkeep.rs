@@ -66,7 +66,7 @@ impl ZooKeeperService {
         self.maintain_config(client);
         let now = clock::now();
         let local = &self.local;
-        let silence = local.silence(self.node.is_serving(), now);
+        let silence = local.silence(self.node.health.is_serving(), now);
         if !silence.is_zero() {
             self.local.workers.iter().for_each(|it| it.close_after(silence));
         }
@@ -96,9 +96,9 @@ impl ZooKeeperService {
         if local.is_ending.load(Relaxed) {
             return;
         }
-        let Some(state) = self.node.replica().state.try_read() else { return };
+        let Some(state) = self.node.state.try_read() else { return };
         let tree = state.zookeeper();
-        let clock_ms = self.node.clock_ms();
+        let clock_ms = self.node.clocks.now_ms();
         let sessions = limit_by_ephemerals(tree, tree.due_sessions(clock_ms, DUE_MAX));
         let nodes =
             idle_nodes(tree, clock_ms, &local.checks, self.local.options.node_check_interval);
@@ -126,7 +126,7 @@ impl ZooKeeperService {
     async fn end_session(&self, client: &Client, id: i64) {
         loop {
             let ended = self.write(client, &Command::ExpireSession(id)).await;
-            let state = self.node.replica().state.read_async().await;
+            let state = self.node.state.read_async().await;
             match state.zookeeper().session(id) {
                 Some(session) if session.is_closing && ended.is_ok() => {}
                 // The session continues: the first command of a new leader's term has restarted its timeout.

@@ -45,7 +45,7 @@ impl Lessor {
                 pacer.ready(&node).await;
                 let started_at = clock::now();
                 self.fail_timed_out(&node, started_at);
-                let batch = self.take_batch(started_at, node.clock_ms());
+                let batch = self.take_batch(started_at, node.clocks.now_ms());
                 if batch.is_empty() {
                     break;
                 }

@@ -91,7 +91,7 @@ impl Lessor {
 
     /// Takes the expired leases for one entry. From now on, they are not renewed.
     async fn take_expired(&self, node: &Node) -> Vec<ExpiredLease> {
-        let state = node.replica().state.read_async().await;
+        let state = node.state.read_async().await;
         let expiry_cutoff_ms = expiry_cutoff_ms(node);
         let mut inner = self.inner.lock();
         let Some(table) = &mut inner.table else { return Vec::new() };
@@ -109,5 +109,5 @@ impl Lessor {
 /// Leases whose expiry time is at or before this cutoff have expired. The cutoff excludes the current millisecond.
 /// Renewal times are rounded down, so a lease that expires in this millisecond may still be valid for part of it.
 fn expiry_cutoff_ms(node: &Node) -> u64 {
-    node.clock_ms().saturating_sub(1)
+    node.clocks.now_ms().saturating_sub(1)
 }

@@ -31,7 +31,7 @@ impl Lessor {
         let Some(node) = self.node.get().and_then(Weak::upgrade) else { return };
         let lessor = Arc::clone(self);
         tasks::spawn("known-leases", async move {
-            let state = node.replica().state.read_async().await;
+            let state = node.state.read_async().await;
             let ttl_seconds = state.leases().map(|lease| (lease.id, lease.ttl_seconds)).collect();
             // The state is still locked, so no change is missed.
             lessor.inner.lock().known.ttl_seconds = ttl_seconds;
@@ -47,7 +47,7 @@ impl Lessor {
         debug_assert!(ids.is_sorted(), "the results are searched by id");
         let leader = node.leader_term()?;
         let removals = self.unapplied_removals(node, leader.term).await?;
-        let timestamp_ms = node.timestamp_ms();
+        let timestamp_ms = node.clocks.timestamp_ms();
         let uncertain_seconds = if timestamp_ms.is_some() { 0 } else { UNCERTAIN_SECONDS };
         let answer = |&id: &i64| {
             let is_doubtful = removals.contains(&id) || self.revocations.contains(id);
@@ -89,7 +89,7 @@ impl Lessor {
             Body::LeaseExpire(request) => Some(request.id),
             _ => None,
         };
-        let ids = Arc::new(HashSet::from_iter(node.find_unapplied(removed_lease).await?));
+        let ids = Arc::new(HashSet::from_iter(node.log.find_unapplied(removed_lease).await?));
         self.inner.lock().known.removals = Some(Removals { term, ids: Arc::clone(&ids) });
         Some(ids)
     }

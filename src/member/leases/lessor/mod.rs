@@ -44,7 +44,7 @@ use crate::member::Error;
 use crate::member::worker::{Renewal, Worker};
 use crate::member::writes::propose::Revocations;
 use crate::pb::quorate::command::{Command, Group, Proposal};
-use crate::raft::{Leadership, Node, WriteError};
+use crate::raft::{Leadership, Node, WriteError, proposal};
 use crate::state::{Applied, LeaseInfo, Response};
 use crate::{clock, limits, tasks};
 
@@ -257,13 +257,13 @@ impl Lessor {
     ) -> Vec<KeepAlive> {
         let now = clock::now();
         let deadline = now + self.request_timeout;
-        node.replica().clock.update_suspended(clock::suspended(), now);
+        node.clocks.cluster().update_suspended(clock::suspended(), now);
         let mut inner = self.inner.lock();
         let waiting_before = inner.waiting.len();
-        let now_ms = node.clock_ms();
+        let now_ms = node.clocks.now_ms();
         // Check that the cluster clock is confirmed only after reading `now_ms`. If the clock was set back before that
         // read, the check then fails.
-        let clock = &node.replica().clock;
+        let clock = node.clocks.cluster();
         let is_current = !clock.is_paused(now) && clock.is_confirmed(inner.term);
         let renew_now = |inner: &mut Inner, id| {
             // A follower may already have told a client that a lease with a revocation in flight is gone.
@@ -320,7 +320,7 @@ impl Lessor {
     /// Maintains a lease table for as long as this member is the leader and its cluster clock is confirmed.
     async fn follow_leadership(self: Arc<Self>, node: Arc<Node>) {
         let mut leadership = node.watch_leadership();
-        let mut applied = node.replica().applied();
+        let mut applied = node.watch_applied();
         let mut table_term = None;
         loop {
             let now = *leadership.borrow_and_update();
@@ -335,7 +335,7 @@ impl Lessor {
             }
             // A leader without a table waits for its clock to be confirmed.
             let is_waiting = table_term != leader_term;
-            let may_stamp = node.timestamp_ms().is_some();
+            let may_stamp = node.clocks.timestamp_ms().is_some();
             let is_running = tokio::select! {
                 biased;
                 changed = leadership.changed() => changed.is_ok(),
@@ -354,7 +354,7 @@ impl Lessor {
     /// Writes an entry with this leader's timestamp. Sleeps briefly if the write fails, or if the clock is paused,
     /// because such a timestamp would not confirm the clock.
     async fn write_timestamp(&self, node: &Node) {
-        if node.replica().clock.is_paused(clock::now())
+        if node.clocks.cluster().is_paused(clock::now())
             || self.propose(node, Vec::new()).await.is_err()
         {
             tokio::time::sleep(limits::LEASE_ENDING_POLL).await;
@@ -366,7 +366,7 @@ impl Lessor {
     async fn write_timestamps(&self, node: &Node) {
         loop {
             tokio::time::sleep(LEASE_STAMP_INTERVAL).await;
-            let confirmed_at = node.replica().clock.confirmed_at();
+            let confirmed_at = node.clocks.cluster().confirmed_at();
             let age = confirmed_at.map(|at| clock::now().saturating_duration_since(at));
             let is_old = age.is_none_or(|age| age >= LEASE_STAMP_INTERVAL);
             let has_leases =
@@ -383,8 +383,8 @@ impl Lessor {
         // This runs on the raft thread, which also starts applying entries. So no entry is applied between reading the
         // state and setting the table.
         let table = {
-            let state = node.replica().state.read_async().await;
-            if !node.replica().clock.is_confirmed(leadership.term) {
+            let state = node.state.read_async().await;
+            if !node.clocks.cluster().is_confirmed(leadership.term) {
                 return false;
             }
             LeaseTable::new(state.leases())
@@ -424,11 +424,15 @@ impl Lessor {
 
     /// Writes `groups` with this leader's timestamp. Fails if this member does not lead.
     async fn propose(&self, node: &Node, groups: Vec<Group>) -> Result<(), WriteError> {
-        let time_unix_ms = node.timestamp_ms().ok_or(WriteError::NotAppended)?;
+        let time_unix_ms = node.clocks.timestamp_ms().ok_or(WriteError::NotAppended)?;
         let leader = node.leader_term().ok_or(WriteError::NotAppended)?;
-        let proposal =
-            Proposal { time_unix_ms, groups, time_of_day_ms: node.time_of_day_ms(), limits: None };
-        let written = node.write(leader, &proposal);
+        let proposal = Proposal {
+            time_unix_ms,
+            groups,
+            time_of_day_ms: node.clocks.time_of_day_ms(),
+            limits: None,
+        };
+        let written = node.write(leader, proposal::encode(node.level(), &proposal));
         let written = tokio::time::timeout(self.request_timeout, written).await;
         written.unwrap_or(Err(WriteError::Unknown))
     }

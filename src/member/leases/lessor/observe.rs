@@ -54,7 +54,7 @@ impl Lessor {
             self.expiry_changed.notify_one();
         }
         // Extend the lease: an expensive entry may have delayed the grant, and the client could not renew meanwhile.
-        let now_ms = self.node.get().and_then(Weak::upgrade).map_or(0, |node| node.clock_ms());
+        let now_ms = self.node.get().and_then(Weak::upgrade).map_or(0, |node| node.clocks.now_ms());
         table.extend(lease.id, now_ms.saturating_sub(SLACK_MS));
     }
 

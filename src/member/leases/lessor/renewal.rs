@@ -18,7 +18,7 @@ use crate::level::V0_4;
 use crate::limits::LEASE_STAMP_AGE_MAX;
 use crate::pb::quorate::command::command::Body;
 use crate::pb::quorate::command::{Command, LeaseRenew, Proposal};
-use crate::raft::{LeaderTerm, Node};
+use crate::raft::{LeaderTerm, Node, proposal};
 
 /// How long to wait for a renewal to be applied. After that, its keep-alives are answered as soon as it is committed.
 const APPLY_WAIT: Duration = Duration::from_millis(50);
@@ -39,7 +39,7 @@ impl Lessor {
         ids.dedup();
         let renewed = if self.is_primary() {
             self.renew_with_table(node, ids).await?
-        } else if node.is_leader() && node.replica().has_expensive_work() {
+        } else if node.is_leader() && node.has_expensive_work() {
             // A new leader gets its table only after the expensive entry, and clients cannot wait that long.
             self.renew_without_table(node, ids).await?
         } else {
@@ -64,7 +64,7 @@ impl Lessor {
         let group = self.group(vec![Command::from(renew)]);
         let sequence = group.sequence;
         let proposal = Proposal {
-            time_unix_ms: node.timestamp_ms()?,
+            time_unix_ms: node.clocks.timestamp_ms()?,
             groups: vec![group],
             ..Proposal::default()
         };
@@ -104,8 +104,7 @@ impl Lessor {
             // A successor's clock does not pause with this one, but resumes at most this long after the last timestamp.
             successor_lead = LEASE_STAMP_AGE_MAX;
             ttl_min = CAUTIOUS_SECONDS_MIN;
-            let is_able =
-                self.is_primary() && node.peers().version().cluster_version().level >= V0_4;
+            let is_able = self.is_primary() && node.level() >= V0_4;
             if batch.is_empty() || !is_able {
                 return;
             }
@@ -117,7 +116,7 @@ impl Lessor {
         let inner = self.inner.lock();
         let is_current = node.leader_term() == Some(LeaderTerm { term, member: self.member_id });
         let Some(table) = inner.table.as_ref().filter(|_| is_current) else { return };
-        let now_ms = node.clock_ms() + successor_lead.as_millis() as u64;
+        let now_ms = node.clocks.now_ms() + successor_lead.as_millis() as u64;
         let mut answers = KeepAliveResults::new(self.workers.len());
         for keep_alive in std::mem::take(batch) {
             match table.durable_seconds(keep_alive.id, now_ms) {
@@ -140,7 +139,8 @@ impl Lessor {
         proposal: &Proposal,
     ) -> Option<()> {
         let deadline = (clock::now() + self.request_timeout).into();
-        let appended = tokio::time::timeout_at(deadline, node.append(leader, proposal));
+        let payload = proposal::encode(node.level(), proposal);
+        let appended = tokio::time::timeout_at(deadline, node.append(leader, payload));
         let entry = appended.await.ok()?.ok()?;
         let (committed, applied) = entry.into_stages();
         // If applying takes long, the commit is enough.

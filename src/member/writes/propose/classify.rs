@@ -39,8 +39,8 @@ impl Proposer {
         let is_light = connection.is_some_and(|connection| connection.probation.load(Relaxed) == 0);
         let lane = if is_light { Lane::Light } else { Lane::Heavy };
         let Some(node) = self.node.get().and_then(Weak::upgrade) else { return lane };
-        let may_pipeline =
-            !node.distance().is_zero() && self.queue.lock().trusts_brief(clock::now());
+        let may_pipeline = !node.health.pipeline_latency().is_zero()
+            && self.queue.lock().trusts_brief(clock::now());
         let is_short = |state: &State| {
             state.plan([(command, true)], &Preloaded::default()) != ApplyPlan::Offload
         };
@@ -49,8 +49,7 @@ impl Proposer {
         let is_worth_estimating = may_pipeline || !is_light;
         // A command is brief if its front end says so, or else if the estimate does.
         let is_brief = hooks.is_some_and(|(hooks, body)| hooks.is_brief(&node, body))
-            || (is_worth_estimating
-                && node.replica().state.try_read().as_deref().is_some_and(is_short));
+            || (is_worth_estimating && node.state.try_read().as_deref().is_some_and(is_short));
         match (is_brief, may_pipeline) {
             // `Brief` has one entry in flight at a time, so a command that may be pipelined goes to `Small`.
             (true, true) => Lane::Small,

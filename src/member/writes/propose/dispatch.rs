@@ -60,10 +60,10 @@ impl Proposer {
             let conditions = Conditions {
                 term: leadership.term,
                 is_leader: leadership.is_leader,
-                pipeline: Pipeline::new(node.distance()),
-                backlog_bytes: node.backlog_bytes(),
+                pipeline: Pipeline::new(node.health.pipeline_latency()),
+                backlog_bytes: node.health.backlog_bytes(),
             };
-            let next = self.next_attempt(conditions, node.replica().state.try_read().as_deref());
+            let next = self.next_attempt(conditions, node.state.try_read().as_deref());
             match next {
                 Next::Write(attempt) => {
                     let proposer = Arc::clone(&self);
@@ -96,7 +96,7 @@ impl Proposer {
         if lane.is_expensive() && node.is_leader() {
             let took = self.queue.lock()[lane].took;
             if took >= LONG {
-                node.wait_followers_applied(took.min(FOLLOWER_TIMEOUT_MAX)).await;
+                node.health.wait_followers_applied(took.min(FOLLOWER_TIMEOUT_MAX)).await;
             }
         }
         let role = role(node);
@@ -186,11 +186,11 @@ impl Proposer {
 /// the raft thread two system calls.
 async fn wait_busy(node: &Node) {
     loop {
-        node.replica().state.wait_busy().await;
+        node.state.wait_busy().await;
         let applied = node.applied_index();
         tokio::time::sleep(BUSY_GRACE).await;
         // If the applied index has moved, the state is busy with another entry, and writes make progress.
-        if node.replica().state.is_busy() && node.applied_index() == applied {
+        if node.state.is_busy() && node.applied_index() == applied {
             return;
         }
     }

@@ -53,7 +53,7 @@ pub(super) struct Conditions {
     pub(super) term: u64,
     pub(super) is_leader: bool,
     pub(super) pipeline: Pipeline,
-    /// See [`Node::backlog_bytes`](crate::raft::Node::backlog_bytes).
+    /// See [`HealthMonitor::backlog_bytes`](crate::raft::HealthMonitor::backlog_bytes).
     pub(super) backlog_bytes: usize,
 }
 

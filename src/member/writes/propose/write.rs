@@ -24,8 +24,8 @@ use crate::level::V0_5;
 use crate::limits;
 use crate::member::{Error, wall_clock};
 use crate::pb::quorate::command::{Group, Proposal};
-use crate::raft::replication::offload;
-use crate::raft::{LeaderTerm, Node, SentWrite, WriteError};
+use crate::raft::codec::offload;
+use crate::raft::{LeaderTerm, Node, SentWrite, WriteError, proposal};
 
 /// How a write attempt has ended.
 pub(super) enum Ending {
@@ -100,11 +100,11 @@ impl Proposer {
         // Encode a large entry first, on another thread, so that its timestamp is fresh when it is appended.
         let mut encoded = None;
         if node.is_leader() {
-            let level = node.peers().version().cluster_version().level;
+            let level = node.level();
             encoded = offload::encode_if_large(level, &mut attempt.proposal, attempt.bytes).await?;
         }
         // Only a leader gets a timestamp.
-        let mut timestamp_ms = node.wait_timestamp_ms(attempt.deadline).await;
+        let mut timestamp_ms = node.clocks.wait_timestamp_ms(attempt.deadline).await;
         if timestamp_ms.is_some() && !node.has_leader() {
             // Refuse the write here. openraft would refuse it too, but if the request timed out before openraft
             // responded, the outcome would be unknown.
@@ -112,14 +112,14 @@ impl Proposer {
         }
         // After a wait for other members, the timestamp is old, and this member may no longer lead.
         if timestamp_ms.is_some() && self.prepare(node, &mut attempt.proposal).await {
-            timestamp_ms = node.wait_timestamp_ms(attempt.deadline).await;
+            timestamp_ms = node.clocks.wait_timestamp_ms(attempt.deadline).await;
         }
         let Some(time_unix_ms) = timestamp_ms else {
             return self.forward(node, leader, attempt).await;
         };
         attempt.proposal.time_unix_ms = time_unix_ms;
-        attempt.proposal.time_of_day_ms = node.time_of_day_ms();
-        let has_limits = node.peers().version().cluster_version().level >= V0_5;
+        attempt.proposal.time_of_day_ms = node.clocks.time_of_day_ms();
+        let has_limits = node.level() >= V0_5;
         attempt.proposal.limits = has_limits.then(|| {
             self.limiter.for_entry(
                 node,
@@ -133,7 +133,10 @@ impl Proposer {
         let revoking = self.revocations.begin(&attempt.proposal);
         // Discard the encoded groups if front ends have changed them. That is rare.
         let encoded = encoded.filter(|_| amendments.is_empty());
-        let written = node.write_encoded(leader, &attempt.proposal, encoded).await;
+        let level = node.level();
+        let payload = encoded.and_then(|encoded| encoded.finish(level, &attempt.proposal));
+        let payload = payload.unwrap_or_else(|| proposal::encode(level, &attempt.proposal));
+        let written = node.write(leader, payload).await;
         drop(revoking);
         for finish in amendments.into_iter().rev() {
             finish(written.is_ok(), &mut attempt.proposal);
@@ -147,7 +150,7 @@ impl Proposer {
         // it started.
         let term = || node.leadership().term;
         let lacks_time =
-            !node.replica().time_of_day.is_agreed() && self.time_asked_term.load(Relaxed) != term();
+            !node.clocks.time_of_day.is_agreed() && self.time_asked_term.load(Relaxed) != term();
         if lacks_time {
             wall_clock::agree(node).await;
             self.time_asked_term.store(term(), Relaxed);

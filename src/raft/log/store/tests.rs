@@ -256,7 +256,7 @@ async fn membership_hook_follows_the_log() {
     }));
     let membership = |index| {
         let nodes = std::collections::BTreeMap::from([(1, Default::default())]);
-        let membership = codec::Membership::new(vec![[1].into()], nodes).unwrap();
+        let membership = codec::MembershipConfig::new(vec![[1].into()], nodes).unwrap();
         Entry { log_id: log_id(1, index), payload: EntryPayload::Membership(membership) }
     };
     append(&mut store, vec![membership(0), entry(1, 1, 10), membership(2)]).await;
@@ -277,7 +277,7 @@ async fn truncation_keeps_snapshot_membership() {
     }));
     let of = |member: u64| {
         let nodes = std::collections::BTreeMap::from([(member, Default::default())]);
-        codec::Membership::new(vec![[member].into()], nodes).unwrap()
+        codec::MembershipConfig::new(vec![[member].into()], nodes).unwrap()
     };
     let old = EntryPayload::Membership(of(1));
     append(&mut store, vec![entry(1, 0, 10), Entry { log_id: log_id(1, 1), payload: old }]).await;
@@ -302,7 +302,7 @@ async fn leader_without_committed_entries_is_noticed() {
     append(&mut store, (0..10).map(|index| entry(1, index, 10)).collect()).await;
     let membership = |term, index| {
         let nodes = std::collections::BTreeMap::from([(1, Default::default())]);
-        let membership = codec::Membership::new(vec![[1].into()], nodes).unwrap();
+        let membership = codec::MembershipConfig::new(vec![[1].into()], nodes).unwrap();
         StoredMembership::new(Some(log_id(term, index)), membership)
     };
     store.adopt_membership(&membership(1, 5), Some(log_id(1, 8)));
@@ -344,7 +344,8 @@ async fn sole_voter_may_have_uncommitted_learners() {
         let nodes = members.iter().map(|id| (*id, Default::default()));
         let nodes = nodes.collect::<std::collections::BTreeMap<_, _>>();
         let voters = vec![voters.iter().copied().collect()];
-        let payload = EntryPayload::Membership(codec::Membership::new(voters, nodes).unwrap());
+        let payload =
+            EntryPayload::Membership(codec::MembershipConfig::new(voters, nodes).unwrap());
         Entry { log_id: log_id(1, index), payload }
     };
     let mut store = open(&SimDisk::new(), 1 << 20);

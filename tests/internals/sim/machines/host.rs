@@ -192,7 +192,7 @@ impl Host {
     /// Whether the member reports that it is a working voter, which lets an operator take the next step.
     pub(crate) fn is_ready(&self) -> bool {
         let is_ready = |node: &Node| {
-            node.health().problem() < Some(Problem::Joining)
+            node.health.status().problem() < Some(Problem::Joining)
                 && !node.leadership().is_learner
                 && node.has_leader()
         };

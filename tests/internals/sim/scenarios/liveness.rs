@@ -105,7 +105,7 @@ impl SimCluster {
         drop(timeout(SECOND / 4, redis(&self.hosts[at], &["eval", "repeat until 1", "0"])).await);
         sleep(SECOND / 4).await;
         for host in slow.map(|at| &self.hosts[at]) {
-            assert_eq!(host.with(|member, _| member.node().replica().state.is_busy()), Some(true));
+            assert_eq!(host.with(|member, _| member.node().state.is_busy()), Some(true));
             host.set_blocking_time(None);
         }
     }
@@ -118,7 +118,7 @@ impl SimCluster {
     }
 
     fn check_stalled(&self, at: usize, expected: bool) {
-        let health = self.hosts[at].with(|member, _| member.node().health());
+        let health = self.hosts[at].with(|member, _| member.node().health.status());
         if health.map(|health| health.has(Problem::Stalled)) != Some(expected) {
             self.violated(STALLS, format!("m{at}: {health:?}"));
         }
@@ -194,8 +194,7 @@ pub(crate) fn leases_outlast_an_election_during_a_script(seed: u64) -> Vec<Strin
         let renewals = cluster.renew_for(survivor, TROUBLE_TIME / 2);
         join(cluster.check_other_lease_is_not_renewed(survivor), renewals).await;
         // The last promise during the script must hold without another keep-alive.
-        let is_busy =
-            || cluster.hosts[survivor].with(|member, _| member.node().replica().state.is_busy());
+        let is_busy = || cluster.hosts[survivor].with(|member, _| member.node().state.is_busy());
         let mut promised_until = clock::now();
         while is_busy() == Some(true) {
             promised_until = clock::now() + cluster.keep_alive(survivor).await.unwrap_or_default();
@@ -415,7 +414,7 @@ pub(crate) fn clients_learn_of_changes_or_are_disconnected(seed: u64) -> Vec<Str
             sleep(6 * SECOND).await;
             let seen = cluster.hosts[victim].with(|member, _| {
                 let is_connected = session.events().status() == ConnectionStatus::Open
-                    || !member.node().health().is_out_of_service;
+                    || !member.node().health.status().is_out_of_service;
                 is_connected.then(|| member.reads.revision())
             });
             if let Some(Some(seen)) = seen.filter(|seen| *seen < changed) {
@@ -424,7 +423,9 @@ pub(crate) fn clients_learn_of_changes_or_are_disconnected(seed: u64) -> Vec<Str
             }
             cluster.set_trouble(trouble, victim, false);
             sleep(TROUBLE_TIME).await;
-            if cluster.hosts[victim].with(|member, _| member.node().is_serving()) == Some(false) {
+            if cluster.hosts[victim].with(|member, _| member.node().health.is_serving())
+                == Some(false)
+            {
                 cluster.violated("a member recovers (src/raft/health/)", format!("m{victim}"));
             }
         })
@@ -441,7 +442,8 @@ pub(crate) fn follower_whose_log_hangs_counts_as_failed(seed: u64) -> Vec<String
         cluster.put(leader, 1, 10).await;
         sleep(6 * SECOND).await;
         for second in 6..25 {
-            let health = cluster.hosts[leader].with(|member, _| member.node().fault_tolerance());
+            let health =
+                cluster.hosts[leader].with(|member, _| member.node().membership.fault_tolerance());
             if health.flatten().expect("it still leads").failures_tolerated > 0 {
                 let rule = "a member whose log hangs counts as failed (src/raft/health/)";
                 cluster.violated(rule, format!("after {second} s"));

@@ -18,7 +18,7 @@ impl SimCluster {
     pub(crate) fn settled_voters(&self) -> Option<usize> {
         let leader = self.hosts.iter().find(|host| host.leads())?;
         let applied = leader.with(|member, _| {
-            let stored = member.node().replica().state.read().membership();
+            let stored = member.node().state.read().membership();
             decode_stored_membership(stored).expect("the member wrote it")
         })?;
         (applied.get_joint_config().len() == 1).then(|| applied.voter_ids().count())

@@ -127,7 +127,7 @@ impl SimCluster {
     }
 
     fn health(&self, at: usize) -> Health {
-        self.hosts[at].with(|member, _| member.node().health()).expect("it is up")
+        self.hosts[at].with(|member, _| member.node().health.status()).expect("it is up")
     }
 
     /// The highest term of any running member.

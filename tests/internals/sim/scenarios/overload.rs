@@ -68,7 +68,8 @@ pub(crate) fn overload_with_progress_is_no_stall(seed: u64) -> Vec<String> {
             for excess in (1..10).rev() {
                 for host in cluster.hosts.iter() {
                     host.set_backlog(limits::STORAGE_BACKLOG_BYTES_MAX + excess);
-                    let health = host.with(|member, _| member.node().health()).expect("it is up");
+                    let health =
+                        host.with(|member, _| member.node().health.status()).expect("it is up");
                     let rule = "overload is no stall (src/raft/health/)";
                     cluster.check(!health.has(Problem::Stalled), rule, format!("{health:?}"));
                 }

@@ -5,17 +5,9 @@
 //! either applied or lost. If a snapshot was installed meanwhile, there is no way to tell which: the snapshot may
 //! contain the write, but does not contain its outcome.
 
+use crate::raft::types::LeaderTerm;
 use crate::state::Position;
 use crate::tasks::watch;
-
-/// A leader and its term. Later leaders compare as greater.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct LeaderTerm {
-    /// The term.
-    pub term: u64,
-    /// The member that leads.
-    pub member: u64,
-}
 
 /// Which leader's entries this member applies.
 #[derive(Debug, Clone, Copy)]

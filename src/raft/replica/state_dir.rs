@@ -7,9 +7,9 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use quorate_space::{DiskAccount, Volume};
 
+use super::replay_marker::Markers;
 use crate::data_dir::{DataDir, DataDirError, StagingDir};
 use crate::level::ClusterVersion;
-use crate::raft::recovery::replay_marker::Markers;
 use crate::storage::sled::{FileImport, KeptFiles, SledBackend, SledOptions, kept_files};
 use crate::storage::{Backend, StorageError};
 

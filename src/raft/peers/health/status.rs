@@ -36,6 +36,14 @@ impl Problem {
         Problem::LogHangs,
     ];
 
+    /// Whether the member's state may be unreadable or outdated, so that it should neither lead nor be copied.
+    pub(in crate::raft) fn is_severe(self) -> bool {
+        match self {
+            Problem::SlowDisk | Problem::DiskFull | Problem::Joining | Problem::Corrupt => false,
+            Problem::Damaged | Problem::NoLeader | Problem::Stalled | Problem::LogHangs => true,
+        }
+    }
+
     /// The value of the label `reason` in the metrics.
     pub fn label(self) -> &'static str {
         match self {
@@ -89,7 +97,7 @@ impl Health {
         Problem::ALL.into_iter().rfind(|problem| self.has(*problem))
     }
 
-    pub(super) fn set(&mut self, problem: Problem, is_present: bool) {
+    pub(in crate::raft) fn set(&mut self, problem: Problem, is_present: bool) {
         let bit = 1 << problem as u8;
         self.problems = if is_present { self.problems | bit } else { self.problems & !bit };
     }

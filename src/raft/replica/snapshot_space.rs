@@ -45,7 +45,7 @@ impl SnapshotSpace {
 
     /// Begins a transfer. Returns false to refuse it. After a snapshot that did not fit, transfers are refused until
     /// enough space has been freed or the retry delay has passed.
-    pub(super) fn begin(&self, now: Instant) -> bool {
+    pub(in crate::raft) fn begin(&self, now: Instant) -> bool {
         let free_bytes = self.volume.measure();
         let mut last = self.last.lock();
         let is_full = free_bytes < last.free_bytes.saturating_add(FRAME_BYTES);
@@ -57,7 +57,7 @@ impl SnapshotSpace {
     }
 
     /// Claims the space for the next frame of a snapshot.
-    pub(super) fn claim_frame(&self, now: Instant) -> Result<Claim, StorageError> {
+    pub(in crate::raft) fn claim_frame(&self, now: Instant) -> Result<Claim, StorageError> {
         let mut claim = self.volume.claim(Writer::Optional);
         if claim.try_resize(FRAME_BYTES) {
             return Ok(claim);

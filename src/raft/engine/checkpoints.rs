@@ -13,8 +13,8 @@ use std::time::Duration;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::Fatal;
 
-use crate::raft::membership::fault_tolerance::last_acknowledged;
-use crate::raft::node::Node;
+use super::{Engine, last_acknowledged};
+use crate::raft::log::PurgePoint;
 use crate::raft::types::TypeConfig;
 use crate::{clock, limits};
 
@@ -28,12 +28,18 @@ const LACKED_LOG_PART: u64 = 8;
 /// whole size might never be reached, because writes can grow the state as fast as the log.
 const PINNED_LOG_PART: u64 = 4;
 
-impl Node {
+/// The task that creates checkpoints and purges the log.
+pub(in crate::raft) struct Checkpointer {
+    pub(in crate::raft) engine: Arc<Engine>,
+    pub(in crate::raft) purge_point: Arc<PurgePoint>,
+}
+
+impl Checkpointer {
     /// Creates checkpoints and purges the log, until openraft stops.
-    pub(crate) async fn checkpoint_and_purge(self: Arc<Self>) {
-        let mut checkpointed = self.replica.applied_index();
+    pub(in crate::raft) async fn run(self) {
+        let mut checkpointed = self.engine.replica.applied_index();
         let mut last = clock::now();
-        let mut applied = self.replica.applied();
+        let mut applied = self.engine.replica.applied();
         // Whether a purge is due or was not completed.
         let mut is_purge_due = false;
         // The smallest size of the log since the last checkpoint.
@@ -42,21 +48,21 @@ impl Node {
             tokio::time::sleep(limits::CHECKPOINT_POLL).await;
             let index = *applied.borrow_and_update();
             let entries = index.saturating_sub(checkpointed);
-            let bytes = self.replica.log.retained_bytes();
-            let retained_max = self.options.log_retained_bytes_max;
+            let bytes = self.engine.replica.log.retained_bytes();
+            let retained_max = self.engine.options.log_retained_bytes_max;
             bytes_min = bytes.min(bytes_min);
             // Also require growth. A log that is retained for a lagging member stays long, and would otherwise trigger
             // a checkpoint at every poll.
             let is_long = bytes >= retained_max && bytes - bytes_min >= retained_max / 2;
-            let due = entries >= self.options.snapshot_count
-                || self.replica.space_low()
+            let due = entries >= self.engine.options.snapshot_count
+                || self.engine.replica.disk.is_low()
                 || is_long
                 || clock::now().saturating_duration_since(last) >= CHECKPOINT_INTERVAL;
             if entries > 0 && due {
                 checkpointed = index;
                 bytes_min = bytes;
                 last = clock::now();
-                if self.raft.trigger().snapshot().await.is_err() {
+                if self.engine.raft.trigger().snapshot().await.is_err() {
                     return;
                 }
                 is_purge_due = true;
@@ -67,7 +73,7 @@ impl Node {
                     Err(_) => return,
                 }
             }
-            if self.replica.space_low() && self.purge_for_space().await.is_err() {
+            if self.engine.replica.disk.is_low() && self.purge_for_space().await.is_err() {
                 return;
             }
         }
@@ -77,10 +83,10 @@ impl Node {
     /// disk has no space for a new one. The other members' disks are probably just as full, so the purge must not force
     /// a lagging member to receive a snapshot.
     async fn purge_for_space(&self) -> Result<(), Fatal<TypeConfig>> {
-        let Some(target) = self.replica.log.purge_index_keeping(0, 0) else { return Ok(()) };
-        let upto = self.unpinned_index(target).min(self.replica.checkpointed_index());
+        let Some(target) = self.engine.replica.log.purge_index_keeping(0, 0) else { return Ok(()) };
+        let upto = self.unpinned_index(target).min(self.engine.replica.checkpointed_index());
         let upto = upto.min(self.acknowledged_by_all());
-        if upto > 0 { self.raft.trigger().purge_log(upto).await } else { Ok(()) }
+        if upto > 0 { self.engine.raft.trigger().purge_log(upto).await } else { Ok(()) }
     }
 
     /// The last entry that all members have acknowledged. Only the leader knows this index; followers return
@@ -91,7 +97,7 @@ impl Node {
 
     /// The last entry that each member has acknowledged. Empty on a follower.
     fn acknowledged(&self) -> Vec<u64> {
-        let metrics = self.raft.metrics();
+        let metrics = self.engine.raft.metrics();
         let metrics = metrics.borrow_watched();
         let replication = metrics.replication.iter().flatten();
         replication.map(|(_, matched)| matched.as_ref().map_or(0, |at| at.index)).collect()
@@ -101,24 +107,30 @@ impl Node {
     /// of the log's size and the free space on its disk.
     fn affordable_bytes(&self, wanted_bytes: u64) -> u64 {
         wanted_bytes.min(
-            self.replica.log_room_bytes().saturating_add(self.replica.log.retained_bytes()) / 4,
+            self.engine
+                .replica
+                .disk
+                .log_room_bytes()
+                .saturating_add(self.engine.replica.log.retained_bytes())
+                / 4,
         )
     }
 
     /// Purges the log down to the retention limits. Returns false if some of the excess must be kept for now.
     async fn purge_log_if_due(&self) -> Result<bool, Fatal<TypeConfig>> {
-        let log = &self.replica.log;
+        let log = &self.engine.replica.log;
         let bytes = log.retained_bytes();
-        let retained_max = self.options.log_retained_bytes_max;
-        let target = log.purge_index_keeping(self.options.catchup_entries, retained_max / 2);
+        let retained_max = self.engine.options.log_retained_bytes_max;
+        let target = log.purge_index_keeping(self.engine.options.catchup_entries, retained_max / 2);
         let Some(target) = target else { return Ok(true) };
         // Limit the purge to the last completed checkpoint, not to what openraft regards as the snapshot. At startup,
         // openraft's snapshot is the current state, which may not be durable yet. A checkpoint that was just triggered
         // is not complete yet either.
-        let upto = self.purgeable_index(target, bytes).min(self.replica.checkpointed_index());
+        let upto =
+            self.purgeable_index(target, bytes).min(self.engine.replica.checkpointed_index());
         let upto = upto.min(self.unlacked_index());
         if upto > 0 {
-            self.raft.trigger().purge_log(upto).await?;
+            self.engine.raft.trigger().purge_log(upto).await?;
             if bytes > 2 * retained_max {
                 self.purge_point.raise(upto);
             }
@@ -128,13 +140,14 @@ impl Node {
 
     /// The index up to which the log of a large state can be purged, so that members that are behind need no snapshot.
     fn unlacked_index(&self) -> u64 {
-        let bytes_max = self.affordable_bytes(self.replica.state.size_bytes() / LACKED_LOG_PART);
-        if bytes_max <= limits::LOG_RETAINED_BYTES_MAX || self.replica.space_low() {
+        let bytes_max =
+            self.affordable_bytes(self.engine.replica.state.size_bytes() / LACKED_LOG_PART);
+        if bytes_max <= limits::LOG_RETAINED_BYTES_MAX || self.engine.replica.disk.is_low() {
             return u64::MAX;
         }
-        let too_old = self.replica.log.purge_index_keeping(u64::MAX, bytes_max).unwrap_or(0);
+        let too_old = self.engine.replica.log.purge_index_keeping(u64::MAX, bytes_max).unwrap_or(0);
         // Ignore members that need a snapshot anyway.
-        let purged = self.raft.metrics().borrow_watched().purged.map_or(0, |at| at.index);
+        let purged = self.engine.raft.metrics().borrow_watched().purged.map_or(0, |at| at.index);
         let reachable = self.acknowledged().into_iter().filter(|at| *at >= purged.max(too_old));
         reachable.min().unwrap_or(u64::MAX)
     }
@@ -143,11 +156,12 @@ impl Node {
     /// a member that is being sent a snapshot needs them to catch up afterwards, unless the log is too long or the disk
     /// is nearly full.
     fn purgeable_index(&self, upto: u64, bytes: u64) -> u64 {
-        let pins = &self.replica.log_pins;
-        let held_max = limits::LOG_PINNED_TIMES_MAX * self.options.log_retained_bytes_max;
+        let pins = &self.engine.replica.log_pins;
+        let held_max = limits::LOG_PINNED_TIMES_MAX * self.engine.options.log_retained_bytes_max;
         // Raise the limit for a large state, which takes longer to send.
-        let scaled_max = self.affordable_bytes(self.replica.state.size_bytes() / PINNED_LOG_PART);
-        if bytes > held_max.max(scaled_max) || self.replica.space_low() {
+        let scaled_max =
+            self.affordable_bytes(self.engine.replica.state.size_bytes() / PINNED_LOG_PART);
+        if bytes > held_max.max(scaled_max) || self.engine.replica.disk.is_low() {
             if pins.release_all() {
                 tracing::warn!(
                     bytes,
@@ -161,10 +175,10 @@ impl Node {
 
     /// Like `purgeable_index`, but always keeps the entries that a member needs to catch up after its snapshot.
     fn unpinned_index(&self, upto: u64) -> u64 {
-        let metrics = self.raft.metrics();
+        let metrics = self.engine.raft.metrics();
         let metrics = metrics.borrow_watched();
         let last = metrics.last_log_index.unwrap_or(0);
         let matched = |member| last_acknowledged(&metrics, member).map(|at| at.index);
-        self.replica.log_pins.purgeable(upto, last, clock::now(), matched)
+        self.engine.replica.log_pins.purgeable(upto, last, clock::now(), matched)
     }
 }

@@ -30,9 +30,9 @@ use tokio::sync::Notify;
 use crate::state::{ModelTotals, State};
 
 use super::disk_watch::{DiskProgress, DiskWatch};
+use super::member_list::list_members;
 use crate::clock;
 use crate::pb::etcdserverpb::{AlarmMember, Member};
-use crate::raft::membership::member_list::list_members;
 use crate::storage::Backend;
 use crate::tasks::Scope;
 

@@ -47,7 +47,7 @@ mod tests {
     use std::collections::BTreeMap;
 
     use super::*;
-    use crate::raft::codec::Membership;
+    use crate::raft::codec::MembershipConfig;
     use crate::raft::types::MemberNode;
 
     fn membership(voters: &[&[u64]], nodes: &[(u64, u64)]) -> StoredMembership {
@@ -57,7 +57,7 @@ mod tests {
         };
         let voters = voters.iter().map(|ids| ids.iter().copied().collect()).collect();
         let nodes: BTreeMap<u64, MemberNode> = nodes.iter().map(node).collect();
-        StoredMembership::new(None, Membership::new(voters, nodes).unwrap())
+        StoredMembership::new(None, MembershipConfig::new(voters, nodes).unwrap())
     }
 
     #[test]

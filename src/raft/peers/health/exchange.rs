@@ -37,25 +37,40 @@ pub(crate) struct Report {
 }
 
 impl Report {
+    /// 0 for a healthy member, and otherwise the number of its worst problem. Higher is worse.
+    fn severity(&self) -> u8 {
+        self.problem.map_or(0, |problem| problem as u8)
+    }
+
+    /// Whether this member is healthy, or has only problems that are milder than `limit`.
+    pub(in crate::raft) fn is_milder_than(&self, limit: Problem) -> bool {
+        self.problem.is_none_or(|problem| problem < limit)
+    }
+
+    /// Whether `other` has a problem that is worse than any of this member's.
+    pub(in crate::raft) fn is_healthier_than(&self, other: &Report) -> bool {
+        self.severity() < other.severity()
+    }
+
     /// Whether this member is clearly better than one on which an entry has been waiting for `waited`. The margin keeps
     /// equally slow members from looking better to each other in turn.
-    pub(super) fn outpaces(&self, waited: Duration) -> bool {
-        self.problem < Some(Problem::NoLeader) && 3 * self.delay.max(2 * self.flush) < waited
+    pub(in crate::raft) fn outpaces(&self, waited: Duration) -> bool {
+        self.is_milder_than(Problem::NoLeader) && 3 * self.delay.max(2 * self.flush) < waited
     }
 
     /// Whether this member's disk is known to be much faster than one that takes `flush`.
-    pub(super) fn has_faster_disk(&self, flush: Duration) -> bool {
+    pub(in crate::raft) fn has_faster_disk(&self, flush: Duration) -> bool {
         !self.flush.is_zero() && flush > (self.flush * SLOW_FACTOR).max(self.flush + SLOW_MARGIN)
     }
 
     /// A key that sorts healthier members first. It ignores differences that are probably noise.
-    pub(super) fn rank(&self) -> impl Ord + use<> {
+    pub(in crate::raft) fn rank(&self) -> impl Ord + use<> {
         let flush_class = (self.flush.as_millis() / SLOW_MARGIN.as_millis()).checked_ilog2();
-        (self.problem, self.delay.as_secs(), self.flush.is_zero(), flush_class)
+        (self.severity(), self.delay.as_secs(), self.flush.is_zero(), flush_class)
     }
 
     fn encode(&self) -> String {
-        let problem = self.problem.map_or(0, |problem| problem as u8);
+        let problem = self.severity();
         let is_locked_out = u8::from(self.is_locked_out);
         format!(
             "{problem},{},{},{is_locked_out},{},{}",
@@ -77,6 +92,13 @@ impl Report {
         let backlog_bytes = numbers.next().unwrap_or(0) as usize;
         Some(Report { problem, flush, delay, is_locked_out, capacity, backlog_bytes })
     }
+}
+
+/// The result of this member's last health check.
+pub(crate) struct OwnHealth {
+    pub(crate) report: Report,
+    /// How long the oldest entry had been waiting.
+    pub(crate) waited: Duration,
 }
 
 /// What the leader tells a member about the others.
@@ -110,21 +132,20 @@ struct Inner {
 }
 
 impl HealthExchange {
-    /// This member's report, and how long its oldest entry has been waiting.
-    pub(super) fn own(&self) -> (Report, Duration) {
+    pub(in crate::raft) fn own(&self) -> OwnHealth {
         let inner = self.0.lock();
-        (inner.own, inner.waited)
+        OwnHealth { report: inner.own, waited: inner.waited }
     }
 
     /// Sets what the health check determines: all but [`Report::is_locked_out`] and the capacity.
-    pub(super) fn set_own(&self, own: Report, waited: Duration) {
+    pub(in crate::raft) fn set_own(&self, own: Report, waited: Duration) {
         let mut inner = self.0.lock();
         inner.own =
             Report { is_locked_out: inner.own.is_locked_out, capacity: inner.own.capacity, ..own };
         inner.waited = waited;
     }
 
-    pub(super) fn set_capacity(&self, capacity: Capacity) {
+    pub(in crate::raft) fn set_capacity(&self, capacity: Capacity) {
         self.0.lock().own.capacity = capacity;
     }
 
@@ -144,22 +165,24 @@ impl HealthExchange {
     }
 
     /// Sets the briefings of all members, including this member, `me`. There are none unless it leads.
-    pub(super) fn set_briefings(&self, me: u64, briefings: BTreeMap<u64, Briefing>) {
+    pub(in crate::raft) fn set_briefings(&self, me: u64, briefings: BTreeMap<u64, Briefing>) {
         let mut inner = self.0.lock();
         inner.received = briefings.get(&me).map(|own| (*own, clock::now())).or(inner.received);
         inner.to_send = briefings;
     }
 
-    pub(super) fn set_followers(&self, followers: Vec<u64>, needed: usize) {
+    pub(in crate::raft) fn set_followers(&self, followers: Vec<u64>, needed: usize) {
         let mut inner = self.0.lock();
         (inner.followers, inner.followers_needed) = (followers, needed);
     }
 
     /// The longest backlog among the followers of the leader's best majority; 0 on other members.
-    pub(super) fn majority_backlog_bytes(&self) -> usize {
+    pub(in crate::raft) fn majority_backlog_bytes(&self) -> usize {
         let Inner { followers, followers_needed, reports, .. } = &*self.0.lock();
-        let all = || followers.iter().map(|id| reports.get(id).map_or(0, |it| it.backlog_bytes));
-        let suffices = |max: &usize| all().filter(|it| it <= max).count() >= *followers_needed;
+        let all =
+            || followers.iter().map(|id| reports.get(id).map_or(0, |report| report.backlog_bytes));
+        let suffices =
+            |max: &usize| all().filter(|bytes| bytes <= max).count() >= *followers_needed;
         all().filter(suffices).min().unwrap_or(0)
     }
 

@@ -2,6 +2,10 @@
 //!
 //! The same encoding is used on the network and in the log. It does not depend on openraft's own serialization, so a
 //! new openraft release cannot change the format on disk.
+//!
+//! - `offload`: encodes and decodes large groups on another thread
+
+pub(crate) mod offload;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,13 +15,12 @@ use openraft::vote::leader_id_adv::LeaderId;
 use prost::Message;
 use prost::encoding::{WireType, encode_key, encode_varint, message};
 
-use super::replication::lost_writes::LeaderTerm;
-use super::types::{Entry, LogId, MemberNode, ProposalBytes, StoredMembership, Vote};
+use super::types::{Entry, LeaderTerm, LogId, MemberNode, ProposalBytes, StoredMembership, Vote};
 use crate::pb::quorate::peer as pb;
 use crate::state::Position;
 
 /// openraft's membership type.
-pub type Membership = openraft::Membership<u64, MemberNode>;
+pub type MembershipConfig = openraft::Membership<u64, MemberNode>;
 
 const LOG_ID_TAG: u32 = 1;
 const PROPOSAL_TAG: u32 = 2;
@@ -85,7 +88,7 @@ pub fn vote_from_pb(message: pb::Vote) -> Vote {
 }
 
 /// Encodes a membership.
-pub fn membership_to_pb(membership: &Membership) -> pb::Membership {
+pub fn membership_to_pb(membership: &MembershipConfig) -> pb::Membership {
     let voter_set = |ids: &BTreeSet<u64>| pb::VoterSet { ids: ids.iter().copied().collect() };
     let node = |(id, node): (&u64, &MemberNode)| pb::Node {
         id: *id,
@@ -102,7 +105,7 @@ pub fn membership_to_pb(membership: &Membership) -> pb::Membership {
 }
 
 /// Decodes a membership. The empty membership of an uninitialized member is valid.
-pub fn membership_from_pb(message: pb::Membership) -> Result<Membership, CodecError> {
+pub fn membership_from_pb(message: pb::Membership) -> Result<MembershipConfig, CodecError> {
     let nodes: BTreeMap<u64, MemberNode> = message
         .nodes
         .into_iter()
@@ -113,7 +116,7 @@ pub fn membership_from_pb(message: pb::Membership) -> Result<Membership, CodecEr
     let voter_sets: Vec<BTreeSet<u64>> =
         message.voter_sets.into_iter().map(|set| set.ids.into_iter().collect()).collect();
     if voter_sets.is_empty() && nodes.is_empty() {
-        return Ok(Membership::default());
+        return Ok(MembershipConfig::default());
     }
     checked_membership(voter_sets, nodes)
 }
@@ -121,11 +124,12 @@ pub fn membership_from_pb(message: pb::Membership) -> Result<Membership, CodecEr
 fn checked_membership(
     voter_sets: Vec<BTreeSet<u64>>,
     nodes: BTreeMap<u64, MemberNode>,
-) -> Result<Membership, CodecError> {
+) -> Result<MembershipConfig, CodecError> {
     if voter_sets.iter().any(BTreeSet::is_empty) {
         return Err(CodecError::Membership("a set of voters is empty".to_owned()));
     }
-    Membership::new(voter_sets, nodes).map_err(|error| CodecError::Membership(error.to_string()))
+    MembershipConfig::new(voter_sets, nodes)
+        .map_err(|error| CodecError::Membership(error.to_string()))
 }
 
 /// Encodes a membership with its log id.
@@ -233,7 +237,7 @@ mod tests {
         let nodes: BTreeMap<u64, MemberNode> =
             [(1, node("a")), (u64::MAX, node("b")), (3, node("c"))].into();
         let joint = vec![BTreeSet::from([1, u64::MAX]), BTreeSet::from([1])];
-        let membership = Membership::new(joint, nodes).unwrap();
+        let membership = MembershipConfig::new(joint, nodes).unwrap();
         let proposal =
             |bytes: &'static [u8]| EntryPayload::Normal(ProposalBytes(Bytes::from_static(bytes)));
         vec![

@@ -39,7 +39,7 @@ impl KeptFilesExpiry {
     }
 
     /// Begins a transfer, which ends when the result is dropped.
-    pub(super) fn begin(&self, state_dir: &Arc<dyn StateDir>) -> oneshot::Sender<()> {
+    pub(in crate::raft) fn begin(&self, state_dir: &Arc<dyn StateDir>) -> oneshot::Sender<()> {
         let transfers = Arc::clone(&self.transfers);
         let number = {
             let mut transfers = transfers.lock();

@@ -1,22 +1,50 @@
 //! [`Replica`]: the state with its log, clock and peers, shared by the node, the state machine and the snapshot code.
+//!
+//! - `state_lock`: the lock around the state, which never blocks the raft thread for long
+//! - `state_dir`: where the state is stored
+//! - `disk_space`: the room that is left for the log and for the state
+//! - `backlog_limit`: waits while the storage has too much to write
+//! - `large_entry`: whether a large entry is being decoded or stored
+//! - `disk_watch`: whether an entry's reads advance or hang
+//! - `applied_marker`: records which entries a member has ever applied
+//! - `replay_marker`: records in which command a member has crashed
+//! - `lost_writes`: when a write of unknown outcome is certainly lost
+//! - `sole_member`: when a member may read its state without a read round
+//! - `member_list`: the members as clients see them
+//! - `snapshot_space`: refuses snapshots that do not fit on the disk
+//! - `kept_files`: deletes the value files of a snapshot transfer that is not resumed
+
+pub(super) mod applied_marker;
+pub(super) mod backlog_limit;
+pub(super) mod disk_space;
+mod disk_watch;
+pub(super) mod kept_files;
+mod large_entry;
+pub(super) mod lost_writes;
+pub(super) mod member_list;
+pub(super) mod replay_marker;
+pub(super) mod snapshot_space;
+pub(super) mod sole_member;
+pub(super) mod state_dir;
+pub(super) mod state_lock;
 
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
-use quorate_space::{DiskAccount, DiskReservation, SMALL_COMMAND_BYTES};
 
-use super::apply::backlog_limit::BacklogLimit;
-use super::apply::large_entry::LargeEntryWork;
-use super::apply::state_lock::StateLock;
+use self::backlog_limit::BacklogLimit;
+use self::disk_space::DiskSpace;
+use self::kept_files::KeptFilesExpiry;
+use self::large_entry::LargeEntryWork;
+use self::lost_writes::AppliedLeaders;
+use self::snapshot_space::SnapshotSpace;
+use self::sole_member::SoleMember;
+use self::state_lock::StateLock;
 use super::log::{LogPins, LogStore};
 use super::peers::Peers;
-use super::replication::lost_writes::AppliedLeaders;
-use super::replication::sole_member::SoleMember;
-use super::snapshot::{KeptFilesExpiry, SnapshotSpace};
 use super::time::cluster_clock::ClusterClock;
-use super::time::time_of_day::TimeOfDay;
 use super::types::StoredMembership;
 use super::{Observer, StateDir};
 use crate::level::{self, ClusterVersion};
@@ -30,18 +58,17 @@ const LARGE_BACKLOG_BYTES: usize =
     limits::STORAGE_BACKLOG_BYTES_MAX + 8 * limits::PROPOSAL_BYTES_MAX;
 
 /// The replicated state and everything around it.
-pub struct Replica {
+pub(crate) struct Replica {
     /// The replicated state.
-    pub state: StateLock,
+    pub(crate) state: Arc<StateLock>,
     /// Options for opening the state of a received snapshot.
-    pub state_options: Options,
+    pub(crate) state_options: Options,
     /// The clock that all members share.
-    pub clock: ClusterClock,
-    pub(crate) time_of_day: TimeOfDay,
+    pub(crate) clock: ClusterClock,
     pub(crate) log: LogStore,
     pub(crate) observer: Arc<dyn Observer>,
     pub(crate) state_dir: Arc<dyn StateDir>,
-    pub(crate) disk: DiskAccount,
+    pub(crate) disk: Arc<DiskSpace>,
     pub(crate) peers: Arc<Peers>,
     /// Held while a snapshot is being received, so that only one is received at a time.
     pub(crate) snapshot_lock: tokio::sync::Mutex<()>,
@@ -61,7 +88,7 @@ pub struct Replica {
     last_unidentified_index: AtomicU64,
     /// See [`Replica::auth_revision`].
     auth_revision: AtomicU64,
-    sole_member: Arc<SoleMember>,
+    pub(super) sole_member: Arc<SoleMember>,
 }
 
 /// What a [`Replica`] is built from.
@@ -83,15 +110,14 @@ impl Replica {
         let member_id = parts.sole_member.member_id();
         let disk = parts.state_dir.disk_account();
         let replica = Arc::new(Replica {
-            state: StateLock::new(parts.state),
+            state: Arc::new(StateLock::new(parts.state)),
             state_options: parts.state_options,
             clock: ClusterClock::new(member_id, state_ms, clock::now()),
-            time_of_day: TimeOfDay::default(),
-            log: parts.log,
+            log: parts.log.clone(),
             observer: parts.observer,
             kept_files_expiry: KeptFilesExpiry::default(),
             snapshot_space: Arc::new(SnapshotSpace::new(Arc::clone(&disk.state))),
-            disk,
+            disk: Arc::new(DiskSpace { account: disk, log: parts.log }),
             state_dir: parts.state_dir,
             peers: parts.peers,
             snapshot_lock: tokio::sync::Mutex::new(()),
@@ -192,7 +218,7 @@ impl Replica {
         }
         self.peers.removed_members().update(state.removed_members());
         self.set_auth_revision(state.auth().active_revision());
-        self.disk.state.set_tombstone_bytes(state.leased_tombstone_bytes());
+        self.disk.account.state.set_tombstone_bytes(state.leased_tombstone_bytes());
     }
 
     /// Updates the replica after a snapshot has replaced the state and the membership.
@@ -207,7 +233,7 @@ impl Replica {
     }
 
     /// 0 while authentication is disabled, otherwise a number that changes with every change of users and roles.
-    pub fn auth_revision(&self) -> u64 {
+    pub(crate) fn auth_revision(&self) -> u64 {
         self.auth_revision.load(Ordering::Acquire)
     }
 
@@ -234,49 +260,19 @@ impl Replica {
         self.checkpointed.load(Ordering::Acquire)
     }
 
-    /// True while there is no disk space for another log segment, or little space is left for the state.
-    pub fn space_low(&self) -> bool {
-        self.log.space_low() || self.disk.is_low()
-    }
-
-    /// Reserves the disk space for a command that stores at most `bytes`: for its copy in the log, and for the data in
-    /// the storage. `None` if the command has to be refused. Makes no system call.
-    ///
-    /// The reservation must be held until the command is applied. From then on, the storage accounts for the command's
-    /// data.
-    pub fn reserve_disk(&self, bytes: u64) -> Option<DiskReservation> {
-        self.log.accepts(bytes <= SMALL_COMMAND_BYTES).then(|| self.disk.reserve(bytes))?
-    }
-
-    /// The maximum number of bytes that further commands can store without using the disk reserve. Makes no system
-    /// call.
-    pub fn disk_room_bytes(&self) -> u64 {
-        self.disk.room_bytes()
-    }
-
-    /// The free space on the disk of the log. Makes no system call.
-    pub(crate) fn log_room_bytes(&self) -> u64 {
-        self.disk.log.available_bytes()
-    }
-
-    /// Whether the storage is waiting for disk space. Once the storage's backlog is full, applying entries pauses too.
-    pub fn is_storage_paused(&self) -> bool {
-        self.disk.state.is_paused()
-    }
-
     /// Whether this member has found damage in its state on disk. The flag stays set until a snapshot replaces the
     /// state.
-    pub fn is_damaged(&self) -> bool {
+    pub(crate) fn is_damaged(&self) -> bool {
         self.state.backend().is_damaged()
     }
 
     /// Watches the index of the last applied entry.
-    pub fn applied(&self) -> watch::Receiver<u64> {
+    pub(crate) fn applied(&self) -> watch::Receiver<u64> {
         self.applied.subscribe()
     }
 
     /// Index of the last applied entry.
-    pub fn applied_index(&self) -> u64 {
+    pub(crate) fn applied_index(&self) -> u64 {
         *self.applied.borrow()
     }
 }

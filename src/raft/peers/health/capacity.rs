@@ -21,7 +21,7 @@ impl Default for Capacity {
 impl Capacity {
     /// What `voters` have room for together. Memory has to suffice on each of them. Disk space has to suffice only on
     /// a majority, because a member with a full disk pauses without harm.
-    pub(super) fn of_all(voters: &[Capacity]) -> Capacity {
+    pub(in crate::raft) fn of_all(voters: &[Capacity]) -> Capacity {
         let ranked = |of: fn(&Capacity) -> u64, rank: usize| {
             let mut all: Vec<u64> = voters.iter().map(of).collect();
             all.sort_unstable();

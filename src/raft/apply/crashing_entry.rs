@@ -10,8 +10,8 @@
 //!   member that has the entry, but has not crashed in it, first tries to apply it.
 //!
 //! A crash does not prove that the entry was never applied, because a process can be killed during any replay. Only the
-//! [`applied_marker`](super::applied_marker) does. A member whose marker is incomplete tries the entry once more. If it
-//! crashes again, the members skip the commands, and warn that these may have been acknowledged.
+//! [`applied_marker`](crate::raft::replica::applied_marker) does. A member whose marker is incomplete tries the entry
+//! once more. If it crashes again, the members skip the commands, and warn that these may have been acknowledged.
 //!
 //! **Invariant:** after a member has skipped an entry, it makes its state durable before it applies any later entry.
 //! The log is then purged beyond the skipped entry, so that no member ever replays it, not even a member that joins
@@ -27,12 +27,12 @@ use openraft::storage::RaftLogStorage;
 use parking_lot::Mutex;
 use tonic::Status;
 
-use super::applied_marker::Past;
-use super::replay_marker::{Crash, Markers};
 use crate::config::SkipEntry;
 use crate::pb::quorate::peer::{EntryFate, EntryFateReply};
 use crate::raft::options::StartError;
 use crate::raft::replica::Replica;
+use crate::raft::replica::applied_marker::Past;
+use crate::raft::replica::replay_marker::{Crash, Markers};
 use crate::raft::types::LogId;
 use crate::raft::{codec, snapshot};
 use crate::{clock, limits};
