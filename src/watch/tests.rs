@@ -16,7 +16,10 @@ use crate::limits;
 use crate::pb::etcdserverpb::{CompactionRequest, DeleteRangeRequest, PutRequest};
 use crate::pb::quorate::command::Command;
 use crate::pb::quorate::command::command::Body;
-use crate::state::{CompactStep, Event, History, HistoryLimits, Options, Position, State};
+use crate::state::{
+    ApplyOptions, CommittedEntry, CompactStep, Event, History, HistoryLimits, Options, Position,
+    State,
+};
 use crate::storage::StorageError;
 use crate::storage::memory::Memory;
 
@@ -92,7 +95,11 @@ impl Member {
         let commands: Vec<Command> = bodies.into_iter().map(Command::from).collect();
         let mut state = self.state.lock();
         let index = state.applied().map_or(1, |at| at.index + 1);
-        let applied = state.apply(Position { index, term: 1, leader: 1 }, 0, &commands).unwrap();
+        let at = Position { index, term: 1, leader: 1 };
+        let commands = commands.iter().map(|command| (command, true));
+        let entry =
+            CommittedEntry { at, time_unix_ms: 0, time_of_day_ms: 0, limits: None, commands };
+        let applied = state.apply(entry, ApplyOptions::default()).unwrap();
         applied.into_iter().flat_map(|applied| applied.events).collect()
     }
 

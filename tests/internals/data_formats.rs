@@ -47,6 +47,8 @@ use support::client::{channel, get, kv, maintenance, put, revision};
 use support::fixtures::{folder, pack, unpack};
 use support::server::{Launch, MemberAddresses, Server, program_under_test};
 
+use crate::state::run_entry;
+
 /// The format that this release writes.
 const FORMAT: &str = "format-2";
 
@@ -206,7 +208,7 @@ pub(crate) async fn stored(dir: &Path) -> Result<String, Box<dyn Error>> {
             EntryPayload::Normal(proposal) => {
                 let proposal = proposal::decode(LATEST, at.index, proposal.0, |_| LATEST)?;
                 let commands = proposal.groups.iter().flat_map(|group| &group.commands);
-                drop(state.apply(at, proposal.time_unix_ms, commands).unwrap());
+                drop(run_entry(&mut state, at, proposal.time_unix_ms, commands).unwrap());
             }
             EntryPayload::Membership(_) => unreachable!("the membership is in the state"),
         }

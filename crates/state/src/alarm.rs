@@ -91,7 +91,7 @@ mod tests {
             index += 1;
             let command = Command { is_own: true, ..Command::from(body) };
             let mut applied =
-                state.apply(Position { index, term: 1, leader: 1 }, 1, [&command]).unwrap();
+                state.run_entry(Position { index, term: 1, leader: 1 }, 1, [&command]).unwrap();
             applied.pop().unwrap().outcome
         };
         let raise = RaiseLevel { level: V0_3.0, incarnation: 1, ..RaiseLevel::default() };

@@ -12,10 +12,11 @@
 //!   Range, Txn ──▶ index ◀──┴──▶ batch ──▶ storage           readers see complete entries only
 //! ```
 //! This crate has no tasks, clocks, randomness, network or logging. Time is part of the log entry. If `apply` returns a
-//! [`StorageError`], the state is inconsistent and the member must stop.
+//! [`StorageError`](quorate_storage::StorageError), the state is inconsistent and the member must stop.
 //!
 //! | modules | content |
 //! |---|---|
+//! | `apply` | the path of a log entry, from its commands to the commit |
 //! | `command`, `response`, `error` | properties of commands; results; refusals |
 //! | `limits`, `shares` | what a log entry may use; how the APIs divide the memory |
 //! | `cost` | estimates of the time and the disk space that a command needs |
@@ -37,6 +38,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 mod alarm;
+mod apply;
 pub mod auth;
 mod cluster;
 mod command;
@@ -65,6 +67,7 @@ mod stamps;
 #[cfg(test)]
 mod testing;
 
+pub use apply::{ApplyOptions, CommittedEntry};
 pub use auth::{Access, Auth, AuthError, Caller, Credential};
 pub use command::{Api, CommandProperties, properties, requests_in};
 pub use compact::CompactStep;
@@ -118,12 +121,11 @@ use quorate_proto::etcdserverpb::CompactionRequest;
 use quorate_proto::quorate::command::auth_change::Change;
 use quorate_proto::quorate::command::command::Body;
 use quorate_proto::quorate::command::{AuthChange, Cluster, Command, PublishMember};
-use quorate_storage::{Backend, StorageError};
-use records::Layout;
+use quorate_storage::Backend;
 use requests::Requests;
 use retention::Retention;
 use schema::Progress;
-use stamps::{Author, NewRevision, Stamps};
+use stamps::Stamps;
 
 /// Local settings. They must not influence the result of any command.
 #[derive(Debug, Clone, Copy)]
@@ -155,15 +157,15 @@ pub struct State {
     /// Shared with readers, which keep the version with which they have started.
     retention: Arc<Retention>,
     queue_calls: QueueCalls,
-    /// See [`State::limit_results`].
+    /// The current entry's [`ApplyOptions::result_bytes_max`].
     result_bytes_max: usize,
-    /// See [`State::set_time_of_day`].
+    /// The current entry's [`CommittedEntry::time_of_day_ms`]; 0 between entries.
     time_of_day_ms: u64,
-    /// See [`State::set_limits`].
+    /// The limits in effect for the current entry; `None` between entries.
     limits: Option<Limits>,
     /// What the current entry has used of its limits.
     meter: Meter,
-    /// See [`State::set_entry_reads`].
+    /// The current entry's [`ApplyOptions::reads`].
     entry_reads: EntryReads,
 }
 
@@ -218,159 +220,10 @@ impl State {
         self.index.count(KeyRange::Span { start: b"", end: None })
     }
 
-    /// Limits the total size of the pairs in the results of each later entry. Pairs beyond the limit are omitted from
-    /// the results. The state itself is not affected.
-    pub fn limit_results(&mut self, bytes_max: usize) {
-        self.result_bytes_max = bytes_max;
-    }
-
-    /// Sets the time of day of the next entry, which is recorded in the stamps of the entry's revisions. If the time is
-    /// 0 or not set, the revisions get no stamps.
-    pub fn set_time_of_day(&mut self, unix_ms: u64) {
-        self.time_of_day_ms = unix_ms;
-    }
-
-    /// Applies the commands of the log entry at `at` in order, and commits them in one batch.
-    ///
-    /// A refused command changes nothing, but its entry counts as applied. After an error the member must stop.
-    pub fn apply<'c>(
-        &mut self,
-        at: Position,
-        time_unix_ms: u64,
-        commands: impl IntoIterator<Item = &'c Command>,
-    ) -> Result<Vec<Applied>, StorageError> {
-        let all_awaited = commands.into_iter().map(|command| (command, true));
-        self.apply_awaited(at, time_unix_ms, all_awaited)
-    }
-
-    /// Like [`State::apply`], but each command comes with a flag that says whether a client awaits its result. If no
-    /// client does, the result omits pairs and replies. This saves memory: an entry has many commands, and each may
-    /// read the whole store.
-    pub fn apply_awaited<'c>(
-        &mut self,
-        at: Position,
-        time_unix_ms: u64,
-        commands: impl IntoIterator<Item = (&'c Command, bool)>,
-    ) -> Result<Vec<Applied>, StorageError> {
-        self.apply_observed(at, time_unix_ms, commands, &|_| {})
-    }
-
-    /// Like [`State::apply_awaited`], but reports its progress to `before`, so that a crash can be traced to a command
-    /// or to the commit. Before each command is executed, `before` is called with that command's index. Before the
-    /// commit, it is called once more, with the total number of commands.
-    pub fn apply_observed<'c>(
-        &mut self,
-        at: Position,
-        time_unix_ms: u64,
-        commands: impl IntoIterator<Item = (&'c Command, bool)>,
-        before: &dyn Fn(usize),
-    ) -> Result<Vec<Applied>, StorageError> {
-        self.advance(at);
-        self.time_unix_ms = self.time_unix_ms.max(time_unix_ms);
-        let mut pending = PendingWrites::default();
-        self.requests.forget_old(self.time_unix_ms, &mut pending.metadata);
-        let commands = commands.into_iter();
-        let mut applied = Vec::with_capacity(commands.size_hint().0);
-        for (number, (command, is_awaited)) in commands.enumerate() {
-            before(number);
-            pending.omits_pairs = !is_awaited;
-            let mut one = self.apply_command(command, &mut pending)?;
-            if !is_awaited {
-                one.outcome = one.outcome.map(Response::without_reply);
-            }
-            applied.push(one);
-        }
-        before(applied.len());
-        self.commit(pending)?;
-        Ok(applied)
-    }
-
-    /// Applies an entry without commands.
-    pub fn apply_blank(&mut self, at: Position) -> Result<(), StorageError> {
-        self.advance(at);
-        self.commit(PendingWrites::default())
-    }
-
-    /// Applies an entry that changes the membership. `encoded` is opaque to the state. The ids of the members in
-    /// `removed` are never used again.
-    pub fn apply_membership(
-        &mut self,
-        at: Position,
-        encoded: Bytes,
-        removed: &[u64],
-    ) -> Result<(), StorageError> {
-        self.advance(at);
-        self.membership = encoded.clone();
-        let mut pending = PendingWrites::default();
-        pending.metadata.put(schema::MEMBERSHIP, encoded);
-        if !removed.is_empty() {
-            self.remove_members(removed, &mut pending);
-        }
-        self.commit(pending)
-    }
-
-    fn advance(&mut self, at: Position) {
-        match self.applied {
-            Some(before) => assert_eq!(at.index, before.index + 1, "entries apply in order"),
-            // In openraft, the entry that initializes a cluster has index 0.
-            None => assert!(at.index <= 1, "a fresh state begins with the first entry"),
-        }
-        self.applied = Some(at);
-    }
-
-    fn commit(&mut self, mut pending: PendingWrites) -> Result<(), StorageError> {
-        let progress = self.progress().expect("an entry is being applied");
-        pending.metadata.put(schema::POSITION, progress.encode());
-        self.time_of_day_ms = 0;
-        self.set_limits(None);
-        self.entry_reads = EntryReads::Direct;
-        self.stamps.finish(&mut pending.metadata);
-        self.requests.finish(&mut pending.metadata);
-        self.models.finish(&mut pending.metadata);
-        self.backend.commit(pending.into_batch(Layout::at(self.level())))?;
-        // Evict from the cache only after the commit. Until then, the new pairs cannot be read back from the storage.
-        self.index.evict();
-        Ok(())
-    }
-
     fn progress(&self) -> Option<Progress> {
         let time_unix_ms = self.time_unix_ms;
         let revision = self.revision;
         self.applied.map(|position| Progress { position, time_unix_ms, revision })
-    }
-
-    fn apply_command(
-        &mut self,
-        command: &Command,
-        pending: &mut PendingWrites,
-    ) -> Result<Applied, StorageError> {
-        let before = self.revision;
-        self.begin_metering(command);
-        let mut changes = Changes::default();
-        let outcome = match self.request_key(command) {
-            Some(key) => self.execute_once(key, command, pending, &mut changes)?,
-            None => match self.authorize(command) {
-                Ok(()) => command::execute(self, command, pending, &mut changes)?,
-                Err(refusal) => Err(refusal),
-            },
-        };
-        let is_changed = changes.count > 0;
-        let raised = i64::from(is_changed);
-        assert_eq!(self.revision, before + raised, "a change raises the revision by one");
-        assert!(outcome.is_ok() || !is_changed, "a refused command changes nothing");
-        if is_changed && self.time_of_day_ms != 0 && self.level() >= level::V0_4 {
-            let (revision, unix_ms) = (self.revision, self.time_of_day_ms);
-            let new = NewRevision {
-                revision,
-                unix_ms,
-                author: Author::of(command),
-                records: changes.count,
-            };
-            self.stamps.add(new, &mut pending.metadata);
-        }
-        let events_omitted = changes.events_omitted;
-        let events = changes.events;
-        Ok(Applied { outcome, revision: self.revision, events, events_omitted })
     }
 
     /// Runs `work` in a write transaction, and stores the transaction's changes in `changes`.

@@ -24,8 +24,8 @@ pub(crate) fn share_bytes(limits: &Limits, api: Api) -> u64 {
 }
 
 impl State {
-    /// Sets the limits of the next entry. They take effect from feature level 4 on.
-    pub fn set_limits(&mut self, limits: Option<Limits>) {
+    /// Starts to count against `limits`. They take effect from feature level 4 on.
+    pub(crate) fn reset_meter(&mut self, limits: Option<Limits>) {
         let limits = limits.filter(|_| self.level() >= level::V0_5);
         self.limits =
             limits.map(|limits| Limits { scratch_bytes: self.scratch_bytes(&limits), ..limits });

@@ -105,7 +105,8 @@ mod tests {
     fn apply(state: &mut State, body: Body) {
         let index = state.applied().map_or(1, |at| at.index + 1);
         let command = Command { body: Some(body), ..Command::default() };
-        let applied = state.apply(Position { index, term: 1, leader: 1 }, 0, [&command]).unwrap();
+        let applied =
+            state.run_entry(Position { index, term: 1, leader: 1 }, 0, [&command]).unwrap();
         assert!(applied[0].outcome.is_ok());
     }
 

@@ -13,11 +13,13 @@ use quorate_proto::quorate::command::auth_change::Change;
 use quorate_proto::quorate::command::command::Body;
 use quorate_proto::quorate::command::{AuthChange, Command, RaiseLevel};
 use quorate_proto::quorate::operate::{ListChangesRequest, ListChangesResponse};
+use quorate_storage::StorageError;
 use quorate_storage::memory::Memory;
 
 use crate::level::{LATEST, Level};
 use crate::{
-    Applied, ChangeList, CompactStep, Options, Position, SnapshotReader, SnapshotWriter, State,
+    Applied, ApplyOptions, ChangeList, CommittedEntry, CompactStep, Limits, Options, Position,
+    SnapshotReader, SnapshotWriter, State,
 };
 
 pub(crate) const OPTIONS: Options = Options { value_cache_bytes: 1 << 20 };
@@ -40,6 +42,11 @@ pub(crate) fn own(body: Body) -> Command {
     Command { is_own: true, ..body.into() }
 }
 
+/// An entry without limits and without a time of day.
+pub(crate) fn plain_entry<C>(at: Position, time_unix_ms: u64, commands: C) -> CommittedEntry<C> {
+    CommittedEntry { at, time_unix_ms, time_of_day_ms: 0, limits: None, commands }
+}
+
 impl State {
     pub(crate) fn at_level(level: Level) -> State {
         let mut state = State::open(Arc::new(Memory::new()), OPTIONS).unwrap();
@@ -55,10 +62,37 @@ impl State {
         Position { index: self.applied().map_or(1, |at| at.index + 1), term: 1, leader: 1 }
     }
 
+    /// Applies a [`plain_entry`], and awaits all results.
+    pub(crate) fn run_entry<'c>(
+        &mut self,
+        at: Position,
+        time_unix_ms: u64,
+        commands: impl IntoIterator<Item = &'c Command>,
+    ) -> Result<Vec<Applied>, StorageError> {
+        let commands = commands.into_iter().map(|command| (command, true));
+        self.apply(plain_entry(at, time_unix_ms, commands), ApplyOptions::default())
+    }
+
     /// Applies an entry with `unix_ms` as both the cluster's clock and the time of day.
     pub(crate) fn run_at(&mut self, unix_ms: u64, commands: &[Command]) -> Vec<Applied> {
-        self.set_time_of_day(unix_ms);
-        self.apply(self.next_position(), unix_ms, commands).unwrap()
+        self.run_within(None, unix_ms, commands)
+    }
+
+    /// Like [`State::run_at`], for an entry with `limits`.
+    pub(crate) fn run_within(
+        &mut self,
+        limits: Option<Limits>,
+        unix_ms: u64,
+        commands: &[Command],
+    ) -> Vec<Applied> {
+        let entry = CommittedEntry {
+            at: self.next_position(),
+            time_unix_ms: unix_ms,
+            time_of_day_ms: unix_ms,
+            limits,
+            commands: commands.iter().map(|command| (command, true)),
+        };
+        self.apply(entry, ApplyOptions::default()).unwrap()
     }
 
     pub(crate) fn run(&mut self, command: Command) -> Applied {

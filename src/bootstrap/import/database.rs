@@ -18,7 +18,10 @@ use crate::pb::quorate::command::command::Body;
 use crate::raft::codec::{self, CodecError};
 use crate::raft::types::MemberNode;
 use crate::state::auth::AUTH_BUCKETS;
-use crate::state::{Import, ImportError, ImportOptions, Options, RETENTION_BUCKET, State};
+use crate::state::{
+    ApplyOptions, CommittedEntry, Import, ImportError, ImportOptions, Options, RETENTION_BUCKET,
+    State,
+};
 use crate::storage::{Backend, StorageError};
 
 /// Buckets that are not imported, because they describe the cluster that wrote the file rather than the new cluster.
@@ -233,8 +236,10 @@ fn replay(state: &mut State, commands: &[Command]) -> Result<(), StorageError> {
     for commands in commands.chunks(COMMAND_BATCH) {
         let mut at = state.applied().unwrap_or_default();
         at.index += 1;
-        let unread = commands.iter().map(|command| (command, false));
-        state.apply_awaited(at, time_unix_ms, unread)?;
+        let commands = commands.iter().map(|command| (command, false));
+        // etcd's log has neither times of day nor limits.
+        let entry = CommittedEntry { at, time_unix_ms, time_of_day_ms: 0, limits: None, commands };
+        state.apply(entry, ApplyOptions::default())?;
     }
     Ok(())
 }

@@ -32,7 +32,8 @@ use crate::raft::snapshot::{self, Snapshot, SnapshotData};
 use crate::raft::types::{LogId, SnapshotMeta, StoredMembership, TypeConfig};
 use crate::raft::{EntryUsage, GroupId, codec, proposal};
 use crate::state::{
-    Api, ApplyPlan, DiskCalls, EntryReads, Event, Position, Preloaded, Revision, State,
+    Api, ApplyOptions, ApplyPlan, CommittedEntry, DiskCalls, EntryReads, Event, Position,
+    Preloaded, Revision, State,
 };
 use crate::{clock, limits, tasks};
 
@@ -48,10 +49,16 @@ pub(crate) struct StateMachine {
     flagged: Option<u64>,
 }
 
+/// A proposal and its position in the log.
+struct DecodedEntry {
+    at: Position,
+    proposal: Proposal,
+}
+
 /// How far the application of an entry has got.
 #[derive(Clone, Copy)]
 enum Progress {
-    /// The command at this position is next; see [`State::apply_observed`].
+    /// The command at this position is next; see [`ApplyOptions::before`].
     Before(usize),
     /// The entry is applied, and clients are about to see it.
     Applied,
@@ -100,7 +107,7 @@ impl StateMachine {
             (Some(markers), Progress::Applied) if !is_skipped => markers.record_applied(at.index),
             _ => {}
         };
-        let applied = self.apply_proposal(at, proposal, report).await;
+        let applied = self.apply_proposal(DecodedEntry { at, proposal }, report).await;
         // Clear the marker even after an error: errors are reported separately, and are not crashes.
         if let Some(markers) = replayed {
             markers.replay.clear();
@@ -125,25 +132,24 @@ impl StateMachine {
     /// Applies one proposal and reports the results of each group.
     async fn apply_proposal(
         &self,
-        at: Position,
-        proposal: Proposal,
+        entry: DecodedEntry,
         report: impl Fn(Progress) + Send + Sync + 'static,
     ) -> io::Result<()> {
-        if let Some(raise) = proposal::find_raise_level(&proposal) {
+        if let Some(raise) = proposal::find_raise_level(&entry.proposal) {
             self.prepare_version(raise).await?;
         }
         let has_slow_markers = self.markers.as_ref().is_some_and(|markers| markers.are_slow());
         let mut preloaded = None;
         let long_apply = loop {
             let revisions = {
-                let mut state = self.replica.state.write_async().await;
+                let state = self.replica.state.write_async().await;
                 let is_first_plan = preloaded.is_none();
                 let records: Preloaded = preloaded.take().unwrap_or_default();
-                let plan = state.plan(commands_of(&self.replica, &proposal), &records);
+                let plan = state.plan(commands_of(&self.replica, &entry.proposal), &records);
                 match limits::estimated(plan, ApplyPlan::Inline) {
                     ApplyPlan::Inline if !has_slow_markers => {
-                        state.set_entry_reads(EntryReads::Preloaded(records));
-                        return apply_commands(&self.replica, state, at, &proposal, &report);
+                        let reads = EntryReads::Preloaded(records);
+                        return apply_commands(&self.replica, state, &entry, reads, &report);
                     }
                     // Preload only once: a read may have failed, or clients may keep evicting values.
                     ApplyPlan::Preload(revisions) if is_first_plan => revisions,
@@ -156,10 +162,10 @@ impl StateMachine {
         let calls = DiskCalls::default();
         let _watching = self.replica.state.disk_watch.begin(&calls);
         let applied = tasks::spawn_blocking(move || {
-            let mut state = replica.state.write();
-            state.set_entry_reads(EntryReads::Counted(calls.clone()));
+            let state = replica.state.write();
+            let reads = EntryReads::Counted(calls.clone());
             let report = |progress| calls.count(|| report(progress));
-            apply_commands(&replica, state, at, &proposal, &report)
+            apply_commands(&replica, state, &entry, reads, &report)
         });
         let applied = applied.await.map_err(io::Error::other)?;
         drop(long_apply);
@@ -227,26 +233,27 @@ fn decode(replica: &Replica, at: Position, encoded: Bytes) -> io::Result<Proposa
     proposal::decode(supported, at.index, encoded, level_after).map_err(io::Error::other)
 }
 
-/// Applies the commands of the entry at `at` and reports the results of each group.
+/// Applies the commands of `entry` and reports the results of each group.
 fn apply_commands(
     replica: &Replica,
     mut state: RwLockWriteGuard<'_, State>,
-    at: Position,
-    proposal: &Proposal,
+    entry: &DecodedEntry,
+    reads: EntryReads,
     report: &dyn Fn(Progress),
 ) -> io::Result<()> {
-    let (began, backlog_bytes) = (clock::now(), state.backend().backlog_bytes());
+    let DecodedEntry { at, ref proposal } = *entry;
+    let began = clock::now();
+    let backlog_bytes = state.backend().backlog_bytes();
     let marks = RefCell::new(Vec::new());
-    state.limit_results(replica.observer.outcome_bytes_max());
-    state.set_time_of_day(proposal.time_of_day_ms);
-    state.set_limits(proposal.limits);
+    let result_bytes_max = replica.observer.outcome_bytes_max();
     let commands = commands_of(replica, proposal);
     let before = |position| {
         report(Progress::Before(position));
         marks.borrow_mut().push(clock::now());
         fail::fail_point!("apply_put_of_key", |key| crash_in_put(proposal, position, key));
     };
-    let applied = state.apply_observed(at, proposal.time_unix_ms, commands, &before);
+    let options = ApplyOptions { result_bytes_max, reads, before: &before };
+    let applied = state.apply(CommittedEntry::new(at, proposal, commands), options);
     let mut applied = applied.map_err(to_io_error)?;
     report(Progress::Applied);
     let notices = state.take_notices().inspect(|it| replica.observer.models_changed(it));

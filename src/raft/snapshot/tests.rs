@@ -16,7 +16,7 @@ use crate::pb::quorate::peer::snapshot_frame::Body;
 use crate::pb::quorate::peer::{SnapshotFooter, SnapshotFrame, SnapshotHeader};
 use crate::raft::types::StoredMembership;
 use crate::raft::{SledStateDir, StateDir};
-use crate::state::{Options, Position, State};
+use crate::state::{ApplyOptions, CommittedEntry, Options, Position, State};
 use crate::storage::StorageError;
 use crate::storage::memory::Memory;
 use crate::storage::sled::{FileExport, SledBackend, SledOptions};
@@ -56,7 +56,10 @@ fn store_in(backend: Arc<dyn Backend>) -> State {
     state.apply_membership(Position { index: 0, term: 0, leader: 0 }, stored, &[]).unwrap();
     for (command, index) in commands().iter().zip(1..) {
         let at = Position { index, term: 2, leader: 0xab };
-        state.apply(at, 1_795_000_000_000 + index, [command]).unwrap();
+        let time_unix_ms = 1_795_000_000_000 + index;
+        let commands = [(command, true)];
+        let entry = CommittedEntry { at, time_unix_ms, time_of_day_ms: 0, limits: None, commands };
+        state.apply(entry, ApplyOptions::default()).unwrap();
     }
     state
 }

@@ -31,6 +31,8 @@ use tempfile::TempDir;
 use tokio::runtime::Runtime;
 use tokio::time::timeout;
 
+use crate::state::run_entry;
+
 /// How long to wait for the response to a call; some calls never get one.
 const HEARD_FOR: Duration = Duration::from_millis(50);
 
@@ -154,7 +156,7 @@ impl Cluster {
             )
             .unwrap();
         for index in 1..=index {
-            state.apply(at(index), 1000, &self.group().commands).unwrap();
+            run_entry(&mut state, at(index), 1000, &self.group().commands).unwrap();
         }
         let mut reader = SnapshotReader::new(&state);
         let header = SnapshotHeader {

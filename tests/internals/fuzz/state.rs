@@ -26,6 +26,8 @@ use quorate::state::{
 use quorate::storage::memory::Memory;
 use support::fuzz::fuzz;
 
+use crate::state::run_entry;
+
 /// Log entries. They are kept encoded, so that a malformed entry does not affect the other entries.
 #[derive(Clone, PartialEq, Message)]
 struct Log {
@@ -198,7 +200,7 @@ fn apply_all(state: &mut State, log: &Log) -> Result<String, String> {
         let index = state.applied().map_or(1, |at| at.index + 1);
         let at = Position { index, term: 1, leader: 1 };
         let commands = proposal.groups.iter().flat_map(|group| &group.commands);
-        let applied = state.apply(at, proposal.time_unix_ms, commands);
+        let applied = run_entry(state, at, proposal.time_unix_ms, commands);
         let mut applied = applied.map_err(|error| error.to_string())?;
         // Clear `prev_kv`: it is set only if the previous pair was in memory, which depends on the cache.
         applied
@@ -287,7 +289,7 @@ fn use_state(state: &mut State, random: &mut Rng) {
     for body in bodies() {
         let index = state.applied().map_or(1, |at| at.index.saturating_add(1));
         let at = Position { index, term: 1, leader: 1 };
-        let applied = state.apply(at, random.u64(..10_000), &[Command::from(body)]);
+        let applied = run_entry(state, at, random.u64(..10_000), &[Command::from(body)]);
         if applied.is_err() {
             return;
         }

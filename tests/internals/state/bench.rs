@@ -13,6 +13,8 @@ use quorate::state::{Options, Position, State};
 use quorate::storage::{Backend, Batch, StorageError};
 use quorate::watch::{Delivery, Feed, Hub, Keys, Revisions, WatchRequest, WatchStream};
 
+use crate::state::run_entry;
+
 /// A storage backend that discards all writes.
 #[derive(Debug, Default)]
 struct Nothing;
@@ -78,7 +80,8 @@ fn manual_bench_watch() {
             Command::from(Body::Put(put))
         };
         let commands: Vec<_> = (index * 16..index * 16 + 16).map(command).collect();
-        let applied = state.apply(Position { index, term: 1, leader: 1 }, 0, &commands).unwrap();
+        let applied =
+            run_entry(&mut state, Position { index, term: 1, leader: 1 }, 0, &commands).unwrap();
         let events = applied.into_iter().flat_map(|applied| applied.events).collect();
         let start = now_nanos();
         feed.publish(events, |_, news| hub.receive(news));
@@ -119,7 +122,7 @@ fn put_all(state: &mut State, count: u64, scatter: u64) {
         };
         let commands: Vec<_> = (first..(first + 64).min(count)).map(command).collect();
         let start = now_nanos();
-        black_box(state.apply(Position { index, term: 1, leader: 1 }, 0, &commands).unwrap());
+        black_box(run_entry(state, Position { index, term: 1, leader: 1 }, 0, &commands).unwrap());
         nanos += now_nanos() - start;
     }
     eprintln!("  {} ns a put", nanos / count);

@@ -24,9 +24,9 @@ use quorate::pb::mvccpb::KeyValue;
 use quorate::pb::quorate::command::command::Body;
 use quorate::pb::quorate::command::{Command, LeaseExpire, LeaseRenew};
 use quorate::state::{
-    ApplyPlan, CompactStep, DiskCalls, EntryReads, EventKind, Export, HashJob, HashResult,
-    LeaseInfo, OpResult, Options, Position, Preloaded, RangeResult, RecordSizes, RequestError,
-    Response, SizesStep, SnapshotReader, SnapshotWriter, State,
+    ApplyOptions, ApplyPlan, CommittedEntry, CompactStep, DiskCalls, EntryReads, EventKind, Export,
+    HashJob, HashResult, LeaseInfo, OpResult, Options, Position, Preloaded, RangeResult,
+    RecordSizes, RequestError, Response, SizesStep, SnapshotReader, SnapshotWriter, State,
 };
 use quorate::storage::memory::Memory;
 use support::seed;
@@ -493,21 +493,24 @@ fn plan(state: &State, commands: &[Command]) -> ApplyPlan {
 }
 
 /// Follows the plan for `commands`, so that any other read fails an assertion.
-fn preload(state: &mut State, commands: &[Command]) {
+fn preload(state: &State, commands: &[Command]) -> EntryReads {
     let revisions = match plan(state, commands) {
         ApplyPlan::Inline => Vec::new(),
         ApplyPlan::Preload(revisions) => revisions,
-        ApplyPlan::Offload => return,
+        ApplyPlan::Offload => return EntryReads::Direct,
     };
     let records = Preloaded::read(&**state.backend(), &revisions, &DiskCalls::default());
-    state.set_entry_reads(EntryReads::Preloaded(records));
+    EntryReads::Preloaded(records)
 }
 
 /// Applies an entry and returns the result of each command.
 fn apply(state: &mut State, index: u64, commands: &[Command]) -> Vec<Applied> {
-    let position = Position { index, term: 1, leader: 1 };
-    preload(state, commands);
-    let applied = state.apply(position, index, commands).unwrap();
+    let at = Position { index, term: 1, leader: 1 };
+    let options = ApplyOptions { reads: preload(state, commands), ..ApplyOptions::default() };
+    let commands = commands.iter().map(|command| (command, true));
+    let entry =
+        CommittedEntry { at, time_unix_ms: index, time_of_day_ms: 0, limits: None, commands };
+    let applied = state.apply(entry, options).unwrap();
     let tell = |applied: &quorate::state::Applied| {
         let outcome = applied.outcome.as_ref().map(|response| {
             let mut lines = Vec::new();

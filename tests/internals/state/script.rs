@@ -34,6 +34,8 @@ use quorate::state::{
 };
 use quorate::storage::memory::Memory;
 
+use crate::state::run_entry;
+
 type Words<'a> = Peekable<SplitWhitespace<'a>>;
 
 /// Runs `script`, and returns it with the actual output of each block.
@@ -77,7 +79,7 @@ fn execute(state: &mut State, line: &str) -> String {
         "clock" => {
             let index = state.applied().map_or(1, |position| position.index + 1);
             let at = Position { index, term: 1, leader: 1 };
-            state.apply(at, number(&mut words) as u64, []).unwrap();
+            run_entry(state, at, number(&mut words) as u64, []).unwrap();
             String::new()
         }
         "leases" => leases(state),
@@ -96,7 +98,7 @@ fn execute(state: &mut State, line: &str) -> String {
 fn apply(state: &mut State, body: Body) -> String {
     let index = state.applied().map_or(1, |position| position.index + 1);
     let command = Command::from(body);
-    let applied = state.apply(Position { index, term: 1, leader: 1 }, 0, [&command]).unwrap();
+    let applied = run_entry(state, Position { index, term: 1, leader: 1 }, 0, [&command]).unwrap();
     let applied = &applied[0];
     let mut output: String = applied.events.iter().map(event).collect();
     match &applied.outcome {

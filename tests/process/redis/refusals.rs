@@ -6,7 +6,9 @@ use fastrand::Rng;
 use quorate_proto::quorate::command::command::Body;
 use quorate_proto::quorate::command::{Command, Limits, RaiseLevel, RedisCommand, RedisCommands};
 use quorate_state::level::LATEST;
-use quorate_state::{Api, Options, Position, SnapshotReader, SnapshotWriter, State};
+use quorate_state::{
+    Api, ApplyOptions, CommittedEntry, Options, Position, SnapshotReader, SnapshotWriter, State,
+};
 use quorate_storage::memory::Memory;
 
 const OPTIONS: Options = Options { value_cache_bytes: 0 };
@@ -71,9 +73,16 @@ fn limits_have_the_same_effect_after_a_restart_or_a_snapshot() {
             ..Limits::default()
         };
         let [ran, restarted, copied] = states.each_mut().map(|state| {
-            state.set_limits(Some(limits));
-            let applied =
-                state.apply(Position { index, term: 1, leader: 1 }, index * 10, &commands).unwrap();
+            let at = Position { index, term: 1, leader: 1 };
+            let commands = commands.iter().map(|command| (command, true));
+            let entry = CommittedEntry {
+                at,
+                time_unix_ms: index * 10,
+                time_of_day_ms: 0,
+                limits: Some(limits),
+                commands,
+            };
+            let applied = state.apply(entry, ApplyOptions::default()).unwrap();
             let outcomes: Vec<_> = applied.into_iter().map(|it| it.outcome).collect();
             (format!("{outcomes:?}"), state.memory_bytes(Api::Redis), state.model_checksums())
         });

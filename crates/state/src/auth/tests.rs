@@ -42,7 +42,7 @@ impl Fixture {
     fn apply(&mut self, command: Command) -> Outcome {
         self.index += 1;
         let at = Position { index: self.index, term: 1, leader: 1 };
-        let mut applied = self.state.apply(at, 1, [&command]).unwrap();
+        let mut applied = self.state.run_entry(at, 1, [&command]).unwrap();
         applied.pop().unwrap().outcome.map(drop)
     }
 
@@ -427,7 +427,7 @@ fn redis_transactions_need_the_permissions_for_all_commands() {
         fixture.index += 1;
         let at = Position { index: fixture.index, term: 1, leader: 1 };
         let command = Command { user: user.to_owned(), ..Command::from(Body::Redis(redis)) };
-        let applied = fixture.state.apply(at, 1, [&command]).unwrap().remove(0);
+        let applied = fixture.state.run_entry(at, 1, [&command]).unwrap().remove(0);
         let Ok(Response::Redis(Some(replies))) = applied.outcome else { panic!("{applied:?}") };
         let left = fixture.state.redis(0, 0, 0).call(&["llen".into(), "jobs:a".into()]);
         (replies, left)

@@ -264,7 +264,7 @@ mod tests {
         let compact = CompactionRequest { revision: 6, physical: true };
         let mut commands = vec![Command::from(Body::Put(put)); 5];
         commands.push(Command::from(Body::Compact(compact)));
-        state.apply(Position { index: 1, term: 1, leader: 1 }, 0, &commands).unwrap();
+        state.run_entry(Position { index: 1, term: 1, leader: 1 }, 0, &commands).unwrap();
         state
     }
 
@@ -313,7 +313,7 @@ mod tests {
             let mut commands: Vec<Command> = written.map(put).collect();
             let compact = CompactionRequest { revision: commands.len() as i64 + 1, physical: true };
             commands.push(Command::from(Body::Compact(compact)));
-            state.apply(Position { index: 1, term: 1, leader: 1 }, 0, &commands).unwrap();
+            state.run_entry(Position { index: 1, term: 1, leader: 1 }, 0, &commands).unwrap();
             while state.compact_remaining() == 0 {
                 state.compact_step(128).unwrap();
             }

@@ -384,7 +384,7 @@ mod tests {
         let keys = (0..KEYS).map(|number| put(format!("k{number:05}"), 1));
         let large = (0..10).map(|number| put(format!("large{number}"), 2 << 20));
         let puts: Vec<Command> = keys.chain(large).map(|put| Body::Put(put).into()).collect();
-        state.apply(Position { index: 1, term: 1, leader: 1 }, 1, &puts).unwrap();
+        state.run_entry(Position { index: 1, term: 1, leader: 1 }, 1, &puts).unwrap();
         state
     }
 
@@ -460,7 +460,7 @@ mod tests {
         let mut state = state_with_keys();
         let revision = state.revision();
         let deletion = Body::DeleteRange(delete("k", "l")).into();
-        state.apply(Position { index: 2, term: 1, leader: 1 }, 1, [&deletion]).unwrap();
+        state.run_entry(Position { index: 2, term: 1, leader: 1 }, 1, [&deletion]).unwrap();
         assert!(!reads_much(&state, range("k", "l")));
         let earlier = RangeRequest { revision, ..range("k", "l") };
         assert!(reads_much(&state, earlier.clone()));

@@ -47,7 +47,7 @@ pub enum ApplyPlan {
 }
 
 impl State {
-    /// Plans the next entry, which consists of `commands`. As in [`State::apply_awaited`], each command comes with a
+    /// Plans the next entry, which consists of `commands`. As in [`State::apply`], each command comes with a
     /// flag: whether a client awaits its result. The plan is valid until the state or its cache changes.
     pub fn plan<'c>(
         &self,
@@ -172,7 +172,7 @@ mod tests {
         let entry = |permissions| Acl { permissions, id: Id::new("world", "anyone") };
         let acl = (1..=1000).map(entry).collect();
         let set_acl = command(vec![Write::SetAcl { path: "/", acl, version: -1 }]);
-        state.apply(Position { index: 1, term: 1, leader: 1 }, 1, [&set_acl]).unwrap();
+        state.run_entry(Position { index: 1, term: 1, leader: 1 }, 1, [&set_acl]).unwrap();
         assert!(state.is_expensive([(&checks, true)]));
     }
 
@@ -192,10 +192,10 @@ mod tests {
         let commands = vec![RedisCommand { database: 0, arguments }];
         let add =
             Command::from(Body::Redis(RedisCommands { commands, ..RedisCommands::default() }));
-        state.apply(Position { index: 1, term: 1, leader: 1 }, 1, [&add]).unwrap();
+        state.run_entry(Position { index: 1, term: 1, leader: 1 }, 1, [&add]).unwrap();
         let text = "x".repeat(16_000).leak();
         let set = redis(&["SET", "t", text]);
-        state.apply(Position { index: 2, term: 1, leader: 1 }, 1, [&set]).unwrap();
+        state.run_entry(Position { index: 2, term: 1, leader: 1 }, 1, [&set]).unwrap();
         let is_estimated = |words: &[&'static str]| {
             let Some(Body::Redis(it)) = redis(words).body else { unreachable!() };
             state.redis_cost(&it.commands[0]) > 100

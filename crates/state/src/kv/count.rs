@@ -1,7 +1,8 @@
 //! Counts what a write to etcd's keys will use. Such a write cannot be undone, so this comes before its first change.
 //!
 //! Counting needs only the index. Each key that it visits is charged at once, so a refusal takes bounded time, too. The
-//! pairs in a response are not counted: they exist on one member only, which [limits](State::limit_results) them.
+//! pairs in a response are not counted: they exist on one member only, which
+//! [limits](crate::ApplyOptions::result_bytes_max) them.
 //!
 //! **Invariant:** a key that was deleted at or before the compact revision counts for nothing, because members remove
 //! such keys at different times.

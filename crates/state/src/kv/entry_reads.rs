@@ -75,11 +75,6 @@ pub enum EntryReads {
 }
 
 impl State {
-    /// Sets where the next entry gets its records. This does not influence any result.
-    pub fn set_entry_reads(&mut self, reads: EntryReads) {
-        self.entry_reads = reads;
-    }
-
     /// A record of an earlier entry.
     pub(super) fn stored_record(&self, revision: Revision) -> Result<Bytes, StorageError> {
         let read = || records::read(&*self.backend, revision);

@@ -130,11 +130,11 @@ mod tests {
         let mut fill = vec![Command::from(Body::RaiseLevel(raise))];
         fill.extend((0..KEYS).map(|number| put(number, 0)));
         let at = |index| Position { index, term: 1, leader: 1 };
-        state.apply(at(1), 1, &fill).unwrap();
+        state.run_entry(at(1), 1, &fill).unwrap();
         assert_eq!(state.level(), level);
         let filled = commits.try_iter().collect();
         let delete = DeleteRangeRequest { key: "0".into(), range_end: "9".into(), prev_kv: false };
-        let applied = state.apply(at(2), 1, [&put(0, 2000), &Body::DeleteRange(delete).into()]);
+        let applied = state.run_entry(at(2), 1, [&put(0, 2000), &Body::DeleteRange(delete).into()]);
         let deletion = applied.unwrap().remove(1);
         assert!(deletion.outcome.is_ok() && deletion.events_omitted && deletion.events.is_empty());
         (filled, commits.try_iter().collect())

@@ -589,7 +589,7 @@ mod tests {
         let mut state = State::open(Arc::new(Memory::new()), options).unwrap();
         let put = PutRequest { key: "a".into(), value: "1".into(), ..PutRequest::default() };
         let commands = [Command::from(Body::Put(put))];
-        state.apply(Position { index: 1, term: 1, leader: 1 }, 0, &commands).unwrap();
+        state.run_entry(Position { index: 1, term: 1, leader: 1 }, 0, &commands).unwrap();
         state
     }
 
@@ -601,7 +601,7 @@ mod tests {
 
     fn apply(state: &mut State, index: u64, body: Body) -> Response {
         let at = Position { index, term: 1, leader: 1 };
-        let mut applied = state.apply(at, 0, &[Command::from(body)]).unwrap();
+        let mut applied = state.run_entry(at, 0, &[Command::from(body)]).unwrap();
         applied.pop().unwrap().outcome.unwrap()
     }
 

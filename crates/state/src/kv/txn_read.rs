@@ -207,7 +207,7 @@ mod tests {
     }
 
     fn apply(state: &mut State, index: u64, commands: &[Command]) {
-        state.apply(Position { index, term: 1, leader: 1 }, 0, commands).unwrap();
+        state.run_entry(Position { index, term: 1, leader: 1 }, 0, commands).unwrap();
     }
 
     /// Regression: the read failed with "no record at revision".

@@ -436,7 +436,8 @@ mod tests {
 
     use super::*;
     use crate::response::{OpResult, Response, TxnOpResult, TxnResult};
-    use crate::{Options, Position};
+    use crate::testing::plain_entry;
+    use crate::{ApplyOptions, Options, Position};
     use quorate_proto::etcdserverpb::request_op::Request;
     use quorate_proto::etcdserverpb::{RequestOp, TxnRequest};
     use quorate_proto::quorate::command::command::Body;
@@ -508,7 +509,7 @@ mod tests {
             let mut state = State::open(Arc::new(Memory::new()), options).unwrap();
             let at = Position { index: 1, term: 1, leader: 1 };
             let commands = commands.iter().map(|command| (command, is_awaited));
-            state.apply_awaited(at, 1, commands).unwrap()
+            state.apply(plain_entry(at, 1, commands), ApplyOptions::default()).unwrap()
         };
         let (mut awaited, mut unread) = (apply(true), apply(false));
         let found = format!("{:?}", awaited[2].outcome);

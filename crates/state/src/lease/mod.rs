@@ -309,7 +309,7 @@ mod tests {
         let shorter = Body::LeaseGrant(LeaseGrantRequest { id: 9, ttl: 10 });
         let bodies = [grant(7), grant(3), grant(5), renew(3), shorter];
         let commands = bodies.map(Command::from);
-        state.apply(Position { index: 1, term: 1, leader: 1 }, 1_000, &commands).unwrap();
+        state.run_entry(Position { index: 1, term: 1, leader: 1 }, 1_000, &commands).unwrap();
         assert_eq!(state.lease_expiries().into_ids(), [9, 7, 5, 3]);
     }
 }

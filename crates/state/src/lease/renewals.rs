@@ -252,7 +252,7 @@ mod tests {
         let index = state.applied().map_or(1, |at| at.index + 1);
         let at = Position { index, term: 1, leader: 1 };
         let commands: Vec<Command> = bodies.into_iter().map(Command::from).collect();
-        state.apply(at, time_unix_ms, &commands).unwrap();
+        state.run_entry(at, time_unix_ms, &commands).unwrap();
     }
 
     fn draw(random: &mut fastrand::Rng, leases: i64) -> Body {

@@ -47,8 +47,7 @@ fn verdict(applied: &Applied) -> String {
 }
 
 fn entry(state: &mut State, limits: Limits, commands: &[Command]) -> Vec<String> {
-    state.set_limits(Some(limits));
-    state.run_at(1, commands).iter().map(verdict).collect()
+    state.run_within(Some(limits), 1, commands).iter().map(verdict).collect()
 }
 
 fn one(state: &mut State, limits: Limits, command: Command) -> String {
@@ -357,7 +356,7 @@ fn members_that_ran_restarted_or_installed_a_snapshot_count_and_refuse_alike() {
         let commands = Vec::from_iter((0..8).map(|_| random_command(random, &ran)));
         let apply = |state: &mut State, is_awaited: bool| {
             // Apply the commands one by one, because the meter is reset by the commit.
-            state.set_limits(Some(limits));
+            state.reset_meter(Some(limits));
             state.advance(state.next_position());
             let mut pending = crate::PendingWrites::default();
             pending.omits_pairs = !is_awaited;

@@ -151,7 +151,7 @@ mod tests {
         let index = state.applied().map_or(1, |at| at.index + 1);
         let at = Position { index, term: 1, leader: 1 };
         let command = Body::Dynamodb(command.encode().into()).into();
-        let applied = state.apply(at, 1_000_000, [&command]).unwrap().remove(0);
+        let applied = state.run_entry(at, 1_000_000, [&command]).unwrap().remove(0);
         assert!(matches!(applied.outcome, Ok(Response::DynamoDb(Ok(_)))), "{applied:?}");
     }
 
@@ -178,7 +178,7 @@ mod tests {
         let apply = |state: &mut State, command: command::Command| {
             let index = state.applied().map_or(1, |at| at.index + 1);
             let at = Position { index, term: 1, leader: 1 };
-            state.apply(at, 1_000_000, [&command]).unwrap().remove(0).outcome
+            state.run_entry(at, 1_000_000, [&command]).unwrap().remove(0).outcome
         };
         let own = |body| command::Command { is_own: true, ..command::Command::from(body) };
         let changes = [

@@ -80,7 +80,7 @@ mod tests {
             let index = self.state.applied().map_or(1, |at| at.index + 1);
             let at = Position { index, term: 1, leader: 1 };
             let command: Command = body.into();
-            let applied = self.state.apply(at, seconds * 1000, [&command]).unwrap();
+            let applied = self.state.run_entry(at, seconds * 1000, [&command]).unwrap();
             assert!(applied[0].outcome.is_ok(), "{applied:?}");
         }
 

@@ -14,8 +14,8 @@ use quorate_proto::quorate::command::command::Body;
 
 use super::table::{PAGE_BYTES_MAX, REQUESTS_MAX, RESPONSES_BYTES_MAX};
 use super::*;
-use crate::testing::{by, delete, put};
-use crate::{Applied, AuthError, Repeated};
+use crate::testing::{by, delete, plain_entry, put};
+use crate::{Applied, ApplyOptions, AuthError, Repeated};
 
 const LIFETIME_MS: u64 = REQUEST_ID_SECONDS as u64 * 1000;
 
@@ -43,8 +43,13 @@ fn repeated(applied: Applied) -> Repeated {
 
 /// Applies `command` on a member that is short of memory and has no client waiting for the result.
 fn run_elsewhere(state: &mut State, command: &Command) {
-    state.limit_results(0);
-    state.apply_awaited(state.next_position(), 1, [(command, false)]).unwrap();
+    run_short_of_memory(state, command, false);
+}
+
+fn run_short_of_memory(state: &mut State, command: &Command, is_awaited: bool) -> Applied {
+    let entry = plain_entry(state.next_position(), 1, [(command, is_awaited)]);
+    let options = ApplyOptions { result_bytes_max: 0, ..ApplyOptions::default() };
+    state.apply(entry, options).unwrap().remove(0)
 }
 
 #[test]
@@ -157,7 +162,7 @@ fn large_responses_are_not_kept_but_their_requests_are() {
         let first = state.run(command.clone());
         run_elsewhere(&mut other, &command);
         let again = repeated(state.run(command.clone()));
-        assert_eq!(repeated(other.run(command)), again);
+        assert_eq!(repeated(run_short_of_memory(&mut other, &command, true)), again);
         assert_eq!(again.revision, first.revision);
         again
             .response

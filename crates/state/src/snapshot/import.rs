@@ -394,7 +394,7 @@ mod tests {
         let grant = Body::LeaseGrant(LeaseGrantRequest { id: 7, ttl: 30 });
         let bodies = [grant, put("a", 7), put("b", 0), delete, put("a", 7), put("c", 0)];
         let commands = bodies.map(Command::from);
-        state.apply(Position { index: 1, term: 1, leader: 1 }, 1_000, &commands).unwrap();
+        state.run_entry(Position { index: 1, term: 1, leader: 1 }, 1_000, &commands).unwrap();
         state
     }
 
@@ -491,7 +491,7 @@ mod tests {
             import.finish(ImportOptions::default()).unwrap();
             let mut state = State::open(backend.clone(), OPTIONS).unwrap();
             let commands: Vec<Command> = bodies.into_iter().map(Command::from).collect();
-            state.apply(Position { index: 2, term: 1, leader: 1 }, 1_000, &commands).unwrap();
+            state.run_entry(Position { index: 2, term: 1, leader: 1 }, 1_000, &commands).unwrap();
             for state in [state, State::open(backend, OPTIONS).unwrap()] {
                 assert_eq!(state.lease(7).unwrap().keys().collect::<Vec<_>>(), [b"a"]);
             }

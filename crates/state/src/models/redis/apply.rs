@@ -313,7 +313,7 @@ mod tests {
     fn apply(state: &mut State, now_ms: u64, line: &str) -> Reply {
         let index = state.applied().map_or(1, |at| at.index + 1);
         let at = Position { index, term: 1, leader: 1 };
-        let applied = state.apply(at, now_ms, [&redis_command(line)]).unwrap().remove(0);
+        let applied = state.run_entry(at, now_ms, [&redis_command(line)]).unwrap().remove(0);
         match applied.outcome {
             Ok(Response::Redis(Some(mut replies))) => replies.remove(0),
             other => panic!("{other:?}"),
@@ -329,7 +329,7 @@ mod tests {
     fn apply_all(state: &mut State, commands: &[Command]) -> Vec<Vec<Reply>> {
         let index = state.applied().map_or(1, |at| at.index + 1);
         let at = Position { index, term: 1, leader: 1 };
-        let applied = state.apply(at, 1000 + index, commands).unwrap();
+        let applied = state.run_entry(at, 1000 + index, commands).unwrap();
         let replies = applied.into_iter().map(|one| match one.outcome {
             Ok(Response::Redis(replies)) => replies.unwrap_or_default(),
             _ => Vec::new(),

@@ -13,7 +13,9 @@ use quorate_proto::quorate::command::Proposal;
 use quorate_proto::quorate::operate::{LogEntry, LogPage, StateDigest, StatePart};
 use quorate_space::Volume;
 use quorate_state::level::{self, Level, UnsupportedLevel};
-use quorate_state::{HashJob, HashResult, Options, Position, SnapshotWriter, State};
+use quorate_state::{
+    ApplyOptions, CommittedEntry, HashJob, HashResult, Options, Position, SnapshotWriter, State,
+};
 use quorate_storage::sled::{SledBackend, SledOptions};
 use quorate_storage::{Backend, StorageError};
 
@@ -272,9 +274,8 @@ impl Rebuilt {
         }
         let commands = proposal.groups.iter().flat_map(|group| &group.commands);
         let commands = commands.take(limit.unwrap_or(usize::MAX)).map(|command| (command, false));
-        self.state.set_time_of_day(proposal.time_of_day_ms);
-        self.state.set_limits(proposal.limits);
-        let applied = self.state.apply_awaited(at, proposal.time_unix_ms, commands)?;
+        let entry = CommittedEntry::new(at, &proposal, commands);
+        let applied = self.state.apply(entry, ApplyOptions::default())?;
         // Discard the notices, or they would pile up: there are no clients to deliver them to.
         drop((self.state.take_redis_notices(), self.state.take_zookeeper_notices()));
         limit_backlog(&**self.state.backend())?;
