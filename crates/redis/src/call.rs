@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use crate::command::{checked, checked_at, find};
 use crate::commands::args::is;
-use crate::cost::defer::copies_entries;
+use crate::cost::charge::copies_entries;
 use crate::keyspace::events::{Notice, class};
 use crate::keyspace::limits::{measure, reply_bytes};
 use crate::keyspace::task::Exceeded;

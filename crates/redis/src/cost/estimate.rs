@@ -11,8 +11,7 @@ use crate::keyspace::stream::Stream;
 use crate::keyspace::value::Typed as _;
 use crate::number::integer;
 use crate::rdb;
-use crate::rules::Rules;
-use crate::spec::{Args, Spec, Unit, flag};
+use crate::spec::{Args, Spec, Unit};
 
 /// The duration of a step of a script.
 pub(crate) const STEP_NANOS: u64 = 10;
@@ -44,27 +43,6 @@ fn size(entry: &Entry) -> u64 {
 }
 
 impl View<'_> {
-    /// The steps that a script is charged for a command, excluding the steps for the arguments and the reply.
-    pub(crate) fn steps(&self, spec: &Spec, args: Args<'_>) -> u64 {
-        if self.space.limits.is_some() {
-            return 0;
-        }
-        if self.space.rules < Rules::Level2 {
-            return self.steps_at_level_1(spec, args);
-        }
-        match spec.unit {
-            Unit::Returned(_) => 0,
-            Unit::Read(_) if !spec.is(flag::WRITE) => 0,
-            unit => self.nanos(unit, spec, args) / STEP_NANOS,
-        }
-    }
-
-    /// The steps that a command is charged against the budget of its log entry. Scripts are not included, because they
-    /// count their own steps as they run.
-    pub(crate) fn entry_steps(&self, spec: &Spec, args: Args<'_>) -> u64 {
-        self.nanos(spec.unit, spec, args) / STEP_NANOS
-    }
-
     /// The estimated time of a command in nanoseconds, excluding the time for its arguments. The number of arguments
     /// must already have been checked.
     pub(super) fn nanos(&self, unit: Unit, spec: &Spec, args: Args<'_>) -> u64 {
@@ -178,62 +156,6 @@ impl View<'_> {
                 // A string is only copied, but the elements of other types are inserted one by one.
                 let each = if payload.first() == Some(&0) { 3000 } else { 15_000 };
                 (rdb::unpacked_bytes(payload, self.space) as u64 / 1024).saturating_mul(each)
-            }
-            _ => 0,
-        }
-    }
-
-    /// Computes [`View::steps`] the way release 0.2.0 does, so that a script is aborted at the same step on old and new
-    /// members.
-    fn steps_at_level_1(&self, spec: &Spec, args: Args<'_>) -> u64 {
-        const WHOLE: &[&str] = &[
-            "sort",
-            "sinter",
-            "sunion",
-            "sdiff",
-            "sintercard",
-            "sinterstore",
-            "sunionstore",
-            "sdiffstore",
-            "zunion",
-            "zinter",
-            "zdiff",
-            "zunionstore",
-            "zinterstore",
-            "zdiffstore",
-            "lrem",
-            "linsert",
-            "lpos",
-            "copy",
-            "georadius",
-            "georadius_ro",
-            "georadiusbymember",
-            "georadiusbymember_ro",
-            "geosearch",
-            "geosearchstore",
-        ];
-        // The cost of reading and writing all registers, regardless of how many are used.
-        const SKETCH_STEPS: u64 = 2000;
-        let count = |key: &&Bytes| self.entry(key).map_or(0, |entry| entry.len() as u64);
-        match spec.name {
-            "keys" | "flushdb" | "flushall" => self.database().table.len() as u64 / 4,
-            // A string that readers still share is copied before it is changed.
-            "append" | "setrange" | "setbit" | "bitfield" => {
-                let text = args.get(1).and_then(|key| self.string(key).ok().flatten());
-                match text {
-                    // Chunked strings are changed in place.
-                    None | Some(Text::Chunked(_)) => 0,
-                    Some(text) => text.len() as u64 / 64,
-                }
-            }
-            "xpending" | "xautoclaim" | "xinfo" => {
-                let keys = spec.keys_at(self.space.rules, args).into_iter();
-                let streams = keys.filter_map(|key| self.get::<Stream>(key).ok().flatten());
-                streams.map(|stream| stream.groups.pending() as u64).sum::<u64>() * 8
-            }
-            "pfadd" | "pfcount" | "pfmerge" => SKETCH_STEPS * args.len() as u64,
-            name if WHOLE.contains(&name) => {
-                spec.keys_at(self.space.rules, args).iter().map(count).sum::<u64>() * 8
             }
             _ => 0,
         }

@@ -8,11 +8,12 @@
 //! `keyspace/limits.rs`. Entries of feature levels 2 and 3 are charged their estimates, so these must not change.
 //!
 //! - `estimate`: what the time of each command depends on.
-//! - `defer`: charges commands to the budget of a log entry, and defers those that exceed it.
-//! - `meter`: work that cannot be estimated.
+//! - `meter`: work that cannot be estimated. `charge`: charges such work to the budget of a log entry.
+//! - `legacy`: charges and defers commands by their estimates, in entries without limits.
 
-pub(crate) mod defer;
+pub(crate) mod charge;
 mod estimate;
+mod legacy;
 mod meter;
 
 use bytes::Bytes;

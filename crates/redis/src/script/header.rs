@@ -39,30 +39,3 @@ pub(super) fn split(source: &[u8]) -> mlua::Result<(Option<Flags>, &[u8])> {
     let [only_reads, allows_oom] = ["no-writes", "allow-oom"].map(|flag| flags.contains(&flag));
     Ok((Some(Flags { only_reads, allows_oom }), &source[head.len()..]))
 }
-
-/// The script without its header, which is replaced by an empty line.
-pub(super) fn body_at_level_1(source: &[u8]) -> mlua::Result<&[u8]> {
-    let Some(rest) = source.strip_prefix(b"#!") else { return Ok(source) };
-    let end = rest.iter().position(|byte| *byte == b'\n').unwrap_or(rest.len());
-    let head = rest[..end].escape_ascii().to_string();
-    let mut words = head.split(' ');
-    let engine = words.next().unwrap_or_default();
-    if engine != "lua" {
-        return Err(mlua::Error::runtime(format!("Could not find scripting engine '{engine}'")));
-    }
-    const FLAGS: [&str; 6] =
-        ["no-writes", "allow-oom", "allow-stale", "no-cluster", "allow-cross-slot-keys", ""];
-    for word in words.filter(|word| !word.is_empty()) {
-        let flags = word.strip_prefix("flags=").unwrap_or(word);
-        if let Some(flag) = flags.split(',').find(|flag| !FLAGS.contains(flag)) {
-            let text = format!("Unexpected flag in script shebang: {flag}");
-            return Err(mlua::Error::runtime(text));
-        }
-    }
-    Ok(&rest[end..])
-}
-
-pub(super) fn has_flag_at_level_1(source: &[u8], wanted: &str) -> bool {
-    let head = source.split(|byte| *byte == b'\n').next().unwrap_or_default();
-    head.starts_with(b"#!") && head.escape_ascii().to_string().contains(wanted)
-}

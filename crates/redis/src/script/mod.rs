@@ -16,7 +16,7 @@
 //! - `prelude.lua`: the environment of scripts. `limits.lua`: keeps a script from catching the error that is raised at
 //!   its memory limit. `level_3.lua`: the functions that change at feature level 3.
 //! - `bytecode`: these three files, compiled. `context`: the state of the functions in Rust. `errors`: error texts.
-//! - `portable`: numbers that are the same on every machine.
+//! - `portable`: numbers that are the same on every machine. `legacy`: scripts at feature level 1.
 //! - `convert`: replies. `text`, `pattern`: strings. `json`: `cjson`. `msgpack`: `cmsgpack`. `packed`: `struct`.
 
 mod budget;
@@ -28,6 +28,7 @@ mod header;
 mod host;
 mod interpreter;
 mod json;
+mod legacy;
 mod library;
 mod machine;
 mod msgpack;
@@ -38,11 +39,9 @@ mod portable;
 mod program;
 mod text;
 
-use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use mlua::{Lua, LuaOptions, StdLib};
 
 use crate::Rules;
 use crate::commands::subcommands::{find_subcommand, subcommands_of};
@@ -54,13 +53,11 @@ use crate::keyspace::task::Exceeded;
 use crate::number::integer;
 use crate::reply::{Answer, Data, Error, Reply};
 use crate::spec::{Args, Find};
-use budget::{Budget, Reached};
-use context::Context;
-use errors::{SETUP_WORKS, is_memory_error, message};
-use header::{body_at_level_1, has_flag_at_level_1};
+use budget::Reached;
+use errors::{is_memory_error, message};
 use host::{Host, Script};
 use interpreter::Interpreter;
-use program::{Program, SOURCE_BYTES_MAX, checksum, compiled};
+use program::{Program, SOURCE_BYTES_MAX, checksum};
 
 pub(crate) use budget::Limits;
 pub use interpreter::has_patched_lua;
@@ -163,7 +160,7 @@ fn remember(work: &mut Work<'_>, checksum: &str, source: &[u8], origin: Origin) 
     let is_known = work.view().script(checksum.as_bytes()).is_some();
     if work.space.rules < Rules::Level2 {
         if !is_known {
-            remember_at_level_1(work, checksum, source);
+            legacy::remember(work, checksum, source, SCRIPTS_MAX);
         }
         return;
     }
@@ -203,18 +200,6 @@ fn forget_one(scripts: &mut Work<'_>) -> bool {
     scripts.delete(&checksum)
 }
 
-fn remember_at_level_1(work: &mut Work<'_>, checksum: &str, source: &[u8]) {
-    let random = work.random();
-    let mut scripts = work.of(SCRIPTS);
-    let all = scripts.view();
-    if all.database().table.len() >= SCRIPTS_MAX
-        && let Some(name) = all.database().table.near(random).map(|item| Data::from(item.it.name()))
-    {
-        scripts.delete(&name);
-    }
-    scripts.put_string(checksum.as_bytes(), source, Some(0));
-}
-
 /// SCRIPT: loads scripts, deletes them, and reports which ones exist.
 pub(crate) fn script(work: &mut Work<'_>, args: Args<'_>) -> Answer {
     match find_subcommand("script", subcommands_of("script"), args)? {
@@ -225,8 +210,7 @@ pub(crate) fn script(work: &mut Work<'_>, args: Args<'_>) -> Answer {
             let read = if work.space.rules >= Rules::Level2 {
                 program(work, &checksum, &args[2]).map(drop)
             } else {
-                let lua = Lua::new_with(StdLib::NONE, LuaOptions::default()).expect(SETUP_WORKS);
-                body_at_level_1(&args[2]).and_then(|body| compiled(&lua, body).map(drop))
+                legacy::check(&args[2])
             };
             read.map_err(|error| not_read(&error))?;
             remember(work, &checksum, &args[2], Origin::Load);
@@ -271,7 +255,7 @@ fn run(work: &mut Work<'_>, script: &Script<'_>) -> Answer {
 
 fn execute(work: &mut Work<'_>, script: &Script<'_>) -> Answer {
     if work.space.rules < Rules::Level2 {
-        return run_once(work, script);
+        return legacy::execute(work, script).map_err(|error| not_read(&error));
     }
     work.space.count_preparation(START_STEPS + script.source.len() as u64 / 8);
     // Lua copies the arguments before it begins to count.
@@ -342,17 +326,6 @@ fn check_flags(work: &mut Work<'_>, script: &Script<'_>, program: &Program) -> R
         return Err(Error::new("ERR Can not execute a script with write flag using *_ro command."));
     }
     Ok(())
-}
-
-/// Executes a script at feature level 1, in a new interpreter.
-fn run_once(work: &mut Work<'_>, script: &Script<'_>) -> Answer {
-    let context = Rc::new(Context::new(Budget::new(work.space.script_limits(), work.space.rules)));
-    let only_reads = script.only_reads || has_flag_at_level_1(script.source, "no-writes");
-    let host = Host::new(work, &context, only_reads, None, script.find);
-    let lua = machine::machine(&context.budget).expect(SETUP_WORKS);
-    let function = body_at_level_1(script.source).and_then(|body| compiled(&lua, body));
-    let result = function.and_then(|function| host.run_once(&lua, function, script));
-    result.map_err(|error| not_read(&error))
 }
 
 #[cfg(test)]

@@ -1,12 +1,12 @@
 //! `cjson`: converts tables to JSON and back. This file contains the library. Its settings are in `config`, and the
-//! conversions are in `encode`, `decode` and `level_1`.
+//! conversions are in `encode`, `decode` and `legacy`.
 //!
 //! From level 2 on, all of lua-cjson 2.1.0 works as in Redis, except that the keys of objects are sorted.
 
 mod config;
 mod decode;
 mod encode;
-mod level_1;
+mod legacy;
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -70,7 +70,7 @@ fn check_count(lua: &Lua, budget: &Budget, values: &MultiValue, name: &str) -> R
 fn decoder(lua: &Lua, budget: &Rc<Budget>, config: &Rc<Cell<Config>>) -> Result<Function> {
     if !budget.is_exact {
         return lua.create_function(|lua, text: LuaString| {
-            placed(lua, level_1::decode(lua, &text.as_bytes()))
+            placed(lua, legacy::decode(lua, &text.as_bytes()))
         });
     }
     let budget = Rc::clone(budget);

@@ -1,18 +1,23 @@
-//! Charges commands to the budget of a log entry, and decides which commands are deferred to a later entry; see
-//! `keyspace/steps.rs`.
+//! Charges and defers commands by their estimates, in log entries without limits.
+//!
+//! From feature level 4 on, every entry with commands of clients has limits, and their work is measured instead.
+//!
+//! **Invariant:** no amount here changes. Logs and backups of earlier levels must replay with the same results.
 
 use bytes::Bytes;
 
+use super::charge::copies_entries;
 use super::estimate::STEP_NANOS;
-use super::{Cost, Meter, skips_expired_fields};
+use super::{Cost, skips_expired_fields};
 use crate::Rules;
 use crate::command::checked;
+use crate::keyspace::entry::Text;
 use crate::keyspace::steps::ENTRY_STEPS;
 use crate::keyspace::stream::Stream;
 use crate::keyspace::{Keyspace, View};
 use crate::reply::Error;
 use crate::script::Limits;
-use crate::spec::{Args, Spec};
+use crate::spec::{Args, Spec, Unit, flag};
 
 /// Whether an entry without limits may defer this command.
 fn is_deferrable(args: &[Bytes]) -> bool {
@@ -25,15 +30,6 @@ fn is_deferrable(args: &[Bytes]) -> bool {
 
 fn is_of_streams(name: &[u8]) -> bool {
     matches!(name, [b'x' | b'X', ..])
-}
-
-/// Whether the reply of a command contains copies of stream entries. Other commands either share the data of their
-/// reply with the keys, or already include the copying in their estimate.
-pub(crate) fn copies_entries(spec: &Spec) -> bool {
-    matches!(
-        spec.name,
-        "xautoclaim" | "xclaim" | "xinfo" | "xrange" | "xread" | "xreadgroup" | "xrevrange"
-    )
 }
 
 /// Whether a command may copy or rewrite a large part of a stream. This work is not part of the estimate, and is
@@ -78,32 +74,6 @@ impl Keyspace {
         })
     }
 
-    /// Charges the work that `meter` has recorded beyond the command's estimate.
-    pub(crate) fn count_metered(&mut self, meter: Meter) {
-        /// The number of meter steps that take as long as one script step.
-        const PER_STEP: u64 = 4;
-        let steps = meter.unusual_steps() / PER_STEP;
-        if steps > 0 {
-            self.count_steps(steps, steps);
-        }
-    }
-
-    /// Charges `nanos` of work that depends on the size of stored data. The first microsecond is not charged, because
-    /// every command's estimate covers that much.
-    pub(crate) fn count_unestimated(&mut self, nanos: usize) {
-        const COVERED_NANOS: usize = 1000;
-        let steps = nanos.saturating_sub(COVERED_NANOS) as u64 / STEP_NANOS;
-        if steps > 0 && self.rules >= Rules::Level3 {
-            self.count_steps(steps, steps);
-        }
-    }
-
-    /// Charges `bytes` that stay in memory until the end of the log entry. Each byte costs one step. The step limit of
-    /// a script or a transaction therefore also caps this memory, at about the maximum size of a reply.
-    pub(crate) fn count_kept(&mut self, bytes: usize) {
-        self.count_unestimated(bytes * STEP_NANOS as usize);
-    }
-
     /// Charges the estimated cost of a command before it is executed in database `number`.
     ///
     /// # Errors
@@ -134,5 +104,84 @@ impl Keyspace {
         }
         self.count_steps(steps, likely);
         Ok(())
+    }
+}
+
+impl View<'_> {
+    /// The steps that a script is charged for a command, excluding the steps for the arguments and the reply.
+    pub(crate) fn steps(&self, spec: &Spec, args: Args<'_>) -> u64 {
+        if self.space.limits.is_some() {
+            return 0;
+        }
+        if self.space.rules < Rules::Level2 {
+            return self.steps_at_level_1(spec, args);
+        }
+        match spec.unit {
+            Unit::Returned(_) => 0,
+            Unit::Read(_) if !spec.is(flag::WRITE) => 0,
+            unit => self.nanos(unit, spec, args) / STEP_NANOS,
+        }
+    }
+
+    /// The steps that a command is charged against the budget of its log entry. Scripts are not included, because they
+    /// count their own steps as they run.
+    fn entry_steps(&self, spec: &Spec, args: Args<'_>) -> u64 {
+        self.nanos(spec.unit, spec, args) / STEP_NANOS
+    }
+
+    /// Computes [`View::steps`] the way release 0.2.0 does, so that a script is aborted at the same step on old and new
+    /// members.
+    fn steps_at_level_1(&self, spec: &Spec, args: Args<'_>) -> u64 {
+        const WHOLE: &[&str] = &[
+            "sort",
+            "sinter",
+            "sunion",
+            "sdiff",
+            "sintercard",
+            "sinterstore",
+            "sunionstore",
+            "sdiffstore",
+            "zunion",
+            "zinter",
+            "zdiff",
+            "zunionstore",
+            "zinterstore",
+            "zdiffstore",
+            "lrem",
+            "linsert",
+            "lpos",
+            "copy",
+            "georadius",
+            "georadius_ro",
+            "georadiusbymember",
+            "georadiusbymember_ro",
+            "geosearch",
+            "geosearchstore",
+        ];
+        // The cost of reading and writing all registers, regardless of how many are used.
+        const SKETCH_STEPS: u64 = 2000;
+        let count = |key: &&Bytes| self.entry(key).map_or(0, |entry| entry.len() as u64);
+        match spec.name {
+            "keys" | "flushdb" | "flushall" => self.database().table.len() as u64 / 4,
+            // A string that readers still share is copied before it is changed.
+            "append" | "setrange" | "setbit" | "bitfield" => {
+                let text = args.get(1).and_then(|key| self.string(key).ok().flatten());
+                match text {
+                    // Chunked strings are changed in place.
+                    None | Some(Text::Chunked(_)) => 0,
+                    Some(text) => text.len() as u64 / 64,
+                }
+            }
+            "xpending" | "xautoclaim" | "xinfo" => {
+                let keys = spec.keys_at(self.space.rules, args).into_iter();
+                let streams = keys.filter_map(|key| self.get::<Stream>(key).ok().flatten());
+                streams.map(|stream| stream.groups.pending() as u64).sum::<u64>() * 8
+            }
+            "pfadd" | "pfcount" | "pfmerge" => SKETCH_STEPS * args.len() as u64,
+            name if WHOLE.contains(&name) => {
+                spec.keys_at(self.space.rules, args).iter().map(count).sum::<u64>() * 8
+            }
+            _ => 0,
+        }
     }
 }
