@@ -42,25 +42,25 @@ fn main() {
         Some("sparse") => sparse(dir.path(), number(1, 30)),
         Some("generator") => {
             let mut random = fastrand::Rng::with_seed(1);
-            let meter = Meter::start();
+            let stopwatch = Stopwatch::start();
             for revision in 1..=1_000_000 {
                 let mut writes = Batch::default();
                 writes.put(key(revision), value(&mut random));
             }
-            report("the bench itself", 1_000_000, &meter, dir.path());
+            report("the bench itself", 1_000_000, &stopwatch, dir.path());
         }
         Some("read") => {
             let dir = Path::new(&words[1]);
-            report("start", 0, &Meter::start(), dir);
+            report("start", 0, &Stopwatch::start(), dir);
             let store = open(dir);
-            report("open", 0, &Meter::start(), dir);
+            report("open", 0, &Stopwatch::start(), dir);
             scan(&store, dir);
             cold_gets(&store, number(2, 1_000_000), &mut fastrand::Rng::with_seed(1));
-            report("after cold gets", 0, &Meter::start(), dir);
+            report("after cold gets", 0, &Stopwatch::start(), dir);
         }
         Some("idle") | None => {
             let _store = open(dir.path());
-            report("idle", 0, &Meter::start(), dir.path());
+            report("idle", 0, &Stopwatch::start(), dir.path());
         }
         Some(other) => println!("unknown: {other}"),
     }
@@ -84,7 +84,7 @@ fn open(dir: &Path) -> SledBackend {
 fn window(dir: &Path, seconds: u64, live: u64, batch: u64) {
     let store = open(dir);
     let mut random = fastrand::Rng::with_seed(1);
-    let mut meter = Meter::start();
+    let mut stopwatch = Stopwatch::start();
     let mut revision = 0;
     let mut written = 0;
     let mut commits = Latency::default();
@@ -114,8 +114,8 @@ fn window(dir: &Path, seconds: u64, live: u64, batch: u64) {
         }
         if begun.elapsed().as_secs() >= next_report {
             next_report += 10;
-            report(&format!("{revision:>11} revisions"), written, &meter, dir);
-            meter = Meter::start();
+            report(&format!("{revision:>11} revisions"), written, &stopwatch, dir);
+            stopwatch = Stopwatch::start();
             written = 0;
         }
     }
@@ -130,7 +130,7 @@ fn window(dir: &Path, seconds: u64, live: u64, batch: u64) {
     assert_eq!(count, live.min(revision));
     commits.print("commits");
     gets.print("gets in between");
-    report("end", written, &meter, dir);
+    report("end", written, &stopwatch, dir);
 }
 
 /// Measures a workload in which one record in a hundred is never removed. Each such record keeps a nearly empty leaf
@@ -138,7 +138,7 @@ fn window(dir: &Path, seconds: u64, live: u64, batch: u64) {
 fn sparse(dir: &Path, seconds: u64) {
     let store = open(dir);
     let mut random = fastrand::Rng::with_seed(1);
-    let meter = Meter::start();
+    let stopwatch = Stopwatch::start();
     let begun = Instant::now();
     let mut revision = 0;
     let mut written = 0;
@@ -155,10 +155,10 @@ fn sparse(dir: &Path, seconds: u64) {
         commit(&store, writes);
     }
     store.checkpoint().unwrap();
-    report(&format!("{revision:>11} revisions"), written, &meter, dir);
+    report(&format!("{revision:>11} revisions"), written, &stopwatch, dir);
     drop(store);
     let store = open(dir);
-    report("reopened", 0, &meter, dir);
+    report("reopened", 0, &stopwatch, dir);
     scan(&store, dir);
 }
 
@@ -166,7 +166,7 @@ fn sparse(dir: &Path, seconds: u64) {
 fn fill(dir: &Path, records: u64, batch: u64) {
     let mut store = open(dir);
     let mut random = fastrand::Rng::with_seed(1);
-    let meter = Meter::start();
+    let stopwatch = Stopwatch::start();
     let mut revision = 0;
     while revision < records {
         let mut writes = Batch::default();
@@ -178,20 +178,20 @@ fn fill(dir: &Path, records: u64, batch: u64) {
         commit(&store, writes);
     }
     store.checkpoint().unwrap();
-    report(&format!("fill, batch {batch}"), records, &meter, dir);
+    report(&format!("fill, batch {batch}"), records, &stopwatch, dir);
     drop(store);
-    let meter = Meter::start();
+    let stopwatch = Stopwatch::start();
     store = open(dir);
-    report("reopen", 0, &meter, dir);
+    report("reopen", 0, &stopwatch, dir);
     scan(&store, dir);
     drop(store);
     store = open(dir);
     cold_gets(&store, records, &mut random);
-    report("after cold gets", 0, &Meter::start(), dir);
+    report("after cold gets", 0, &Stopwatch::start(), dir);
 }
 
 fn scan(store: &SledBackend, dir: &Path) {
-    let meter = Meter::start();
+    let stopwatch = Stopwatch::start();
     let mut count = 0;
     store
         .scan(b"r", b"s", &mut |_, _| {
@@ -199,7 +199,7 @@ fn scan(store: &SledBackend, dir: &Path) {
             ControlFlow::Continue(())
         })
         .unwrap();
-    report("scan", count, &meter, dir);
+    report("scan", count, &stopwatch, dir);
 }
 
 fn cold_gets(store: &SledBackend, records: u64, random: &mut fastrand::Rng) {
@@ -269,21 +269,21 @@ fn env_number(name: &str) -> Option<usize> {
     env::var(name).ok()?.parse().ok()
 }
 
-/// Measures the wall-clock time and the CPU time that have passed since the meter was created.
-struct Meter {
+/// Measures the wall-clock time and the CPU time that have passed since the stopwatch was created.
+struct Stopwatch {
     begun: Instant,
     cpu_ticks: u64,
 }
 
-impl Meter {
+impl Stopwatch {
     fn start() -> Self {
-        Meter { begun: Instant::now(), cpu_ticks: cpu_ticks() }
+        Stopwatch { begun: Instant::now(), cpu_ticks: cpu_ticks() }
     }
 }
 
-fn report(what: &str, items: u64, meter: &Meter, dir: &Path) {
-    let seconds = meter.begun.elapsed().as_secs_f64();
-    let cpu_us = (cpu_ticks() - meter.cpu_ticks) as f64 * 10_000.0;
+fn report(what: &str, items: u64, stopwatch: &Stopwatch, dir: &Path) {
+    let seconds = stopwatch.begun.elapsed().as_secs_f64();
+    let cpu_us = (cpu_ticks() - stopwatch.cpu_ticks) as f64 * 10_000.0;
     let each = if items == 0 { 0.0 } else { cpu_us / items as f64 };
     println!(
         "{what:<24} {seconds:>6.2} s, {:>8.0} a second, CPU {each:>5.2} us each, RSS {:>6.1} MiB (peak {:.1}), disk {:>6.1} MiB",

@@ -1,9 +1,9 @@
 //! Glob patterns: `*`, `?`, `[a-c]`, `[^x]`, and `\` to escape a character.
 //!
-//! Matching can take O(pattern length × text length) time, and one command may match many texts. So a [`Meter`] counts
-//! and limits the steps.
+//! Matching can take O(pattern length × text length) time, and one command may match many texts. So a [`MatchMeter`]
+//! counts and limits the steps.
 
-use crate::cost::Meter;
+use crate::cost::MatchMeter;
 use crate::reply::Error;
 
 /// The steps for starting a match.
@@ -18,7 +18,7 @@ const TOO_MANY_STEPS: Error = Error::new("ERR matching the pattern takes too man
 ///
 /// # Errors
 /// If `meter` runs out of steps.
-pub fn fits(pattern: &[u8], text: &[u8], meter: &mut Meter) -> Result<bool, Error> {
+pub fn fits(pattern: &[u8], text: &[u8], meter: &mut MatchMeter) -> Result<bool, Error> {
     let found = meter.run(|steps| {
         *steps = steps.saturating_sub(START_STEPS);
         search::<true>(pattern, text, steps)
@@ -31,7 +31,7 @@ pub fn fits(pattern: &[u8], text: &[u8], meter: &mut Meter) -> Result<bool, Erro
 ///
 /// # Errors
 /// If `meter` runs out of steps.
-pub fn fits_name(pattern: &[u8], name: &[u8], meter: &mut Meter) -> Result<bool, Error> {
+pub fn fits_name(pattern: &[u8], name: &[u8], meter: &mut MatchMeter) -> Result<bool, Error> {
     meter.allow(4 * name.len().min(NAME_BYTES) as u64);
     fits(pattern, name, meter)
 }
@@ -144,7 +144,7 @@ mod tests {
     use super::*;
 
     fn fits(pattern: &[u8], text: &[u8]) -> bool {
-        let found = super::fits(pattern, text, &mut Meter::new(1 << 20)).unwrap();
+        let found = super::fits(pattern, text, &mut MatchMeter::new(1 << 20)).unwrap();
         assert_eq!(fits_at_level_2(pattern, text), found);
         found
     }
@@ -184,7 +184,8 @@ mod tests {
     fn long_patterns_use_up_the_budget() {
         let long = "a".repeat(1 << 20);
         for pattern in [format!("*[{}]", "b".repeat(1 << 20)), format!("*{}b", &long[..1000])] {
-            let found = fits_name(pattern.as_bytes(), long.as_bytes(), &mut Meter::new(1 << 22));
+            let found =
+                fits_name(pattern.as_bytes(), long.as_bytes(), &mut MatchMeter::new(1 << 22));
             assert_eq!(found, Err(TOO_MANY_STEPS));
         }
     }
@@ -193,7 +194,7 @@ mod tests {
     fn ordinary_patterns_work_on_any_number_of_names() {
         let name = b"session:8f14e45f-ceea-467f-a0e6-123456789012:attributes";
         for pattern in ["*", "user:*", "*cart*", "*:[0-9][0-9]:*", "session:*-????-*:name"] {
-            let mut meter = Meter::new(0);
+            let mut meter = MatchMeter::new(0);
             assert!((0..100).all(|_| fits_name(pattern.as_bytes(), name, &mut meter).is_ok()));
         }
     }

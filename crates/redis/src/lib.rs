@@ -47,8 +47,8 @@ pub use commands::{
 };
 pub use keyspace::metadata::DATABASES;
 pub use keyspace::{
-    Access, Candidate, Garbage, Guard, Journal, Keyspace, Limits, Loader, Notice, Order, Policy,
-    ScriptCalls, ScriptStats, Tracker, View, Work, unique_time_us,
+    Access, Candidate, Garbage, Guard, Journal, Keyspace, KeyspaceLimits, Loader, Notice, Order,
+    Policy, ScriptCalls, ScriptStats, Tracker, View, Work, unique_time_us,
 };
 pub use rules::Rules;
 pub use script::{SCRIPT_STACK_BYTES, declares_reads_only, has_patched_lua};

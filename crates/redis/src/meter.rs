@@ -26,7 +26,7 @@ pub(crate) struct Reading {
     pub(crate) bytes: u64,
 }
 
-struct Meter {
+struct CommandMeter {
     /// `None` outside of [`run`].
     limit: Cell<Option<Reading>>,
     used: Cell<Reading>,
@@ -34,8 +34,8 @@ struct Meter {
 }
 
 thread_local! {
-    static METER: Meter = const {
-        Meter {
+    static METER: CommandMeter = const {
+        CommandMeter {
             limit: Cell::new(None),
             used: Cell::new(Reading { nanos: 0, bytes: 0 }),
             kept_bytes: Cell::new(0),

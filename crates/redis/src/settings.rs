@@ -6,7 +6,7 @@
 use Kind::{Events, Fixed, Memory, Number, Policy, Text, YesOrNo};
 use bytes::Bytes;
 
-use crate::cost::Meter;
+use crate::cost::MatchMeter;
 use crate::keyspace::{Keyspace, Work, events, policy};
 use crate::reply::{Answer, Error, Reply};
 use crate::spec::Args;
@@ -124,7 +124,7 @@ pub fn matching(
     changed: impl Fn(&str) -> Option<String>,
 ) -> Result<Vec<(&'static str, String)>, Error> {
     let patterns: Vec<_> = patterns.iter().map(|pattern| pattern.to_ascii_lowercase()).collect();
-    let mut meter = Meter::default();
+    let mut meter = MatchMeter::default();
     let mut found = Vec::new();
     for (name, _, default) in &ALL {
         for pattern in &patterns {

@@ -19,7 +19,7 @@ use crate::keyspace::list::List;
 use crate::number::integer;
 use crate::reply::{Error, Replies, Reply};
 use crate::rules::Rules;
-use crate::script::Limits;
+use crate::script::ScriptLimits;
 use crate::spec::{Args, Spec, Unit, flag};
 
 /// The number of elements that one part removes or returns. Such a part takes a few milliseconds.
@@ -91,7 +91,7 @@ impl View<'_> {
     pub fn fits_entry(&self, args: Args<'_>, micros_max: u64) -> bool {
         let Some((spec, effect)) = long_effect(args) else { return true };
         // `apply` has a limit of its own, which matters if the election timeout is very long.
-        let nanos_max = (micros_max * 1000).min(Limits::of(Rules::Level3).steps * STEP_NANOS);
+        let nanos_max = (micros_max * 1000).min(ScriptLimits::of(Rules::Level3).steps * STEP_NANOS);
         let nanos = self.read_nanos_max(args);
         // The memory for the reply and for undoing grows with the elements, like the time.
         let bytes = match (effect, spec.unit) {

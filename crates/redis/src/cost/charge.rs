@@ -1,6 +1,6 @@
 //! Charges the work that no estimate covers to the budget of a log entry; see `keyspace/steps.rs`.
 
-use super::Meter;
+use super::MatchMeter;
 use super::estimate::STEP_NANOS;
 use crate::Rules;
 use crate::keyspace::Keyspace;
@@ -17,7 +17,7 @@ pub(crate) fn copies_entries(spec: &Spec) -> bool {
 
 impl Keyspace {
     /// Charges the work that `meter` has recorded beyond the command's estimate.
-    pub(crate) fn count_metered(&mut self, meter: Meter) {
+    pub(crate) fn count_metered(&mut self, meter: MatchMeter) {
         /// The number of meter steps that take as long as one script step.
         const PER_STEP: u64 = 4;
         let steps = meter.unusual_steps() / PER_STEP;

@@ -8,15 +8,15 @@ use bytes::Bytes;
 
 use super::charge::copies_entries;
 use super::estimate::STEP_NANOS;
-use super::{Cost, skips_expired_fields};
+use super::{TimeEstimate, skips_expired_fields};
 use crate::Rules;
 use crate::command::checked;
 use crate::keyspace::entry::Text;
-use crate::keyspace::steps::ENTRY_STEPS;
+use crate::keyspace::steps::DEFERRAL_STEPS;
 use crate::keyspace::stream::Stream;
 use crate::keyspace::{Keyspace, View};
 use crate::reply::Error;
-use crate::script::Limits;
+use crate::script::ScriptLimits;
 use crate::spec::{Args, Spec, Unit, flag};
 
 /// Whether an entry without limits may defer this command.
@@ -25,7 +25,7 @@ fn is_deferrable(args: &[Bytes]) -> bool {
     name.eq_ignore_ascii_case(b"script")
         || name.eq_ignore_ascii_case(b"hrandfield")
         || is_of_streams(name)
-        || Cost::fixed(args) != Some(Cost::default())
+        || TimeEstimate::fixed(args) != Some(TimeEstimate::default())
 }
 
 fn is_of_streams(name: &[u8]) -> bool {
@@ -47,7 +47,7 @@ fn uses_large_stream(view: &View<'_>, spec: &Spec, args: Args<'_>) -> bool {
 fn may_take_long(view: &View<'_>, spec: &Spec, args: Args<'_>, estimated_steps: u64) -> bool {
     let has_expired_fields =
         || view.fields(&args[1]).ok().flatten().is_some_and(|it| it.check_nanos_max() > 0);
-    estimated_steps > 0 && Cost::fixed(args) != Some(Cost::default())
+    estimated_steps > 0 && TimeEstimate::fixed(args) != Some(TimeEstimate::default())
         || uses_large_stream(view, spec, args)
         || skips_expired_fields(spec) && has_expired_fields()
 }
@@ -56,7 +56,7 @@ impl Keyspace {
     /// Whether `commands`, which have to be executed together, are deferred to a later log entry. Each is paired with
     /// its database number. An entry with limits tries them instead; see [`Keyspace::take_deferral`].
     pub fn defers<'c>(&self, commands: impl IntoIterator<Item = (usize, &'c [Bytes])>) -> bool {
-        if self.entry_steps() < ENTRY_STEPS || self.limits.is_some() {
+        if self.entry_steps() < DEFERRAL_STEPS || self.limits.is_some() {
             return false;
         }
         let mut steps = self.command_steps();
@@ -70,7 +70,7 @@ impl Keyspace {
             let is_long = || position > 0 || may_take_long(&view, spec, args, more);
             // The entry's budget is used up, so scripts are deferred. Short commands still run. If they were deferred,
             // they might end up behind another long script in the next entry.
-            spec.name == "script" || spec.is_script() || steps > ENTRY_STEPS && is_long()
+            spec.name == "script" || spec.is_script() || steps > DEFERRAL_STEPS && is_long()
         })
     }
 
@@ -94,7 +94,7 @@ impl Keyspace {
             return Ok(());
         }
         // Use the likely cost rather than the worst case, so that nothing is refused merely because a key is large.
-        let steps_max = Limits::of(self.rules).steps;
+        let steps_max = ScriptLimits::of(self.rules).steps;
         let is_needed = self.transaction.is_some() || steps > steps_max;
         let likely_micros = if is_needed { view.cost(number, args).micros } else { 0 };
         let likely = likely_micros.saturating_mul(1000 / STEP_NANOS);

@@ -9,22 +9,22 @@ const STEP_BYTES: usize = 8;
 
 /// A budget of steps.
 #[derive(Debug, Clone, Copy)]
-pub struct Meter {
+pub struct MatchMeter {
     steps_left: u64,
     unusual_steps: u64,
 }
 
-impl Default for Meter {
+impl Default for MatchMeter {
     /// A budget for a thread that serves clients.
-    fn default() -> Meter {
-        Meter::new(1 << 16)
+    fn default() -> MatchMeter {
+        MatchMeter::new(1 << 16)
     }
 }
 
-impl Meter {
+impl MatchMeter {
     /// A budget of `steps`.
-    pub const fn new(steps: u64) -> Meter {
-        Meter { steps_left: steps, unusual_steps: 0 }
+    pub const fn new(steps: u64) -> MatchMeter {
+        MatchMeter { steps_left: steps, unusual_steps: 0 }
     }
 
     /// Increases the budget by `USUAL_STEPS` plus `more`, for one element.

@@ -27,13 +27,13 @@ use crate::number::integer;
 use crate::spec::{Args, Spec, Unit};
 pub(crate) use estimate::STEP_NANOS;
 use estimate::{FEW_ELEMENTS, field_nanos, popped_max};
-pub use meter::Meter;
+pub use meter::MatchMeter;
 
 /// The cap on the estimate of a command that usually visits only a few elements of a large key. The cap keeps such a
 /// command from being refused merely because its key is large.
 const SOME_ELEMENTS_NANOS_MAX: u64 = 10_000_000;
 
-/// The time that a command may spend, beyond its estimate, on work that a `Meter` measures.
+/// The time that a command may spend, beyond its estimate, on work that a `MatchMeter` measures.
 const METERED_NANOS_MAX: u64 = 150_000_000;
 
 /// A log entry with a higher estimate is not applied on the raft thread.
@@ -45,35 +45,41 @@ const GROWN_KEY_NANOS: u64 = 100_000;
 
 /// The estimated cost of a command.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Cost {
+pub struct TimeEstimate {
     /// Time in microseconds, without scripts.
     pub micros: u64,
     /// Whether the command is a script.
     pub is_script: bool,
 }
 
-impl Cost {
-    const SCRIPT: Cost = Cost { micros: 0, is_script: true };
+impl TimeEstimate {
+    const SCRIPT: TimeEstimate = TimeEstimate { micros: 0, is_script: true };
 
     /// The cost of a command, if it does not depend on the keys.
-    pub fn fixed(args: &[Bytes]) -> Option<Cost> {
+    pub fn fixed(args: &[Bytes]) -> Option<TimeEstimate> {
         let (spec, _) = args.first().and_then(|name| find(name)).unzip();
-        let Some(spec) = spec else { return Some(Cost::default()) };
+        let Some(spec) = spec else { return Some(TimeEstimate::default()) };
         match spec.unit {
-            Unit::Arguments | Unit::Plain => Some(Cost::default()),
-            Unit::Removed(_) if commands::trims_few(spec.name, args) => Some(Cost::default()),
-            Unit::Popped(_) if popped_max(spec, args) <= FEW_ELEMENTS => Some(Cost::default()),
-            Unit::Chosen(_) if chosen_max(args) <= FEW_ELEMENTS => Some(Cost::default()),
-            Unit::Read(_) if commands::read_max(args) <= FEW_ELEMENTS => Some(Cost::default()),
-            Unit::ReturnedKibiByte(_) if returns_few_bytes(args) => Some(Cost::default()),
+            Unit::Arguments | Unit::Plain => Some(TimeEstimate::default()),
+            Unit::Removed(_) if commands::trims_few(spec.name, args) => {
+                Some(TimeEstimate::default())
+            }
+            Unit::Popped(_) if popped_max(spec, args) <= FEW_ELEMENTS => {
+                Some(TimeEstimate::default())
+            }
+            Unit::Chosen(_) if chosen_max(args) <= FEW_ELEMENTS => Some(TimeEstimate::default()),
+            Unit::Read(_) if commands::read_max(args) <= FEW_ELEMENTS => {
+                Some(TimeEstimate::default())
+            }
+            Unit::ReturnedKibiByte(_) if returns_few_bytes(args) => Some(TimeEstimate::default()),
             Unit::Sketch(each) => {
                 let micros = spec.keys_of(args).len() as u64 * each / 1000;
-                Some(Cost { micros, is_script: false })
+                Some(TimeEstimate { micros, is_script: false })
             }
             Unit::Field(each) => {
-                Some(Cost { micros: field_nanos(args, each) / 1000, is_script: false })
+                Some(TimeEstimate { micros: field_nanos(args, each) / 1000, is_script: false })
             }
-            Unit::Script => Some(Cost::SCRIPT),
+            Unit::Script => Some(TimeEstimate::SCRIPT),
             _ => None,
         }
     }
@@ -104,18 +110,18 @@ fn returns_few_bytes(args: Args<'_>) -> bool {
 
 impl View<'_> {
     /// Estimates the cost of a command with the current keys.
-    pub fn cost(&self, number: usize, args: &[Bytes]) -> Cost {
-        let Some(spec) = spec_of(args) else { return Cost::default() };
+    pub fn cost(&self, number: usize, args: &[Bytes]) -> TimeEstimate {
+        let Some(spec) = spec_of(args) else { return TimeEstimate::default() };
         let unit = spec.unit;
         let nanos = self.of(number).nanos(unit, spec, args);
         let nanos = match unit {
-            Unit::Script => return Cost::SCRIPT,
+            Unit::Script => return TimeEstimate::SCRIPT,
             Unit::SomeElements(_) | Unit::Removed(_) | Unit::Pending(_) | Unit::Dismissed(_) => {
                 nanos.min(SOME_ELEMENTS_NANOS_MAX)
             }
             _ => nanos,
         };
-        Cost { micros: nanos / 1000, is_script: false }
+        TimeEstimate { micros: nanos / 1000, is_script: false }
     }
 
     /// The maximum time that a command may take with the current keys, in nanoseconds. The member uses it to choose the
@@ -137,7 +143,7 @@ impl View<'_> {
             // Later commands find the value under another name. Assume that they process all of it.
             ("rename" | "renamenx" | "move", _) => self.nanos(Unit::Element(600), spec, args),
             ("swapdb", _) => u64::MAX,
-            _ if Cost::fixed(args).is_some() => 0,
+            _ if TimeEstimate::fixed(args).is_some() => 0,
             // A short SETBIT or SETRANGE may have created a very long string.
             (
                 _,
@@ -266,7 +272,7 @@ mod tests {
         let _ = space.finish();
         let cost = |line: &str| space.view(0, 1000, 1000, 0).cost(3, &words(line));
         assert_eq!(cost("sunionstore t s s").micros, 12_000);
-        assert_eq!(cost("setbit text 7 1"), Cost::default(), "it is changed in place");
+        assert_eq!(cost("setbit text 7 1"), TimeEstimate::default(), "it is changed in place");
         assert!(cost("bitcount text").micros > 20_000);
         assert!(cost("evalsha 0 0").is_script);
         // The RESTORE payload of a list. Its listpack would take 16 MiB after decompression.
@@ -274,15 +280,15 @@ mod tests {
         let restore = [&b"restore"[..], b"k", b"0", payload].map(Bytes::from_static);
         let micros = space.view(0, 1000, 1000, 0).cost(3, &restore).micros;
         assert_eq!(micros, 16 * 1024 * 15);
-        let fixed = |line: &str| Cost::fixed(&words(line));
+        let fixed = |line: &str| TimeEstimate::fixed(&words(line));
         assert_eq!(
             ["get s", "EVAL 0 0", "SMEMBERS s"].map(fixed),
-            [Some(Cost::default()), Some(Cost::SCRIPT), None]
+            [Some(TimeEstimate::default()), Some(TimeEstimate::SCRIPT), None]
         );
         // Keys and fields may be named like options.
         assert_eq!(
             ["xadd s * maxlen 1", "xadd maxlen maxlen 0 * a 1"].map(fixed),
-            [Some(Cost::default()), None]
+            [Some(TimeEstimate::default()), None]
         );
     }
 }

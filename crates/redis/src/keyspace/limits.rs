@@ -10,8 +10,8 @@
 //! **Invariant:** a task that adds no data is never refused because of the share or the disk space.
 
 use super::Keyspace;
-use super::steps::ENTRY_STEPS;
-use super::task::{Exceeded, LOCK_BYTES_MAX, Limits, Purpose, Task, Usage};
+use super::steps::DEFERRAL_STEPS;
+use super::task::{Exceeded, KeyspaceLimits, LOCK_BYTES_MAX, Purpose, Task, Usage};
 use crate::meter::{self, Measured, Reading};
 use crate::reply::{Answer, Reply};
 use crate::spec::{Args, Spec, flag};
@@ -19,8 +19,8 @@ use crate::spec::{Args, Spec, flag};
 /// The metered nanoseconds that count as one step of a script; see `steps`.
 const SCRIPT_STEP_NANOS: u64 = 6;
 
-/// Once an entry has used [`ENTRY_STEPS`], its tasks are *late*, and get only this many script steps each. That is
-/// enough for a lock. Late tasks together get another `ENTRY_STEPS`.
+/// Once an entry has used [`DEFERRAL_STEPS`], its tasks are *late*, and get only this many script steps each. That is
+/// enough for a lock. Late tasks together get another `DEFERRAL_STEPS`.
 const LATE_STEPS: u64 = 100_000;
 
 /// An entry may exceed its bytes by a sixteenth plus this much. So a task that follows small ones still gets the full
@@ -30,7 +30,7 @@ const SLACK_BYTES: u64 = 256 * 1024;
 impl Keyspace {
     /// Sets the limits of the current log entry. With `None`, commands are limited by their estimates instead, as
     /// before feature level 4.
-    pub fn set_limits(&mut self, limits: Option<Limits>) {
+    pub fn set_limits(&mut self, limits: Option<KeyspaceLimits>) {
         self.limits = limits;
     }
 
@@ -60,9 +60,9 @@ impl Keyspace {
             let excess = used.saturating_sub(limit / 16 + SLACK_BYTES);
             if is_deferrable { limit.saturating_sub(excess) } else { limit }
         };
-        let is_late = is_deferrable && self.entry_steps() >= ENTRY_STEPS;
+        let is_late = is_deferrable && self.entry_steps() >= DEFERRAL_STEPS;
         let steps_max = match is_late {
-            true => LATE_STEPS.min(ENTRY_STEPS.saturating_sub(self.steps.late)),
+            true => LATE_STEPS.min(DEFERRAL_STEPS.saturating_sub(self.steps.late)),
             false => limits.metered().nanos / SCRIPT_STEP_NANOS,
         };
         self.task = Some(Task {
@@ -151,7 +151,7 @@ impl Keyspace {
     pub(crate) fn exceeded(&self) -> Option<Exceeded> {
         let task = self.task.as_ref()?;
         // As in `steps`, a script that reaches its own limit does not fail its transaction.
-        let script_steps_max = task.steps_max + if task.is_late { 0 } else { ENTRY_STEPS };
+        let script_steps_max = task.steps_max + if task.is_late { 0 } else { DEFERRAL_STEPS };
         let is_slow = self.steps.commands - task.steps.commands > task.steps_max
             || self.steps.scripts - task.steps.scripts > script_steps_max;
         let is_large = self.usage.scratch_since(task.usage) > task.scratch_bytes_max;
@@ -179,7 +179,7 @@ impl Keyspace {
 
     /// Checks that the data of `task` fits on the disk and into the share. Evicts keys if the policy allows it.
     fn fit(&mut self, task: &Task) -> Result<(), Exceeded> {
-        let Limits { share_bytes, reserve_bytes, .. } = task.limits;
+        let KeyspaceLimits { share_bytes, reserve_bytes, .. } = task.limits;
         let memory = self.memory_bytes();
         let growth = memory.cast_signed() - task.memory.cast_signed();
         let records = self.usage.records - task.usage.records;

@@ -90,7 +90,7 @@ pub use evict::Candidate;
 pub use journal::Journal;
 pub use load::Loader;
 pub use policy::{Order, Policy};
-pub use task::Limits;
+pub use task::KeyspaceLimits;
 pub use trace::{ScriptCalls, ScriptStats};
 pub use view::View;
 pub use work::{Guard, Work, unique_time_us};
@@ -165,7 +165,7 @@ pub struct Keyspace {
     /// See [`Keyspace::set_room`].
     room_bytes_max: u64,
     /// See [`Keyspace::set_limits`].
-    pub(crate) limits: Option<Limits>,
+    pub(crate) limits: Option<KeyspaceLimits>,
     pub(crate) usage: Usage,
     task: Option<Task>,
     /// See [`Keyspace::take_deferral`].

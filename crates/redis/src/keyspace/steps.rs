@@ -3,7 +3,7 @@
 //! Scripts are charged the steps that they execute. Other commands are charged what the meter counts (see `limits`), or
 //! their estimate if the entry has no limits (see `cost`). All members compute the same sum.
 //!
-//! Once an entry has used [`ENTRY_STEPS`], its remaining scripts and expensive commands are *deferred*: they are not
+//! Once an entry has used [`DEFERRAL_STEPS`], its remaining scripts and expensive commands are *deferred*: they are not
 //! executed, and the member that proposed them proposes them again. So an entry takes only a little longer than its
 //! slowest command or transaction.
 //!
@@ -14,10 +14,10 @@
 use super::Keyspace;
 use crate::Rules;
 use crate::reply::Error;
-use crate::script::Limits;
+use crate::script::ScriptLimits;
 
 /// The number of steps after which a log entry defers commands. This many steps take 10 to 40 ms.
-pub(crate) const ENTRY_STEPS: u64 = 4_000_000;
+pub(crate) const DEFERRAL_STEPS: u64 = 4_000_000;
 
 const TOO_MANY_STEPS: Error = Error::new("ERR the transaction takes too many steps");
 
@@ -45,7 +45,7 @@ impl Keyspace {
         self.steps.commands = self.steps.commands.saturating_add(of_entry);
         let Some(transaction) = &mut self.transaction else { return };
         transaction.steps.commands = transaction.steps.commands.saturating_add(of_transaction);
-        if transaction.steps.commands > Limits::of(self.rules).steps {
+        if transaction.steps.commands > ScriptLimits::of(self.rules).steps {
             self.refuse_transaction(TOO_MANY_STEPS);
         }
     }
@@ -67,7 +67,7 @@ impl Keyspace {
     /// The step limit for all scripts of a transaction together. It is a little higher than the limit of one script, so
     /// that short scripts can still run after one script has reached its own limit.
     fn transaction_steps_max(&self) -> u64 {
-        self.script_steps.unwrap_or(Limits::of(self.rules).steps) + ENTRY_STEPS
+        self.script_steps.unwrap_or(ScriptLimits::of(self.rules).steps) + DEFERRAL_STEPS
     }
 
     /// Sets the maximum number of steps of a script. This is for tests only, because members with different limits
@@ -78,13 +78,13 @@ impl Keyspace {
     }
 
     /// The limits of a script that begins now.
-    pub(crate) fn script_limits(&self) -> Limits {
-        let usual = Limits::of(self.rules);
+    pub(crate) fn script_limits(&self) -> ScriptLimits {
+        let usual = ScriptLimits::of(self.rules);
         let used = self.transaction.as_ref().map_or(0, |transaction| transaction.steps.scripts);
         let left = self.transaction_steps_max().saturating_sub(used);
         let steps = self.script_steps.unwrap_or(usual.steps).min(left).min(self.task_steps_max());
         // Lua needs about twice its limit while it grows a table or joins strings.
         let room = self.task_room().map_or(usize::MAX, |room| (room.bytes / 2) as usize);
-        Limits { steps, memory: usual.memory.min(room), ..usual }
+        ScriptLimits { steps, memory: usual.memory.min(room), ..usual }
     }
 }

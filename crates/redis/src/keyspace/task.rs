@@ -4,7 +4,7 @@ use super::footprint::Footprint;
 use crate::meter::Reading;
 use crate::reply::Error;
 
-/// The nanoseconds of a step in [`Limits::steps`].
+/// The nanoseconds of a step in [`KeyspaceLimits::steps`].
 const LIMIT_STEP_NANOS: u64 = 2;
 
 /// The most that acquiring a lock, or loading its script, adds.
@@ -14,7 +14,7 @@ const LOCK_TTL_MS_MAX: u64 = 15 * 60 * 1000;
 
 /// What the commands of a log entry, or a batch of reads, may use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Limits {
+pub struct KeyspaceLimits {
     /// The work, in steps of about two nanoseconds.
     pub steps: u64,
     /// The memory that they allocate, including new data.
@@ -27,7 +27,7 @@ pub struct Limits {
     pub reserve_bytes: u64,
 }
 
-impl Limits {
+impl KeyspaceLimits {
     /// The limits that the meter enforces.
     pub(crate) fn metered(self) -> Reading {
         Reading { nanos: self.steps.saturating_mul(LIMIT_STEP_NANOS), bytes: self.scratch_bytes }
@@ -98,7 +98,7 @@ impl Usage {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Task {
     /// The limits of the entry.
-    pub(super) limits: Limits,
+    pub(super) limits: KeyspaceLimits,
     /// What earlier tasks have left of them.
     pub(super) steps_max: u64,
     pub(super) scratch_bytes_max: u64,

@@ -8,9 +8,9 @@ use super::entry::{Entry, Text};
 use super::hash::Hash;
 use super::metadata::{DATABASES, SCRIPTS};
 use super::policy::Order;
-use super::task::Limits;
+use super::task::KeyspaceLimits;
 use super::value::{Typed, Value};
-use crate::cost::Meter;
+use crate::cost::MatchMeter;
 use crate::glob;
 use crate::meter::{self, Reading};
 use crate::reply::{Data, Error};
@@ -36,13 +36,13 @@ pub struct View<'a> {
     /// For OBJECT FREQ: how often this member has recently read the key; 0 for replicated commands.
     pub(crate) reads: Cell<u32>,
     /// The remaining budget for metered work, shared by all commands that use this view.
-    pub(crate) meter: Cell<Meter>,
+    pub(crate) meter: Cell<MatchMeter>,
     /// What is left of the limits for reads; see [`View::limited`].
     pub(crate) room: Cell<Option<Reading>>,
 }
 
 /// The initial budget for metered work: about 150 ms. The budget grows with each element that a command processes.
-const METER: Meter = Meter::new(1 << 26);
+const METER: MatchMeter = MatchMeter::new(1 << 26);
 
 impl Keyspace {
     /// Returns a read-only view of database `number`. `state_ms` is the cluster's clock according to the replicated
@@ -89,7 +89,7 @@ impl<'a> View<'a> {
     }
 
     /// Limits the time and the memory of all commands that use this view together.
-    pub fn limited(self, limits: Limits) -> Self {
+    pub fn limited(self, limits: KeyspaceLimits) -> Self {
         self.room.set(Some(limits.metered()));
         self
     }

@@ -25,7 +25,7 @@ pub(super) const BUDGET_EXHAUSTED: &str = "the script takes too many steps";
 
 /// The limits of a script.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Limits {
+pub(crate) struct ScriptLimits {
     /// The number of steps, each of which takes a few nanoseconds.
     pub(crate) steps: u64,
     /// At level 1, the total bytes that the script may allocate, not counting its arguments. From level 2 on, the bytes
@@ -35,15 +35,17 @@ pub(crate) struct Limits {
     pub(crate) interval: u32,
 }
 
-impl Limits {
+impl ScriptLimits {
     /// The same limits as in release 0.2.0, so that scripts are aborted at the same step.
-    const LEVEL_1: Limits = Limits { steps: 3_000_000, memory: 32 << 20, interval: 100 };
+    const LEVEL_1: ScriptLimits =
+        ScriptLimits { steps: 3_000_000, memory: 32 << 20, interval: 100 };
     /// The step limit allows a few seconds of execution. For comparison, a script that removes 50,000 finished jobs
     /// from a queue takes 100 million steps.
-    const LEVEL_2: Limits = Limits { steps: 500_000_000, memory: 256 << 20, interval: 1000 };
+    const LEVEL_2: ScriptLimits =
+        ScriptLimits { steps: 500_000_000, memory: 256 << 20, interval: 1000 };
 
-    pub(crate) fn of(rules: Rules) -> Limits {
-        if rules >= Rules::Level2 { Limits::LEVEL_2 } else { Limits::LEVEL_1 }
+    pub(crate) fn of(rules: Rules) -> ScriptLimits {
+        if rules >= Rules::Level2 { ScriptLimits::LEVEL_2 } else { ScriptLimits::LEVEL_1 }
     }
 }
 
@@ -78,7 +80,7 @@ const ELEMENT_BYTES: usize = 16;
 /// The resources that a script has used.
 #[derive(Debug)]
 pub(super) struct Budget {
-    limits: Cell<Limits>,
+    limits: Cell<ScriptLimits>,
     /// Whether the feature level is 2 or later, where our modified Lua measures the work and the memory of a script.
     pub(super) is_exact: bool,
     pub(super) rules: Rules,
@@ -104,7 +106,7 @@ pub(super) struct Budget {
 }
 
 impl Budget {
-    pub(super) fn new(limits: Limits, rules: Rules) -> Budget {
+    pub(super) fn new(limits: ScriptLimits, rules: Rules) -> Budget {
         Budget {
             limits: Cell::new(limits),
             is_exact: rules >= Rules::Level2,
@@ -124,7 +126,7 @@ impl Budget {
     }
 
     /// From level 2 on: resets the budget for the next script.
-    pub(super) fn reset(&self, limits: Limits) {
+    pub(super) fn reset(&self, limits: ScriptLimits) {
         self.limits.set(limits);
         self.used.set(0);
         self.reached.set(None);
@@ -135,18 +137,18 @@ impl Budget {
         self.captured.set(0);
     }
 
-    pub(super) fn limits(&self) -> Limits {
+    pub(super) fn limits(&self) -> ScriptLimits {
         self.limits.get()
     }
 
     /// Changes the memory limit, because the script shares the memory of its log entry with its commands.
     pub(super) fn limit_memory(&self, memory: usize) {
-        self.limits.update(|limits| Limits { memory, ..limits });
+        self.limits.update(|limits| ScriptLimits { memory, ..limits });
     }
 
     /// Whether the log entry allows less memory than scripts usually get.
     pub(super) fn is_short_of_memory(&self) -> bool {
-        self.limits().memory < Limits::of(self.rules).memory
+        self.limits().memory < ScriptLimits::of(self.rules).memory
     }
 
     /// Feature level 1: makes `memory` the baseline from which memory growth is measured. The script is not charged for

@@ -215,7 +215,7 @@ fn table_reply(lua: &Lua, table: &Table, depth: usize, context: &Context) -> Res
 mod tests {
     use super::*;
     use crate::Rules;
-    use crate::script::budget::Limits;
+    use crate::script::budget::ScriptLimits;
 
     /// Regression: a reply that repeated a table with a long message could take all memory.
     #[test]
@@ -223,7 +223,7 @@ mod tests {
         let lua = Lua::new();
         let status: Value = lua.load("return {{ok = 'a'}}").eval().expect("this is Lua");
         let reply = |answered| {
-            let budget = Budget::new(Limits::of(Rules::Level1), Rules::Level1);
+            let budget = Budget::new(ScriptLimits::of(Rules::Level1), Rules::Level1);
             budget.answers(answered);
             to_reply(&lua, &status, 0, &Context::new(budget)).expect("the budget is not spent")
         };

@@ -18,7 +18,7 @@ use std::rc::Rc;
 
 use mlua::{Function, HookTriggers, Lua, Table, VmState};
 
-use super::budget::{BUDGET_EXHAUSTED, Budget, Limits, Reached};
+use super::budget::{BUDGET_EXHAUSTED, Budget, Reached, ScriptLimits};
 use super::bytecode::{LEVEL_3, LIMITS, PRELUDE_BYTECODE};
 use super::context::Context;
 use super::errors::SETUP_WORKS;
@@ -99,7 +99,7 @@ impl Interpreter {
     ) -> mlua::Result<Interpreter> {
         portable::make_portable(&lua, rules)?;
         let globals = lua.globals();
-        let budget = Budget::new(Limits::of(rules), rules);
+        let budget = Budget::new(ScriptLimits::of(rules), rules);
         let context = Rc::new(Context::new(budget));
         let host_table = lua.create_table()?;
         machine::add_libraries(&lua, &host_table, &context, program.libraries)?;

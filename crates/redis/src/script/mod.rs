@@ -59,7 +59,7 @@ use host::{Host, Script};
 use interpreter::Interpreter;
 use program::{Program, SOURCE_BYTES_MAX, checksum};
 
-pub(crate) use budget::Limits;
+pub(crate) use budget::ScriptLimits;
 pub use interpreter::has_patched_lua;
 pub(crate) use program::Programs;
 

@@ -241,14 +241,14 @@ pub(super) fn next(
 mod tests {
     use super::*;
     use crate::Rules;
-    use crate::script::budget::{Limits, Reached};
+    use crate::script::budget::{Reached, ScriptLimits};
 
     /// Regression: a table that contains itself was copied once for each level of nesting.
     #[test]
     fn copied_keys_of_nested_tables_count_together() {
         let lua = Lua::new();
         let table: Table = lua.load("return {[('x'):rep(600)] = 1}").eval().expect("this is Lua");
-        let limits = Limits { memory: 1000, ..Limits::of(Rules::Level2) };
+        let limits = ScriptLimits { memory: 1000, ..ScriptLimits::of(Rules::Level2) };
         let budget = Budget::new(limits, Rules::Level2);
         for _ in 0..3 {
             let one = sorted(&lua, &table, &budget).expect("one copy fits");

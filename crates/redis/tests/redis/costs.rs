@@ -4,9 +4,9 @@
 
 use bytes::Bytes;
 use quorate_redis::command::{self, Run};
-use quorate_redis::cost::Cost;
+use quorate_redis::cost::TimeEstimate;
 use quorate_redis::reply::Reply;
-use quorate_redis::{Keyspace, Limits};
+use quorate_redis::{Keyspace, KeyspaceLimits};
 
 use crate::limits::AMPLE;
 
@@ -325,10 +325,13 @@ fn command_with_much_work_is_never_free() {
     for words in &calls {
         database.restore_keys(words);
         let cost = database.space.view(0, 2000, 2000, 0).cost(0, words);
-        assert!(Cost::fixed(words).is_none_or(|fixed| fixed == cost), "{words:?}");
+        assert!(TimeEstimate::fixed(words).is_none_or(|fixed| fixed == cost), "{words:?}");
         let (reply, records) = database.execute(words);
         let work = elements(&reply) + records;
-        assert!(work <= FREE_MAX || cost != Cost::default(), "{words:?} is free, but has {work}");
+        assert!(
+            work <= FREE_MAX || cost != TimeEstimate::default(),
+            "{words:?} is free, but has {work}"
+        );
     }
 }
 
@@ -338,8 +341,10 @@ fn command_with_much_work_is_stopped_by_each_limit() {
     let mut database = Database::new();
     for words in database.widest_calls() {
         database.restore_keys(&words);
-        for limits in [Limits { steps: 20_000, ..AMPLE }, Limits { scratch_bytes: 30_000, ..AMPLE }]
-        {
+        for limits in [
+            KeyspaceLimits { steps: 20_000, ..AMPLE },
+            KeyspaceLimits { scratch_bytes: 30_000, ..AMPLE },
+        ] {
             let space = &mut database.space;
             let before = space.memory_bytes();
             space.begin(1000 + database.entries, 7, false);
@@ -362,7 +367,7 @@ fn pending_entries_of_other_consumers_cost_nothing() {
     let database = Database::new();
     let is_free = |consumer: &str| {
         let words = words(&format!("xreadgroup group old {consumer} streams stream 0"));
-        database.space.view(0, 2000, 2000, 0).cost(0, &words) == Cost::default()
+        database.space.view(0, 2000, 2000, 0).cost(0, &words) == TimeEstimate::default()
     };
     assert!(is_free("two") && !is_free("one"));
 }

@@ -2,9 +2,9 @@
 
 use bytes::Bytes;
 use quorate_redis::reply::Reply;
-use quorate_redis::{Keyspace, Limits};
+use quorate_redis::{Keyspace, KeyspaceLimits};
 
-pub(crate) const AMPLE: Limits = Limits {
+pub(crate) const AMPLE: KeyspaceLimits = KeyspaceLimits {
     steps: 1_500_000_000,
     scratch_bytes: 1 << 30,
     disk_bytes: 1 << 30,
@@ -24,7 +24,7 @@ fn words(line: &str) -> Vec<Bytes> {
 }
 
 /// Applies a log entry. Returns the code of each command's error, `ok` or `deferred`.
-fn apply(space: &mut Keyspace, limits: Limits, lines: &[&str]) -> String {
+fn apply(space: &mut Keyspace, limits: KeyspaceLimits, lines: &[&str]) -> String {
     space.begin(1000, 7, false);
     space.set_limits(Some(limits));
     let outcome = |line: &&str| match space.work(0).call(&words(line)) {
@@ -48,7 +48,7 @@ fn text(space: &mut Keyspace, line: &str) -> String {
 #[ignore = "slow"]
 fn script_is_stopped_whatever_takes_its_memory() {
     let space = &mut Keyspace::default();
-    let limits = Limits { scratch_bytes: 4 << 20, ..AMPLE };
+    let limits = KeyspaceLimits { scratch_bytes: 4 << 20, ..AMPLE };
     apply(space, AMPLE, &["setrange sparse 60000000 x", "sadd set a"]);
     for body in [
         "t[i] = i",
@@ -80,9 +80,10 @@ fn command_is_deferred_if_others_have_used_its_entry() {
     let space = &mut Keyspace::default();
     apply(space, AMPLE, &[&format!("set v {}", "x".repeat(1 << 20))]);
     let lines = ["copy v a replace", "copy v b replace", "set lock me nx px 100", ACQUIRE];
-    for limits in
-        [Limits { scratch_bytes: 3 << 20, ..AMPLE }, Limits { disk_bytes: 3 << 19, ..AMPLE }]
-    {
+    for limits in [
+        KeyspaceLimits { scratch_bytes: 3 << 20, ..AMPLE },
+        KeyspaceLimits { disk_bytes: 3 << 19, ..AMPLE },
+    ] {
         assert_eq!(apply(space, limits, &lines), "ok deferred ok ok");
     }
     let slow = "eval|for i = 1, 5e6 do end|0";
@@ -95,7 +96,7 @@ fn command_is_deferred_if_others_have_used_its_entry() {
 #[test]
 fn locks_work_when_ordinary_writes_have_filled_the_share() {
     let space = &mut Keyspace::default();
-    let limits = Limits { share_bytes: 100_000, ..AMPLE };
+    let limits = KeyspaceLimits { share_bytes: 100_000, ..AMPLE };
     for write in [
         "set a# x",
         "set b# x px 9000",
@@ -111,7 +112,7 @@ fn locks_work_when_ordinary_writes_have_filled_the_share() {
     }
     let lines = ["set lock me nx px 9000", ACQUIRE, "script|load|return 1"];
     assert_eq!(apply(space, limits, &lines), "ok ok ok");
-    let full = Limits { share_bytes: 0, reserve_bytes: 0, disk_bytes: 0, ..AMPLE };
+    let full = KeyspaceLimits { share_bytes: 0, reserve_bytes: 0, disk_bytes: 0, ..AMPLE };
     for line in [
         "pexpire lock 9500",
         "set lock me ifeq me px 9900",
@@ -124,12 +125,15 @@ fn locks_work_when_ordinary_writes_have_filled_the_share() {
         assert_eq!(apply(space, full, &[line]), "ok", "{line}");
     }
     assert_eq!(space.evicted(), 0);
-    assert_eq!(apply(space, Limits { disk_bytes: 0, ..AMPLE }, &["set a b", ACQUIRE]), "OOM ok");
+    assert_eq!(
+        apply(space, KeyspaceLimits { disk_bytes: 0, ..AMPLE }, &["set a b", ACQUIRE]),
+        "OOM ok"
+    );
 }
 
 #[test]
 fn evicting_policy_keeps_the_share_without_errors() {
-    let limits = Limits { share_bytes: 200_000, ..AMPLE };
+    let limits = KeyspaceLimits { share_bytes: 200_000, ..AMPLE };
     for policy in ["allkeys-lru", "allkeys-random", "volatile-lfu", "volatile-ttl"] {
         let space = &mut Keyspace::default();
         apply(space, limits, &[&format!("config set maxmemory-policy {policy}")]);
@@ -148,8 +152,10 @@ fn evicting_policy_keeps_the_share_without_errors() {
 fn reads_share_their_limits() {
     let space = &mut Keyspace::default();
     apply(space, AMPLE, &["sadd set a"]);
-    for limits in [Limits { steps: 1_200_000, ..AMPLE }, Limits { scratch_bytes: 1 << 20, ..AMPLE }]
-    {
+    for limits in [
+        KeyspaceLimits { steps: 1_200_000, ..AMPLE },
+        KeyspaceLimits { scratch_bytes: 1 << 20, ..AMPLE },
+    ] {
         let view = space.view(0, 1000, 1000, 0).limited(limits);
         let read = || matches!(view.call_in(0, &words("srandmember set -10000")), Reply::Array(_));
         assert_eq!([read(), read()], [true, false]);

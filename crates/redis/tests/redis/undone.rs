@@ -7,7 +7,7 @@ use bytes::Bytes;
 use fastrand::Rng;
 use quorate_data_model::Slot;
 use quorate_redis::reply::{Error, Reply};
-use quorate_redis::{Garbage, Keyspace, Limits, Loader, Rules, unique_time_us};
+use quorate_redis::{Garbage, Keyspace, KeyspaceLimits, Loader, Rules, unique_time_us};
 
 /// A keyspace with its records, as on a member.
 #[derive(Default)]
@@ -324,7 +324,7 @@ fn commands_that_are_stopped_anywhere_leave_no_trace() {
             let bits = random.u32(bits..bits + 14);
             random.u64(..1 << bits)
         };
-        let limits = Limits {
+        let limits = KeyspaceLimits {
             steps: any(12),
             scratch_bytes: any(12),
             disk_bytes: any(12),

@@ -206,7 +206,7 @@ mod tests {
         assert!(is_estimated(&["LCS", "t", "t"]) && is_estimated(&["sunion", "s"]));
         for short in SHORT {
             let words = [short.to_vec().into(), "s".into(), "a".into(), "b".into()];
-            assert_eq!(quorate_redis::cost::Cost::fixed(&words), Some(Default::default()));
+            assert_eq!(quorate_redis::cost::TimeEstimate::fixed(&words), Some(Default::default()));
         }
 
         // Regression: these commands had the cost of one key, however many arguments they had.

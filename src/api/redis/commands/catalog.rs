@@ -54,7 +54,7 @@ fn list(filter: &[Bytes]) -> Result<Reply, Error> {
         _ => return Err(Error::SYNTAX),
     };
     let wanted = wanted.strip_prefix(b"@").unwrap_or(wanted).to_ascii_lowercase();
-    let mut meter = quorate_redis::cost::Meter::default();
+    let mut meter = quorate_redis::cost::MatchMeter::default();
     let mut found = Vec::new();
     for (spec, group) in command::all() {
         let fits = match by {

@@ -1,7 +1,7 @@
 //! Pub/sub: SUBSCRIBE, PUBLISH, PUBSUB and their variants.
 
 use bytes::Bytes;
-use quorate_redis::cost::Meter;
+use quorate_redis::cost::MatchMeter;
 use quorate_redis::reply::{Answer, Data, Error, Reply};
 use quorate_redis::{find_subcommand, glob, subcommands_of};
 
@@ -31,7 +31,7 @@ fn is_sharded(subscription: &Subscription) -> bool {
 
 /// Returns the `channels` that match `pattern`, or all channels if there is no pattern.
 fn matching<'c>(channels: impl Iterator<Item = &'c Data>, pattern: Option<&Bytes>) -> Answer {
-    let mut meter = Meter::default();
+    let mut meter = MatchMeter::default();
     let mut found = Vec::new();
     for name in channels {
         if pattern.map_or(Ok(true), |pattern| glob::fits_name(pattern, name, &mut meter))? {

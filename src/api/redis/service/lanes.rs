@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use quorate_redis::cost::Cost;
+use quorate_redis::cost::TimeEstimate;
 
 use crate::pb::quorate::command::RedisCommands;
 use crate::raft::StateLock;
@@ -36,7 +36,7 @@ pub(super) fn may_take_long(redis: &RedisCommands) -> bool {
 }
 
 fn fixed_micros(arguments: &[Bytes]) -> Option<u64> {
-    let cost = Cost::fixed(arguments).filter(|cost| !cost.is_script);
+    let cost = TimeEstimate::fixed(arguments).filter(|cost| !cost.is_script);
     crate::limits::estimated(cost.map(|cost| cost.micros), Some(0))
 }
 

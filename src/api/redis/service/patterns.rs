@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
-use quorate_redis::cost::Meter;
+use quorate_redis::cost::MatchMeter;
 use quorate_redis::glob;
 use quorate_redis::reply::{Data, Error};
 
@@ -41,7 +41,11 @@ impl Patterns {
     }
 
     /// The patterns that `channel` matches, in order. Fails if `meter` runs out of steps.
-    pub(super) fn matching(&self, channel: &[u8], meter: &mut Meter) -> Result<Vec<Data>, Error> {
+    pub(super) fn matching(
+        &self,
+        channel: &[u8],
+        meter: &mut MatchMeter,
+    ) -> Result<Vec<Data>, Error> {
         let last_up_to = |name: &[u8]| {
             self.by_prefix.range::<[u8], _>((Bound::Unbounded, Bound::Included(name))).next_back()
         };
@@ -82,8 +86,9 @@ mod tests {
 
     #[test]
     fn index_finds_the_same_patterns_as_trying_all() {
-        let fits =
-            |pattern: &[u8], text: &[u8]| glob::fits(pattern, text, &mut Meter::default()).unwrap();
+        let fits = |pattern: &[u8], text: &[u8]| {
+            glob::fits(pattern, text, &mut MatchMeter::default()).unwrap()
+        };
         for kept_one_in in [1, 3, 7, 50] {
             let mut patterns = Patterns::default();
             let all = texts(b"ab*?");
@@ -92,7 +97,7 @@ mod tests {
             all.iter().filter(|it| !kept.contains(it)).for_each(|it| patterns.remove(it));
             for channel in texts(b"abc") {
                 let expected = kept.iter().filter(|pattern| fits(pattern, &channel));
-                let found = patterns.matching(&channel, &mut Meter::default()).unwrap();
+                let found = patterns.matching(&channel, &mut MatchMeter::default()).unwrap();
                 assert!(found.iter().eq(expected.copied()), "{}", channel.escape_ascii());
             }
         }
@@ -102,7 +107,7 @@ mod tests {
     fn patterns_with_other_prefixes_take_no_steps() {
         let mut patterns = Patterns::default();
         (0..10_000).for_each(|user| patterns.insert(&format!("user:{user}:*").as_bytes().into()));
-        let found = patterns.matching(b"user:77:mail", &mut Meter::new(100));
+        let found = patterns.matching(b"user:77:mail", &mut MatchMeter::new(100));
         assert_eq!(found, Ok(vec![Data::from(&b"user:77:*"[..])]));
     }
 }

@@ -7,7 +7,7 @@
 
 use std::collections::VecDeque;
 
-use quorate_redis::cost::Cost;
+use quorate_redis::cost::TimeEstimate;
 use quorate_redis::is_deferrable;
 use quorate_redis::reply::{Error as Refusal, Reply};
 
@@ -150,7 +150,7 @@ fn fixed_costs(commands: &[RedisCommand], script_micros: u64) -> Option<Vec<u64>
 fn cost_of(command: &RedisCommand, state: Option<&State>, script_micros: u64) -> Option<u64> {
     let RedisCommand { database, arguments } = command;
     let of_keys = |state: &State| state.redis(0, 0, 0).cost(*database as usize, arguments);
-    let cost = Cost::fixed(arguments).or_else(|| state.map(of_keys))?;
+    let cost = TimeEstimate::fixed(arguments).or_else(|| state.map(of_keys))?;
     Some(crate::limits::estimated(if cost.is_script { script_micros } else { cost.micros }, 0))
 }
 

@@ -13,7 +13,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use parking_lot::{Mutex, MutexGuard};
 use quorate_redis::Notice;
-use quorate_redis::cost::Meter;
+use quorate_redis::cost::MatchMeter;
 use quorate_redis::reply::Data;
 use tokio::sync::Notify;
 
@@ -23,10 +23,10 @@ use crate::memory::Consumer;
 use crate::{clock, tasks};
 
 /// The budget for matching patterns against the channel of one message that a client publishes: about 2 ms.
-const MESSAGE_METER: Meter = Meter::new(1 << 20);
+const MESSAGE_METER: MatchMeter = MatchMeter::new(1 << 20);
 
 /// The budget for matching patterns against the channels of all messages in one log entry: about 70 ms.
-const ENTRY_METER: Meter = Meter::new(1 << 25);
+const ENTRY_METER: MatchMeter = MatchMeter::new(1 << 25);
 
 /// The maximum number of messages that one log entry queues for all subscribers together.
 const ENTRY_DELIVERIES_MAX: usize = 2_000_000;

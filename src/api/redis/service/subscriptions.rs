@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::sync::Arc;
 
-use quorate_redis::cost::Meter;
+use quorate_redis::cost::MatchMeter;
 use quorate_redis::reply::Data;
 
 use super::patterns::Patterns;
@@ -96,7 +96,7 @@ impl SubscriptionTable {
     pub(super) fn matching(
         &mut self,
         channel: &Subscription,
-        meter: &mut Meter,
+        meter: &mut MatchMeter,
     ) -> Vec<Subscription> {
         let mut found = vec![channel.clone()];
         if let Subscription::Channel(name) = channel
@@ -127,7 +127,7 @@ impl SubscriptionTable {
         &mut self,
         channel: &Subscription,
         payload: &Data,
-        meter: &mut Meter,
+        meter: &mut MatchMeter,
     ) -> Deliveries {
         let matching = self.matching(channel, meter);
         let attempted = matching.iter().map(|it| self.subscribers(it)).sum();

@@ -36,11 +36,11 @@ fn refusal(error: AuthError, arguments: &[Bytes]) -> Error {
 }
 
 /// The part of `limits` that concerns Redis.
-fn redis_limits(limits: Limits) -> quorate_redis::Limits {
+fn redis_limits(limits: Limits) -> quorate_redis::KeyspaceLimits {
     let Limits {
         steps, scratch_bytes, disk_bytes, redis_bytes: share_bytes, reserve_bytes, ..
     } = limits;
-    quorate_redis::Limits { steps, scratch_bytes, disk_bytes, share_bytes, reserve_bytes }
+    quorate_redis::KeyspaceLimits { steps, scratch_bytes, disk_bytes, share_bytes, reserve_bytes }
 }
 
 impl State {
