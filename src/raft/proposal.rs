@@ -59,7 +59,9 @@ impl EncodedGroups {
     pub(super) fn new(level: Level, proposal: &mut Proposal) -> EncodedGroups {
         /// Room for the timestamps and the limits.
         const HEADER_BYTES_MAX: usize = 128;
-        (proposal.time_unix_ms, proposal.time_of_day_ms, proposal.limits) = (0, 0, None);
+        proposal.time_unix_ms = 0;
+        proposal.time_of_day_ms = 0;
+        proposal.limits = None;
         EncodedGroups { level, payload: encode_with_room(level, proposal, HEADER_BYTES_MAX) }
     }
 

@@ -10,7 +10,7 @@ pub(crate) fn differences(
     after: &StoredMembership,
     published: impl Fn(u64) -> Option<String>,
 ) -> Vec<String> {
-    let node = |id: u64| [after, before].into_iter().find_map(|it| it.get_node(&id));
+    let node = |id: u64| [after, before].into_iter().find_map(|members| members.get_node(&id));
     let name = |id: u64| {
         let name = published(id).or_else(|| Some(node(id)?.name.clone()));
         match name.filter(|name| !name.is_empty()) {

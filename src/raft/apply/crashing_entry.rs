@@ -157,7 +157,9 @@ fn own_fate(
 ) -> EntryFate {
     match (in_log, committed_entry(replies)) {
         _ if past == Past::Applied => EntryFate::AppliedEarlier,
-        _ if past == Past::Unknown && crash.is_some_and(|it| !it.is_flagged) => EntryFate::Retrying,
+        _ if past == Past::Unknown && crash.is_some_and(|crash| !crash.is_flagged) => {
+            EntryFate::Retrying
+        }
         _ if crash.is_some() => EntryFate::Crashed,
         (None, _) => EntryFate::Missing,
         // This member's entry at this index comes from a deposed leader, so the committed entry is missing here.
@@ -284,7 +286,7 @@ fn report_refusal(index: u64, member: u64) {
 
 /// Warns unless it is certain that no member has applied the entry `index`, which is about to be skipped.
 fn warn_if_unknown(replica: &Replica, index: u64, past: Past, replies: &[(u64, EntryFateReply)]) {
-    let changed_at = replica.log.membership().and_then(|it| it.log_id().map(|at| at.index));
+    let changed_at = replica.log.membership().and_then(|stored| stored.log_id().map(|at| at.index));
     // A member that is silent or has applied the entry by now took part in an earlier agreement to skip it.
     let has_agreed =
         |reply: &EntryFateReply| matches!(reply.fate(), EntryFate::Unknown | EntryFate::Applied);

@@ -87,7 +87,8 @@ impl StateMachine {
         let replayed = self.markers.as_ref().filter(|_| Some(at.index) <= self.last_replayed);
         let replayed = replayed.filter(|markers| !markers.precedes_crash(at.index));
         let skipped = self.skipped.as_ref().filter(|skipped| skipped.index == at.index);
-        let (is_replayed, is_skipped) = (replayed.is_some(), skipped.is_some());
+        let is_replayed = replayed.is_some();
+        let is_skipped = skipped.is_some();
         let crash = Crash { entry: at, command: 0, is_flagged: self.flagged == Some(at.index) };
         if let Some(markers) = replayed {
             markers.replay.set(crash);
@@ -256,7 +257,7 @@ fn apply_commands(
     let applied = state.apply(CommittedEntry::new(at, proposal, commands), options);
     let mut applied = applied.map_err(to_io_error)?;
     report(Progress::Applied);
-    let notices = state.take_notices().inspect(|it| replica.observer.models_changed(it));
+    let notices = state.take_notices().inspect(|notices| replica.observer.models_changed(notices));
     let stored_bytes = state.backend().backlog_bytes().saturating_sub(backlog_bytes);
     let state_ms = state.time_unix_ms();
     let cluster_version = state.cluster_version();
@@ -312,7 +313,8 @@ fn remove_skipped(proposal: &mut Proposal, skipped: Option<&SkipEntry>) -> Vec<u
                 kept.push(number);
                 return true;
             };
-            let (api, user) = (Api::of(command).name(), &command.user);
+            let api = Api::of(command).name();
+            let user = &command.user;
             tracing::warn!(
                 index = skipped.index,
                 command = number,

@@ -35,7 +35,9 @@ struct Inner {
     term: u64,
     /// The number of campaigns since this member last had a leader.
     count: u32,
+    /// The end of the time that the last campaign gets.
     retry_at: Option<Instant>,
+    /// The end of another member's head start.
     postponed_until: Option<Instant>,
 }
 
@@ -47,14 +49,18 @@ impl Campaigns {
     /// Whether this member may begin a campaign now.
     pub(crate) fn may_begin(&self) -> bool {
         let inner = self.inner.lock();
-        inner.retry_at.max(inner.postponed_until) <= Some(clock::now())
+        let now = clock::now();
+        inner.retry_at.is_none_or(|at| at <= now)
+            && inner.postponed_until.is_none_or(|until| until <= now)
             && !self.log.flush_times().holds_up_raft()
     }
 
     /// Prevents campaigns for at least `time`.
     pub(crate) fn postpone(&self, time: Duration) {
         let mut inner = self.inner.lock();
-        inner.postponed_until = inner.postponed_until.max(Some(clock::now() + time));
+        let until = clock::now() + time;
+        inner.postponed_until =
+            Some(inner.postponed_until.map_or(until, |before| before.max(until)));
     }
 
     /// Leaves the target of a transfer the time to flush its log and its vote, if its disk is like this member's.
@@ -65,17 +71,22 @@ impl Campaigns {
     /// Records that this member requests a vote for `term`.
     pub(crate) fn began(&self, term: u64) {
         let mut inner = self.inner.lock();
-        if std::mem::replace(&mut inner.term, term) != term {
-            let time = self.election_timeout / 2 * (1 << inner.count.min(DOUBLINGS_MAX));
-            inner.retry_at = (inner.count > 0).then(|| clock::now() + time);
-            inner.count += 1;
+        // A campaign sends one request to each voter. Count it once.
+        if inner.term == term {
+            return;
         }
+        inner.term = term;
+        // The first campaign may be repeated after openraft's timeout. Later ones get more and more time.
+        let time = self.election_timeout / 2 * (1 << inner.count.min(DOUBLINGS_MAX));
+        inner.retry_at = (inner.count > 0).then(|| clock::now() + time);
+        inner.count += 1;
     }
 
     /// Records that this member has a leader.
     pub(crate) fn ended(&self) {
         let mut inner = self.inner.lock();
-        (inner.count, inner.retry_at) = (0, None);
+        inner.count = 0;
+        inner.retry_at = None;
     }
 }
 

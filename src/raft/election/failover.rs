@@ -18,7 +18,6 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
-use openraft::async_runtime::watch::WatchReceiver;
 use openraft::raft::{TransferLeaderRequest, VoteRequest};
 
 use super::Elections;
@@ -46,10 +45,16 @@ impl Elections {
                     break;
                 }
                 tokio::time::sleep(self.turn(vote)).await;
+                // Check again after each wait, because another member may have campaigned meanwhile.
                 if self.may_succeed(vote)
                     && self.majority_suspects(vote).await
                     && self.may_succeed(vote)
                 {
+                    // A log can become stale at any time, and its member is then about to exit.
+                    debug_assert!(
+                        !self.lacks_min_log_id() || self.engine.replica.log.is_stale(),
+                        "a member that may have lost entries does not campaign"
+                    );
                     let leader = format!("{:x}", vote.leader_id.node_id);
                     tracing::info!(leader, "a majority cannot connect to the leader; campaigning");
                     let request = TransferLeaderRequest::new(vote, self.engine.member_id, None);
@@ -72,9 +77,9 @@ impl Elections {
                 self.view.leader().filter(|leader| self.engine.peers.has_failed_call(*leader))
                 && let Ok(urls) = self.engine.peers.urls(leader)
             {
-                let refusals = (0..urls.len()).map(|url| self.is_refused(leader, url, 2 * timeout));
-                is_locked_out = !join_all(refusals).await.contains(&false)
-                    && self.view.leader() == Some(leader);
+                let is_refused = self.are_all_refused(leader, urls.len(), 2 * timeout).await;
+                // The result says nothing about a leader that was elected meanwhile.
+                is_locked_out = is_refused && self.view.leader() == Some(leader);
             }
             self.engine.peers.health().set_locked_out(is_locked_out);
         }
@@ -84,12 +89,14 @@ impl Elections {
     pub(crate) async fn shares_suspicion(&self, request: &VoteRequest<TypeConfig>) -> bool {
         let log = &self.engine.replica.log;
         let Some(vote) = log.saved_vote() else { return false };
+        // As for any vote, the candidate's log must be at least as complete as this member's.
         request.last_log_id >= log.last_log_id() && self.suspects(vote).await
     }
 
     /// Whether this member still follows the leader with `vote`, and has no stream from it.
     fn is_disconnected(&self, vote: Vote) -> bool {
-        let (leader, log) = (vote.leader_id.node_id, &self.engine.replica.log);
+        let leader = vote.leader_id.node_id;
+        let log = &self.engine.replica.log;
         vote.committed
             && leader != self.engine.member_id
             && log.saved_vote() == Some(vote)
@@ -113,8 +120,8 @@ impl Elections {
             .engine
             .members()
             .into_iter()
-            .filter(|it| it.is_voter && it.id != vote.leader_id.node_id);
-        let earlier = voters.filter(|it| it.id > self.engine.member_id).count() as u32;
+            .filter(|member| member.is_voter && member.id != vote.leader_id.node_id);
+        let earlier = voters.filter(|member| member.id > self.engine.member_id).count() as u32;
         self.engine.options.heartbeat_interval / 4 * earlier
     }
 
@@ -126,13 +133,20 @@ impl Elections {
             if probe > 0 {
                 tokio::time::sleep(PROBE_PAUSE).await;
             }
-            let refusals = (0..urls.len())
-                .map(|url| self.is_refused(leader, url, self.engine.election_timeout() / 4));
-            if !self.is_disconnected(vote) || join_all(refusals).await.contains(&false) {
+            let timeout = self.engine.election_timeout() / 4;
+            if !self.is_disconnected(vote)
+                || !self.are_all_refused(leader, urls.len(), timeout).await
+            {
                 return false;
             }
         }
         self.is_disconnected(vote)
+    }
+
+    /// Whether new connections fail at each of the `url_count` URLs of `leader`.
+    async fn are_all_refused(&self, leader: u64, url_count: usize, timeout: Duration) -> bool {
+        let probes = (0..url_count).map(|url| self.is_refused(leader, url, timeout));
+        join_all(probes).await.into_iter().all(|is_refused| is_refused)
     }
 
     /// Whether a call on a new connection to the `url`th URL of `leader` fails within `timeout`. Silence proves
@@ -147,8 +161,7 @@ impl Elections {
     /// Whether a majority, including this member, suspects the leader with `vote` and would vote for this member.
     async fn majority_suspects(&self, vote: Vote) -> bool {
         let me = self.engine.member_id;
-        let membership =
-            Arc::clone(&self.engine.raft.server_metrics().borrow_watched().membership_config);
+        let membership = self.engine.membership();
         let mut request = VoteRequest::<TypeConfig>::new(
             Vote::new(vote.leader_id.term + 1, me),
             self.engine.replica.log.last_log_id(),
@@ -166,6 +179,7 @@ impl Elections {
         let mut granted = vec![me];
         while let Some(reply) = replies.next().await {
             granted.extend(reply);
+            // During a membership change, both the old and the new voters need a majority.
             let mut sets = membership.get_joint_config().iter();
             if sets.all(|set| granted.iter().filter(|id| set.contains(id)).count() > set.len() / 2)
             {

@@ -18,10 +18,12 @@ impl Elections {
     /// whenever the leadership changes.
     pub(crate) async fn monitor_leader_contact(self: Arc<Self>) {
         let mut leadership = self.view.watch_leadership();
-        let (mut role, mut role_since) = (self.view.leadership(), clock::now());
+        let mut role = self.view.leadership();
+        let mut role_since = clock::now();
         loop {
             if role != self.view.leadership() {
-                (role, role_since) = (self.view.leadership(), clock::now());
+                role = self.view.leadership();
+                role_since = clock::now();
             }
             let has_leader = self.view.has_leader();
             self.view.contact.publish(has_leader);

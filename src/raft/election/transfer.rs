@@ -78,7 +78,8 @@ impl Elections {
 
     /// The healthiest other voter, or any other if none has responded recently.
     fn best_successor(&self) -> Option<u64> {
-        let (voters, me) = (Voters::of(&self.engine), self.engine.member_id);
+        let voters = Voters::of(&self.engine);
+        let me = self.engine.member_id;
         if let Some(best) = voters.successors(me).next() {
             return Some(best.id);
         }

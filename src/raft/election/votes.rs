@@ -91,7 +91,7 @@ impl Elections {
         }
     }
 
-    fn lacks_min_log_id(&self) -> bool {
+    pub(super) fn lacks_min_log_id(&self) -> bool {
         let log = &self.engine.replica.log;
         log.min_log_id().is_some_and(|min_log_id| log.last_log_id() < Some(min_log_id))
     }

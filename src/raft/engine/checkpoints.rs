@@ -86,7 +86,13 @@ impl Checkpointer {
         let Some(target) = self.engine.replica.log.purge_index_keeping(0, 0) else { return Ok(()) };
         let upto = self.unpinned_index(target).min(self.engine.replica.checkpointed_index());
         let upto = upto.min(self.acknowledged_by_all());
-        if upto > 0 { self.engine.raft.trigger().purge_log(upto).await } else { Ok(()) }
+        if upto > 0 { self.purge(upto).await } else { Ok(()) }
+    }
+
+    async fn purge(&self, upto: u64) -> Result<(), Fatal<TypeConfig>> {
+        let checkpointed = self.engine.replica.checkpointed_index();
+        debug_assert!(upto <= checkpointed, "the log is purged only up to a checkpoint");
+        self.engine.raft.trigger().purge_log(upto).await
     }
 
     /// The last entry that all members have acknowledged. Only the leader knows this index; followers return
@@ -130,7 +136,7 @@ impl Checkpointer {
             self.purgeable_index(target, bytes).min(self.engine.replica.checkpointed_index());
         let upto = upto.min(self.unlacked_index());
         if upto > 0 {
-            self.engine.raft.trigger().purge_log(upto).await?;
+            self.purge(upto).await?;
             if bytes > 2 * retained_max {
                 self.purge_point.raise(upto);
             }

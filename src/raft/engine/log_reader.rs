@@ -65,7 +65,8 @@ impl LogReader {
     ) -> Option<Vec<T>> {
         let supported = self.engine.peers.version().supported();
         let mut log = self.engine.replica.log.clone();
-        let (mut next, last) = (self.engine.applied_index() + 1, log.last_index()?);
+        let mut next = self.engine.applied_index() + 1;
+        let last = log.last_index()?;
         let mut found = Vec::new();
         while next <= last {
             let entries = log.limited_get_log_entries(next, last + 1).await.ok()?;

@@ -145,7 +145,8 @@ impl HealthMonitor {
     /// Waits until the other members have applied all entries that this member has applied, but at most for `timeout`.
     /// It does not wait for members that are unreachable, have stalled, or run a release before 0.4.0.
     pub async fn wait_followers_applied(&self, timeout: Duration) {
-        let (index, peers) = (self.engine.applied_index(), &self.engine.peers);
+        let index = self.engine.applied_index();
+        let peers = &self.engine.peers;
         let others = peers.responsive(self.engine.members()).into_iter();
         let all = join_all(others.map(|id| peers.await_applied(id, index, timeout)));
         // After the timeout, the caller continues without the slow members.
@@ -154,7 +155,8 @@ impl HealthMonitor {
 
     /// Waits until this member has applied the entry at `index`, or has stalled.
     pub(super) async fn wait_applied_or_stalled(&self, index: u64) {
-        let (mut applied, mut health) = (self.engine.replica.applied(), self.status.subscribe());
+        let mut applied = self.engine.replica.applied();
+        let mut health = self.status.subscribe();
         // The senders live as long as `self`.
         tokio::select! {
             biased;

@@ -129,10 +129,11 @@ impl Checker {
 
     /// How long no entry has been applied, and the storage has written nothing.
     fn stuck_for(&mut self, engine: &Engine, interval: Duration) -> Duration {
-        let (applied, backlog_bytes) =
-            (engine.applied_index(), engine.replica.state.backlog_bytes());
+        let applied = engine.applied_index();
+        let backlog_bytes = engine.replica.state.backlog_bytes();
         let has_advanced = applied != self.applied || backlog_bytes < self.backlog_bytes;
-        (self.applied, self.backlog_bytes) = (applied, backlog_bytes);
+        self.applied = applied;
+        self.backlog_bytes = backlog_bytes;
         self.stuck_for = if has_advanced { Duration::ZERO } else { self.stuck_for + interval };
         self.stuck_for
     }

@@ -96,8 +96,11 @@ impl Backlog {
             self.marks.pop_front();
         }
         if sample.committed > self.marks.back().map_or(sample.applied, |mark| mark.index) {
-            let (age, idle_age) = Default::default();
-            self.marks.push_back(Mark { index: sample.committed, age, idle_age });
+            self.marks.push_back(Mark {
+                index: sample.committed,
+                age: Duration::ZERO,
+                idle_age: Duration::ZERO,
+            });
         }
         self.marks.front().is_some_and(is_overdue)
     }

@@ -54,7 +54,7 @@ impl Membership {
         let last = metrics.last_log_index.unwrap_or(0);
         let replication = metrics.replication.iter().flatten();
         let matched =
-            replication.map(|(id, matched)| (*id, matched.as_ref().map_or(0, |it| it.index)));
+            replication.map(|(id, matched)| (*id, matched.as_ref().map_or(0, |entry| entry.index)));
         MembershipView {
             nodes: membership.nodes().map(|(id, node)| (*id, node.clone())).collect(),
             voters: membership.voter_ids().collect(),
@@ -145,6 +145,13 @@ impl Membership {
             ChangeRefusal::BeingReplaced if level < V0_3 => ChangeRefusal::UrlInUse,
             refusal => refusal,
         })?;
+        debug_assert!(
+            added.is_none_or(|id| !view.nodes.contains_key(&id)),
+            "member ids are never reused"
+        );
+        if let Change::Promote(id) = change {
+            debug_assert!(view.can_vote(*id), "a new voter has caught up and responds");
+        }
         if *change == Change::Remove(self.engine.member_id) {
             // Transfer leadership first and let the successor remove this member, so that there is always a leader.
             self.elections.transfer_leadership(self.engine.election_timeout()).await;

@@ -97,7 +97,7 @@ pub async fn bootstrap_plan(
     survey.needs_majority = !(is_forced && own.is_some());
     loop {
         let timeout = limits::JOIN_REQUEST_TIMEOUT;
-        let answers = join_all(others.iter().map(|it| peers.standing(*it, own, timeout))).await;
+        let answers = join_all(others.iter().map(|id| peers.standing(*id, own, timeout))).await;
         let now = clock::now();
         let callers = bootstrap_status.callers();
         survey.record(&answers, &callers, now);
@@ -500,7 +500,8 @@ mod tests {
         let joining =
             |answers| Round { needs_base: true, ..round(answers, None, false, false) }.finding();
         let adopted = BaseSnapshot::adopted(OLD.id);
-        let (blank, restored) = ([replies(Blank); 2], [replies_with(Blank, adopted), SILENT]);
+        let blank = [replies(Blank); 2];
+        let restored = [replies_with(Blank, adopted), SILENT];
         assert_eq!(joining(&blank), Finding::Undecided);
         assert_eq!(joining(&restored), Finding::New(Some(adopted)));
     }

@@ -111,7 +111,8 @@ impl MembershipView {
             // pending voters are running.
             Change::Remove(id) if self.nodes.contains_key(id) && !self.voters.contains(id) => {}
             Change::Remove(id) => {
-                let left: BTreeSet<u64> = voters.iter().copied().filter(|it| it != id).collect();
+                let left: BTreeSet<u64> =
+                    voters.iter().copied().filter(|voter| voter != id).collect();
                 if !self.are_started(&left, 0) {
                     return Err(ChangeRefusal::NotEnoughStarted);
                 }
@@ -230,7 +231,7 @@ impl MembershipView {
 
     /// Whether `id` is running and would not delay writes as a voter. The criterion is the absolute number of entries
     /// that the member lacks. etcd instead allows a member to lack a tenth of the log, however long the log is.
-    fn can_vote(&self, id: u64) -> bool {
+    pub(super) fn can_vote(&self, id: u64) -> bool {
         let missing = self.matched.get(&id).map(|matched| self.last.saturating_sub(*matched));
         let missing_max = self.recent_entries.max(IN_FLIGHT_ENTRIES_MAX);
         self.started.contains(&id)
@@ -256,7 +257,9 @@ impl MembershipView {
             let replaced = replaced.filter(|old| !self.voters.iter().eq([old]));
             let mut voters = self.voters.clone();
             voters.insert(*id);
-            replaced.map(|old| voters.remove(&old));
+            if let Some(old) = replaced {
+                voters.remove(&old);
+            }
             let active = voters.intersection(&self.active).count();
             if !self.can_vote(*id) || active <= voters.len() / 2 {
                 return None;

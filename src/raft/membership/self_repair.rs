@@ -109,10 +109,10 @@ impl SelfRepair {
             // Call only members without a log under the id from the flags. The cluster may never have had that id, and
             // a sole voter would take the call as proof that its own disk is an old copy.
             let listed = Vec::from_iter(
-                initial.members.iter().filter(|it| *it.0 != initial.identity.member_id.0),
+                initial.members.iter().filter(|(id, _)| **id != initial.identity.member_id.0),
             );
             let probes = Vec::from_iter(
-                listed.iter().map(|it| starts_blank(&*self.connector, &it.1.peer_urls)),
+                listed.iter().map(|(_, node)| starts_blank(&*self.connector, &node.peer_urls)),
             );
             let are_blank = join_all(probes).await;
             if are_blank.contains(&Some(false)) {
@@ -235,7 +235,8 @@ impl SelfRepair {
     /// membership must be read again.
     async fn take_place(&self, listing: Listing) -> Result<Option<FoundCluster>, Obstacle> {
         let Listing { cluster, replacement } = listing;
-        let (identity, peers) = (cluster.identity, self.peers_in(&cluster));
+        let identity = cluster.identity;
+        let peers = self.peers_in(&cluster);
         let ask = |other| peers.standing(other, None, limits::JOIN_REQUEST_TIMEOUT);
         let answers = join_all(peers.others().into_iter().map(ask)).await;
         let is_reported = |standing| answers.iter().flatten().any(|(it, _)| *it == standing);

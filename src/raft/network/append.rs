@@ -92,7 +92,8 @@ impl NetStreamAppend<TypeConfig> for NetworkClient {
             let closer = WindowCloser(Arc::clone(&window));
             let peers = Arc::clone(&self.peers);
             let requests = encode_appends(input, peers, Arc::clone(&in_flight), window);
-            let (announcer, target) = (Arc::clone(&self.announcer), self.target);
+            let announcer = Arc::clone(&self.announcer);
+            let target = self.target;
             let requests = read_ahead(requests, move |request| announcer.after(target, request));
             let mut call = self.peers.request(self.target, requests);
             self.peers.health().write_briefing(self.target, call.metadata_mut());

@@ -40,12 +40,16 @@ impl AppliedMarker {
     pub(crate) fn open(path: &Path, last_index: u64, is_maintained: bool) -> io::Result<Self> {
         let mut options = OpenOptions::new();
         let mut file = options.read(true).write(true).create(true).mode(0o600).open(path)?;
-        let (mut applied, mut unknown, mut stored) = ([0; 8], [0; 8], [0; FILE_BYTES - 16]);
+        let mut applied = [0; 8];
+        let mut unknown = [0; 8];
+        let mut stored = [0; FILE_BYTES - 16];
         let fields = [&mut applied[..], &mut unknown, &mut stored];
         let is_whole = fields.into_iter().all(|field| file.read_exact(field).is_ok());
-        let (applied, unknown) = (u64::from_le_bytes(applied), u64::from_le_bytes(unknown));
+        let applied = u64::from_le_bytes(applied);
+        let unknown = u64::from_le_bytes(unknown);
         let origin = origin(&file);
-        let is_same = origin.as_ref().is_some_and(|it| stored.trim_ascii_end() == it.as_bytes());
+        let is_same =
+            origin.as_ref().is_some_and(|origin| stored.trim_ascii_end() == origin.as_bytes());
         let (applied, unknown) = if applied > last_index {
             // The record belongs to another log.
             (0, last_index)

@@ -28,7 +28,8 @@ pub fn list_members(state: &State) -> Vec<Member> {
             // Like in etcd, an initial member has its name before it first starts.
             name: announced.map_or_else(|| node.name.clone(), |announced| announced.name.clone()),
             peer_ur_ls: node.peer_urls.clone(),
-            client_ur_ls: announced.map_or_else(Vec::new, |it| it.client_urls.clone()),
+            client_ur_ls: announced
+                .map_or_else(Vec::new, |announced| announced.client_urls.clone()),
             is_learner: !voters.contains(id) && !is_pending,
         }
     };

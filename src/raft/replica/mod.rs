@@ -244,6 +244,7 @@ impl Replica {
 
     /// Publishes that every entry up to `at` is applied, and that the outcomes of its commands are delivered.
     pub(crate) fn set_applied(&self, at: Position) {
+        debug_assert!(at.index >= self.applied_index(), "the applied index never decreases");
         self.applied_leaders.applied(at);
         self.sole_member.applied(at);
         self.clock.set_applied(at);

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use tonic::{Code, Status, Streaming};
 
 use super::deferred::defer;
-use super::early_commit::EarlyCommit;
+use super::early_commit::{Commit, EarlyCommit};
 use crate::level::{V0_3, V0_5};
 use crate::pb::quorate::peer::{AppendRequest, AppendResponse};
 use crate::raft::election::leadership::LeaderView;
@@ -94,7 +94,7 @@ impl Follower {
 
     /// Passes a new commit index to openraft, as if the leader had sent it.
     fn commit_early(&self, early_commit: &Mutex<EarlyCommit>) {
-        let Some((vote, entry)) = early_commit.lock().take_committed() else { return };
+        let Some(Commit { vote, entry }) = early_commit.lock().take_committed() else { return };
         let raft = self.engine.raft.clone();
         tasks::spawn("early-commit", async move {
             // If openraft refuses the request, the commit index arrives from the next leader.
@@ -160,6 +160,7 @@ impl AppendRequests {
     /// Returns the next request. `None` ends the stream, and the leader then opens a new stream.
     async fn next(&mut self) -> Option<AppendEntriesRequest<TypeConfig>> {
         let mut message = self.receive().await?;
+        // A request without a vote is an announcement; see `early_commit.rs`.
         while let AppendRequest { vote: None, previous: Some(entry), .. } = message
             && !self.is_first
         {
@@ -234,7 +235,13 @@ impl AppendRequests {
         self.follower.engine.wait_queue_drained().await.ok()?;
         // A leader before 0.5.0 reads no health reports. Withhold its heartbeats while the log hangs, or it would count
         // on this member when it changes the membership.
-        if self.follower.engine.peers.version().supported_by(self.sender) < Some(V0_5)
+        if self
+            .follower
+            .engine
+            .peers
+            .version()
+            .supported_by(self.sender)
+            .is_none_or(|level| level < V0_5)
             && self.follower.health.status().has(Problem::LogHangs)
         {
             let log = &self.follower.engine.replica.log;

@@ -43,7 +43,9 @@ pub(crate) struct Announcer {
 
 #[derive(Default)]
 struct Recipient {
+    /// Until when the follower gets announcements.
     writes_until: Option<Instant>,
+    /// The last entry that was announced to it.
     announced: Option<LogId>,
 }
 
@@ -68,7 +70,11 @@ impl Announcer {
         request: &AppendRequest,
     ) -> Option<impl Future<Output = Option<AppendRequest>> + use<>> {
         let entry = codec::log_id_from_pb(request.entries.last()?.log_id?);
-        self.followers.lock().get(&follower)?.writes_until.filter(|until| clock::now() < *until)?;
+        let writes_until = self.followers.lock().get(&follower)?.writes_until?;
+        // No client of this follower is waiting, so the ordinary commit index arrives soon enough.
+        if clock::now() >= writes_until {
+            return None;
+        }
         let announcer = Arc::clone(self);
         Some(async move {
             announcer.log.wait_durable(entry.index).await.ok()?;
@@ -76,17 +82,27 @@ impl Announcer {
         })
     }
 
+    /// Records and returns the announcement of `entry`, which is flushed here, if `follower` may commit it early.
     fn announce(&self, follower: u64, entry: LogId) -> Option<AppendRequest> {
         let me = self.peers.member_id();
         // The saved vote also proves that the entry is still in the log, because a truncation follows a new vote.
         let is_own =
             entry.leader_id.node_id == me && self.log.saved_vote()?.leader_id == entry.leader_id;
-        if !is_own || !self.log.is_majority([me, follower]) || self.log.committed() >= Some(entry) {
+        if !is_own {
+            return None;
+        }
+        // With more than three voters, or while the membership changes, two flushes do not commit an entry.
+        if !self.log.is_majority([me, follower]) {
+            return None;
+        }
+        // Another follower was faster, so the commit index is already on its way.
+        if self.log.committed().is_some_and(|committed| committed >= entry) {
             return None;
         }
         let mut followers = self.followers.lock();
         let announced = &mut followers.entry(follower).or_default().announced;
-        *announced = (*announced).max(Some(entry));
+        // Record it before it is sent, so that every later read index covers it.
+        *announced = Some(announced.map_or(entry, |before| before.max(entry)));
         Some(AppendRequest {
             previous: Some(codec::log_id_to_pb(&entry)),
             ..AppendRequest::default()
@@ -101,11 +117,10 @@ impl Announcer {
     /// The read index of this leader, which has `committed` an entry of its term.
     pub(crate) fn read_index(&self, committed: LogId) -> u64 {
         let followers = self.followers.lock();
-        followers
-            .values()
-            .filter_map(|follower| follower.announced)
-            .fold(committed, LogId::max)
-            .index
+        let announced = followers.values().filter_map(|follower| follower.announced);
+        // Log ids are ordered by term first, so announcements of earlier terms drop out.
+        let newest = announced.fold(committed, LogId::max);
+        newest.index
     }
 }
 
@@ -121,14 +136,26 @@ pub(crate) struct EarlyCommit {
     committed: Option<LogId>,
 }
 
+/// The knowledge that `entry` of the leader with `vote` is committed.
+pub(super) struct Commit {
+    pub(super) vote: Vote,
+    pub(super) entry: LogId,
+}
+
 impl EarlyCommit {
-    /// The entry that has become committed since the last call, with the leader's vote.
-    pub(super) fn take_committed(&mut self) -> Option<(Vote, LogId)> {
-        let (vote, entry) = self.vote.zip(self.announced.min(self.flushed))?;
-        if entry.leader_id != vote.leader_id || Some(entry) <= self.committed {
+    /// The entry that has become committed since the last call.
+    pub(super) fn take_committed(&mut self) -> Option<Commit> {
+        let vote = self.vote?;
+        // The last entry that is on both disks.
+        let entry = self.announced?.min(self.flushed?);
+        // A majority's copies commit only an entry of the leader's own term (the Raft paper, section 5.4.2).
+        if entry.leader_id != vote.leader_id {
+            return None;
+        }
+        if self.committed.is_some_and(|committed| entry <= committed) {
             return None;
         }
         self.committed = Some(entry);
-        Some((vote, entry))
+        Some(Commit { vote, entry })
     }
 }

@@ -28,9 +28,9 @@ impl Capacity {
             all.get(rank).copied().unwrap_or(u64::MAX)
         };
         Capacity {
-            data_bytes: ranked(|it| it.data_bytes, 0),
-            memory_bytes: ranked(|it| it.memory_bytes, 0),
-            disk_bytes: ranked(|it| it.disk_bytes, voters.len().saturating_sub(1) / 2),
+            data_bytes: ranked(|voter| voter.data_bytes, 0),
+            memory_bytes: ranked(|voter| voter.memory_bytes, 0),
+            disk_bytes: ranked(|voter| voter.disk_bytes, voters.len().saturating_sub(1) / 2),
         }
     }
 

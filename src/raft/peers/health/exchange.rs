@@ -173,7 +173,8 @@ impl HealthExchange {
 
     pub(in crate::raft) fn set_followers(&self, followers: Vec<u64>, needed: usize) {
         let mut inner = self.0.lock();
-        (inner.followers, inner.followers_needed) = (followers, needed);
+        inner.followers = followers;
+        inner.followers_needed = needed;
     }
 
     /// The longest backlog among the followers of the leader's best majority; 0 on other members.
@@ -194,8 +195,10 @@ impl HealthExchange {
     /// Adds the briefing of `follower` to a request.
     pub(crate) fn write_briefing(&self, follower: u64, metadata: &mut MetadataMap) {
         if let Some(briefing) = self.0.lock().to_send.get(&follower) {
-            let (is_spare, distance) = (u8::from(briefing.is_spare), briefing.distance.as_micros());
-            let (capacity, best) = (briefing.capacity.encode(), briefing.best.encode());
+            let is_spare = u8::from(briefing.is_spare);
+            let distance = briefing.distance.as_micros();
+            let capacity = briefing.capacity.encode();
+            let best = briefing.best.encode();
             write(metadata, &format!("{is_spare},{distance},{capacity},{best}"));
         }
     }
