@@ -30,6 +30,8 @@ pub struct Gauges {
     pub writes: Vec<Writes>,
     /// Each possible problem of the health status, and whether this member has it.
     pub problems: Vec<(&'static str, bool)>,
+    /// The latency that this member hides by pipelining; 0 if it does not pipeline.
+    pub pipeline_latency_seconds: f64,
     /// Whether applying committed entries has stalled.
     pub is_stalled: bool,
     /// Whether there is a leader.
@@ -164,6 +166,11 @@ fn render_raft(gauges: &Gauges, text: &mut String) {
         .single(text, u64::from(gauges.is_learner));
     Family::gauge("quorate_feature_level", "The cluster's feature level.")
         .single(text, gauges.feature_level);
+    Family::gauge(
+        "quorate_pipeline_latency_seconds",
+        "The latency that this member hides by pipelining; 0 if none.",
+    )
+    .single(text, gauges.pipeline_latency_seconds);
     Family::gauge("quorate_is_replica", "Whether this member is a read replica: 1 or 0.")
         .single(text, u64::from(gauges.is_replica));
     Family::gauge(

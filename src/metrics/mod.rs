@@ -60,6 +60,8 @@ pub struct Metrics {
     pub heartbeat_failures: AtomicU64,
     /// `etcd_server_learner_promote_successes`, counted by the leader.
     pub promotions: AtomicU64,
+    /// `quorate_early_commits_total`, counted by a follower.
+    pub early_commits: AtomicU64,
     /// `etcd_server_snapshot_apply_in_progress_total`.
     pub snapshots_applying: AtomicU64,
     description: OnceLock<description::Description>,
@@ -126,6 +128,7 @@ impl Metrics {
             calls: Calls::new(methods, is_extensive),
             heartbeat_failures: AtomicU64::new(0),
             promotions: AtomicU64::new(0),
+            early_commits: AtomicU64::new(0),
             snapshots_applying: AtomicU64::new(0),
             description: OnceLock::new(),
             scrapes: AtomicU64::new(0),
@@ -287,6 +290,11 @@ impl Metrics {
             "Learners that this member promoted as the leader.",
         )
         .single(text, self.promotions.load(Relaxed));
+        Family::counter(
+            "quorate_early_commits_total",
+            "Times that this follower committed entries before the leader said so.",
+        )
+        .single(text, self.early_commits.load(Relaxed));
         // As in etcd, this is a gauge.
         Family::gauge("etcd_disk_wal_write_bytes_total", "Bytes written to the log.")
             .single(text, self.wal_bytes.load(Relaxed));

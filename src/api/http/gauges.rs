@@ -43,6 +43,7 @@ fn read(member: &Member, metrics: &Metrics) -> Gauges {
         problems: Problem::ALL.map(|problem| (problem.label(), health.has(problem))).into(),
         is_stalled: health.has(Problem::Stalled),
         has_leader: node.has_leader(),
+        pipeline_latency_seconds: node.health.pipeline_latency().as_secs_f64(),
         is_disk_full: health.has(Problem::DiskFull),
         is_storage_paused: node.disk.is_storage_paused(),
         is_storage_damaged: health.has(Problem::Damaged),

@@ -2,6 +2,7 @@
 
 use std::error::Error as _;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use futures_util::stream::BoxStream;
 use futures_util::{StreamExt, stream};
@@ -95,6 +96,10 @@ impl Follower {
     /// Passes a new commit index to openraft, as if the leader had sent it.
     fn commit_early(&self, early_commit: &Mutex<EarlyCommit>) {
         let Some(Commit { vote, entry }) = early_commit.lock().take_committed() else { return };
+        // Count it only if the leader's commit index has not arrived first.
+        if self.engine.replica.log.committed().is_none_or(|committed| committed < entry) {
+            self.engine.peers.metrics().early_commits.fetch_add(1, Relaxed);
+        }
         let raft = self.engine.raft.clone();
         tasks::spawn("early-commit", async move {
             // If openraft refuses the request, the commit index arrives from the next leader.
