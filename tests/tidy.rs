@@ -21,6 +21,8 @@ mod size;
 mod source;
 #[path = "tidy/text.rs"]
 mod text;
+#[path = "tidy/tour.rs"]
+mod tour;
 #[path = "tidy/vocabulary.rs"]
 mod vocabulary;
 
