@@ -248,7 +248,7 @@ impl Peers {
     }
 
     /// The metrics of this process.
-    pub(crate) fn metrics(&self) -> &Metrics {
+    pub fn metrics(&self) -> &Metrics {
         &self.metrics
     }
 

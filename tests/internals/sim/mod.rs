@@ -22,6 +22,7 @@ mod restoration;
 mod run;
 mod scenarios;
 mod traces;
+mod walkthroughs;
 
 use std::collections::BTreeMap;
 use std::ops::Range;

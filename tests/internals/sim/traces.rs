@@ -86,7 +86,7 @@ fn write(with: impl FnOnce(&mut Trace)) {
 }
 
 /// Adds a line to the trace that says what the scenario does to `member`.
-fn note(member: usize, what: &str) {
+pub(super) fn note(member: usize, what: &str) {
     write(|trace| trace.step(member, what));
 }
 
@@ -268,7 +268,7 @@ fn command(body: &Body) -> String {
 }
 
 /// Records the trace of `scenario` on an idle leader and two idle followers.
-async fn record(
+pub(super) async fn record(
     cluster: &SimCluster,
     prepare: impl AsyncFnOnce(&[usize; 3]),
     scenario: impl AsyncFnOnce(&[usize; 3]),
@@ -290,7 +290,7 @@ async fn record(
     TRACE.take().expect("it is only taken here").text
 }
 
-fn put(lease: i64) -> Op {
+pub(super) fn put(lease: i64) -> Op {
     Op::Put(PutRequest { key: "k".into(), value: "v".into(), lease, ..PutRequest::default() })
 }
 
@@ -437,11 +437,11 @@ fn traces_match_their_golden_files() {
     }
 }
 
-fn near(seed: u64) -> Plan {
+pub(super) fn near(seed: u64) -> Plan {
     Plan { link: Link::near(), snapshot_count: 10_000, ..Plan::without_faults(seed) }
 }
 
-fn distant(seed: u64) -> Plan {
+pub(super) fn distant(seed: u64) -> Plan {
     Plan { distance: Duration::from_millis(15), ..near(seed) }
 }
 
@@ -450,7 +450,7 @@ fn run(seed: u64, scenario: impl AsyncFnOnce(&SimCluster) -> String) -> String {
     run_in(Plan { snapshot_count: 10_000, ..Plan::without_faults(seed) }, scenario)
 }
 
-fn run_in(plan: Plan, scenario: impl AsyncFnOnce(&SimCluster) -> String) -> String {
+pub(super) fn run_in(plan: Plan, scenario: impl AsyncFnOnce(&SimCluster) -> String) -> String {
     let mut text = String::new();
     let violations = run_scenario_in(plan, async |cluster| text = scenario(cluster).await);
     assert_eq!(violations, Vec::<String>::new());
