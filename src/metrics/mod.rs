@@ -292,7 +292,7 @@ impl Metrics {
         .single(text, self.promotions.load(Relaxed));
         Family::counter(
             "quorate_early_commits_total",
-            "Times that this follower committed entries before the leader said so.",
+            "Commits that this follower derived from its own flush and the leader's.",
         )
         .single(text, self.early_commits.load(Relaxed));
         // As in etcd, this is a gauge.

@@ -112,7 +112,7 @@ impl ReadIndex {
         })
     }
 
-    /// Runs one read round. Returns the cluster's committed index at some moment during the call, `None` if the round
+    /// Runs one read round. Returns an index that covers every write acknowledged before the call, `None` if the round
     /// failed.
     pub(super) async fn run_round(&self, timeout: Duration) -> Option<u64> {
         let leadership = self.view.leadership();

@@ -17,7 +17,8 @@
 //!
 //! Two later checks also concern memory. The proposer refuses a command with [`Error::TooManyRequests`] if its queue is
 //! full. And `apply` refuses it with [`RequestError::NoMemory`], on all members alike, if it exceeds its API's share of
-//! the data or the scratch memory of its entry.
+//! the data or the scratch memory of its entry. Before admission, a front end may also refuse a large request that it
+//! lacks the memory to receive or decode.
 
 use std::future::ready;
 use std::sync::atomic::Ordering::Relaxed;

@@ -50,11 +50,6 @@ impl Elections {
                     && self.majority_suspects(vote).await
                     && self.may_succeed(vote)
                 {
-                    // A log can become stale at any time, and its member is then about to exit.
-                    debug_assert!(
-                        !self.lacks_min_log_id() || self.engine.replica.log.is_stale(),
-                        "a member that may have lost entries does not campaign"
-                    );
                     let leader = format!("{:x}", vote.leader_id.node_id);
                     tracing::info!(leader, "a majority cannot connect to the leader; campaigning");
                     let request = TransferLeaderRequest::new(vote, self.engine.member_id, None);

@@ -39,7 +39,7 @@ impl Elections {
         if let Some(refusal) = self.refuse_vote(&request) {
             return Ok(refusal);
         }
-        // A vote is still being flushed. A new campaign would overtake the one that it belongs to.
+        // A vote is being flushed, or just was. A new campaign would overtake the one that it belongs to.
         if self.engine.replica.log.flush_times().holds_up_raft() {
             return Ok(pre_vote_response(false));
         }
@@ -91,7 +91,7 @@ impl Elections {
         }
     }
 
-    pub(super) fn lacks_min_log_id(&self) -> bool {
+    fn lacks_min_log_id(&self) -> bool {
         let log = &self.engine.replica.log;
         log.min_log_id().is_some_and(|min_log_id| log.last_log_id() < Some(min_log_id))
     }

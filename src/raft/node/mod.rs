@@ -219,7 +219,7 @@ impl Node {
 
 /// Reading.
 impl Node {
-    /// Runs one read round. Returns the cluster's committed index at some moment during the call, `None` if the round
+    /// Runs one read round. Returns an index that covers every write acknowledged before the call, `None` if the round
     /// failed.
     pub async fn read_index(&self, timeout: Duration) -> Option<u64> {
         self.read_index.run_round(timeout).await

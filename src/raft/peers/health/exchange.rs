@@ -109,6 +109,7 @@ pub(crate) struct Briefing {
     /// Whether the healthy voters are a majority without this member.
     pub(crate) is_spare: bool,
     /// The longest round trip on the way of this member's requests: to the leader, or from there to a majority.
+    /// Slow disks count as a distance, too.
     pub(crate) distance: Duration,
     /// What the healthy voters have room for.
     pub(crate) capacity: Capacity,
