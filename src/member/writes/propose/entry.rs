@@ -81,13 +81,13 @@ impl Waiting {
     /// Whose turn the item takes. A group takes that of its first command.
     pub(super) fn path(&self) -> [u64; 4] {
         match self {
-            Waiting::Local(it) => path(&it.command, 0, it.connection.as_deref()),
+            Waiting::Local(own) => path(&own.command, THIS_MEMBER, own.connection.as_deref()),
             Waiting::Forwarded(it) => path(&it.group.commands[0], it.group.origin, None),
         }
     }
 }
 
-/// The API, user, member and connection of `command`. This member is 0. Users with equal hashes share their turns.
+/// The API, user, member and connection of `command`. Users with equal hashes share their turns.
 pub(super) fn path(command: &Command, member: u64, connection: Option<&Connection>) -> [u64; 4] {
     // The member's own commands count as one more user, beyond the range of the hashes.
     let user =
