@@ -38,6 +38,10 @@ fn blank_comments_and_literals(text: &str) -> String {
 
 /// The end of the comment or literal that starts at `at`, if one does.
 fn token_end(bytes: &[u8], at: usize) -> Option<usize> {
+    // Most bytes start neither. Returning early matters, because this program is not optimised.
+    if !matches!(bytes[at], b'/' | b'"' | b'\'' | b'b' | b'c' | b'r') {
+        return None;
+    }
     let rest = &bytes[at..];
     let find = |needle: &[u8]| rest.windows(needle.len()).position(|window| window == needle);
     if rest.starts_with(b"//") {

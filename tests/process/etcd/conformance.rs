@@ -148,11 +148,20 @@ async fn single_member_responds_like_etcd() {
     compare_single_member(topics).await;
 }
 
-/// As above, without the two scripts that make thousands of calls, and the two that report the auth revision after them.
+/// As above, without the scripts that take more than four seconds of CPU.
 #[tokio::test]
 async fn single_member_responds_to_the_short_scripts_like_etcd() {
-    let long =
-        ["watch/history.script", "auth/calls.script", "auth/off.script", "gateway/services.script"];
+    let long = [
+        "alarms.script",
+        "auth/calls.script",
+        "auth/streams.script",
+        "auth/txn.script",
+        "compact/compact.script",
+        "watch/history.script",
+        // These are short, but report the auth revision after the others.
+        "auth/off.script",
+        "gateway/services.script",
+    ];
     let is_short = |topic: &Topic| !long.iter().any(|script| topic.path.ends_with(script));
     compare_single_member(|| topics().into_iter().filter(is_short).collect()).await;
 }
