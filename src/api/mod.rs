@@ -29,12 +29,11 @@ pub fn front_ends(
     dynamodb: DynamoDbOptions,
     workers: usize,
 ) -> FrontEnds {
-    let wall_clock = Arc::default();
     FrontEnds {
         workers,
         all: vec![
-            Arc::new(LocalDynamoDbState::new(dynamodb, Arc::clone(&wall_clock))),
-            Arc::new(LocalRedisState::new(wall_clock)),
+            Arc::new(LocalDynamoDbState::new(dynamodb)),
+            Arc::new(LocalRedisState::default()),
             Arc::new(LocalZooKeeperState::new(zookeeper, workers)),
         ],
     }

@@ -2,7 +2,6 @@
 //! wrong clock from expiring data or giving a revision the wrong date.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -10,7 +9,6 @@ use futures_util::future::join_all;
 use crate::clock;
 use crate::raft::Node;
 use crate::raft::types::MemberRole;
-use crate::state::State;
 
 /// How long other members may take to report their time.
 const PEER_TIMEOUT: Duration = Duration::from_millis(300);
@@ -21,68 +19,39 @@ const POLL_INTERVAL: Duration = Duration::from_secs(10);
 /// The interval at which a member retries a failed comparison, and checks its own clock for a jump.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The wall clock has jumped if it changes by more than this relative to monotonic time.
-const JUMP_MS_MIN: u64 = 100;
-
-/// The wall clock of the majority.
-#[derive(Debug, Default)]
-pub(crate) struct WallClock {
-    /// Offset of the majority's wall clock from this member's.
-    others_ahead_ms: AtomicI64,
-}
-
-impl WallClock {
-    /// The time according to the majority of wall clocks when they were last polled.
-    pub(crate) fn unix_ms(&self) -> u64 {
-        clock::unix_ms().saturating_add_signed(self.others_ahead_ms.load(Relaxed))
-    }
-
-    /// Polls the clocks of the other members, and returns the time of the majority.
-    pub(crate) async fn majority_unix_ms(&self, node: &Node) -> u64 {
-        self.poll_peers(node).await;
-        self.unix_ms()
-    }
-
-    /// Determines the time of the majority of the members that respond.
-    pub(crate) async fn poll_peers(&self, node: &Node) {
-        let others = poll(node, node.members()).await;
-        self.others_ahead_ms.store(median_ahead_ms(node, others, None).await, Relaxed);
-    }
-}
-
 /// Keeps the time of day of `node` in sync with the majority's, until the member stops.
 pub(super) async fn follow_majority(node: Arc<Node>) {
-    let mut agreed = None;
+    let time_of_day = &node.clocks.time_of_day;
     loop {
-        let is_current = agreed.is_some_and(|(at, ahead_ms): (_, i64)| {
-            let has_jumped = ahead_ms.abs_diff(agreed_ahead_ms(&node)) > JUMP_MS_MIN;
-            clock::now() < at + POLL_INTERVAL && !has_jumped
-        });
-        if !is_current && agree(&node).await {
-            agreed = Some((clock::now(), agreed_ahead_ms(&node)));
+        let is_recent = time_of_day.agreed_at().is_some_and(|at| clock::now() < at + POLL_INTERVAL);
+        if !is_recent || time_of_day.has_jumped() {
+            agree(&node).await;
         }
         node.wait_leader_change(CHECK_INTERVAL).await;
     }
 }
 
-/// Sets the time of day of `node` to the median of the voters' clocks. Returns false if no majority responds.
-pub(super) async fn agree(node: &Node) -> bool {
+/// Sets the time of day of `node` to the median of the voters' clocks. Leaves it unchanged if no majority responds.
+pub(crate) async fn agree(node: &Node) {
     let voters: Vec<MemberRole> = node.members().into_iter().filter(|it| it.is_voter).collect();
     let count = voters.len();
-    let others = poll(node, voters).await;
-    if count == 0 || others.len() < count / 2 {
-        return false;
+    let mut ahead_ms = poll(node, voters).await;
+    // This member's own clock.
+    ahead_ms.push(0);
+    if count == 0 || ahead_ms.len() <= count / 2 {
+        return;
     }
-    let time_of_day = &node.clocks.time_of_day;
-    let tie_breaker = time_of_day.is_agreed().then(|| agreed_ahead_ms(node));
-    let ahead_ms = median_ahead_ms(node, others, tie_breaker).await;
-    time_of_day.set(clock::unix_ms().saturating_add_signed(ahead_ms));
-    true
+    if ahead_ms.len().is_multiple_of(2) {
+        ahead_ms.push(tie_breaker_unix_ms(node).wrapping_sub(clock::unix_ms()).cast_signed());
+    }
+    node.clocks.time_of_day.set(median(ahead_ms));
 }
 
-/// How far the time of day of `node` is ahead of its wall clock.
-fn agreed_ahead_ms(node: &Node) -> i64 {
-    node.clocks.time_of_day.unix_ms().wrapping_sub(clock::unix_ms()).cast_signed()
+/// The time that decides between an even number of clocks: the time agreed so far, or after a start the cluster clock.
+/// That omits outages, so it errs towards the earlier clock, by which nothing expires early.
+fn tie_breaker_unix_ms(node: &Node) -> u64 {
+    let time_of_day = &node.clocks.time_of_day;
+    if time_of_day.is_agreed() { time_of_day.unix_ms() } else { node.clocks.now_ms() }
 }
 
 /// Polls the other `members`. For each member that responds, returns how far its wall clock is ahead of this member's.
@@ -108,35 +77,10 @@ fn estimate_ahead_ms(on_arrival_ms: i64, round_trip: Duration) -> i64 {
     if is_explained { 0 } else { on_arrival_ms.saturating_add(round_trip_ms / 2) }
 }
 
-/// The offset of the median clock, given the offsets of the other members. If the number of clocks is even, the
-/// `agreed` offset is added as a tie-breaker. If `agreed` is `None`, the tie-breaker is the offset of the time of day
-/// that is stored in the state.
-async fn median_ahead_ms(node: &Node, mut ahead_ms: Vec<i64>, agreed: Option<i64>) -> i64 {
-    ahead_ms.push(0);
-    if ahead_ms.len().is_multiple_of(2) {
-        ahead_ms.push(match agreed {
-            Some(agreed) => agreed,
-            None => applied_unix_ms(node).await.wrapping_sub(clock::unix_ms()).cast_signed(),
-        });
-    }
-    median(ahead_ms)
-}
-
 /// The median of the offsets.
 fn median(mut ahead_ms: Vec<i64>) -> i64 {
     ahead_ms.sort_unstable();
     ahead_ms.get(ahead_ms.len() / 2).copied().unwrap_or(0)
-}
-
-/// The time of day according to the entries that `node` has applied.
-pub(crate) async fn applied_unix_ms(node: &Node) -> u64 {
-    // Lock asynchronously: this runs on the raft thread, which must not block while a long entry is being applied.
-    unix_ms_in(&*node.state.read_async().await, node)
-}
-
-/// The time of day according to `state`.
-pub(crate) fn unix_ms_in(state: &State, node: &Node) -> u64 {
-    state.stored_unix_ms(node.clocks.now_ms())
 }
 
 #[cfg(test)]

@@ -13,6 +13,7 @@ use crate::raft::time::time_of_day::TimeOfDay;
 pub struct Clocks {
     replica: Arc<Replica>,
     view: Arc<LeaderView>,
+    /// The time on which the members' wall clocks agree.
     pub(crate) time_of_day: TimeOfDay,
 }
 

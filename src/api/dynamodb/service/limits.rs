@@ -50,7 +50,7 @@ impl DynamoDbService {
     /// The envelope for a command that is proposed now; `None` below feature level 3.
     pub(super) fn envelope(&self) -> Option<Envelope> {
         self.uses_envelopes().then(|| Envelope {
-            unix_ms: self.local.wall_clock.unix_ms(),
+            unix_ms: self.node.clocks.time_of_day.unix_ms(),
             stream_bytes_max: self.stream_bytes_max(),
             is_full: self.is_full(),
         })

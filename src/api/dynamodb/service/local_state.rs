@@ -1,10 +1,9 @@
 //! The DynamoDB state that is local to this member, as opposed to the replicated tables.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU32};
+use std::sync::atomic::AtomicBool;
 
 use super::metrics::DynamoDbRequests;
-use crate::member::wall_clock::WallClock;
 
 use parking_lot::Mutex;
 use quorate_dynamodb::Totals;
@@ -13,7 +12,6 @@ use quorate_dynamodb::Totals;
 #[derive(Default)]
 pub(crate) struct LocalDynamoDbState {
     pub(super) counts: Arc<DynamoDbRequests>,
-    pub(super) wall_clock: Arc<WallClock>,
     pub(super) options: DynamoDbOptions,
     /// Statistics as of the last periodic maintenance check.
     pub(super) totals: Mutex<Totals>,
@@ -21,13 +19,11 @@ pub(crate) struct LocalDynamoDbState {
     pub(super) stream_bytes_max: Mutex<Option<u64>>,
     /// Whether the maintenance task is running. It removes expired items and continues unfinished work.
     pub(super) is_maintaining: AtomicBool,
-    /// The number of maintenance checks that ran while at least one item had a TTL.
-    pub(super) checks: AtomicU32,
 }
 
 impl LocalDynamoDbState {
-    pub(crate) fn new(options: DynamoDbOptions, wall_clock: Arc<WallClock>) -> Self {
-        LocalDynamoDbState { options, wall_clock, ..Self::default() }
+    pub(crate) fn new(options: DynamoDbOptions) -> Self {
+        LocalDynamoDbState { options, ..Self::default() }
     }
 }
 

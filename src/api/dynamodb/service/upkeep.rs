@@ -9,12 +9,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use quorate_dynamodb::{Command, Tables, Totals};
 
 use super::DynamoDbService;
-use crate::member::Client;
+use crate::member::{Client, wall_clock};
 use crate::tasks;
-
-/// The number of maintenance checks between two comparisons of the leader's clock with the other members' clocks. This
-/// many checks take ten seconds. Clocks are only compared while some item has a time to live.
-const CHECKS_PER_POLL: u32 = 40;
 
 /// Maintenance stops after this many steps, and the next check resumes it with a fresh reading of the clock. This
 /// matters because deleting a large table can take minutes, during which items of other tables expire.
@@ -38,14 +34,13 @@ impl DynamoDbService {
     /// On the leader, starts the removal of expired items and continues unfinished work. Called several times per
     /// second.
     pub(super) fn maintain(self: &Arc<Self>, client: &Client) {
-        let unix_seconds = self.local.wall_clock.unix_ms() / 1000;
-        let (is_due, has_expiry, must_trim, totals) = {
+        let unix_seconds = self.node.clocks.time_of_day.unix_ms() / 1000;
+        let (is_due, must_trim, totals) = {
             // Skip this check if the state is locked. The next check follows soon.
             let Some(state) = self.node.state.try_read() else { return };
             let tables = state.dynamodb();
             (
                 next_command(tables, unix_seconds, self.node.clocks.now_ms()).is_some(),
-                tables.next_expiry(unix_seconds).is_some(),
                 self.must_trim_streams(tables),
                 tables.totals(),
             )
@@ -54,9 +49,7 @@ impl DynamoDbService {
         if totals != Totals::default() {
             self.update_stream_bytes_max(totals.stream_bytes);
         }
-        let compares_clocks =
-            has_expiry && self.local.checks.fetch_add(1, Relaxed).is_multiple_of(CHECKS_PER_POLL);
-        let is_needed = must_trim || ((is_due || compares_clocks) && self.node.is_leader());
+        let is_needed = must_trim || (is_due && self.node.is_leader());
         if is_needed && !self.local.is_maintaining.swap(true, Relaxed) {
             let service = Arc::clone(self);
             let client = client.clone();
@@ -69,8 +62,9 @@ impl DynamoDbService {
 
     /// Writes one log entry per step until there is nothing left to do, or [`STEPS_MAX`] is reached.
     async fn run_upkeep(&self, client: &Client) {
-        // Use the majority's time, so that items do not expire early if this member's clock is wrong.
-        let unix_seconds = self.local.wall_clock.majority_unix_ms(&self.node).await / 1000;
+        // Compare the clocks again, so that items do not expire early if they have just been set back.
+        wall_clock::agree(&self.node).await;
+        let unix_seconds = self.node.clocks.time_of_day.unix_ms() / 1000;
         for _ in 0..STEPS_MAX {
             let command = {
                 let state = self.node.state.read_async().await;

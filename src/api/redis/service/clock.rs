@@ -11,15 +11,15 @@
 //! created by those commands would expire too early. Below feature level 2 there is only one clock, which each new
 //! leader advances to its own wall clock.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed};
 
 use crate::clock;
 use crate::level::{V0_3, V0_4};
-use crate::member::wall_clock::{WallClock, applied_unix_ms, unix_ms_in};
+use crate::member::wall_clock;
 use crate::pb::quorate::command::command::Body;
 use crate::pb::quorate::command::{Proposal, RedisCommands};
 use crate::raft::Node;
+use crate::state::State;
 
 /// The time of day is set again if it is off by more than this.
 const TOLERANCE_MS: u64 = 100;
@@ -32,7 +32,6 @@ const CHECKS_PER_POLL: u32 = 20;
 pub(crate) struct RedisClock {
     /// The term in which this member has set the clocks.
     term: AtomicU64,
-    wall: Arc<WallClock>,
     /// Whether the time of day must be set again in this term.
     needs_correction: AtomicBool,
     is_polling: AtomicBool,
@@ -65,11 +64,6 @@ fn first_commands(proposal: &mut Proposal) -> Option<&mut RedisCommands> {
 }
 
 impl RedisClock {
-    /// Creates the clocks. The time of day follows `wall`.
-    pub(crate) fn new(wall: Arc<WallClock>) -> RedisClock {
-        RedisClock { wall, ..RedisClock::default() }
-    }
-
     /// Records that this member has set the clocks.
     pub(crate) fn mark_set(&self, update: ClockUpdate) {
         self.term.store(update.term, Relaxed);
@@ -92,11 +86,13 @@ impl RedisClock {
         if missing_ms > 0 && node.is_leader() { missing_ms } else { 0 }
     }
 
-    /// Whether the other members' clocks have to be polled, because `proposal` has the first Redis commands of a term.
+    /// Whether the other members' clocks have to be polled, because `proposal` is going to set the clocks, and the time
+    /// of day may be outdated.
     pub(super) fn needs_poll(&self, node: &Node, proposal: &mut Proposal) -> bool {
-        first_commands(proposal).is_some()
-            && self.term.load(Relaxed) != node.leadership().term
-            && node.level() >= V0_3
+        if first_commands(proposal).is_none() || self.is_set(node) || node.level() < V0_3 {
+            return false;
+        }
+        self.term.load(Relaxed) != node.leadership().term || node.clocks.time_of_day.has_jumped()
     }
 
     /// Adds a clock update to the first Redis commands in `proposal`, unless the clocks are already set or the proposal
@@ -118,7 +114,7 @@ impl RedisClock {
             redis.ahead_ms = clock::unix_ms().saturating_sub(timestamp_ms);
             return Some(update);
         }
-        redis.unix_ms = self.wall.unix_ms();
+        redis.unix_ms = node.clocks.time_of_day.unix_ms();
         let is_first = self.term.load(Relaxed) != term;
         let suspended_ms = suspended_ms().saturating_sub(self.suspended_ms.load(Relaxed));
         redis.outage_ms_max = if is_first { u64::MAX } else { suspended_ms };
@@ -148,8 +144,8 @@ impl RedisClock {
         let is_able = node.is_leader() && node.level() >= V0_3;
         // Skip the comparison if the state is locked. The next check follows soon.
         let differs = || {
-            let state = node.state.try_read();
-            state.is_some_and(|state| self.differs_from(unix_ms_in(&state, node)))
+            node.clocks.time_of_day.has_jumped()
+                || node.state.try_read().is_some_and(|state| is_off(&state, node))
         };
         is_able && (is_scheduled || differs()) && !self.is_polling.swap(true, Relaxed)
     }
@@ -157,14 +153,15 @@ impl RedisClock {
     /// Polls the clocks of the other members. If the time of day is off, marks it to be set again by the next Redis
     /// command or the next check.
     pub(super) async fn correct(&self, node: &Node) {
-        self.wall.poll_peers(node).await;
-        let applied_ms = applied_unix_ms(node).await;
-        self.needs_correction.store(self.differs_from(applied_ms), Relaxed);
+        wall_clock::agree(node).await;
+        // Lock asynchronously: this runs on the raft thread, which must not block while a long entry is being applied.
+        self.needs_correction.store(is_off(&*node.state.read_async().await, node), Relaxed);
         self.is_polling.store(false, Relaxed);
     }
+}
 
-    /// Whether the time of day must be set again. `applied_ms` is the keys' current time of day.
-    fn differs_from(&self, applied_ms: u64) -> bool {
-        applied_ms.abs_diff(self.wall.unix_ms()) > TOLERANCE_MS
-    }
+/// Whether the keys' time of day differs from the members', and must be set again.
+fn is_off(state: &State, node: &Node) -> bool {
+    let applied_ms = state.redis(0, node.clocks.now_ms(), 0).unix_ms();
+    applied_ms.abs_diff(node.clocks.time_of_day.unix_ms()) > TOLERANCE_MS
 }

@@ -9,7 +9,7 @@ use super::{LocalRedisState, RedisService, audit, lanes};
 use crate::level::V0_4;
 use crate::limits;
 use crate::member::hooks::{Amendment, Describe, Lane, LogHooks};
-use crate::member::{Client, FrontEnd, Member};
+use crate::member::{Client, FrontEnd, Member, wall_clock};
 use crate::pb::quorate::command::Proposal;
 use crate::pb::quorate::command::command::Body;
 use crate::pb::quorate::peer::{PublishRequest, RedisStatusReply, Subscriptions};
@@ -60,9 +60,7 @@ impl LogHooks for LocalRedisState {
     }
 
     fn prepare<'a>(&'a self, node: &'a Node, proposal: &mut Proposal) -> Option<BoxFuture<'a, ()>> {
-        self.clock
-            .needs_poll(node, proposal)
-            .then(|| Box::pin(self.wall_clock.poll_peers(node)) as _)
+        self.clock.needs_poll(node, proposal).then(|| Box::pin(wall_clock::agree(node)) as _)
     }
 
     fn amend(&self, node: &Node, proposal: &mut Proposal) -> Option<Amendment<'_>> {

@@ -16,14 +16,12 @@ use super::pubsub::PubSub;
 use super::subscriber::Subscription;
 use super::tracking::TrackingTable;
 use super::usage::KeyUsage;
-use crate::member::wall_clock::WallClock;
 use crate::pb::quorate::peer::{self as pb, RedisEndpoint, SubscriptionCount};
 
 /// The Redis state that is local to this member. Unlike the keys, it is not replicated.
 #[derive(Default)]
 pub(crate) struct LocalRedisState {
     pub(super) counts: Arc<RedisClients>,
-    pub(super) wall_clock: Arc<WallClock>,
     pub(crate) pubsub: Arc<PubSub>,
     /// The broker for clients of the Sentinel ports. It carries only Sentinel's events.
     pub(super) sentinel_events: Arc<PubSub>,
@@ -52,13 +50,6 @@ pub(crate) struct LocalRedisState {
     pub(super) read_bytes_max: AtomicU64,
     /// The last result of TIME, in microseconds.
     pub(super) last_time_us: AtomicU64,
-}
-
-impl LocalRedisState {
-    pub(crate) fn new(wall_clock: Arc<WallClock>) -> LocalRedisState {
-        let clock = RedisClock::new(Arc::clone(&wall_clock));
-        LocalRedisState { clock, wall_clock, ..LocalRedisState::default() }
-    }
 }
 
 /// The two kinds of ports that speak the Redis protocol.

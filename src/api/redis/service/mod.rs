@@ -65,7 +65,7 @@ pub use tracking::{TrackingOptions, TrackingStats, TrackingTable};
 
 use crate::level::{V0_3, V0_4, V0_5};
 use crate::limits;
-use crate::member::{Client, Error, Member};
+use crate::member::{Client, Error, Member, wall_clock};
 use crate::memory::Consumer;
 use crate::pb::quorate::command::RedisCommands;
 use crate::pb::quorate::command::command::Body;
@@ -250,7 +250,7 @@ impl RedisService {
         if self.has_time(&state) {
             state.redis(0, self.node.clocks.now_ms(), 0).unix_ms()
         } else {
-            self.local.wall_clock.unix_ms()
+            self.node.clocks.time_of_day.unix_ms()
         }
     }
 
@@ -266,7 +266,7 @@ impl RedisService {
     /// because clients use it to generate ids.
     pub async fn unique_us(&self) -> u64 {
         if !self.has_time(&*self.member.reads.state().await) {
-            self.local.wall_clock.majority_unix_ms(&self.node).await;
+            wall_clock::agree(&self.node).await;
         }
         // Add the microseconds of the local wall clock, so that two members are unlikely to return the same time.
         let now_us = self.now_ms().await * 1000 + crate::clock::unix_us() % 1000;
