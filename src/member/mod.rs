@@ -29,7 +29,7 @@ use std::time::Duration;
 
 pub use crate::config::{CompactionPace, CorruptionChecks};
 use crate::identity::Identity;
-use crate::raft::{Broker, Node};
+use crate::raft::{FrontEndReply, Node};
 use crate::state::{Api, Limits};
 pub(crate) use crate::storage::StorageError;
 
@@ -91,8 +91,8 @@ pub(crate) trait FrontEnd: hooks::LogHooks + Any {
     /// Starts the tasks of a worker thread, on that thread.
     fn start_worker(&self, _: &Arc<Member>, _: &Arc<Worker>) {}
 
-    /// The handler for the front end's requests from other members.
-    fn broker(&self, _: &Arc<Member>) -> Option<Arc<dyn Broker>> {
+    /// Answers a request that this front end has sent from another member. `None` if it does not know the type.
+    fn answer_peer(&self, _: &Arc<Member>, _request: &dyn Any) -> Option<FrontEndReply> {
         None
     }
 }

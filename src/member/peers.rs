@@ -1,5 +1,6 @@
 //! Requests from other members.
 
+use std::any::Any;
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
@@ -7,7 +8,7 @@ use futures_util::future::BoxFuture;
 use super::Member;
 use crate::pb::quorate::command::Group;
 use crate::pb::quorate::peer::{HashReply, LeaseTimeToLiveReply, LeaseTimeToLiveRequest};
-use crate::raft::{Broker, PeerRequestHandler, WriteError};
+use crate::raft::{FrontEndReply, PeerRequestHandler, WriteError};
 
 impl PeerRequestHandler for Member {
     fn propose(&self, group: Group, term: u64) -> BoxFuture<'_, Result<(), WriteError>> {
@@ -44,12 +45,8 @@ impl PeerRequestHandler for Member {
         Box::pin(self.leases.time_to_live_for_peer(request))
     }
 
-    fn broker(self: Arc<Self>) -> Arc<dyn Broker> {
-        self.front_ends
-            .all
-            .iter()
-            .find_map(|it| it.broker(&self))
-            .expect("a front end has a broker")
+    fn call_front_end(self: Arc<Self>, request: &dyn Any) -> Option<FrontEndReply> {
+        self.front_ends.all.iter().find_map(|front_end| front_end.answer_peer(&self, request))
     }
 
     fn hash(self: Arc<Self>, revision: i64) -> BoxFuture<'static, Option<HashReply>> {

@@ -59,7 +59,7 @@ async fn poll(node: &Node, members: Vec<MemberRole>) -> Vec<i64> {
     let others = node.peers().responsive(members);
     let ahead_ms = others.into_iter().map(|id| async move {
         let began = clock::now();
-        let unix_ms = node.peers().status(id, PEER_TIMEOUT).await.ok()?.unix_ms;
+        let unix_ms = node.peers().wall_clock(id, PEER_TIMEOUT).await.ok()?;
         let on_arrival_ms = unix_ms.wrapping_sub(clock::unix_ms()).cast_signed();
         Some(estimate_ahead_ms(on_arrival_ms, clock::now() - began))
     });

@@ -109,7 +109,7 @@ pub use replica::replay_marker::Markers;
 pub use replica::sole_member::SoleMember;
 pub use replica::state_dir::{Adopt, SledStateDir, StagedFiles, StagedStore, StateDir};
 pub use replica::state_lock::{StateLock, StateSummary};
-pub use service::{Broker, PeerRequestHandler, PeerService};
+pub use service::{FrontEndReply, PeerRequestHandler, PeerService};
 pub use snapshot::{OutgoingSnapshot, ReceivedSnapshot, SnapshotData};
 pub use time::cluster_clock::ClusterClock;
 pub use types::LeaderTerm;

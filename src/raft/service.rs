@@ -1,5 +1,6 @@
 //! The gRPC service `Peer`, which answers the calls of other members.
 
+use std::any::Any;
 use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -22,7 +23,6 @@ use super::recovery::rejoin::rejoin_reply;
 use super::replication::deferred::defer;
 use super::snapshot::receive_snapshot;
 use crate::config::SkipEntry;
-use crate::limits;
 use crate::pb::quorate::command::Group;
 use crate::pb::quorate::peer::peer_server::Peer;
 use crate::pb::quorate::peer::{
@@ -37,6 +37,7 @@ use crate::pb::quorate::peer::{
     Subscriptions, SubscriptionsRequest, TransferLeaderReply, TransferLeaderRequest, VoteRequest,
     VoteResponse,
 };
+use crate::{clock, limits};
 
 /// Handles the requests of other members that the raft layer cannot answer itself.
 pub trait PeerRequestHandler: Send + Sync + 'static {
@@ -54,23 +55,12 @@ pub trait PeerRequestHandler: Send + Sync + 'static {
     ) -> BoxFuture<'_, Option<LeaseTimeToLiveReply>>;
     /// The checksum of the history up to `revision`, if it can be computed.
     fn hash(self: Arc<Self>, revision: i64) -> BoxFuture<'static, Option<HashReply>>;
-    /// The handler of the requests that front ends send to each other.
-    fn broker(self: Arc<Self>) -> Arc<dyn Broker>;
+    /// Passes a request to the front end that knows its type, and returns the reply. `None` if there is none.
+    fn call_front_end(self: Arc<Self>, request: &dyn Any) -> Option<FrontEndReply>;
 }
 
-/// Handles what the front ends of different members exchange outside of the log.
-pub trait Broker: Send + Sync {
-    /// Delivers a pub/sub message to this member's clients and returns how many received it.
-    fn publish(&self, request: PublishRequest) -> BoxFuture<'_, u64>;
-    /// Reports that this member's clients have missed messages that were published on another member.
-    fn missed_messages(&self);
-    /// The channels and patterns to which this member's clients are subscribed.
-    fn subscriptions(&self) -> Subscriptions;
-    /// Records that keys were read on another member.
-    fn record_reads(&self, read: &[u32]);
-    /// This member's wall clock and addresses, as reported to other members.
-    fn status(&self) -> RedisStatusReply;
-}
+/// The reply to a call that the front ends of two members exchange outside of the log. Only they know what it means.
+pub type FrontEndReply = BoxFuture<'static, Box<dyn Any>>;
 
 /// The gRPC service `Peer` of one member.
 ///
@@ -89,7 +79,6 @@ pub struct PeerService {
 struct Running {
     node: Arc<Node>,
     handler: Arc<dyn PeerRequestHandler>,
-    broker: Arc<dyn Broker>,
 }
 
 impl PeerService {
@@ -128,8 +117,7 @@ impl PeerService {
     /// # Panics
     /// If it is called twice.
     pub fn set_node(&self, node: Arc<Node>, handler: Arc<dyn PeerRequestHandler>) {
-        let broker = Arc::clone(&handler).broker();
-        let is_first = self.running.set(Running { node, handler, broker }).is_ok();
+        let is_first = self.running.set(Running { node, handler }).is_ok();
         assert!(is_first, "the node is set once");
     }
 
@@ -146,6 +134,19 @@ impl PeerService {
     fn running(&self, from: u64) -> Result<(u64, &Running), Status> {
         let running = self.running.get();
         Ok((from, running.ok_or_else(|| Status::unavailable("the member is starting"))?))
+    }
+
+    /// Checks the caller's identity, and lets a front end answer. If none knows the request, the reply is empty.
+    async fn call_front_end<T: Any + Default>(
+        &self,
+        request: Request<impl Any>,
+    ) -> Result<Response<T>, Status> {
+        let (_, running) = self.check(&request)?;
+        let Some(reply) = Arc::clone(&running.handler).call_front_end(request.get_ref()) else {
+            return Ok(Response::new(T::default()));
+        };
+        let reply = reply.await.downcast();
+        Ok(Response::new(*reply.map_err(|_| Status::internal("the reply has the wrong type"))?))
     }
 
     async fn answer_vote(
@@ -289,18 +290,14 @@ impl Peer for PeerService {
         &self,
         request: Request<PublishRequest>,
     ) -> Result<Response<PublishReply>, Status> {
-        let (_, running) = self.check(&request)?;
-        let receivers = running.broker.publish(request.into_inner()).await;
-        Ok(Response::new(PublishReply { receivers }))
+        self.call_front_end(request).await
     }
 
     async fn used(
         &self,
         request: Request<RecordReadsRequest>,
     ) -> Result<Response<RecordReadsReply>, Status> {
-        let (_, running) = self.check(&request)?;
-        running.broker.record_reads(&request.into_inner().read);
-        Ok(Response::new(RecordReadsReply {}))
+        self.call_front_end(request).await
     }
 
     // The name is part of the released protocol. The call also compares wall clocks, whichever APIs are enabled.
@@ -308,11 +305,9 @@ impl Peer for PeerService {
         &self,
         request: Request<RedisStatusRequest>,
     ) -> Result<Response<RedisStatusReply>, Status> {
-        let (_, running) = self.check(&request)?;
-        if request.get_ref().has_missed {
-            running.broker.missed_messages();
-        }
-        Ok(Response::new(running.broker.status()))
+        let mut response = self.call_front_end::<RedisStatusReply>(request).await?;
+        response.get_mut().unix_ms = clock::unix_ms();
+        Ok(response)
     }
 
     async fn await_applied(
@@ -328,8 +323,7 @@ impl Peer for PeerService {
         &self,
         request: Request<SubscriptionsRequest>,
     ) -> Result<Response<Subscriptions>, Status> {
-        let (_, running) = self.check(&request)?;
-        Ok(Response::new(running.broker.subscriptions()))
+        self.call_front_end(request).await
     }
 
     async fn standing(

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use tonic::Code;
 
 use super::bootstrap_plan::{BaseSnapshot, BootstrapPlan};
-use super::channel::LastCall;
+use super::channel::{LastCall, PeerChannel};
 use super::{NOT_APPENDED, Peers, unavailable, wire};
 use crate::config::SkipEntry;
 use crate::limits;
@@ -17,17 +17,29 @@ use crate::pb::quorate::peer::{
     AwaitAppliedRequest, ChangeRefusal, ChangeReply, ChangeRequest, EntryFateReply,
     EntryFateRequest, FetchSnapshotRequest, HashReply, HashRequest, KeptFilesRequest,
     LeaseRenewRequest, LeaseTimeToLiveReply, LeaseTimeToLiveRequest, ProposeRequest,
-    PublishRequest, ReadIndexRequest, RecordReadsRequest, RedisStatusReply, RedisStatusRequest,
-    RejoinReply, RejoinRequest, SnapshotFrame, Standing, StandingRequest, Subscriptions,
-    SubscriptionsRequest,
+    ReadIndexRequest, RedisStatusRequest, RejoinReply, RejoinRequest, SnapshotFrame, Standing,
+    StandingRequest,
 };
 use crate::raft::WriteError;
 use crate::raft::types::LeaderTerm;
 use crate::storage::sled::KeptFiles;
 
 impl Peers {
-    /// Like [`Peers::request`], for a call that fails after `timeout`.
-    fn request_within<T>(&self, timeout: Duration, target: u64, message: T) -> tonic::Request<T> {
+    /// A client for single calls to `target`. Its requests must come from [`Peers::request_within`].
+    ///
+    /// # Errors
+    /// If `target` has no usable URL.
+    pub(crate) fn client(&self, target: u64) -> Result<PeerClient<PeerChannel>, tonic::Status> {
+        Ok(PeerClient::new(self.channel(target).map_err(unavailable)?))
+    }
+
+    /// A request that identifies this member to `target`, and fails after `timeout`.
+    pub(crate) fn request_within<T>(
+        &self,
+        timeout: Duration,
+        target: u64,
+        message: T,
+    ) -> tonic::Request<T> {
         let mut request = self.request(target, message);
         request.set_timeout(timeout);
         request
@@ -35,7 +47,11 @@ impl Peers {
 
     /// Records whether `target` is reachable, based on `result`. Use this only for calls that a running member always
     /// answers in time.
-    fn record<T>(&self, target: u64, result: Result<T, tonic::Status>) -> Result<T, tonic::Status> {
+    pub(crate) fn record<T>(
+        &self,
+        target: u64,
+        result: Result<T, tonic::Status>,
+    ) -> Result<T, tonic::Status> {
         match &result {
             Err(status) if is_unanswered(status) => self.mark_unreachable(target, status),
             _ => self.mark_reachable(target),
@@ -71,7 +87,7 @@ impl Peers {
         skip: &SkipEntry,
         timeout: Duration,
     ) -> Result<EntryFateReply, tonic::Status> {
-        let mut client = PeerClient::new(self.channel(target).map_err(unavailable)?);
+        let mut client = self.client(target)?;
         let message = EntryFateRequest { index: skip.index, commands: skip.commands.clone() };
         Ok(client.fate_of_entry(self.request_within(timeout, target, message)).await?.into_inner())
     }
@@ -82,7 +98,7 @@ impl Peers {
         target: u64,
         index: u64,
     ) -> Result<tonic::Streaming<SnapshotFrame>, tonic::Status> {
-        let client = PeerClient::new(self.channel(target).map_err(unavailable)?);
+        let client = self.client(target)?;
         let mut client = client.max_decoding_message_size(limits::PEER_MESSAGE_BYTES_MAX);
         let request = self.request(target, FetchSnapshotRequest { index });
         Ok(client.fetch_snapshot(request).await?.into_inner())
@@ -121,7 +137,7 @@ impl Peers {
         base: Option<BaseSnapshot>,
         timeout: Duration,
     ) -> Result<(Standing, BootstrapPlan), tonic::Status> {
-        let mut client = PeerClient::new(self.channel(target).map_err(unavailable)?);
+        let mut client = self.client(target)?;
         let message = StandingRequest { base: base.map(BaseSnapshot::into) };
         let request = self.request_within(timeout, target, message);
         let response = client.standing(request).await?;
@@ -142,71 +158,20 @@ impl Peers {
         revision: i64,
         timeout: Duration,
     ) -> Result<HashReply, tonic::Status> {
-        let mut client = PeerClient::new(self.channel(target).map_err(unavailable)?);
+        let mut client = self.client(target)?;
         let request = self.request_within(timeout, target, HashRequest { revision });
         Ok(client.hash(request).await?.into_inner())
     }
 
-    /// Sends a pub/sub message to the clients of `target`. Returns how many received it.
-    ///
-    /// # Errors
-    /// If the member does not respond in time.
-    pub async fn publish(
-        &self,
-        target: u64,
-        request: PublishRequest,
-        timeout: Duration,
-    ) -> Result<u64, tonic::Status> {
-        let client = PeerClient::new(self.channel(target).map_err(unavailable)?);
-        let mut client = client.max_encoding_message_size(limits::PEER_MESSAGE_BYTES_MAX);
-        let request = self.request_within(timeout, target, request);
-        Ok(self.record(target, client.tell(request).await)?.into_inner().receivers)
-    }
-
-    /// Tells `target` that it has missed pub/sub messages. Returns whether `target` has responded. Releases before
-    /// 0.4.0 ignore the report.
-    pub async fn report_missed(&self, target: u64, timeout: Duration) -> bool {
-        let Ok(channel) = self.channel(target) else { return false };
-        let request = self.request_within(timeout, target, RedisStatusRequest { has_missed: true });
-        match PeerClient::new(channel).redis_status(request).await {
-            Err(status) if status.code() != Code::Unimplemented => false,
-            _ => {
-                self.mark_reachable(target);
-                true
-            }
-        }
-    }
-
-    /// Reports to the leader `target` which keys were read on this member.
-    ///
-    /// # Errors
-    /// If the member does not respond in time.
-    pub async fn record_reads(
-        &self,
-        target: u64,
-        read: Vec<u32>,
-        timeout: Duration,
-    ) -> Result<(), tonic::Status> {
-        let mut client = PeerClient::new(self.channel(target).map_err(unavailable)?);
-        let request = self.request_within(timeout, target, RecordReadsRequest { read });
-        client.used(request).await?;
-        Ok(())
-    }
-
-    /// Requests the wall clock and the addresses of `target`.
+    /// Reads the wall clock of `target`, in milliseconds of Unix time.
     ///
     /// # Errors
     /// If the member does not respond in time, or its release does not support the request.
-    pub async fn status(
-        &self,
-        target: u64,
-        timeout: Duration,
-    ) -> Result<RedisStatusReply, tonic::Status> {
-        let mut client = PeerClient::new(self.channel(target).map_err(unavailable)?);
+    pub async fn wall_clock(&self, target: u64, timeout: Duration) -> Result<u64, tonic::Status> {
         let request = self.request_within(timeout, target, RedisStatusRequest::default());
-        let reply = client.redis_status(request).await?;
+        let reply = self.client(target)?.redis_status(request).await?;
         self.mark_reachable(target);
-        Ok(reply.into_inner())
+        Ok(reply.into_inner().unix_ms)
     }
 
     /// Waits until `target` has applied the entry at `index`, or until the call fails.
@@ -223,25 +188,10 @@ impl Peers {
         target: u64,
         timeout: Duration,
     ) -> Result<KeptFiles, tonic::Status> {
-        let mut client = PeerClient::new(self.channel(target).map_err(unavailable)?);
+        let mut client = self.client(target)?;
         let request = self.request_within(timeout, target, KeptFilesRequest {});
         let files = client.kept_files(request).await?.into_inner().files;
         Ok(files.into_iter().map(|file| (file.name, file.bytes)).collect())
-    }
-
-    /// Requests the channels and patterns to which the clients of `target` are subscribed.
-    ///
-    /// # Errors
-    /// If the member does not respond in time.
-    pub async fn subscriptions(
-        &self,
-        target: u64,
-        timeout: Duration,
-    ) -> Result<Subscriptions, tonic::Status> {
-        let client = PeerClient::new(self.channel(target).map_err(unavailable)?);
-        let mut client = client.max_decoding_message_size(limits::PEER_MESSAGE_BYTES_MAX);
-        let request = self.request_within(timeout, target, SubscriptionsRequest {});
-        Ok(self.record(target, client.listened_to(request).await)?.into_inner())
     }
 
     /// Queries `target` for the entries that this member must have before it may vote.
@@ -251,7 +201,7 @@ impl Peers {
         request: RejoinRequest,
         timeout: Duration,
     ) -> Result<RejoinReply, tonic::Status> {
-        let mut client = PeerClient::new(self.channel(target).map_err(unavailable)?);
+        let mut client = self.client(target)?;
         let request = self.request_within(timeout, target, request);
         Ok(client.recall(request).await?.into_inner())
     }

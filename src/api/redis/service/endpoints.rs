@@ -4,7 +4,6 @@
 //! writes sent to the leader take the shortest path. Otherwise each member reports itself as the master.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures_util::future::join_all;
 use quorate_redis::reply::Data;
@@ -13,9 +12,6 @@ use super::local_state::{RedisAddresses, RedisMember, RedisPort};
 use super::{PubSub, RedisService, Subscription};
 use crate::pb::quorate::peer::RedisEndpoint;
 use crate::tasks;
-
-/// How long another member may take to report its addresses.
-const PEER_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// The channel on which Sentinel announces a new master.
 pub const SWITCH_CHANNEL: &str = "+switch-master";
@@ -48,7 +44,7 @@ impl RedisService {
         if id == self.member.identity().member_id.0 {
             return RedisMember::of(id, self.endpoints(port), is_secure);
         }
-        let status = self.node.peers().status(id, PEER_TIMEOUT).await.ok()?;
+        let status = self.status_of(id).await?;
         self.local.other_endpoints.lock().insert(id, status.endpoints.clone());
         let endpoints = match port {
             RedisPort::Commands => &status.endpoints,

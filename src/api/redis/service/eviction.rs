@@ -83,9 +83,7 @@ impl RedisService {
         if let Some(leader) = self.node.leader().filter(|_| !read.is_empty()) {
             let service = Arc::clone(self);
             tasks::spawn("redis-uses", async move {
-                // If the report is lost, the only harm is that the keys are evicted a little earlier.
-                let peers = service.node.peers();
-                drop(peers.record_reads(leader, read, limits::REDIS_PUBLISH_TIMEOUT).await);
+                service.send_reads(leader, read).await;
             });
         }
     }

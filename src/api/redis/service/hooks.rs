@@ -1,5 +1,6 @@
 //! What the member calls: when it writes and applies entries, and for background work.
 
+use std::any::Any;
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
@@ -12,8 +13,7 @@ use crate::member::hooks::{Amendment, Describe, Lane, LogHooks};
 use crate::member::{Client, FrontEnd, Member, wall_clock};
 use crate::pb::quorate::command::Proposal;
 use crate::pb::quorate::command::command::Body;
-use crate::pb::quorate::peer::{PublishRequest, RedisStatusReply, Subscriptions};
-use crate::raft::{Broker, Node};
+use crate::raft::{FrontEndReply, Node};
 use crate::state::{Api, Notices};
 
 impl LogHooks for LocalRedisState {
@@ -95,29 +95,7 @@ impl FrontEnd for LocalRedisState {
         service.watch_master();
     }
 
-    fn broker(&self, member: &Arc<Member>) -> Option<Arc<dyn Broker>> {
-        Some(RedisService::of(member))
-    }
-}
-
-impl Broker for RedisService {
-    fn publish(&self, request: PublishRequest) -> BoxFuture<'_, u64> {
-        Box::pin(self.publish_for_peer(request))
-    }
-
-    fn missed_messages(&self) {
-        self.pubsub().disconnect_subscribers();
-    }
-
-    fn record_reads(&self, read: &[u32]) {
-        self.record_remote_reads(read);
-    }
-
-    fn subscriptions(&self) -> Subscriptions {
-        self.local_subscriptions()
-    }
-
-    fn status(&self) -> RedisStatusReply {
-        self.local_status()
+    fn answer_peer(&self, member: &Arc<Member>, request: &dyn Any) -> Option<FrontEndReply> {
+        RedisService::of(member).answer_peer(request)
     }
 }

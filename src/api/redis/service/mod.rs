@@ -15,6 +15,7 @@
 //! | `local_state` | this member's data for Redis besides the keys |
 //! | `missed` | which members have missed pub/sub messages |
 //! | `patterns` | finding the subscribed patterns that a channel matches |
+//! | `peers` | calls to and from other members |
 //! | `pipeline` | splitting pipelines into short log entries, and proposing deferred commands again |
 //! | `publish` | messages to the subscribers of other members |
 //! | `pubsub` | pub/sub, and clients that are blocked on keys |
@@ -36,6 +37,7 @@ mod local_state;
 mod metrics;
 mod missed;
 mod patterns;
+mod peers;
 mod pipeline;
 mod publish;
 mod pubsub;
@@ -69,7 +71,7 @@ use crate::member::{Client, Error, Member, wall_clock};
 use crate::memory::Consumer;
 use crate::pb::quorate::command::RedisCommands;
 use crate::pb::quorate::command::command::Body;
-use crate::pb::quorate::peer::{RedisStatusReply, Subscriptions};
+use crate::pb::quorate::peer::Subscriptions;
 use crate::raft::Node;
 use crate::release;
 use crate::state::{ModelKind, RedisTotals, Response, State};
@@ -278,10 +280,10 @@ impl RedisService {
 
     /// All subscriptions on the members that can be reached, with the number of subscribers.
     pub async fn all_subscriptions(&self) -> BTreeMap<Subscription, usize> {
-        let others = self.other_members().into_iter().map(|id| async move {
-            let peers = self.node.peers();
-            peers.subscriptions(id, limits::REDIS_PUBLISH_TIMEOUT).await.unwrap_or_default()
-        });
+        let others = self
+            .other_members()
+            .into_iter()
+            .map(|id| async move { self.subscriptions_of(id).await.unwrap_or_default() });
         let mut members = futures_util::future::join_all(others).await;
         members.push(self.local_subscriptions());
         let mut subscriptions = BTreeMap::new();
@@ -299,15 +301,6 @@ impl RedisService {
             .iter()
             .map(|(subscription, count)| local_state::encode_subscription(subscription, *count));
         Subscriptions { all: all.collect() }
-    }
-
-    /// The status of this member, for other members.
-    pub(super) fn local_status(&self) -> RedisStatusReply {
-        RedisStatusReply {
-            unix_ms: crate::clock::unix_ms(),
-            endpoints: self.endpoints(RedisPort::Commands).to_vec(),
-            sentinel_endpoints: self.endpoints(RedisPort::Sentinel).to_vec(),
-        }
     }
 
     /// The index of the last applied entry. No write that this member has acknowledged has a higher index.

@@ -51,8 +51,7 @@ impl RedisService {
     async fn publish_on(&self, member: u64, request: PublishRequest) -> usize {
         let missed = self.local.missed.unreported(member);
         let request = PublishRequest { has_missed: missed.is_some(), ..request };
-        let published = self.node.peers().publish(member, request, limits::REDIS_PUBLISH_TIMEOUT);
-        let Ok(subscribers) = published.await else {
+        let Some(subscribers) = self.send_message(member, request).await else {
             self.local.missed.add(member);
             return 0;
         };
@@ -68,8 +67,7 @@ impl RedisService {
             let service = Arc::clone(self);
             tasks::spawn("missed-messages", async move {
                 let is_removed = service.node.members().iter().all(|other| other.id != id);
-                let peers = service.node.peers();
-                if is_removed || peers.report_missed(id, limits::REDIS_PUBLISH_TIMEOUT).await {
+                if is_removed || service.report_missed(id).await {
                     service.local.missed.mark_reported(id, count);
                 }
                 service.local.missed.end_report(id);
