@@ -152,7 +152,8 @@ fn execute_again() -> std::io::Error {
     let name = arguments.next().unwrap_or_default();
     let mut command = Command::new(program);
     // With any delay, the allocator keeps so much freed memory that a few large requests can fill a small member.
-    let (variable, delay_ms) = ("MIMALLOC_PURGE_DELAY", "0");
+    let variable = "MIMALLOC_PURGE_DELAY";
+    let delay_ms = "0";
     if quorate::memory::memory_bytes() < SMALL_MEMORY_BYTES && std::env::var_os(variable).is_none()
     {
         command.env(variable, delay_ms);

@@ -401,7 +401,8 @@ impl<P: MemberFiles> Boot<P> {
     ) -> Option<BootstrapPlan> {
         let joins = self.membership.joins || identity != self.membership.identity;
         let election_timeout = self.options.election_timeout;
-        let (base, is_chosen) = (self.files.initial_data(), self.files.is_data_chosen());
+        let base = self.files.initial_data();
+        let is_chosen = self.files.is_data_chosen();
         loop {
             let needs_base = base.is_none() && !self.may_form();
             let data =

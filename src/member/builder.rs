@@ -154,8 +154,10 @@ impl MemberBuilder {
 
     /// Creates the parts of the member, each from those before it.
     fn assemble(&self, node: &Arc<Node>, read_rounds: Arc<ReadRounds>) -> Member {
-        let (identity, front_ends) = (self.identity, self.front_ends.clone());
-        let (node, options) = (|| Arc::clone(node), || Arc::clone(&self.options));
+        let identity = self.identity;
+        let front_ends = self.front_ends.clone();
+        let node = || Arc::clone(node);
+        let options = || Arc::clone(&self.options);
         let feed = Arc::clone(&self.feed);
         let reads = Arc::new(Reads { identity, node: node(), read_rounds, feed });
         let reads = || Arc::clone(&reads);
@@ -233,7 +235,8 @@ impl MemberBuilder {
 
 fn spawn_periodic_tasks(member: &Arc<Member>, client: Client) {
     let maintain = {
-        let (member, client) = (Arc::clone(member), client.clone());
+        let member = Arc::clone(member);
+        let client = client.clone();
         move || member.front_ends.all.iter().for_each(|it| it.maintain(&member, &client))
     };
     let maintenance = || Arc::clone(&member.maintenance);

@@ -182,7 +182,11 @@ impl Ledger {
     /// Adds a consumer and returns its id.
     pub(super) fn add(&mut self, kind: ClientKind, from: SocketAddr, signals: Arc<Signals>) -> u64 {
         self.last_number += 1;
-        let (held, reserved, unsent, slow_checks, silent_checks) = (0, 0, 0, 0, 0);
+        let held = 0;
+        let reserved = 0;
+        let unsent = 0;
+        let slow_checks = 0;
+        let silent_checks = 0;
         let entry =
             Entry { kind, from, signals, held, reserved, unsent, slow_checks, silent_checks };
         self.entries.insert(self.last_number, entry);
@@ -263,7 +267,8 @@ impl Ledger {
     /// Evicts the largest consumers. Frees a little more than necessary so that this runs less often, because finding
     /// the largest consumers takes linear time.
     fn evict_largest(&mut self) {
-        let (mut used, limit) = (self.used(), self.current_limit());
+        let mut used = self.used();
+        let limit = self.current_limit();
         let mut candidates = Vec::new();
         for (id, entry) in &self.entries {
             match entry.held + entry.unsent {

@@ -34,7 +34,8 @@ fn cgroup_limit(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
     let limit_in = |mount: &str| {
         let (place, filesystem) = mount.split_once(" - ")?;
         let mut place = place.split(' ').skip(3);
-        let (root, mount_point) = (place.next()?, Path::new(place.next()?));
+        let root = place.next()?;
+        let mount_point = Path::new(place.next()?);
         let (is_v2, files): (_, &[&str]) = match filesystem.split(' ').collect::<Vec<_>>()[..] {
             // Above `memory.high`, Linux throttles the process.
             ["cgroup2", ..] => (true, &["memory.max", "memory.high"]),

@@ -57,7 +57,8 @@ impl ProcessMemory {
     /// A process that always has `resident_bytes` of `limit`.
     #[cfg(test)]
     pub(super) fn fixed(limit: u64, resident_bytes: u64) -> Arc<ProcessMemory> {
-        let (limit, resident_bytes) = (Some(limit), resident_bytes.into());
+        let limit = Some(limit);
+        let resident_bytes = resident_bytes.into();
         Arc::new(ProcessMemory { limit, resident_bytes, ..ProcessMemory::default() })
     }
 
@@ -133,7 +134,8 @@ impl Drop for MemoryReservation {
 fn anonymous_bytes() -> Option<u64> {
     let text = fs::read_to_string("/proc/self/statm").ok()?;
     let mut pages = text.split(' ').skip(1).map(|field| field.parse::<u64>().ok());
-    let (resident, shared) = (pages.next()??, pages.next()??);
+    let resident = pages.next()??;
+    let shared = pages.next()??;
     Some(resident.saturating_sub(shared) * page_size() as u64)
 }
 
@@ -155,7 +157,8 @@ mod tests {
     /// Regression: a cache that had evicted down to its share still refused writes.
     #[test]
     fn full_share_leaves_room_for_writes() {
-        let (limit, overhead) = (128 * MIB, 50 * MIB);
+        let limit = 128 * MIB;
+        let overhead = 50 * MIB;
         let data_bytes = ProcessMemory::fixed(limit, overhead).data_bytes_max(0);
         assert!(ProcessMemory::fixed(limit, overhead + data_bytes).reserve(8 * MIB, 0).is_some());
     }

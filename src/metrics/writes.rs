@@ -23,7 +23,8 @@ pub(super) fn render(all: &[Writes], text: &mut String) {
     let mut append = |family: Family, value: fn(&Writes) -> f64| {
         family.header(text);
         for writes in all {
-            let (api, user) = (writes.api, escaped(&writes.user));
+            let api = writes.api;
+            let user = escaped(&writes.user);
             family.sample(text, format_args!("api=\"{api}\",user=\"{user}\""), value(writes));
         }
     };

@@ -268,7 +268,8 @@ pub(crate) async fn serve_all(
             () = until_stopped(&mut stop) => None,
         };
         let Some(connection) = connection else { break };
-        let (services, stopped) = (Arc::clone(&services), stopped.clone());
+        let services = Arc::clone(&services);
+        let stopped = stopped.clone();
         match Consumer::admit(account, connection.protocol.client_kind(), connection.from) {
             Some(memory) => {
                 tasks::spawn("connection", async move {

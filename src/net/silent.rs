@@ -92,7 +92,10 @@ mod tests {
     async fn oldest_silent_connection_is_closed_for_a_new_one() {
         let silent = SilentConnections::new(2);
         let wait = || Box::pin(silent.wait(pending::<()>()));
-        let (mut first, mut second, mut third, mut fourth) = (wait(), wait(), wait(), wait());
+        let mut first = wait();
+        let mut second = wait();
+        let mut third = wait();
+        let mut fourth = wait();
         assert!(first.as_mut().now_or_never().is_none());
         assert_eq!(silent.wait(ready(5)).await, Some(5), "it is no longer silent");
         assert!(second.as_mut().now_or_never().is_none());

@@ -20,7 +20,8 @@ pub(super) async fn report(node: &Node) {
         }
     };
     let mut changes = node.health.watch();
-    let (mut is_ready, mut shown) = (false, None);
+    let mut is_ready = false;
+    let mut shown = None;
     loop {
         let health = node.health.status();
         // A rollout must not move on from a damaged member.

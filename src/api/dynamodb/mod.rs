@@ -192,7 +192,8 @@ impl DynamoDbApi {
         let request = if is_inline(body.len()) {
             parse(head, body, is_secure, secret.as_deref(), &self.signing_keys)?
         } else {
-            let (head, keys) = (head.clone(), Arc::clone(&self.signing_keys));
+            let head = head.clone();
+            let keys = Arc::clone(&self.signing_keys);
             offload(body.len(), move || parse(&head, body, is_secure, secret.as_deref(), &keys))
                 .await?
         };

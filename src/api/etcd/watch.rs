@@ -314,7 +314,9 @@ impl WatchHandler {
     /// Sends the events, and ends a response before each revision with which it would exceed [`EVENTS_BYTES_MAX`].
     fn send_revisions(&mut self, parts: &Parts, events: &[SharedEvent]) -> Result<(), Status> {
         let main = |event: &SharedEvent| event.event().revision.main;
-        let (mut start, mut end, mut bytes) = (0, 0, 0);
+        let mut start = 0;
+        let mut end = 0;
+        let mut bytes = 0;
         for next in events.chunk_by(|one, other| main(one) == main(other)) {
             let size: usize = next.iter().map(|it| it.frame(parts.prev_after).bytes_len()).sum();
             if start < end && bytes + size > EVENTS_BYTES_MAX {

@@ -24,7 +24,8 @@ pub(super) fn render(member: &Arc<Member>, metrics: &Metrics) -> String {
 /// etcd leader would step down in that situation.
 fn read(member: &Member, metrics: &Metrics) -> Gauges {
     let node = member.node();
-    let (leadership, health) = (node.leadership(), node.health.status());
+    let leadership = node.leadership();
+    let health = node.health.status();
     let size = member.reads.size();
     let revisions = member.reads.revisions();
     let watches = member.reads.watch_totals();
@@ -79,7 +80,8 @@ fn read(member: &Member, metrics: &Metrics) -> Gauges {
 }
 
 fn counters(member: &Member) -> Gauges {
-    let (counts, leases) = (member.counts(), member.leases.counts());
+    let counts = member.counts();
+    let leases = member.leases.counts();
     Gauges {
         writes: counts.usage.writes(),
         ranges: counts.ranges.load(Relaxed),

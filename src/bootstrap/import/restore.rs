@@ -106,7 +106,8 @@ pub(crate) fn find(config: &Config) -> Result<Option<DataImport>, DataImportErro
 /// Refuses the `restored` peer URLs if they and this member's listeners disagree on TLS, so that no peer could connect.
 /// Otherwise the members would wait for each other forever.
 fn check_schemes(restored: &[Url], config: &Config) -> Result<(), String> {
-    let (listened, advertised) = (&config.listen_peer_urls, &config.initial_advertise_peer_urls);
+    let listened = &config.listen_peer_urls;
+    let advertised = &config.initial_advertise_peer_urls;
     // A proxy may add TLS in front of the member. So `https://` is wrong only if the member advertises the same address
     // without TLS.
     let is_wrong = |url: &Url| {

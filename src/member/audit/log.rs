@@ -134,7 +134,9 @@ impl AuditLog {
 
     fn push(&self, queue: &mut Queue, event: &str, fields: &Fields) {
         let before = queue.lines.len();
-        let (ts, origin, fields) = (logging::timestamp(), self.origin.as_str(), fields.as_str());
+        let ts = logging::timestamp();
+        let origin = self.origin.as_str();
+        let fields = fields.as_str();
         writeln!(queue.lines, "{{\"ts\":\"{ts}\",\"event\":\"{event}\"{origin}{fields}}}")
             .expect("writing to a String cannot fail");
         self.counts.queued_bytes.fetch_add((queue.lines.len() - before) as u64, Relaxed);

@@ -278,7 +278,8 @@ impl SnapshotFile {
         let (mut small, leases, stamps, history, models) = {
             let state = backups.reads.blocking_state();
             let leases: Vec<LeaseInfo> = state.leases().collect();
-            let (history, models) = (Export::new(&state), state.export_models());
+            let history = Export::new(&state);
+            let models = state.export_models();
             (backups.small_buckets(&state), leases, state.export_stamps(), history, models)
         };
         if let Some((_, pairs)) = small.iter_mut().find(|(name, _)| *name == LEASES) {

@@ -135,7 +135,8 @@ impl KeyHistory {
             bytes_max: ROLLBACK_BYTES_MAX,
             skips_purged,
         };
-        let (caller, planned) = (client.caller().clone(), command.clone());
+        let caller = client.caller().clone();
+        let planned = command.clone();
         let preview = move |history: &KeyHistory, memory: &mut Charge| {
             history.preview(&caller, &planned, memory)
         };
@@ -223,7 +224,8 @@ impl KeyHistory {
         attempt: impl Fn(&KeyHistory, &mut Charge) -> Result<Attempt<T>, Error> + Clone + Send + 'static,
     ) -> Result<T, Error> {
         loop {
-            let (history, attempt) = (Arc::clone(self), attempt.clone());
+            let history = Arc::clone(self);
+            let attempt = attempt.clone();
             match run_blocking_with(memory, move |memory| attempt(&history, memory)).await? {
                 Attempt::Done(result) => return Ok(result),
                 Attempt::StateReplaced => {}

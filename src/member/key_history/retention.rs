@@ -82,7 +82,8 @@ impl KeyHistory {
 
     /// While this member leads, trims the history after each compaction or change of the rules, and periodically.
     pub(crate) async fn enforce_retention(self: Arc<Self>, client: Client) {
-        let (mut checked, mut checked_at) = ((0, Vec::new()), clock::now());
+        let mut checked = (0, Vec::new());
+        let mut checked_at = clock::now();
         loop {
             tokio::time::sleep(limits::TIMEOUT_POLL).await;
             let current = match self.node.state.try_read() {

@@ -67,7 +67,8 @@ pub struct DynamoDbService {
 impl DynamoDbService {
     /// The service of `member`.
     pub fn of(member: &Arc<Member>) -> Arc<DynamoDbService> {
-        let (node, local) = (Arc::clone(member.node()), member.front_end());
+        let node = Arc::clone(member.node());
+        let local = member.front_end();
         Arc::new(DynamoDbService { member: Arc::clone(member), node, local })
     }
 

@@ -47,7 +47,8 @@ impl Api {
                 grpc::encode(&PurgeResponse { header: header(), revision, is_compacted })
             }
             Method::RetainedRange => {
-                let (request, bytes_max) = (grpc::decode(message)?, self.response_bytes_max());
+                let request = grpc::decode(message)?;
+                let bytes_max = self.response_bytes_max();
                 let limit = SizeLimit::Refuse(bytes_max);
                 let (result, revision) =
                     member.reads.retained_range(client, &request, limit, memory).await?;

@@ -123,7 +123,8 @@ impl<'a> Database<'a> {
             arguments: vec![Bytes::from_static(word), name.clone()],
         };
         let commands: Vec<_> = names.iter().map(|name| command(b"TYPE", name)).collect();
-        let (mut typed, mut commands_by_type) = (Vec::new(), Vec::new());
+        let mut typed = Vec::new();
+        let mut commands_by_type = Vec::new();
         for (name, reply) in names.iter().zip(self.read_all(&commands).await?) {
             let kind = text(&checked(reply)?);
             let Some(length) = length_command(&kind) else { continue };
@@ -161,7 +162,8 @@ pub(super) async fn keys(
     memory: &mut Charge,
 ) -> Result<Keys, Refusal> {
     let database = Database::open(browser, request.database)?;
-    let (pattern, count) = (prefix_pattern(&request.prefix), PAGE_ENTRIES.to_string());
+    let pattern = prefix_pattern(&request.prefix);
+    let count = PAGE_ENTRIES.to_string();
     let mut search = Search::new(&request.search);
     let mut next = request.cursor;
     let mut names = Vec::new();
@@ -224,7 +226,8 @@ pub(super) async fn value(browser: &Browser<'_>, request: ValueRequest) -> Resul
             let first = cursor.unwrap_or("0").parse::<u32>();
             let first = i64::from(first.map_err(|_| Refusal::invalid("the cursor is invalid"))?);
             let end = first + PAGE_ENTRIES as i64;
-            let (from, to) = (first.to_string(), (end - 1).to_string());
+            let from = first.to_string();
+            let to = (end - 1).to_string();
             let is_list = key.r#type == "list";
             let range = if is_list { b"LRANGE" } else { b"ZRANGE" };
             let mut words = vec![&range[..], name, from.as_bytes(), to.as_bytes()];

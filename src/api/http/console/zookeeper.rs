@@ -270,7 +270,8 @@ pub(super) async fn children(
     if let Some(after) = &request.after {
         walk.resume(after, is_recursive).await;
     }
-    let (mut znodes, mut last) = (Vec::new(), None);
+    let mut znodes = Vec::new();
+    let mut last = None;
     for examined in 1_usize.. {
         let Some(path) = walk.advance() else { break };
         // Examine at least one znode, so that every request makes progress.

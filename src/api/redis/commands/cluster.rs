@@ -79,7 +79,8 @@ impl Shard {
 
     /// CLUSTER INFO.
     fn info(&self) -> Reply {
-        let (nodes, epoch) = (self.nodes().count(), self.epoch);
+        let nodes = self.nodes().count();
+        let epoch = self.epoch;
         Reply::Verbatim(format!(
             "cluster_state:ok\r\ncluster_slots_assigned:{SLOTS}\r\ncluster_slots_ok:{SLOTS}\r\n\
              cluster_slots_pfail:0\r\ncluster_slots_fail:0\r\ncluster_known_nodes:{nodes}\r\ncluster_size:1\r\n\
@@ -90,7 +91,8 @@ impl Shard {
     /// CLUSTER SLOTS.
     fn slots(&self) -> Reply {
         let address = |node: &RedisMember| {
-            let (host, id) = (Reply::text(&node.host), Reply::text(node_id(node.id)));
+            let host = Reply::text(&node.host);
+            let id = Reply::text(node_id(node.id));
             Reply::Array(vec![host, Reply::Integer(node.port.into()), id, Reply::Map(Vec::new())])
         };
         let range = all_slots().into_iter().chain(self.nodes().map(address));

@@ -93,7 +93,8 @@ fn check_prefixes(existing: &BTreeSet<Data>, added: &[Data]) -> Result<(), Error
         return Err(refusal(&format!("a client can track at most {PREFIXES_MAX} prefixes")));
     }
     let overlap = |one: &Data, what: &str, other: &Data| {
-        let (one, other) = (one.escape_ascii(), other.escape_ascii());
+        let one = one.escape_ascii();
+        let other = other.escape_ascii();
         refusal(&format!(
             "Prefix '{one}' overlaps with {what} prefix '{other}'. Prefixes for a single client must not overlap."
         ))

@@ -86,7 +86,8 @@ pub struct RedisService {
 impl RedisService {
     /// The service of `member`.
     pub fn of(member: &Arc<Member>) -> Arc<RedisService> {
-        let (node, local) = (Arc::clone(member.node()), member.front_end());
+        let node = Arc::clone(member.node());
+        let local = member.front_end();
         Arc::new(RedisService { member: Arc::clone(member), node, local })
     }
 

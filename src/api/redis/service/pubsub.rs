@@ -263,7 +263,8 @@ impl PubSub {
     /// Unblocks a connection that is being closed, without waiting. If there are many keys, a background task finishes
     /// the work.
     pub fn unblock_closed(self: &Arc<Self>, subscriber: &Subscriber, keys: Arc<AwaitedKeys>) {
-        let (pubsub, handle) = (Arc::clone(self), Arc::clone(&subscriber.handle));
+        let pubsub = Arc::clone(self);
+        let handle = Arc::clone(&subscriber.handle);
         let mut leave = Box::pin(async move { pubsub.leave_queues(&handle, &keys).await });
         // Finish in a task, unless there is no runtime because the process is exiting.
         if (&mut leave).now_or_never().is_none() && tokio::runtime::Handle::try_current().is_ok() {

@@ -129,7 +129,9 @@ impl RedisService {
         // alternated, a follower would fall further and further behind.
         self.node.health.wait_backlog_applied().await;
         self.node.state.wait_readable().await;
-        let (service, client, commands) = (Arc::clone(self), client.clone(), commands.to_vec());
+        let service = Arc::clone(self);
+        let client = client.clone();
+        let commands = commands.to_vec();
         let read = tasks::spawn_blocking(move || {
             let reads =
                 Reads { commands: &commands, touches_keys: &|at| are_uses[at], is_repeated };

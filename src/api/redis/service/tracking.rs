@@ -143,7 +143,8 @@ impl TrackingTable {
     /// Removes the client `id`.
     pub fn disable(self: &Arc<Self>, id: u64) {
         let Some(client) = self.inner.lock().remove_client(id) else { return };
-        let (table, count) = (Arc::clone(self), client.keys.len());
+        let table = Arc::clone(self);
+        let count = client.keys.len();
         run_aside(count, move || {
             let mut inner = table.inner.lock();
             for (at, key) in client.keys.iter().enumerate() {
@@ -364,7 +365,8 @@ mod tests {
     }
 
     fn enable(table: &TrackingTable, id: u64, prefixes: &[Data]) -> Arc<InvalidationQueue> {
-        let (queue, memory) = (Arc::<InvalidationQueue>::default(), Consumer::unlimited());
+        let queue = Arc::<InvalidationQueue>::default();
+        let memory = Consumer::unlimited();
         queue.open(&memory);
         let options =
             TrackingOptions { queue: Arc::clone(&queue), redirect: None, skips_own_writes: false };

@@ -57,7 +57,8 @@ pub struct ZooKeeperService {
 impl ZooKeeperService {
     /// The service of `member`.
     pub fn of(member: &Arc<Member>) -> Arc<ZooKeeperService> {
-        let (node, local) = (Arc::clone(member.node()), member.front_end());
+        let node = Arc::clone(member.node());
+        let local = member.front_end();
         Arc::new(ZooKeeperService { member: Arc::clone(member), node, local })
     }
 

@@ -121,7 +121,8 @@ impl ZooKeeperConnection {
 
 impl Drop for ZooKeeperConnection {
     fn drop(&mut self) {
-        let (worker, number) = (self.worker, self.number);
+        let worker = self.worker;
+        let number = self.number;
         self.connections().unregister(number);
         // Remove the remaining watches in a task, unless there is no runtime because the process is exiting.
         if !self.connections().remove_watches(number)
