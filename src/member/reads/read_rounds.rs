@@ -50,6 +50,13 @@ struct Round {
     peers: Vec<oneshot::Sender<u64>>,
 }
 
+/// Why a request for a read index is repeated.
+enum Retry {
+    Failed,
+    /// The request is slow, or the leader has changed.
+    Unanswered,
+}
+
 impl ReadRounds {
     pub(crate) fn new(workers: Vec<Arc<Worker>>, counts: Arc<OperationCounts>) -> Arc<ReadRounds> {
         let waiting = workers.iter().map(|_| Mutex::default()).collect();
@@ -121,7 +128,9 @@ impl ReadRounds {
             let reads: usize = round.reads.iter().map(Vec::len).sum();
             self.counts.read_rounds.fetch_add(1, Relaxed);
             self.counts.reads_in_rounds.fetch_add(reads as u64, Relaxed);
-            let (rounds, node, slot) = (Arc::clone(&self), Arc::clone(&node), pacer.begin());
+            let rounds = Arc::clone(&self);
+            let node = Arc::clone(&node);
+            let slot = pacer.begin();
             tasks::spawn("read-round", async move {
                 let result = rounds.run_round(&node, slot, round.peers, deadline).await;
                 rounds.notify(round.reads, result);
@@ -147,7 +156,8 @@ impl ReadRounds {
             peer.send(index).ok();
         }
         while node.applied_index() < index {
-            let (mut applied, mut leadership) = (node.watch_applied(), node.watch_leadership());
+            let mut applied = node.watch_applied();
+            let mut leadership = node.watch_leadership();
             if node.leader_term() != leader {
                 // The index may name an entry that the new leader lacks, and its log may never get that long.
                 leader = node.leader_term();
@@ -177,21 +187,24 @@ impl ReadRounds {
                 let index = node.read_index(attempt_timeout);
                 tokio::time::timeout(attempt_timeout, index).await.ok().flatten()
             });
-            let answered = tokio::select! {
+            let retry = tokio::select! {
                 biased;
                 index = first_of(&mut earlier) => return Some(index),
-                index = &mut attempt => Some(index),
+                index = &mut attempt => match index {
+                    Some(index) => return Some(index),
+                    None => Retry::Failed,
+                },
                 // Stop waiting and start the next attempt, which may reach another leader.
-                () = node.wait_leader_change(left.min(READ_ATTEMPT_INTERVAL)) => None,
+                () = node.wait_leader_change(left.min(READ_ATTEMPT_INTERVAL)) => Retry::Unanswered,
             };
-            if let Some(Some(index)) = answered {
-                return Some(index);
-            }
             self.counts.slow_read_rounds.fetch_add(1, Relaxed);
-            if answered.is_none() {
-                earlier.push(attempt);
-            } else {
-                node.wait_leader_change(READ_RETRY).await;
+            match retry {
+                // Keep the attempt, because it may still succeed.
+                Retry::Unanswered => earlier.push(attempt),
+                // Wait, or an immediate error would make this a busy loop.
+                Retry::Failed => {
+                    node.wait_leader_change(READ_RETRY).await;
+                }
             }
         }
         None

@@ -44,20 +44,27 @@ const MANUAL: &str = "see \"Get past an entry that crashes the members\" in docs
 
 /// What this member tells the others about the entry that it was asked to skip.
 #[derive(Debug, Default)]
-pub struct EntryStatus(Mutex<Option<(SkipEntry, EntryFateReply)>>);
+pub struct EntryStatus(Mutex<Option<OwnReply>>);
+
+/// This member's reply to members that were started with the same flag.
+#[derive(Debug, Clone)]
+struct OwnReply {
+    skip: SkipEntry,
+    reply: EntryFateReply,
+}
 
 impl EntryStatus {
     fn set(&self, skip: &SkipEntry, fate: EntryFate, entry: Option<LogId>, past: Past) {
         let entry = entry.as_ref().map(codec::log_id_to_pb);
         let is_never_applied = past == Past::NeverApplied;
         let reply = EntryFateReply { fate: fate.into(), entry, is_never_applied };
-        *self.0.lock() = Some((skip.clone(), reply));
+        *self.0.lock() = Some(OwnReply { skip: skip.clone(), reply });
     }
 
     /// The reply to a member that was told to skip the entry `asked`. `applied` is this member's applied index, or
     /// `None` if Raft is not running yet.
     pub(crate) fn reply(&self, asked: &SkipEntry, applied: Option<u64>) -> EntryFateReply {
-        let own = self.0.lock().clone().filter(|(own, _)| own == asked).map(|(_, reply)| reply);
+        let own = self.0.lock().clone().filter(|own| own.skip == *asked).map(|own| own.reply);
         match own {
             Some(reply) if reply.fate() == EntryFate::Skipped => reply,
             _ if applied >= Some(asked.index) => {

@@ -33,8 +33,8 @@ struct Receivers {
 
 #[derive(Debug)]
 enum Receiver {
-    /// The member is receiving a snapshot that ends at this entry. The notification cancels the transfer.
-    Receiving(u64, Arc<Notify>),
+    /// The member is receiving a snapshot that ends at entry `end`. Notifying `canceled` cancels the transfer.
+    Receiving { end: u64, canceled: Arc<Notify> },
     /// The member has installed the snapshot and continues with the log.
     CatchingUp(CatchUp),
 }
@@ -75,7 +75,7 @@ impl LogPins {
         let mut purgeable_index = upto;
         self.receivers.lock().by_number.retain(|_, receiver| {
             let last_received = match receiver {
-                Receiver::Receiving(end, _) => *end,
+                Receiver::Receiving { end, .. } => *end,
                 Receiver::CatchingUp(catch_up) => {
                     let matched = matched(catch_up.member).unwrap_or(0).max(catch_up.begin);
                     if matched >= upto || !catch_up.is_gaining(last.saturating_sub(matched), now) {
@@ -94,7 +94,7 @@ impl LogPins {
     pub(crate) fn release_all(&self) -> bool {
         let receivers = std::mem::take(&mut self.receivers.lock().by_number);
         for receiver in receivers.values() {
-            if let Receiver::Receiving(_, canceled) = receiver {
+            if let Receiver::Receiving { canceled, .. } = receiver {
                 canceled.notify_one();
             }
         }
@@ -128,7 +128,8 @@ impl SnapshotTransfer {
             let mut receivers = self.pins.receivers.lock();
             receivers.last_number += 1;
             let number = receivers.last_number;
-            let receiver = Receiver::Receiving(self.end, Arc::clone(&self.canceled));
+            let receiver =
+                Receiver::Receiving { end: self.end, canceled: Arc::clone(&self.canceled) };
             receivers.by_number.insert(number, receiver);
             number
         });
@@ -155,7 +156,7 @@ impl Drop for SnapshotTransfer {
     fn drop(&mut self) {
         let Some(number) = *self.number.get_mut() else { return };
         let receivers = &mut self.pins.receivers.lock().by_number;
-        if let Some(Receiver::Receiving(..)) = receivers.get(&number) {
+        if let Some(Receiver::Receiving { .. }) = receivers.get(&number) {
             receivers.remove(&number);
         }
     }

@@ -197,11 +197,10 @@ impl<'a> Survey<'a> {
     }
 
     fn is_log_due(&mut self, now: Instant, first: Duration) -> bool {
-        let (last, pause) = match self.logged_at {
-            Some(logged_at) => (logged_at, limits::JOIN_LOG_INTERVAL),
-            None => (self.since, first),
+        let is_due = match self.logged_at {
+            Some(at) => now.saturating_duration_since(at) >= limits::JOIN_LOG_INTERVAL,
+            None => now.saturating_duration_since(self.since) >= first,
         };
-        let is_due = now.saturating_duration_since(last) >= pause;
         if is_due {
             self.logged_at = Some(now);
         }

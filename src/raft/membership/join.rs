@@ -96,7 +96,8 @@ pub async fn find_members(
     name: &str,
     listed: &BTreeMap<String, Vec<String>>,
 ) -> BTreeMap<u64, MemberNode> {
-    newest_members(connector, name, listed).await.1.nodes()
+    let (_, members) = newest_members(connector, name, listed).await;
+    members.nodes()
 }
 
 /// Returns the newest membership known to the `listed` members other than `name`. Retries until one of them responds.
@@ -276,22 +277,34 @@ async fn addresses(connector: &dyn Connector, urls: &[String]) -> Vec<Vec<String
 /// The refusal of a request for the members by a member that is starting, and has nothing in its log.
 pub(crate) const STARTING_BLANK: &str = "the member is starting with an empty log";
 
-/// Whether the member at one of `urls` is starting with an empty log; `None` if it does not respond.
-pub(super) async fn starts_blank(connector: &dyn Connector, urls: &[String]) -> Option<bool> {
+/// Whether another member is starting with an empty log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum LogProbe {
+    Blank,
+    /// It has a log, or is running already.
+    NotBlank,
+    /// It does not respond.
+    Silent,
+}
+
+/// Asks the member at one of `urls` whether it is starting with an empty log.
+pub(super) async fn probe_log(connector: &dyn Connector, urls: &[String]) -> LogProbe {
     for url in urls {
         let Ok(connection) = connector.connect(0, url) else { continue };
         let mut client = PeerClient::new(connection);
         match tokio::time::timeout(limits::JOIN_REQUEST_TIMEOUT, client.members(MembersRequest {}))
             .await
         {
-            Ok(Ok(_)) => return Some(false),
+            Ok(Ok(_)) => return LogProbe::NotBlank,
             Ok(Err(status)) if status.code() == Code::Unavailable && status.source().is_none() => {
-                return Some(status.message() == STARTING_BLANK);
+                let is_blank = status.message() == STARTING_BLANK;
+                return if is_blank { LogProbe::Blank } else { LogProbe::NotBlank };
             }
+            // Try the next URL.
             _ => {}
         }
     }
-    None
+    LogProbe::Silent
 }
 
 #[cfg(test)]

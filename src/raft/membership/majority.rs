@@ -10,6 +10,12 @@ use super::Membership;
 /// something is wrong.
 const ELECTION_TIMEOUTS: u32 = 2;
 
+struct VoterCount {
+    /// The voters that this member can reach, including itself.
+    reachable: usize,
+    total: usize,
+}
+
 impl Membership {
     /// Logs whenever the majority is lost or recovered. Runs until the node stops.
     pub(in crate::raft) async fn report_majority(self: Arc<Self>) {
@@ -24,8 +30,8 @@ impl Membership {
             if tokio::time::timeout(election_time_max, elected).await.is_ok() {
                 continue;
             }
-            let (reachable, voters) = self.reachable_voters();
-            tracing::warn!("{}", describe(reachable, voters));
+            let VoterCount { reachable, total } = self.count_voters();
+            tracing::warn!("{}", describe(reachable, total));
             if has_leader.wait_for(|has_leader| *has_leader).await.is_err() {
                 return;
             }
@@ -33,13 +39,12 @@ impl Membership {
         }
     }
 
-    /// Returns the number of voters that this member can reach (including itself), and the total number of voters.
-    fn reachable_voters(&self) -> (usize, usize) {
+    fn count_voters(&self) -> VoterCount {
         let metrics = self.engine.raft.server_metrics();
         let voters: Vec<u64> = metrics.borrow_watched().membership_config.voter_ids().collect();
         let is_reachable =
             |id: &&u64| **id == self.engine.member_id || !self.engine.peers.is_unreachable(**id);
-        (voters.iter().filter(is_reachable).count(), voters.len())
+        VoterCount { reachable: voters.iter().filter(is_reachable).count(), total: voters.len() }
     }
 }
 

@@ -15,7 +15,9 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 
-use super::join::{FoundCluster, NoMembership, has_leader, others, request_newest, starts_blank};
+use super::join::{
+    FoundCluster, LogProbe, NoMembership, has_leader, others, probe_log, request_newest,
+};
 use crate::identity::{Identity, MemberId};
 use crate::level::Level;
 use crate::pb::quorate::peer::change_request::Change;
@@ -112,14 +114,18 @@ impl SelfRepair {
                 initial.members.iter().filter(|(id, _)| **id != initial.identity.member_id.0),
             );
             let probes = Vec::from_iter(
-                listed.iter().map(|(_, node)| starts_blank(&*self.connector, &node.peer_urls)),
+                listed.iter().map(|(_, node)| probe_log(&*self.connector, &node.peer_urls)),
             );
-            let are_blank = join_all(probes).await;
-            if are_blank.contains(&Some(false)) {
+            let logs = join_all(probes).await;
+            if logs.contains(&LogProbe::NotBlank) {
                 continue;
             }
-            let blank: Vec<u64> =
-                listed.iter().zip(are_blank).filter_map(|(it, is)| is.map(|_| *it.0)).collect();
+            let blank: Vec<u64> = listed
+                .iter()
+                .zip(logs)
+                .filter(|(_, log)| *log == LogProbe::Blank)
+                .map(|((id, _), _)| **id)
+                .collect();
             let peers = self.peers_in(initial);
             let ask = |other| peers.standing(other, None, limits::JOIN_REQUEST_TIMEOUT);
             let answers: Vec<_> =

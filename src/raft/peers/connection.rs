@@ -125,10 +125,8 @@ impl Connector for TcpConnector {
     fn connect(&self, member: u64, url: &str) -> Result<PeerConnection, PeerError> {
         let bad = |source| PeerError::BadUrl { member, url: url.to_owned(), source };
         // Give tonic an `http` URL: for `https`, it would perform the TLS handshake itself, or refuse the URL.
-        let (http_url, is_secure) = match url.strip_prefix("https://") {
-            Some(rest) => (format!("http://{rest}"), true),
-            None => (url.to_owned(), false),
-        };
+        let is_secure = url.starts_with("https://");
+        let http_url = if is_secure { url.replacen("https", "http", 1) } else { url.to_owned() };
         let endpoint = Endpoint::from_shared(http_url).map_err(bad)?;
         let channel = endpoint
             .connect_timeout(PEER_CONNECT_TIMEOUT)

@@ -43,12 +43,8 @@ where
         let from = request.headers().get(FROM).and_then(|id| id.to_str().ok());
         let from = from.and_then(|id| u64::from_str_radix(id, 16).ok());
         let metrics = from.and_then(|from| self.peers.known_metrics_of(from));
-        let (sent, received) = match metrics {
-            Some(metrics) => {
-                (Some(metrics.sent_bytes.clone()), Some(metrics.received_bytes.clone()))
-            }
-            None => (None, None),
-        };
+        let sent = metrics.as_ref().map(|metrics| metrics.sent_bytes.clone());
+        let received = metrics.as_ref().map(|metrics| metrics.received_bytes.clone());
         let request = request.map(|body| MeteredBody::new(body, received));
         self.service.call(request).map(meter_response(sent)).boxed()
     }

@@ -36,10 +36,16 @@ pub struct PeerVersion {
     cluster_version: RwLock<ClusterVersion>,
     /// The highest supported level that each other member last reported.
     others: Mutex<BTreeMap<u64, Level>>,
-    /// For each member, the text of the last logged refusal and the time when it was logged.
-    logged: Mutex<BTreeMap<u64, (String, Instant)>>,
+    /// For each member, the last refusal that was logged.
+    logged: Mutex<BTreeMap<u64, LoggedRefusal>>,
     /// The id of a member of another incarnation that has called this member; 0 if there was no such call.
     foreign_member: watch::Sender<u64>,
+}
+
+#[derive(Debug)]
+struct LoggedRefusal {
+    text: String,
+    at: Instant,
 }
 
 impl PeerVersion {
@@ -144,12 +150,12 @@ impl PeerVersion {
     pub(crate) fn log_refusal(&self, member: u64, text: &str) {
         let now = clock::now();
         let mut logged = self.logged.lock();
-        let is_due = logged.get(&member).is_none_or(|(last_text, logged_at)| {
-            last_text != text || now.saturating_duration_since(*logged_at) >= REFUSAL_LOG_INTERVAL
+        let is_due = logged.get(&member).is_none_or(|last| {
+            last.text != text || now.saturating_duration_since(last.at) >= REFUSAL_LOG_INTERVAL
         });
         if is_due {
             tracing::error!(member = format!("{member:x}"), "{text}");
-            logged.insert(member, (text.to_owned(), now));
+            logged.insert(member, LoggedRefusal { text: text.to_owned(), at: now });
         }
     }
 }

@@ -11,7 +11,7 @@ use prost::Message;
 
 use crate::pb::quorate::peer as pb;
 use crate::raft::codec::{self, CodecError};
-use crate::raft::types::{LogId, TypeConfig, Vote};
+use crate::raft::types::{LeaderTerm, LogId, TypeConfig, Vote};
 
 /// An upper bound for terms and indexes that no real cluster reaches. Without a bound, a member could accept the
 /// largest possible term. A saved term never decreases and every election needs a higher term, so no further election
@@ -54,17 +54,18 @@ fn check_entries(
     entries: &[pb::Entry],
 ) -> Result<(), CodecError> {
     let mut next = previous.map_or(Some(0), |previous| previous.index.checked_add(1));
-    let mut leader = previous.map(|previous| (previous.term, previous.leader));
-    let last = (vote.leader_id.term, vote.leader_id.node_id);
-    let may_follow = |one: (u64, u64), other: (u64, u64)| one == other || one.0 < other.0;
+    let mut leader =
+        previous.map(|previous| LeaderTerm { term: previous.term, member: previous.leader });
+    let sender = LeaderTerm { term: vote.leader_id.term, member: vote.leader_id.node_id };
+    let may_follow = |one: LeaderTerm, other: LeaderTerm| one == other || one.term < other.term;
     for entry in entries {
         let log_id = entry.log_id.as_ref().ok_or(CodecError::Missing("log_id"))?;
         if next != Some(number_from_pb(log_id.index)?) {
             return Err(CodecError::Invalid("entries are not consecutive"));
         }
-        let writer = (log_id.term, log_id.leader);
+        let writer = LeaderTerm { term: log_id.term, member: log_id.leader };
         let follows = leader.is_none_or(|leader| may_follow(leader, writer));
-        if !follows || !may_follow(writer, last) {
+        if !follows || !may_follow(writer, sender) {
             return Err(CodecError::Invalid("terms of entries are out of order"));
         }
         leader = Some(writer);
@@ -225,14 +226,11 @@ pub(crate) fn transfer_request_from_pb(
 pub(crate) fn transfer_reply_to_pb(
     response: &TransferLeaderResponse<TypeConfig>,
 ) -> pb::TransferLeaderReply {
-    let (vote, accepted) = match response {
-        Ok(()) => (None, true),
-        Err(TransferLeaderError::VoteChanged { actual, .. }) => {
-            (Some(codec::vote_to_pb(actual)), false)
-        }
-        Err(TransferLeaderError::LogNotFlushed { .. }) => (None, false),
+    let vote = match response {
+        Err(TransferLeaderError::VoteChanged { actual, .. }) => Some(codec::vote_to_pb(actual)),
+        Ok(()) | Err(TransferLeaderError::LogNotFlushed { .. }) => None,
     };
-    pb::TransferLeaderReply { vote, accepted }
+    pb::TransferLeaderReply { vote, accepted: response.is_ok() }
 }
 
 pub(crate) fn transfer_reply_from_pb(

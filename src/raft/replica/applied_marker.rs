@@ -50,14 +50,12 @@ impl AppliedMarker {
         let origin = origin(&file);
         let is_same =
             origin.as_ref().is_some_and(|origin| stored.trim_ascii_end() == origin.as_bytes());
-        let (applied, unknown) = if applied > last_index {
-            // The record belongs to another log.
-            (0, last_index)
-        } else if is_whole && is_same && is_maintained {
-            (applied, unknown)
-        } else {
-            (applied, last_index)
-        };
+        // A record beyond the end of the log belongs to another log.
+        let is_own_log = applied <= last_index;
+        let applied = if is_own_log { applied } else { 0 };
+        // If the record may be incomplete, any entry of the log may have been applied.
+        let is_complete = is_own_log && is_whole && is_same && is_maintained;
+        let unknown = if is_complete { unknown } else { last_index };
         let mut content = [applied.to_le_bytes(), unknown.to_le_bytes()].concat();
         content.extend(origin.unwrap_or_default().bytes());
         content.resize(FILE_BYTES, b' ');

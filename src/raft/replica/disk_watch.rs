@@ -15,8 +15,15 @@ pub(crate) struct DiskWatch(Mutex<Option<Watched>>);
 
 struct Watched {
     calls: DiskCalls,
-    /// The last call that was seen in progress, and when it was first seen.
-    seen: Option<(u64, Instant)>,
+    /// The last call that was seen in progress.
+    seen: Option<SeenCall>,
+}
+
+#[derive(Clone, Copy)]
+struct SeenCall {
+    number: u64,
+    /// When it was first seen.
+    since: Instant,
 }
 
 /// What the calls have shown so far.
@@ -39,9 +46,13 @@ impl DiskWatch {
     pub(crate) fn sample(&self, now: Instant) -> DiskProgress {
         let mut watched = self.0.lock();
         let Some(Watched { calls, seen }) = &mut *watched else { return DiskProgress::Unknown };
-        *seen =
-            calls.pending().map(|call| seen.filter(|seen| seen.0 == call).unwrap_or((call, now)));
-        if seen.is_some_and(|(_, since)| now >= since + CALL_TIME_MAX) {
+        *seen = match (calls.pending(), *seen) {
+            // The call of the last sample has still not returned.
+            (Some(number), Some(last)) if last.number == number => Some(last),
+            (Some(number), _) => Some(SeenCall { number, since: now }),
+            (None, _) => None,
+        };
+        if seen.is_some_and(|call| now >= call.since + CALL_TIME_MAX) {
             DiskProgress::Hung
         } else if calls.completed() > 0 {
             DiskProgress::Advancing

@@ -69,12 +69,16 @@ pub(crate) fn send_snapshot(
     let start = async move {
         started.begin();
         let kept_bytes: u64 = kept.iter().flat_map(KeptFiles::values).sum();
-        let files = match kept {
+        let exported = match kept {
             Some(kept) => export_files(&replica, &vote, kept).await,
             None => None,
         };
-        let (header, files) = files.unzip();
-        let header = header.unwrap_or_else(|| header_of(&vote, &meta, reader.revision()));
+        // Files have their own header, because they may contain more entries than `meta` says.
+        let header = match &exported {
+            Some(exported) => exported.header.clone(),
+            None => header_of(&vote, &meta, reader.revision()),
+        };
+        let files = exported.map(|exported| exported.files);
         let has_files = files.is_some();
         tracing::info!(revision = header.revision, files = has_files, "sending database snapshot");
         if has_files && kept_bytes > 0 {
@@ -98,19 +102,22 @@ fn header_of(vote: &Vote, meta: &SnapshotMeta, revision: i64) -> SnapshotHeader 
     }
 }
 
-/// The files of the current state, with their header. `None` if the state has to be sent as records.
-async fn export_files(
-    replica: &Replica,
-    vote: &Vote,
-    kept: KeptFiles,
-) -> Option<(SnapshotHeader, FileExport)> {
+/// The files of a state, and the header that describes that state.
+struct ExportedFiles {
+    header: SnapshotHeader,
+    files: FileExport,
+}
+
+/// The files of the current state. `None` if the state has to be sent as records.
+async fn export_files(replica: &Replica, vote: &Vote, kept: KeptFiles) -> Option<ExportedFiles> {
     // Hold the state's lock, so that no entry is committed to the storage meanwhile.
     let state = replica.state.read_async().await;
     if state.cluster_version().level < V0_3 {
         return None;
     }
     let header = header_of(vote, &meta_of(&state).ok()?, state.revision());
-    Some((header, state.backend().export_files(files_bytes_min())?.resuming(kept)))
+    let files = state.backend().export_files(files_bytes_min())?.resuming(kept);
+    Some(ExportedFiles { header, files })
 }
 
 fn files_bytes_min() -> u64 {

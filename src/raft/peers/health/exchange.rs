@@ -129,7 +129,13 @@ struct Inner {
     followers: Vec<u64>,
     followers_needed: usize,
     to_send: BTreeMap<u64, Briefing>,
-    received: Option<(Briefing, Instant)>,
+    received: Option<ReceivedBriefing>,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct ReceivedBriefing {
+    briefing: Briefing,
+    at: Instant,
 }
 
 impl HealthExchange {
@@ -161,14 +167,17 @@ impl HealthExchange {
 
     /// This member's briefing, unless it is older than `age_max`.
     pub(crate) fn briefing(&self, age_max: Duration) -> Option<Briefing> {
-        let (briefing, at) = self.0.lock().received?;
+        let ReceivedBriefing { briefing, at } = self.0.lock().received?;
         (clock::now() <= at + age_max).then_some(briefing)
     }
 
     /// Sets the briefings of all members, including this member, `me`. There are none unless it leads.
     pub(in crate::raft) fn set_briefings(&self, me: u64, briefings: BTreeMap<u64, Briefing>) {
         let mut inner = self.0.lock();
-        inner.received = briefings.get(&me).map(|own| (*own, clock::now())).or(inner.received);
+        // A leader briefs itself. A follower keeps the briefing that its leader has sent.
+        if let Some(&briefing) = briefings.get(&me) {
+            inner.received = Some(ReceivedBriefing { briefing, at: clock::now() });
+        }
         inner.to_send = briefings;
     }
 
@@ -211,8 +220,8 @@ impl HealthExchange {
         let distance = Duration::from_micros(numbers.next().unwrap_or(0));
         let capacity = Capacity::decode(&mut numbers);
         if let Some(best) = Report::decode(&mut numbers) {
-            self.0.lock().received =
-                Some((Briefing { best, is_spare, distance, capacity }, clock::now()));
+            let briefing = Briefing { best, is_spare, distance, capacity };
+            self.0.lock().received = Some(ReceivedBriefing { briefing, at: clock::now() });
         }
     }
 
