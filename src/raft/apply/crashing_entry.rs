@@ -29,6 +29,7 @@ use tonic::Status;
 
 use crate::config::SkipEntry;
 use crate::pb::quorate::peer::{EntryFate, EntryFateReply};
+use crate::raft::log::reaches;
 use crate::raft::options::StartError;
 use crate::raft::replica::Replica;
 use crate::raft::replica::applied_marker::Past;
@@ -67,7 +68,7 @@ impl EntryStatus {
         let own = self.0.lock().clone().filter(|own| own.skip == *asked).map(|own| own.reply);
         match own {
             Some(reply) if reply.fate() == EntryFate::Skipped => reply,
-            _ if applied >= Some(asked.index) => {
+            _ if applied.is_some_and(|applied| applied >= asked.index) => {
                 EntryFateReply { fate: EntryFate::Applied.into(), ..EntryFateReply::default() }
             }
             own => own.unwrap_or_default(),
@@ -252,7 +253,7 @@ async fn agree(
                         "trying this entry first; restart this member if it exits or hangs"
                     );
                 }
-                if log.committed() < in_log {
+                if in_log.is_some_and(|entry| !reaches(log.committed(), entry)) {
                     // Mark the entry as committed, so that Raft applies it when it starts.
                     log.save_committed(in_log).await.map_err(failed)?;
                 }
@@ -300,7 +301,7 @@ fn warn_if_unknown(replica: &Replica, index: u64, past: Past, replies: &[(u64, E
     let is_certain = replies.iter().all(|(_, reply)| reply.is_never_applied || has_agreed(reply));
     let reason = if past != Past::NeverApplied || !is_certain {
         "a member's record is incomplete, as after a reboot or a power loss, or with copied files or those of 0.4.0"
-    } else if changed_at > Some(index) {
+    } else if changed_at.is_some_and(|changed_at| changed_at > index) {
         "the members have changed since, and former members cannot be asked"
     } else {
         return;

@@ -84,7 +84,9 @@ impl StateMachine {
 
     /// Applies an entry with a proposal, without the commands that are skipped.
     async fn apply_normal(&self, at: Position, encoded: Bytes) -> io::Result<()> {
-        let replayed = self.markers.as_ref().filter(|_| Some(at.index) <= self.last_replayed);
+        // Only replays are marked: an entry that crashes this member now is replayed at the next start.
+        let was_in_log = self.last_replayed.is_some_and(|last| at.index <= last);
+        let replayed = self.markers.as_ref().filter(|_| was_in_log);
         let replayed = replayed.filter(|markers| !markers.precedes_crash(at.index));
         let skipped = self.skipped.as_ref().filter(|skipped| skipped.index == at.index);
         let is_replayed = replayed.is_some();

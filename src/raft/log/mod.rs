@@ -16,6 +16,13 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 pub(crate) use pins::{LogPins, SnapshotTransfer};
 pub use store::LogStore;
 
+use crate::raft::types::LogId;
+
+/// Whether a log that ends with `last` is at least as up to date as one that ends with `entry`. An empty log is not.
+pub(super) fn reaches(last: Option<LogId>, entry: LogId) -> bool {
+    last.is_some_and(|last| last >= entry)
+}
+
 /// Entries up to this point were purged or are about to be. A follower that needs them gets a snapshot.
 #[derive(Default)]
 pub(crate) struct PurgePoint {

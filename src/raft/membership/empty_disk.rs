@@ -172,7 +172,7 @@ impl<'a> Survey<'a> {
         let silent = silent.filter_map(|(other, answer)| Some((other, answer.as_ref().err()?)));
         let timeouts = silent.map(|(other, error)| {
             let base = self.bases.get(other).copied().flatten();
-            if self.own.is_some() && base > self.own {
+            if self.own.zip(base).is_some_and(|(own, base)| base > own) {
                 NEWER_DATA_ELECTION_TIMEOUTS
             } else if is_refused(error) {
                 DOWN_ELECTION_TIMEOUTS
@@ -290,7 +290,7 @@ impl Round<'_> {
                 error,
                 "other members of the new cluster cannot be reached; it will start without them soon"
             );
-        } else if self.bases().max() > self.own {
+        } else if self.bases().any(|base| self.own.is_none_or(|own| base > own)) {
             tracing::info!(
                 "another member has newer data, which becomes the state of the cluster; waiting"
             );

@@ -20,7 +20,7 @@ use openraft::vote::leader_id_adv::LeaderId;
 use crate::identity::MemberId;
 use crate::pb::quorate::peer::RejoinRequest;
 use crate::raft::codec::{self, MembershipConfig};
-use crate::raft::log::LogStore;
+use crate::raft::log::{LogStore, reaches};
 use crate::raft::membership::join::has_leader;
 use crate::raft::options::StartError;
 use crate::raft::peers::{Connector, Peers};
@@ -62,7 +62,7 @@ pub enum ForceNewClusterError {
     Start(#[from] StartError),
 }
 
-/// The status of another member.
+/// The status of another member, from the weakest to the strongest reason not to remove it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum PeerStatus {
     /// It does not respond.
@@ -151,8 +151,9 @@ async fn peer_status(
         return PeerStatus::HasLeader;
     }
     let request = RejoinRequest { last: last.as_ref().map(codec::log_id_to_pb) };
+    let is_missing = |entry| !reaches(last, codec::log_id_from_pb(entry));
     match peers.rejoin(member, request, limits::JOIN_REQUEST_TIMEOUT).await {
-        Ok(reply) if reply.committed.map(codec::log_id_from_pb) > last => PeerStatus::Ahead,
+        Ok(reply) if reply.committed.is_some_and(is_missing) => PeerStatus::Ahead,
         Ok(_) => PeerStatus::Leaderless,
         Err(_) => PeerStatus::Unreachable,
     }

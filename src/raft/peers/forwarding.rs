@@ -123,7 +123,8 @@ impl Forwarder {
         let now = clock::now();
         let is_within = |at: Option<Instant>, time| at.is_some_and(|at| now < at + time);
         let is_busy = is_within(state.called_at.replace(now), BUSY_INTERVAL);
-        let is_supported = self.peers.version().supported_by(leader.member) >= Some(V0_3);
+        let is_supported =
+            self.peers.version().supported_by(leader.member).is_some_and(|level| level >= V0_3);
         if is_busy && is_supported && !is_within(state.opened_at, IDLE_TIMEOUT) {
             state.opened_at = Some(now);
             state.stream = Some(ForwardStream::open(&self.peers, leader));

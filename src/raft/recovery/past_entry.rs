@@ -42,7 +42,7 @@ impl Recovery {
         if self.engine.replica.applied().wait_for(|applied| *applied >= index).await.is_err() {
             return;
         }
-        while self.engine.replica.log.purged_index() < Some(index) {
+        while self.engine.replica.log.purged_index().is_none_or(|purged| purged < index) {
             let trigger = self.engine.raft.trigger();
             let triggered = if self.engine.replica.checkpointed_index() >= index {
                 self.purge_point.raise(index);

@@ -28,7 +28,7 @@ use super::Recovery;
 use crate::clock;
 use crate::pb::quorate::peer::{RejoinReply, RejoinRequest};
 use crate::raft::codec;
-use crate::raft::log::LogStore;
+use crate::raft::log::{LogStore, reaches};
 use crate::raft::options::StartError;
 use crate::raft::peers::{Peers, remedy};
 use crate::raft::types::{LogId, StoredMembership, Vote};
@@ -146,7 +146,7 @@ async fn save_replies(log: &LogStore, replies: &[RejoinReply]) -> io::Result<()>
     let entry = |message: Option<_>| message.map(codec::log_id_from_pb);
     let acknowledged = replies.iter().filter_map(|reply| entry(reply.acknowledged)).max();
     let committed = replies.iter().filter_map(|reply| entry(reply.committed)).max();
-    if let Some(acknowledged) = acknowledged.filter(|acknowledged| Some(*acknowledged) > last) {
+    if let Some(acknowledged) = acknowledged.filter(|acknowledged| !reaches(last, *acknowledged)) {
         tracing::warn!(
             acknowledged = acknowledged.index,
             last = last.map(|last| last.index),
@@ -154,14 +154,17 @@ async fn save_replies(log: &LogStore, replies: &[RejoinReply]) -> io::Result<()>
              from an older copy? It does not vote until it has caught up"
         );
     }
-    let min_log_id = acknowledged.max(committed).filter(|min_log_id| Some(*min_log_id) > last);
-    if let Some(min_log_id) = min_log_id {
+    // The minimum is the highest reported entry. There is no need to save it if the log reaches it already.
+    let highest = acknowledged.into_iter().chain(committed).max();
+    if let Some(min_log_id) = highest
+        && !reaches(last, min_log_id)
+    {
         log.raise_min_log_id(min_log_id).await?;
     }
     let votes = replies.iter().filter_map(|reply| reply.vote.map(codec::vote_from_pb));
     let newest = votes.filter(|vote| vote.committed).max_by_key(|vote| vote.leader_id);
     let own = log.saved_vote().map(|vote| vote.leader_id);
-    if let Some(mut vote) = newest.filter(|vote| Some(vote.leader_id) > own) {
+    if let Some(mut vote) = newest.filter(|vote| own.is_none_or(|own| vote.leader_id > own)) {
         // Save the vote as uncommitted. The leader confirms its election with the next append.
         vote.committed = false;
         log.clone().save_vote(&vote).await?;
@@ -184,19 +187,23 @@ impl Recovery {
         let mut reply = rejoin_reply(log, self.engine.member_id);
         if reply != RejoinReply::default() {
             // The member may have committed an entry early, and lost it since. An entry that was truncated here was
-            // not.
+            // not. `None` means no entry, and sorts first.
             let announced = self.announcer.announced_to(from).min(log.last_log_id());
             let committed = log.committed().max(announced);
             reply.committed = committed.as_ref().map(codec::log_id_to_pb);
         }
-        let term = log.saved_vote().map(|vote| vote.leader_id);
-        if self.view.is_leader() && log.committed().map(|committed| committed.leader_id) < term {
+        // A leader knows which entries are committed only once one of its own is.
+        let lacks_own_commit = |vote: Vote| {
+            log.committed().is_none_or(|committed| committed.leader_id < vote.leader_id)
+        };
+        let vote = log.saved_vote();
+        if self.view.is_leader() && vote.is_some_and(lacks_own_commit) {
             let text = "this member has just become the leader";
             let known = reply.encode_to_vec();
             return Err(Status::with_details(Code::Unavailable, text, known.into()));
         }
         let acknowledged = self.engine.acknowledged_by(from);
-        if acknowledged > last {
+        if acknowledged.is_some_and(|acknowledged| !reaches(last, acknowledged)) {
             // `allow_shorter_log` applies only once: to the next conflict, that is, the next append that does not match
             // the follower's log. That is enough. The restarting member accepts no appends yet, so the first conflict
             // will be caused by its lost entries.

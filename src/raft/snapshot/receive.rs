@@ -15,6 +15,7 @@ use crate::pb::quorate::peer::snapshot_frame::Body;
 use crate::pb::quorate::peer::{
     SnapshotBlock, SnapshotFooter, SnapshotFrame, SnapshotHeader, SnapshotRecords,
 };
+use crate::raft::log::reaches;
 use crate::raft::peers::wire;
 use crate::raft::replica::Replica;
 use crate::raft::replica::backlog_limit::BacklogLimit;
@@ -117,7 +118,9 @@ pub(super) fn read_header(
     let last_log_id = last_log_id.map_err(|_| malformed())?;
     // Refuse a snapshot whose last entry is from a later leader than the sender: openraft would panic.
     let is_later = last_log_id.is_some_and(|last| last.leader_id > vote.leader_id);
-    if is_later || *last_membership.log_id() > last_log_id {
+    // The membership must come from an entry that the snapshot includes.
+    let lacks_membership = last_membership.log_id().is_some_and(|at| !reaches(last_log_id, at));
+    if is_later || lacks_membership {
         return Err(malformed());
     }
     Ok((vote, SnapshotMeta { last_log_id, last_membership }))
