@@ -79,6 +79,7 @@ async fn first_index(
     match tokio::time::timeout(hedge_delay, first.as_mut()).await {
         Ok(Some(index)) => return Some(index),
         Ok(None) => return second.await,
+        // `first` is slow but may still succeed, so run both.
         Err(_) => {}
     }
     tokio::select! {
@@ -154,6 +155,7 @@ impl ReadIndex {
         let needed = unconfirmed.confirmations_needed();
         let mut voters: Vec<u64> =
             unconfirmed.voters.iter().copied().filter(|id| *id != me).collect();
+        // Put the preferred voters first: `false` sorts before `true`.
         voters.sort_by_key(|id| !preferred.contains(id));
         let vote = &unconfirmed.vote;
         let request_confirmation = |member: u64| async move {
@@ -180,6 +182,7 @@ impl ReadIndex {
                 },
                 () = &mut is_late, if !others.is_empty() => true,
             };
+            // A voter has refused, failed or is late, so ask all remaining ones.
             if is_failed {
                 replies.extend(others.drain(..).map(request_confirmation));
             }
@@ -212,6 +215,7 @@ impl ReadIndex {
     /// request fails, or if this member and the leader do not form a majority.
     async fn read_index_from(&self, leader: u64) -> Option<u64> {
         let vote = self.engine.replica.log.saved_vote()?;
+        // This member can confirm only the leader that its saved vote names.
         if vote.leader_id.node_id != leader {
             return None;
         }
@@ -241,6 +245,7 @@ impl ReadIndex {
         let vote = vote.map_err(|error| Status::invalid_argument(error.to_string()))?;
         let holds = move |own: &Vote| own.leader_id == vote.leader_id;
         let me = self.engine.member_id;
+        // The request is from a leader, which asks whether this member still follows it.
         if vote.leader_id.node_id != me {
             let holds = self.engine.replica.log.saved_vote().is_some_and(|own| holds(&own));
             return Ok(ConfirmReply { sequence: request.sequence, holds, read_index: None });

@@ -34,6 +34,7 @@ impl HistorySource for StateHistory {
         interest: &dyn Fn(&Event) -> Interest,
     ) -> Result<HistoryRead, StorageError> {
         let mut read = self.read_pinned(from, known, interest, READ_BYTES);
+        // A single revision exceeds the usual allowance. Try again with a share of the free memory.
         if let Ok(HistoryRead::TooLarge) = read {
             let _alone = self.large_read.lock();
             self.memory.measure();
@@ -82,6 +83,7 @@ impl StateHistory {
         };
         walk.find_prev(&self.state.read(), events.iter_mut().filter(is_wanted));
         walk.read_prev(&*backend, &mut events, step.bytes_max)?;
+        // Not even the first revision fits.
         if walk.next() == from {
             return Ok(HistoryRead::TooLarge);
         }

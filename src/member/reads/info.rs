@@ -104,6 +104,7 @@ impl Reads {
                 let backend = Arc::clone(reads.blocking_state().backend());
                 job.read_ahead(&*backend)?;
                 let state = reads.blocking_state();
+                // A snapshot has replaced the state, so start again.
                 if !job.belongs_to(&state) {
                     job = HashJob::new(&state, revision)?;
                 }

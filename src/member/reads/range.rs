@@ -179,10 +179,12 @@ impl Reads {
             };
             let plan = match planned {
                 Some(plan) => Ok(plan),
+                // Free the partial plan before waiting for memory.
                 None if reserve(memory, read.memory_bytes()).is_err() => {
                     drop(read);
                     Err(Retry::NoMemory)
                 }
+                // Planning needs more steps or the disk, so continue on a blocking thread.
                 None => {
                     let reads = Arc::clone(self);
                     let request = request.clone();
@@ -246,6 +248,7 @@ impl Reads {
                 Err(retry) => return Ok(Err(retry)),
             };
             other_bytes += read.kvs.len();
+            // Once a range has exceeded the limit, nothing is left for the later ones.
             limit = if read.omitted_bytes > 0 { 0 } else { limit - read.kvs.len() };
             let answer = OpResult::Range(read);
             operations.push(TxnOpResult { revision: plan.revision, result: answer });

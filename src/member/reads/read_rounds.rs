@@ -150,6 +150,7 @@ impl ReadRounds {
         // As in etcd, reads also time out if there is no leader. Clients can fail faster by setting the `hasleader`
         // metadata key.
         let mut index = self.request_index(node, deadline).await.ok_or(ReadIndexError::Timeout)?;
+        // The next round may begin while this one waits for entries to be applied.
         drop(slot);
         for peer in peers {
             // The receiver is gone if the other member gave up.

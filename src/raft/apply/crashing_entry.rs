@@ -67,6 +67,7 @@ impl EntryStatus {
     pub(crate) fn reply(&self, asked: &SkipEntry, applied: Option<u64>) -> EntryFateReply {
         let own = self.0.lock().clone().filter(|own| own.skip == *asked).map(|own| own.reply);
         match own {
+            // The applied index passes a skipped entry, too, so this case comes first.
             Some(reply) if reply.fate() == EntryFate::Skipped => reply,
             _ if applied.is_some_and(|applied| applied >= asked.index) => {
                 EntryFateReply { fate: EntryFate::Applied.into(), ..EntryFateReply::default() }
@@ -125,6 +126,7 @@ fn report_crash(crash: Crash, past: Past, skip: Option<&SkipEntry>) {
     let mut commands = [known.unwrap_or_default(), &[command]].concat();
     commands.sort_unstable();
     commands.dedup();
+    // After a crash outside of all commands, the whole entry has to be skipped.
     let commands = if command == 0 { Vec::new() } else { commands };
     let value = SkipEntry { index: entry.index, commands };
     if skip != Some(&value) {
@@ -165,6 +167,7 @@ fn own_fate(
 ) -> EntryFate {
     match (in_log, committed_entry(replies)) {
         _ if past == Past::Applied => EntryFate::AppliedEarlier,
+        // The entry may have worked before, so one crash is not enough. Try it once more with the flag.
         _ if past == Past::Unknown && crash.is_some_and(|crash| !crash.is_flagged) => {
             EntryFate::Retrying
         }
@@ -186,13 +189,16 @@ fn committed_entry(replies: &[(u64, EntryFateReply)]) -> Option<LogId> {
 fn decide(own: EntryFate, replies: &[(u64, EntryFateReply)]) -> Decision {
     let with =
         |fate| replies.iter().filter(move |(_, reply)| reply.fate() == fate).map(|(id, _)| *id);
+    // The members have agreed already, and one has acted on it.
     if with(EntryFate::Skipped).next().is_some() {
         return Decision::Skip;
     }
+    // Clients may have seen the entry's effects, so it must not be skipped.
     if let Some(from) = with(EntryFate::Applied).next() {
         return Decision::TakeSnapshot { from };
     }
     let is_begun = committed_entry(replies).is_some();
+    // The entry has worked here before, or it is committed and may work here.
     if own == EntryFate::AppliedEarlier || own == EntryFate::Untried && is_begun {
         return Decision::Apply;
     }
@@ -203,6 +209,7 @@ fn decide(own: EntryFate, replies: &[(u64, EntryFateReply)]) -> Decision {
     if own == EntryFate::Retrying && with(EntryFate::Unknown).next().is_none() {
         return Decision::Apply;
     }
+    // Skip only after a crash, and only once every member that has the entry has tried it.
     let has_crash = own == EntryFate::Crashed || is_begun;
     let untried = with(EntryFate::Untried).filter(|_| has_crash).chain(with(EntryFate::Retrying));
     let awaited: Vec<u64> = with(EntryFate::Unknown).chain(untried).collect();

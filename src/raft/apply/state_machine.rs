@@ -116,6 +116,7 @@ impl StateMachine {
             markers.replay.clear();
         }
         applied?;
+        // Make the state durable, so that a restart without the flag does not replay the entry.
         if is_skipped {
             snapshot::checkpoint(&self.replica).await?;
         }
@@ -150,12 +151,14 @@ impl StateMachine {
                 let records: Preloaded = preloaded.take().unwrap_or_default();
                 let plan = state.plan(commands_of(&self.replica, &entry.proposal), &records);
                 match limits::estimated(plan, ApplyPlan::Inline) {
+                    // The entry is cheap and needs no disk, so apply it on the raft thread.
                     ApplyPlan::Inline if !has_slow_markers => {
                         let reads = EntryReads::Preloaded(records);
                         return apply_commands(&self.replica, state, &entry, reads, &report);
                     }
                     // Preload only once: a read may have failed, or clients may keep evicting values.
                     ApplyPlan::Preload(revisions) if is_first_plan => revisions,
+                    // Anything else may block, and is applied on another thread.
                     _ => break self.replica.state.begin_long_apply(&state),
                 }
             };

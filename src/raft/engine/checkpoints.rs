@@ -137,6 +137,7 @@ impl Checkpointer {
         let upto = upto.min(self.unlacked_index());
         if upto > 0 {
             self.purge(upto).await?;
+            // A slow follower's stream may be postponing the purge. End it; the follower gets a snapshot.
             if bytes > 2 * retained_max {
                 self.purge_point.raise(upto);
             }
@@ -148,6 +149,7 @@ impl Checkpointer {
     fn unlacked_index(&self) -> u64 {
         let bytes_max =
             self.affordable_bytes(self.engine.replica.state.size_bytes() / LACKED_LOG_PART);
+        // Retain nothing extra if the usual retention is as large, or if the disk is nearly full.
         if bytes_max <= limits::LOG_RETAINED_BYTES_MAX || self.engine.replica.disk.is_low() {
             return u64::MAX;
         }

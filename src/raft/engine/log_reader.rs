@@ -73,6 +73,7 @@ impl LogReader {
             next = entries.last()?.log_id.index + 1;
             for entry in entries {
                 let EntryPayload::Normal(payload) = entry.payload else { continue };
+                // Decoding a large entry here would hold up the other tasks of this thread.
                 let is_large = payload.0.len() > offload::INLINE_BYTES_MAX;
                 let search = move || {
                     let index = entry.log_id.index;

@@ -86,6 +86,7 @@ impl LogCache {
     /// Appends an entry and returns its membership, if it contains one. `Err` contains the index that was expected.
     pub(super) fn push(&mut self, entry: Entry) -> Result<Option<StoredMembership>, u64> {
         let log_id = entry.log_id;
+        // An empty log may begin at any later index, as after a snapshot. Otherwise there must be no gap.
         if self.is_empty() && log_id.index >= self.next_index() {
             self.first_index = log_id.index;
         } else if log_id.index != self.next_index() {
@@ -136,6 +137,7 @@ impl LogCache {
             self.bytes -= entry_bytes(&entry);
         }
         if index <= self.first_index {
+            // No entry is left.
             self.last = self.purged;
             self.leaders.clear();
             self.first_index = self.next_index();
@@ -208,6 +210,7 @@ impl LogCache {
         }
         let next = purged.index + 1;
         self.purged = Some(purged);
+        // A snapshot may reach beyond the end of the log. The log then continues after the snapshot.
         if self.next_index() <= next {
             self.last = Some(purged);
         }
@@ -218,6 +221,7 @@ impl LogCache {
         while self.leaders.front().is_some_and(|leader| leader.index < next) {
             self.leaders.pop_front();
         }
+        // Keep the last purged membership, which is in effect at the start of the retained log.
         let purged_count = self.memberships.partition_point(|stored| index_of(stored) < next);
         self.memberships.drain(..purged_count.saturating_sub(1));
     }
@@ -256,7 +260,9 @@ impl LogCache {
     pub(super) fn is_committed_in(&self, prev: Option<LogId>, last: Option<LogId>) -> bool {
         let Some(committed) = self.committed else { return true };
         match prev.filter(|prev| prev.index >= committed.index) {
+            // If both logs have `prev`, they also share all earlier entries.
             Some(prev) => prev.index < self.next_index() && self.may_contain(prev),
+            // Otherwise the committed entry must be among those that are sent.
             None => last.is_some_and(|last| last.index >= committed.index),
         }
     }
@@ -275,6 +281,7 @@ impl LogCache {
 
     /// Whether `id` is in the log, or may have been before it was purged.
     fn may_contain(&self, id: LogId) -> bool {
+        // Only the last purged id is known. An earlier entry cannot be from a later leader.
         if let Some(purged) = self.purged.filter(|purged| id.index <= purged.index) {
             return if id.index == purged.index {
                 id == purged

@@ -48,12 +48,14 @@ impl FlushTimes {
         let Some(since) = inner.since.filter(|_| number > inner.completed) else { return };
         let now = clock::now();
         let took = now.saturating_duration_since(since);
+        // openraft has waited for this flush. Allow another member as much time for its own.
         if (inner.completed + 1..=number).contains(&inner.awaited) {
             inner.aftermath_until = Some(now + took.min(AFTERMATH_MAX));
         }
         inner.samples.truncate(SAMPLES - 1);
         inner.samples.push_front(took.max(Duration::from_micros(1)));
         inner.completed = number;
+        // If more writes are queued, their flush begins now.
         inner.since = (number < inner.submitted).then_some(now);
     }
 

@@ -78,6 +78,7 @@ impl LogPins {
                 Receiver::Receiving { end, .. } => *end,
                 Receiver::CatchingUp(catch_up) => {
                     let matched = matched(catch_up.member).unwrap_or(0).max(catch_up.begin);
+                    // Drop the pin once the member is past the entries to purge, or has stopped gaining.
                     if matched >= upto || !catch_up.is_gaining(last.saturating_sub(matched), now) {
                         return false;
                     }
@@ -156,6 +157,7 @@ impl Drop for SnapshotTransfer {
     fn drop(&mut self) {
         let Some(number) = *self.number.get_mut() else { return };
         let receivers = &mut self.pins.receivers.lock().by_number;
+        // A failed transfer loses its pin. After an installation, the pin stays while the member catches up.
         if let Some(Receiver::Receiving { .. }) = receivers.get(&number) {
             receivers.remove(&number);
         }

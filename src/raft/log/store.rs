@@ -200,6 +200,7 @@ impl LogStore {
     pub(crate) async fn raise_min_log_id(&self, min_log_id: LogId) -> io::Result<()> {
         let vote = {
             let mut cache = self.inner.cache.lock();
+            // `None` sorts first, so the first minimum is always taken.
             cache.min_log_id = cache.min_log_id.max(Some(min_log_id));
             cache.vote.unwrap_or_else(|| codec::vote_from_pb(pb::Vote::default()))
         };
@@ -466,6 +467,7 @@ fn replay(cache: &mut LogCache, record: Record<'_>) -> Result<(), WalError> {
             let entry = decode(record.index, Bytes::copy_from_slice(record.payload))?;
             let out_of_order = |expected| WalError::OutOfOrder { index: record.index, expected };
             cache.push(entry).map_err(out_of_order)?;
+            // Any entry may be evicted, because all of them were read from disk.
             cache.evict(u64::MAX);
         }
         Kind::Vote => {

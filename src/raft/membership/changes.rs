@@ -77,6 +77,8 @@ impl Membership {
         let is_unchanged = || self.engine.membership().log_id() == seen.log_id();
         match written {
             Ok(Ok(_)) => Ok(()),
+            // A refusal is certain only if the membership is unchanged, because it may concern the second of two
+            // entries.
             Ok(Err(RaftError::APIError(
                 ClientWriteError::PreconditionFailed(_)
                 | ClientWriteError::ChangeMembershipError(_),
@@ -127,12 +129,14 @@ impl Membership {
             return if is_early { Ok(None) } else { Err(ChangeRefusal::NotCapable) };
         }
         let seen = self.engine.membership();
+        // Complete an unfinished change before planning the next.
         if seen.get_joint_config().len() > 1 {
             self.leave_joint_config(&seen).await;
             return Ok(None);
         }
         let view = self.membership_view(&seen, append_rate).await;
         match view.check(change, self.engine.member_id, self.engine.options.strict_reconfig_check) {
+            // A new leader may not have heard from the other members yet.
             Err(ChangeRefusal::Unhealthy | ChangeRefusal::LearnerNotReady) if is_early => {
                 return Ok(None);
             }
@@ -222,6 +226,7 @@ impl Membership {
             let leads = leadership.borrow_and_update().is_leader;
             let has_more = leads && (!self.view.has_leader() || self.maintain_once().await);
             let changed = leadership.changed();
+            // Poll while there is work. Otherwise sleep until the leadership's watch is notified.
             let pause = if has_more { limits::MEMBERS_POLL } else { Duration::MAX };
             if let Ok(Err(_)) = tokio::time::timeout(pause, changed).await {
                 return;
@@ -239,6 +244,7 @@ impl Membership {
         }
         let view = self.membership_view(&seen, &mut append_rate).await;
         if let Some(next) = view.next_voter().or_else(|| view.next_removal()) {
+            // A leader does not remove itself. Its successor makes this step.
             if next.removes == Some(self.engine.member_id) {
                 self.elections.transfer_leadership(self.engine.election_timeout()).await;
             } else {

@@ -111,6 +111,7 @@ pub async fn bootstrap_plan(
                 let is_own = own.map(|own| own.id) == base.map(|base| base.id);
                 let published =
                     base.map(|base| if is_own { BaseSnapshot::selected(base.id) } else { base });
+                // If another member has called meanwhile, the next round takes its request into account.
                 if bootstrap_status.decide(published, &callers) {
                     let level = answers.iter().flatten().map(|(_, plan)| plan.level);
                     let level = level.fold(peers.version().supported(), Level::min);
@@ -160,6 +161,7 @@ impl<'a> Survey<'a> {
         for (other, answer) in self.others.iter().zip(answers) {
             let reported = answer.as_ref().map(|(_, plan)| plan.base).ok();
             let Some(base) = reported.or_else(|| callers.get(other).copied()) else { continue };
+            // Each member that appears restarts the wait for the others.
             if self.bases.insert(*other, base).is_none() {
                 self.since = now;
             }
@@ -237,15 +239,19 @@ impl Round<'_> {
         if self.count(Standing::Known) > 0 {
             return Finding::Known;
         }
+        // The cluster is running, and has confirmed that this member is new.
         if self.count(Standing::New) > 0 {
             return match (self.own, self.bases().max()) {
+                // The cluster has started empty, so joining it would discard this member's data.
                 (Some(_), None) => Finding::Known,
                 (_, base) => Finding::New(base),
             };
         }
+        // A member has a log, but cannot confirm that it is current. This member may have run before.
         if self.count(Standing::Unsure) > 0 {
             return Finding::Undecided;
         }
+        // From here on, all members that have responded are blank.
         let new_if =
             |is_enough, base| if is_enough { Finding::New(base) } else { Finding::Undecided };
         let blank = self.count(Standing::Blank);
@@ -253,12 +259,15 @@ impl Round<'_> {
         let majority = if self.needs_majority { self.answers.len().div_ceil(2) + 1 } else { 1 };
         let suffices = |count| is_complete || (!self.waits_for_silent && count >= majority);
         let newest = self.bases().chain(self.own).max();
+        // The owner has made its base snapshot the state of the cluster.
         if newest.is_some_and(|newest| newest.is_adopted()) {
             return new_if(suffices(blank + 1), newest);
         }
+        // This member may only follow such an owner.
         if self.needs_base {
             return Finding::Undecided;
         }
+        // Another member has already decided to start without data.
         if self.answers.iter().flatten().any(|(_, plan)| plan.begins_empty) {
             return match self.own {
                 Some(_) => Finding::Known,
@@ -266,7 +275,9 @@ impl Round<'_> {
             };
         }
         match newest {
+            // No responding member has data. Start empty, unless a silent member has reported some.
             None => new_if(is_complete || (!self.has_base && suffices(blank + 1)), None),
+            // This member owns the newest base snapshot.
             Some(newest) if self.own.is_some_and(|own| own.id == newest.id) => {
                 let others = if self.is_chosen { blank } else { self.bases().count() };
                 new_if(suffices(others + 1), Some(newest))
@@ -356,6 +367,7 @@ impl Membership {
         if self.has_run(asker).await {
             return Standing::Known;
         }
+        // Even a stale state proves that a member has run, but only a current one proves that it has not.
         if !self.read_index.is_up_to_date(limits::JOIN_REQUEST_TIMEOUT / 4 * 3).await {
             return Standing::Unsure;
         }

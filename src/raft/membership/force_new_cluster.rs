@@ -120,6 +120,7 @@ pub async fn check_others_stopped(
         let what = match status {
             PeerStatus::HasLeader => "has a leader",
             PeerStatus::Ahead => "has committed entries that this one lacks",
+            // The others may be about to elect a leader.
             PeerStatus::Leaderless if clock::now() < deadline => {
                 tokio::time::sleep(limits::JOIN_RETRY).await;
                 continue;
@@ -177,6 +178,7 @@ pub async fn force_new_cluster(
     let Some(mut node) = membership.get_node(&member).cloned() else {
         return Err(StartError("this member has not joined a cluster yet".to_owned()));
     };
+    // The only member has to vote, even if it was a read replica.
     node.is_replica = false;
     let others = membership.nodes().count() - 1;
     let last = log.last_log_id();

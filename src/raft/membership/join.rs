@@ -59,7 +59,9 @@ pub async fn find_cluster(
                 let identity = Identity { cluster_id, member_id };
                 return Ok(FoundCluster { identity, members: members.nodes() });
             }
+            // The change that adds this member may still be in progress.
             SearchResult::NotFound => 2 * election_timeout,
+            // A new host's name may take a while to appear in DNS.
             SearchResult::Unresolved => limits::PEER_NAMES_TIMEOUT,
         };
         if now.saturating_duration_since(since) >= timeout {
@@ -152,6 +154,7 @@ pub(super) async fn request_newest(
     let (known, problems): (Vec<_>, Vec<_>) = answers.into_iter().partition(Result::is_ok);
     let known = known.into_iter().flatten();
     let newest = known.max_by_key(|(_, members)| *members.membership.log_id());
+    // `NoLeader` sorts last, and says more than `Unreachable`.
     let problem = problems.into_iter().filter_map(Result::err).max();
     newest.ok_or(problem.unwrap_or(NoMembership::Unreachable))
 }
@@ -246,6 +249,7 @@ impl Members {
         let is_candidate = |id: &u64| !ignored.contains(id) && !replaced.contains(id);
         let nodes = self.membership.nodes().filter(|(id, _)| is_candidate(id));
         let candidates: Vec<_> = nodes.map(|(id, node)| (MemberId(*id), &node.peer_urls)).collect();
+        // Compare the text first, which needs no DNS.
         if let Some((id, _)) = candidates.iter().find(|(_, urls)| sorted(urls) == sorted(own)) {
             return SearchResult::Found(*id);
         }

@@ -94,6 +94,7 @@ impl MembershipView {
         }
         let voters = self.voters_and_pending();
         match change {
+            // Neither a learner nor a replacement raises the size of the majority for good.
             Change::Add(AddMember { replaces: 1.., .. } | AddMember { is_learner: true, .. }) => {}
             Change::Add(_) => {
                 let started = voters.intersection(&self.started).count();
@@ -110,6 +111,7 @@ impl MembershipView {
             // Always allow removing a pending voter. It does not vote yet, and other changes may be refused until all
             // pending voters are running.
             Change::Remove(id) if self.nodes.contains_key(id) && !self.voters.contains(id) => {}
+            // The remaining voters must keep a majority.
             Change::Remove(id) => {
                 let left: BTreeSet<u64> =
                     voters.iter().copied().filter(|voter| voter != id).collect();

@@ -167,6 +167,7 @@ impl SelfRepair {
             return false;
         };
         let Identity { cluster_id, member_id } = cluster.identity;
+        // The place is taken if another process serves at one of the URLs.
         for url in &replacement.peer_urls {
             if has_leader(&*self.connector, url, cluster_id.0).await {
                 return false;
@@ -247,6 +248,7 @@ impl SelfRepair {
         let answers = join_all(peers.others().into_iter().map(ask)).await;
         let is_reported = |standing| answers.iter().flatten().any(|(it, _)| *it == standing);
         if !is_reported(Standing::Known) {
+            // Take the id only if an up-to-date member confirms that it has never run.
             return if is_reported(Standing::New) {
                 Ok(Some(cluster))
             } else {

@@ -258,6 +258,7 @@ impl AppendResponses<'_> {
                     {
                         return Some(Err(NetworkError::new(&too_slow()).into()));
                     }
+                    // The follower may have lost acknowledged entries; see `recovery/regression.rs`.
                     if let Ok(Err(AppendError::Conflict { log_id: missing, .. })) = &result {
                         self.client.conflicts.report(self.client.target, *missing).await;
                     }
@@ -274,6 +275,7 @@ impl AppendResponses<'_> {
                     return Some(Err(Unreachable::new(&status).into()));
                 }
                 Ok(Err(status)) => return Some(Err(self.client.failed(&status))),
+                // Silence is a failure only if an append is overdue. The stream may just be idle.
                 Err(_) => {
                     let is_overdue = self.in_flight.lock().is_overdue(clock::now());
                     if is_overdue {

@@ -30,7 +30,9 @@ impl FailedTransfers {
     /// The next transfer to `member`, which has kept `kept_bytes` of value files.
     pub(super) fn next(&self, member: u64, kept_bytes: u64) -> Attempt {
         let failures = match self.0.lock().get(&member) {
+            // The last transfer of files has failed without progress.
             Some(last) if last.has_files && kept_bytes <= last.kept_bytes => last.failures + 1,
+            // After progress, or after a failed transfer of records, files get a new chance.
             _ => 0,
         };
         let failures_max = if kept_bytes > 0 { RESUMPTIONS_MAX } else { 1 };

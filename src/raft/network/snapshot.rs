@@ -87,6 +87,7 @@ impl NetSnapshot<TypeConfig> for NetworkClient {
                 }
                 Err(error) => Err(NetworkError::new(&error).into()),
             },
+            // The receiver's disk is full. Unpin the log and pause, because an immediate retry would fail, too.
             TransferEnd::Failed(status) if status.code() == tonic::Code::ResourceExhausted => {
                 self.peers.log_problem(self.target, "a member has no disk space", status.message());
                 drop(transfer);
@@ -105,6 +106,7 @@ impl NetSnapshot<TypeConfig> for NetworkClient {
                 let pause = tokio::time::timeout(SNAPSHOT_RETRY, cancel);
                 match pause.await {
                     Ok(closed) => Err(StreamingError::Closed(closed)),
+                    // The log was purged here, which says nothing about the receiver or the connection.
                     Err(_) if status.code() == tonic::Code::Aborted => {
                         Err(Unreachable::new(&status).into())
                     }

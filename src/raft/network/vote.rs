@@ -21,6 +21,7 @@ impl NetworkClient {
             self.peers.vote_channel(self.target).map_err(|error| Unreachable::new(&error))?;
         let mut client = PeerClient::new(channel);
         let mut call = self.peers.request(self.target, wire::vote_request_to_pb(&request));
+        // A vote waits for the voter's disk, whereas a pre-vote is not saved.
         call.set_timeout(option.hard_ttl() * if pre_vote { 1 } else { FLUSH_TIMEOUT_FACTOR });
         let response = if pre_vote { client.pre_vote(call).await } else { client.vote(call).await };
         match response {
@@ -49,6 +50,7 @@ impl NetVote<TypeConfig> for NetworkClient {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
+        // Hold back the campaign by refusing its pre-vote locally.
         if !self.campaigns.may_begin() {
             return Ok(pre_vote_response(false));
         }

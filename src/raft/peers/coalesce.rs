@@ -69,6 +69,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for CoalescingStream<S> {
         pieces: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let bytes: usize = pieces.iter().map(|piece| piece.len()).sum();
+        // A write that does not fit bypasses the buffer. The buffered bytes must go first.
         if self.held.len() + bytes > PEER_COALESCED_BYTES_MAX {
             ready!(self.poll_send(context))?;
             return Pin::new(&mut self.stream).poll_write_vectored(context, pieces);

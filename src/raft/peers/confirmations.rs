@@ -99,6 +99,7 @@ impl Confirmations {
         let (sender, receiver) = oneshot::channel();
         let sequence = {
             let mut pending = stream.pending.lock();
+            // The stream has failed. Forget it, so that the next request opens a new one.
             if pending.is_closed {
                 drop(pending);
                 streams.remove(&member);

@@ -94,6 +94,7 @@ impl Forwarder {
             outcome = reply => outcome.unwrap_or(ForwardOutcome::Unknown),
             () = tokio::time::sleep(timeout) => return Err(WriteError::Unknown),
         };
+        // The group has an outcome, so disarm the guard.
         guard.0 = None;
         match outcome {
             ForwardOutcome::Applied => Ok(()),
@@ -183,6 +184,8 @@ impl ForwardStream {
             match tokio::time::timeout(IDLE_TIMEOUT, replies.message()).await {
                 Ok(Ok(Some(reply))) => self.deliver(reply),
                 Ok(ended) => return ended.map(drop),
+                // The stream is idle. Close it at the first timeout, and give up at a later one unless a caller still
+                // waits.
                 Err(_) => {
                     let mut pending = self.pending.lock();
                     let was_open = pending.requests.take().is_some();
@@ -213,6 +216,7 @@ impl ForwardStream {
     }
 
     fn deliver(&self, reply: ForwardReply) {
+        // After a failure, further groups are sent as single calls.
         if reply.outcome() != ForwardOutcome::Applied {
             self.close();
         }

@@ -37,6 +37,7 @@ impl RemovedMembers {
 
     /// Sets the removed members, possibly including this one.
     pub(crate) fn update(&self, removed: &[u64]) {
+        // The list only grows, so comparing lengths is enough.
         if self.removed.read().len() != removed.len() {
             *self.removed.write() = removed.iter().copied().collect();
         }

@@ -91,6 +91,7 @@ impl PeerVersion {
 
     /// Adds this member's versions to `metadata`.
     pub(crate) fn write_metadata(&self, metadata: &mut MetadataMap) {
+        // The first release sends no versions.
         if self.supported == Level(0) {
             return;
         }

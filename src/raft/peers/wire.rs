@@ -242,6 +242,7 @@ pub(crate) fn transfer_reply_from_pb(
     }
     Err(match vote_from_pb(reply.vote) {
         Ok(actual) => TransferLeaderError::VoteChanged { expected: *request.from_leader(), actual },
+        // A refusal without a vote means that the receiver's log is behind.
         Err(_) => TransferLeaderError::LogNotFlushed {
             expected: request.last_log_id().copied(),
             actual: None,

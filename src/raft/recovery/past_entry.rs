@@ -44,6 +44,7 @@ impl Recovery {
         }
         while self.engine.replica.log.purged_index().is_none_or(|purged| purged < index) {
             let trigger = self.engine.raft.trigger();
+            // The log may be purged only up to a checkpoint, so first wait for one that includes the entry.
             let triggered = if self.engine.replica.checkpointed_index() >= index {
                 self.purge_point.raise(index);
                 trigger.snapshot().await.and(trigger.purge_log(index).await)

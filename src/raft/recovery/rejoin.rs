@@ -59,6 +59,7 @@ pub async fn rejoin_check(
         return Err(StartError(remedy(me)));
     }
     peers.update(members.nodes().map(|(id, node)| (*id, node.peer_urls.as_slice())));
+    // A sole voter with learners elects itself, so no other member keeps it from reusing a term.
     if log.is_sole_voter(me) && members.nodes().count() > 1 {
         skip_terms(log, me).await.map_err(|error| failed(&error))?;
     }
@@ -108,6 +109,7 @@ async fn request_replies(
         for (other, answer) in join_all(requests).await {
             match answer {
                 Ok(reply) => replies.push(reply),
+                // The member counts as silent, and is asked again.
                 Err(status) if !is_final(&status) => {
                     preliminary.extend(preliminary_reply(&status).map(|reply| (other, reply)));
                     continue;
@@ -119,6 +121,7 @@ async fn request_replies(
             silent.remove(&other);
         }
         if silent.is_empty() || clock::now() >= deadline {
+            // A preliminary reply counts only if no final one has followed.
             preliminary.retain(|other, _| silent.contains(other));
             replies.extend(preliminary.into_values());
             return replies;
@@ -161,6 +164,7 @@ async fn save_replies(log: &LogStore, replies: &[RejoinReply]) -> io::Result<()>
     {
         log.raise_min_log_id(min_log_id).await?;
     }
+    // Adopt the newest leader's vote, which this member may have granted and forgotten.
     let votes = replies.iter().filter_map(|reply| reply.vote.map(codec::vote_from_pb));
     let newest = votes.filter(|vote| vote.committed).max_by_key(|vote| vote.leader_id);
     let own = log.saved_vote().map(|vote| vote.leader_id);
@@ -209,6 +213,7 @@ impl Recovery {
             // will be caused by its lost entries.
             self.allow_shorter_log(from).await;
         }
+        // An empty reply must stay empty; see `rejoin_reply`.
         if reply != RejoinReply::default() {
             reply.acknowledged = acknowledged.as_ref().map(codec::log_id_to_pb);
         }

@@ -179,6 +179,7 @@ impl Replica {
             return;
         }
         if self.lacks_incarnation() {
+            // No acknowledgement counts as proof until the last index without the incarnation is known.
             self.last_unidentified_index.store(u64::MAX, Ordering::Release);
             version.set_cluster_version(cluster_version);
             // Entries appended from now on are sent with the incarnation.

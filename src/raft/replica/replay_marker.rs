@@ -50,6 +50,7 @@ impl Markers {
             // The next start must not trust a file that this process does not maintain.
             fs::remove_file(applied).ok();
         }
+        // Rewrite the line, so that it ends with `TRACKED`.
         markers.inspect(|Markers { replay, .. }| match replay.last_crash {
             Some(crash) => replay.set(crash),
             None => replay.clear(),

@@ -230,6 +230,7 @@ impl StateLock {
     /// Waits until no entry is being applied on another thread.
     pub async fn wait_idle(&self) {
         while self.is_busy() {
+            // Subscribe and then check again, or a notification in between would be lost.
             let idle = self.idle.notified();
             if self.is_busy() {
                 idle.await;
@@ -315,6 +316,7 @@ impl StateLock {
     /// Publishes the new revision after an entry was applied, before the lock is released.
     pub(crate) fn applied(&self, state: &State) {
         self.revision.store(state.revision(), Ordering::Release);
+        // The summary is outdated now, so `summarize` must wait for the state itself.
         if self.is_busy() {
             *self.summary.lock() = None;
         }

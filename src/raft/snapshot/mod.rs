@@ -159,6 +159,7 @@ pub(crate) async fn install(
     fail::fail_point!("snapshot_before_flip");
     let replica_for_swap = Arc::clone(replica);
     let membership = meta.last_membership.clone();
+    // Opening the state under the lock takes long, so mark the state as busy meanwhile.
     let busy = match staged.unopened {
         Some(_) => Some(replica.state.begin_long_apply(&*replica.state.read_async().await)),
         None => None,
@@ -177,6 +178,7 @@ pub(crate) async fn install(
         let new = |current: &mut State| {
             let Some(backend) = unopened else { return state };
             state.report_like(current);
+            // Free the old state's memory before loading the new one.
             *current = state;
             // The old state is gone, so a failure has to end the process. The next start treats it as damage.
             State::open(backend, replica_for_swap.state_options)

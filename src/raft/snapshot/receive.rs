@@ -85,6 +85,7 @@ pub(crate) async fn receive_snapshot(
         state.data_bytes() + state.history_memory_bytes()
     };
     let fits_twice = data_bytes <= memory::memory_bytes() as u64 / KEPT_STATE_PART;
+    // If two states may not fit into memory, the new one is opened only when it replaces the old one.
     let options = fits_twice.then_some(replica.state_options);
     let expected = meta.clone();
     let state_dir = Arc::clone(&replica.state_dir);

@@ -112,6 +112,7 @@ struct ExportedFiles {
 async fn export_files(replica: &Replica, vote: &Vote, kept: KeptFiles) -> Option<ExportedFiles> {
     // Hold the state's lock, so that no entry is committed to the storage meanwhile.
     let state = replica.state.read_async().await;
+    // Releases before 0.3.0 understand only records.
     if state.cluster_version().level < V0_3 {
         return None;
     }

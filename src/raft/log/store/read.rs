@@ -71,6 +71,7 @@ impl LogStore {
                     entries.into_iter().map(Ok).collect()
                 }
                 Err(error) => {
+                    // End the stream after the error.
                     range.start = range.end;
                     vec![Err(error)]
                 }

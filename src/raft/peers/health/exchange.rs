@@ -65,6 +65,7 @@ impl Report {
 
     /// A key that sorts healthier members first. It ignores differences that are probably noise.
     pub(in crate::raft) fn rank(&self) -> impl Ord + use<> {
+        // A flush below the margin has the class `None`, which sorts first.
         let flush_class = (self.flush.as_millis() / SLOW_MARGIN.as_millis()).checked_ilog2();
         (self.severity(), self.delay.as_secs(), self.flush.is_zero(), flush_class)
     }
