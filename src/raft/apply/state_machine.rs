@@ -119,6 +119,10 @@ impl StateMachine {
         // Make the state durable, so that a restart without the flag does not replay the entry.
         if is_skipped {
             snapshot::checkpoint(&self.replica).await?;
+            debug_assert!(
+                self.replica.checkpointed_index() >= at.index,
+                "the state is durable before the entry after a skipped one is applied"
+            );
         }
         Ok(())
     }
@@ -389,6 +393,10 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             let at = position(&log_id);
             self.replica.log.wait_durable(at.index).await.map_err(io::Error::other)?;
             self.replica.wait_backlog().await;
+            debug_assert!(
+                self.replica.log.durable_index().is_some_and(|durable| durable >= at.index),
+                "an entry is applied only after it is durable"
+            );
             match entry.payload {
                 EntryPayload::Blank => self.apply_blank(at).await?,
                 EntryPayload::Normal(proposal) => self.apply_normal(at, proposal.0).await?,

@@ -106,6 +106,11 @@ impl LogCache {
         self.memberships.extend(membership.clone());
         self.bytes += entry_bytes(&entry);
         self.entries.push_back(entry);
+        debug_assert_eq!(
+            self.first_cached() + self.entries.len() as u64,
+            self.next_index(),
+            "the entries in memory are the end of the log, without gaps"
+        );
         Ok(membership)
     }
 

@@ -164,6 +164,10 @@ async fn save_replies(log: &LogStore, replies: &[RejoinReply]) -> io::Result<()>
     {
         log.raise_min_log_id(min_log_id).await?;
     }
+    debug_assert!(
+        highest.is_none_or(|entry| reaches(last, entry) || reaches(log.min_log_id(), entry)),
+        "the log or its minimum log id reaches every reported entry"
+    );
     // Adopt the newest leader's vote, which this member may have granted and forgotten.
     let votes = replies.iter().filter_map(|reply| reply.vote.map(codec::vote_from_pb));
     let newest = votes.filter(|vote| vote.committed).max_by_key(|vote| vote.leader_id);

@@ -306,6 +306,7 @@ impl StateLock {
     /// Marks the state as busy until the returned guard is dropped. Called before an entry is applied on another
     /// thread.
     pub(crate) fn begin_long_apply(&self, state: &State) -> LongApply<'_> {
+        debug_assert!(!self.is_busy(), "one task at a time makes the state busy");
         *self.summary.lock() = Some(Arc::new(StateSummary::of(state)));
         self.raft_thread.get_or_init(|| thread::current().id());
         self.is_busy.store(true, Ordering::Release);
