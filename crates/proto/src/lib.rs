@@ -14,6 +14,7 @@
 
 pub mod describe;
 pub mod descriptors;
+pub mod reason;
 mod unary;
 
 /// Stored key-value pairs and watch events.

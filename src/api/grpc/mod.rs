@@ -45,6 +45,8 @@ pub use responses::ResponseQueue;
 pub(crate) use responses::{Disconnected, MethodMetrics, ResponseSender, StreamLimits};
 pub use status::{Code, Status};
 
+use crate::pb::reason::Reason;
+
 const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
 const GRPC_MESSAGE: HeaderName = HeaderName::from_static("grpc-message");
 
@@ -67,6 +69,9 @@ fn status_headers(status: &Status) -> HeaderMap {
         let value = HeaderValue::from_str(&text).expect("percent-encoded text is visible ASCII");
         headers.insert(GRPC_MESSAGE, value);
     }
+    if let Some(reason) = status.reason {
+        headers.insert(Reason::KEY, HeaderValue::from_static(reason.as_str()));
+    }
     headers
 }
 
@@ -82,7 +87,7 @@ fn percent_encode(text: &str) -> String {
     out
 }
 
-/// The status in headers or trailers; OK if there is none.
+/// The code and the text of the status in headers or trailers; OK if there is none.
 pub(crate) fn read_status(fields: &HeaderMap) -> Status {
     let text = |name: HeaderName| {
         fields.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default()

@@ -5,6 +5,8 @@ use std::fmt;
 
 pub use tonic::Code;
 
+use crate::pb::reason::Reason;
+
 /// The status of a call, as in gRPC.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Status {
@@ -12,12 +14,14 @@ pub struct Status {
     pub code: Code,
     /// etcd clients compare the text.
     pub message: Cow<'static, str>,
+    /// Sent as metadata. etcd's errors have none.
+    pub reason: Option<Reason>,
 }
 
 impl Status {
     /// Creates a status.
     pub fn new(code: Code, message: impl Into<Cow<'static, str>>) -> Self {
-        Status { code, message: message.into() }
+        Status { code, message: message.into(), reason: None }
     }
 
     /// Formats the status like a grpc-go error. etcd puts such strings into some responses.

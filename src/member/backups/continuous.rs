@@ -28,7 +28,7 @@ pub enum ContinuousError {
     /// The feature level is below 3, so entries carry no time of day.
     #[error("continuous backups need feature level 3: upgrade all members to 0.4.0")]
     Level,
-    /// The entries after the cursor are gone. `quoratectl` recognizes this case by the words "has purged".
+    /// The entries after the cursor are gone. An older `quoratectl` recognizes this case by the words "has purged".
     #[error("the member has purged the log after entry {0}")]
     Purged(u64),
     /// The cursor is from another cluster, or from before a restore.

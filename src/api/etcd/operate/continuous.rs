@@ -10,16 +10,20 @@ use crate::api::etcd::{Api, grpc};
 use crate::member::{ContinuousError, Error, StateCopy};
 use crate::memory::Charge;
 use crate::pb::quorate::operate::{ReadLogRequest, ReadStateRequest, StatePart};
+use crate::pb::reason::Reason;
 use crate::{limits, tasks};
 
 impl From<ContinuousError> for Status {
     fn from(error: ContinuousError) -> Status {
-        let code = match error {
+        let reason = match error {
             ContinuousError::Attempt(error) => return error.into(),
-            ContinuousError::Level => Code::FailedPrecondition,
-            ContinuousError::Purged(_) | ContinuousError::OtherHistory(_) => Code::OutOfRange,
+            ContinuousError::Level => {
+                return Status::new(Code::FailedPrecondition, error.to_string());
+            }
+            ContinuousError::Purged(_) => Reason::LogPurged,
+            ContinuousError::OtherHistory(_) => Reason::OtherHistory,
         };
-        Status::new(code, error.to_string())
+        Status { reason: Some(reason), ..Status::new(Code::OutOfRange, error.to_string()) }
     }
 }
 

@@ -314,6 +314,7 @@ async fn only_root_reads_the_log_and_only_after_a_cursor_of_this_history() {
         let log = operate.read_log(ReadLogRequest { after }).await.unwrap_err();
         let state = operate.read_state(ReadStateRequest { after }).await.unwrap_err();
         assert_eq!([log.code(), state.code()], [Code::OutOfRange; 2], "{cursor:?}");
+        assert_eq!(log.metadata().get("quorate-reason").unwrap(), "other-history", "{cursor:?}");
     }
     for line in ["user add root:pw", "user add ann:pw", "user grant-role root root", "auth enable"]
     {

@@ -9,6 +9,7 @@ use quorate_proto::etcdserverpb::cluster_client::ClusterClient;
 use quorate_proto::quorate::operate::history_client::HistoryClient;
 use quorate_proto::quorate::operate::operate_client::OperateClient;
 use quorate_proto::quorate::operate::{ListChangesRequest, LogCursor, LogPage, ReadLogRequest};
+use quorate_proto::reason::Reason;
 use tonic::{Code, Status};
 
 use super::args::{RunArgs, UPLOAD_INTERVAL_MAX};
@@ -348,9 +349,14 @@ impl Relation {
         }
     }
 
-    /// Interprets an `OutOfRange` from `ReadLog`. Its two causes differ only in their text.
+    /// Interprets an `OutOfRange` from `ReadLog`.
     fn of_refusal(status: &Status) -> Relation {
-        if status.message().contains("has purged") { Relation::Earlier } else { Relation::Foreign }
+        let is_purged = match status.metadata().get(Reason::KEY) {
+            Some(reason) => reason.as_bytes() == Reason::LogPurged.as_str().as_bytes(),
+            // Members before 0.6.0 give the reason only in the text.
+            None => status.message().contains("has purged"),
+        };
+        if is_purged { Relation::Earlier } else { Relation::Foreign }
     }
 }
 
@@ -363,4 +369,30 @@ pub(super) async fn read_log(client: &Client, after: Option<LogCursor>) -> Resul
         operate.read_log(request).await
     });
     page.await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const PURGED: &str = "the member has purged the log after entry 7";
+
+    #[test]
+    fn reason_of_a_refusal_overrides_its_text() {
+        let relation = |text: &str, reason: &str| {
+            let mut status = Status::out_of_range(text);
+            status.metadata_mut().insert("quorate-reason", reason.parse().unwrap());
+            Relation::of_refusal(&status)
+        };
+        assert_eq!(relation("any text", "log-purged"), Relation::Earlier);
+        assert_eq!(relation(PURGED, "other-history"), Relation::Foreign);
+        assert_eq!(relation(PURGED, "unknown"), Relation::Foreign);
+    }
+
+    #[test]
+    fn refusal_of_an_old_member_is_recognized_by_its_text() {
+        let other = "the history of the cluster does not contain entry 7 of the backup";
+        assert_eq!(Relation::of_refusal(&Status::out_of_range(PURGED)), Relation::Earlier);
+        assert_eq!(Relation::of_refusal(&Status::out_of_range(other)), Relation::Foreign);
+    }
 }
