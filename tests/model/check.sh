@@ -8,19 +8,24 @@ cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 # shellcheck source=tests/tools.sh
 . tests/tools.sh
 
-# OLD and NEW are the voters before and after a membership change, as bit masks; member 0 leads first. WRITES does not
-# count blank and membership entries. RESTORES=1 lets a crash restore an older log. Without TICKS, there is no lease.
-bounds=(MEMBERS OLD NEW TERMS WRITES CRASHES RESTORES TICKS PAUSES)
+# OLD is the first set of voters, as a bit mask; member 0 leads first. Leaders may change it to NEW and to ALT, where
+# these differ from OLD. WRITES does not count blank and membership entries. RESTORES=1 lets a crash restore an older
+# log. Without TICKS, there is no lease.
+bounds=(MEMBERS OLD NEW ALT TERMS WRITES CRASHES RESTORES TICKS PAUSES)
 declare -A configurations=(
-    [elections]="3 7 7 3 1 1 0 0 0"
-    [restores]="3 7 7 2 2 2 1 0 0"
-    [replace]="4 7 11 2 1 0 0 0 0"
-    [remove_leader]="3 7 6 2 1 1 0 0 0"
-    [grow]="4 7 15 2 1 0 0 0 0"
-    [shrink]="5 31 7 1 2 1 0 0 0"
-    [clock]="3 7 7 2 1 1 0 2 1"
-    [leases]="3 7 7 2 2 0 0 2 0"
-    [combined]="3 3 7 2 1 1 0 1 0"
+    [elections]="3 7 7 7 3 1 1 0 0 0"
+    [restores]="3 7 7 7 2 2 2 1 0 0"
+    [replace]="4 7 11 7 2 1 0 0 0 0"
+    [remove_leader]="3 7 6 7 2 1 1 0 0 0"
+    [grow]="4 7 15 7 2 1 0 0 0 0"
+    [shrink]="5 31 7 31 1 2 1 0 0 0"
+    [replace_of_two]="3 3 5 3 2 1 1 0 0 0"
+    [grow_twice]="3 1 3 7 2 1 1 0 0 0"
+    [shrink_twice]="3 7 3 1 2 1 1 0 0 0"
+    [rival_changes]="4 15 7 11 2 1 0 0 0 0"
+    [clock]="3 7 7 7 2 1 1 0 2 1"
+    [leases]="3 7 7 7 2 2 0 0 2 0"
+    [combined]="3 3 7 3 2 1 1 0 1 0"
 )
 
 # Each row has a configuration, a variant, and the property that it must violate, or `safe`.
@@ -32,6 +37,9 @@ variants=(
     "replace announce_to_learner durable"
     "replace announce_in_joint durable"
     "shrink announce_to_five durable"
+    "replace never_joint durable"
+    "rival_changes change_before_blank durable"
+    "shrink_twice overlapping_changes durable"
     "elections leader_read_ignores fresh_read"
     "elections follower_read_ignores fresh_read"
     "elections heartbeat_read_ignores fresh_read"
@@ -44,6 +52,7 @@ variants=(
     "combined no_extension lease_lasts"
     # Weaker rules that are still safe.
     "grow announce_to_four safe"
+    "remove_leader always_joint safe"
     "replace announce_in_uncommitted safe"
     "elections announce_when_deposed safe"
     # Guarantees that the design does not give.

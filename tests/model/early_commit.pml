@@ -19,9 +19,9 @@ mtype = {
     announce_unflushed, count_earlier_term, count_after_later_vote, announce_to_learner, announce_in_joint,
     announce_to_five, leader_read_ignores, follower_read_ignores, heartbeat_read_ignores, rejoin_ignores,
     preliminary_rejoin_ignores, deposed_rejoin_ignores, renew_while_revoking, own_entry_sets_clock_back,
-    old_timestamp_confirms, no_extension,
+    old_timestamp_confirms, no_extension, never_joint, change_before_blank, overlapping_changes,
     /* Weaker rules that are still safe. */
-    announce_to_four, announce_in_uncommitted, announce_when_deposed,
+    announce_to_four, announce_in_uncommitted, announce_when_deposed, always_joint,
     /* Guarantees that the design does not give. */
     restore_after_leader_restart, elect_without_leader, revoked_by_successor
 };
@@ -40,11 +40,17 @@ mtype = {
 /* The log of the leader of term t, up to its blank entry. The model starts after that of term 0 is applied. */
 #define UP_TO_BLANK(t) (t == 0 -> 0 : term[t].sent & (BIT(SLOTS * t + 1) - 1))
 
-/* The voters change from OLD to NEW through a joint membership. All other members are learners. */
-#define IS_JOINT(log) (((log) & joint_entries) && !((log) & final_entries))
-#define VOTERS(log) ((log) & joint_entries -> NEW : OLD)
+/*
+ * The voters begin as OLD. Leaders change them to NEW and to ALT, in either order, and at most once each in a log. All
+ * other members are learners. A membership is in effect once it is in the log. Of two disjoint sets of entries, the
+ * greater one has the later entry.
+ */
+#define MEMBERSHIPS (new_entries | alt_entries)
+#define IS_JOINT(log) (((log) & joint_entries) > ((log) & MEMBERSHIPS & ~joint_entries))
+#define VOTERS(log) (((log) & alt_entries) > ((log) & new_entries) -> ALT : ((log) & new_entries -> NEW : OLD))
 #define IS_MAJORITY(set, voters) (2 * SIZE((set) & (voters)) > SIZE(voters))
-#define IS_QUORUM(set, log) (IS_MAJORITY(set, VOTERS(log)) && (!IS_JOINT(log) || IS_MAJORITY(set, OLD)))
+#define IS_QUORUM(set, log) \
+    (IS_MAJORITY(set, VOTERS(log)) && (!IS_JOINT(log) || IS_MAJORITY(set, VOTERS((log) & ~joint_entries))))
 
 typedef Member {
     short log;
@@ -65,7 +71,8 @@ typedef Term {
 
 Member member[MEMBERS];
 Term term[TERMS];
-short joint_entries, final_entries;
+short new_entries, alt_entries; /* The membership entries, by the voters that they lead to. */
+short joint_entries; /* Those of them that also need a majority of the previous voters. */
 short visible; /* The entries that clients may have seen. */
 byte last_term, writes, crashes;
 
@@ -86,7 +93,7 @@ hidden byte durable, fresh_read, electable, lease_lasts, revocation_holds;
 #define EARLY(t, n) ((ON_BOTH(t, n) & OF_TERM(t)) || IS(count_earlier_term) -> ON_BOTH(t, n) : 0)
 
 /* With three fixed voters, members 1 and 2 are symmetric, so a single election need not consider both. */
-#define MAY_CAMPAIGN(n) (last_term < TERMS - 1 && !(n == 2 && TERMS == 2 && OLD == 7 && NEW == 7))
+#define MAY_CAMPAIGN(n) (last_term < TERMS - 1 && !(n == 2 && TERMS == 2 && OLD == 7 && NEW == 7 && ALT == 7))
 
 /* Appends an entry in `slot`, and sends it before it is flushed. */
 inline append() {
@@ -165,7 +172,7 @@ inline commit() {
 
 /* The leader's rule. As a follower, it may have learned of any commit of an earlier term. */
 #define KNOWN_COMMITTED(t) (term[t].committed | (visible & UP_TO_BLANK(t)))
-#define IS_SETTLED(t) CONTAINS(KNOWN_COMMITTED(t), term[t].sent & (joint_entries | final_entries))
+#define IS_SETTLED(t) CONTAINS(KNOWN_COMMITTED(t), term[t].sent & MEMBERSHIPS)
 #define VOTERS_MAX (IS(announce_to_five) -> 5 : (IS(announce_to_four) -> 4 : 3))
 #define FLUSHED(t) (IS(announce_unflushed) -> term[t].sent : term[t].sent & SELF.disk)
 #define MAY_ANNOUNCE(t) (t <= last_term && term[t].leader == me && (FLUSHED(t) & OF_TERM(t)) && \
@@ -185,14 +192,27 @@ inline announce(t) {
     printf("%d announces log %x\n", me, FLUSHED(t))
 }
 
-#define MAY_CHANGE (OLD != NEW && SELF.leads && !(SELF.log & final_entries) && \
-    CONTAINS(OWN.committed, UP_TO_BLANK(SELF.vote) | (SELF.log & joint_entries)))
+/* Membership changes. One that affects only learners is left out: it equals a write that delays announcements. */
 
-inline change_membership() {
+/* openraft's rule: a change takes one entry if every majority of `a` intersects every majority of `b`. */
+#define MAJORITY(voters) (SIZE(voters) / 2 + 1)
+#define NEEDS_JOINT(a, b) (MAJORITY(a) + MAJORITY(b) <= SIZE((a) | (b)))
+
+/* The leader must have committed its blank entry and the last membership. It completes a joint membership first. */
+#define MAY_CHANGE(voters, entries) (voters != OLD && SELF.leads && \
+    (CONTAINS(OWN.committed, UP_TO_BLANK(SELF.vote)) || IS(change_before_blank)) && \
+    (CONTAINS(OWN.committed, SELF.log & MEMBERSHIPS) || (IS(overlapping_changes) && !IS_JOINT(SELF.log))) && \
+    (IS_JOINT(SELF.log) -> VOTERS(SELF.log) == voters : !(SELF.log & entries)))
+
+inline change_membership(voters, entries) {
+    set = VOTERS(SELF.log);
     append();
+    entries = entries | BIT(slot);
     if
-    :: SELF.log & joint_entries -> final_entries = final_entries | BIT(slot)
-    :: else -> joint_entries = joint_entries | BIT(slot)
+    :: set != voters && (NEEDS_JOINT(set, voters) || IS(always_joint)) && !IS(never_joint) ->
+        joint_entries = joint_entries | BIT(slot);
+        printf("%d joins the voters %x and %x\n", me, set, voters)
+    :: else -> printf("%d changes the voters to %x\n", me, voters)
     fi
 }
 
@@ -205,7 +225,7 @@ inline find_supporters(n) {
         set = set | (member[n].log >= MAX(member[i].log, member[i].min_log) -> BIT(i) : 0)
     }
 }
-#define WINS(n, set) (HAS(set, n) && HAS(OLD | NEW, n) && IS_QUORUM(set, member[n].log))
+#define WINS(n, set) (HAS(set, n) && HAS(OLD | NEW | ALT, n) && IS_QUORUM(set, member[n].log))
 
 /* Asks the members a and b for their votes. They may be equal, or the candidate itself. */
 inline campaign(a, b) {
@@ -340,7 +360,12 @@ proctype run_member(byte me) {
         printf("%d flushes log %x\n", me, SELF.disk)
     }
     :: d_step { SELF.leads && OWN.committed != SELF.log -> commit() }
-    :: d_step { MAY_CHANGE -> change_membership() }
+    :: d_step { MAY_CHANGE(NEW, new_entries) -> change_membership(NEW, new_entries) }
+    :: d_step { MAY_CHANGE(ALT, alt_entries) -> change_membership(ALT, alt_entries) }
+#if OLD == 1 || NEW == 1 || ALT == 1
+    /* A sole voter needs no other vote. */
+    :: CAMPAIGN(0, 0)
+#endif
     :: CAMPAIGN(1, 1)
     :: CAMPAIGN(2, 2)
 #if MEMBERS > 3
