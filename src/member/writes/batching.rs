@@ -21,16 +21,18 @@ use std::time::{Duration, Instant};
 const PROPOSAL_COMMANDS_ENOUGH: usize = 50;
 
 /// The maximum time to wait for returning clients (clients that got their responses together), so that their next
-/// commands share an entry.
+/// commands share an entry. Without this limit, `wait_after_a_slow_entry_is_bounded` fails.
 const PROPOSAL_WAIT_MAX: Duration = Duration::from_millis(5);
 
 /// The time that clients take to send their next command after a response.
 const CLIENT_THINK_TIME: Duration = Duration::from_millis(2);
 
 /// The minimum wait, which is the resolution of timers. Shorter waits are skipped.
+/// Without this limit, `single_member_with_a_slow_disk_waits_for_all_clients` fails.
 const PROPOSAL_WAIT_MIN: Duration = Duration::from_millis(1);
 
 /// The maximum backoff. After futile waits, the next 2, 4, 8, … proposals do not wait.
+/// Without the backoff, `independent_clients_hardly_ever_wait` fails.
 const BACKOFF_MAX: u32 = 64;
 
 /// Clients count as closed-loop if an entry has at least this many commands for each one that arrives while the entry
@@ -73,9 +75,10 @@ impl Role {
     fn max_wait(self, took: Duration) -> Duration {
         let max_wait = match self {
             // Keep the wait short. Otherwise commands of new clients would be mistaken for commands of returning
-            // clients.
+            // clients. Without this, `single_member_holds_independent_clients_back_only_briefly` fails.
             Role::SoleMember => (took / 2).max(CLIENT_THINK_TIME).min(took),
             // The leader waits longer than followers do, so that their forwarded commands arrive in time.
+            // Without this, `followers_wait_less_than_the_leader` fails.
             Role::Leader => took * 2,
             Role::Follower => took,
         };
@@ -98,10 +101,12 @@ impl Batching {
     /// expressed as an equivalent number of plain commands.
     pub(crate) fn is_due(&self, waiting: usize, weight: usize, now: Instant) -> bool {
         // Another entry beside those in flight has to be worth its fixed cost.
+        // Without this, `commands_gather_while_an_attempt_is_in_flight` fails.
         if self.in_flight > 0 {
             return weight >= PROPOSAL_COMMANDS_ENOUGH;
         }
         // While the wait for returning clients lasts, expect them all. Otherwise one command is enough.
+        // Without the wait, `alternating_groups_of_clients_merge` fails.
         let enough = if self.due_at(now).is_some() {
             self.expected.min(PROPOSAL_COMMANDS_ENOUGH)
         } else {
@@ -120,6 +125,7 @@ impl Batching {
         self.in_flight += commands;
         // A wait was futile if fewer than three quarters of the previous attempt's clients have sent another command.
         // Commands that were queued before these clients got their responses do not count.
+        // Without this check, `single_member_with_a_slow_disk_waits_for_all_clients` fails.
         let returned = commands.saturating_sub(self.queued_before);
         let is_futile = returned * 4 < self.last_commands * 3;
         match self.wait_until {
@@ -136,13 +142,18 @@ impl Batching {
 
     /// Adjusts the backoff after an attempt whose wait gathered enough commands. Open-loop clients also send that many
     /// if the wait is long enough, but only they keep sending while the entry is in flight.
+    /// Without this, `independent_clients_hardly_ever_wait` fails.
     fn review_wait(&mut self, attempt: FinishedAttempt, role: Role) {
+        // A full entry did not wait for the remaining clients, so their commands do not count as late.
+        // Without this, `more_clients_than_an_entry_needs_keep_filling_it` fails.
         let is_full = attempt.commands >= PROPOSAL_COMMANDS_ENOUGH;
         if role == Role::SoleMember {
             // Its wait is too short for open-loop clients to fill the entry.
+            // Without this, `single_member_with_a_slow_disk_waits_for_all_clients` fails.
             self.backoff = 0;
         } else if is_full || attempt.waiting * COMMANDS_PER_LATE_ARRIVAL <= attempt.commands {
             // Only halve the backoff, because a small entry may pass by chance.
+            // Without this, `independent_clients_hardly_ever_wait` fails.
             self.backoff /= 2;
         } else {
             self.back_off();
@@ -161,7 +172,9 @@ impl Batching {
         let max_wait = role.max_wait(took);
         let all = commands + waiting;
         // A sole member does not wait for the slowest clients, because its entries are cheap.
+        // Without this, `single_member_with_a_slow_disk_waits_for_all_clients` fails.
         self.expected = if role == Role::SoleMember { all - all / 8 } else { all };
+        // A single client has no others to wait for. Without that condition, `single_client_never_waits` fails.
         let is_worth_waiting = commands > 1 && max_wait >= PROPOSAL_WAIT_MIN;
         self.wait_until = (is_worth_waiting && self.waits_to_skip == 0).then(|| now + max_wait);
     }
@@ -251,9 +264,9 @@ mod tests {
         }
     }
 
-    /// Returns the share of the time in which a leader holds queued commands back, although no entry is in flight.
+    /// Returns the share of the time in which a member holds queued commands back, although no entry is in flight.
     /// `arrives` tells whether a command arrives in a tick of 100 µs.
-    fn share_held(mut arrives: impl FnMut() -> bool) -> f64 {
+    fn share_held(role: Role, mut arrives: impl FnMut() -> bool) -> f64 {
         const TICK: Duration = Duration::from_micros(100);
         const ENTRY_TICKS: u32 = 13;
         const RUN_TICKS: u32 = 100_000;
@@ -264,7 +277,7 @@ mod tests {
         for tick in 0..RUN_TICKS {
             let now = start + TICK * tick;
             if let Some((_, commands)) = in_flight.take_if(|(end, _)| *end == tick) {
-                batching.finished(attempt(commands, queued, TICK * ENTRY_TICKS), Role::Leader, now);
+                batching.finished(attempt(commands, queued, TICK * ENTRY_TICKS), role, now);
             }
             queued += usize::from(arrives());
             if queued == 0 || in_flight.is_some() {
@@ -284,9 +297,16 @@ mod tests {
     fn independent_clients_hardly_ever_wait() {
         let mut rng = fastrand::Rng::with_seed(1);
         for per_second in [100, 500, 2_000, 4_000] {
-            let held = share_held(|| rng.u32(..10_000) < per_second);
-            assert!(held < 0.05, "{per_second} commands a second are held {held} of the time");
+            let held = share_held(Role::Leader, || rng.u32(..10_000) < per_second);
+            assert!(held < 0.02, "{per_second} commands a second are held {held} of the time");
         }
+    }
+
+    #[test]
+    fn single_member_holds_independent_clients_back_only_briefly() {
+        let mut rng = fastrand::Rng::with_seed(1);
+        let held = share_held(Role::SoleMember, || rng.u32(..10_000) < 2_000);
+        assert!(held < 0.25, "commands are held {held} of the time");
     }
 
     /// Returns the size of the 200th entry. Each client sends its next command soon after its response. The first entry
@@ -319,6 +339,15 @@ mod tests {
                     );
                 }
             }
+        }
+    }
+
+    #[test]
+    fn more_clients_than_an_entry_needs_keep_filling_it() {
+        let clients = PROPOSAL_COMMANDS_ENOUGH + 10;
+        for first in 1..=clients {
+            let commands = closed_loop_entry(clients, first, Role::Leader);
+            assert!(commands >= PROPOSAL_COMMANDS_ENOUGH, "{commands} after {first}");
         }
     }
 

@@ -10,19 +10,22 @@ use crate::pb::quorate::command::RedisCommands;
 use crate::raft::StateLock;
 
 /// Commands are expensive if they take longer than this in total.
+/// Without this limit, `merging_many_sketches_may_take_long` fails.
 const EXPENSIVE_MICROS: u64 = 1000;
 
-/// The maximum length of a brief script.
+/// The maximum length of a brief script. Without it, `script_that_repeats_brief_steps_is_not_brief` fails.
 const SCRIPT_BYTES_MAX: usize = 2048;
 
 /// The maximum number of checksums that are remembered.
 const CHECKSUMS_MAX: usize = 1024;
 
 /// The commands that a brief script may call.
+/// Without the list, `script_whose_time_depends_on_its_input_is_not_brief` fails.
 const BRIEF_CALLS: &str = "decr decrby del exists expire get hdel hexists hget hincrby hset incr incrby lpush persist \
     pexpire pexpireat psetex pttl publish rpush set setex setnx spublish time ttl unlink";
 
 /// The words of Lua with which a short script can run for long.
+/// Without the list, `script_whose_time_depends_on_its_input_is_not_brief` fails.
 #[rustfmt::skip]
 const SLOW_WORDS: [&str; 20] = [
     "_G", "cjson", "cmsgpack", "find", "format", "function", "getfenv", "gmatch", "gsub", "load", "loadstring", "match",
@@ -44,6 +47,7 @@ fn fixed_micros(arguments: &[Bytes]) -> Option<u64> {
 #[derive(Default)]
 pub(super) struct BriefCommands {
     /// Whether a script is brief, by checksum. This is remembered because the state is locked while any script runs.
+    /// Without it, `script_of_a_lock_passes_slow_scripts` fails.
     checksums: Mutex<BTreeMap<Vec<u8>, bool>>,
 }
 
@@ -93,6 +97,7 @@ fn is_brief_script(source: &[u8]) -> bool {
         _ => !SLOW_WORDS.contains(&words[at]),
     };
     // Each concatenation can double a string, and each loop can multiply the work.
+    // Without either limit, `script_that_repeats_brief_steps_is_not_brief` fails.
     source.matches("..").count() <= 4
         && words.iter().filter(|word| **word == "for").count() <= 2
         && (0..words.len()).all(is_brief)
@@ -101,6 +106,18 @@ fn is_brief_script(source: &[u8]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::pb::quorate::command::RedisCommand;
+
+    #[test]
+    fn merging_many_sketches_may_take_long() {
+        let merge = |keys: usize| {
+            let arguments = [vec![Bytes::from("pfmerge")], vec![Bytes::from("k"); keys]].concat();
+            let commands = vec![RedisCommand { database: 0, arguments }];
+            RedisCommands { commands, ..RedisCommands::default() }
+        };
+        assert!(!may_take_long(&merge(2)));
+        assert!(may_take_long(&merge(1000)));
+    }
 
     #[test]
     fn scripts_of_locks_are_brief() {
@@ -109,6 +126,17 @@ mod tests {
             "for i, key in ipairs(KEYS) do redis.pcall(\"PEXPIRE\", key, tonumber(ARGV[2])) end",
         ] {
             assert!(is_brief_script(source.as_bytes()), "{source}");
+        }
+    }
+
+    #[test]
+    fn script_that_repeats_brief_steps_is_not_brief() {
+        for source in [
+            format!("local s = ARGV[1] {}", "s = s .. s ".repeat(30)),
+            "for _, key in ipairs(KEYS) do ".repeat(8) + &"end ".repeat(8),
+            "redis.call('set', KEYS[1], ARGV[1]) ".repeat(400),
+        ] {
+            assert!(!is_brief_script(source.as_bytes()), "{source}");
         }
     }
 

@@ -11,10 +11,12 @@ use crate::pb::quorate::command::{Group, Proposal};
 use crate::raft::{EntryUsage, GroupId};
 
 /// After a slow command, this many of a connection's commands must be fast before it returns to `Lane::Light`.
+/// Without probation, `light_connection_passes_those_that_are_often_slow` fails.
 const PROBATION_COMMANDS: u8 = 8;
 
 impl Proposer {
     /// Charges the senders of an applied entry for what it has used.
+    /// Without the charge, `users_get_equal_time_however_many_connections_they_have` fails.
     pub(crate) fn charge(&self, proposal: &Proposal, usage: &EntryUsage) {
         let lanes = proposal.groups.iter().map(|group| self.lane_of_group(group));
         // An entry without groups only carries a timestamp.
@@ -42,6 +44,7 @@ impl Proposer {
                     probation.store(PROBATION_COMMANDS, Relaxed);
                 } else if lane.is_expensive() && elapsed < SLOW {
                     // A fast command shortens the probation only early in an entry. Later, it may have been deferred.
+                    // Without that condition, `light_connection_passes_those_that_were_deferred` fails.
                     probation.store(probation.load(Relaxed).saturating_sub(1), Relaxed);
                 }
             }

@@ -18,6 +18,7 @@ use crate::state::{Api, ApplyPlan, Preloaded, State, model_command};
 
 /// Commands above this size are expensive, because replicating them delays the entries behind them. With the default
 /// request size limit, no etcd request is this large.
+/// Without this limit, `put_follows_at_most_one_huge_value_or_open_ended_txn` fails.
 const LARGE_BYTES_MAX: usize = 2 * 1024 * 1024;
 
 impl Proposer {
@@ -33,6 +34,7 @@ impl Proposer {
     ) -> Lane {
         let lane = lane_by_form(command, bytes, &self.hooks);
         // Only a small command that looks expensive can earn a better lane.
+        // Without the size limit, `huge_values_are_throttled_but_do_not_time_out` fails.
         if lane != Lane::Heavy || bytes > SMALL_BYTES_MAX {
             return lane;
         }
@@ -48,10 +50,12 @@ impl Proposer {
         // The estimate takes time, so skip it if it would make little difference.
         let is_worth_estimating = may_pipeline || !is_light;
         // A command is brief if its front end says so, or else if the estimate does.
+        // Without the estimate, `deletions_of_short_ranges_take_one_round_trip` fails.
         let is_brief = hooks.is_some_and(|(hooks, body)| hooks.is_brief(&node, body))
             || (is_worth_estimating && node.state.try_read().as_deref().is_some_and(is_short));
         match (is_brief, may_pipeline) {
             // `Brief` has one entry in flight at a time, so a command that may be pipelined goes to `Small`.
+            // Without this, `requests_take_one_round_trip` fails.
             (true, true) => Lane::Small,
             (true, false) => Lane::Brief,
             (false, _) => lane,
@@ -105,6 +109,7 @@ fn lane_of_body(command: &Body, hooks: &Hooks) -> Lane {
 }
 
 /// Whether a Txn compares, reads or deletes a range of keys, or stores a value that it does not contain.
+/// Without this check, `put_follows_at_most_one_huge_value_or_open_ended_txn` fails.
 fn is_open_ended(txn: &TxnRequest) -> bool {
     let is_open = |operation: &RequestOp| match &operation.request {
         Some(Request::RequestRange(range)) => !range.range_end.is_empty(),

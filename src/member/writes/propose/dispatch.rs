@@ -21,6 +21,7 @@ use crate::{clock, tasks};
 
 /// After an expensive entry that took at least this long, the leader waits as long again for its followers. Otherwise
 /// the writes through a slower follower, which needs its state to admit them, would also wait for the next such entry.
+/// Without the wait, `write_through_a_slower_follower_waits_for_one_script` fails.
 const LONG: Duration = Duration::from_millis(100);
 
 /// The limit of that wait. It is below the request timeout.
@@ -31,6 +32,7 @@ const BUSY_GRACE: Duration = Duration::from_millis(25);
 
 /// A write attempt up to this size stops counting as in flight if it has to wait for an expensive entry. Otherwise it
 /// would hold back further writes in the queue, and those writes would end up behind the next expensive entry.
+/// Without this, `put_behind_another_put_waits_for_one_script` fails.
 const SMALL_ATTEMPT_BYTES: usize = 64 * 1024;
 
 /// What the task does next.
@@ -107,6 +109,7 @@ impl Proposer {
             Progress::Ended(ending) => ending,
             Progress::HeldUp => {
                 // The slow entry may have looked brief. Stop pipelining such commands before it ends.
+                // Without this, `scripts_are_not_pipelined_during_a_slow_one` fails.
                 self.queue.lock().distrust(BUSY_GRACE);
                 written.await
             }

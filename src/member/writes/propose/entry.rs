@@ -16,12 +16,15 @@ use crate::state::{Api, State, requests_in};
 /// The maximum difference between the deadlines of the commands in a group. The limit is needed because all commands of
 /// a group time out together, at the latest of their deadlines. Deadlines usually differ by milliseconds, but after a
 /// leader change they can differ by up to the request timeout.
+/// Without the limit, `commands_with_distant_deadlines_are_not_grouped` fails.
 const GROUP_DEADLINES_MAX: Duration = Duration::from_secs(1);
 
 /// While the state is busy, apply times cannot be estimated. A group is then limited to this many commands.
+/// Without the limit, `burst_of_txns_does_not_make_the_state_busy` fails.
 const UNESTIMATED_COMMANDS_MAX: usize = 64;
 
 /// The time that is charged for replicating and storing a byte.
+/// Without it, `users_get_equal_bytes_however_large_their_values_are` fails.
 const NANOS_PER_BYTE: u64 = 10;
 
 /// Stands for this member in a [`path`].
@@ -88,6 +91,7 @@ impl Waiting {
 }
 
 /// The API, user, member and connection of `command`. Users with equal hashes share their turns.
+/// Without turns, `leader_and_follower_take_turns` fails.
 pub(super) fn path(command: &Command, member: u64, connection: Option<&Connection>) -> [u64; 4] {
     // The member's own commands count as one more user, beyond the range of the hashes.
     let user =
@@ -162,6 +166,7 @@ impl EntryBuilder {
 
     /// Removes and returns the commands that exceed the budget of a group. The first command always stays. Without
     /// `state`, the apply time cannot be estimated, and a fixed limit is used instead.
+    /// Without the budget, `burst_of_txns_does_not_make_the_state_busy` fails.
     pub(super) fn split_off_excess(&mut self, state: Option<&State>) -> Vec<QueuedCommand> {
         if self.commands.len() <= 1 {
             return Vec::new();
@@ -173,6 +178,7 @@ impl EntryBuilder {
             ),
             None => {
                 // An entry that runs out of time cannot defer etcd's commands, so stop before an expensive one.
+                // Without this, `light_connection_passes_new_ones` fails.
                 let is_expensive = |queued: &QueuedCommand| {
                     matches!(self.lane, Lane::Light | Lane::Heavy)
                         && Api::of(&queued.command) == Api::Etcd

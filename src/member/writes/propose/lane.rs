@@ -7,6 +7,7 @@ pub(super) const SMALL_BYTES_MAX: usize = 16 * 1024;
 
 /// The bits of a group's sequence number from this one on hold the number of its lane plus one. Releases before 0.5.0
 /// leave them 0, and attach no meaning to them.
+/// Without them, `follower_forwards_one_group_of_each_expensive_lane` fails.
 const LANE_SHIFT: u32 = 52;
 
 /// Where a command waits for its log entry. Members exchange the numbers.
@@ -15,18 +16,24 @@ const LANE_SHIFT: u32 = 52;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Lane {
     /// Renewals of leases and sessions. They get an entry at once.
+    /// Without this lane, `leases_are_renewed_and_revoked_during_a_flood` fails.
     Renewal,
     /// As in etcd, revocations are urgent, so that an overloaded member can reduce its number of leases.
+    /// Without this lane, `leases_are_renewed_and_revoked_during_a_flood` fails.
     Urgent,
     /// Commands whose apply time is proportional to their size.
+    /// Without this lane, `renewals_and_small_writes_pass_large_and_expensive_ones` fails.
     Small,
     /// Like `Small`, but above [`SMALL_BYTES_MAX`].
+    /// Without this lane, `renewals_and_small_writes_pass_large_and_expensive_ones` fails.
     Large,
     /// Expensive commands that are evidently fast, such as the scripts and transactions of locks.
+    /// Without this lane, `script_of_a_lock_passes_slow_scripts` fails.
     Brief,
     /// Expensive commands of connections whose recent ones were fast.
+    /// Without this lane, `light_connection_passes_new_ones` fails.
     Light,
-    /// All other expensive commands.
+    /// All other expensive commands. Without this lane, `put_precedes_the_slow_commands_of_all_lanes` fails.
     Heavy,
 }
 
@@ -59,6 +66,7 @@ impl Lane {
 
     /// The rate to which the lane is throttled while the storage has `backlog_bytes` to write. This keeps the backlog
     /// below the limit at which `apply` stops for all clients. The rate is never 0, so that no lane starves.
+    /// Without either rate, `backlog_limits_the_rate_of_writes` fails.
     pub(super) fn bytes_per_second(self, backlog_bytes: usize) -> Option<usize> {
         let quarters = backlog_bytes / (limits::STORAGE_BACKLOG_BYTES_MAX / 4);
         match (self, quarters) {

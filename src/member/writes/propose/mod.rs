@@ -20,6 +20,9 @@
 //! | `charge` | charging clients for the time that their commands took to apply |
 //! | `revocations` | revocations of leases in flight |
 //!
+//! A heuristic names the test that fails when it is switched off. Tests that need a whole cluster are in
+//! `tests/internals/sim/scenarios/queue.rs`.
+//!
 //! **Invariant:** no command is applied twice; see `write`.
 
 mod charge;
@@ -252,5 +255,7 @@ impl Proposer {
     }
 }
 
+#[cfg(test)]
+mod load_tests;
 #[cfg(test)]
 mod tests;

@@ -15,12 +15,14 @@ use crate::member::pipeline::Pipeline;
 use crate::{clock, limits};
 
 /// Even when the queue is full, each user may have this many small commands in a lane, and each connection one.
+/// Without the reserve, `other_users_and_connections_pass_a_full_queue` fails.
 const RESERVED_COMMANDS: usize = 256;
 
 /// The memory of a queued command besides its encoded size.
 const COMMAND_BYTES: usize = 512;
 
 /// The use that is forgiven at each check for timeouts: one percent of the time.
+/// Without it, `stream_of_new_connections_starves_no_other` fails.
 const FORGIVEN: Duration = limits::TIMEOUT_POLL.checked_div(100).expect("the divisor is not 0");
 
 /// A command or an entry is slow if it takes this long to apply. An entry that has to defer commands takes longer.
@@ -28,15 +30,18 @@ pub(super) const SLOW: Duration = Duration::from_millis(10);
 
 /// After an entry that took this long, slow lanes pause for a quarter of its time, but at most this long. The pause
 /// lets requests that were waiting for the state reach the log.
+/// Without it, `write_that_needs_the_state_waits_for_one_script` fails.
 const PAUSE_MAX: Duration = Duration::from_millis(50);
 
 /// The longest time for which brief commands are not pipelined after a slow entry.
 const DISTRUST_MAX: Duration = Duration::from_secs(600);
 
 /// The longest time between two entries of a throttled lane.
+/// Without this limit, `huge_values_are_throttled_but_do_not_time_out` fails.
 const THROTTLE_MAX: Duration = Duration::from_secs(3);
 
 /// The interval at which a throttled lane checks whether the storage has caught up.
+/// Without the check, `throttled_writer_resumes_when_the_storage_has_caught_up` fails.
 const THROTTLE_POLL: Duration = Duration::from_millis(2);
 
 /// The lane and the size of the entry that an attempt writes.
@@ -84,10 +89,12 @@ pub(super) struct LaneQueue {
     attempt_bytes: usize,
     /// When the last attempt started, and its size in the log or in the storage, whichever is larger.
     started_at: Option<Instant>,
+    // Without the size in the storage, `short_commands_that_store_much_are_throttled` fails.
     last_bytes: usize,
     /// How long the last entry took to apply.
     pub(super) took: Duration,
     /// Limits the entries of an expensive lane after a slow one, so that turns are short.
+    /// Without the limit or its growth, `slow_commands_take_short_turns_and_fast_ones_share_entries` fails.
     commands_max: Option<usize>,
     answered: Option<AnsweredGroup>,
 }
@@ -114,6 +121,7 @@ impl Queue {
     /// Whether `next` may be queued, if the queue should take at most `memory_bytes`.
     pub(super) fn has_room(&self, lane: Lane, next: &Waiting, memory_bytes: usize) -> bool {
         // Urgent commands have the limits to themselves, so that a full queue does not keep them out.
+        // Without this, `leases_are_renewed_and_revoked_during_a_flood` fails.
         let is_urgent = lane == Lane::Urgent;
         let commands = if is_urgent { self[lane].commands } else { self.len() };
         let bytes = if is_urgent { self[lane].bytes } else { self.bytes() };
@@ -139,6 +147,7 @@ impl Queue {
         let queue = &mut self[lane];
         queue.count(&next);
         // Save the cost of taking turns while everything fits into the next entry.
+        // Without this, `manual_queue_small_puts` is slower.
         let fits = lane == Lane::Small
             && !is_throttled
             && !queue.turns.is_contended()
@@ -176,7 +185,7 @@ impl Queue {
             Lane::Urgent | Lane::Small | Lane::Large => {
                 let overlap_at = self.overlap_at(lane);
                 // Wait for more commands, unless these are urgent, fill an entry, complete a batch, or are next in the
-                // pipeline.
+                // pipeline. Without the second case, `full_entry_does_not_wait_for_the_previous_one` fails.
                 let is_ready = lane == Lane::Urgent
                     || queue.bytes >= limits::PROPOSAL_BYTES_MAX
                     || queue.batching.is_due(queue.commands, queue.weight, now)
@@ -187,16 +196,19 @@ impl Queue {
                 is_ready && has_room
             }
             // One expensive entry is in flight at a time, so other writes wait for at most one.
+            // Without this, `put_precedes_the_slow_commands_of_all_lanes` fails.
             Lane::Brief | Lane::Light | Lane::Heavy if self.conditions.is_leader => {
                 let mut expensive = Lane::ALL.into_iter().filter(|lane| lane.is_expensive());
                 expensive.all(|lane| self[lane].attempts == 0)
             }
             // A follower forwards one group of each expensive lane, and the leader chooses among them.
+            // Without this, `follower_forwards_one_group_of_each_expensive_lane` fails.
             Lane::Brief | Lane::Light | Lane::Heavy => queue.attempts == 0,
         }
     }
 
     /// When the next attempt may overlap the last one; `None` if there is no pipeline, or if it is full.
+    /// Without the overlap or the gap, `distant_members_pipeline_entries_up_to_a_limit` fails.
     fn overlap_at(&self, lane: Lane) -> Option<Instant> {
         let queue = &self[lane];
         let pipeline = self.conditions.pipeline;
@@ -256,10 +268,12 @@ impl Queue {
         let mut earliest_start: Option<Instant> = None;
         for lane in Lane::ALL.into_iter().filter(is_due) {
             // Cheap lanes go first. They precede the expensive ones in `Lane::ALL`.
+            // Without this, `put_precedes_the_slow_commands_of_all_lanes` fails.
             if !lane.is_expensive() {
                 return Some(lane);
             }
             // Expensive lanes take turns: first one that has had no entry yet, or else the longest waiting.
+            // Without these turns, `light_connection_starves_no_other` fails.
             let Some(started_at) = self[lane].started_at else { return Some(lane) };
             if earliest_start.is_none_or(|earliest| started_at < earliest) {
                 earliest_start = Some(started_at);
@@ -273,6 +287,7 @@ impl Queue {
     pub(super) fn next_entry(&mut self, now: Instant) -> Option<EntryBuilder> {
         let lane = self.next_lane(now)?;
         // A throttled lane gets sixteen entries per second, so that no turn is far off.
+        // Without this, `put_passes_a_throttled_bulk_writer` fails.
         let bytes_max = self.rate(lane).map_or(limits::PROPOSAL_BYTES_MAX, |rate| rate / 16);
         let mut entry = EntryBuilder::new(lane, self.conditions.term, bytes_max);
         let queue = &mut self[lane];
@@ -303,6 +318,7 @@ impl Queue {
         queue.attempt_bytes -= bytes;
         let waiting = match queue.answered {
             // Leave out what was queued after the responses to this attempt.
+            // Without this, `clients_that_return_quickly_are_not_counted_twice` fails.
             Some(answered) if local_sequence == Some(answered.sequence) => {
                 answered.queued_commands.min(queue.commands)
             }
@@ -334,7 +350,7 @@ impl Queue {
     }
 
     /// Called after an entry that `took` long. Its commands may have looked brief, so none is trusted for as long as a
-    /// pipeline of such entries would take.
+    /// pipeline of such entries would take. Without this, `scripts_are_not_pipelined_after_a_slow_one` fails.
     pub(super) fn distrust(&mut self, took: Duration) {
         let time = (took * limits::PIPELINE_DEPTH_MAX as u32).min(DISTRUST_MAX);
         let until = clock::now() + time;
@@ -351,6 +367,7 @@ impl Queue {
 
     /// Removes the groups whose followers have given up, and the commands whose deadline has passed at `now`. While the
     /// state `is_busy`, expensive commands stay for as long as their clients wait.
+    /// Without that exception, `expensive_command_waits_beyond_its_deadline_while_others_run` fails.
     pub(super) fn take_timed_out(&mut self, now: Instant, is_busy: bool) -> Vec<Waiting> {
         let mut removed = Vec::new();
         for (lane, queue) in Lane::ALL.into_iter().zip(&mut self.lanes) {

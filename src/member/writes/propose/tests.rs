@@ -15,9 +15,9 @@ use crate::state::Applied;
 use crate::watch::{Feed, Hub};
 
 const TERM: u64 = 5;
-const MS: Duration = Duration::from_millis(1);
+pub(super) const MS: Duration = Duration::from_millis(1);
 
-const LEADER: Conditions = Conditions {
+pub(super) const LEADER: Conditions = Conditions {
     term: TERM,
     is_leader: true,
     pipeline: Pipeline { overlap: 0, gap: Duration::ZERO },
@@ -26,7 +26,7 @@ const LEADER: Conditions = Conditions {
 
 impl Next {
     /// The attempt, if an entry was due.
-    fn due(self) -> Option<Attempt> {
+    pub(super) fn due(self) -> Option<Attempt> {
         match self {
             Next::Write(attempt) => Some(attempt),
             Next::WakeAt(_) | Next::Idle => None,
@@ -35,7 +35,7 @@ impl Next {
 }
 
 /// Creates a proposer with one worker thread.
-fn proposer() -> Proposer {
+pub(super) fn proposer() -> Proposer {
     let (worker, _messages) = Worker::new(0, Hub::new(&Feed::new(1, 1, 0), 0));
     let options = ProposerOptions {
         member_id: 1,
@@ -47,7 +47,7 @@ fn proposer() -> Proposer {
     Proposer::new(options, vec![worker], Hooks::default())
 }
 
-fn put(bytes: usize) -> Command {
+pub(super) fn put(bytes: usize) -> Command {
     let value = vec![b'v'; bytes].into();
     Command::from(Body::Put(PutRequest { key: "k".into(), value, ..PutRequest::default() }))
 }
@@ -195,24 +195,24 @@ fn commands_with_distant_deadlines_are_not_grouped() {
     assert_eq!(proposer.queue.lock().len(), 1);
 }
 
-fn by(user: &str, command: Command) -> Command {
+pub(super) fn by(user: &str, command: Command) -> Command {
     Command { user: user.to_owned(), ..command }
 }
 
 /// An expensive command for which [`apply_next`] reports `millis`.
-fn expensive(millis: u8) -> Command {
+pub(super) fn expensive(millis: u8) -> Command {
     let range =
         DeleteRangeRequest { key: vec![millis].into(), range_end: "z".into(), prev_kv: false };
     Command::from(Body::DeleteRange(range))
 }
 
-fn submit_all(proposer: &Proposer, commands: impl IntoIterator<Item = Command>) {
+pub(super) fn submit_all(proposer: &Proposer, commands: impl IntoIterator<Item = Command>) {
     for command in commands {
         drop(proposer.submit(0, command).expect("the queue has space"));
     }
 }
 
-fn submit_for(proposer: &Proposer, connection: &Arc<Connection>, command: Command) {
+pub(super) fn submit_for(proposer: &Proposer, connection: &Arc<Connection>, command: Command) {
     drop(proposer.submit_for(Some(Arc::clone(connection)), 0, command).unwrap());
 }
 

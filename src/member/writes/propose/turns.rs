@@ -20,10 +20,11 @@ pub(super) struct Turns<T> {
     arrival: u64,
     /// Incremented whenever a child without items is changed.
     arrivals: u64,
-    /// The virtual time: no child counts as having used less.
+    /// The virtual time: no child counts as having used less. Without it, `idle_user_saves_up_no_turns` fails.
     floor: Duration,
     /// Ties go to the oldest and the newest child in turn, so that a child need not wait for a whole crowd that arrived
     /// just before it and has not been charged yet.
+    /// Without this, `fast_commands_pass_many_connections_with_slow_ones` fails.
     prefers_newest: bool,
 }
 

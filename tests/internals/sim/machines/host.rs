@@ -521,6 +521,11 @@ impl Host {
         self.inner.lock().state_dir.set_backlog(bytes);
     }
 
+    /// See [`SimStateDir::set_slow_commit_time`].
+    pub(crate) fn set_slow_commit_time(&self, time: Duration) {
+        self.inner.lock().state_dir.set_slow_commit_time(time);
+    }
+
     /// Sets how long work on a blocking thread takes, such as a script. With `None`, the time is random.
     pub(crate) fn set_blocking_time(&self, time: Option<Duration>) {
         *self.machine.blocking_time.lock() = time;

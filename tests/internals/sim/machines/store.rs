@@ -4,9 +4,11 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::time::Duration;
 
 use bytes::Bytes;
 use fastrand::Rng;
+use futures_util::FutureExt as _;
 use parking_lot::Mutex;
 use quorate::identity::Identity;
 use quorate::level::ClusterVersion;
@@ -20,6 +22,9 @@ use crate::sim::invariants::Checks;
 /// without waiting for a checkpoint.
 const UNWRITTEN_MAX: usize = 4096;
 
+/// A Redis key; see [`SimStateDir::set_slow_commit_time`].
+pub(crate) const SLOW_KEY: &str = "slow-key";
+
 /// One stored state.
 #[derive(Default)]
 pub(crate) struct Volume {
@@ -30,6 +35,7 @@ pub(crate) struct Volume {
     /// The backlog that the storage reports. Above the member's limit, the member makes no further commits.
     backlog_bytes: AtomicUsize,
     is_damaged: AtomicBool,
+    slow_commit_time: Mutex<Option<Duration>>,
     on_drain: Mutex<Option<Box<dyn Fn() + Send + Sync>>>,
 }
 
@@ -62,6 +68,17 @@ impl Volume {
         disk.write(commits);
         drop(disk);
         self.durable_copy()
+    }
+
+    /// Lets time pass if `batch` writes [`SLOW_KEY`].
+    fn delay(&self, batch: &Batch) {
+        let Some(time) = *self.slow_commit_time.lock() else { return };
+        let is_slow =
+            |record: &Bytes| record.windows(SLOW_KEY.len()).any(|it| it == SLOW_KEY.as_bytes());
+        if batch.writes.iter().filter_map(|(_, record)| record.as_ref()).any(is_slow) {
+            // The first poll moves the clock. The rest of the future only yields.
+            tokio::time::advance(time).now_or_never();
+        }
     }
 
     /// A copy of the durable state.
@@ -141,6 +158,12 @@ impl SimStateDir {
         if let Some(wake) = volume.on_drain.lock().as_ref().filter(|_| bytes == 0) {
             wake();
         }
+    }
+
+    /// Makes each commit that writes [`SLOW_KEY`] take `time`, during which all members stand still. Unlike the time of
+    /// a blocking thread, it counts towards the time that the member measures for the entry. A restart clears it.
+    pub(crate) fn set_slow_commit_time(&self, time: Duration) {
+        *self.current.lock().slow_commit_time.lock() = Some(time);
     }
 
     /// Sets whether the current state reports damage. A restart or a snapshot clears it.
@@ -229,6 +252,7 @@ impl Backend for SimBackend {
     }
 
     fn commit(&self, batch: Batch) -> Result<(), StorageError> {
+        self.volume.delay(&batch);
         let mut disk = self.volume.disk.lock();
         if self.volume.counts.load(Ordering::Relaxed) {
             self.checks.committed(self.member, &batch);

@@ -19,7 +19,7 @@ const ROUND_TRIP: Duration = Duration::from_millis(30);
 
 const ONE_TRIP: &str = "a request takes one round trip (src/member/pipeline.rs)";
 
-fn distant(seed: u64) -> Plan {
+pub(super) fn distant(seed: u64) -> Plan {
     // Timers round the link's own delay up to a millisecond.
     let distance = ROUND_TRIP / 2 - MS;
     Plan { distance, snapshot_count: 10_000, ring_bytes: 1 << 20, ..Plan::without_faults(seed) }
@@ -27,7 +27,7 @@ fn distant(seed: u64) -> Plan {
 
 impl SimCluster {
     /// Begins a `request` every 5 ms, whether or not the earlier ones have succeeded, and checks the median latency.
-    async fn check_open_loop(&self, what: &str, request: impl AsyncFn() -> bool) {
+    pub(super) async fn check_open_loop(&self, what: &str, request: impl AsyncFn() -> bool) {
         let timed = async |number: u32| {
             sleep(5 * MS * number).await;
             let began = clock::now();

@@ -10,6 +10,7 @@ mod links;
 mod liveness;
 mod membership;
 mod overload;
+mod queue;
 mod request_ids;
 mod self_repair;
 mod stamps;
