@@ -11,6 +11,8 @@ mod dependencies;
 mod layers;
 #[path = "tidy/links.rs"]
 mod links;
+#[path = "tidy/named_tests.rs"]
+mod named_tests;
 #[path = "tidy/purity.rs"]
 mod purity;
 #[path = "tidy/raft_parts.rs"]
