@@ -5,28 +5,26 @@
 //!
 //! # Map of the code
 //!
-//! A request passes through the layers from top to bottom. Each layer imports only the layers below it; `tests/tidy.rs`
-//! checks this.
+//! A request passes through the layers from top to bottom. Each layer uses only the layers below it.
 //!
-//! | layer | contents |
-//! |---|---|
-//! | [`server`] | starts the threads, and shuts down in order |
-//! | [`net`] | listeners, TLS handshakes and client connections |
-//! | [`bootstrap`] | start of a member: discovery, data directory, restored backups, takeover from etcd |
-//! | [`api`] | protocol front ends: decode, validate, call the member, encode |
-//! | [`member`] | what every front end uses: write, read, watch, leases, authentication |
-//! | [`raft`] | consensus: openraft with this crate's log, network, state machine and snapshots |
-//! | [`watch`] | delivers events to watchers |
-//! | [`state`] | crate `state`: the deterministic core, which computes the effect of a log entry |
-//! | [`storage`] | crate `storage`: ordered keys on disk |
-//! | [`wal`] | crate `wal`: the write-ahead log |
+//! | layer | directory | contents |
+//! |---|---|---|
+//! | [`server`] | `src/server` | starts the threads, and shuts down in order |
+//! | [`net`] | `src/net` | listeners, TLS handshakes and client connections |
+//! | [`bootstrap`] | `src/bootstrap` | start of a member: discovery, restored backups, takeover from etcd |
+//! | [`api`] | `src/api` | etcd's API and the pages: decode, validate, call the member, encode |
+//! | [`api::grpc`] | `crates/grpc` | gRPC framing |
+//! | [`member`] | `crates/member` | what every front end uses: write, read, watch, leases, authentication |
+//! | [`raft`] | `crates/raft` | consensus: openraft with our log, network, state machine and snapshots |
+//! | [`state`] | `crates/state` | the deterministic core, which computes the effect of a log entry |
+//! | [`storage`] | `crates/storage` | ordered keys on disk |
+//! | [`wal`] | `crates/wal` | the write-ahead log |
 //!
-//! All layers use [`config`] (flags), [`data_dir`] (ownership of the data directory), [`identity`] (cluster and member
-//! ids), [`level`] (features that all members support), [`limits`], [`logging`], [`memory`] (memory used by clients),
-//! [`metrics`], [`release`] (versions), [`tasks`] (threads and tasks), [`clock`], [`tls`] and [`pb`] (protobuf
-//! messages). Further crates: `redis`, `zookeeper` and `dynamodb` (data and commands of these stores), `data-model`
-//! (their interface to the state), `etcd-files` (etcd's file formats), `space` (disk space accounting), `dns-srv` (DNS
-//! SRV records), `os` (system calls that differ), `client` (the Rust client) and `ctl` (`quoratectl`).
+//! The layers above the state share [`quorate_base`] (flags, limits, logging, memory, metrics and TLS), [`tasks`]
+//! (threads, tasks and clocks) and [`pb`] (protobuf messages). Further crates are `etcd-files` (etcd's file formats),
+//! `space` (disk space accounting), `dns-srv` (DNS SRV lookups), `client` (the Rust client) and `ctl` (`quoratectl`).
+//!
+//! Redis, ZooKeeper and DynamoDB each have a directory in `apis/`, which a reader of the store can skip.
 //!
 //! # The path of a Put
 //!
@@ -55,8 +53,8 @@
 //! | What makes a read linearizable? | [`Reads::barrier`], which waits until [`Node::read_index`] is applied |
 //! | What orders writes? | the log, which [`Writes::propose`] writes to |
 //! | What expires a lease? | `Lessor::expire_leases` proposes it, `WriteTxn::expire_lease` applies it |
-//! | What expires a ZooKeeper session? | `api/zookeeper/service/upkeep.rs`, and `tree/apply.rs` in `crates/zookeeper/src/` |
-//! | How does a DynamoDB condition reach the log? | in parsed form; see the header comment of `crates/dynamodb/src/lib.rs` |
+//! | What expires a ZooKeeper session? | `server/src/service/upkeep.rs` and `model/src/tree/apply.rs` in `apis/zookeeper/` |
+//! | How does a DynamoDB condition reach the log? | in parsed form; see the header comment of `apis/dynamodb/model/src/lib.rs` |
 //! | How do I add an RPC or a Redis command? | see `CONTRIBUTING.md` |
 //!
 //! # Invariants
@@ -87,22 +85,16 @@
 
 pub mod api;
 pub mod bootstrap;
-pub mod config;
-pub mod data_dir;
-pub mod identity;
-pub mod limits;
-pub mod logging;
-pub mod member;
-pub mod memory;
-pub mod metrics;
 pub mod net;
-pub mod raft;
-pub mod release;
 pub mod server;
-pub mod tls;
-pub mod watch;
 
+// The lower layers, for the program and for `tests/internals`.
+pub use quorate_base::{
+    config, data_dir, identity, limits, logging, memory, metrics, release, tls,
+};
+pub use quorate_member::{self as member, watch};
 pub use quorate_proto as pb;
+pub use quorate_raft as raft;
 pub use quorate_state::{self as state, level};
 pub use quorate_storage as storage;
 pub use quorate_tasks::{self as tasks, clock};

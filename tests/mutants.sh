@@ -29,18 +29,19 @@ git -C "$tree" update-index -q --refresh
 if ! git -C "$tree" apply --3way "$patch"; then
     trap - EXIT
     say "resolve the conflicts in $tree, then run there:"
-    say "  git diff -U1 --full-index HEAD -- src crates > $patch"
+    say "  git diff -U1 --full-index HEAD -- src apis crates > $patch"
     say "and here: git worktree remove --force $tree"
     exit 1
 fi
 if [ "${1:-}" = renew ]; then
-    git -C "$tree" diff -U1 --full-index HEAD -- src crates >"$patch"
+    git -C "$tree" diff -U1 --full-index HEAD -- src apis crates >"$patch"
     exit
 fi
 
-# A setting of their own gives the patched packages other file names, so that they do not replace the real ones.
+# A setting of their own gives the patched packages other file names, so that they do not replace the real ones. It
+# also shortens the build of the packages that depend on them.
 patched=()
-for package in quorate $(sed -nE 's,^\+\+\+ b/crates/([^/]+)/.*,quorate-\1,p' "$patch" | sort -u); do
+for package in quorate quorate-{base,grpc,member,raft,state,wal} quorate-{dynamodb,redis,zookeeper}-server; do
     patched+=(--config=profile.optimized.package."$package".{opt-level=1,codegen-units=8})
 done
 status=0

@@ -52,7 +52,7 @@ install_zookeeper() {
             org.apache.maven.plugins:maven-dependency-plugin:3.8.1:build-classpath -Dmdep.outputFile="$scratch/classpath"
 }
 
-# Starts a ZooKeeper on port $1, with the settings that crates/zookeeper/tests/it/oracle.rs requires.
+# Starts a ZooKeeper on port $1, with the settings that apis/zookeeper/model/tests/it/oracle.rs requires.
 start_zookeeper() {
     printf '%s\n' "dataDir=$scratch/zookeeper-$1" clientPortAddress=127.0.0.1 "clientPort=$1" tickTime=2000 \
         admin.enableServer=false forceSync=no '4lw.commands.whitelist=*' >"$scratch/$1.cfg"

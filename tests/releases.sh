@@ -92,7 +92,7 @@ provide_old() {
 provide_next() {
     # Named after its sources, so that a commit of tests or documents causes no build.
     local suffix
-    suffix=next-$(git rev-parse HEAD:{src,crates,proto,console/dist,Cargo.toml,Cargo.lock,"$patch"} | git hash-object --stdin)
+    suffix=next-$(git rev-parse HEAD:{src,apis,crates,proto,console/dist,Cargo.toml,Cargo.lock,"$patch"} | git hash-object --stdin)
     export QUORATE_NEXT_SERVER=$programs/quorate-$suffix
     [ ! -x "$QUORATE_NEXT_SERVER" ] || return 0
     check_out HEAD

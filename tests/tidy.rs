@@ -109,14 +109,14 @@ fn patches_apply_to_the_tree() {
 #[test]
 fn rules_reach_every_crate() {
     let packages = packages();
-    for name in ["src/", "crates/data-model/src/", "crates/tasks/src/", "crates/zookeeper/src/"] {
+    for name in ["src/", "crates/data-model/src/", "crates/tasks/src/", "apis/zookeeper/model/src/"]
+    {
         assert!(packages.iter().any(|package| package == name), "{name} is missing: {packages:?}");
     }
     for package in packages {
         let path = format!("{package}planted/file.rs");
         let clock = "//! Header.\nfn f() {\n    std::time::SystemTime::now();\n}\n";
         finds(&path, clock, "3: `SystemTime::now`");
-        finds(&path, "//! Header.\nuse openraft::Raft;\n", "`openraft` is named only in");
         finds(&path, &format!("//! Header.\n{}", "const A: u8 = 1;\n".repeat(600)), "601 lines");
         finds(&path, concat!("//! Header.\nstruct New", "comer;\n"), "2: ");
         let is_forbidden =
@@ -131,7 +131,7 @@ fn rules_reach_every_crate() {
 fn check_file(path: &str, text: &str) -> Vec<Finding> {
     let mut findings = text::check(path, text);
     findings.extend(vocabulary::check(path, text));
-    findings.extend(layers::check_member(path, text));
+    findings.extend(layers::check_core(path, text));
     if is_product_code(path) {
         let code = source::product_code(text);
         findings.extend(layers::check(path, &code));
@@ -143,8 +143,10 @@ fn check_file(path: &str, text: &str) -> Vec<Finding> {
 
 /// Whether a file is compiled into a program or library, rather than into tests or by `protoc`.
 fn is_product_code(path: &str) -> bool {
-    let in_package = path.starts_with("src/")
-        || path.strip_prefix("crates/").and_then(|inner| inner.split('/').nth(1)) == Some("src");
+    let in_package = matches!(
+        path.split('/').collect::<Vec<_>>()[..],
+        ["src", ..] | ["crates", _, "src", ..] | ["apis", _, _, "src", ..]
+    );
     let is_test = path.ends_with("tests.rs") || path.contains("/tests/");
     in_package && path.ends_with(".rs") && !is_test && !text::is_generated(path)
 }
@@ -153,15 +155,31 @@ fn root() -> PathBuf {
     support::repository().to_owned()
 }
 
-/// The source directories of all packages: `src/` and `crates/*/src/`.
+/// The source directories of all packages: `src/`, `crates/*/src/` and `apis/*/*/src/`.
 fn packages() -> Vec<String> {
-    let entries = fs::read_dir(root().join("crates")).expect("the crates are readable");
-    let names = entries.map(|entry| entry.expect("the crates are readable").file_name());
-    let crates = names.map(|name| format!("crates/{}/src/", name.display()));
-    let mut packages: Vec<String> =
-        crates.filter(|package| root().join(package).is_dir()).collect();
-    packages.push("src/".to_owned());
-    packages
+    let mut packages = subdirectories("crates/");
+    packages.extend(subdirectories("apis/").iter().flat_map(|api| subdirectories(api)));
+    packages.push(String::new());
+    let sources = packages.into_iter().map(|package| package + "src/");
+    sources.filter(|sources| root().join(sources).is_dir()).collect()
+}
+
+/// The directories in `parent`. All paths start at the root, and end with a slash.
+fn subdirectories(parent: &str) -> Vec<String> {
+    let entries = fs::read_dir(root().join(parent)).expect("the repository is readable");
+    let names = entries.map(|entry| entry.expect("the repository is readable").file_name());
+    let paths = names.map(|name| format!("{parent}{}/", name.display()));
+    paths.filter(|path| root().join(path).is_dir()).collect()
+}
+
+/// Whether a file belongs to a layer of the server above the state.
+fn is_server(path: &str) -> bool {
+    matches!(
+        path.split('/').collect::<Vec<_>>()[..],
+        ["src", ..]
+            | ["crates", "base" | "grpc" | "member" | "raft", ..]
+            | ["apis", _, "server", ..]
+    )
 }
 
 /// The text files of the repository below a directory, by their paths from its root.

@@ -1,24 +1,25 @@
-//! Protocol front ends. Each one decodes requests, validates them, calls [`Member`](crate::member::Member) and encodes
+//! Protocol front ends. Each one decodes requests, validates them, calls [`Member`](quorate_member::Member) and encodes
 //! the responses.
 //!
-//! - `etcd`: etcd's gRPC services, with the JSON gateway. `grpc`: gRPC framing for them.
-//! - `http`: health, metrics and other pages. `redis`, `zookeeper`, `dynamodb`: the protocols of those stores.
-//! - `shutdown`: notifies connections that do not use HTTP when the member stops.
+//! - `etcd`: etcd's gRPC services, with the JSON gateway. They use the framing of `crates/grpc`.
+//! - `http`: health, metrics and other pages.
+//! - The front ends for Redis, ZooKeeper and DynamoDB clients are crates in `apis/`.
 //!
 //! **Invariant:** of another front end, only its `service` may be used, as the console and the operators' RPCs do.
 //! Front ends never block their thread on the state.
 
-pub mod dynamodb;
 pub mod etcd;
-pub mod grpc;
 pub mod http;
-pub mod redis;
-pub(crate) mod shutdown;
-pub mod zookeeper;
+
+pub use quorate_dynamodb_server as dynamodb;
+pub use quorate_grpc as grpc;
+pub use quorate_redis_server as redis;
+pub use quorate_zookeeper_server as zookeeper;
 
 use std::sync::Arc;
 
-use crate::member::FrontEnds;
+use quorate_member::FrontEnds;
+
 use dynamodb::service::{DynamoDbOptions, LocalDynamoDbState};
 use redis::service::LocalRedisState;
 use zookeeper::service::{LocalZooKeeperState, ZooKeeperOptions};

@@ -8,26 +8,27 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::config::InitialCluster;
-use crate::identity::{Identity, MemberId};
-use crate::level::{ClusterVersion, Level, V0_2};
-use crate::member::{FrontEnds, Member, MemberBuilder, MemberOptions, WorkerThread};
-use crate::metrics::Metrics;
-use crate::raft::codec::MembershipConfig;
-use crate::raft::log::LogStore;
-use crate::raft::peers::Peers;
-use crate::raft::types::{MemberNode, StoredMembership};
-use crate::raft::{
+use quorate_base::config::InitialCluster;
+use quorate_base::identity::{Identity, MemberId};
+use quorate_base::limits;
+use quorate_base::metrics::Metrics;
+use quorate_member::{FrontEnds, Member, MemberBuilder, MemberOptions, WorkerThread};
+use quorate_raft::codec::MembershipConfig;
+use quorate_raft::log::LogStore;
+use quorate_raft::peers::Peers;
+use quorate_raft::types::{MemberNode, StoredMembership};
+use quorate_raft::{
     BaseSnapshot, BootstrapPlan, Connector, ForceNewClusterError, FoundCluster, InitialData,
     MemberNotAdded, Node, NodeOptions, NodeParts, PeerService, SelfRepair, StartError, StateDir,
     bootstrap_plan, check_others_stopped, find_cluster, find_members, find_replacement,
     force_new_cluster, record_force_flag, rejoin_check,
 };
-use crate::state::State;
-use crate::{limits, tasks};
+use quorate_state::State;
+use quorate_state::level::{ClusterVersion, Level, V0_2};
+use quorate_tasks as tasks;
 
 /// A restarted member waits this many election timeouts for the other members to report which entries it must have. It
-/// may not vote without those entries; see `raft/recovery/rejoin.rs`.
+/// may not vote without those entries; see `crates/raft/src/recovery/rejoin.rs`.
 const REJOIN_ELECTION_TIMEOUTS: u32 = 1;
 
 /// If a member was stopped during its first start, it waits this many election timeouts before it forms a cluster

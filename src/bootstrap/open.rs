@@ -6,22 +6,24 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use quorate_base::config::{ClusterState, Config};
+use quorate_base::data_dir::{DataDir, DataDirError};
+use quorate_base::identity::Identity;
+use quorate_base::metrics::Metrics;
+use quorate_base::{limits, memory};
+use quorate_raft::log::LogStore;
+use quorate_raft::types::MemberNode;
+use quorate_raft::{BaseSnapshot, SledStateDir};
 use quorate_space::DiskAccount;
+use quorate_state::level::{ClusterVersion, V0_2};
+use quorate_state::{Options, Position, State};
+use quorate_storage::StorageError;
+use quorate_storage::sled::{DamagedValue, SledBackend, SledOptions};
+use quorate_tasks as tasks;
+use quorate_wal as wal;
 
 use super::import::{DataImport, DataImportError};
 use crate::bootstrap::{self, OpenedFiles};
-use crate::config::{ClusterState, Config};
-use crate::data_dir::{DataDir, DataDirError};
-use crate::identity::Identity;
-use crate::level::{ClusterVersion, V0_2};
-use crate::metrics::Metrics;
-use crate::raft::log::LogStore;
-use crate::raft::types::MemberNode;
-use crate::raft::{BaseSnapshot, SledStateDir};
-use crate::state::{Options, Position, State};
-use crate::storage::StorageError;
-use crate::storage::sled::{DamagedValue, SledBackend, SledOptions};
-use crate::{limits, memory, tasks, wal};
 
 /// A member's files in its data directory.
 pub(crate) struct DiskFiles<'c> {

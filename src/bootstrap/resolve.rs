@@ -3,9 +3,9 @@
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::time::Duration;
 
-use crate::clock;
-use crate::config::Url;
-use crate::limits;
+use quorate_base::config::Url;
+use quorate_base::limits;
+use quorate_tasks::clock;
 
 /// Pause between two attempts.
 const PAUSE: Duration = Duration::from_secs(1);

@@ -7,16 +7,16 @@ use std::os::fd::AsRawFd;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
+use quorate_base::tls::DetachedSocket;
+use quorate_grpc::CommonName;
+use quorate_redis_server as redis;
+use quorate_tasks as tasks;
 use rustix::process::{Resource, getrlimit};
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 
 use super::handshake::TlsAcceptor;
 use super::listen::{Listener, Protocol};
-use crate::api::grpc::CommonName;
-use crate::api::redis;
-use crate::tasks;
-use crate::tls::DetachedSocket;
 
 /// The number of file descriptors that client connections must leave free. At most a quarter of the process's limit is
 /// reserved.

@@ -20,11 +20,11 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use parking_lot::Mutex;
+use quorate_base::memory::Consumer;
+use quorate_member::time_slice;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::authority::AuthorityFilter;
-use crate::member::time_slice;
-use crate::memory::Consumer;
 
 /// The maximum size of responses that are sent together.
 const COALESCED_BYTES_MAX: usize = 64 * 1024;

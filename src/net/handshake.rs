@@ -16,16 +16,17 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use quorate_base::limits;
+use quorate_base::metrics::Metrics;
+use quorate_base::tls::{self, DetachedSocket, Reloadable};
+use quorate_grpc::CommonName;
+use quorate_tasks::{self as tasks, clock};
 use rustls::ServerConfig;
 use tokio::net::TcpStream;
 use tokio::runtime::Runtime;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
 use super::silent;
-use crate::api::grpc::CommonName;
-use crate::metrics::Metrics;
-use crate::tls::{self, DetachedSocket, Reloadable};
-use crate::{clock, limits, tasks};
 
 /// The timeout for TLS handshakes, as in etcd.
 const TLS_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -208,14 +209,14 @@ async fn starts_with_tls(stream: &TcpStream) -> io::Result<bool> {
 
 #[cfg(test)]
 mod tests {
+    use quorate_base::config::Config;
+    use quorate_base::tls::Tls;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpListener;
     use tokio::sync::mpsc::UnboundedSender;
 
     use super::*;
-    use crate::config::Config;
     use crate::server::single_threaded;
-    use crate::tls::Tls;
 
     #[test]
     fn repeated_rejections_are_logged_at_a_limited_rate() {

@@ -5,17 +5,17 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
 use std::path::Path;
 use std::sync::Arc;
 
+use quorate_base::config::{Config, Scheme, Url};
+use quorate_base::memory::ClientKind;
+use quorate_base::tls::Tls;
+use quorate_member::Member;
+use quorate_proto::quorate::peer::RedisEndpoint;
+use quorate_redis_server::service::{RedisAddresses, RedisPort, RedisService};
 use tokio::sync::Semaphore;
 
 use super::bind::{self, Bound};
 use super::handshake::{ListenerPolicy, PREFACE};
 use crate::api::http::Port;
-use crate::api::redis::service::{RedisAddresses, RedisPort, RedisService};
-use crate::config::{Config, Scheme, Url};
-use crate::member::Member;
-use crate::memory::ClientKind;
-use crate::pb::quorate::peer::RedisEndpoint;
-use crate::tls::Tls;
 
 /// The maximum number of concurrent TLS handshakes. Connections beyond it are closed.
 const TLS_HANDSHAKES_MAX: usize = 20_000;

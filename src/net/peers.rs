@@ -10,6 +10,13 @@ use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use hyper_util::service::TowerToHyperService;
+use quorate_base::limits;
+use quorate_base::tls::{DetachedSocket, Socket};
+use quorate_member::{CANDIDACY_PATH, Member};
+use quorate_proto::quorate::peer::peer_server::PeerServer;
+use quorate_raft::peers::{CoalescingStream, Peers};
+use quorate_raft::{MeteredService, PeerService};
+use quorate_tasks as tasks;
 use tokio::sync::mpsc;
 
 use super::accept::accept_all;
@@ -19,12 +26,6 @@ use super::header_timer::HeaderTimer;
 use super::listen::Listener;
 use crate::api::http as plain;
 use crate::api::http::console::report;
-use crate::member::{CANDIDACY_PATH, Member};
-use crate::pb::quorate::peer::peer_server::PeerServer;
-use crate::raft::peers::{CoalescingStream, Peers};
-use crate::raft::{MeteredService, PeerService};
-use crate::tls::{DetachedSocket, Socket};
-use crate::{limits, tasks};
 
 /// The maximum size of the HTTP/2 frames that other members send. Each frame takes a system call, so the default of
 /// 16 KiB is too small for snapshots and large entries. A larger frame would delay pings on a slow link.

@@ -14,6 +14,8 @@ use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto;
+use quorate_base::tls::DetachedSocket;
+use quorate_tasks as tasks;
 use tokio::runtime::Builder;
 use tokio::sync::{Notify, mpsc, oneshot};
 
@@ -22,8 +24,6 @@ use super::connection;
 use super::handshake::TlsAcceptor;
 use super::listen::Listener;
 use crate::api::http as plain;
-use crate::tasks;
-use crate::tls::DetachedSocket;
 
 /// The time limit of a connection, which serves a single request.
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(60);

@@ -3,8 +3,8 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::config::{AuthFlags, AuthToken};
-use crate::member::{AuthOptions, Jwt, JwtError, JwtOptions, TokenKind};
+use quorate_base::config::{AuthFlags, AuthToken};
+use quorate_member::{AuthOptions, Jwt, JwtError, JwtOptions, TokenKind};
 
 /// Why the keys for JWTs cannot be used.
 #[derive(Debug, thiserror::Error)]

@@ -14,36 +14,37 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use quorate_base::config::{self, Config};
+use quorate_base::data_dir::DataDir;
+use quorate_base::memory::Account;
+use quorate_base::metrics::Metrics;
+use quorate_base::tls::{Tls, TlsError};
+use quorate_dynamodb_server::service::DynamoDbService;
+use quorate_member::{AuditLog, AuditLogError, Member, WorkerThread};
+use quorate_raft::{Problem, TcpConnector};
+use quorate_redis_server::service::{RedisPort, RedisService};
+use quorate_redis_server::{ClientRegistry, disconnect_when_out_of_service};
+use quorate_state::level;
+use quorate_tasks as tasks;
+use quorate_zookeeper_server::check_mechanism;
+use quorate_zookeeper_server::service::ZooKeeperService;
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::{oneshot, watch};
 
-use crate::api::dynamodb::service::DynamoDbService;
 use crate::api::etcd::METHODS;
 use crate::api::http::Port;
 use crate::api::http::console::timeline;
-use crate::api::redis::service::{RedisPort, RedisService};
-use crate::api::redis::{ClientRegistry, disconnect_when_out_of_service};
-use crate::api::zookeeper::check_mechanism;
-use crate::api::zookeeper::service::ZooKeeperService;
 use crate::bootstrap::import::DataImport;
 use crate::bootstrap::open::DiskFiles;
 use crate::bootstrap::{
     Boot, BootError, InitialMembership, OpenError, discovery, import, open, resolve,
 };
-use crate::config::{self, Config};
-use crate::data_dir::DataDir;
-use crate::member::{AuditLog, AuditLogError, Member, WorkerThread};
-use crate::memory::Account;
-use crate::metrics::Metrics;
 use crate::net::accept::Dispatcher;
 use crate::net::connection::{self, Services};
 use crate::net::handshake::TlsAcceptor;
 use crate::net::listen::{self, ListenError, Listener, Protocol};
 use crate::net::peers::{self, MemberCell};
 use crate::net::starting;
-use crate::raft::{Problem, TcpConnector};
-use crate::tls::{Tls, TlsError};
-use crate::{level, tasks};
 
 mod auth;
 mod exit;
@@ -104,7 +105,7 @@ pub enum ServerError {
     Audit(#[from] AuditLogError),
     /// Raft could not start.
     #[error(transparent)]
-    Raft(#[from] crate::raft::StartError),
+    Raft(#[from] quorate_raft::StartError),
     /// The program was linked with an unpatched Lua.
     #[error("this program was linked with a Lua that lacks Quorate's changes; build it again")]
     UnpatchedLua,
@@ -419,7 +420,7 @@ impl WorkerThreads<'_> {
                         tasks::spawn("publish", async move {
                             member.cluster.publish(&worker).await;
                             member.cluster.wait_joined().await;
-                            crate::raft::wait_first_level(member.node()).await;
+                            quorate_raft::wait_first_level(member.node()).await;
                             member.maintenance.compare_at_start().await;
                             member
                                 .node()

@@ -8,7 +8,7 @@ use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 
-use crate::raft::{Node, Problem};
+use quorate_raft::{Node, Problem};
 
 /// Reports that the member serves clients, and from then on its health, which `systemctl status` shows.
 pub(super) async fn report(node: &Node) {

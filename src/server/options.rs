@@ -4,14 +4,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::api::dynamodb::service::DynamoDbOptions;
-use crate::api::zookeeper::service::ZooKeeperOptions;
+use quorate_base::config::{self, ClusterState, Config, Url};
+use quorate_base::identity::{Identity, MemberId};
+use quorate_base::{limits, memory};
+use quorate_dynamodb_server::service::DynamoDbOptions;
+use quorate_member::{AuditLog, AuthOptions, AutoCompaction, FrontEnds, MemberOptions};
+use quorate_raft::NodeOptions;
+use quorate_zookeeper_server::service::ZooKeeperOptions;
+
 use crate::bootstrap::{InitialMembership, open};
-use crate::config::{self, ClusterState, Config, Url};
-use crate::identity::{Identity, MemberId};
-use crate::member::{AuditLog, AuthOptions, AutoCompaction, FrontEnds, MemberOptions};
-use crate::raft::NodeOptions;
-use crate::{limits, memory};
 
 /// The initial cluster as configured by flags.
 pub(super) fn initial_membership(config: &Config) -> InitialMembership {
@@ -40,7 +41,7 @@ pub(super) fn member_options(
         client_urls: config.advertise_client_urls.iter().map(|url| url.as_str().into()).collect(),
         preferred_leaders: config.preferred_leaders.clone(),
         request_bytes_max: config.max_request_bytes,
-        response_bytes_max: crate::state::range::RESPONSE_BYTES_MAX,
+        response_bytes_max: quorate_state::range::RESPONSE_BYTES_MAX,
         warning_unary_request_duration: config.warning_unary_request_duration,
         warning_apply_duration: config.warning_apply_duration,
         txn_ops_max: config.max_txn_ops,

@@ -7,15 +7,16 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_base::config::Config;
+use quorate_base::data_dir::{self, DataDirError};
+use quorate_base::identity::Identity;
+use quorate_member::Member;
+use quorate_raft::{Node, SelfRepair, TcpConnector};
+use quorate_state::level;
+
 use super::exit::ExitReason;
 use super::signals::Signals;
 use crate::bootstrap::{BootError, InitialMembership, OpenError};
-use crate::config::Config;
-use crate::data_dir::{self, DataDirError};
-use crate::identity::Identity;
-use crate::level;
-use crate::member::Member;
-use crate::raft::{Node, SelfRepair, TcpConnector};
 
 /// How long a removed member continues to run, so that its clients get their responses.
 const REMOVED_PAUSE: Duration = Duration::from_secs(1);

@@ -1,6 +1,6 @@
 /*
  * One lease, granted at time 0, and the cluster clock; included by early_commit.pml. A tick is a second.
- * Follows src/raft/time/cluster_clock.rs and src/member/leases/lessor/.
+ * Follows crates/raft/src/time/cluster_clock.rs and crates/member/src/leases/lessor/.
  */
 
 #define TTL 2

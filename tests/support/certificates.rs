@@ -102,7 +102,7 @@ pub fn client_of(
 ) -> rustls::ConfigBuilder<ClientConfig, rustls::client::WantsClientCert> {
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_file(file).unwrap()).unwrap();
-    #[expect(deprecated, reason = "as the server, see src/tls/mod.rs")]
+    #[expect(deprecated, reason = "as the server, see crates/base/src/tls/mod.rs")]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let builder = ClientConfig::builder_with_provider(provider);
     builder.with_safe_default_protocol_versions().unwrap().with_root_certificates(roots)

@@ -1,5 +1,5 @@
 //! Copies of the server's limits that process tests depend on. `tests/internals/interface.rs` checks that they are
-//! current, and `src/limits.rs` explains them.
+//! current, and `crates/base/src/limits.rs` explains them.
 
 use std::time::Duration;
 

@@ -2,11 +2,10 @@
 //! because all members must compute the same result.
 
 use crate::source::{paths_in, words};
-use crate::{Finding, finds, passes};
+use crate::{Finding, finds, is_server, passes};
 
-/// Crates whose results may depend on more than their input. All others are pure.
+/// Crates whose results may depend on more than their input, besides those of the server. All others are pure.
 const IMPURE_PACKAGES: &[&str] = &[
-    "src/",            // the server: threads, networks and clocks
     "crates/client/",  // networks and clocks
     "crates/ctl/",     // a program
     "crates/space/",   // free disk space
@@ -40,19 +39,19 @@ pub(crate) const IMPURE: &[&str] = &[
 /// make members diverge.
 const EXCEPTIONS: &[(&str, &[&str])] = &[
     // Redis scores are floating point. Their functions come from `libm`, which is the same on every machine.
-    ("crates/redis/src/", &["f32", "f64"]),
+    ("apis/redis/model/src/", &["f32", "f64"]),
     // Floating point is used only for numbers in the JSON of requests. Numbers in the log are decimals.
-    ("crates/dynamodb/src/tape.rs", &["f64"]),
+    ("apis/dynamodb/model/src/tape.rs", &["f64"]),
     // Fractions in flags are floating point, as in Go. The state does not use this crate.
     ("crates/go-duration/src/", &["f64"]),
     // These maps and sets are used for lookups. Their iteration order never affects a result.
-    ("crates/redis/src/spec.rs", &["HashMap"]),
-    ("crates/redis/src/commands/combine.rs", &["HashMap", "HashSet"]),
-    ("crates/redis/src/commands/sets.rs", &["HashSet"]),
-    ("crates/redis/src/keyspace/load.rs", &["HashMap"]),
-    ("crates/redis/src/script/program.rs", &["HashMap"]),
+    ("apis/redis/model/src/spec.rs", &["HashMap"]),
+    ("apis/redis/model/src/commands/combine.rs", &["HashMap", "HashSet"]),
+    ("apis/redis/model/src/commands/sets.rs", &["HashSet"]),
+    ("apis/redis/model/src/keyspace/load.rs", &["HashMap"]),
+    ("apis/redis/model/src/script/program.rs", &["HashMap"]),
     // Watches belong to the connections of one member.
-    ("crates/zookeeper/src/watches.rs", &["HashMap"]),
+    ("apis/zookeeper/model/src/watches.rs", &["HashMap"]),
 ];
 
 /// Files that read a clock of the standard library. All other code uses `clock` of `crates/tasks`, which the simulation
@@ -66,11 +65,11 @@ const CLOCK_READERS: &[&str] = &[
     "crates/storage/src/sled/writer.rs",
     "crates/tasks/src/clock.rs",
     "crates/wal/src/writer.rs",
-    "src/logging/mod.rs",
+    "crates/base/src/logging/mod.rs",
 ];
 
 pub(crate) fn is_pure(path: &str) -> bool {
-    !IMPURE_PACKAGES.iter().any(|package| path.starts_with(package))
+    !is_server(path) && !IMPURE_PACKAGES.iter().any(|package| path.starts_with(package))
 }
 
 pub(crate) fn check(path: &str, code: &str) -> Vec<Finding> {
@@ -106,7 +105,7 @@ fn as_strs(segments: &[String]) -> Vec<&str> {
 fn impure_words_are_found_only_in_the_code_of_pure_crates() {
     let code = "//! Header.\nfn f() {\n    HashMap::new();\n}\n";
     finds("crates/state/src/a.rs", code, "3: `HashMap` makes members differ");
-    passes("src/member/a.rs", code);
+    passes("crates/member/src/a.rs", code);
     passes("crates/state/src/a.rs", "//! No HashMap, no async.\nlet a = \"f64\"; // tokio\n");
     let test = "//! Header.\n#[cfg(test)]\nmod tests {\n    use tokio::x;\n}\n";
     passes("crates/state/src/a.rs", test);
@@ -115,7 +114,7 @@ fn impure_words_are_found_only_in_the_code_of_pure_crates() {
 #[test]
 fn clock_readers_are_found_outside_of_their_files() {
     let code = "//! Header.\nfn f() {\n    Instant::now();\n}\n";
-    finds("src/member/a.rs", code, "3: `Instant::now`");
+    finds("crates/member/src/a.rs", code, "3: `Instant::now`");
     passes("crates/tasks/src/clock.rs", code);
-    passes("src/member/a.rs", "//! Header.\nfn f() {\n    clock::now();\n}\n");
+    passes("crates/member/src/a.rs", "//! Header.\nfn f() {\n    clock::now();\n}\n");
 }

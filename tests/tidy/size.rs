@@ -30,10 +30,10 @@ pub(crate) fn check(path: &str, code: &str) -> Vec<Finding> {
     findings
 }
 
-/// Checks the directories of `src/`, given the `paths` of all files.
+/// Checks the directories of the server, given the `paths` of all files.
 pub(crate) fn check_directories<'p>(paths: impl Iterator<Item = &'p String>) -> Vec<Finding> {
     let mut directories: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
-    for mut path in paths.map(String::as_str).filter(|path| path.starts_with("src/")) {
+    for mut path in paths.map(String::as_str).filter(|path| crate::is_server(path)) {
         while let Some((parent, name)) = path.rsplit_once('/') {
             directories.entry(parent).or_default().insert(name);
             path = parent;

@@ -37,7 +37,8 @@ pub(crate) fn can_mention_files(path: &str) -> bool {
 pub(crate) fn mentioned_files(line: &str) -> impl Iterator<Item = &str> {
     let words = line.split(|c: char| !is_word(c) && !"/.-".contains(c));
     words.map(|word| word.trim_end_matches('.')).filter(|word| {
-        let is_ours = ["src/", "crates/", "docs/", "tests/"].iter().any(|it| word.starts_with(it));
+        let is_ours =
+            ["src/", "apis/", "crates/", "docs/", "tests/"].iter().any(|it| word.starts_with(it));
         is_ours && [".rs", ".md", ".sh", ".patch", ".proto"].iter().any(|end| word.ends_with(end))
     })
 }

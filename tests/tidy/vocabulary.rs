@@ -50,7 +50,7 @@ const RETIRED: &[(&str, &str)] = &[
 const ALLOWED: &[(&str, &str)] = &[
     // The name of a user without permissions.
     ("crates/state/src/auth/tests.rs", "nobody"),
-    ("crates/zookeeper/tests/", "nobody"),
+    ("apis/zookeeper/model/tests/", "nobody"),
     ("tests/interop/ctl_users.sh", "nobody"),
     ("tests/process/etcd/auth.rs", "nobody"),
     ("tests/scripts/conformance/", "nobody"),
@@ -58,11 +58,11 @@ const ALLOWED: &[(&str, &str)] = &[
     // A trait of serde.
     ("crates/client/src/view/tree.rs", "Visitor"),
     ("crates/client/src/view/tree.rs", "visitor"),
-    ("crates/dynamodb/src/tape.rs", "Visitor"),
+    ("apis/dynamodb/model/src/tape.rs", "Visitor"),
     // The incarnation of a cluster in the file IDENTITY and in the metadata of calls, since release 0.1.0.
     ("docs/", "`birth`"),
-    ("src/data_dir.rs", "\"birth \""),
-    ("src/raft/peers/version.rs", "quorate-birth"),
+    ("crates/base/src/data_dir.rs", "\"birth \""),
+    ("crates/raft/src/peers/version.rs", "quorate-birth"),
 ];
 
 /// Files that others wrote, that programs generate, or that contain recorded data.

@@ -2,7 +2,7 @@
 //!
 //! Every member refuses the same command with the same error, and a refused command changes nothing. Clients compare
 //! error texts, so every error that also exists in etcd has etcd's text. The gRPC status codes are in
-//! `src/api/etcd/errors.rs`.
+//! `crates/grpc/src/errors.rs`.
 
 use quorate_data_model::Exceeded;
 

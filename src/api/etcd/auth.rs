@@ -1,26 +1,26 @@
 //! The Auth service: users, roles, and whether authentication is enabled.
 //!
-//! Permissions are checked by the state; see [`crate::state::auth`].
+//! Permissions are checked by the state; see [`quorate_state::auth`].
 
 use std::time::Duration;
 
 use bytes::Bytes;
 use http::request::Parts;
-
-use super::grpc::{self, Call, Code, ReceivedMessage, RequestBody, Status};
-use super::methods::{AuthLevel, Method};
-use super::{Api, encode};
-use crate::clock;
-use crate::member::{AuthStatus, Client, Error};
-use crate::memory::Charge;
-use crate::pb::etcdserverpb::{
+use quorate_base::memory::Charge;
+use quorate_grpc::{self as grpc, Call, Code, ReceivedMessage, RequestBody, Status};
+use quorate_member::{AuthStatus, Client, Error};
+use quorate_proto::etcdserverpb::{
     AuthRoleGetRequest, AuthRoleGetResponse, AuthRoleListRequest, AuthRoleListResponse,
     AuthStatusRequest, AuthStatusResponse, AuthUserGetRequest, AuthUserGetResponse,
     AuthUserListRequest, AuthUserListResponse, AuthenticateRequest, AuthenticateResponse,
     ResponseHeader,
 };
-use crate::pb::quorate::command::auth_change::Change;
-use crate::state::{Access, Auth, AuthError, Caller, bulk};
+use quorate_proto::quorate::command::auth_change::Change;
+use quorate_state::{Access, Auth, AuthError, Caller, bulk};
+use quorate_tasks::clock;
+
+use super::methods::{AuthLevel, Method};
+use super::{Api, encode};
 
 /// The maximum size of a request from a client without a valid login. Only RPCs that require a login can have larger
 /// requests.

@@ -1,23 +1,23 @@
 //! The Cluster service: membership.
 
 use bytes::Bytes;
-
-use super::grpc::{Code, Status};
-use super::{Api, grpc};
-use crate::config::Url;
-use crate::level::V0_4;
-use crate::member::Error;
-use crate::pb::etcdserverpb::{
+use quorate_base::config::Url;
+use quorate_grpc::{self as grpc, Code, Status};
+use quorate_member::Error;
+use quorate_proto::etcdserverpb::{
     Member, MemberAddRequest, MemberAddResponse, MemberListRequest, MemberListResponse,
     MemberPromoteRequest, MemberPromoteResponse, MemberRemoveRequest, MemberRemoveResponse,
     MemberUpdateRequest, MemberUpdateResponse, ResponseHeader,
 };
-use crate::pb::quorate::operate::{
+use quorate_proto::quorate::operate::{
     AddReplicaRequest, FlagsRequest, FlagsResponse, MemberOutlook, OutlookRequest, OutlookResponse,
     ReplaceRequest,
 };
-use crate::pb::quorate::peer::change_request::Change;
-use crate::pb::quorate::peer::{AddMember, ChangeRefusal, ChangeReply, MoveMember};
+use quorate_proto::quorate::peer::change_request::Change;
+use quorate_proto::quorate::peer::{AddMember, ChangeRefusal, ChangeReply, MoveMember};
+use quorate_state::level::V0_4;
+
+use super::Api;
 
 impl Api {
     /// As in etcd: headers of this service have no revision.

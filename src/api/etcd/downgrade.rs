@@ -1,19 +1,19 @@
 //! Downgrade: pins the cluster's feature level, so that all members can be rolled back to an older release.
 //!
 //! The API is the same as etcd's: the target has to be one minor version below the current version. The effect differs
-//! from etcd. While a downgrade is enabled, the feature level does not rise ([`crate::level`]), and every member can be
-//! replaced by an older release that supports this level.
+//! from etcd. While a downgrade is enabled, the feature level does not rise ([`quorate_state::level`]), and every
+//! member can be replaced by an older release that supports this level.
 
 use bytes::Bytes;
+use quorate_base::release;
+use quorate_grpc::{self as grpc, Code, Status};
+use quorate_proto::etcdserverpb::downgrade_request::DowngradeAction;
+use quorate_proto::etcdserverpb::{DowngradeInfo, DowngradeRequest, DowngradeResponse};
+use quorate_proto::quorate::command::HoldLevel;
+use quorate_proto::quorate::command::command::Body;
+use quorate_state::RequestError;
 
-use super::grpc::{Code, Status};
-use super::{Api, grpc};
-use crate::pb::etcdserverpb::downgrade_request::DowngradeAction;
-use crate::pb::etcdserverpb::{DowngradeInfo, DowngradeRequest, DowngradeResponse};
-use crate::pb::quorate::command::HoldLevel;
-use crate::pb::quorate::command::command::Body;
-use crate::release;
-use crate::state::RequestError;
+use super::Api;
 
 impl Api {
     /// Validates, enables or cancels a downgrade.

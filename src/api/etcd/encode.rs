@@ -7,11 +7,10 @@
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use prost::Message;
 use prost::encoding::{decode_varint, encode_varint, encoded_len_varint};
-
-use super::grpc::{Code, FrameBuilder, PREFIX_BYTES, Status, check_response_size};
-use crate::pb::etcdserverpb::ResponseHeader;
-use crate::pb::mvccpb::KeyValue;
-use crate::state::{OpResult, RangeResult, Repeated, Response, TxnResult};
+use quorate_grpc::{Code, FrameBuilder, PREFIX_BYTES, Status, check_response_size};
+use quorate_proto::etcdserverpb::ResponseHeader;
+use quorate_proto::mvccpb::KeyValue;
+use quorate_state::{OpResult, RangeResult, Repeated, Response, TxnResult};
 
 /// Capacity for a header and small fields.
 const SMALL_FIELDS_BYTES: usize = 96;

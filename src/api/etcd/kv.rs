@@ -1,19 +1,19 @@
 //! The KV service.
 
 use bytes::Bytes;
-
-use super::grpc::{Call, Code, Disconnected, ResponseQueue, ResponseSender, Status};
-use super::methods::Method;
-use super::{Api, encode, grpc};
-use crate::limits;
-use crate::member::time_slice;
-use crate::memory::Charge;
-use crate::pb::etcdserverpb::range_request::{SortOrder, SortTarget};
-use crate::pb::etcdserverpb::{
+use quorate_base::limits;
+use quorate_base::memory::Charge;
+use quorate_grpc::{self as grpc, Call, Code, Disconnected, ResponseQueue, ResponseSender, Status};
+use quorate_member::time_slice;
+use quorate_proto::etcdserverpb::range_request::{SortOrder, SortTarget};
+use quorate_proto::etcdserverpb::{
     CompactionRequest, DeleteRangeRequest, PutRequest, RangeRequest, ResponseHeader, TxnRequest,
 };
-use crate::pb::quorate::command::command::Body;
-use crate::state::{AuthError, Caller, Credential, RequestError, SizeLimit, check, txn};
+use quorate_proto::quorate::command::command::Body;
+use quorate_state::{AuthError, Caller, Credential, RequestError, SizeLimit, check, txn};
+
+use super::methods::Method;
+use super::{Api, encode};
 
 /// The number of keys in the first response of a RangeStream, as in etcd.
 const STREAM_FIRST_PART_KEYS: i64 = 10;

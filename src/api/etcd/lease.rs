@@ -7,21 +7,22 @@ use std::pin::pin;
 use bytes::Bytes;
 use futures_util::future::{self, FutureExt};
 use prost::Message;
-
-use super::grpc::{
-    Call, FrameBuilder, RequestBody, RequestStream, ResponseQueue, ResponseSender, Status,
+use quorate_base::memory::Charge;
+use quorate_grpc::{
+    self as grpc, Call, FrameBuilder, RequestBody, RequestStream, ResponseQueue, ResponseSender,
+    Status,
 };
-use super::methods::Method;
-use super::{Api, encode, grpc};
-use crate::member::{Error, KeepAlive, time_slice};
-use crate::memory::Charge;
-use crate::pb::etcdserverpb::{
+use quorate_member::{Error, KeepAlive, time_slice};
+use quorate_proto::etcdserverpb::{
     LeaseGrantRequest, LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseLeasesRequest,
     LeaseLeasesResponse, LeaseRevokeRequest, LeaseStatus, LeaseTimeToLiveRequest,
     LeaseTimeToLiveResponse, ResponseHeader,
 };
-use crate::pb::quorate::command::command::Body;
-use crate::pb::quorate::peer;
+use quorate_proto::quorate::command::command::Body;
+use quorate_proto::quorate::peer;
+
+use super::methods::Method;
+use super::{Api, encode};
 
 /// The maximum number of pending responses on a keep-alive stream. At this limit, no more requests are read.
 const LEASE_STREAM_PENDING_MAX: usize = 4096;

@@ -5,11 +5,11 @@
 //! not.
 
 use futures_util::FutureExt as _;
+use quorate_grpc::{Code, Status};
+use quorate_member::Error;
+use quorate_state::{Access, AuthError, Caller, KeyRange, RequestError};
 
 use super::Api;
-use super::grpc::{Code, Status};
-use crate::member::Error;
-use crate::state::{Access, AuthError, Caller, KeyRange, RequestError};
 
 impl Api {
     /// Checks that the client of a running call may still read `keys`.

@@ -4,23 +4,24 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use prost::Message;
-
-use super::grpc::{Call, Code, ResponseQueue, ResponseSender, Status};
-use super::methods::Method;
-use super::{Api, grpc};
-use crate::member::{Error, SnapshotFile};
-use crate::memory::Charge;
-use crate::pb::describe::{self, Described};
-use crate::pb::etcdserverpb::alarm_request::AlarmAction;
-use crate::pb::etcdserverpb::{
+use quorate_base::memory::Charge;
+use quorate_base::release;
+use quorate_grpc::{self as grpc, Call, Code, ResponseQueue, ResponseSender, Status};
+use quorate_member::{Error, SnapshotFile};
+use quorate_proto::describe::{self, Described};
+use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
+use quorate_proto::etcdserverpb::{
     AlarmMember, AlarmRequest, AlarmResponse, AlarmType, DefragmentRequest, DefragmentResponse,
     HashKvRequest, HashKvResponse, HashRequest, HashResponse, MoveLeaderRequest,
     MoveLeaderResponse, SnapshotRequest, SnapshotResponse, StatusRequest, StatusResponse,
 };
-use crate::pb::quorate::command::command::Body;
-use crate::raft::Problem;
-use crate::state::{Access, HashResult, Response};
-use crate::{release, tasks};
+use quorate_proto::quorate::command::command::Body;
+use quorate_raft::Problem;
+use quorate_state::{Access, HashResult, Response};
+use quorate_tasks as tasks;
+
+use super::Api;
+use super::methods::Method;
 
 /// A client that stops reading its snapshot for this long is disconnected, because a snapshot blocks compaction.
 pub(super) const SNAPSHOT_READ_TIMEOUT: Duration = Duration::from_secs(300);

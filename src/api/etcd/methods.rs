@@ -4,11 +4,11 @@
 //! To add an RPC, add a row to the table, and a branch to `Api::handle_unary` or `Api::handle_stream`.
 
 use bytes::Bytes;
+use quorate_base::memory::Charge;
+use quorate_base::metrics::{Kind, MethodName, MethodNumber};
+use quorate_grpc::{Call, Code, ResponseQueue, Status};
 
 use super::Api;
-use super::grpc::{Call, Code, ResponseQueue, Status};
-use crate::memory::Charge;
-use crate::metrics::{Kind, MethodName, MethodNumber};
 
 macro_rules! methods {
     (

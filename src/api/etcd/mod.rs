@@ -8,25 +8,24 @@
 //! - `kv`, `watch`, `lease`, `auth`, `cluster`, `maintenance` with `downgrade`: the services of the same names.
 //! - `coordination/`: locks and elections. `operate/`: Quorate's own services.
 //! - `reflection`: gRPC reflection.
-//! - `encode`: responses of KV, encoded without intermediate messages. `errors`: codes. `gateway`: JSON over HTTP.
+//! - `encode`: responses of KV, encoded without intermediate messages. `gateway`: JSON over HTTP.
 //!
 //! **Invariant:** this layer neither changes the state nor orders requests. A refused request has no effect.
 
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use super::grpc;
-use crate::level::Level;
-use crate::member::{Client, Member, Worker};
-use crate::memory::Consumer;
-use crate::metrics::Metrics;
+use quorate_base::memory::Consumer;
+use quorate_base::metrics::Metrics;
+use quorate_grpc::{Credentials, Deadlines};
+use quorate_member::{Client, Member, Worker};
+use quorate_state::level::Level;
 
 mod auth;
 mod cluster;
 mod coordination;
 mod downgrade;
 mod encode;
-mod errors;
 pub(crate) mod gateway;
 mod kv;
 mod lease;
@@ -40,8 +39,6 @@ mod serve;
 mod watch;
 
 pub use methods::METHODS;
-
-use grpc::{Credentials, Deadlines};
 
 /// The allowance for gRPC framing above `--max-request-bytes`, as in etcd.
 const GRPC_OVERHEAD_BYTES: usize = 512 * 1024;

@@ -6,18 +6,20 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-
-use super::grpc::{Call, Code, RequestBody, RequestStream, ResponseQueue, ResponseSender, Status};
-use super::methods::{METHODS, Method};
-use super::{Api, grpc};
-use crate::member::time_slice;
-use crate::pb::descriptors::File;
-use crate::pb::reflection::server_reflection_request::MessageRequest;
-use crate::pb::reflection::server_reflection_response::MessageResponse;
-use crate::pb::reflection::{
+use quorate_grpc::{
+    self as grpc, Call, Code, RequestBody, RequestStream, ResponseQueue, ResponseSender, Status,
+};
+use quorate_member::time_slice;
+use quorate_proto::descriptors::File;
+use quorate_proto::reflection::server_reflection_request::MessageRequest;
+use quorate_proto::reflection::server_reflection_response::MessageResponse;
+use quorate_proto::reflection::{
     ErrorResponse, ExtensionNumberResponse, FileDescriptorResponse, ListServiceResponse,
     ServerReflectionRequest, ServerReflectionResponse, ServiceResponse,
 };
+
+use super::Api;
+use super::methods::{METHODS, Method};
 
 impl Api {
     /// ServerReflectionInfo: a stream with one response for each request.

@@ -1,11 +1,11 @@
 //! Idempotent writes: a write with the metadata `quorate-request-id` takes effect only once, however often it is sent.
 
 use bytes::Bytes;
+use quorate_base::memory::Charge;
+use quorate_grpc::{Code, Status};
 
 use super::Api;
-use super::grpc::{Code, Status};
 use super::methods::Method;
-use crate::memory::Charge;
 
 /// The maximum length of a request id.
 const ID_BYTES_MAX: usize = 128;

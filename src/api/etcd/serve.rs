@@ -7,19 +7,20 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use http::{Request, Response};
-
-use super::grpc::{
-    Body, Call, Code, MethodMetrics, RequestBody, RequestStream, ResponseQueue, ResponseSender,
-    Status, StreamLimits,
+use quorate_base::limits;
+use quorate_base::memory::Charge;
+use quorate_base::metrics::{Kind, MethodNumber};
+use quorate_grpc::{
+    self as grpc, Body, Call, Code, MethodMetrics, RequestBody, RequestStream, ResponseQueue,
+    ResponseSender, Status, StreamLimits,
 };
+use quorate_member::Error;
+use quorate_proto::etcdserverpb::RangeRequest;
+use quorate_state::bulk;
+use quorate_tasks::clock;
+
 use super::methods::{self, Method};
-use super::{Api, GRPC_OVERHEAD_BYTES, grpc};
-use crate::member::Error;
-use crate::memory::Charge;
-use crate::metrics::{Kind, MethodNumber};
-use crate::pb::etcdserverpb::RangeRequest;
-use crate::state::bulk;
-use crate::{clock, limits};
+use super::{Api, GRPC_OVERHEAD_BYTES};
 
 /// The handler of a stream pauses once its queued responses reach this size.
 const STREAM_RESPONSES_BYTES_MAX: usize = 128 * 1024;

@@ -10,19 +10,22 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
+use quorate_base::limits;
+use quorate_base::memory::Charge;
+use quorate_grpc::{
+    self as grpc, Call, Code, RequestBody, RequestStream, ResponseQueue, ResponseSender, Status,
+};
+use quorate_member::time_slice;
+use quorate_member::watch::{self, Delivery, Frame, Keys, SharedEvent, WatchStream};
+use quorate_proto::etcdserverpb::watch_create_request::FilterType;
+use quorate_proto::etcdserverpb::watch_request::RequestUnion;
+use quorate_proto::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
+use quorate_state::Access;
+use quorate_tasks::clock;
 
-use super::grpc::{Call, Code, RequestBody, RequestStream, ResponseQueue, ResponseSender, Status};
 use super::long_lived::login_status;
 use super::methods::Method;
-use super::{Api, encode, grpc};
-use crate::member::time_slice;
-use crate::memory::Charge;
-use crate::pb::etcdserverpb::watch_create_request::FilterType;
-use crate::pb::etcdserverpb::watch_request::RequestUnion;
-use crate::pb::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
-use crate::state::Access;
-use crate::watch::{self, Delivery, Frame, Keys, SharedEvent, WatchStream};
-use crate::{clock, limits};
+use super::{Api, encode};
 
 /// The watch id in the response if a watcher could not be created, as in etcd.
 const INVALID_ID: i64 = -1;
@@ -59,7 +62,7 @@ impl Api {
 /// A client's stream.
 struct WatchHandler {
     api: Api,
-    /// The [version](crate::member::AccessControl::permissions_version) of the permissions at the time of the last
+    /// The [version](quorate_member::AccessControl::permissions_version) of the permissions at the time of the last
     /// check.
     permissions_version: u64,
     stream: WatchStream,

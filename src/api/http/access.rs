@@ -14,10 +14,10 @@ use std::sync::Arc;
 
 use http::uri::Authority;
 use http::{HeaderName, HeaderValue, Method, Request, Response, StatusCode, header};
+use quorate_base::config::Url;
+use quorate_grpc::{Body, CommonName};
 
 use super::error;
-use crate::api::grpc::{Body, CommonName};
-use crate::config::Url;
 
 /// etcd's error text. It must match exactly, because clients compare it.
 const NAME_IGNORED: &str = "CommonName of client sending a request against gateway will be ignored \

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use crate::api::dynamodb::service::DynamoDbService;
-use crate::api::redis::service::RedisService;
-use crate::api::zookeeper::service::ZooKeeperService;
-use crate::member::Member;
-use crate::metrics::{Gauges, Metrics};
-use crate::pb::etcdserverpb::AlarmType;
-use crate::raft::Problem;
+use quorate_base::metrics::{Gauges, Metrics};
+use quorate_dynamodb_server::service::DynamoDbService;
+use quorate_member::Member;
+use quorate_proto::etcdserverpb::AlarmType;
+use quorate_raft::Problem;
+use quorate_redis_server::service::RedisService;
+use quorate_zookeeper_server::service::ZooKeeperService;
 
 /// All metrics in Prometheus's text format.
 pub(super) fn render(member: &Arc<Member>, metrics: &Metrics) -> String {

@@ -22,12 +22,11 @@ mod vars;
 
 use bytes::Bytes;
 use http::{HeaderValue, Response, StatusCode, header};
+use quorate_base::metrics::Metrics;
+use quorate_base::release;
+use quorate_grpc::Body;
+use quorate_member::{Member, Worker};
 use serde::Serialize;
-
-use super::grpc::Body;
-use crate::member::{Member, Worker};
-use crate::metrics::Metrics;
-use crate::release;
 
 pub(crate) use pages::{serves, starting};
 

@@ -4,15 +4,15 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use http::{Method, Request, Response, StatusCode};
 use hyper::body::Incoming;
+use quorate_grpc::Body;
+use quorate_member::Error;
+use quorate_proto::etcdserverpb::AlarmType;
+use quorate_raft::Problem;
 use serde::Serialize;
 
 use super::{
     Pages, Port, TEXT, error, gauges, not_allowed, not_found, probes, vars, version, with,
 };
-use crate::api::grpc::Body;
-use crate::member::Error;
-use crate::pb::etcdserverpb::AlarmType;
-use crate::raft::Problem;
 
 /// The reason that `/health` reports for a member without a leader, as in etcd.
 const NO_LEADER: &str = "RAFT NO LEADER";

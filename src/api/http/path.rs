@@ -5,9 +5,9 @@ use std::borrow::Cow;
 
 use http::uri::PathAndQuery;
 use http::{Response, StatusCode, Uri, header};
+use quorate_grpc::Body;
 
 use super::{TEXT, with};
-use crate::api::grpc::Body;
 
 /// The canonical form of `path`, if it differs.
 pub(crate) fn canonical(path: &str) -> Option<Cow<'static, str>> {

@@ -5,12 +5,12 @@
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode};
+use quorate_grpc::Body;
+use quorate_member::{CAN_LEAD, Member};
 use serde::Serialize;
 use tonic::metadata::MetadataMap;
 
 use super::{TEXT, error, not_allowed, not_found, version, with};
-use crate::api::grpc::Body;
-use crate::member::{CAN_LEAD, Member};
 
 const CLUSTER_ID: HeaderName = HeaderName::from_static("x-etcd-cluster-id");
 

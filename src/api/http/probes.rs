@@ -5,11 +5,11 @@
 
 use http::{Request, Response, StatusCode};
 use hyper::body::Incoming;
+use quorate_grpc::Body;
+use quorate_proto::etcdserverpb::AlarmType;
+use quorate_raft::Problem;
 
 use super::{Pages, TEXT, forbid_sniffing, with};
-use crate::api::grpc::Body;
-use crate::pb::etcdserverpb::AlarmType;
-use crate::raft::Problem;
 
 /// A single health check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

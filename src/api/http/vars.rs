@@ -4,10 +4,9 @@
 
 use std::collections::BTreeMap;
 
+use quorate_member::Member;
 use rustix::process::{Resource, getrlimit};
 use serde::Serialize;
-
-use crate::member::Member;
 
 #[derive(Serialize)]
 struct RaftStatus {

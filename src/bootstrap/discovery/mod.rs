@@ -4,10 +4,9 @@
 mod records;
 mod registry;
 
+use quorate_base::config::{ClusterState, Config, ConfigError, Discovery, InitialCluster, Url};
+use quorate_base::data_dir;
 use quorate_dns_srv::Resolver;
-
-use crate::config::{ClusterState, Config, ConfigError, Discovery, InitialCluster, Url};
-use crate::data_dir;
 
 /// Fills in the initial cluster in `config`, if discovery is configured and the member has no data. A member with data
 /// keeps the cluster that it discovered at its first start.

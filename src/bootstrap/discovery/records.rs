@@ -6,9 +6,8 @@
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
 
+use quorate_base::config::{Config, ConfigError, InitialCluster, Scheme};
 use quorate_dns_srv::{Resolver, Service};
-
-use crate::config::{Config, ConfigError, InitialCluster, Scheme};
 
 /// The members in the SRV records of `domain`. `suffix` is appended to the service names.
 ///

@@ -13,15 +13,14 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_base::config::{ConfigError, DiscoveryCluster, InitialCluster, KeyPair, TlsSettings};
+use quorate_base::tls::Tls;
+use quorate_proto::etcdserverpb::auth_client::AuthClient;
+use quorate_proto::etcdserverpb::kv_client::KvClient;
+use quorate_proto::etcdserverpb::{AuthenticateRequest, PutRequest, RangeRequest, RangeResponse};
+use quorate_raft::{Connector, PeerConnection, TcpConnector};
 use tonic::metadata::MetadataValue;
 use tonic::{Request, Status};
-
-use crate::config::{ConfigError, DiscoveryCluster, InitialCluster, KeyPair, TlsSettings};
-use crate::pb::etcdserverpb::auth_client::AuthClient;
-use crate::pb::etcdserverpb::kv_client::KvClient;
-use crate::pb::etcdserverpb::{AuthenticateRequest, PutRequest, RangeRequest, RangeResponse};
-use crate::raft::{Connector, PeerConnection, TcpConnector};
-use crate::tls::Tls;
 
 /// The interval at which a new member polls the discovery cluster.
 const DISCOVERY_POLL: Duration = Duration::from_secs(1);
@@ -228,9 +227,10 @@ fn with_token<T>(token: Option<String>, message: T) -> Request<T> {
 
 #[cfg(test)]
 mod tests {
+    use quorate_base::config::TlsInfo;
+    use quorate_tasks::clock;
+
     use super::*;
-    use crate::clock;
-    use crate::config::TlsInfo;
 
     /// Regression: each login reset the backoff, so a user without permissions tried again every two seconds forever.
     #[tokio::test(start_paused = true)]

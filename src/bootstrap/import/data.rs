@@ -5,15 +5,16 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fs, io};
 
+use quorate_base::data_dir::DataDir;
+use quorate_base::limits;
+use quorate_raft::types::MemberNode;
+use quorate_raft::{BaseSnapshot, codec};
+use quorate_state::{Import, ImportOptions};
+use quorate_storage::sled::{SledBackend, SledOptions};
+
 use super::error::DataImportError;
 use super::takeover::Takeover;
 use crate::bootstrap::{Backup, BackupError, InitialMembership, LogTail};
-use crate::data_dir::DataDir;
-use crate::limits;
-use crate::raft::types::MemberNode;
-use crate::raft::{BaseSnapshot, codec};
-use crate::state::{Import, ImportOptions};
-use crate::storage::sled::{SledBackend, SledOptions};
 
 /// The data with which a new cluster starts, and its source.
 #[derive(Debug)]

@@ -1,5 +1,5 @@
 //! Imports an etcd database or snapshot file as the initial state of a cluster. The counterpart of
-//! `member/backups/export.rs`.
+//! `crates/member/src/backups/export.rs`.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -8,21 +8,21 @@ use std::sync::Arc;
 use prost::Message;
 use quorate_etcd_files::packed::DatabaseFile;
 use quorate_etcd_files::read::{BoltError, Reader};
-
-use super::etcd_log::{ListedMember, LogTail};
-use crate::member::STAMPS_BUCKET;
-use crate::pb::etcdserverpb::alarm_request::AlarmAction;
-use crate::pb::etcdserverpb::{AlarmMember, AlarmRequest};
-use crate::pb::quorate::command::Command;
-use crate::pb::quorate::command::command::Body;
-use crate::raft::codec::{self, CodecError};
-use crate::raft::types::MemberNode;
-use crate::state::auth::AUTH_BUCKETS;
-use crate::state::{
+use quorate_member::STAMPS_BUCKET;
+use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
+use quorate_proto::etcdserverpb::{AlarmMember, AlarmRequest};
+use quorate_proto::quorate::command::Command;
+use quorate_proto::quorate::command::command::Body;
+use quorate_raft::codec::{self, CodecError};
+use quorate_raft::types::MemberNode;
+use quorate_state::auth::AUTH_BUCKETS;
+use quorate_state::{
     ApplyOptions, CommittedEntry, Import, ImportError, ImportOptions, Options, RETENTION_BUCKET,
     State,
 };
-use crate::storage::{Backend, StorageError};
+use quorate_storage::{Backend, StorageError};
+
+use super::etcd_log::{ListedMember, LogTail};
 
 /// Buckets that are not imported, because they describe the cluster that wrote the file rather than the new cluster.
 const IGNORED_BUCKETS: &[&[u8]] = &[b"alarm", b"cluster", b"members", b"members_removed"];
@@ -259,10 +259,10 @@ fn number(value: &[u8]) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use quorate_etcd_files::write::whole;
+    use quorate_proto::etcdserverpb::PutRequest;
+    use quorate_storage::memory::Memory;
 
     use super::*;
-    use crate::pb::etcdserverpb::PutRequest;
-    use crate::storage::memory::Memory;
 
     /// Regression: after a takeover, the last writes were missing if a client had deactivated an alarm that was not
     /// active.

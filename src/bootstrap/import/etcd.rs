@@ -10,16 +10,16 @@ use std::net::{TcpStream, ToSocketAddrs};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use quorate_base::config::Config;
+use quorate_base::identity::{ClusterId, Identity, MemberId};
+use quorate_base::tls::{self, Tls};
 use quorate_etcd_files::log::Log;
+use quorate_raft::BaseSnapshot;
 
 use super::data::{Cleanup, DataImport};
 use super::error::DataImportError;
 use super::takeover::{self, Takeover};
 use crate::bootstrap::{Backup, InitialMembership, LogTail};
-use crate::config::Config;
-use crate::identity::{ClusterId, Identity, MemberId};
-use crate::raft::BaseSnapshot;
-use crate::tls::{self, Tls};
 
 /// How often to check whether the etcd cluster that is being imported still runs on another host.
 const ETCD_POLL: Duration = Duration::from_millis(200);
@@ -212,8 +212,9 @@ mod tests {
     use std::net::TcpListener;
     use std::sync::Arc;
 
+    use quorate_base::metrics::Metrics;
+
     use super::*;
-    use crate::metrics::Metrics;
 
     /// Regression: with wrong TLS flags, the data was taken over while other members of etcd still ran.
     #[test]

@@ -9,20 +9,19 @@ use std::collections::BTreeMap;
 use prost::bytes::Bytes;
 use prost::{Message, Oneof};
 use quorate_etcd_files::log::Entry;
-use serde::Deserialize;
-
-use crate::member::hash_password;
-use crate::pb::etcdserverpb::alarm_request::AlarmAction;
-use crate::pb::etcdserverpb::{
+use quorate_member::hash_password;
+use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
+use quorate_proto::etcdserverpb::{
     AlarmMember, AlarmRequest, AuthDisableRequest, AuthEnableRequest, AuthRoleAddRequest,
     AuthRoleDeleteRequest, AuthRoleGrantPermissionRequest, AuthRoleRevokePermissionRequest,
     AuthUserAddRequest, AuthUserChangePasswordRequest, AuthUserDeleteRequest,
     AuthUserGrantRoleRequest, AuthUserRevokeRoleRequest, CompactionRequest, DeleteRangeRequest,
     LeaseGrantRequest, LeaseRevokeRequest, PutRequest, TxnRequest,
 };
-use crate::pb::quorate::command::auth_change::Change;
-use crate::pb::quorate::command::command::Body;
-use crate::pb::quorate::command::{AuthChange, Command};
+use quorate_proto::quorate::command::auth_change::Change;
+use quorate_proto::quorate::command::command::Body;
+use quorate_proto::quorate::command::{AuthChange, Command};
+use serde::Deserialize;
 
 /// Why an etcd's log cannot be imported.
 #[derive(Debug, thiserror::Error)]

@@ -7,8 +7,8 @@
 //! - `data`: data that is about to be imported. `database`: reads etcd's database files and snapshots.
 //! - `etcd_log`: entries of an etcd's log that its database lacks.
 
-use crate::config::Config;
-use crate::tls::Tls;
+use quorate_base::config::Config;
+use quorate_base::tls::Tls;
 
 mod data;
 mod database;

@@ -13,14 +13,14 @@
 use std::fs;
 use std::io;
 
+use quorate_base::config::{Config, InitialCluster, Url};
+use quorate_raft::BaseSnapshot;
 use serde::Deserialize;
 use sha2::{Digest, Sha256};
 
 use super::data::{Cleanup, DataImport};
 use super::error::DataImportError;
 use crate::bootstrap::{Backup, InitialMembership, LogTail};
-use crate::config::{Config, InitialCluster, Url};
-use crate::raft::BaseSnapshot;
 
 /// The contents of `restore.json`, which correspond to the command's flags.
 #[derive(Debug, Deserialize)]

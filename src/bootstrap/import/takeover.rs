@@ -18,13 +18,13 @@ use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 
+use quorate_base::config::Config;
+use quorate_base::data_dir::DataDir;
 use quorate_etcd_files::log::is_segment;
 use rustix::fs::{CWD, FlockOperation, RenameFlags};
 use rustix::io::Errno;
 
 use super::error::DataImportError;
-use crate::config::Config;
-use crate::data_dir::DataDir;
 
 const STAGING: &str = "quorate.next";
 const STAGED_LOG: &str = "quorate.next.log";

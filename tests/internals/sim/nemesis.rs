@@ -342,7 +342,7 @@ impl<'w> Nemesis<'w> {
     /// asking the other members, and then recovers the entries while further faults happen.
     ///
     /// All faults are ended first, because the member cannot detect the loss while all other members are unreachable.
-    /// This is a limitation of `src/raft/recovery/rejoin.rs`.
+    /// This is a limitation of `crates/raft/src/recovery/rejoin.rs`.
     async fn damage_and_rejoin(&mut self, victim: usize, change: impl FnOnce(&Host)) {
         if !self.may_damage(victim) {
             return;

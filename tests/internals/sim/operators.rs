@@ -238,8 +238,7 @@ impl<'w> Operators<'w> {
         let deadline = now() + SETTLED_MAX;
         while let Some(mismatch) = self.fix_next_mismatch().await {
             if now() >= deadline {
-                let rule =
-                    "the membership matches the running members (src/raft/membership/changes.rs)";
+                let rule = "the membership matches the running members (crates/raft/src/membership/changes.rs)";
                 return self.world.checks.violated(rule, mismatch);
             }
             sleep(self.world.plan.heartbeat_interval).await;

@@ -22,7 +22,7 @@ use crate::sim::operators::wait_signal;
 /// After all faults have ended, the cluster must have grown to three members within this time.
 const GROWN_MAX: Duration = Duration::from_secs(60);
 
-const RULE: &str = "a sole voter with an old disk stops (src/raft/peers/stale_disk.rs)";
+const RULE: &str = "a sole voter with an old disk stops (crates/raft/src/peers/stale_disk.rs)";
 
 /// Grows the cluster, and then restores the first member's disk.
 pub(crate) struct Restoration<'w> {
@@ -70,10 +70,10 @@ impl<'w> Restoration<'w> {
         let Some(copy) = &self.copy else { return };
         if timeout(GROWN_MAX, self.grow()).await.is_err() {
             let text = format!("not within {GROWN_MAX:?}");
-            return self
-                .world
-                .checks
-                .violated("one member becomes three (src/raft/membership/changes.rs)", text);
+            return self.world.checks.violated(
+                "one member becomes three (crates/raft/src/membership/changes.rs)",
+                text,
+            );
         }
         let first = &self.hosts[0];
         first.allow_error(OLD_DISK);

@@ -104,7 +104,9 @@ pub(crate) fn in_simulation<T>(
         let started = join_all(hosts.iter().map(|host| host.start()));
         if timeout(BOOTSTRAP_TIME_MAX, started).await.is_err() {
             let text = format!("not within {BOOTSTRAP_TIME_MAX:?}");
-            world.checks.violated("a new cluster starts (src/raft/membership/empty_disk.rs)", text);
+            world
+                .checks
+                .violated("a new cluster starts (crates/raft/src/membership/empty_disk.rs)", text);
         }
         let outcome = scenario(&world, &hosts).await;
         for host in &*hosts {
@@ -268,7 +270,7 @@ impl Probes<'_> {
         let Some(split) = Split::impair(self.world, self.hosts) else { return };
         sleep(minority::ONSET).await;
         for host in &split.healthy {
-            self.check(host, "a healthy majority serves (src/raft/health/)").await;
+            self.check(host, "a healthy majority serves (crates/raft/src/health/)").await;
         }
         split.heal().await;
         self.check_all().await;

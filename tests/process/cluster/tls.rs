@@ -1,6 +1,6 @@
 //! TLS between members, and between members and clients, with and without client certificates.
 //!
-//! `src/tls/tests.rs` tests which certificates a handshake accepts; these tests use whole members.
+//! `crates/base/src/tls/tests.rs` tests which certificates a handshake accepts; these tests use whole members.
 //!
 //! | variable | meaning |
 //! |---|---|

@@ -61,10 +61,23 @@ fn read_sources(folders: &[&str], extension: &str) -> Vec<String> {
     files.iter().map(text).collect()
 }
 
+/// The sources of the server and of `quoratectl` that may read the environment.
+const PROGRAM_SOURCES: [&str; 9] = [
+    "src",
+    "apis/dynamodb/server/src",
+    "apis/redis/server/src",
+    "apis/zookeeper/server/src",
+    "crates/base/src",
+    "crates/ctl/src",
+    "crates/grpc/src",
+    "crates/member/src",
+    "crates/raft/src",
+];
+
 #[test]
 fn environment_variables_remain() {
     let mut found = Names::new();
-    for text in read_sources(&["src", "crates/ctl/src"], "rs") {
+    for text in read_sources(&PROGRAM_SOURCES, "rs") {
         let code = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
         for line in code.lines().filter(|line| !line.trim_start().starts_with("//")) {
             let is_read = line.contains("env::var");

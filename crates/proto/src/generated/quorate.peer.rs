@@ -53,10 +53,10 @@ pub struct StoredVote {
     pub candidate: u64,
     #[prost(bool, tag = "3")]
     pub committed: bool,
-    /// The minimum log id: this member votes only for candidates whose log reaches it. See src/raft/recovery/rejoin.rs.
+    /// The minimum log id: this member votes only for candidates whose log reaches it. See crates/raft/src/recovery/rejoin.rs.
     #[prost(message, optional, tag = "4")]
     pub min_log_id: ::core::option::Option<LogId>,
-    /// Whether the last start of this member used --force-new-cluster. See src/raft/membership/force_new_cluster.rs.
+    /// Whether the last start of this member used --force-new-cluster. See crates/raft/src/membership/force_new_cluster.rs.
     #[prost(bool, tag = "5")]
     pub had_force_flag: bool,
 }
@@ -554,7 +554,7 @@ pub struct Subscriptions {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RecordReadsRequest {
-    /// Slots that each represent a few keys; see src/api/redis/service/usage.rs.
+    /// Slots that each represent a few keys; see apis/redis/server/src/service/usage.rs.
     #[prost(fixed32, repeated, tag = "1")]
     pub read: ::prost::alloc::vec::Vec<u32>,
 }
@@ -605,7 +605,7 @@ pub struct SubscriptionCount {
     #[prost(uint64, tag = "3")]
     pub subscribers: u64,
 }
-/// What became of a log entry on a member. See src/raft/apply/crashing_entry.rs.
+/// What became of a log entry on a member. See crates/raft/src/apply/crashing_entry.rs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum EntryFate {

@@ -1,6 +1,6 @@
 //! DynamoDB tables: a data model without revisions and history.
 //!
-//! The crate `crates/dynamodb` contains the tables, expressions and commands. For permission checks, table T
+//! The crate `apis/dynamodb/model` contains the tables, expressions and commands. For permission checks, table T
 //! corresponds to the etcd key `dynamodb/T`, so that the same roles work for both etcd and DynamoDB clients.
 
 use bytes::Bytes;

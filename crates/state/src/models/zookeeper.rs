@@ -1,6 +1,6 @@
 //! ZooKeeper's tree and sessions: a data model without revisions and history.
 //!
-//! The crate `crates/zookeeper` contains the nodes, sessions and commands. Permissions are defined by the access
+//! The crate `apis/zookeeper/model` contains the nodes, sessions and commands. Permissions are defined by the access
 //! control lists of the nodes, and are checked by the tree itself.
 
 use quorate_storage::StorageError;

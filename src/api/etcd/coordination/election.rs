@@ -5,19 +5,19 @@
 
 use bytes::Bytes;
 use prost::Message;
-
-use super::wait_queue::{WaitQueue, delete, if_created, to_client_status};
-use crate::api::etcd::grpc::{Code, Status};
-use crate::api::etcd::{Api, grpc};
-use crate::member::{Client, Error};
-use crate::memory::Charge;
-use crate::pb::etcdserverpb::request_op::Request;
-use crate::pb::etcdserverpb::{PutRequest, RangeResponse};
-use crate::pb::mvccpb::KeyValue;
-use crate::pb::v3electionpb::{
+use quorate_base::memory::Charge;
+use quorate_grpc::{self as grpc, Code, Status};
+use quorate_member::{Client, Error};
+use quorate_proto::etcdserverpb::request_op::Request;
+use quorate_proto::etcdserverpb::{PutRequest, RangeResponse};
+use quorate_proto::mvccpb::KeyValue;
+use quorate_proto::v3electionpb::{
     CampaignRequest, CampaignResponse, LeaderKey, LeaderRequest, LeaderResponse, ProclaimRequest,
     ProclaimResponse, ResignRequest, ResignResponse,
 };
+
+use super::wait_queue::{WaitQueue, delete, if_created, to_client_status};
+use crate::api::etcd::Api;
 
 /// etcd's error for a request that only the leader can make.
 const NOT_LEADER: &str = "election: not leader";

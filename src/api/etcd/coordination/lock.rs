@@ -18,14 +18,14 @@
 //! the lock was acquired, not the key's create revision. It matches no field of the key, so a Txn cannot check it.
 
 use bytes::Bytes;
+use quorate_grpc::{self as grpc, Status};
+use quorate_proto::etcdserverpb::DeleteRangeRequest;
+use quorate_proto::quorate::command::command::Body;
+use quorate_proto::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse};
+use quorate_state::check;
 
 use super::wait_queue::{WaitQueue, to_client_status};
-use crate::api::etcd::grpc::Status;
-use crate::api::etcd::{Api, grpc};
-use crate::pb::etcdserverpb::DeleteRangeRequest;
-use crate::pb::quorate::command::command::Body;
-use crate::pb::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse};
-use crate::state::check;
+use crate::api::etcd::Api;
 
 /// etcd's error for a waiter whose key no longer exists. The key was deleted explicitly or together with its lease, and
 /// has not been created again.

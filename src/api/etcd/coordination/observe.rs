@@ -8,18 +8,18 @@ use std::convert::Infallible;
 
 use bytes::Bytes;
 use prost::Message;
+use quorate_grpc::{self as grpc, Call, Disconnected, ResponseQueue, ResponseSender, Status};
+use quorate_member::time_slice;
+use quorate_member::watch::{Delivery, Keys, SharedEvent, WatchRequest, WatchStream};
+use quorate_proto::mvccpb::KeyValue;
+use quorate_proto::v3electionpb::{LeaderRequest, LeaderResponse};
+use quorate_state::{Access, Caller, Event, EventKind};
 
 use super::election::CurrentLeader;
 use super::wait_queue::WaitQueue;
 use crate::api::etcd::Api;
-use crate::api::etcd::grpc::{self, Call, Disconnected, ResponseQueue, ResponseSender, Status};
 use crate::api::etcd::long_lived::login_status;
 use crate::api::etcd::methods::Method;
-use crate::member::time_slice;
-use crate::pb::mvccpb::KeyValue;
-use crate::pb::v3electionpb::{LeaderRequest, LeaderResponse};
-use crate::state::{Access, Caller, Event, EventKind};
-use crate::watch::{Delivery, Keys, SharedEvent, WatchRequest, WatchStream};
 
 impl Api {
     /// Opens the stream.

@@ -20,23 +20,23 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use prost::Message;
-
-use crate::api::etcd::Api;
-use crate::api::etcd::grpc::{Code, Status};
-use crate::level::V0_5;
-use crate::member::{Error, QueuePosition, time_slice};
-use crate::pb::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
-use crate::pb::etcdserverpb::request_op::Request;
-use crate::pb::etcdserverpb::{
+use quorate_grpc::{Code, Status};
+use quorate_member::watch::{Keys, WatchRequest};
+use quorate_member::{Error, QueuePosition, time_slice};
+use quorate_proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
+use quorate_proto::etcdserverpb::request_op::Request;
+use quorate_proto::etcdserverpb::{
     Compare, DeleteRangeRequest, LeaseGrantRequest, PutRequest, RangeRequest, RangeResponse,
     RequestOp, TxnRequest,
 };
-use crate::pb::mvccpb::KeyValue;
-use crate::pb::quorate::command::QueueCall;
-use crate::pb::quorate::command::command::Body;
-use crate::pb::quorate::command::queue_call::Action;
-use crate::state::{Access, Caller, EventKind, KeyRange, OpResult, Response, TxnResult, check};
-use crate::watch::{Keys, WatchRequest};
+use quorate_proto::mvccpb::KeyValue;
+use quorate_proto::quorate::command::QueueCall;
+use quorate_proto::quorate::command::command::Body;
+use quorate_proto::quorate::command::queue_call::Action;
+use quorate_state::level::V0_5;
+use quorate_state::{Access, Caller, EventKind, KeyRange, OpResult, Response, TxnResult, check};
+
+use crate::api::etcd::Api;
 
 /// The TTL in seconds of the lease that Lock and Election grant if the client has none, as in etcd.
 const LOCK_LEASE_TTL_SECONDS: i64 = 60;

@@ -6,19 +6,16 @@ use bytes::Bytes;
 use http::header::{CONTENT_TYPE, WWW_AUTHENTICATE};
 use http::request::Parts;
 use http::{HeaderName, HeaderValue, Method, Request, Response};
-use prost::DecodeError;
+use quorate_base::memory::{Charge, Consumer};
+use quorate_grpc::{self as grpc, Body, Code, IncomingBody, PREFIX_BYTES, Status, offload};
+use quorate_member::Error;
+use quorate_proto::describe;
 
 use super::scanner::Values;
 use super::stream::{CallBody, JsonRequests, Lines, TextBody};
 use super::{errors, from_json, metadata, routes, stream, to_json};
 use crate::api::etcd::Api;
 use crate::api::etcd::auth::RequestLimit;
-use crate::api::grpc::{
-    self, Body, Code, IncomingBody, PREFIX_BYTES, ReceiveError, Status, offload,
-};
-use crate::member::Error;
-use crate::memory::{Charge, Consumer};
-use crate::pb::describe;
 
 /// The maximum size of a JSON body, as a multiple of the maximum message size. JSON is longer than protobuf because of
 /// base64 and field names. Above this limit, a unary request is refused, and a stream is closed.
@@ -172,7 +169,7 @@ async fn unary_response(
         let mut json = Vec::with_capacity(frame.len() * 2);
         to_json::write_message(message, &frame[PREFIX_BYTES..], &mut json).map(|()| json)
     };
-    let json = offload(length, write).await?;
+    let json = offload(length, write).await.map_err(errors::unconvertible)?;
     Ok(succeeded(Body::Full(Some(json.into()))))
 }
 
@@ -194,22 +191,4 @@ fn failed(status: &Status, json: impl Into<Bytes>) -> Response<Body> {
         response.headers_mut().insert(WWW_AUTHENTICATE, challenge);
     }
     response
-}
-
-impl From<ReceiveError> for Status {
-    fn from(error: ReceiveError) -> Self {
-        match error {
-            ReceiveError::TooSlow => {
-                Status::new(Code::Cancelled, "timed out while receiving the request body")
-            }
-            ReceiveError::Failed(error) => Status::new(Code::Cancelled, error),
-        }
-    }
-}
-
-/// A response that cannot be converted is an internal error.
-impl From<DecodeError> for Status {
-    fn from(error: DecodeError) -> Self {
-        Status::new(Code::Internal, error.to_string())
-    }
 }

@@ -1,9 +1,9 @@
 //! Error responses in the format of grpc-gateway.
 
 use http::StatusCode;
+use quorate_grpc::{Code, Status};
 
 use super::to_json::write_text;
-use crate::api::grpc::{Code, Status};
 
 /// The body of an error response. Fields with default values are omitted.
 pub(super) fn json(status: &Status) -> Vec<u8> {
@@ -35,4 +35,9 @@ pub(super) fn http_status(code: Code) -> StatusCode {
         Code::Unknown | Code::Internal | Code::DataLoss => 500,
     };
     StatusCode::from_u16(status).expect("they are all in the range")
+}
+
+/// A response that cannot be converted is an internal error.
+pub(super) fn unconvertible(error: prost::DecodeError) -> Status {
+    Status::new(Code::Internal, error.to_string())
 }

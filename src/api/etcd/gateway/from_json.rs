@@ -13,10 +13,10 @@ use base64::alphabet::{Alphabet, STANDARD, URL_SAFE};
 use base64::engine::general_purpose::{GeneralPurpose, GeneralPurposeConfig, PAD};
 use memchr::memchr2;
 use prost::encoding::{WireType, encode_key, encode_varint};
+use quorate_grpc::quoted;
+use quorate_proto::describe::{Field, Kind, Message};
 
 use super::scanner::is_space;
-use crate::api::grpc::quoted;
-use crate::pb::describe::{Field, Kind, Message};
 
 /// The maximum nesting of messages in JSON. No valid message is this deep.
 const JSON_MESSAGE_DEPTH_MAX: usize = 300;

@@ -5,8 +5,7 @@
 
 use http::header::{AUTHORIZATION, CONTENT_TYPE};
 use http::{HeaderMap, HeaderName, HeaderValue};
-
-use crate::api::grpc::{Code, Status};
+use quorate_grpc::{Code, Status};
 
 const PREFIX: &str = "grpc-metadata-";
 const TIMEOUT: &str = "grpc-timeout";

@@ -7,7 +7,7 @@
 //!     to_json: message → JSON     stream: one line of JSON per message
 //! ```
 //!
-//! No message type has conversion code of its own. The descriptor tables in [`crate::pb::describe`] drive the
+//! No message type has conversion code of its own. The descriptor tables in [`quorate_proto::describe`] drive the
 //! conversion. Paths, names, headers, codes and texts are those of etcd 3.7, which uses grpc-gateway.
 //!
 //! - `call`: executes a request. `metadata`: headers that are passed to gRPC. `errors`: error responses.
@@ -18,8 +18,7 @@
 
 use http::{Request, Response};
 use http_body_util::BodyExt;
-
-use crate::api::grpc::{Body, RequestBody};
+use quorate_grpc::{Body, RequestBody};
 
 mod call;
 mod errors;

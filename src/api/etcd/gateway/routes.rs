@@ -2,9 +2,10 @@
 
 use std::borrow::Cow;
 
+use quorate_grpc::percent_decode;
+use quorate_proto::describe::{self, Method};
+
 use crate::api::etcd::methods;
-use crate::api::grpc::percent_decode;
-use crate::pb::describe::{self, Method};
 
 /// The part of `path` after the version prefix. `None` if the path does not belong to the gateway.
 pub(super) fn route(path: &str) -> Option<&str> {

@@ -11,12 +11,12 @@ use bytes::{Bytes, BytesMut};
 use http::HeaderMap;
 use http_body::{Body as HttpBody, Frame};
 use http_body_util::combinators::UnsyncBoxBody;
+use quorate_base::memory::{Charge, Consumer};
+use quorate_grpc::{Body, Code, FrameBuilder, Status, read_status, take_message};
+use quorate_proto::describe::Message;
 
 use super::scanner::Values;
 use super::{errors, from_json, to_json};
-use crate::api::grpc::{Body, Code, FrameBuilder, Status, read_status, take_message};
-use crate::memory::{Charge, Consumer};
-use crate::pb::describe::Message;
 
 /// The body of an HTTP request or WebSocket.
 pub(super) type TextBody = UnsyncBoxBody<Bytes, String>;
@@ -165,7 +165,7 @@ impl Lines {
     fn line(&self, message: &[u8]) -> Result<Bytes, Status> {
         let mut line = Vec::with_capacity(message.len() * 2);
         line.extend_from_slice(b"{\"result\":");
-        to_json::write_message(self.message, message, &mut line)?;
+        to_json::write_message(self.message, message, &mut line).map_err(errors::unconvertible)?;
         line.extend_from_slice(b"}\n");
         Ok(Charge::new(&self.memory).attach(line.into()))
     }

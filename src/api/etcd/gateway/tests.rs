@@ -2,14 +2,15 @@
 //! `tests/scripts/conformance/gateway`.
 
 use prost::Message as _;
+use quorate_proto::describe::{Kind, METHODS, Message, method};
+use quorate_proto::etcdserverpb::{
+    LeaseGrantResponse, RangeRequest, ResponseHeader, TxnRequest, WatchRequest, WatchResponse,
+};
+use quorate_proto::mvccpb::{Event, KeyValue};
 
 use super::scanner::Values;
 use super::{from_json, to_json};
 use crate::fuzz::fuzz;
-use crate::pb::describe::{Kind, METHODS, Message, method};
-use crate::pb::etcdserverpb::{LeaseGrantResponse, RangeRequest, TxnRequest, WatchRequest};
-use crate::pb::etcdserverpb::{ResponseHeader, WatchResponse};
-use crate::pb::mvccpb::{Event, KeyValue};
 
 fn request(path: &str) -> &'static Message {
     method(path).expect("a method of etcd").request

@@ -10,8 +10,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use prost::DecodeError;
 use prost::encoding::{WireType, decode_key, decode_varint};
-
-use crate::pb::describe::{Field, Kind, Message};
+use quorate_proto::describe::{Field, Kind, Message};
 
 /// Appends the JSON of the encoded `message` to `out`.
 ///

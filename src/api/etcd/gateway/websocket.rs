@@ -25,15 +25,15 @@ use http_body::{Body as HttpBody, Frame};
 use http_body_util::BodyExt;
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
+use quorate_base::memory::{Charge, Consumer};
+use quorate_grpc::Body;
+use quorate_member::time_slice;
 use sha1::{Digest, Sha1};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::sync::mpsc;
 
 use super::call::Gateway;
 use super::stream::TextBody;
-use crate::api::grpc::Body;
-use crate::member::time_slice;
-use crate::memory::{Charge, Consumer};
 
 /// The constant of the opening handshake (RFC 6455, 1.3).
 const HANDSHAKE_GUID: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";

@@ -2,15 +2,15 @@
 
 use bytes::Bytes;
 use prost::encoding::{DecodeContext, decode_key, skip_field};
+use quorate_base::memory::Charge;
+use quorate_grpc::{self as grpc, Code, Status};
+use quorate_member::Error;
+use quorate_proto::quorate::command::command::Body;
+use quorate_proto::quorate::operate::{ImportRequest, ImportResponse, ImportedKey};
+use quorate_state::level::V0_5;
+use quorate_state::{Access, KeyRange, RequestError, bulk};
 
-use crate::api::etcd::grpc::{Code, Status};
-use crate::api::etcd::{Api, grpc};
-use crate::level::V0_5;
-use crate::member::Error;
-use crate::memory::Charge;
-use crate::pb::quorate::command::command::Body;
-use crate::pb::quorate::operate::{ImportRequest, ImportResponse, ImportedKey};
-use crate::state::{Access, KeyRange, RequestError, bulk};
+use crate::api::etcd::Api;
 
 impl Api {
     pub(crate) async fn import(

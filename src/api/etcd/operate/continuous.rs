@@ -2,30 +2,16 @@
 
 use bytes::Bytes;
 use prost::Message;
+use quorate_base::limits;
+use quorate_base::memory::Charge;
+use quorate_grpc::{self as grpc, Call, ResponseQueue, ResponseSender, Status};
+use quorate_member::{Error, StateCopy};
+use quorate_proto::quorate::operate::{ReadLogRequest, ReadStateRequest, StatePart};
+use quorate_tasks as tasks;
 
-use crate::api::etcd::grpc::{Call, Code, ResponseQueue, ResponseSender, Status};
+use crate::api::etcd::Api;
 use crate::api::etcd::maintenance::SNAPSHOT_READ_TIMEOUT;
 use crate::api::etcd::methods::Method;
-use crate::api::etcd::{Api, grpc};
-use crate::member::{ContinuousError, Error, StateCopy};
-use crate::memory::Charge;
-use crate::pb::quorate::operate::{ReadLogRequest, ReadStateRequest, StatePart};
-use crate::pb::reason::Reason;
-use crate::{limits, tasks};
-
-impl From<ContinuousError> for Status {
-    fn from(error: ContinuousError) -> Status {
-        let reason = match error {
-            ContinuousError::Attempt(error) => return error.into(),
-            ContinuousError::Level => {
-                return Status::new(Code::FailedPrecondition, error.to_string());
-            }
-            ContinuousError::Purged(_) => Reason::LogPurged,
-            ContinuousError::OtherHistory(_) => Reason::OtherHistory,
-        };
-        Status { reason: Some(reason), ..Status::new(Code::OutOfRange, error.to_string()) }
-    }
-}
 
 impl Api {
     pub(crate) async fn read_log(

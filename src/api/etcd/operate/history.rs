@@ -2,15 +2,15 @@
 //! supports the History service.
 
 use bytes::Bytes;
-
-use crate::api::etcd::grpc::Status;
-use crate::api::etcd::{Api, grpc};
-use crate::level::V0_4;
-use crate::memory::Charge;
-use crate::pb::quorate::operate::{
+use quorate_base::memory::Charge;
+use quorate_grpc::{self as grpc, Status};
+use quorate_proto::quorate::operate::{
     FeaturesRequest, FeaturesResponse, RevisionAtRequest, RevisionAtResponse,
 };
-use crate::state::REQUEST_ID_SECONDS;
+use quorate_state::REQUEST_ID_SECONDS;
+use quorate_state::level::V0_4;
+
+use crate::api::etcd::Api;
 
 impl Api {
     pub(crate) fn features(&self, message: Bytes) -> Result<Bytes, Status> {

@@ -1,14 +1,14 @@
 //! Rate limits of users, for `quoratectl`.
 
 use bytes::Bytes;
-
-use crate::api::etcd::grpc::Status;
-use crate::api::etcd::{Api, grpc};
-use crate::pb::quorate::command::RateLimit;
-use crate::pb::quorate::operate::{
+use quorate_grpc::{self as grpc, Status};
+use quorate_proto::quorate::command::RateLimit;
+use quorate_proto::quorate::operate::{
     ListRateLimitsRequest, ListRateLimitsResponse, SetRateLimitRequest, SetRateLimitResponse,
     UserRateLimit,
 };
+
+use crate::api::etcd::Api;
 
 impl Api {
     pub(crate) async fn set_rate_limit(&self, message: Bytes) -> Result<Bytes, Status> {

@@ -1,17 +1,17 @@
 //! The Retention service.
 
 use bytes::Bytes;
-
-use crate::api::etcd::grpc::Status;
-use crate::api::etcd::methods::Method;
-use crate::api::etcd::{Api, encode, grpc};
-use crate::memory::Charge;
-use crate::pb::quorate::command::retention_change::Change;
-use crate::pb::quorate::operate::{
+use quorate_base::memory::Charge;
+use quorate_grpc::{self as grpc, Status};
+use quorate_proto::quorate::command::retention_change::Change;
+use quorate_proto::quorate::operate::{
     DeleteRetentionRequest, ListRetentionRequest, ListRetentionResponse, PurgeResponse,
     RangeAtRequest, RetentionResponse, RevisionAtResponse,
 };
-use crate::state::{KeyRange, SizeLimit};
+use quorate_state::{KeyRange, SizeLimit};
+
+use crate::api::etcd::methods::Method;
+use crate::api::etcd::{Api, encode};
 
 impl Api {
     pub(in crate::api::etcd) async fn retention(

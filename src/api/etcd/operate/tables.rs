@@ -1,18 +1,18 @@
 //! DynamoDB access keys and tables, for `quoratectl`.
 
 use bytes::Bytes;
+use quorate_base::memory::Charge;
 use quorate_dynamodb::{Call, ErrorKind, Request};
-
-use crate::api::dynamodb::service::{DynamoDbError, DynamoDbService};
-use crate::api::etcd::grpc::{Code, Status};
-use crate::api::etcd::{Api, grpc};
-use crate::clock;
-use crate::memory::Charge;
-use crate::pb::quorate::operate::{
+use quorate_dynamodb_server::service::{DynamoDbError, DynamoDbService};
+use quorate_grpc::{self as grpc, Code, Status};
+use quorate_proto::quorate::operate::{
     AccessKey, CallTablesRequest, CallTablesResponse, CreateAccessKeyRequest,
     CreateAccessKeyResponse, DeleteAccessKeyRequest, DeleteAccessKeyResponse,
     ListAccessKeysRequest, ListAccessKeysResponse,
 };
+use quorate_tasks::clock;
+
+use crate::api::etcd::Api;
 
 impl Api {
     /// Creates an access key. Only this response contains its secret.

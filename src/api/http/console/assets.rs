@@ -1,11 +1,11 @@
 //! The files of the page, which are built from `console/`, and their HTTP headers.
 
 use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode, header};
+use quorate_base::config::Url;
+use quorate_grpc::Body;
+use quorate_member::Member;
 
-use crate::api::grpc::Body;
 use crate::api::http::{forbid_sniffing, with};
-use crate::config::Url;
-use crate::member::Member;
 
 /// A file of the page.
 pub(super) struct Asset {

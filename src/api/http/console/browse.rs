@@ -13,6 +13,9 @@ use http::uri::Authority;
 use http::{Request, Response, StatusCode, header};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
+use quorate_base::memory::Charge;
+use quorate_grpc::Body;
+use quorate_member::Error;
 use serde::de::DeserializeOwned;
 
 use super::browser::Browser;
@@ -20,10 +23,7 @@ use super::json::{json, text};
 use super::ports::{self, Origin, PortRules};
 use super::refusal::Refusal;
 use super::{dynamodb, keys, redis, session, zookeeper};
-use crate::api::grpc::Body;
 use crate::api::http::Pages;
-use crate::member::Error;
-use crate::memory::Charge;
 
 /// A request may be this many times as large as the longest name. It has up to two names in base64, or one path in
 /// which JSON's escapes can double each byte.

@@ -3,8 +3,9 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use quorate_member::{Client, Member};
+
 use super::ports::{Origin, PortRules};
-use crate::member::{Client, Member};
 
 /// The browser that has sent a request, and the member that it reads from.
 pub(super) struct Browser<'a> {

@@ -2,13 +2,13 @@
 //!
 //! **Invariant:** only requests that read are executed, with the permissions and the page limits of the API.
 
+use quorate_base::memory::Charge;
 use quorate_dynamodb::{Call, Error, ErrorKind, Request};
+use quorate_dynamodb_server::service::{DynamoDbError, DynamoDbService};
+use quorate_tasks::clock;
 
 use super::browser::Browser;
 use super::refusal::Refusal;
-use crate::api::dynamodb::service::{DynamoDbError, DynamoDbService};
-use crate::clock;
-use crate::memory::Charge;
 
 /// The operations that the page may use. None of them writes.
 const OPERATIONS: [&str; 5] =

@@ -1,9 +1,9 @@
 //! Responses in JSON.
 
 use http::{Response, StatusCode};
+use quorate_grpc::Body;
 use serde::Serialize;
 
-use crate::api::grpc::Body;
 use crate::api::http::{forbid_sniffing, with};
 
 pub(super) fn text(content: &impl Serialize) -> Vec<u8> {

@@ -3,14 +3,14 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use prost::Message;
+use quorate_base::memory::Charge;
+use quorate_proto::etcdserverpb::{RangeRequest, RangeResponse};
+use quorate_state::SizeLimit;
 use serde::{Deserialize, Serialize};
 
 use super::browser::Browser;
 use super::refusal::Refusal;
 use super::search::{Search, from_base64, search_text};
-use crate::memory::Charge;
-use crate::pb::etcdserverpb::{RangeRequest, RangeResponse};
-use crate::state::SizeLimit;
 
 /// The number of keys that are read in one step, and their size.
 const STEP_KEYS: i64 = 1000;

@@ -2,13 +2,13 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use quorate_base::memory::Charge;
+use quorate_member::{
+    Client, Contender, Coordination, Error, LeaseOverview, Member, run_blocking_with,
+};
 use serde::Serialize;
 
 use super::json::text;
-use crate::member::{
-    Client, Contender, Coordination, Error, LeaseOverview, Member, run_blocking_with,
-};
-use crate::memory::Charge;
 
 /// The leases and locks that `client` may see.
 pub(super) async fn page(

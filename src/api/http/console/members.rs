@@ -3,16 +3,16 @@
 use std::error::Error;
 
 use futures_util::future::join_all;
+use quorate_base::config::DEMO_VARIABLE;
+use quorate_member::Client;
+use quorate_proto::etcdserverpb::{self, AlarmMember, AlarmType};
+use quorate_state::Caller;
 use serde::Serialize;
 use serde_json::Value;
 use tokio::time::error::Elapsed;
 
 use super::{report, timeline};
 use crate::api::http::Pages;
-use crate::config::DEMO_VARIABLE;
-use crate::member::Client;
-use crate::pb::etcdserverpb::{self, AlarmMember, AlarmType};
-use crate::state::Caller;
 
 /// The cluster as shown in the console. Ids are in hexadecimal, as in etcdctl and the log.
 #[derive(Serialize)]

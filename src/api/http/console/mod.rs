@@ -23,11 +23,11 @@ use std::ops::ControlFlow;
 
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, header};
 use hyper::body::Incoming;
+use quorate_base::memory::Charge;
+use quorate_grpc::Body;
+use quorate_member::Error;
 
 use super::{Pages, error, not_allowed, not_found, path};
-use crate::api::grpc::Body;
-use crate::member::Error;
-use crate::memory::Charge;
 
 mod assets;
 mod browse;

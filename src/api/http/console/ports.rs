@@ -7,10 +7,10 @@
 
 use std::net::IpAddr;
 
+use quorate_base::config::{Config, Scheme, Url};
 use quorate_zookeeper::Caller;
 
 use super::refusal::Refusal;
-use crate::config::{Config, Scheme, Url};
 
 /// Names up to this length are accepted regardless of the flags. That covers the Redis keys that are listed in full,
 /// and the attribute names in a search of DynamoDB.

@@ -4,8 +4,11 @@
 //! apply. The reads do not count as a use of a key for eviction.
 
 use bytes::Bytes;
+use quorate_base::memory::Charge;
+use quorate_proto::quorate::command::RedisCommand;
 use quorate_redis::DATABASES;
 use quorate_redis::reply::Reply;
+use quorate_redis_server::service::RedisService;
 use serde::{Deserialize, Serialize};
 
 use super::browser::Browser;
@@ -13,9 +16,6 @@ use super::refusal::Refusal;
 use super::search::{
     ELEMENT_BYTES_MAX, Excerpt, PAGE_ENTRIES, Search, VALUE_BYTES_MAX, from_base64, search_text,
 };
-use crate::api::redis::service::RedisService;
-use crate::memory::Charge;
-use crate::pb::quorate::command::RedisCommand;
 
 /// The maximum number of bytes sent for the fields of one stream entry. Further fields are omitted.
 const ENTRY_BYTES_MAX: usize = 16 * 1024;

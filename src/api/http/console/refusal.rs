@@ -1,9 +1,8 @@
 //! The errors of requests for the data of an API.
 
 use http::StatusCode;
-
-use crate::member::Error;
-use crate::state::{AuthError, RequestError};
+use quorate_member::Error;
+use quorate_state::{AuthError, RequestError};
 
 /// Why a request has no result. The page shows the message.
 pub(super) struct Refusal {

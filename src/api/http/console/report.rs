@@ -9,16 +9,17 @@ use std::time::Duration;
 
 use http::request::Parts;
 use http::{Response, StatusCode};
+use quorate_base::release;
+use quorate_grpc::Body;
+use quorate_member::Member;
+use quorate_raft::Problem;
+use quorate_redis_server::service::RedisService;
+use quorate_tasks as tasks;
 use serde::Serialize;
 use tonic::metadata::MetadataMap;
 
 use super::timeline;
-use crate::api::grpc::Body;
 use crate::api::http::{error, gauges, with};
-use crate::api::redis::service::RedisService;
-use crate::member::Member;
-use crate::raft::Problem;
-use crate::{release, tasks};
 
 /// The path of the report on the peer port.
 pub(super) const PATH: &str = "/console/report";

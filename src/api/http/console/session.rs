@@ -11,14 +11,14 @@ use http::header::{AUTHORIZATION, COOKIE, HOST, ORIGIN, SET_COOKIE};
 use http::{HeaderMap, HeaderValue, Request, Response, StatusCode, Uri};
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
+use quorate_base::identity::ClusterId;
+use quorate_grpc::Body;
+use quorate_member::{Client, Error};
+use quorate_state::{Access, AuthError, Caller, Credential};
 use serde::{Deserialize, Serialize};
 
-use crate::api::grpc::Body;
 use crate::api::http::access::FETCH_SITE;
 use crate::api::http::{Pages, error, with};
-use crate::identity::ClusterId;
-use crate::member::{Client, Error};
-use crate::state::{Access, AuthError, Caller, Credential};
 
 /// Largest body of a login.
 const LOGIN_BYTES_MAX: usize = 4096;

@@ -6,16 +6,16 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use quorate_base::metrics::{Metrics, Process, SAMPLE_INTERVAL, Sample};
+use quorate_dynamodb_server::service::DynamoDbService;
+use quorate_member::Member;
+use quorate_redis_server::service::RedisService;
+use quorate_tasks::clock;
+use quorate_zookeeper_server::service::ZooKeeperService;
 use serde::Serialize;
 use tokio::time::MissedTickBehavior;
 
 use super::json::text;
-use crate::api::dynamodb::service::DynamoDbService;
-use crate::api::redis::service::RedisService;
-use crate::api::zookeeper::service::ZooKeeperService;
-use crate::clock;
-use crate::member::Member;
-use crate::metrics::{Metrics, Process, SAMPLE_INTERVAL, Sample};
 
 /// The path of a member's samples on the peer port.
 pub(super) const PATH: &str = "/console/timeline";

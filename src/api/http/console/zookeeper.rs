@@ -4,14 +4,14 @@
 //! the browser's address and sent the given credentials. As on the ZooKeeper port, the roles of the console's user do
 //! not apply to znodes.
 
+use quorate_state::Access;
 use quorate_zookeeper::{Caller, Children, Code, Read, Response, SessionInfo, Stat, Tree};
+use quorate_zookeeper_server::service::ZooKeeperService;
 use serde::{Deserialize, Serialize};
 
 use super::browser::Browser;
 use super::refusal::Refusal;
 use super::search::{Excerpt, Search, VALUE_BYTES_MAX, search_text};
-use crate::api::zookeeper::service::ZooKeeperService;
-use crate::state::Access;
 
 /// A search descends this many levels at most, because each request opens all levels above its cursor again.
 const LEVELS_MAX: usize = 64;

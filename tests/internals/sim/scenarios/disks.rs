@@ -47,7 +47,7 @@ impl SimCluster {
 
     /// Crashes the `leader`, and drops what it has sent. Reads must find `count` keys or fail until it is back.
     pub(super) async fn check_keys_outlast(&self, leader: usize, crash: Crash, count: i64) {
-        let rule = "acknowledged writes stay (src/raft/recovery/rejoin.rs)";
+        let rule = "acknowledged writes stay (crates/raft/src/recovery/rejoin.rs)";
         self.hosts[leader].crash(crash).await;
         self.others(leader).for_each(|at| self.world.net.cut(leader, at));
         for at in self.others(leader) {
@@ -94,13 +94,13 @@ pub(crate) fn two_disks_are_lost_beside_a_silent_member(seed: u64) -> Vec<String
         if (kept, one, other) != (Some(40), Some(12), Some(12)) {
             let text = format!("{kept:?}, {one:?} and {other:?} keys of 40, 12 and 12");
             cluster.violated(
-                "two incarnations of a cluster do not mix (src/raft/peers/version.rs)",
+                "two incarnations of a cluster do not mix (crates/raft/src/peers/version.rs)",
                 text,
             );
         }
         if !cluster.world.log.text().contains("another incarnation of this cluster") {
             cluster.violated(
-                "two incarnations of a cluster do not mix (src/raft/peers/version.rs)",
+                "two incarnations of a cluster do not mix (crates/raft/src/peers/version.rs)",
                 "not logged".into(),
             );
         }
@@ -108,7 +108,7 @@ pub(crate) fn two_disks_are_lost_beside_a_silent_member(seed: u64) -> Vec<String
         cluster.replace_disk(third, async |at| cluster.hosts[at].wipe_disk()).await;
         if cluster.hosts[third].is_lost() {
             let text = format!("m{third} is refused as a member that lost its data");
-            cluster.violated("a member joins the side that its operator chose (src/raft/membership/empty_disk.rs)", text);
+            cluster.violated("a member joins the side that its operator chose (crates/raft/src/membership/empty_disk.rs)", text);
         }
     })
 }
@@ -131,8 +131,10 @@ pub(crate) fn a_restored_disk_beside_a_member_that_lags(seed: u64) -> Vec<String
             for at in [restored, lagging] {
                 if let Some(keys) = cluster.keys(at, false).await.filter(|keys| *keys != 60) {
                     let text = format!("{keys} keys of 60");
-                    return cluster
-                        .violated("acknowledged writes stay (src/raft/recovery/rejoin.rs)", text);
+                    return cluster.violated(
+                        "acknowledged writes stay (crates/raft/src/recovery/rejoin.rs)",
+                        text,
+                    );
                 }
             }
             sleep(Duration::from_millis(50)).await;
@@ -142,7 +144,7 @@ pub(crate) fn a_restored_disk_beside_a_member_that_lags(seed: u64) -> Vec<String
         let keys = cluster.keys(restored, false).await;
         if keys != Some(60) {
             let text = format!("{keys:?} keys of 60");
-            cluster.violated("acknowledged writes stay (src/raft/recovery/rejoin.rs)", text);
+            cluster.violated("acknowledged writes stay (crates/raft/src/recovery/rejoin.rs)", text);
         }
     })
 }
@@ -165,7 +167,7 @@ pub(crate) fn a_restored_disk_without_contact_to_the_leader(seed: u64) -> Vec<St
         check_convergence(&cluster.world, &cluster.hosts).await;
         if !cluster.world.log.text().contains("a member lost a part of its log") {
             cluster.violated(
-                "a log regression is reported (src/raft/recovery/regression.rs)",
+                "a log regression is reported (crates/raft/src/recovery/regression.rs)",
                 "not logged".into(),
             );
         }
@@ -196,7 +198,7 @@ pub(crate) fn an_empty_disk_is_refused(seed: u64) -> Vec<String> {
         cluster.replace_disk(at, async |at| cluster.hosts[at].wipe_disk()).await;
         if !cluster.hosts[at].is_lost() {
             cluster.violated(
-                "a member that lost its data is refused (src/raft/membership/empty_disk.rs)",
+                "a member that lost its data is refused (crates/raft/src/membership/empty_disk.rs)",
                 format!("m{at}"),
             );
         }
@@ -244,7 +246,10 @@ pub(crate) fn releases_change_one_by_one(seed: u64) -> Vec<String> {
         cluster.hosts[0].install_release(Level(0));
         cluster.hosts[0].start().await;
         if cluster.hosts[0].is_up() {
-            cluster.violated("newer files are refused (src/data_dir.rs)", "m0 starts".to_owned());
+            cluster.violated(
+                "newer files are refused (crates/base/src/data_dir.rs)",
+                "m0 starts".to_owned(),
+            );
         }
     })
 }

@@ -17,7 +17,7 @@ use crate::sim::scenarios::{MS, SECOND, SimCluster, run_scenario_in};
 
 const ROUND_TRIP: Duration = Duration::from_millis(30);
 
-const ONE_TRIP: &str = "a request takes one round trip (src/member/pipeline.rs)";
+const ONE_TRIP: &str = "a request takes one round trip (crates/member/src/pipeline.rs)";
 
 pub(super) fn distant(seed: u64) -> Plan {
     // Timers round the link's own delay up to a millisecond.

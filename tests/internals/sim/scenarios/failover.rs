@@ -7,8 +7,8 @@ use crate::sim::machines::host::Crash;
 use crate::sim::plan::Plan;
 use crate::sim::scenarios::{MS, SECOND, run_scenario_in};
 
-const AT_ONCE: &str = "a crashed leader is replaced at once (src/raft/election/failover.rs)";
-const MAJORITY: &str = "only a majority deposes a leader (src/raft/election/failover.rs)";
+const AT_ONCE: &str = "a crashed leader is replaced at once (crates/raft/src/election/failover.rs)";
+const MAJORITY: &str = "only a majority deposes a leader (crates/raft/src/election/failover.rs)";
 
 /// After a kill of the leader, a put through each other member succeeds within 250 ms, without a retry.
 pub(crate) fn killed_leader_is_replaced_at_once(seed: u64) -> Vec<String> {
@@ -58,8 +58,7 @@ pub(crate) fn leader_with_a_closed_port_hands_over(seed: u64) -> Vec<String> {
         let leader = cluster.settled_leader().await;
         cluster.world.net.process_ended(leader, true);
         sleep(20 * SECOND).await;
-        let rule =
-            "a leader that accepts no connections hands over (src/raft/election/failover.rs)";
+        let rule = "a leader that accepts no connections hands over (crates/raft/src/election/failover.rs)";
         cluster.check_put((leader + 1) % 3, SECOND, rule).await;
     })
 }

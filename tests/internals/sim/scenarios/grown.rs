@@ -16,7 +16,7 @@ use crate::sim::scenarios::{SimCluster, run_scenario_in};
 /// The number of keys at the end.
 const KEYS: u64 = 60;
 
-const RULE: &str = "a sole voter with an old disk stops (src/raft/peers/stale_disk.rs)";
+const RULE: &str = "a sole voter with an old disk stops (crates/raft/src/peers/stale_disk.rs)";
 
 impl SimCluster {
     /// Asks the member `contact` to add the machine `at`. If `replaces` is not 0, the new member replaces the member
@@ -102,7 +102,7 @@ impl SimCluster {
         let keys = self.keys(0, false).await;
         if keys != Some(KEYS.cast_signed()) {
             let text = format!("{keys:?} keys of {KEYS} on its successor");
-            self.violated("acknowledged writes stay (src/raft/recovery/rejoin.rs)", text);
+            self.violated("acknowledged writes stay (crates/raft/src/recovery/rejoin.rs)", text);
         }
     }
 }
@@ -257,8 +257,10 @@ pub(crate) fn a_snapshot_brings_other_members(seed: u64) -> Vec<String> {
             for at in [away, lagging] {
                 if let Some(keys) = cluster.keys(at, false).await.filter(|keys| *keys != 61) {
                     let text = format!("{keys} keys of 61");
-                    return cluster
-                        .violated("acknowledged writes stay (src/raft/recovery/rejoin.rs)", text);
+                    return cluster.violated(
+                        "acknowledged writes stay (crates/raft/src/recovery/rejoin.rs)",
+                        text,
+                    );
                 }
             }
             sleep(Duration::from_millis(50)).await;

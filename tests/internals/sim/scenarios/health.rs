@@ -8,10 +8,12 @@ use crate::sim::machines::host::Crash;
 use crate::sim::plan::Plan;
 use crate::sim::scenarios::{MS, SECOND, SimCluster, run_scenario, run_scenario_in};
 
-const ELECTS: &str = "slow disks elect a leader (src/raft/election/campaigns.rs)";
-const HANDS_OVER: &str = "a leader hands over to a healthier member (src/raft/health/leader.rs)";
-const KEEPS: &str = "a member keeps its role unless another is better (src/raft/health/)";
-const REPLACEABLE: &str = "a damaged member stays while the majority needs it (src/raft/health/)";
+const ELECTS: &str = "slow disks elect a leader (crates/raft/src/election/campaigns.rs)";
+const HANDS_OVER: &str =
+    "a leader hands over to a healthier member (crates/raft/src/health/leader.rs)";
+const KEEPS: &str = "a member keeps its role unless another is better (crates/raft/src/health/)";
+const REPLACEABLE: &str =
+    "a damaged member stays while the majority needs it (crates/raft/src/health/)";
 
 fn with_patient_clients(seed: u64) -> Plan {
     Plan { call_timeout: 8 * SECOND, snapshot_count: 10_000, ..Plan::without_faults(seed) }

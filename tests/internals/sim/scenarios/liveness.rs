@@ -31,7 +31,8 @@ use crate::sim::scenarios::{MS, SECOND, SimCluster, run_scenario, run_scenario_i
 
 const SURVIVES: &str = "a lease that is renewed on time survives (docs/limits.md)";
 const EXPIRES: &str = "a lease expires within its TTL plus the stall (docs/limits.md)";
-const LEARNS: &str = "a connected client learns of a change within a bound (src/raft/health/)";
+const LEARNS: &str =
+    "a connected client learns of a change within a bound (crates/raft/src/health/)";
 const STALLS: &str = "a large entry delays a stall by up to 30 s (docs/limits.md)";
 
 const LEASE: i64 = 5;
@@ -426,7 +427,8 @@ pub(crate) fn clients_learn_of_changes_or_are_disconnected(seed: u64) -> Vec<Str
             if cluster.hosts[victim].with(|member, _| member.node().health.is_serving())
                 == Some(false)
             {
-                cluster.violated("a member recovers (src/raft/health/)", format!("m{victim}"));
+                cluster
+                    .violated("a member recovers (crates/raft/src/health/)", format!("m{victim}"));
             }
         })
     };
@@ -445,7 +447,7 @@ pub(crate) fn follower_whose_log_hangs_counts_as_failed(seed: u64) -> Vec<String
             let health =
                 cluster.hosts[leader].with(|member, _| member.node().membership.fault_tolerance());
             if health.flatten().expect("it still leads").failures_tolerated > 0 {
-                let rule = "a member whose log hangs counts as failed (src/raft/health/)";
+                let rule = "a member whose log hangs counts as failed (crates/raft/src/health/)";
                 cluster.violated(rule, format!("after {second} s"));
             }
             sleep(SECOND).await;

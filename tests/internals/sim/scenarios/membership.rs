@@ -44,7 +44,7 @@ pub(crate) fn a_member_that_never_starts_gets_no_vote(seed: u64) -> Vec<String> 
         if voters != Some(3) {
             let text = format!("{voters:?} vote");
             cluster.violated(
-                "a member that never started does not vote (src/raft/membership/changes.rs)",
+                "a member that never started does not vote (crates/raft/src/membership/changes.rs)",
                 text,
             );
         }
@@ -75,8 +75,10 @@ pub(crate) fn an_interrupted_change_is_completed(seed: u64) -> Vec<String> {
         let voters = cluster.settled_voters();
         if voters != Some(2) {
             let text = format!("{voters:?} vote");
-            cluster
-                .violated("a new leader completes a change (src/raft/membership/changes.rs)", text);
+            cluster.violated(
+                "a new leader completes a change (crates/raft/src/membership/changes.rs)",
+                text,
+            );
         }
     })
 }
@@ -114,7 +116,7 @@ pub(crate) fn an_interrupted_replacement_is_completed(seed: u64) -> Vec<String> 
         cluster.hosts[first].start().await;
         sleep(Duration::from_secs(20)).await;
         if cluster.settled_voters() != Some(3) {
-            let rule = "a new leader completes a change (src/raft/membership/changes.rs)";
+            let rule = "a new leader completes a change (crates/raft/src/membership/changes.rs)";
             cluster.violated(rule, format!("{:?} vote", cluster.settled_voters()));
         }
     })
@@ -142,8 +144,10 @@ pub(crate) fn a_removed_learner_is_notified(seed: u64) -> Vec<String> {
         sleep(Duration::from_secs(30)).await;
         if learner.is_up() {
             let text = "it runs on".to_owned();
-            cluster
-                .violated("a removed member is notified (src/raft/peers/removed_members.rs)", text);
+            cluster.violated(
+                "a removed member is notified (crates/raft/src/peers/removed_members.rs)",
+                text,
+            );
         }
     })
 }
@@ -167,8 +171,10 @@ pub(crate) fn the_only_member_is_replaced(seed: u64) -> Vec<String> {
         let leads = cluster.hosts[1].leads();
         if voters != Some(1) || !leads || cluster.hosts[old].is_up() {
             let text = format!("{voters:?} vote, the new one leads: {leads}");
-            cluster
-                .violated("a single member can be replaced (src/raft/membership/changes.rs)", text);
+            cluster.violated(
+                "a single member can be replaced (crates/raft/src/membership/changes.rs)",
+                text,
+            );
         }
     })
 }

@@ -358,7 +358,7 @@ fn deposed_leader_requests_confirmation(seed: u64) -> Vec<String> {
         if answer.expect("one answer").holds {
             let text = format!("m{third} confirms the leader of term {term}");
             cluster.violated(
-                "a voter confirms only the vote that it holds (src/raft/peers/confirmations.rs)",
+                "a voter confirms only the vote that it holds (crates/raft/src/peers/confirmations.rs)",
                 text,
             );
         }
@@ -619,7 +619,7 @@ fn slow_snapshot_restores_the_majority(seed: u64) -> Vec<String> {
         let written = timeout(Duration::from_secs(30), cluster.put(leader, 1, 10)).await;
         if written.is_err() || cluster.world.checks.installs() == 0 {
             cluster.violated(
-                "a snapshot needs no majority (src/raft/election/heartbeats.rs)",
+                "a snapshot needs no majority (crates/raft/src/election/heartbeats.rs)",
                 format!("{written:?}"),
             );
         }
@@ -637,7 +637,7 @@ fn leader_of_a_minority_is_replaced(seed: u64) -> Vec<String> {
         sleep(Duration::from_secs(4)).await;
         if !(1..4).any(|offset| cluster.hosts[at(offset)].leads()) {
             cluster.violated(
-                "a majority elects a leader (src/raft/election/heartbeats.rs)",
+                "a majority elects a leader (crates/raft/src/election/heartbeats.rs)",
                 format!("m{leader} prevents it"),
             );
         }

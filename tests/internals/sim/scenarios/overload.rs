@@ -70,7 +70,7 @@ pub(crate) fn overload_with_progress_is_no_stall(seed: u64) -> Vec<String> {
                     host.set_backlog(limits::STORAGE_BACKLOG_BYTES_MAX + excess);
                     let health =
                         host.with(|member, _| member.node().health.status()).expect("it is up");
-                    let rule = "overload is no stall (src/raft/health/)";
+                    let rule = "overload is no stall (crates/raft/src/health/)";
                     cluster.check(!health.has(Problem::Stalled), rule, format!("{health:?}"));
                 }
                 sleep(SECOND).await;

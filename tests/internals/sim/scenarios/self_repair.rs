@@ -20,7 +20,7 @@ use crate::sim::plan::Plan;
 use crate::sim::run::{check_convergence, connection};
 use crate::sim::scenarios::{MS, SECOND, SimCluster, run_scenario, run_scenario_in};
 
-const RULE: &str = "self-repair loses nothing (src/raft/membership/self_repair.rs)";
+const RULE: &str = "self-repair loses nothing (crates/raft/src/membership/self_repair.rs)";
 
 impl SimCluster {
     /// Wipes the disks of `members` at the same moment, and starts them with self-repair. Does not wait for them.
@@ -126,8 +126,7 @@ pub(crate) fn repairs_follow_each_other_at_once(seed: u64) -> Vec<String> {
                 _ => cluster.hosts.iter().any(|other| other.lists_as_voter(host)),
             };
             if !wait_signal(20 * SECOND, signal).await {
-                let rule =
-                    "ready means that the next step is safe (src/raft/election/leadership.rs)";
+                let rule = "ready means that the next step is safe (crates/raft/src/election/leadership.rs)";
                 return cluster.violated(rule, format!("repair {repair} does not end"));
             }
             at = cluster.leader(0..3).await;

@@ -13,7 +13,7 @@ use crate::sim::machines::net::FIRST_CLIENT;
 use crate::sim::run::check_convergence;
 use crate::sim::scenarios::{SimCluster, run_scenario};
 
-const RULE: &str = "revisions have the time of the majority (src/member/wall_clock.rs)";
+const RULE: &str = "revisions have the time of the majority (crates/member/src/wall_clock.rs)";
 
 const DAY_MS: i64 = 86_400_000;
 

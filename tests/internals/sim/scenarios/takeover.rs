@@ -76,7 +76,7 @@ pub(crate) fn the_newest_data_arrive_last(seed: u64) -> Vec<String> {
         for at in 0..3 {
             let keys = cluster.keys(at, false).await;
             if keys != Some(21) {
-                let rule = "the newest data win (src/raft/membership/empty_disk.rs)";
+                let rule = "the newest data win (crates/raft/src/membership/empty_disk.rs)";
                 cluster.violated(rule, format!("m{at} has {keys:?} keys of 21"));
             }
         }

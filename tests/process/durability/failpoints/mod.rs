@@ -33,7 +33,7 @@ fn collect(dir: &Path, names: &mut BTreeSet<String>) {
 #[test]
 fn all_failpoints_are_listed() {
     let mut found = BTreeSet::new();
-    for folder in ["src", "crates"] {
+    for folder in ["src", "apis", "crates"] {
         collect(&support::repository().join(folder), &mut found);
     }
     let listed = FAILPOINTS.iter().map(|point| point.name).chain(KNOBS).chain(TAKEOVER);

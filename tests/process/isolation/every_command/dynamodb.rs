@@ -226,7 +226,7 @@ pub(super) async fn run_program(member: &Addresses, random: &mut Rng) {
 #[test]
 fn every_operation_has_a_case() {
     // Take the names of all operations from the `match` arms in the source.
-    let source = include_str!("../../../../crates/dynamodb/src/request/mod.rs");
+    let source = include_str!("../../../../apis/dynamodb/model/src/request/mod.rs");
     let arms = source.lines().filter_map(|line| line.trim().strip_prefix('"')?.split_once("\" =>"));
     assert_covers(arms.map(|arm| arm.0), cases(&Names::default()).into_iter().map(|case| case.0));
 }

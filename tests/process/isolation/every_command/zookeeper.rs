@@ -114,7 +114,7 @@ fn encode(requests: &[Request<'_>]) -> (Vec<u8>, i32) {
 
 /// The names and numbers of all operations.
 fn operations() -> impl Iterator<Item = (&'static str, i32)> {
-    let source = include_str!("../../../../crates/zookeeper/src/request.rs");
+    let source = include_str!("../../../../apis/zookeeper/model/src/request.rs");
     let module = source.split_once("pub mod op {").unwrap().1.split_once("\n}").unwrap().0;
     let constants = module.lines().filter_map(|line| line.trim().strip_prefix("pub const "));
     let operations = constants.map(|constant| {

@@ -1,7 +1,7 @@
 //! Redis keys: a data model without revisions, history and quota.
 //!
-//! The crate `crates/redis` contains the data types and commands. The state adds the storage layer that all data models
-//! share (see `models::store`), and access control (see `apply`).
+//! The crate `apis/redis/model` contains the data types and commands. The state adds the storage layer that all data
+//! models share (see `models::store`), and access control (see `apply`).
 
 mod apply;
 

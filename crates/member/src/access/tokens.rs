@@ -1,0 +1,250 @@
+//! Simple tokens. Every member can verify any token, although no member has a list of all tokens.
+//!
+//! A token contains its user and the time when it was issued. It is signed with a key that is derived from the user's
+//! password hash, and all members have that hash. A token therefore becomes invalid when the password changes, but
+//! survives the restart of a member. As in etcd, a token expires some time after its last use. Each member tracks the
+//! last use separately.
+//!
+//! ```text
+//!   base64( time of issue on the cluster's clock, ms: 8 bytes BE | signature: 32 bytes | user ) . log index
+//! ```
+
+use std::collections::HashMap;
+use std::time::{Duration, Instant};
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use hmac::{Hmac, Mac};
+use parking_lot::Mutex;
+use quorate_state::Caller;
+use sha2::Sha256;
+
+/// The maximum number of tokens whose last use is tracked. An untracked token expires one TTL after it was issued, even
+/// if it is still in use.
+const TOKENS_MAX: usize = 100_000;
+
+/// The minimum time between searches for expired tokens while the cache is full.
+const TOKENS_CLEANUP_INTERVAL: Duration = Duration::from_secs(1);
+
+const HEAD_BYTES: usize = 8;
+const SIGNATURE_BYTES: usize = 32;
+
+/// Tokens that were used on this member.
+#[derive(Debug)]
+pub(crate) struct TokenCache {
+    ttl: Duration,
+    entries: Mutex<CacheEntries>,
+}
+
+#[derive(Debug, Default)]
+struct CacheEntries {
+    tokens: HashMap<Box<[u8]>, CachedToken>,
+    /// When expired tokens were last removed.
+    cleaned_at: Option<Instant>,
+}
+
+#[derive(Debug)]
+struct CachedToken {
+    user: Caller,
+    /// The version of users and roles when the signature was verified.
+    auth_revision: u64,
+    last: Instant,
+}
+
+/// The result of looking up a token.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum TokenLookup {
+    /// A valid token of this user.
+    User(Caller),
+    /// The token was valid, but users or roles have changed. Its signature must be verified again.
+    Stale,
+    /// The token has expired.
+    Expired,
+    /// The token was not used on this member before.
+    Unknown,
+}
+
+impl TokenCache {
+    pub(crate) fn new(ttl: Duration) -> TokenCache {
+        TokenCache { ttl, entries: Mutex::default() }
+    }
+
+    /// Looks up `token` and records that it was used at `now`.
+    pub(crate) fn lookup(&self, token: &[u8], auth_revision: u64, now: Instant) -> TokenLookup {
+        let mut entries = self.entries.lock();
+        let Some(found) = entries.tokens.get_mut(token) else { return TokenLookup::Unknown };
+        if now.saturating_duration_since(found.last) > self.ttl {
+            return TokenLookup::Expired;
+        }
+        if found.auth_revision != auth_revision {
+            return TokenLookup::Stale;
+        }
+        found.last = now;
+        TokenLookup::User(found.user.clone())
+    }
+
+    /// Whether `token` was issued at most one TTL before `clock_ms`. This decides whether a token is valid when it is
+    /// first used on this member.
+    pub(crate) fn is_fresh(&self, token: &SignedToken, clock_ms: u64) -> bool {
+        u128::from(clock_ms.saturating_sub(token.issued_ms())) <= self.ttl.as_millis()
+    }
+
+    /// Adds a verified `token` of `user`.
+    pub(crate) fn insert(
+        &self,
+        token: &[u8],
+        user: Caller,
+        auth_revision: u64,
+        now: Instant,
+    ) -> Caller {
+        let mut entries = self.entries.lock();
+        let since = |then| now.saturating_duration_since(then);
+        let is_clean = entries.cleaned_at.is_some_and(|then| since(then) < TOKENS_CLEANUP_INTERVAL);
+        if entries.tokens.len() >= TOKENS_MAX && !is_clean {
+            entries.tokens.retain(|_, it| since(it.last) <= self.ttl);
+            entries.cleaned_at = Some(now);
+        }
+        // Tokens above the limit are not tracked, so they expire one TTL after they were issued.
+        if entries.tokens.len() < TOKENS_MAX || entries.tokens.contains_key(token) {
+            entries
+                .tokens
+                .insert(token.into(), CachedToken { user: user.clone(), auth_revision, last: now });
+        }
+        user
+    }
+}
+
+/// A decoded token whose signature is not verified yet.
+pub(crate) struct SignedToken {
+    /// The decoded base64 part of the token: time of issue, signature and user. The signature also covers `index`.
+    bytes: Vec<u8>,
+    /// The log index that the issuing member had applied.
+    pub(crate) index: u64,
+}
+
+impl SignedToken {
+    /// Decodes `token`; `None` if it is malformed.
+    pub(crate) fn decode(token: &[u8]) -> Option<SignedToken> {
+        let dot = token.iter().rposition(|byte| *byte == b'.')?;
+        let text = std::str::from_utf8(&token[dot + 1..]).ok()?;
+        // Only accept the canonical form, because tokens are looked up by their text.
+        let index = text.parse().ok().filter(|index: &u64| index.to_string() == text)?;
+        let bytes = URL_SAFE_NO_PAD.decode(&token[..dot]).ok()?;
+        (bytes.len() > HEAD_BYTES + SIGNATURE_BYTES).then_some(SignedToken { bytes, index })
+    }
+
+    /// The user that the token claims to belong to.
+    pub(crate) fn user(&self) -> Option<&str> {
+        std::str::from_utf8(&self.bytes[HEAD_BYTES + SIGNATURE_BYTES..]).ok()
+    }
+
+    fn issued_ms(&self) -> u64 {
+        self.bytes.first_chunk().map_or(0, |word| u64::from_be_bytes(*word))
+    }
+
+    /// Whether the signature is valid for a user whose password has this `hash`.
+    pub(crate) fn has_valid_signature(&self, hash: &[u8]) -> bool {
+        let (head, rest) = self.bytes.split_at(HEAD_BYTES);
+        let (signature, user) = rest.split_at(SIGNATURE_BYTES);
+        signed(hash, [head, &self.index.to_be_bytes(), user]).verify_slice(signature).is_ok()
+    }
+}
+
+/// Issues a token for `user`, whose password has this `hash`.
+pub(crate) fn issue(user: &str, clock_ms: u64, index: u64, hash: &[u8]) -> String {
+    let head = clock_ms.to_be_bytes();
+    let signature = signed(hash, [&head, &index.to_be_bytes(), user.as_bytes()]).finalize();
+    let bytes = [&head[..], &signature.into_bytes(), user.as_bytes()].concat();
+    format!("{}.{index}", URL_SAFE_NO_PAD.encode(bytes))
+}
+
+fn signed(hash: &[u8], parts: [&[u8]; 3]) -> Hmac<Sha256> {
+    let mut mac = Hmac::new_from_slice(hash).expect("HMAC accepts keys of any length");
+    parts.into_iter().for_each(|part| mac.update(part));
+    mac
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_state::Credential;
+    use quorate_tasks::clock;
+
+    use super::*;
+    use crate::fuzz::fuzz;
+
+    #[test]
+    fn token_is_valid_only_for_its_user_and_password() {
+        let token = issue("alice", 5_000, 77, b"hash");
+        let signed_token = SignedToken::decode(token.as_bytes()).unwrap();
+        assert_eq!((signed_token.user(), signed_token.index), (Some("alice"), 77));
+        assert!(
+            signed_token.has_valid_signature(b"hash")
+                && !signed_token.has_valid_signature(b"another")
+        );
+        let (text, _) = token.split_once('.').unwrap();
+        assert!(
+            !SignedToken::decode(format!("{text}.78").as_bytes())
+                .unwrap()
+                .has_valid_signature(b"hash")
+        );
+        let mut forged = URL_SAFE_NO_PAD.decode(text).unwrap();
+        forged.splice(HEAD_BYTES + SIGNATURE_BYTES.., *b"root");
+        let forged = format!("{}.77", URL_SAFE_NO_PAD.encode(forged));
+        assert!(!SignedToken::decode(forged.as_bytes()).unwrap().has_valid_signature(b"hash"));
+        let other_forms = ["+77", "077"].map(|index| format!("{text}.{index}"));
+        let no_tokens = ["", ".", "a.1", "abc", "%%%.7", "YWxpY2U.x"].map(str::to_owned);
+        for no_token in no_tokens.iter().chain(&other_forms) {
+            assert!(SignedToken::decode(no_token.as_bytes()).is_none(), "{no_token}");
+        }
+    }
+
+    /// Unauthenticated clients control the bytes of a token, so no mutation may yield another valid token.
+    #[test]
+    fn fuzz_tokens() {
+        let token = issue("alice", 5_000, 77, b"hash").into_bytes();
+        fuzz("tokens", "--lib fuzz_tokens", std::slice::from_ref(&token), |input, _| {
+            let is_good = SignedToken::decode(input).is_some_and(|signed_token| {
+                signed_token.user();
+                signed_token.has_valid_signature(b"hash")
+            });
+            assert_eq!(is_good, input == &token[..]);
+        });
+    }
+
+    #[test]
+    fn token_expires_after_its_last_use() {
+        let ttl = Duration::from_secs(10);
+        let tokens = TokenCache::new(ttl);
+        let began = clock::now();
+        let at = |seconds| began + Duration::from_secs(seconds);
+        assert_eq!(tokens.lookup(b"t", 3, began), TokenLookup::Unknown);
+        let alice = Caller::User { name: "alice".into(), credential: Credential::Password(1) };
+        tokens.insert(b"t", alice.clone(), 3, began);
+        assert_eq!(tokens.lookup(b"t", 3, at(9)), TokenLookup::User(alice.clone()));
+        assert_eq!(tokens.lookup(b"t", 3, at(18)), TokenLookup::User(alice.clone()));
+        assert_eq!(
+            tokens.lookup(b"t", 4, at(18)),
+            TokenLookup::Stale,
+            "the password may have changed"
+        );
+        assert_eq!(tokens.lookup(b"t", 3, at(29)), TokenLookup::Expired);
+        let signed_token =
+            SignedToken::decode(issue("alice", 5_000, 1, b"hash").as_bytes()).unwrap();
+        assert!(tokens.is_fresh(&signed_token, 15_000) && !tokens.is_fresh(&signed_token, 15_001));
+    }
+
+    /// Regression: in a full cache, a token stayed stale after a change of users, and expired although it was in use.
+    #[test]
+    fn full_cache_updates_its_tokens() {
+        let tokens = TokenCache::new(Duration::from_secs(10));
+        let now = clock::now();
+        let alice = Caller::User { name: "alice".into(), credential: Credential::Password(1) };
+        for number in 0..=TOKENS_MAX {
+            tokens.insert(&number.to_be_bytes(), alice.clone(), 3, now);
+        }
+        assert_eq!(tokens.lookup(&TOKENS_MAX.to_be_bytes(), 3, now), TokenLookup::Unknown);
+        let first = 0_usize.to_be_bytes();
+        tokens.insert(&first, alice.clone(), 4, now);
+        assert_eq!(tokens.lookup(&first, 4, now), TokenLookup::User(alice));
+    }
+}

@@ -1,0 +1,34 @@
+//! Which leases exist. Followers track this too, because they may be elected while their state cannot be read.
+
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+
+use quorate_state::Response;
+
+/// What every member knows about leases without reading the state.
+#[derive(Default)]
+pub(super) struct KnownLeases {
+    /// The TTLs of the leases in the state. Incomplete until `Lessor::load_known_leases` has read it.
+    pub(super) ttl_seconds: HashMap<i64, i64>,
+    pub(super) removals: Option<Removals>,
+}
+
+/// The leases that may be removed by the entries that the leader of `term` has found unapplied.
+pub(super) struct Removals {
+    pub(super) term: u64,
+    pub(super) ids: Arc<HashSet<i64>>,
+}
+
+impl KnownLeases {
+    /// Records the effect of an applied command.
+    pub(super) fn observe(&mut self, response: &Response) {
+        match response {
+            Response::LeaseGrant(lease) => _ = self.ttl_seconds.insert(lease.id, lease.ttl_seconds),
+            Response::LeaseRevoke(id) => _ = self.ttl_seconds.remove(id),
+            Response::LeaseExpire(expiry) if expiry.is_expired => {
+                self.ttl_seconds.remove(&expiry.id);
+            }
+            _ => {}
+        }
+    }
+}

@@ -1,0 +1,275 @@
+//! Corruption checks: compare the data of all members by checksums of their histories.
+//!
+//! The state is a function of the log, so members only differ after a fault of a disk, of memory, or of this program.
+//! An automatic repair is impossible, because the members cannot know which data is correct. Instead an alarm stops all
+//! writes, and an operator replaces the member that the alarm names.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::{join, join_all};
+use quorate_base::limits;
+use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
+use quorate_proto::etcdserverpb::{AlarmMember, AlarmRequest, AlarmType};
+use quorate_proto::quorate::command::command::Body;
+use quorate_proto::quorate::peer::{HashReply, ModelSum};
+use quorate_state::level::V0_3;
+use quorate_state::{ModelKind, RequestError};
+use quorate_tasks::clock;
+
+use crate::{Client, Error, Maintenance};
+
+/// How long a member may take to apply the revision at which hashes are compared.
+const HASH_APPLY_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The timeout for computing a hash.
+const HASH_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// The members whose data differs from the rest, according to the checksums in `replies`. The first reply is from the
+/// member that runs the check.
+///
+/// The checksum of the majority is considered correct. If there is no majority, the member that runs the check is
+/// considered correct.
+fn differing_members(replies: &[(u64, HashReply)], members: usize) -> BTreeSet<u64> {
+    let Some((_, own)) = replies.first() else { return BTreeSet::new() };
+    // Only compare members with the same compact revision and feature level, because the checksum depends on both.
+    let basis = |it: &HashReply| (it.compact_revision, it.level);
+    let comparable = replies.iter().filter(|(_, it)| basis(it) == basis(own));
+    let count = |hash: u32| comparable.clone().filter(|(_, it)| it.hash == hash).count();
+    let is_majority = |hash: &u32| count(*hash) * 2 > members;
+    let correct = comparable.clone().map(|(_, it)| it.hash).find(is_majority).unwrap_or(own.hash);
+    comparable.filter(|(_, it)| it.hash != correct).map(|(id, _)| *id).collect()
+}
+
+/// Like [`differing_members`], for a data model. Members keep checksums for several points in time. Compares the
+/// checksums at the newest time for which every member has one. Members without any checksums are ignored.
+fn differing_in_model(
+    replies: &[(u64, HashReply)],
+    members: usize,
+    kind: ModelKind,
+) -> BTreeSet<u64> {
+    let all = replies.iter().map(|(id, it)| (*id, kind.sums_in(it)));
+    let all: Vec<(u64, &[ModelSum])> = all.filter(|(_, sums)| !sums.is_empty()).collect();
+    let sum_at = |sums: &[ModelSum], time_unix_ms| {
+        sums.iter().find(|sum| sum.time_unix_ms == time_unix_ms).map(|sum| sum.sum)
+    };
+    let known = all.first().into_iter().flat_map(|(_, sums)| sums.iter().rev());
+    let sums = known.filter_map(|ModelSum { time_unix_ms, .. }| {
+        let sums = all.iter().map(|(id, sums)| Some((*id, sum_at(sums, *time_unix_ms)?)));
+        sums.collect::<Option<Vec<_>>>()
+    });
+    let newest = sums.into_iter().next().unwrap_or_default();
+    let newest =
+        newest.into_iter().map(|(id, hash)| (id, HashReply { hash, ..Default::default() }));
+    differing_members(&newest.collect::<Vec<_>>(), members)
+}
+
+/// The members whose etcd keys or other data differ from the rest.
+fn all_differing_members(replies: &[(u64, HashReply)], members: usize) -> BTreeSet<u64> {
+    let in_models =
+        ModelKind::ALL.into_iter().flat_map(|kind| differing_in_model(replies, members, kind));
+    differing_members(replies, members).into_iter().chain(in_models).collect()
+}
+
+/// Whether the data of a starting member may be wrong. `replies` begins with the starting member's checksum, which must
+/// match the majority of the members that respond. If only one other member responds and its checksum differs, either
+/// of the two members may be wrong.
+fn is_suspect(replies: &[(u64, HashReply)]) -> bool {
+    let differing = all_differing_members(replies, replies.len());
+    let differs = replies.first().is_some_and(|(own, _)| differing.contains(own));
+    differs || (replies.len() == 2 && !differing.is_empty())
+}
+
+impl Maintenance {
+    /// While this member is the leader, runs the corruption checks: periodically, and after compactions.
+    pub(crate) async fn compare_members(self: Arc<Self>, client: Client) {
+        let checks = self.options.corruption_checks;
+        let often = async {
+            while !checks.interval.is_zero() {
+                tokio::time::sleep(checks.interval).await;
+                self.compare_at(self.reads.revision(), &client).await;
+            }
+        };
+        let after_compaction = async {
+            let mut compared = 0;
+            while !checks.after_compaction.is_zero() {
+                tokio::time::sleep(checks.after_compaction).await;
+                let compacted = self.node.state.read_async().await.compact_revision();
+                if compacted > compared && self.compare_at(compacted, &client).await {
+                    tracing::info!(revision = compacted, "finished compaction hash check");
+                    compared = compacted;
+                }
+            }
+        };
+        join(often, after_compaction).await;
+    }
+
+    /// Compares all members at `revision`, and raises an alarm for each member that differs. Returns false if the check
+    /// could not be performed.
+    async fn compare_at(self: &Arc<Self>, revision: i64, client: &Client) -> bool {
+        if !self.node.is_leader() {
+            return false;
+        }
+        self.complete_model_sums(client).await;
+        let (replies, members) = self.hashes(revision).await;
+        for member_id in all_differing_members(&replies, members) {
+            let id = format!("{member_id:x}");
+            tracing::error!(
+                member = id,
+                revision,
+                "the data of this member differs from the others and writes are refused; replace the member \
+                 (quoratectl member replace {id} --peer-urls=URL), then disarm the alarm"
+            );
+            let alarm = AlarmType::Corrupt.into();
+            if self.reads.alarms().contains(&AlarmMember { member_id, alarm }) {
+                continue;
+            }
+            let action = AlarmAction::Activate.into();
+            let raise = Body::Alarm(AlarmRequest { action, member_id, alarm });
+            if let Err(error) = self.writes.propose(client, raise).await {
+                tracing::warn!(%error, "cannot raise the CORRUPT alarm yet");
+                return false;
+            }
+        }
+        replies.len() > 1 || members == 1
+    }
+
+    /// Writes a no-op to each data model in use. A model saves the checksum for a point in time only when it applies a
+    /// later entry, and the no-op provides that entry.
+    async fn complete_model_sums(&self, client: &Client) {
+        let mut used = ModelKind::ALL.to_vec();
+        {
+            let state = self.node.state.read_async().await;
+            used.retain(|kind| state.level() >= V0_3 && state.uses_model(*kind));
+        }
+        // Propose the commands concurrently, so that they share a log entry.
+        drop(
+            join_all(used.into_iter().map(|kind| self.writes.propose(client, kind.no_op()))).await,
+        );
+    }
+
+    /// Returns the checksums of all members that respond, with this member's first, and the size of the cluster.
+    async fn hashes(self: &Arc<Self>, revision: i64) -> (Vec<(u64, HashReply)>, usize) {
+        let own = self.identity.member_id.0;
+        let Some(mine) = Arc::clone(self).hash_at(revision).await else { return (Vec::new(), 0) };
+        let members = self.node.members();
+        let others = members.iter().map(|member| member.id).filter(|id| *id != own);
+        let requests = others.map(|id| async move {
+            let answer = self.node.peers().hash(id, revision, HASH_TIMEOUT).await;
+            Some((id, answer.ok()?))
+        });
+        let replies = join_all(requests).await.into_iter().flatten();
+        ([(own, mine)].into_iter().chain(replies).collect(), members.len())
+    }
+
+    /// Computes this member's checksum at `revision`. Waits up to `HASH_APPLY_TIMEOUT` for that revision to be applied.
+    /// Returns `None` if the checksum cannot be computed.
+    pub(crate) async fn hash_at(self: Arc<Self>, revision: i64) -> Option<HashReply> {
+        let deadline = clock::now() + HASH_APPLY_TIMEOUT;
+        loop {
+            let level = self.node.state.read_async().await.level();
+            let hashed = self.reads.hash(revision).await;
+            let level_now = self.node.state.read_async().await.level();
+            match hashed {
+                // The feature level has changed during the calculation, so repeat it.
+                Ok(_) if level_now != level => {}
+                Ok(answer) => {
+                    let hash = answer.hash;
+                    let compact_revision = answer.compact_revision;
+                    let state = self.node.state.read_async().await;
+                    let sums = |kind| {
+                        let sum = |(time_unix_ms, sum)| ModelSum { time_unix_ms, sum };
+                        state.model_sums(kind).map(sum).collect()
+                    };
+                    return Some(HashReply {
+                        hash,
+                        compact_revision,
+                        level: level.0,
+                        ..ModelKind::hash_reply(sums)
+                    });
+                }
+                Err(Error::Request(RequestError::FutureRev)) if clock::now() < deadline => {
+                    tokio::time::sleep(limits::MAINTENANCE_BACKLOG_POLL).await;
+                }
+                Err(_) => return None,
+            }
+        }
+    }
+
+    /// Exits the process if this member's data differs from the other members' data. Called before the member is ready.
+    pub async fn compare_at_start(self: &Arc<Self>) {
+        if !self.options.corruption_checks.at_start {
+            return;
+        }
+        tracing::info!("comparing this member's data with the other members");
+        let (replies, _) = self.hashes(self.reads.revision()).await;
+        if is_suspect(&replies) {
+            let text = "found data inconsistency with peers: replace this member, or start it without \
+                        the initial corruption check if you are certain that its data is correct";
+            (self.on_fatal)(text);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn differing(replies: &[(u64, u32, i64)], members: usize) -> Vec<u64> {
+        let replies = replies.iter().map(|&(id, hash, compact_revision)| {
+            (id, HashReply { hash, compact_revision, level: 1, ..Default::default() })
+        });
+        differing_members(&replies.collect::<Vec<_>>(), members).into_iter().collect()
+    }
+
+    #[test]
+    fn majority_is_correct() {
+        assert_eq!(differing(&[(1, 7, 0), (2, 7, 0), (3, 7, 0)], 3), [0_u64; 0]);
+        assert_eq!(differing(&[(1, 7, 0), (2, 8, 0), (3, 7, 0)], 3), [2]);
+        assert_eq!(differing(&[(1, 7, 0), (2, 8, 0), (3, 8, 0)], 3), [1]);
+        assert_eq!(differing(&[(1, 7, 0), (2, 8, 0)], 3), [2], "one does not respond");
+        assert_eq!(differing(&[(1, 7, 0), (2, 8, 0), (3, 9, 0)], 3), [2, 3]);
+    }
+
+    #[test]
+    fn data_models_are_compared_at_the_newest_common_checksum() {
+        let reply = |sums: &[(u64, u32)]| {
+            let sum = |&(time_unix_ms, sum): &(u64, u32)| ModelSum { time_unix_ms, sum };
+            ModelKind::hash_reply(|_| sums.iter().map(sum).collect())
+        };
+        let differing = |replies: &[&[(u64, u32)]]| {
+            let replies =
+                (1..).zip(replies).map(|(id, sums)| (id, reply(sums))).collect::<Vec<_>>();
+            all_differing_members(&replies, 3).into_iter().collect::<Vec<_>>()
+        };
+        let all = [(10, 7), (20, 8), (30, 9)];
+        assert_eq!(differing(&[&all, &all[..2], &all[1..]]), [0_u64; 0]);
+        assert_eq!(differing(&[&all, &[(10, 7), (20, 5)], &all[1..]]), [2]);
+        // A member that has just started has no checksums. Another member may only have checksums for other points in
+        // time. Neither member can be compared.
+        assert_eq!(differing(&[&all, &[], &all]), [0_u64; 0]);
+        assert_eq!(differing(&[&all, &[(40, 1)], &all]), [0_u64; 0]);
+    }
+
+    /// Regression: in a cluster of five, a member started with wrong data if only two others responded.
+    #[test]
+    fn starting_member_has_to_agree_with_those_that_respond() {
+        let is_suspect = |hashes: &[u32]| {
+            let reply = |&hash: &u32| HashReply { hash, ..Default::default() };
+            is_suspect(&(1..).zip(hashes.iter().map(reply)).collect::<Vec<_>>())
+        };
+        for hashes in [&[][..], &[7], &[7, 7], &[7, 7, 8], &[7, 8, 7, 7, 7]] {
+            assert!(!is_suspect(hashes), "{hashes:?}");
+        }
+        for hashes in [&[7, 8][..], &[7, 8, 8], &[7, 8, 8, 8]] {
+            assert!(is_suspect(hashes), "{hashes:?}");
+        }
+    }
+
+    #[test]
+    fn members_with_another_compact_revision_are_not_compared() {
+        assert_eq!(differing(&[(1, 7, 5), (2, 8, 6), (3, 7, 5)], 3), [0_u64; 0]);
+        assert_eq!(differing(&[], 0), [0_u64; 0]);
+    }
+}

@@ -1,0 +1,92 @@
+//! Past events for watchers that start in the past or have fallen behind.
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use quorate_base::limits;
+use quorate_base::memory::ProcessMemory;
+use quorate_raft::StateLock;
+use quorate_state::{Event, History, HistoryLimits};
+use quorate_storage::StorageError;
+
+use crate::maintenance::compact::Compactor;
+use crate::watch::{HistoryRead, HistorySource, Interest, KnownEvents};
+
+/// The memory that any read may take. A larger revision may take a third of the memory that is left, because its
+/// response can be a copy of it.
+const READ_BYTES: usize = 8 << 20;
+
+/// Reads past events from this member's state.
+pub(crate) struct StateHistory {
+    pub(crate) state: Arc<StateLock>,
+    pub(crate) compactor: Arc<Compactor>,
+    pub(crate) on_fatal: Arc<dyn Fn(&str) + Send + Sync>,
+    pub(crate) memory: Arc<ProcessMemory>,
+    /// Held during a read above [`READ_BYTES`], so that two of them do not count on the same memory.
+    pub(crate) large_read: Mutex<()>,
+}
+
+impl HistorySource for StateHistory {
+    fn read(
+        &self,
+        from: i64,
+        known: Option<KnownEvents>,
+        interest: &dyn Fn(&Event) -> Interest,
+    ) -> Result<HistoryRead, StorageError> {
+        let mut read = self.read_pinned(from, known, interest, READ_BYTES);
+        // A single revision exceeds the usual allowance. Try again with a share of the free memory.
+        if let Ok(HistoryRead::TooLarge) = read {
+            let _alone = self.large_read.lock();
+            self.memory.measure();
+            let bytes_max = usize::try_from(self.memory.room_bytes() / 3).unwrap_or(usize::MAX);
+            read = self.read_pinned(from, None, interest, bytes_max.max(READ_BYTES));
+        }
+        // Wake the compactor, which this read may have delayed.
+        self.compactor.wake();
+        read.inspect_err(|error| (self.on_fatal)(&error.to_string()))
+    }
+}
+
+impl StateHistory {
+    fn read_pinned(
+        &self,
+        from: i64,
+        known: Option<KnownEvents>,
+        interest: &dyn Fn(&Event) -> Interest,
+        memory_bytes_max: usize,
+    ) -> Result<HistoryRead, StorageError> {
+        let (mut walk, backend, compact) = {
+            let state = self.state.read();
+            let Ok(walk) = History::resume(&state, from) else {
+                let revision = state.compact_revision();
+                let oldest = state.oldest_revision();
+                return Ok(HistoryRead::Compacted { revision, oldest });
+            };
+            (walk, Arc::clone(state.backend()), state.compact_revision())
+        };
+        walk.limit_memory(memory_bytes_max);
+        let step = HistoryLimits {
+            events_max: limits::WATCH_CHUNK_EVENTS_MAX,
+            bytes_max: limits::WATCH_CHUNK_BYTES_MAX,
+        };
+        let mut events = match known {
+            Some(known) => {
+                walk.skip_to(known.next);
+                known.events
+            }
+            None => walk
+                .next_wanted(&*backend, step, &|it| interest(it) != Interest::None)?
+                .unwrap_or_default(),
+        };
+        let is_wanted = |event: &&mut Event| {
+            !event.is_create() && event.prev_kv.is_none() && interest(event) == Interest::WithPrev
+        };
+        walk.find_prev(&self.state.read(), events.iter_mut().filter(is_wanted));
+        walk.read_prev(&*backend, &mut events, step.bytes_max)?;
+        // Not even the first revision fits.
+        if walk.next() == from {
+            return Ok(HistoryRead::TooLarge);
+        }
+        Ok(HistoryRead::Chunk { events, next: walk.next(), compact })
+    }
+}

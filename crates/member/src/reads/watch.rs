@@ -1,0 +1,27 @@
+//! Watch streams for APIs.
+
+use quorate_base::limits;
+
+use crate::watch::{Revisions, Totals, WatchStream};
+use crate::{Reads, Worker};
+
+impl Reads {
+    /// Opens a watch stream on the thread of `worker`.
+    pub fn watch(&self, worker: &Worker) -> WatchStream {
+        WatchStream::open(worker.hub(), limits::WATCH_QUEUE_BYTES_MAX)
+    }
+
+    /// The current and the compact revision, which are needed to create a watcher.
+    pub fn revisions(&self) -> Revisions {
+        let lock = &self.node.state;
+        lock.summarize(
+            |known| Revisions { current: lock.revision(), compact: known.compact_revision },
+            |state| Revisions { current: state.revision(), compact: state.compact_revision() },
+        )
+    }
+
+    /// Watch statistics, for the metrics.
+    pub fn watch_totals(&self) -> Totals {
+        self.feed.totals()
+    }
+}

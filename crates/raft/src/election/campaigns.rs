@@ -1,0 +1,96 @@
+//! When this member may campaign.
+//!
+//! openraft's election timeout is fixed, and includes the time in which members flush their votes. On slow disks, each
+//! campaign would be overtaken by the next. Every campaign after a timeout begins with a pre-vote, so this member holds
+//! campaigns back by failing pre-votes:
+//!
+//! - It neither requests nor grants one while a vote is being flushed.
+//! - It requests none for a while after each failed campaign, and that time doubles.
+//! - It gives a head start to healthier members, and to the target of a transfer.
+
+use std::time::{Duration, Instant};
+
+use openraft::raft::VoteResponse;
+use parking_lot::Mutex;
+use quorate_proto::quorate::peer as pb;
+use quorate_tasks::clock;
+
+use crate::codec;
+use crate::log::LogStore;
+use crate::types::TypeConfig;
+
+/// The time that a campaign gets doubles this often, from half an election timeout to four.
+const DOUBLINGS_MAX: u32 = 3;
+
+/// Decides whether this member may request pre-votes.
+pub(crate) struct Campaigns {
+    log: LogStore,
+    election_timeout: Duration,
+    inner: Mutex<Inner>,
+}
+
+#[derive(Default)]
+struct Inner {
+    /// The term of the last campaign.
+    term: u64,
+    /// The number of campaigns since this member last had a leader.
+    count: u32,
+    /// The end of the time that the last campaign gets.
+    retry_at: Option<Instant>,
+    /// The end of another member's head start.
+    postponed_until: Option<Instant>,
+}
+
+impl Campaigns {
+    pub(crate) fn new(log: LogStore, election_timeout: Duration) -> Campaigns {
+        Campaigns { log, election_timeout, inner: Mutex::default() }
+    }
+
+    /// Whether this member may begin a campaign now.
+    pub(crate) fn may_begin(&self) -> bool {
+        let inner = self.inner.lock();
+        let now = clock::now();
+        inner.retry_at.is_none_or(|at| at <= now)
+            && inner.postponed_until.is_none_or(|until| until <= now)
+            && !self.log.flush_times().holds_up_raft()
+    }
+
+    /// Prevents campaigns for at least `time`.
+    pub(crate) fn postpone(&self, time: Duration) {
+        let mut inner = self.inner.lock();
+        let until = clock::now() + time;
+        inner.postponed_until =
+            Some(inner.postponed_until.map_or(until, |before| before.max(until)));
+    }
+
+    /// Leaves the target of a transfer the time to flush its log and its vote, if its disk is like this member's.
+    pub(super) fn transfer_began(&self) {
+        self.postpone(3 * self.log.flush_times().typical());
+    }
+
+    /// Records that this member requests a vote for `term`.
+    pub(crate) fn began(&self, term: u64) {
+        let mut inner = self.inner.lock();
+        // A campaign sends one request to each voter. Count it once.
+        if inner.term == term {
+            return;
+        }
+        inner.term = term;
+        // The first campaign may be repeated after openraft's timeout. Later ones get more and more time.
+        let time = self.election_timeout / 2 * (1 << inner.count.min(DOUBLINGS_MAX));
+        inner.retry_at = (inner.count > 0).then(|| clock::now() + time);
+        inner.count += 1;
+    }
+
+    /// Records that this member has a leader.
+    pub(crate) fn ended(&self) {
+        let mut inner = self.inner.lock();
+        inner.count = 0;
+        inner.retry_at = None;
+    }
+}
+
+/// The response to a pre-vote that is decided without openraft. It reveals neither a vote nor a log.
+pub(crate) fn pre_vote_response(is_granted: bool) -> VoteResponse<TypeConfig> {
+    VoteResponse::new(codec::vote_from_pb(pb::Vote::default()), None, is_granted)
+}

@@ -1,0 +1,60 @@
+//! When a leader sends heartbeats.
+//!
+//! A follower refuses to vote while it receives heartbeats. So a leader without a majority pauses them periodically,
+//! which lets the followers that it still reaches elect another leader. openraft's `quorum_loss_probe_interval` does
+//! the same, but also cancels snapshots. If the majority depended on the receiver of a snapshot, and the transfer
+//! delayed the heartbeats, the cluster would never recover.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use openraft::async_runtime::watch::WatchReceiver;
+use quorate_tasks::clock;
+
+use super::Elections;
+
+impl Elections {
+    /// Publishes whether there is a live leader and turns heartbeats on or off, four times per election timeout and
+    /// whenever the leadership changes.
+    pub(crate) async fn monitor_leader_contact(self: Arc<Self>) {
+        let mut leadership = self.view.watch_leadership();
+        let mut role = self.view.leadership();
+        let mut role_since = clock::now();
+        loop {
+            if role != self.view.leadership() {
+                role = self.view.leadership();
+                role_since = clock::now();
+            }
+            let has_leader = self.view.has_leader();
+            self.view.contact.publish(has_leader);
+            if has_leader {
+                self.campaigns.ended();
+            }
+            self.switch_heartbeats(clock::now().saturating_duration_since(role_since));
+            let pause = self.engine.options.election_timeout / 4;
+            // An error means that the node is gone.
+            if let Ok(Err(_)) = tokio::time::timeout(pause, leadership.changed()).await {
+                return;
+            }
+        }
+    }
+
+    /// Turns heartbeats on or off. `role_age` is how long this member has had its current role and term.
+    fn switch_heartbeats(&self, role_age: Duration) {
+        let lease = Duration::from_millis(self.engine.raft.config().election_timeout_max);
+        let silence = self.view.majority_silence().unwrap_or(role_age);
+        // Pauses begin when the leader's lease expires, and outlast a follower's lease plus its election timeout.
+        let is_pause = |overdue: Duration| {
+            (overdue.as_micros() / (lease * 5 / 2).as_micros()).is_multiple_of(2)
+        };
+        let is_paused = self.view.is_leader() && silence.checked_sub(lease).is_some_and(is_pause);
+        // Spare an idle sole member the wakeups of the timer.
+        let members =
+            self.engine.raft.server_metrics().borrow_watched().membership_config.nodes().count();
+        let is_on = members > 1 && !is_paused;
+        let config = self.engine.raft.runtime_config();
+        if config.is_heartbeat_enabled() != is_on {
+            config.heartbeat(is_on);
+        }
+    }
+}

@@ -1,0 +1,89 @@
+//! Transfers of leadership: the leader stops accepting proposals, and asks a voter to campaign at once.
+
+use std::time::Duration;
+
+use openraft::async_runtime::watch::WatchReceiver;
+use openraft::errors::Fatal;
+use openraft::raft::{TransferLeaderRequest, TransferLeaderResponse};
+
+use super::Elections;
+use super::voters::Voters;
+use crate::engine::last_acknowledged;
+use crate::types::TypeConfig;
+
+impl Elections {
+    /// Transfers leadership to the best successor. Waits until that member leads, at most for `timeout`.
+    pub async fn transfer_leadership(&self, timeout: Duration) {
+        // Without a majority, no member can take over.
+        if !self.view.is_leader() || !self.view.has_leader() {
+            return;
+        }
+        let Some(target) = self.best_successor() else { return };
+        if tokio::time::timeout(timeout, self.transfer_leadership_to(target)).await.is_err() {
+            tracing::warn!("leadership was not transferred in time");
+        }
+    }
+
+    /// Transfers leadership to the voter `target` and waits until it leads. Returns false if openraft has stopped.
+    ///
+    /// This leader stops accepting proposals as soon as the transfer begins. If the target does not take over, a new
+    /// election follows.
+    pub async fn transfer_leadership_to(&self, target: u64) -> bool {
+        tracing::info!(to = format!("{target:x}"), "transferring leadership");
+        if !self.begin_transfer(target).await {
+            return false;
+        }
+        let mut leadership = self.view.watch_leadership();
+        leadership.wait_for(|now| now.leader == Some(target)).await.is_ok()
+    }
+
+    /// Asks `target` to take over. Returns false if openraft has stopped.
+    pub(crate) async fn begin_transfer(&self, target: u64) -> bool {
+        self.campaigns.transfer_began();
+        self.engine.raft.trigger().transfer_leader(target).await.is_ok()
+    }
+
+    /// Handles the leader's announcement of a transfer, to this member or to another.
+    pub(crate) async fn accept_transfer(
+        &self,
+        request: TransferLeaderRequest<TypeConfig>,
+    ) -> Result<TransferLeaderResponse<TypeConfig>, Fatal<TypeConfig>> {
+        self.campaigns.transfer_began();
+        if let Some(last) =
+            request.last_log_id().filter(|_| *request.to_node_id() == self.engine.member_id)
+        {
+            // openraft waits for the log, too, but not long enough for a slow disk. It also reports the failure.
+            let log = &self.engine.replica.log;
+            drop(
+                tokio::time::timeout(2 * log.flush_times().typical(), log.wait_durable(last.index))
+                    .await,
+            );
+        }
+        self.engine.raft.handle_transfer_leader(request).await
+    }
+
+    /// Waits until `follower` has every entry that is in this leader's log now. Until then, the follower cannot win an
+    /// election.
+    pub async fn wait_caught_up(&self, follower: u64) {
+        let mut metrics = self.engine.raft.metrics();
+        let last = metrics.borrow_watched().last_log_index;
+        loop {
+            let matched = last_acknowledged(&metrics.borrow_and_update(), follower);
+            // An error means that openraft has stopped.
+            if matched.map(|at| at.index) >= last || metrics.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// The healthiest other voter, or any other if none has responded recently.
+    fn best_successor(&self) -> Option<u64> {
+        let voters = Voters::of(&self.engine);
+        let me = self.engine.member_id;
+        if let Some(best) = voters.successors(me).next() {
+            return Some(best.id);
+        }
+        let others = voters.sets.last()?.iter().copied().filter(|id| *id != me);
+        others.max_by_key(|id| self.engine.acknowledged_by(*id))
+    }
+}

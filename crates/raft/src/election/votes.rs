@@ -1,0 +1,110 @@
+//! Answers requests for votes, and enables this member's own campaigns after a start.
+//!
+//! **Invariant:** a member votes only for candidates whose log reaches its *minimum log id*, and campaigns only once
+//! its own log does. `recovery/rejoin.rs` determines that id.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use openraft::async_runtime::watch::WatchReceiver;
+use openraft::errors::RaftError;
+use openraft::raft::{VoteRequest, VoteResponse};
+use quorate_proto::quorate::peer as pb;
+
+use super::Elections;
+use super::campaigns::pre_vote_response;
+use crate::codec;
+use crate::types::TypeConfig;
+
+/// How often a restarted member checks whether its log has reached the minimum log id.
+const CATCH_UP_POLL: Duration = Duration::from_millis(20);
+
+impl Elections {
+    /// Answers a candidate's request for a vote.
+    pub(crate) async fn vote(
+        &self,
+        request: VoteRequest<TypeConfig>,
+    ) -> Result<VoteResponse<TypeConfig>, RaftError<TypeConfig>> {
+        if let Some(refusal) = self.refuse_vote(&request) {
+            return Ok(refusal);
+        }
+        self.engine.raft.vote(request).await
+    }
+
+    /// Answers a member that asks whether it would get this member's vote.
+    pub(crate) async fn pre_vote(
+        &self,
+        request: VoteRequest<TypeConfig>,
+    ) -> Result<VoteResponse<TypeConfig>, RaftError<TypeConfig>> {
+        if let Some(refusal) = self.refuse_vote(&request) {
+            return Ok(refusal);
+        }
+        // A vote is being flushed, or just was. A new campaign would overtake the one that it belongs to.
+        if self.engine.replica.log.flush_times().holds_up_raft() {
+            return Ok(pre_vote_response(false));
+        }
+        // The sender suspects that the leader has crashed; see `failover.rs`.
+        if request.leadership_transfer_from.is_some() {
+            return Ok(pre_vote_response(self.shares_suspicion(&request).await));
+        }
+        self.engine.raft.pre_vote(request).await
+    }
+
+    /// Refuses a candidate that lacks entries which may be committed.
+    fn refuse_vote(&self, asked: &VoteRequest<TypeConfig>) -> Option<VoteResponse<TypeConfig>> {
+        let log = &self.engine.replica.log;
+        let min_log_id =
+            log.min_log_id().filter(|min_log_id| asked.last_log_id.as_ref() < Some(min_log_id))?;
+        let vote = log.saved_vote().unwrap_or_else(|| codec::vote_from_pb(pb::Vote::default()));
+        Some(VoteResponse::new(vote, Some(min_log_id), false))
+    }
+
+    /// Allows this member to campaign once its log reaches the minimum log id.
+    pub(crate) async fn enable_elections(self: Arc<Self>) {
+        let is_behind = self.lacks_min_log_id();
+        if is_behind && self.engine.replica.log.is_sole_voter(self.engine.member_id) {
+            tracing::warn!(
+                "this member lacks entries that others have committed, and waits for them: was its disk \
+                 restored from an older copy?"
+            );
+        }
+        while self.lacks_min_log_id() {
+            tokio::time::sleep(CATCH_UP_POLL).await;
+        }
+        if is_behind {
+            tracing::info!(
+                "this member has received all entries that were committed when it started"
+            );
+        }
+        if self.delays_campaign {
+            tokio::time::sleep(self.engine.election_timeout() / 2).await;
+            self.campaign_if_sole_voter().await;
+        }
+        self.engine.raft.runtime_config().elect(true);
+    }
+
+    /// Lets a sole voter campaign at once instead of after an election timeout, unless other members may have newer
+    /// data.
+    pub async fn skip_first_election_timeout(&self) {
+        if !self.delays_campaign && !self.lacks_min_log_id() {
+            self.campaign_if_sole_voter().await;
+        }
+    }
+
+    fn lacks_min_log_id(&self) -> bool {
+        let log = &self.engine.replica.log;
+        log.min_log_id().is_some_and(|min_log_id| log.last_log_id() < Some(min_log_id))
+    }
+
+    /// Starts an election now if this member is the sole voter.
+    async fn campaign_if_sole_voter(&self) {
+        let metrics = self.engine.raft.server_metrics();
+        let is_sole_voter = {
+            let metrics = metrics.borrow_watched();
+            metrics.membership_config.voter_ids().eq([self.engine.member_id])
+        };
+        if is_sole_voter && let Err(fatal) = self.engine.raft.trigger().elect(false).await {
+            tracing::warn!(%fatal, "cannot campaign");
+        }
+    }
+}

@@ -1,0 +1,240 @@
+//! What a leader does about health:
+//!
+//! - It briefs each member about the others.
+//! - It pauses the [cluster clock](crate::ClusterClock) while it cannot commit or has stalled, because clients
+//!   cannot renew their leases and sessions.
+//! - It hands over to a healthier voter: at once if it hangs or is damaged, and otherwise after a while.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::{Duration, Instant};
+
+use quorate_base::limits;
+use quorate_tasks::clock;
+
+use super::progress::Progress;
+use super::{Candidates, HealthMonitor};
+use crate::election::voters::Voters;
+use crate::engine::Engine;
+use crate::peers::health::{Briefing, Capacity, OwnHealth, Problem, Report};
+
+/// Each successful check lets a leader's cluster clock run on for a grace period. This is the minimum length of that
+/// period.
+const CLOCK_GRACE_MIN: Duration = Duration::from_millis(500);
+
+/// How long a voter must have been healthier before the first transfer that is not urgent.
+const STABLE_MIN: Duration = Duration::from_secs(2);
+
+/// How long the leader's storage must have been the only reason for throttling before the first transfer.
+const BEHIND_MIN: Duration = Duration::from_secs(5);
+
+/// Flushes that take this long count as a distance of this length.
+const SLOW_FLUSH: Duration = Duration::from_millis(15);
+
+/// A transfer of leadership because of a problem of the leader.
+struct Handover {
+    target: u64,
+    reason: Problem,
+}
+
+/// Does a leader's duties, and remembers what they need between checks.
+struct Supervisor {
+    engine: Arc<Engine>,
+    health: Arc<HealthMonitor>,
+    commits: Progress,
+    /// The voters that are healthier than this leader.
+    healthier: Candidates,
+    /// The voters that cannot connect to this leader.
+    locked_out: Candidates,
+    /// The voters whose storage is ahead of this leader's.
+    faster: Candidates,
+    /// The earliest time for the next [`Handover`]. Each gets an election timeout to succeed.
+    next_handover_at: Instant,
+}
+
+/// Does a leader's duties four times per election timeout.
+pub(crate) async fn supervise(health: Arc<HealthMonitor>) {
+    let timeout = health.engine.election_timeout();
+    let mut supervisor = Supervisor {
+        engine: Arc::clone(&health.engine),
+        health,
+        commits: Progress::new(clock::now()),
+        healthier: Candidates::new(STABLE_MIN),
+        locked_out: Candidates::new(STABLE_MIN.max(2 * timeout)),
+        faster: Candidates::new(BEHIND_MIN),
+        next_handover_at: clock::now(),
+    };
+    loop {
+        tokio::time::sleep(timeout / 4).await;
+        supervisor.check(clock::now()).await;
+    }
+}
+
+impl Supervisor {
+    async fn check(&mut self, now: Instant) {
+        let last = self.engine.replica.log.last_index();
+        let uncommitted_for =
+            self.commits.stuck_for(Some(self.engine.committed_index()), last, now);
+        if !self.health.view.is_leader() {
+            return self.reset(now);
+        }
+        let voters = Voters::of(&self.engine);
+        self.brief(&voters);
+        self.extend_clock(&voters, uncommitted_for, now);
+        if let Some(target) = self.choose_successor(&voters, now) {
+            // Do not wait for the result. This member cannot save its vote until its disk works again.
+            self.health.elections.begin_transfer(target).await;
+        }
+    }
+
+    /// Forgets what holds only while this member leads.
+    fn reset(&mut self, now: Instant) {
+        self.engine.replica.clock.run_until(None, now);
+        let exchange = self.engine.peers.health();
+        exchange.set_briefings(self.engine.member_id, BTreeMap::new());
+        exchange.set_followers(Vec::new(), 0);
+        self.healthier.clear();
+        self.locked_out.clear();
+        self.faster.clear();
+    }
+
+    /// Prepares the briefings for the next heartbeats.
+    fn brief(&self, voters: &Voters) {
+        let Engine { peers, member_id, .. } = &*self.engine;
+        let distances = peers.distances();
+        let mut to_majority = voters.majority_time(|voter| distances.to(voter.id));
+        // On slow disks, the log batches entries by itself, and waiting before it would add flushes to each request.
+        if voters.majority_time(|voter| voter.report.flush) >= SLOW_FLUSH {
+            to_majority = to_majority.max(SLOW_FLUSH);
+        }
+        // A member that installs a snapshot has more data than it reports, and would seem to be full.
+        let healthy = voters.ranked.iter().filter(|voter| voter.report.problem.is_none());
+        let capacities: Vec<Capacity> = healthy.map(|voter| voter.report.capacity).collect();
+        let capacity = Capacity::of_all(&capacities);
+
+        let mut briefings = BTreeMap::new();
+        for member in self.engine.members() {
+            // Without another voter, the member has nothing to compare itself with.
+            let Some(best) = voters.successors(member.id).next() else { continue };
+            let is_spare =
+                voters.is_settled && voters.have_majority_without(member.id, Problem::DiskFull);
+            let distance = distances.to(member.id).max(to_majority);
+            briefings
+                .insert(member.id, Briefing { best: best.report, is_spare, distance, capacity });
+        }
+        peers.health().set_briefings(*member_id, briefings);
+        let followers = voters.successors(*member_id).map(|voter| voter.id).collect();
+        peers.health().set_followers(followers, voters.followers_needed());
+    }
+
+    /// Lets the cluster clock run on for a grace period, provided that clients can renew their leases.
+    fn extend_clock(&self, voters: &Voters, uncommitted_for: Duration, now: Instant) {
+        let grace = (self.engine.election_timeout() / 2).max(CLOCK_GRACE_MIN);
+        // Slow commits are no outage. A clock that paused during each of them would never be confirmed.
+        let commit_time = 2 * voters.majority_time(|voter| voter.report.flush);
+        let accepts_renewals = self.health.view.has_leader()
+            && !self.health.status().has(Problem::Stalled)
+            && uncommitted_for < grace + commit_time;
+        let clock = &self.engine.replica.clock;
+        // A new leader's clock has no limit yet. It gets one in any case, or it could never pause.
+        if accepts_renewals || !clock.is_limited() {
+            clock.run_until(Some(now + grace), now);
+        }
+    }
+
+    /// The voter that should take over `now`, if any. Logs the reason.
+    fn choose_successor(&mut self, voters: &Voters, now: Instant) -> Option<u64> {
+        if now >= self.next_handover_at
+            && let Some(Handover { target, reason }) = self.handover(voters, now)
+        {
+            self.next_handover_at = now + self.engine.election_timeout();
+            if matches!(reason, Problem::Stalled | Problem::LogHangs) {
+                self.engine.peers.metrics().heartbeat_failures.fetch_add(1, Relaxed);
+            }
+            tracing::warn!(to = format!("{target:x}"), "{reason}; transferring leadership");
+            return Some(target);
+        }
+        if let Some(target) = self.locked_out.choose(&locked_out_majority(voters), now) {
+            tracing::warn!(
+                to = format!("{target:x}"),
+                "a majority cannot connect to this member's peer URLs; transferring leadership"
+            );
+            return Some(target);
+        }
+        let backlog_bytes = self.engine.replica.state.backlog_bytes();
+        let faster = faster_majority(voters, self.engine.member_id, backlog_bytes);
+        let target = self.faster.choose(&faster, now)?;
+        let to = format!("{target:x}");
+        tracing::warn!(to, "this member's storage is behind; transferring leadership");
+        Some(target)
+    }
+
+    /// The handover that a problem of this leader calls for `now`.
+    fn handover(&mut self, voters: &Voters, now: Instant) -> Option<Handover> {
+        let me = self.engine.member_id;
+        let timeout = self.engine.election_timeout();
+        let OwnHealth { report: own, waited } = self.engine.peers.health().own();
+        let unwritten_for = self.engine.replica.log.flush_times().waiting_for();
+        // A leader's log gets only one election timeout, because every renewal depends on it.
+        let log_hangs = unwritten_for >= timeout + 2 * own.flush;
+        let problem = if log_hangs { Some(Problem::LogHangs) } else { own.problem };
+        let Some(reason) = problem else {
+            self.healthier.clear();
+            return None;
+        };
+
+        // A successor whose majority needs this member's log would be just as slow.
+        let can_bypass_log = voters.have_majority_without(me, Problem::LogHangs);
+        let is_fit = |other: &Report| {
+            other.is_milder_than(reason) && other.delay < timeout + 3 * other.flush
+        };
+        let is_better = |other: &Report| match reason {
+            // A transfer solves neither of these.
+            Problem::Joining | Problem::NoLeader => false,
+            Problem::LogHangs => {
+                can_bypass_log && !own.is_healthier_than(other) && other.outpaces(unwritten_for)
+            }
+            Problem::Stalled => other.outpaces(waited),
+            Problem::SlowDisk => {
+                can_bypass_log && other.has_faster_disk(own.flush) && is_fit(other)
+            }
+            Problem::DiskFull | Problem::Corrupt | Problem::Damaged => is_fit(other),
+        };
+        let better = voters.successors(me).filter(|voter| is_better(&voter.report));
+        let better: Vec<u64> = better.map(|voter| voter.id).collect();
+        // A leader that can still serve waits until another voter has been better for a while.
+        let target = if reason.is_severe() {
+            *better.first()?
+        } else {
+            self.healthier.choose(&better, now)?
+        };
+        debug_assert!(better.contains(&target), "a leader hands over only to a better voter");
+        // Without a majority, no member can take over.
+        self.health.view.has_leader().then_some(Handover { target, reason })
+    }
+}
+
+/// The healthy voters that cannot connect to the leader, provided that they are a majority.
+fn locked_out_majority(voters: &Voters) -> Vec<u64> {
+    let counts = |report: &Report| report.is_locked_out && report.is_milder_than(Problem::Joining);
+    let locked_out = voters.ranked.iter().filter(|voter| counts(&voter.report));
+    let ids: Vec<u64> = locked_out.map(|voter| voter.id).collect();
+    if voters.is_settled_majority(&ids) { ids } else { Vec::new() }
+}
+
+/// The healthy voters whose storage keeps up while that of the `leader`, with `backlog_bytes`, throttles writes,
+/// provided that they are a majority. Throttling keeps such a leader from stalling, even if its storage hangs.
+fn faster_majority(voters: &Voters, leader: u64, backlog_bytes: usize) -> Vec<u64> {
+    let limit = limits::STORAGE_BACKLOG_BYTES_MAX;
+    if backlog_bytes < limit / 2 {
+        return Vec::new();
+    }
+    // Releases before 0.5.0 report neither their flushes nor their backlog.
+    let keeps_up = |report: &Report| {
+        report.problem.is_none() && !report.flush.is_zero() && report.backlog_bytes < limit / 8
+    };
+    let faster = voters.successors(leader).filter(|voter| keeps_up(&voter.report));
+    let ids: Vec<u64> = faster.map(|voter| voter.id).collect();
+    if voters.is_settled_majority(&ids) { ids } else { Vec::new() }
+}

@@ -1,0 +1,332 @@
+//! The part of the log store that is kept in memory: the bounds of the log, its newest entries, and the leaders that
+//! wrote it.
+//!
+//! This module does no IO, so the lock around it is held only briefly. The newest entries are kept up to a total size;
+//! their payloads are shared, not copied. Entries that are not durable are always kept, because they exist nowhere
+//! else.
+
+use std::collections::VecDeque;
+use std::ops::Range;
+
+use openraft::EntryPayload;
+
+use crate::types::{Entry, LogId, SnapshotMeta, StoredMembership, Vote};
+
+/// The newest entries are kept in memory up to this total size, regardless of their number. Followers that keep up need
+/// no older entries. Slower followers get older entries from the log's files, usually through the page cache.
+const RECENT_BYTES: usize = 1024 * 1024;
+
+/// If there are other members, this many of the newest entries are kept even if they exceed [`RECENT_BYTES`]. This way,
+/// large entries that are still being replicated need not be read from disk.
+const RECENT_ENTRIES: usize = 32;
+
+/// Memory per entry in addition to its proposal.
+const ENTRY_BYTES: usize = 128;
+
+/// The cached part of the log.
+pub(super) struct LogCache {
+    pub(super) vote: Option<Vote>,
+    /// See `crates/raft/src/recovery/rejoin.rs`.
+    pub(super) min_log_id: Option<LogId>,
+    /// Whether the last start used `--force-new-cluster`.
+    pub(super) had_force_flag: bool,
+    pub(super) committed: Option<LogId>,
+    pub(super) purged: Option<LogId>,
+    /// The last entry, or `purged` if no entry is retained.
+    pub(super) last: Option<LogId>,
+    /// Index of the first retained entry, or the next index if there is none.
+    pub(super) first_index: u64,
+    entries: VecDeque<Entry>,
+    bytes: usize,
+    bytes_max: usize,
+    /// The last log id of each leader in the retained log.
+    leaders: VecDeque<LogId>,
+    /// The memberships in the retained log, plus the last membership from before the retained log.
+    memberships: Vec<StoredMembership>,
+}
+
+impl LogCache {
+    pub(super) fn new(bytes_max: usize) -> Self {
+        Self {
+            vote: None,
+            min_log_id: None,
+            had_force_flag: false,
+            committed: None,
+            purged: None,
+            last: None,
+            first_index: 0,
+            entries: VecDeque::new(),
+            bytes: 0,
+            bytes_max,
+            leaders: VecDeque::new(),
+            memberships: Vec::new(),
+        }
+    }
+
+    /// Changes the maximum size. Takes effect with the next [`LogCache::evict`].
+    pub(super) fn set_bytes_max(&mut self, bytes_max: usize) {
+        self.bytes_max = bytes_max;
+    }
+
+    /// The index after the last entry.
+    pub(super) fn next_index(&self) -> u64 {
+        self.last.map_or(0, |last| last.index + 1)
+    }
+
+    /// Whether no entry is retained.
+    pub(super) fn is_empty(&self) -> bool {
+        self.first_index >= self.next_index()
+    }
+
+    /// Index of the first entry in memory, or the next index if there is none.
+    pub(super) fn first_cached(&self) -> u64 {
+        self.entries.front().map_or(self.next_index(), |entry| entry.log_id.index)
+    }
+
+    /// Appends an entry and returns its membership, if it contains one. `Err` contains the index that was expected.
+    pub(super) fn push(&mut self, entry: Entry) -> Result<Option<StoredMembership>, u64> {
+        let log_id = entry.log_id;
+        // An empty log may begin at any later index, as after a snapshot. Otherwise there must be no gap.
+        if self.is_empty() && log_id.index >= self.next_index() {
+            self.first_index = log_id.index;
+        } else if log_id.index != self.next_index() {
+            return Err(self.next_index());
+        }
+        self.last = Some(log_id);
+        match self.leaders.back_mut() {
+            Some(leader) if leader.leader_id == log_id.leader_id => *leader = log_id,
+            _ => self.leaders.push_back(log_id),
+        }
+        let membership = match &entry.payload {
+            EntryPayload::Membership(membership) => {
+                Some(StoredMembership::new(Some(log_id), membership.clone()))
+            }
+            EntryPayload::Blank | EntryPayload::Normal(_) => None,
+        };
+        self.memberships.extend(membership.clone());
+        self.bytes += entry_bytes(&entry);
+        self.entries.push_back(entry);
+        debug_assert_eq!(
+            self.first_cached() + self.entries.len() as u64,
+            self.next_index(),
+            "the entries in memory are the end of the log, without gaps"
+        );
+        Ok(membership)
+    }
+
+    /// Whether the oldest entry in memory should be evicted.
+    fn is_too_large(&self) -> bool {
+        let is_sole_member =
+            || self.memberships.last().is_some_and(|last| last.membership().nodes().count() == 1);
+        self.bytes > self.bytes_max
+            || self.bytes > RECENT_BYTES
+                && (self.entries.len() > RECENT_ENTRIES || is_sole_member())
+    }
+
+    /// Removes the oldest entries from memory while the cache is too large. Entries from `durable_next` on are not
+    /// durable yet, and are never removed.
+    pub(super) fn evict(&mut self, durable_next: u64) {
+        while self.is_too_large() {
+            let Some(entry) = self.entries.front() else { return };
+            if entry.log_id.index >= durable_next {
+                return;
+            }
+            self.pop_front();
+        }
+    }
+
+    /// Removes the entries from `index` on. Returns the membership that is now in effect, as far as the log knows it.
+    pub(super) fn truncate(&mut self, index: u64) -> StoredMembership {
+        while self.entries.back().is_some_and(|entry| entry.log_id.index >= index) {
+            let entry = self.entries.pop_back().expect("there is a last entry");
+            self.bytes -= entry_bytes(&entry);
+        }
+        if index <= self.first_index {
+            // No entry is left.
+            self.last = self.purged;
+            self.leaders.clear();
+            self.first_index = self.next_index();
+        } else if index < self.next_index() {
+            // Find the leader that wrote the new last entry: the first leader whose entries reach `index - 1`.
+            let at = self.leaders.partition_point(|leader| leader.index < index - 1);
+            let leader_id = self.leaders[at].leader_id;
+            self.leaders.truncate(at);
+            let last = LogId::new(leader_id, index - 1);
+            self.leaders.push_back(last);
+            self.last = Some(last);
+        }
+        let next_index = self.next_index();
+        self.memberships.retain(|stored| index_of(stored) < next_index);
+        self.memberships.last().cloned().unwrap_or_default()
+    }
+
+    /// Adopts the `membership` of a state that contains every entry up to `applied`. The log's own memberships up to
+    /// that entry are discarded, because they may be outdated or may never have been committed.
+    pub(super) fn adopt_membership(
+        &mut self,
+        membership: StoredMembership,
+        applied: Option<LogId>,
+    ) {
+        // After a crash, the log may not know yet that its last entries are committed.
+        self.committed = self.committed.max(applied);
+        let applied = applied.map_or(0, |applied| applied.index);
+        self.memberships.retain(|stored| index_of(stored) > applied);
+        self.memberships.insert(0, membership);
+    }
+
+    /// Whether `member` is the sole voter, according to the last committed membership and all later ones.
+    ///
+    /// After a crash, the log may not know yet that its last entries are committed. If no membership is known to be
+    /// committed, the first one is treated as committed. That is safe because a sole voter needs no other member to
+    /// commit it.
+    pub(super) fn is_sole_voter(&self, member: u64) -> bool {
+        let committed = self.committed.map_or(0, |committed| committed.index);
+        let is_committed = |stored: &StoredMembership| index_of(stored) <= committed;
+        let first = self.memberships.iter().rposition(is_committed).unwrap_or(0);
+        let possible = &self.memberships[first..];
+        !possible.is_empty() && possible.iter().all(|stored| stored.voter_ids().eq([member]))
+    }
+
+    /// Whether the last membership is committed and not joint, and `pair` are a majority of its voters.
+    pub(super) fn is_majority(&self, pair: [u64; 2]) -> bool {
+        let Some((last, committed)) = self.memberships.last().zip(self.committed) else {
+            return false;
+        };
+        let [voters] = last.get_joint_config().as_slice() else { return false };
+        index_of(last) <= committed.index
+            && voters.len() <= 3
+            && pair.iter().all(|id| voters.contains(id))
+    }
+
+    /// Whether one of the known memberships contains `member`.
+    pub(super) fn has_listed(&self, member: u64) -> bool {
+        self.memberships.iter().any(|stored| stored.membership().get_node(&member).is_some())
+    }
+
+    /// The last known membership.
+    pub(super) fn membership(&self) -> Option<StoredMembership> {
+        self.memberships.last().cloned()
+    }
+
+    /// Removes all entries up to and including `purged`.
+    pub(super) fn purge(&mut self, purged: LogId) {
+        if self.purged.is_some_and(|before| before.index >= purged.index) {
+            return;
+        }
+        let next = purged.index + 1;
+        self.purged = Some(purged);
+        // A snapshot may reach beyond the end of the log. The log then continues after the snapshot.
+        if self.next_index() <= next {
+            self.last = Some(purged);
+        }
+        self.first_index = self.first_index.max(next);
+        while self.entries.front().is_some_and(|entry| entry.log_id.index < next) {
+            self.pop_front();
+        }
+        while self.leaders.front().is_some_and(|leader| leader.index < next) {
+            self.leaders.pop_front();
+        }
+        // Keep the last purged membership, which is in effect at the start of the retained log.
+        let purged_count = self.memberships.partition_point(|stored| index_of(stored) < next);
+        self.memberships.drain(..purged_count.saturating_sub(1));
+    }
+
+    /// Copies the entries of `range`, whose start must be in memory, until `bytes_max` is reached.
+    pub(super) fn copy(&self, range: Range<u64>, bytes_max: usize) -> Vec<Entry> {
+        let first = self.first_cached();
+        let start = (range.start - first) as usize;
+        let end = (range.end - first).min(self.entries.len() as u64) as usize;
+        let mut bytes = 0;
+        let fits = |entry: &&Entry| {
+            let has_room = bytes < bytes_max;
+            bytes += entry_bytes(entry);
+            has_room
+        };
+        self.entries.range(start..end).take_while(fits).cloned().collect()
+    }
+
+    /// Returns a log id among `claimed` that contradicts the committed log, meaning that the log has or had a different
+    /// entry at that index.
+    ///
+    /// Entry 0 is ignored, because each member of a new cluster writes its own.
+    pub(super) fn conflicting_log_id(
+        &self,
+        mut claimed: impl Iterator<Item = LogId>,
+    ) -> Option<LogId> {
+        let committed = self.committed?.index;
+        claimed.find(|claimed| {
+            let is_past = claimed.index > 0 && claimed.index <= committed;
+            is_past && !self.may_contain(*claimed)
+        })
+    }
+
+    /// Whether a leader's log contains this member's last committed entry. The leader is sending the entries after
+    /// `prev`, up to `last`. Assumes that none of the sent entries contradicts the committed log.
+    pub(super) fn is_committed_in(&self, prev: Option<LogId>, last: Option<LogId>) -> bool {
+        let Some(committed) = self.committed else { return true };
+        match prev.filter(|prev| prev.index >= committed.index) {
+            // If both logs have `prev`, they also share all earlier entries.
+            Some(prev) => prev.index < self.next_index() && self.may_contain(prev),
+            // Otherwise the committed entry must be among those that are sent.
+            None => last.is_some_and(|last| last.index >= committed.index),
+        }
+    }
+
+    /// Returns the index of a committed entry that a snapshot contradicts. There are two cases: the snapshot ends at
+    /// that index, but with a different entry; or the entry is a membership change that the snapshot should include but
+    /// lacks.
+    pub(super) fn conflict_with_snapshot(&self, meta: &SnapshotMeta) -> Option<u64> {
+        let last = meta.last_log_id?;
+        let end = last.index.min(self.committed?.index);
+        let newest = index_of(&meta.last_membership);
+        let mut memberships = self.memberships.iter().map(index_of);
+        let missing = memberships.find(|index| (newest + 1..=end).contains(index));
+        missing.or_else(|| Some(self.conflicting_log_id([last].into_iter())?.index))
+    }
+
+    /// Whether `id` is in the log, or may have been before it was purged.
+    fn may_contain(&self, id: LogId) -> bool {
+        // Only the last purged id is known. An earlier entry cannot be from a later leader.
+        if let Some(purged) = self.purged.filter(|purged| id.index <= purged.index) {
+            return if id.index == purged.index {
+                id == purged
+            } else {
+                id.leader_id <= purged.leader_id
+            };
+        }
+        let at = self.leaders.partition_point(|leader| leader.index < id.index);
+        // An entry that is not in the log yet is not a contradiction.
+        self.leaders.get(at).is_none_or(|leader| leader.leader_id == id.leader_id)
+    }
+
+    /// The last log id of each leader within `first..=last`.
+    pub(super) fn leaders(&self, first: LogId, last: LogId) -> Vec<LogId> {
+        let mut found = Vec::new();
+        for leader in self.leaders.iter().filter(|leader| leader.index >= first.index) {
+            if leader.index >= last.index {
+                found.push(LogId::new(leader.leader_id, last.index));
+                break;
+            }
+            found.push(*leader);
+        }
+        found
+    }
+
+    fn pop_front(&mut self) {
+        if let Some(entry) = self.entries.pop_front() {
+            self.bytes -= entry_bytes(&entry);
+        }
+    }
+}
+
+/// The size with which an entry counts towards the limit of the cache.
+pub(super) fn entry_bytes(entry: &Entry) -> usize {
+    match &entry.payload {
+        EntryPayload::Blank | EntryPayload::Membership(_) => ENTRY_BYTES,
+        EntryPayload::Normal(proposal) => ENTRY_BYTES + proposal.0.len(),
+    }
+}
+
+fn index_of(stored: &StoredMembership) -> u64 {
+    stored.log_id().map_or(0, |log_id| log_id.index)
+}

@@ -1,0 +1,579 @@
+//! Decides whether a member without data is new or has lost its data, and how its cluster starts.
+//!
+//! A member that lost its data has forgotten its votes and the entries that it acknowledged. If it ran again with the
+//! same id, it could help to elect a leader that lacks acknowledged entries. So a member without data first asks the
+//! other members whether it has run before. etcd asks as well, but trusts the response of any single member. In
+//! Quorate, a member that has a log reports the caller as new only after a majority has confirmed that the member's own
+//! data is current.
+//!
+//! Members of a new cluster have no log and respond that they are *blank*. If some members do not respond, the caller
+//! waits for a timeout and then accepts a majority of blank responses, because a new cluster may start while a minority
+//! of its members is missing.
+//!
+//! **Limit:** members that lost their data regard themselves as new if no member with data can be reached before the
+//! timeout. The cluster that they then form has a different incarnation id (the random id that a cluster gets when it
+//! is formed); see `peers/version.rs`.
+//!
+//! A member may start with imported data, called its [`BaseSnapshot`]. The cluster starts from the newest base
+//! snapshot. Only the member that owns that snapshot decides to start from it. The other members wait until the owner
+//! has made the snapshot the state of the cluster. If any member has a base snapshot, only members with a base snapshot
+//! count towards the majority. The reason is that etcd stores every acknowledged write on a majority of its members. So
+//! only the base snapshots of a majority are certain to include all acknowledged writes. The exception is a moment that
+//! `quoratectl backup restore` has chosen, which needs to be on only one member.
+//!
+//! **Invariant:** two members that can reach each other do not decide differently. Each request describes the caller's
+//! base snapshot. Before a member decides, it takes into account every request that it has received. After it has
+//! decided, it reports its decision to every caller.
+
+use std::collections::BTreeMap;
+use std::error::Error;
+use std::io;
+use std::time::{Duration, Instant};
+
+use futures_util::future::join_all;
+use quorate_base::limits;
+use quorate_proto::quorate::peer::Standing;
+use quorate_state::level::Level;
+use quorate_tasks::clock;
+use tonic::Status;
+
+use super::Membership;
+use crate::log::LogStore;
+use crate::peers::bootstrap_plan::{BaseSnapshot, BootstrapPlan, BootstrapStatus};
+use crate::peers::{Peers, failure_reason};
+
+/// The time, in election timeouts, for which blank members wait for a member that does not respond. After that, they
+/// start the cluster without the silent member. The wait is long, because that member may be the only one that still
+/// has data.
+const HANGING_ELECTION_TIMEOUTS: u32 = 5;
+
+/// The time, in election timeouts, to wait for a silent member that has newer data than this member. The silent member
+/// may already have made its data the state of the cluster.
+const NEWER_DATA_ELECTION_TIMEOUTS: u32 = 60;
+
+/// The time, in election timeouts, to wait for a member that is not running, that is, whose host refuses connections.
+const DOWN_ELECTION_TIMEOUTS: u32 = 2;
+
+/// The result of a round of requests.
+#[derive(Debug, PartialEq, Eq)]
+enum Finding {
+    /// This member is new, and its cluster starts with this base snapshot or, if it is `None`, without data.
+    New(Option<BaseSnapshot>),
+    /// This member has run before, or the cluster is going ahead without this member's base snapshot.
+    Known,
+    Undecided,
+}
+
+/// Another member's response: what it knows about this member, and how a new member should start.
+type Answer = (Standing, BootstrapPlan);
+
+/// The data that a member without a log can start from.
+#[derive(Debug, Clone, Copy)]
+pub struct InitialData {
+    /// Its imported data, if any.
+    pub base: Option<BaseSnapshot>,
+    /// Set by `--force-new-cluster`, which declares that the majority is permanently lost. With the flag, a member that
+    /// has a base snapshot does not wait for a majority.
+    pub is_forced: bool,
+    /// Whether no other member is expected to have newer data, so that those without any count towards the majority.
+    pub is_chosen: bool,
+    /// Whether this member must not help to form a cluster without data.
+    pub needs_base: bool,
+}
+
+/// Determines how this member starts. The member has no data except perhaps its [`InitialData`], and its cluster
+/// consists of itself and `others`. Returns `None` if the member has run before, or if the cluster is going ahead
+/// without this member's base snapshot. Repeats its requests until the result is certain, and publishes the result in
+/// `bootstrap_status`.
+pub async fn bootstrap_plan(
+    peers: &Peers,
+    bootstrap_status: &BootstrapStatus,
+    InitialData { base: own, is_forced, is_chosen, needs_base }: InitialData,
+    others: &[u64],
+    election_timeout: Duration,
+) -> Option<BootstrapPlan> {
+    bootstrap_status.set_base(own);
+    let mut survey = Survey::new(own, others);
+    survey.needs_majority = !(is_forced && own.is_some());
+    loop {
+        let timeout = limits::JOIN_REQUEST_TIMEOUT;
+        let answers = join_all(others.iter().map(|id| peers.standing(*id, own, timeout))).await;
+        let now = clock::now();
+        let callers = bootstrap_status.callers();
+        survey.record(&answers, &callers, now);
+        let max_wait = survey.max_wait(&answers) * election_timeout;
+        let errors = failures(peers, others, &answers);
+        let answers: Vec<Option<Answer>> = answers.into_iter().map(Result::ok).collect();
+        let waited = now.saturating_duration_since(survey.since);
+        let round = Round { is_chosen, needs_base, ..survey.round(&answers, waited < max_wait) };
+        match round.finding() {
+            Finding::New(base) => {
+                let is_own = own.map(|own| own.id) == base.map(|base| base.id);
+                let published =
+                    base.map(|base| if is_own { BaseSnapshot::selected(base.id) } else { base });
+                // If another member has called meanwhile, the next round takes its request into account.
+                if bootstrap_status.decide(published, &callers) {
+                    let level = answers.iter().flatten().map(|(_, plan)| plan.level);
+                    let level = level.fold(peers.version().supported(), Level::min);
+                    return Some(BootstrapPlan { level, base, begins_empty: base.is_none() });
+                }
+            }
+            Finding::Known => return None,
+            Finding::Undecided => {}
+        }
+        if survey.is_log_due(now, DOWN_ELECTION_TIMEOUTS * election_timeout) {
+            round.log_reason(max_wait.saturating_sub(waited), errors);
+        }
+        tokio::time::sleep(limits::JOIN_RETRY).await;
+    }
+}
+
+/// What this member has learned so far.
+struct Survey<'a> {
+    own: Option<BaseSnapshot>,
+    others: &'a [u64],
+    /// The base snapshot that each known member last reported.
+    bases: BTreeMap<u64, Option<BaseSnapshot>>,
+    /// When a member was last added to `bases`; initially the start of the survey.
+    since: Instant,
+    logged_at: Option<Instant>,
+    needs_majority: bool,
+}
+
+impl<'a> Survey<'a> {
+    fn new(own: Option<BaseSnapshot>, others: &'a [u64]) -> Survey<'a> {
+        Survey {
+            own,
+            others,
+            bases: BTreeMap::new(),
+            since: clock::now(),
+            logged_at: None,
+            needs_majority: true,
+        }
+    }
+
+    fn record(
+        &mut self,
+        answers: &[Result<Answer, Status>],
+        callers: &BTreeMap<u64, Option<BaseSnapshot>>,
+        now: Instant,
+    ) {
+        for (other, answer) in self.others.iter().zip(answers) {
+            let reported = answer.as_ref().map(|(_, plan)| plan.base).ok();
+            let Some(base) = reported.or_else(|| callers.get(other).copied()) else { continue };
+            // Each member that appears restarts the wait for the others.
+            if self.bases.insert(*other, base).is_none() {
+                self.since = now;
+            }
+        }
+    }
+
+    /// How many election timeouts to wait for the members that are silent now.
+    fn max_wait(&self, answers: &[Result<Answer, Status>]) -> u32 {
+        let silent = self.others.iter().zip(answers);
+        let silent = silent.filter_map(|(other, answer)| Some((other, answer.as_ref().err()?)));
+        let timeouts = silent.map(|(other, error)| {
+            let base = self.bases.get(other).copied().flatten();
+            if self.own.zip(base).is_some_and(|(own, base)| base > own) {
+                NEWER_DATA_ELECTION_TIMEOUTS
+            } else if is_refused(error) {
+                DOWN_ELECTION_TIMEOUTS
+            } else {
+                HANGING_ELECTION_TIMEOUTS
+            }
+        });
+        timeouts.max().unwrap_or(0)
+    }
+
+    fn round<'r>(&self, answers: &'r [Option<Answer>], waits_for_silent: bool) -> Round<'r> {
+        let has_base = self.own.is_some() || self.bases.values().any(Option::is_some);
+        let needs_majority = self.needs_majority;
+        Round {
+            answers,
+            own: self.own,
+            has_base,
+            waits_for_silent,
+            needs_majority,
+            ..Round::default()
+        }
+    }
+
+    fn is_log_due(&mut self, now: Instant, first: Duration) -> bool {
+        let is_due = match self.logged_at {
+            Some(at) => now.saturating_duration_since(at) >= limits::JOIN_LOG_INTERVAL,
+            None => now.saturating_duration_since(self.since) >= first,
+        };
+        if is_due {
+            self.logged_at = Some(now);
+        }
+        is_due
+    }
+}
+
+/// The responses of all other members; `None` for a silent one.
+#[derive(Clone, Copy, Default)]
+struct Round<'a> {
+    answers: &'a [Option<Answer>],
+    /// This member's base snapshot.
+    own: Option<BaseSnapshot>,
+    /// Whether any member has a base snapshot. For a silent member, its last response counts.
+    has_base: bool,
+    /// Whether to keep waiting for silent members.
+    waits_for_silent: bool,
+    needs_majority: bool,
+    /// As in [`InitialData`].
+    is_chosen: bool,
+    needs_base: bool,
+}
+
+impl Round<'_> {
+    fn count(&self, standing: Standing) -> usize {
+        self.answers.iter().flatten().filter(|(it, _)| *it == standing).count()
+    }
+
+    fn bases(&self) -> impl Iterator<Item = BaseSnapshot> {
+        self.answers.iter().flatten().filter_map(|(_, plan)| plan.base)
+    }
+
+    fn finding(&self) -> Finding {
+        if self.count(Standing::Known) > 0 {
+            return Finding::Known;
+        }
+        // The cluster is running, and has confirmed that this member is new.
+        if self.count(Standing::New) > 0 {
+            return match (self.own, self.bases().max()) {
+                // The cluster has started empty, so joining it would discard this member's data.
+                (Some(_), None) => Finding::Known,
+                (_, base) => Finding::New(base),
+            };
+        }
+        // A member has a log, but cannot confirm that it is current. This member may have run before.
+        if self.count(Standing::Unsure) > 0 {
+            return Finding::Undecided;
+        }
+        // From here on, all members that have responded are blank.
+        let new_if =
+            |is_enough, base| if is_enough { Finding::New(base) } else { Finding::Undecided };
+        let blank = self.count(Standing::Blank);
+        let is_complete = blank == self.answers.len();
+        let majority = if self.needs_majority { self.answers.len().div_ceil(2) + 1 } else { 1 };
+        let suffices = |count| is_complete || (!self.waits_for_silent && count >= majority);
+        let newest = self.bases().chain(self.own).max();
+        // The owner has made its base snapshot the state of the cluster.
+        if newest.is_some_and(|newest| newest.is_adopted()) {
+            return new_if(suffices(blank + 1), newest);
+        }
+        // This member may only follow such an owner.
+        if self.needs_base {
+            return Finding::Undecided;
+        }
+        // Another member has already decided to start without data.
+        if self.answers.iter().flatten().any(|(_, plan)| plan.begins_empty) {
+            return match self.own {
+                Some(_) => Finding::Known,
+                None => new_if(suffices(blank + 1), None),
+            };
+        }
+        match newest {
+            // No responding member has data. Start empty, unless a silent member has reported some.
+            None => new_if(is_complete || (!self.has_base && suffices(blank + 1)), None),
+            // This member owns the newest base snapshot.
+            Some(newest) if self.own.is_some_and(|own| own.id == newest.id) => {
+                let others = if self.is_chosen { blank } else { self.bases().count() };
+                new_if(suffices(others + 1), Some(newest))
+            }
+            // The owner of the newest base snapshot decides.
+            Some(_) => Finding::Undecided,
+        }
+    }
+
+    /// Logs why the member does not start. `left` is the remaining time to wait for silent members, and `error` has the
+    /// reasons why they are silent.
+    fn log_reason(&self, left: Duration, error: Option<String>) {
+        let silent = self.answers.iter().filter(|answer| answer.is_none()).count();
+        let unsure = self.count(Standing::Unsure);
+        let after_timeout = Round { waits_for_silent: false, ..*self };
+        if matches!(after_timeout.finding(), Finding::New(_)) {
+            let seconds_left = left.as_secs() + 1;
+            tracing::warn!(
+                silent,
+                seconds_left,
+                error,
+                "other members of the new cluster cannot be reached; it will start without them soon"
+            );
+        } else if self.bases().any(|base| self.own.is_none_or(|own| base > own)) {
+            tracing::info!(
+                "another member has newer data, which becomes the state of the cluster; waiting"
+            );
+        } else if self.has_base {
+            let with_data = self.bases().count() + usize::from(self.own.is_some());
+            tracing::warn!(
+                silent,
+                with_data,
+                error,
+                "the cluster starts with existing data, and waits for all members, or for a majority that has such data"
+            );
+        } else {
+            tracing::warn!(
+                silent,
+                unsure,
+                error,
+                "this member has no data; waiting for other members to report whether it is new"
+            );
+        }
+    }
+}
+
+/// The URLs of the silent members, and why each could not be reached; `None` if no member is silent.
+fn failures(peers: &Peers, others: &[u64], answers: &[Result<Answer, Status>]) -> Option<String> {
+    let failures = others.iter().zip(answers).filter_map(|(other, answer)| {
+        let reason = failure_reason(answer.as_ref().err()?);
+        let urls = peers.urls(*other).unwrap_or_default().join(",");
+        Some(format!("{urls}: {reason}"))
+    });
+    let failures = failures.collect::<Vec<_>>().join("; ");
+    (!failures.is_empty()).then_some(failures)
+}
+
+/// Whether the host is up, but no member is running there.
+fn is_refused(status: &Status) -> bool {
+    let mut cause: Option<&(dyn Error + 'static)> = status.source();
+    while let Some(error) = cause {
+        if let Some(error) = error.downcast_ref::<io::Error>()
+            && error.kind() == io::ErrorKind::ConnectionRefused
+        {
+            return true;
+        }
+        cause = error.source();
+    }
+    false
+}
+
+/// Whether `log` belongs to a cluster that has not started. Such a log contains no entry that a leader wrote, but may
+/// contain the initial membership or the last position of a base snapshot.
+///
+/// Votes are ignored, because the first members of a new cluster vote before the remaining members have started. If a
+/// vote made a member non-blank, the early and the late members would wait for each other.
+pub(crate) fn is_blank(log: &LogStore) -> bool {
+    log.last_log_id().is_none_or(|last| last.leader_id.term == 0)
+}
+
+impl Membership {
+    /// What this member knows about `asker`, which has no data.
+    pub(crate) async fn standing_of(&self, asker: u64) -> Standing {
+        if is_blank(&self.engine.replica.log) {
+            return Standing::Blank;
+        }
+        if self.has_run(asker).await {
+            return Standing::Known;
+        }
+        // Even a stale state proves that a member has run, but only a current one proves that it has not.
+        if !self.read_index.is_up_to_date(limits::JOIN_REQUEST_TIMEOUT / 4 * 3).await {
+            return Standing::Unsure;
+        }
+        if self.has_run(asker).await { Standing::Known } else { Standing::New }
+    }
+
+    /// The base snapshot with which the cluster started; `None` if it started without data.
+    pub(crate) async fn initial_base(&self) -> Option<BaseSnapshot> {
+        let state = self.engine.replica.state.read_async().await;
+        state.is_imported().then(|| BaseSnapshot::adopted(state.cluster_version().incarnation))
+    }
+
+    /// Whether `member` has published its name, or has acknowledged entries to this leader.
+    async fn has_run(&self, member: u64) -> bool {
+        let is_listed =
+            self.engine.replica.state.read_async().await.members().contains_key(&member);
+        is_listed || self.engine.has_acknowledged(member)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use Standing::{Blank, Known, New, Unsure};
+
+    const SILENT: Option<Answer> = None;
+
+    fn replies(standing: Standing) -> Option<Answer> {
+        Some((standing, BootstrapPlan { level: Level(0), base: None, begins_empty: false }))
+    }
+
+    fn replies_with(standing: Standing, base: BaseSnapshot) -> Option<Answer> {
+        Some((standing, BootstrapPlan { level: Level(0), base: Some(base), begins_empty: false }))
+    }
+
+    fn round(
+        answers: &[Option<Answer>],
+        own: Option<BaseSnapshot>,
+        has_base: bool,
+        waits_for_silent: bool,
+    ) -> Round<'_> {
+        Round { answers, own, has_base, waits_for_silent, needs_majority: true, ..Round::default() }
+    }
+
+    /// The findings of a member with the base snapshot `own`, before and after the timeout.
+    fn findings_with(own: Option<BaseSnapshot>, answers: &[Option<Answer>]) -> [Finding; 2] {
+        let has_base = own.is_some() || answers.iter().flatten().any(|(_, it)| it.base.is_some());
+        [true, false]
+            .map(|waits_for_silent| round(answers, own, has_base, waits_for_silent).finding())
+    }
+
+    fn findings(answers: &[Option<Answer>]) -> [Finding; 2] {
+        findings_with(None, answers)
+    }
+
+    const EMPTY: Finding = Finding::New(None);
+
+    #[test]
+    fn single_member_is_new() {
+        assert_eq!(findings(&[]), [EMPTY, EMPTY]);
+    }
+
+    #[test]
+    fn one_known_answer_decides() {
+        for other in [SILENT, replies(Unsure), replies(Blank), replies(New), replies(Known)] {
+            assert_eq!(findings(&[other, replies(Known)]), [Finding::Known, Finding::Known]);
+        }
+    }
+
+    #[test]
+    fn one_new_answer_decides() {
+        for other in [SILENT, replies(Unsure), replies(Blank), replies(New)] {
+            assert_eq!(findings(&[other, replies(New)]), [EMPTY, EMPTY]);
+        }
+    }
+
+    #[test]
+    fn new_cluster_starts_without_minority() {
+        let blank = replies(Blank);
+        assert_eq!(findings(&[blank, blank]), [EMPTY, EMPTY]);
+        assert_eq!(findings(&[blank, SILENT]), [Finding::Undecided, EMPTY]);
+        assert_eq!(findings(&[SILENT, SILENT]), [Finding::Undecided, Finding::Undecided]);
+        assert_eq!(findings(&[SILENT]), [Finding::Undecided, Finding::Undecided]);
+        assert_eq!(findings(&[blank, blank, SILENT, SILENT]), [Finding::Undecided, EMPTY]);
+        assert_eq!(findings(&[blank, blank, SILENT]), [Finding::Undecided, EMPTY]);
+        assert_eq!(
+            findings(&[blank, SILENT, SILENT, SILENT]),
+            [Finding::Undecided, Finding::Undecided]
+        );
+        assert_eq!(findings(&[blank, SILENT, SILENT]), [Finding::Undecided, Finding::Undecided]);
+    }
+
+    /// A member that cannot reach a majority may lack acknowledged entries.
+    #[test]
+    fn unsure_member_delays_decision() {
+        assert_eq!(findings(&[replies(Unsure), SILENT]), [Finding::Undecided, Finding::Undecided]);
+        assert_eq!(
+            findings(&[replies(Unsure), replies(Blank)]),
+            [Finding::Undecided, Finding::Undecided]
+        );
+        assert_eq!(
+            findings(&[replies(Blank), replies(Blank), replies(Unsure)]),
+            [Finding::Undecided, Finding::Undecided]
+        );
+    }
+
+    const OLD: BaseSnapshot = BaseSnapshot { term: 2, index: 10, id: 1 };
+    const NEWER: BaseSnapshot = BaseSnapshot { term: 2, index: 20, id: 2 };
+
+    /// Only members with data count towards the majority, because a member without data holds no acknowledged writes.
+    #[test]
+    fn majority_counts_members_with_data() {
+        let newest = Finding::New(Some(NEWER));
+        assert_eq!(
+            findings_with(Some(NEWER), &[replies(Blank), SILENT]),
+            [Finding::Undecided, Finding::Undecided]
+        );
+        assert_eq!(findings_with(Some(NEWER), &[replies_with(Blank, OLD), SILENT])[1], newest);
+        assert_eq!(
+            findings_with(Some(NEWER), &[replies(Blank), replies(Blank)])[0],
+            newest,
+            "all have responded"
+        );
+        // The member with data has responded before, but is silent now.
+        assert_eq!(
+            round(&[replies(Blank), SILENT], None, true, false).finding(),
+            Finding::Undecided
+        );
+        // With --force-new-cluster, no other member is needed.
+        let forced =
+            Round { needs_majority: false, ..round(&[SILENT, SILENT], Some(OLD), true, false) };
+        assert_eq!(forced.finding(), Finding::New(Some(OLD)));
+        let waiting = Round { waits_for_silent: true, ..forced };
+        assert_eq!(waiting.finding(), Finding::Undecided);
+        let known = Round { answers: &[replies(Known), SILENT], ..forced };
+        assert_eq!(known.finding(), Finding::Known);
+    }
+
+    #[test]
+    fn members_that_join_a_restored_one_form_no_empty_cluster() {
+        let joining =
+            |answers| Round { needs_base: true, ..round(answers, None, false, false) }.finding();
+        let adopted = BaseSnapshot::adopted(OLD.id);
+        let blank = [replies(Blank); 2];
+        let restored = [replies_with(Blank, adopted), SILENT];
+        assert_eq!(joining(&blank), Finding::Undecided);
+        assert_eq!(joining(&restored), Finding::New(Some(adopted)));
+    }
+
+    #[test]
+    fn owner_of_newest_data_decides() {
+        let open = [Finding::Undecided, Finding::Undecided];
+        assert_eq!(
+            findings_with(Some(OLD), &[replies_with(Blank, NEWER), replies_with(Blank, OLD)]),
+            open
+        );
+        assert_eq!(findings(&[replies_with(Blank, NEWER), replies(Blank)]), open);
+        let selected = BaseSnapshot::selected(OLD.id);
+        assert_eq!(
+            findings_with(Some(NEWER), &[replies_with(Blank, selected), replies_with(Blank, OLD)]),
+            open
+        );
+        let adopted = BaseSnapshot::adopted(OLD.id);
+        let adopts_base = [Finding::New(Some(adopted)), Finding::New(Some(adopted))];
+        assert_eq!(
+            findings_with(Some(NEWER), &[replies_with(Blank, adopted), replies_with(Blank, OLD)]),
+            adopts_base
+        );
+        assert_eq!(findings(&[replies_with(Blank, adopted), replies(Blank)]), adopts_base);
+    }
+
+    /// Regression: a new cluster waited a minute for an unreachable member.
+    #[test]
+    fn timeout_depends_on_silent_members() {
+        let refused = || {
+            let error = io::Error::from(io::ErrorKind::ConnectionRefused);
+            let mut status = Status::unavailable("nothing listens");
+            status.set_source(std::sync::Arc::new(error));
+            Err(status)
+        };
+        let hangs = || Err(Status::deadline_exceeded("no answer"));
+        let blank = || Ok(replies(Blank).unwrap());
+        let max_wait =
+            |own, callers: &[(u64, Option<BaseSnapshot>)], answers: [Result<Answer, Status>; 2]| {
+                let mut survey = Survey::new(own, &[5, 6]);
+                survey.record(&answers, &callers.iter().copied().collect(), clock::now());
+                survey.max_wait(&answers)
+            };
+        assert_eq!(max_wait(None, &[], [blank(), refused()]), DOWN_ELECTION_TIMEOUTS);
+        assert_eq!(max_wait(None, &[], [blank(), hangs()]), HANGING_ELECTION_TIMEOUTS);
+        assert_eq!(max_wait(Some(OLD), &[(6, None)], [blank(), refused()]), DOWN_ELECTION_TIMEOUTS);
+        let newer = [(6, Some(NEWER))];
+        assert_eq!(max_wait(Some(OLD), &newer, [blank(), refused()]), NEWER_DATA_ELECTION_TIMEOUTS);
+        assert_eq!(max_wait(Some(OLD), &newer, [blank(), blank()]), 0);
+    }
+
+    #[test]
+    fn late_base_snapshot_is_not_used() {
+        let known = [Finding::Known, Finding::Known];
+        assert_eq!(findings_with(Some(NEWER), &[replies(New), SILENT]), known);
+        let mut decided = replies(Blank);
+        decided.as_mut().unwrap().1.begins_empty = true;
+        assert_eq!(findings_with(Some(NEWER), &[decided, SILENT]), known);
+        assert_eq!(findings(&[decided, SILENT]), [Finding::Undecided, EMPTY]);
+        let adopted = BaseSnapshot::adopted(OLD.id);
+        let adopts_base = [Finding::New(Some(adopted)), Finding::New(Some(adopted))];
+        assert_eq!(findings_with(Some(NEWER), &[replies_with(New, adopted), SILENT]), adopts_base);
+    }
+}

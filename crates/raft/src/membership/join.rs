@@ -1,0 +1,389 @@
+//! Finds the ids of a running cluster and of the member that is joining it.
+//!
+//! Both ids were chosen when the member was added, and cannot be derived from flags. So the member queries the other
+//! members listed in its flags, and finds itself in their membership by its own peer URLs.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::error::Error;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use quorate_base::identity::{ClusterId, Identity, MemberId};
+use quorate_base::limits;
+use quorate_proto::quorate::peer::MembersRequest;
+use quorate_proto::quorate::peer::peer_client::PeerClient;
+use quorate_tasks::clock;
+use tonic::Code;
+
+use crate::codec;
+use crate::peers::Connector;
+use crate::types::{MemberNode, StoredMembership};
+
+/// The member that wants to join was not added.
+#[derive(Debug, thiserror::Error, PartialEq, Eq)]
+#[error(
+    "no new member of the running cluster has the peer URLs {0}. Add this member first: etcdctl member \
+     add NAME --peer-urls={0}; or, if it has lost its data, replace it: quoratectl member replace ID \
+     --peer-urls={0}"
+)]
+pub struct MemberNotAdded(String);
+
+/// A cluster, and this member's identity in it.
+#[derive(Debug, Clone)]
+pub struct FoundCluster {
+    /// The ids of the cluster and of this member.
+    pub identity: Identity,
+    /// All members, by id.
+    pub members: BTreeMap<u64, MemberNode>,
+}
+
+/// Finds the running cluster to which the member `name` was added. `listed` contains the peer URLs of
+/// `--initial-cluster`, by name. Retries until a member responds.
+///
+/// # Errors
+/// If the member was not added. The error is returned only after a timeout, which gives a pending membership change
+/// time to complete and host names time to become resolvable.
+pub async fn find_cluster(
+    connector: &dyn Connector,
+    name: &str,
+    listed: &BTreeMap<String, Vec<String>>,
+    election_timeout: Duration,
+) -> Result<FoundCluster, MemberNotAdded> {
+    let own: &[String] = listed.get(name).map_or(&[], Vec::as_slice);
+    let mut responded_at = None;
+    loop {
+        let (cluster_id, members) = newest_members(connector, name, listed).await;
+        let now = clock::now();
+        let since = *responded_at.get_or_insert(now);
+        let timeout = match members.find_member(connector, own).await {
+            SearchResult::Found(member_id) => {
+                let identity = Identity { cluster_id, member_id };
+                return Ok(FoundCluster { identity, members: members.nodes() });
+            }
+            // The change that adds this member may still be in progress.
+            SearchResult::NotFound => 2 * election_timeout,
+            // A new host's name may take a while to appear in DNS.
+            SearchResult::Unresolved => limits::PEER_NAMES_TIMEOUT,
+        };
+        if now.saturating_duration_since(since) >= timeout {
+            return Err(MemberNotAdded(sorted(own).join(",")));
+        }
+        tokio::time::sleep(limits::JOIN_RETRY).await;
+    }
+}
+
+/// Checks, without retrying, whether this member was replaced after it had lost its data. That is the case if the
+/// running cluster lists a new member with this member's peer URLs, but with an id other than the one in `initial`. The
+/// check is needed because a replaced member may still be started with the flags for a new cluster. In a Kubernetes
+/// StatefulSet, it always is.
+pub async fn find_replacement(
+    connector: &dyn Connector,
+    name: &str,
+    listed: &BTreeMap<String, Vec<String>>,
+    initial: Identity,
+) -> Option<FoundCluster> {
+    let (cluster_id, members) = request_newest(connector, &others(name, listed)).await.ok()?;
+    let SearchResult::Found(member_id) = members.find_member(connector, listed.get(name)?).await
+    else {
+        return None;
+    };
+    let is_other = cluster_id == initial.cluster_id && member_id != initial.member_id;
+    let identity = Identity { cluster_id, member_id };
+    is_other.then(|| FoundCluster { identity, members: members.nodes() })
+}
+
+/// Returns the members of the running cluster, for a member that has joined it but has not heard from a leader yet.
+/// Retries like [`find_cluster`].
+pub async fn find_members(
+    connector: &dyn Connector,
+    name: &str,
+    listed: &BTreeMap<String, Vec<String>>,
+) -> BTreeMap<u64, MemberNode> {
+    let (_, members) = newest_members(connector, name, listed).await;
+    members.nodes()
+}
+
+/// Returns the newest membership known to the `listed` members other than `name`. Retries until one of them responds.
+async fn newest_members(
+    connector: &dyn Connector,
+    name: &str,
+    listed: &BTreeMap<String, Vec<String>>,
+) -> (ClusterId, Members) {
+    let urls = others(name, listed);
+    let mut logged_at = clock::now();
+    loop {
+        let problem = match request_newest(connector, &urls).await {
+            Ok(newest) => return newest,
+            Err(problem) => problem,
+        };
+        let now = clock::now();
+        if now.saturating_duration_since(logged_at) >= limits::JOIN_LOG_INTERVAL {
+            logged_at = now;
+            let urls = urls.join(",");
+            tracing::warn!(urls, "{problem}; retrying");
+        }
+        tokio::time::sleep(limits::JOIN_RETRY).await;
+    }
+}
+
+/// The peer URLs that are `listed` for members other than `name`.
+pub(super) fn others<'a>(name: &str, listed: &'a BTreeMap<String, Vec<String>>) -> Vec<&'a str> {
+    let others = listed.iter().filter(|(other, _)| *other != name);
+    others.flat_map(|(_, urls)| urls).map(String::as_str).collect()
+}
+
+/// Why no member reports the current membership.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
+pub(super) enum NoMembership {
+    #[error("no member responds at the listed peer URLs")]
+    Unreachable,
+    #[error(
+        "the members at the listed peer URLs have no leader. Start the members that are down; during a restore, start \
+         the restored one. Only if the cluster cannot regain a majority, start the member with the newest data once \
+         with --force-new-cluster, and add this member again"
+    )]
+    NoLeader,
+}
+
+/// Returns the newest membership that the members at `urls` know. Asks all of them, because a lagging member may not
+/// know yet that a member was added.
+pub(super) async fn request_newest(
+    connector: &dyn Connector,
+    urls: &[&str],
+) -> Result<(ClusterId, Members), NoMembership> {
+    let answers = join_all(urls.iter().map(|url| request_members(connector, url))).await;
+    let (known, problems): (Vec<_>, Vec<_>) = answers.into_iter().partition(Result::is_ok);
+    let known = known.into_iter().flatten();
+    let newest = known.max_by_key(|(_, members)| *members.membership.log_id());
+    // `NoLeader` sorts last, and says more than `Unreachable`.
+    let problem = problems.into_iter().filter_map(Result::err).max();
+    newest.ok_or(problem.unwrap_or(NoMembership::Unreachable))
+}
+
+/// Whether a member of the cluster `cluster_id` responds at `url` and has a leader.
+pub(crate) async fn has_leader(connector: &dyn Connector, url: &str, cluster_id: u64) -> bool {
+    request_members(connector, url).await.is_ok_and(|(found, _)| found.0 == cluster_id)
+}
+
+async fn request_members(
+    connector: &dyn Connector,
+    url: &str,
+) -> Result<(ClusterId, Members), NoMembership> {
+    let unreachable = NoMembership::Unreachable;
+    let mut client = PeerClient::new(connector.connect(0, url).map_err(|_| unreachable)?);
+    let asked = client.members(MembersRequest {});
+    let reply = match tokio::time::timeout(limits::JOIN_REQUEST_TIMEOUT, asked).await {
+        Ok(Ok(reply)) => reply.into_inner(),
+        // The member itself sent this error: for a network error, `source()` would return the cause.
+        Ok(Err(status)) if status.code() == Code::Unavailable && status.source().is_none() => {
+            return Err(NoMembership::NoLeader);
+        }
+        _ => return Err(unreachable),
+    };
+    let membership = reply.membership.ok_or(unreachable)?;
+    let membership = codec::stored_membership_from_pb(membership).map_err(|_| unreachable)?;
+    let started = reply.started.into_iter().collect();
+    Ok((ClusterId(reply.cluster_id), Members { membership, started }))
+}
+
+/// The members of the running cluster, as known to one of them.
+pub(super) struct Members {
+    membership: StoredMembership,
+    /// Members that have run.
+    started: BTreeSet<u64>,
+}
+
+/// The result of searching for a member by its peer URLs.
+#[derive(Debug, PartialEq, Eq)]
+enum SearchResult {
+    /// This candidate has these URLs.
+    Found(MemberId),
+    /// No candidate has them.
+    NotFound,
+    /// No candidate has exactly these URLs, and some host name cannot be resolved.
+    Unresolved,
+}
+
+impl Members {
+    pub(super) fn nodes(&self) -> BTreeMap<u64, MemberNode> {
+        self.membership.nodes().map(|(id, node)| (*id, node.clone())).collect()
+    }
+
+    /// Whether the member `id` votes, or will once it has caught up.
+    pub(super) fn is_voter(&self, id: u64) -> bool {
+        self.membership.voter_ids().any(|voter| voter == id)
+            || self.membership.get_node(&id).is_some_and(|node| node.votes_when_ready)
+    }
+
+    /// Searches for the new member with the peer URLs `own`. The other members listed in the flags are not checked.
+    /// etcd, in contrast, refuses to start if the listed members do not match the current membership.
+    async fn find_member(&self, connector: &dyn Connector, own: &[String]) -> SearchResult {
+        self.search(connector, own, &self.started).await
+    }
+
+    /// The member with the peer URLs `own`, whether or not it has run.
+    pub(super) async fn member_at(
+        &self,
+        connector: &dyn Connector,
+        own: &[String],
+    ) -> Option<MemberId> {
+        match self.search(connector, own, &BTreeSet::new()).await {
+            SearchResult::Found(id) => Some(id),
+            SearchResult::NotFound | SearchResult::Unresolved => None,
+        }
+    }
+
+    /// Searches for the member with the peer URLs `own`, except among `ignored`. As in etcd, a host name and its
+    /// address are equivalent.
+    async fn search(
+        &self,
+        connector: &dyn Connector,
+        own: &[String],
+        ignored: &BTreeSet<u64>,
+    ) -> SearchResult {
+        // Exclude members that are being replaced, because such a member may have the same URLs as its replacement.
+        let replaced: Vec<u64> = self.membership.nodes().map(|(_, node)| node.replaces).collect();
+        let is_candidate = |id: &u64| !ignored.contains(id) && !replaced.contains(id);
+        let nodes = self.membership.nodes().filter(|(id, _)| is_candidate(id));
+        let candidates: Vec<_> = nodes.map(|(id, node)| (MemberId(*id), &node.peer_urls)).collect();
+        // Compare the text first, which needs no DNS.
+        if let Some((id, _)) = candidates.iter().find(|(_, urls)| sorted(urls) == sorted(own)) {
+            return SearchResult::Found(*id);
+        }
+        let own = addresses(connector, own).await;
+        let mut are_resolved = own.iter().all(|found| !found.is_empty());
+        for (id, urls) in candidates {
+            let urls = addresses(connector, urls).await;
+            are_resolved &= urls.iter().all(|found| !found.is_empty());
+            let matches = |one: &Vec<String>| urls.iter().flatten().any(|url| one.contains(url));
+            if own.len() == urls.len() && own.iter().all(matches) {
+                return SearchResult::Found(id);
+            }
+        }
+        if are_resolved { SearchResult::NotFound } else { SearchResult::Unresolved }
+    }
+}
+
+fn sorted(urls: &[String]) -> Vec<String> {
+    let mut urls = urls.to_vec();
+    urls.sort_unstable();
+    urls
+}
+
+/// The resolved addresses of each URL.
+async fn addresses(connector: &dyn Connector, urls: &[String]) -> Vec<Vec<String>> {
+    join_all(urls.iter().map(|url| connector.resolve(url))).await
+}
+
+/// The refusal of a request for the members by a member that is starting, and has nothing in its log.
+pub(crate) const STARTING_BLANK: &str = "the member is starting with an empty log";
+
+/// Whether another member is starting with an empty log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum LogProbe {
+    Blank,
+    /// It has a log, or is running already.
+    NotBlank,
+    /// It does not respond.
+    Silent,
+}
+
+/// Asks the member at one of `urls` whether it is starting with an empty log.
+pub(super) async fn probe_log(connector: &dyn Connector, urls: &[String]) -> LogProbe {
+    for url in urls {
+        let Ok(connection) = connector.connect(0, url) else { continue };
+        let mut client = PeerClient::new(connection);
+        match tokio::time::timeout(limits::JOIN_REQUEST_TIMEOUT, client.members(MembersRequest {}))
+            .await
+        {
+            Ok(Ok(_)) => return LogProbe::NotBlank,
+            Ok(Err(status)) if status.code() == Code::Unavailable && status.source().is_none() => {
+                let is_blank = status.message() == STARTING_BLANK;
+                return if is_blank { LogProbe::Blank } else { LogProbe::NotBlank };
+            }
+            // Try the next URL.
+            _ => {}
+        }
+    }
+    LogProbe::Silent
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::peers::TcpConnector;
+
+    /// Builds members from `nodes`: each has an id, a URL and the id of the member that it replaces. The first
+    /// `started` members have run before.
+    fn members(nodes: &[(u64, &str, u64)], started: usize) -> Members {
+        let node = |(id, url, replaces): &(u64, &str, u64)| {
+            let name = format!("m{id}");
+            let peer_urls = vec![(*url).to_owned()];
+            (
+                *id,
+                MemberNode {
+                    name,
+                    peer_urls,
+                    votes_when_ready: true,
+                    replaces: *replaces,
+                    is_replica: false,
+                },
+            )
+        };
+        let all: BTreeMap<u64, MemberNode> = nodes.iter().map(node).collect();
+        let membership = codec::MembershipConfig::new(vec![[1].into()], all).expect("it is valid");
+        let started = nodes.iter().take(started).map(|(id, ..)| *id).collect();
+        Members { membership: StoredMembership::new(None, membership), started }
+    }
+
+    /// The new member with `url`, if there is one.
+    async fn found(url: &str, members: &Members) -> Option<u64> {
+        match members.find_member(&TcpConnector::default(), &[url.to_owned()]).await {
+            SearchResult::Found(id) => Some(id.0),
+            SearchResult::NotFound => None,
+            SearchResult::Unresolved => panic!("{url} cannot be resolved"),
+        }
+    }
+
+    #[tokio::test]
+    async fn new_member_is_found_by_urls() {
+        let two = members(&[(1, "http://10.0.0.1:1", 0), (2, "http://10.0.0.2:1", 0)], 1);
+        assert_eq!(found("http://10.0.0.2:1", &two).await, Some(2));
+        assert_eq!(found("http://10.0.0.3:1", &two).await, None);
+        assert_eq!(found("http://10.0.0.1:1", &two).await, None, "member 1 has run already");
+    }
+
+    #[tokio::test]
+    async fn replacement_may_reuse_urls() {
+        let a = "http://10.0.0.1:1";
+        let b = "http://10.0.0.2:1";
+        let all = [(1, a, 0), (2, b, 0), (3, b, 2)];
+        for started in [1, 2] {
+            assert_eq!(found(b, &members(&all, started)).await, Some(3));
+        }
+        // A lagging member does not know the new member yet.
+        assert_eq!(found(b, &members(&all[..2], 2)).await, None);
+    }
+
+    /// Regression: a member was refused if it was added by host name and started by address, or vice versa.
+    #[tokio::test]
+    async fn host_name_equals_address() {
+        // This name always resolves. It is in capitals because the lower-case `localhost` is left unresolved, as in
+        // etcd.
+        let name = "http://LOCALHOST:1";
+        let address = "http://127.0.0.1:1";
+        assert_eq!(found(address, &members(&[(1, name, 0)], 0)).await, Some(1));
+        assert_eq!(found(name, &members(&[(1, address, 0)], 0)).await, Some(1));
+        assert_eq!(found("http://LOCALHOST:2", &members(&[(1, address, 0)], 0)).await, None);
+        assert_eq!(found("https://LOCALHOST:1", &members(&[(1, address, 0)], 0)).await, None);
+        assert_eq!(found("http://localhost:1", &members(&[(1, address, 0)], 0)).await, None);
+    }
+
+    #[tokio::test]
+    async fn unresolved_name_is_unknown() {
+        let two = members(&[(1, "http://absent.invalid:1", 0)], 0);
+        let find_member =
+            two.find_member(&TcpConnector::default(), &["http://127.0.0.1:1".to_owned()]).await;
+        assert_eq!(find_member, SearchResult::Unresolved);
+    }
+}

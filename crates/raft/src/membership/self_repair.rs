@@ -1,0 +1,305 @@
+//! Self-repair: a member that has lost its data asks the running cluster to replace its old member id.
+//!
+//! The member looks up its old id by its peer URLs, and requests the same change as `quoratectl member replace`. It
+//! then joins under a new id, as any added member does. It keeps no record of this on its disk: after a crash it finds
+//! the member that it has added, and joins as that one.
+//!
+//! **Invariants:**
+//! - The member takes an id only if an up-to-date member confirms that this id has never run; see `empty_disk`.
+//! - The member forms a cluster only if the operator has allowed it on this disk. The permission is lost with the disk,
+//!   so members that were wiped together wait. Joining a member with a restored backup needs no permission.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures_util::future::join_all;
+use quorate_base::identity::{Identity, MemberId};
+use quorate_base::limits;
+use quorate_proto::quorate::peer::change_request::Change;
+use quorate_proto::quorate::peer::{AddMember, ChangeRefusal, Standing};
+use quorate_state::level::Level;
+use quorate_tasks::clock;
+
+use super::join::{
+    FoundCluster, LogProbe, NoMembership, has_leader, others, probe_log, request_newest,
+};
+use crate::peers::{Connector, Peers};
+
+/// [`SelfRepair::settled_listing`] gives up once no listed member has responded this many times.
+const UNANSWERED_MAX: usize = 3;
+
+const RESTORED_POLL: Duration = Duration::from_millis(500);
+
+/// A member without usable data.
+pub struct SelfRepair {
+    /// Connects to other members.
+    pub connector: Arc<dyn Connector>,
+    /// The highest feature level that this release supports.
+    pub known_level: Level,
+    /// This member's name.
+    pub name: String,
+    /// The peer URLs of `--initial-cluster`, by name.
+    pub listed: BTreeMap<String, Vec<String>>,
+}
+
+/// Why the member cannot join yet.
+#[derive(Debug, thiserror::Error)]
+enum Obstacle {
+    #[error(
+        "no other member of --initial-cluster is running. If the cluster is new, run `quoratectl member init \
+         --data-dir=DIR` once for every member. If all members have lost their data, restore a backup on one of them, \
+         and start it; this member then joins without `member init`"
+    )]
+    NoCluster,
+    #[error(
+        "--initial-cluster lists no other member. If the cluster has others, add them to the list and restart this \
+         member. Only if the cluster is new, run `quoratectl member init --data-dir=DIR`. If its only member has lost \
+         its data, restore a backup"
+    )]
+    NoOthers,
+    #[error(
+        "the other members have no majority. If you are restoring a backup, start the restored member with the same \
+         --initial-cluster and --initial-cluster-token, and empty the data directories of all others. Otherwise, if \
+         they cannot regain a majority, start the one with the newest data once with --force-new-cluster, and add this \
+         member again"
+    )]
+    NoMajority,
+    #[error(
+        "the cluster has no member with the peer URLs {0}; add it: quoratectl member add NAME --peer-urls={0}"
+    )]
+    NotListed(String),
+    #[error(
+        "another process serves at this member's peer URL {0}; check --name and --initial-cluster"
+    )]
+    UrlServed(String),
+    #[error("the leader has not replaced member {0}: {1:?}")]
+    NotReplaced(MemberId, ChangeRefusal),
+}
+
+/// The running cluster, and the member that it lists at this member's URLs.
+struct Listing {
+    cluster: FoundCluster,
+    /// The change that replaces that member with one in the same role.
+    replacement: AddMember,
+}
+
+impl SelfRepair {
+    /// Waits until the running cluster lists a member that has this member's URLs and has never run. Requests a
+    /// replacement if the listed member has run. Returns `None` if no cluster is running and `may_form` returns true.
+    pub async fn join(&self, may_form: impl Fn() -> bool) -> Option<FoundCluster> {
+        let mut log = WaitLog::new("this member has no data, and waits");
+        loop {
+            let joined = match self.listing().await {
+                Ok(listing) => self.take_place(listing).await,
+                Err(Obstacle::NoOthers) if may_form() => return None,
+                Err(Obstacle::NoCluster | Obstacle::NoMajority) if may_form() => return None,
+                Err(obstacle) => Err(obstacle),
+            };
+            match joined {
+                Ok(Some(cluster)) => return Some(cluster),
+                Ok(None) => {}
+                Err(obstacle) => log.report(&obstacle),
+            }
+            tokio::time::sleep(limits::JOIN_RETRY).await;
+        }
+    }
+
+    /// Waits until another member of the new cluster `initial` starts with imported data, such as a restored backup.
+    pub async fn wait_for_restored(&self, initial: &FoundCluster) {
+        loop {
+            tokio::time::sleep(RESTORED_POLL).await;
+            // Call only members without a log under the id from the flags. The cluster may never have had that id, and
+            // a sole voter would take the call as proof that its own disk is an old copy.
+            let listed = Vec::from_iter(
+                initial.members.iter().filter(|(id, _)| **id != initial.identity.member_id.0),
+            );
+            let probes = Vec::from_iter(
+                listed.iter().map(|(_, node)| probe_log(&*self.connector, &node.peer_urls)),
+            );
+            let logs = join_all(probes).await;
+            if logs.contains(&LogProbe::NotBlank) {
+                continue;
+            }
+            let blank: Vec<u64> = listed
+                .iter()
+                .zip(logs)
+                .filter(|(_, log)| *log == LogProbe::Blank)
+                .map(|((id, _), _)| **id)
+                .collect();
+            let peers = self.peers_in(initial);
+            let ask = |other| peers.standing(other, None, limits::JOIN_REQUEST_TIMEOUT);
+            let answers: Vec<_> =
+                join_all(blank.into_iter().map(ask)).await.into_iter().flatten().collect();
+            // If a member has a log, the cluster has started, and this member may have been a part of it.
+            if answers.iter().all(|(standing, _)| *standing == Standing::Blank)
+                && answers.iter().any(|(_, plan)| plan.base.is_some())
+            {
+                return;
+            }
+        }
+    }
+
+    /// Sends requests under the id that `cluster` lists, because members accept calls only from ids of their cluster.
+    fn peers_in(&self, cluster: &FoundCluster) -> Arc<Peers> {
+        let peers = Peers::new(
+            self.known_level,
+            cluster.identity,
+            Arc::clone(&self.connector),
+            Arc::default(),
+        );
+        peers.update(cluster.members.iter().map(|(id, node)| (*id, node.peer_urls.as_slice())));
+        peers
+    }
+
+    /// Waits until the other members have a majority and list this member, so that its damaged data is not needed.
+    pub async fn wait_for_majority(&self) {
+        let mut log = WaitLog::new("this member leaves its damaged data in place, and waits");
+        while let Err(obstacle) = self.listing().await {
+            log.report(&obstacle);
+            tokio::time::sleep(limits::JOIN_RETRY).await;
+        }
+    }
+
+    /// Whether the cluster expects a member at this member's URLs, and has no other use for the files of `owners`.
+    /// False for a member that was removed for good, and for the files of another cluster or another current member.
+    pub async fn is_expected_without(&self, owners: &[Identity]) -> bool {
+        let Ok(Listing { cluster, replacement }) = self.settled_listing().await else {
+            return false;
+        };
+        let Identity { cluster_id, member_id } = cluster.identity;
+        // The place is taken if another process serves at one of the URLs.
+        for url in &replacement.peer_urls {
+            if has_leader(&*self.connector, url, cluster_id.0).await {
+                return false;
+            }
+        }
+        let is_elsewhere = |id: MemberId| {
+            let is_own = id == member_id || id.0 == cluster.members[&member_id.0].replaces;
+            !is_own && cluster.members.contains_key(&id.0)
+        };
+        owners.iter().all(|owner| owner.cluster_id == cluster_id && !is_elsewhere(owner.member_id))
+    }
+
+    /// Warns if the running member `identity` would not find itself in its cluster after a loss of its data.
+    pub async fn check_settings(&self, identity: Identity) {
+        let problem = match self.settled_listing().await {
+            Ok(listing) if listing.cluster.identity == identity => return,
+            Ok(_) | Err(Obstacle::NotListed(_)) => {
+                "does not list this member with its current peer URLs"
+            }
+            Err(_) => "lists no other member that is running",
+        };
+        tracing::warn!(
+            "self-repair could not replace this member: --initial-cluster {problem}; list all current members"
+        );
+    }
+
+    /// Like [`SelfRepair::listing`], but waits while the other members run without a majority.
+    async fn settled_listing(&self) -> Result<Listing, Obstacle> {
+        let mut log = WaitLog::new("self-repair waits for the list of members");
+        // Do not report an ordinary election.
+        log.due_at += limits::JOIN_LOG_INTERVAL;
+        let mut unanswered = 0;
+        loop {
+            match self.listing().await {
+                Err(Obstacle::NoMajority) => log.report(&Obstacle::NoMajority),
+                Err(Obstacle::NoCluster) if unanswered < UNANSWERED_MAX => unanswered += 1,
+                settled => return settled,
+            }
+            tokio::time::sleep(limits::JOIN_RETRY).await;
+        }
+    }
+
+    fn own_urls(&self) -> &[String] {
+        self.listed.get(&self.name).map_or(&[], Vec::as_slice)
+    }
+
+    /// Reads the membership. A member reports it only after a majority has confirmed that it is current.
+    async fn listing(&self) -> Result<Listing, Obstacle> {
+        let newest = request_newest(&*self.connector, &others(&self.name, &self.listed)).await;
+        let (cluster_id, members) = newest.map_err(|problem| match problem {
+            NoMembership::Unreachable if self.listed.keys().all(|name| *name == self.name) => {
+                Obstacle::NoOthers
+            }
+            NoMembership::Unreachable => Obstacle::NoCluster,
+            NoMembership::NoLeader => Obstacle::NoMajority,
+        })?;
+        let member_id = members.member_at(&*self.connector, self.own_urls()).await;
+        let member_id = member_id.ok_or_else(|| Obstacle::NotListed(self.own_urls().join(",")))?;
+        let nodes = members.nodes();
+        let node = &nodes[&member_id.0];
+        let replacement = AddMember {
+            peer_urls: node.peer_urls.clone(),
+            is_learner: !members.is_voter(member_id.0),
+            replaces: member_id.0,
+            is_replica: node.is_replica,
+        };
+        let cluster = FoundCluster { identity: Identity { cluster_id, member_id }, members: nodes };
+        Ok(Listing { cluster, replacement })
+    }
+
+    /// Returns the cluster if the listed member is new, and replaces that member if it has run. `None` means that the
+    /// membership must be read again.
+    async fn take_place(&self, listing: Listing) -> Result<Option<FoundCluster>, Obstacle> {
+        let Listing { cluster, replacement } = listing;
+        let identity = cluster.identity;
+        let peers = self.peers_in(&cluster);
+        let ask = |other| peers.standing(other, None, limits::JOIN_REQUEST_TIMEOUT);
+        let answers = join_all(peers.others().into_iter().map(ask)).await;
+        let is_reported = |standing| answers.iter().flatten().any(|(it, _)| *it == standing);
+        if !is_reported(Standing::Known) {
+            // Take the id only if an up-to-date member confirms that it has never run.
+            return if is_reported(Standing::New) {
+                Ok(Some(cluster))
+            } else {
+                Err(Obstacle::NoMajority)
+            };
+        }
+        // Check that the listed member is not running, or a second machine with a copy of its settings would evict it.
+        for url in &replacement.peer_urls {
+            if has_leader(&*self.connector, url, identity.cluster_id.0).await {
+                return Err(Obstacle::UrlServed(url.clone()));
+            }
+        }
+        let former = identity.member_id;
+        let added = request_change(&peers, Change::Add(replacement)).await;
+        let added = added.map_err(|refusal| Obstacle::NotReplaced(former, refusal))?;
+        tracing::warn!(%former, new = %MemberId(added), "this member has lost its data, and replaces its former self");
+        Ok(None)
+    }
+}
+
+/// Sends `change` to all other members; only the leader executes it. Returns the id of the added member.
+async fn request_change(peers: &Peers, change: Change) -> Result<u64, ChangeRefusal> {
+    let request = |other| peers.change_members(other, change.clone(), limits::JOIN_REQUEST_TIMEOUT);
+    let mut refusal = ChangeRefusal::NotLeader;
+    for answer in join_all(peers.others().into_iter().map(request)).await {
+        match answer {
+            Ok(reply) => return Ok(reply.added),
+            // Report the most specific refusal. `NotLeader` and `Unknown` are the lowest.
+            Err(other) => refusal = refusal.max(other),
+        }
+    }
+    Err(refusal)
+}
+
+/// Logs why the member waits: at once, and then at intervals.
+struct WaitLog {
+    message: &'static str,
+    due_at: Instant,
+}
+
+impl WaitLog {
+    fn new(message: &'static str) -> WaitLog {
+        WaitLog { message, due_at: clock::now() }
+    }
+
+    fn report(&mut self, obstacle: &Obstacle) {
+        let now = clock::now();
+        if now >= self.due_at {
+            self.due_at = now + limits::JOIN_LOG_INTERVAL;
+            tracing::warn!("{}: {obstacle}", self.message);
+        }
+    }
+}

@@ -1,0 +1,168 @@
+//! openraft's outgoing calls. Each kind of call uses its own connection.
+//!
+//! - `append`: one pipelined stream of log entries per follower
+//! - `vote`: requests for votes
+//! - `snapshot`: sending snapshots
+//! - `failed_transfers`: whether the next snapshot is sent as files or as records
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use openraft::RaftNetworkFactory;
+use openraft::errors::{NetworkError, RPCError, Unreachable};
+use openraft::network::{Backoff, NetBackoff, NetTransferLeader, RPCOption};
+use openraft::raft::{TransferLeaderRequest, TransferLeaderResponse};
+use quorate_base::limits;
+use quorate_base::metrics::PeerMetrics;
+use quorate_proto::quorate::peer::peer_client::PeerClient;
+
+use self::failed_transfers::FailedTransfers;
+use super::election::campaigns::Campaigns;
+use super::log::PurgePoint;
+use super::peers::{PeerChannel, Peers, wire};
+use super::recovery::regression::ConflictReporter;
+use super::replication::early_commit::Announcer;
+use super::types::{MemberNode, TypeConfig};
+
+mod append;
+mod failed_transfers;
+mod snapshot;
+mod vote;
+
+/// The minimum bandwidth between members, for timeouts that depend on the size of a message.
+const PEER_BYTES_PER_SECOND_MIN: u64 = 64 * 1024;
+
+/// Calls that wait for the receiver's disk get this multiple of openraft's timeout: about ten election timeouts.
+const FLUSH_TIMEOUT_FACTOR: u32 = 27;
+
+/// Creates openraft's clients.
+pub(crate) struct Network {
+    peers: Arc<Peers>,
+    purge_point: Arc<PurgePoint>,
+    conflicts: ConflictReporter,
+    campaigns: Arc<Campaigns>,
+    announcer: Arc<Announcer>,
+    failed_transfers: Arc<FailedTransfers>,
+}
+
+impl Network {
+    pub(super) fn new(
+        peers: &Arc<Peers>,
+        purge_point: &Arc<PurgePoint>,
+        conflicts: ConflictReporter,
+        campaigns: &Arc<Campaigns>,
+        announcer: &Arc<Announcer>,
+    ) -> Self {
+        Network {
+            peers: Arc::clone(peers),
+            purge_point: Arc::clone(purge_point),
+            conflicts,
+            campaigns: Arc::clone(campaigns),
+            announcer: Arc::clone(announcer),
+            failed_transfers: Arc::default(),
+        }
+    }
+}
+
+impl RaftNetworkFactory<TypeConfig> for Network {
+    type Network = NetworkClient;
+
+    async fn new_client(&mut self, target: u64, node: &MemberNode) -> NetworkClient {
+        self.peers.update(std::iter::once((target, node.peer_urls.as_slice())));
+        NetworkClient {
+            peers: Arc::clone(&self.peers),
+            purge_point: Arc::clone(&self.purge_point),
+            conflicts: self.conflicts.clone(),
+            failed_transfers: Arc::clone(&self.failed_transfers),
+            campaigns: Arc::clone(&self.campaigns),
+            announcer: Arc::clone(&self.announcer),
+            target,
+            metrics: self.peers.metrics_of(target),
+            channel: None,
+            failures: 0,
+        }
+    }
+}
+
+/// A client for one member. openraft creates separate clients for appends, heartbeats and snapshots, and a new client
+/// for each vote request. Vote requests use long-lived channels that [`Peers`] keeps.
+pub(crate) struct NetworkClient {
+    peers: Arc<Peers>,
+    purge_point: Arc<PurgePoint>,
+    conflicts: ConflictReporter,
+    campaigns: Arc<Campaigns>,
+    announcer: Arc<Announcer>,
+    failed_transfers: Arc<FailedTransfers>,
+    target: u64,
+    metrics: Arc<PeerMetrics>,
+    channel: Option<PeerChannel>,
+    failures: usize,
+}
+
+impl NetworkClient {
+    fn client(&mut self) -> Result<PeerClient<PeerChannel>, Unreachable<TypeConfig>> {
+        let channel = match &self.channel {
+            Some(channel) => channel.clone(),
+            None => {
+                let made = self.peers.connect(self.target, self.failures);
+                let channel = made.map_err(|error| Unreachable::new(&error))?;
+                self.channel.insert(channel).clone()
+            }
+        };
+        Ok(PeerClient::new(channel)
+            .max_decoding_message_size(limits::PEER_MESSAGE_BYTES_MAX)
+            .max_encoding_message_size(limits::PEER_MESSAGE_BYTES_MAX))
+    }
+
+    /// Drops the connection, so that the next call resolves the address again.
+    fn failed(&mut self, status: &tonic::Status) -> RPCError<TypeConfig> {
+        self.channel = None;
+        self.failures += 1;
+        self.peers.mark_unreachable(self.target, status);
+        // Report a refusal as `Unreachable` too: after a `NetworkError`, openraft would pointlessly retry at once.
+        if status.code() == tonic::Code::Unavailable || is_refusal(status) {
+            Unreachable::new(status).into()
+        } else {
+            NetworkError::new(status).into()
+        }
+    }
+
+    /// Records that the member has responded.
+    fn succeeded(&self) {
+        self.metrics.set_reachable();
+        self.peers.mark_reachable(self.target);
+    }
+}
+
+impl NetBackoff<TypeConfig> for NetworkClient {
+    fn backoff(&self) -> Option<Backoff> {
+        None
+    }
+}
+
+/// How long the slowest supported connection takes to transfer `bytes`.
+fn transfer_time(bytes: usize) -> Duration {
+    Duration::from_millis(bytes as u64 * 1000 / PEER_BYTES_PER_SECOND_MIN)
+}
+
+/// Whether the member was reached but refused the request.
+fn is_refusal(status: &tonic::Status) -> bool {
+    matches!(status.code(), tonic::Code::InvalidArgument | tonic::Code::FailedPrecondition)
+}
+
+impl NetTransferLeader<TypeConfig> for NetworkClient {
+    async fn transfer_leader(
+        &mut self,
+        request: TransferLeaderRequest<TypeConfig>,
+        option: RPCOption,
+    ) -> Result<TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
+        let mut client = self.client()?;
+        let message = wire::transfer_request_to_pb(&request);
+        let mut call = self.peers.request(self.target, message);
+        call.set_timeout(option.hard_ttl() * FLUSH_TIMEOUT_FACTOR);
+        match client.transfer_leader(call).await {
+            Ok(reply) => Ok(wire::transfer_reply_from_pb(reply.into_inner(), &request)),
+            Err(status) => Err(self.failed(&status)),
+        }
+    }
+}

@@ -1,0 +1,193 @@
+//! Starts a [`Node`]: recovers openraft, builds each part from those below it, and spawns their tasks.
+
+use std::sync::Arc;
+
+use openraft::async_runtime::watch::WatchReceiver;
+use openraft::errors::Fatal;
+use openraft::{Raft, RaftLogReader};
+use quorate_state::State;
+use quorate_tasks as tasks;
+use tokio::sync::mpsc;
+
+use super::Node;
+use super::clocks::Clocks;
+use super::feature_level::LevelRaiser;
+use crate::apply::crashing_entry::EntryStatus;
+use crate::apply::state_machine::StateMachine;
+use crate::election::Elections;
+use crate::election::campaigns::Campaigns;
+use crate::election::leadership::LeaderView;
+use crate::engine::Engine;
+use crate::engine::checkpoints::Checkpointer;
+use crate::engine::log_reader::LogReader;
+use crate::health::{HealthMonitor, supervise};
+use crate::log::{LogStore, PurgePoint};
+use crate::membership::Membership;
+use crate::network::Network;
+use crate::options::{NodeOptions, StartError, raft_config};
+use crate::peers::{Forwarder, Peers};
+use crate::read_index::ReadIndex;
+use crate::recovery::Recovery;
+use crate::recovery::regression::{Conflict, ConflictReporter};
+use crate::replica::sole_member::SoleMember;
+use crate::replica::{Replica, ReplicaParts};
+use crate::replication::appends::Follower;
+use crate::replication::early_commit::Announcer;
+use crate::types::StoredMembership;
+use crate::{Observer, StateDir};
+
+/// What a [`Node`] is built from.
+pub struct NodeParts {
+    /// The opened log.
+    pub log: LogStore,
+    /// The opened state.
+    pub state: State,
+    /// Holds the state on disk, and stages snapshots.
+    pub state_dir: Arc<dyn StateDir>,
+    /// The other members.
+    pub peers: Arc<Peers>,
+    /// Receives what is applied.
+    pub observer: Arc<dyn Observer>,
+    /// Whether the data on disk shows that this member has started before.
+    pub is_restart: bool,
+    /// What this member reports to other members about an entry that crashes members.
+    pub entry_status: Arc<EntryStatus>,
+}
+
+impl Node {
+    /// Recovers the node and starts it on the current runtime.
+    ///
+    /// # Errors
+    /// If the configuration is invalid, or openraft finds that log and state do not match.
+    pub async fn start(options: NodeOptions, parts: NodeParts) -> Result<Arc<Node>, StartError> {
+        let config = Arc::new(raft_config(&options)?);
+        let NodeParts { log, state, state_dir, peers, observer, is_restart, entry_status } = parts;
+        let member_id = peers.member_id();
+        let sole_member = track_sole_member(&log, member_id).await?;
+        let delays_campaign = is_restart && log.is_sole_voter(member_id);
+        let replica = Replica::new(ReplicaParts {
+            state,
+            state_options: options.state_options,
+            log: log.clone(),
+            observer,
+            state_dir,
+            peers: Arc::clone(&peers),
+            sole_member,
+        });
+
+        // openraft's network shares these with the parts, so they exist before openraft does.
+        let purge_point = Arc::new(PurgePoint::default());
+        let (conflict_reporter, conflicts) = ConflictReporter::new();
+        let campaigns = Arc::new(Campaigns::new(log.clone(), options.election_timeout));
+        let announcer = Arc::new(Announcer::new(log.clone(), Arc::clone(&peers)));
+        let network = Network::new(&peers, &purge_point, conflict_reporter, &campaigns, &announcer);
+
+        let skip_entry = options.skip_entry.as_ref();
+        let machine = StateMachine::open(Arc::clone(&replica), &entry_status, skip_entry).await?;
+        let raft = Raft::new(member_id, config, network, log, machine)
+            .await
+            .map_err(|fatal| StartError(fatal.to_string()))?;
+        let recovered = raft.with_raft_state(|state| state.membership_state.effective().clone());
+        let recovered = recovered.await.map_err(|fatal| StartError(fatal.to_string()))?;
+        replica.sole_member.membership_recovered(&recovered);
+
+        let engine = Engine::new(raft, replica, options);
+        let view = LeaderView::new(&engine);
+        let elections = Elections::new(&engine, &view, campaigns, delays_campaign);
+        let health = HealthMonitor::new(&engine, &view, &elections);
+        let read_index = ReadIndex::new(&engine, &view, &announcer);
+        let node = Arc::new(Node {
+            state: Arc::clone(&engine.replica.state),
+            disk: Arc::clone(&engine.replica.disk),
+            log: LogReader { engine: Arc::clone(&engine) },
+            clocks: Clocks::new(&engine.replica, &view),
+            membership: Membership::new(&engine, &view, &elections, &read_index),
+            recovery: Recovery::new(&engine, &view, &announcer, &purge_point),
+            follower: Follower::new(&engine, &view, &health),
+            forwarder: Forwarder::new(peers),
+            elections,
+            health,
+            engine,
+            view,
+            read_index,
+            announcer,
+        });
+        spawn_tasks(&node, purge_point, conflicts);
+        Ok(node)
+    }
+}
+
+/// Creates the [`SoleMember`], and subscribes it to the votes and memberships in `log`.
+async fn track_sole_member(log: &LogStore, member_id: u64) -> Result<Arc<SoleMember>, StartError> {
+    let sole_member = Arc::new(SoleMember::new(member_id));
+    sole_member.set_term_at_start(saved_term(log).await?);
+    let observer_of_votes = Arc::clone(&sole_member);
+    log.set_vote_hook(Box::new(move |vote| observer_of_votes.voted(vote)));
+    let observer_of_members = Arc::clone(&sole_member);
+    log.set_membership_hook(Box::new(move |stored| observer_of_members.membership_changed(stored)));
+    Ok(sole_member)
+}
+
+/// The term of the vote that was saved before this start.
+async fn saved_term(log: &LogStore) -> Result<u64, StartError> {
+    let vote = log.clone().read_vote().await.map_err(|error| StartError(error.to_string()))?;
+    Ok(vote.map_or(0, |vote| vote.leader_id.term))
+}
+
+fn spawn_tasks(
+    node: &Arc<Node>,
+    purge_point: Arc<PurgePoint>,
+    conflicts: mpsc::UnboundedReceiver<Conflict>,
+) {
+    let Node { engine, elections, health, membership, recovery, .. } = &**node;
+    tasks::spawn("raft-status", monitor_raft(Arc::clone(node)));
+    tasks::spawn("leader-contact", Arc::clone(elections).monitor_leader_contact());
+    tasks::spawn_dedicated("health", Arc::clone(health).run());
+    tasks::spawn("supervise", supervise(Arc::clone(health)));
+    tasks::spawn("failover", Arc::clone(elections).fail_over());
+    tasks::spawn("leader-access", Arc::clone(elections).check_access_to_leader());
+    tasks::spawn("checkpoints", Checkpointer { engine: Arc::clone(engine), purge_point }.run());
+    tasks::spawn("enable-elections", Arc::clone(elections).enable_elections());
+    tasks::spawn("stale-disk", Arc::clone(recovery).stop_on_stale_disk());
+    tasks::spawn("log-regressions", Arc::clone(recovery).handle_log_regressions(conflicts));
+    tasks::spawn("feature-level", LevelRaiser { node: Arc::clone(node) }.run());
+    tasks::spawn("membership", Arc::clone(membership).maintain());
+    tasks::spawn("majority", Arc::clone(membership).report_majority());
+    tasks::spawn("removal-check", Arc::clone(membership).detect_removal());
+    if let Some(skip) = &engine.options.skip_entry {
+        tasks::spawn("purge-crashing-entry", Arc::clone(recovery).purge_crashing_entry(skip.index));
+    }
+}
+
+/// Passes openraft's view of members and leadership on to the parts, and exits the process if openraft fails.
+async fn monitor_raft(node: Arc<Node>) {
+    let mut metrics = node.engine.raft.server_metrics();
+    let mut running = node.engine.raft.metrics();
+    let mut published = None;
+    loop {
+        let mut now = metrics.borrow_and_update().clone();
+        // Ignore this field, or every append on a follower would wake all tasks that watch the leadership.
+        now.last_leader_contact = None;
+        if published.as_ref() != Some(&now) {
+            update_peers(&node, &now.membership_config);
+            node.view.publish(&now);
+            published = Some(now);
+        }
+        let fatal = running.borrow_and_update().running_state.clone().err();
+        if let Some(fatal) = fatal {
+            return node.engine.report_failure(&fatal);
+        }
+        if metrics.changed().await.is_err() {
+            let fatal = running.borrow_watched().running_state.clone().err();
+            return node.engine.report_failure(&fatal.unwrap_or(Fatal::Stopped));
+        }
+    }
+}
+
+/// Updates the connections to the members of `membership`.
+fn update_peers(node: &Node, membership: &StoredMembership) {
+    let members = membership.nodes().map(|(id, member)| (*id, member.peer_urls.as_slice()));
+    for changed in node.peers().set_members(members) {
+        node.read_index.confirmations.close(changed);
+    }
+}

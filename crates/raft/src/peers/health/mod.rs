@@ -1,0 +1,13 @@
+//! What members tell each other about their health. `crates/raft/src/health/` determines it, and acts on it.
+//!
+//! - `status`: the possible problems
+//! - `capacity`: the memory and disk space of the voters
+//! - `exchange`: the reports that members attach to heartbeats
+
+mod capacity;
+mod exchange;
+mod status;
+
+pub use capacity::Capacity;
+pub(crate) use exchange::{Briefing, HealthExchange, OwnHealth, Report};
+pub use status::{Health, Problem};

@@ -1,0 +1,601 @@
+//! The other members: their addresses and versions, the connections to them, and the identity that every call carries.
+//!
+//! - Heartbeats and votes must not queue behind bulk data. So appends, heartbeats, votes and snapshots use separate
+//!   connections.
+//! - Addresses are resolved whenever a connection is created, so a member that has moved is found without a restart.
+//! - A member may have several URLs, some of them unreachable. After a failure or timeout, the next URL is tried.
+//!
+//! Files:
+//! - `connection`: opens connections. `channel`: adds metrics. `coalesce`: combines small writes. `metered_service`:
+//!   metrics of incoming calls.
+//! - `calls`: requests to other members. `forwarding`: the stream of a follower's proposals.
+//! - `wire`: converts openraft's messages and validates incoming ones. `confirmations`: the streams for read rounds.
+//! - `version`: feature levels and the cluster incarnation. `removed_members`: refuses removed members. `stale_disk`:
+//!   detects a restored disk. `reachability`: which members cannot be reached. `distance`: how far away they are.
+//! - `health/`: the health reports of members. `bootstrap_plan`: what they report about the start of the cluster.
+
+pub(super) mod bootstrap_plan;
+mod calls;
+mod channel;
+mod coalesce;
+mod confirmations;
+mod connection;
+mod distance;
+mod forwarding;
+pub(super) mod health;
+mod metered_service;
+mod page;
+mod reachability;
+mod removed_members;
+mod stale_disk;
+mod version;
+pub(crate) mod wire;
+
+use std::collections::BTreeMap;
+use std::error::Error;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use parking_lot::{Mutex, RwLock};
+use quorate_base::identity::Identity;
+use quorate_base::metrics::{Metrics, PeerMetrics};
+use quorate_state::level::Level;
+use quorate_tasks::clock;
+use tonic::metadata::{Ascii, MetadataMap, MetadataValue};
+
+use crate::types::MemberRole;
+use channel::LastCall;
+pub use channel::MeteredBody;
+pub(crate) use channel::PeerChannel;
+pub use coalesce::CoalescingStream;
+pub(crate) use confirmations::{Confirmations, ConfirmedRound};
+pub use connection::{
+    Connector, PeerConnection, PeerError, TcpConnector, Transport, TransportError,
+};
+use distance::Distances;
+pub(crate) use forwarding::Forwarder;
+use health::HealthExchange;
+pub use metered_service::MeteredService;
+use reachability::Reachability;
+pub use removed_members::RemovedMembers;
+pub(crate) use stale_disk::{StaleDisk, remedy};
+pub use version::PeerVersion;
+
+/// The timeout for the first response on a connection for votes.
+const PEER_VOTE_CHANNEL_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The minimum time between log messages about incompatible members.
+const PEER_LOG_INTERVAL: Duration = Duration::from_secs(60);
+
+/// Metadata keys of every call between members.
+pub(crate) const CLUSTER_ID: &str = "quorate-cluster-id";
+pub(crate) const FROM: &str = "quorate-from";
+pub(crate) const TO: &str = "quorate-to";
+/// Status metadata key that marks a proposal as certainly not appended to any log.
+pub(crate) const NOT_APPENDED: &str = "quorate-not-appended";
+/// Status metadata key that marks a snapshot or append as refused because it contradicts the receiver's committed log.
+pub(crate) const CONFLICTING_HISTORY: &str = "quorate-conflicting-history";
+
+/// Tracks the other members, and holds the connections for calls that this member makes outside of openraft.
+pub struct Peers {
+    cluster_id: u64,
+    member_id: u64,
+    version: PeerVersion,
+    removed_members: Arc<RemovedMembers>,
+    health: HealthExchange,
+    distances: Distances,
+    stale_disk: StaleDisk,
+    connector: Arc<dyn Connector>,
+    metrics: Arc<Metrics>,
+    peer_metrics: RwLock<BTreeMap<u64, Arc<PeerMetrics>>>,
+    addresses: RwLock<BTreeMap<u64, Vec<String>>>,
+    channels: RwLock<BTreeMap<u64, (String, PeerChannel)>>,
+    vote_channels: Mutex<BTreeMap<u64, VoteChannels>>,
+    reachability: Reachability,
+    /// When each kind of problem with a member was last logged.
+    logged_problems: Mutex<BTreeMap<(u64, &'static str), Instant>>,
+}
+
+/// The connections for votes to one member, by URL. They outlive an election: if connecting takes longer than the vote
+/// timeout, a later vote request finds the connection ready.
+#[derive(Default)]
+struct VoteChannels {
+    by_url: BTreeMap<String, VoteChannel>,
+    /// The URL to which the last vote request was sent.
+    last: String,
+}
+
+struct VoteChannel {
+    channel: PeerChannel,
+    created_at: Instant,
+}
+
+impl VoteChannel {
+    /// Whether to use this connection for the next vote request. A connection whose last request was not answered may
+    /// be dead. It is reused only if it is so new that it may still be connecting.
+    fn is_usable(&self, now: Instant) -> bool {
+        let is_new = now.saturating_duration_since(self.created_at) < PEER_VOTE_CHANNEL_TIMEOUT;
+        is_new || self.was_answered()
+    }
+
+    /// Whether the last vote request was answered.
+    fn was_answered(&self) -> bool {
+        self.channel.last_call() == LastCall::Answered
+    }
+}
+
+/// Selects the URL for the next call: the `last` URL or, if that has failed, the next URL in the list.
+fn select_url<'u>(urls: &'u [String], last: &str, has_failed: bool) -> &'u str {
+    let at = urls.iter().position(|url| url == last);
+    &urls[at.map_or(0, |at| at + usize::from(has_failed)) % urls.len()]
+}
+
+impl Peers {
+    /// Creates an instance that knows no other members yet. `supported` is the highest feature level that this release
+    /// supports; simulations may pass a different level.
+    pub fn new(
+        supported: Level,
+        identity: Identity,
+        connector: Arc<dyn Connector>,
+        metrics: Arc<Metrics>,
+    ) -> Arc<Peers> {
+        let cluster_id = identity.cluster_id.0;
+        let member_id = identity.member_id.0;
+        Arc::new(Peers {
+            cluster_id,
+            member_id,
+            version: PeerVersion::new(supported),
+            removed_members: Arc::new(RemovedMembers::new(member_id)),
+            health: HealthExchange::default(),
+            distances: Distances::default(),
+            stale_disk: StaleDisk::new(member_id),
+            connector,
+            metrics,
+            peer_metrics: RwLock::default(),
+            addresses: RwLock::default(),
+            channels: RwLock::default(),
+            vote_channels: Mutex::default(),
+            reachability: Reachability::default(),
+            logged_problems: Mutex::default(),
+        })
+    }
+
+    /// This member's id.
+    pub fn member_id(&self) -> u64 {
+        self.member_id
+    }
+
+    /// The feature levels of all members, and the cluster version that this member reports.
+    pub fn version(&self) -> &PeerVersion {
+        &self.version
+    }
+
+    /// The feature level that is in effect.
+    pub fn level(&self) -> Level {
+        self.version().cluster_version().level
+    }
+
+    /// What the members have told each other about their health.
+    pub(crate) fn health(&self) -> &HealthExchange {
+        &self.health
+    }
+
+    /// How far away the followers of this member are.
+    pub(crate) fn distances(&self) -> &Distances {
+        &self.distances
+    }
+
+    /// The members that were removed from the cluster.
+    pub fn removed_members(&self) -> &Arc<RemovedMembers> {
+        &self.removed_members
+    }
+
+    /// Detects whether this member's disk is older than its cluster.
+    pub fn stale_disk(&self) -> &StaleDisk {
+        &self.stale_disk
+    }
+
+    /// The cluster's id.
+    pub fn cluster_id(&self) -> u64 {
+        self.cluster_id
+    }
+
+    /// Adds members with their peer URLs, or updates their URLs.
+    pub fn update<'a>(&self, members: impl Iterator<Item = (u64, &'a [String])>) {
+        let mut addresses = self.addresses.write();
+        for (id, urls) in members {
+            self.metrics.add_member(self.member_id, id);
+            if id != self.member_id {
+                self.metrics_of(id);
+            }
+            addresses.insert(id, urls.to_vec());
+        }
+    }
+
+    /// The ids of the other members that this member knows.
+    pub fn others(&self) -> Vec<u64> {
+        let addresses = self.addresses.read();
+        addresses.keys().copied().filter(|id| *id != self.member_id).collect()
+    }
+
+    /// Replaces the known members. Returns the members that were removed or have new URLs.
+    pub(crate) fn set_members<'a>(
+        &self,
+        members: impl Iterator<Item = (u64, &'a [String])>,
+    ) -> Vec<u64> {
+        let members: BTreeMap<u64, &[String]> = members.collect();
+        let known = self.addresses.read().clone();
+        let is_stale =
+            |(id, urls): &(&u64, &Vec<String>)| members.get(id) != Some(&urls.as_slice());
+        let stale: Vec<u64> = known.iter().filter(is_stale).map(|(id, _)| *id).collect();
+        // Ignore an empty membership, which a joining member has at first.
+        if members.is_empty() || (stale.is_empty() && known.len() == members.len()) {
+            return Vec::new();
+        }
+        for removed in stale.iter().filter(|id| !members.contains_key(id)) {
+            self.addresses.write().remove(removed);
+            self.channels.write().remove(removed);
+            self.vote_channels.lock().remove(removed);
+            self.peer_metrics.write().remove(removed);
+            self.reachability.clear(*removed);
+            self.health.remove(*removed);
+            self.distances.remove(*removed);
+            self.metrics.remove_member(self.member_id, *removed);
+        }
+        self.update(members.into_iter());
+        stale
+    }
+
+    /// The metrics of this process.
+    pub fn metrics(&self) -> &Metrics {
+        &self.metrics
+    }
+
+    /// The metrics of calls to and from `target`.
+    pub(crate) fn metrics_of(&self, target: u64) -> Arc<PeerMetrics> {
+        self.known_metrics_of(target).unwrap_or_else(|| {
+            let metrics = Arc::new(self.metrics.peer(self.member_id, target));
+            Arc::clone(self.peer_metrics.write().entry(target).or_insert(metrics))
+        })
+    }
+
+    /// Like [`Peers::metrics_of`], but only for members that are known.
+    pub(crate) fn known_metrics_of(&self, member: u64) -> Option<Arc<PeerMetrics>> {
+        self.peer_metrics.read().get(&member).cloned()
+    }
+
+    /// A new connection to `target`, established with the first call. `attempt` selects one of its URLs.
+    pub(crate) fn connect(&self, target: u64, attempt: usize) -> Result<PeerChannel, PeerError> {
+        let urls = self.urls(target)?;
+        self.connect_to(target, &urls[attempt % urls.len()])
+    }
+
+    fn connect_to(&self, target: u64, url: &str) -> Result<PeerChannel, PeerError> {
+        let channel = self.connector.connect(target, url)?;
+        Ok(PeerChannel::new(channel, self.metrics_of(target), Arc::clone(&self.removed_members)))
+    }
+
+    /// The peer URLs of `target`. There is at least one.
+    pub(crate) fn urls(&self, target: u64) -> Result<Vec<String>, PeerError> {
+        let urls = self.addresses.read().get(&target).cloned();
+        urls.filter(|urls| !urls.is_empty()).ok_or(PeerError::UnknownMember(target))
+    }
+
+    /// Records that `target` cannot be reached, and logs it the first time.
+    pub(crate) fn mark_unreachable(&self, target: u64, status: &tonic::Status) {
+        let metrics = self.metrics_of(target);
+        metrics.sent_failures.inc();
+        let was_reachable = self.reachability.call_failed(target, clock::now());
+        metrics.set_unreachable(was_reachable);
+        if was_reachable {
+            let member = format!("{target:x}");
+            tracing::warn!(member, error = failure_reason(status), "a member cannot be reached");
+        }
+    }
+
+    /// Whether `target` could not be reached at the last attempt.
+    pub(crate) fn is_unreachable(&self, target: u64) -> bool {
+        self.reachability.is_unreachable(target)
+    }
+
+    /// The members in `all`, except this member and any member that was recently unreachable. For callers that do not
+    /// need a response from every member, and should not wait for a member that is down.
+    pub fn responsive(&self, all: Vec<MemberRole>) -> Vec<u64> {
+        let own = self.member_id;
+        let now = clock::now();
+        let ids = all.into_iter().map(|member| member.id);
+        ids.filter(|id| *id != own && !self.reachability.is_skipped(*id, now)).collect()
+    }
+
+    /// Records that `target` is reachable. Logs the change if `target` was unreachable before.
+    pub fn mark_reachable(&self, target: u64) {
+        if self.reachability.clear(target) {
+            self.metrics_of(target).set_reachable();
+            tracing::info!(member = format!("{target:x}"), "a member can be reached again");
+        }
+    }
+
+    /// Records that `member` has sent a message.
+    pub(crate) fn contacted_by(&self, member: u64) {
+        self.reachability.was_contacted_by(member, clock::now());
+    }
+
+    /// Logs a problem with `member`, with rate limiting. `what` names the problem, and `why` gives its reason.
+    pub(crate) fn log_problem(&self, member: u64, what: &'static str, why: &str) {
+        let now = clock::now();
+        let mut logged = self.logged_problems.lock();
+        let last = logged.get(&(member, what));
+        let is_due =
+            last.is_none_or(|last| now.saturating_duration_since(*last) >= PEER_LOG_INTERVAL);
+        if is_due {
+            logged.insert((member, what), now);
+            tracing::warn!(member = format!("{member:x}"), error = why, "{what}");
+        }
+    }
+
+    /// The connection that all single calls to `target` share. After a failed call, it is replaced by a connection to
+    /// the next URL, if `target` has several.
+    pub(crate) fn channel(&self, target: u64) -> Result<PeerChannel, PeerError> {
+        let urls = self.urls(target)?;
+        let current = self.channels.read().get(&target).cloned();
+        let url = match &current {
+            Some((url, channel)) => select_url(&urls, url, channel.last_call() == LastCall::Failed),
+            None => &urls[0],
+        };
+        if let Some((connected, channel)) = current
+            && connected == url
+        {
+            return Ok(channel);
+        }
+        let channel = self.connect_to(target, url)?;
+        self.channels.write().insert(target, (url.to_owned(), channel.clone()));
+        Ok(channel)
+    }
+
+    /// The connection for the next vote request to `target`. After a request without a response, the next URL is used.
+    pub(crate) fn vote_channel(&self, target: u64) -> Result<PeerChannel, PeerError> {
+        let urls = self.urls(target)?;
+        let now = clock::now();
+        let mut vote_channels = self.vote_channels.lock();
+        let VoteChannels { by_url, last } = vote_channels.entry(target).or_default();
+        by_url.retain(|url, existing| urls.contains(url) && existing.is_usable(now));
+        let url = select_url(&urls, last, !by_url.get(last).is_some_and(VoteChannel::was_answered));
+        url.clone_into(last);
+        let channel = match by_url.get(url) {
+            Some(existing) => existing.channel.clone(),
+            None => self.connect_to(target, url)?,
+        };
+        channel.reset_last_call();
+        by_url
+            .entry(url.to_owned())
+            .or_insert(VoteChannel { channel: channel.clone(), created_at: now });
+        Ok(channel)
+    }
+
+    /// A request to `target` with the identity of both members.
+    pub(crate) fn request<T>(&self, target: u64, message: T) -> tonic::Request<T> {
+        let mut request = tonic::Request::new(message);
+        self.add_identity(target, request.metadata_mut());
+        request
+    }
+
+    fn add_identity(&self, target: u64, metadata: &mut MetadataMap) {
+        metadata.insert(CLUSTER_ID, hex(self.cluster_id));
+        metadata.insert(FROM, hex(self.member_id));
+        metadata.insert(TO, hex(target));
+        self.version.write_metadata(metadata);
+    }
+
+    /// Refuses a log or snapshot from `leader` because it contradicts the entry that this member has committed at
+    /// `index`. Logs the reason, in which `message` names what was refused.
+    pub(crate) fn refuse_history(&self, leader: u64, message: &str, index: u64) -> tonic::Status {
+        let text = format!(
+            "the {message} of the leader {leader:x} contradicts this member's committed entry {index}: it belongs to \
+             another incarnation of this cluster. No data was changed. Find out which members lost their data"
+        );
+        self.version.log_refusal(leader, &text);
+        self.stale_disk.report_conflict(leader);
+        let mut status = tonic::Status::failed_precondition(text);
+        status.metadata_mut().insert(CONFLICTING_HISTORY, MetadataValue::from_static("1"));
+        status
+    }
+
+    /// Checks the identity in the `metadata` of a call, and returns the calling member's id.
+    pub fn check(&self, metadata: &MetadataMap) -> Result<u64, tonic::Status> {
+        self.check_call(metadata, false)
+    }
+
+    /// Like [`Peers::check`], for a call that only a leader makes.
+    pub(crate) fn check_leader(&self, metadata: &MetadataMap) -> Result<u64, tonic::Status> {
+        self.check_call(metadata, true)
+    }
+
+    fn check_call(&self, metadata: &MetadataMap, is_leader: bool) -> Result<u64, tonic::Status> {
+        let id = |key| {
+            let text = metadata.get(key).and_then(|value| value.to_str().ok());
+            text.and_then(|text| u64::from_str_radix(text, 16).ok())
+        };
+        let (Some(cluster), Some(from), Some(to)) = (id(CLUSTER_ID), id(FROM), id(TO)) else {
+            return Err(tonic::Status::invalid_argument("the call carries no member identity"));
+        };
+        if cluster != self.cluster_id {
+            return Err(tonic::Status::failed_precondition("etcdserver: cluster ID mismatch"));
+        }
+        self.removed_members.check(from)?;
+        if to != self.member_id || from == self.member_id {
+            let text = format!("this is member {:x}, not {to:x}", self.member_id);
+            return Err(tonic::Status::failed_precondition(text));
+        }
+        self.version.check(from, metadata)?;
+        self.stale_disk.check(from, is_leader)?;
+        self.contacted_by(from);
+        if let Some(metrics) = self.known_metrics_of(from) {
+            metrics.set_reachable();
+        }
+        Ok(from)
+    }
+}
+
+pub(crate) fn unavailable(error: PeerError) -> tonic::Status {
+    tonic::Status::unavailable(error.to_string())
+}
+
+/// Returns the innermost cause of a failed call. The status alone is not informative: for a failed connection, its
+/// message is only "transport error".
+pub(crate) fn failure_reason(status: &tonic::Status) -> String {
+    let mut reason = status.message().to_owned();
+    let mut cause = status.source();
+    while let Some(error) = cause {
+        reason = error.to_string();
+        cause = error.source();
+    }
+    // A TLS alert is not a valid HTTP/2 frame, and an HTTP/2 frame is not a valid TLS record.
+    if reason.contains("frame with invalid size") {
+        reason += "; the member probably uses TLS, but its peer URL has http://";
+    } else if reason.contains("InvalidContentType") {
+        reason += "; the member does not use TLS, but its peer URL has https://";
+    }
+    reason
+}
+
+fn hex(id: u64) -> MetadataValue<Ascii> {
+    format!("{id:x}").parse().expect("hexadecimal digits are ASCII")
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::future::BoxFuture;
+    use http::{Request, Response, StatusCode};
+    use quorate_base::identity::{ClusterId, MemberId};
+    use quorate_base::metrics::Gauges;
+    use quorate_state::level;
+    use tonic::body::Body;
+    use tonic::codegen::Service;
+
+    use super::*;
+
+    /// A network that records the created connections. Calls fail if the URL contains "dead". The page `/starting`
+    /// returns status 503.
+    #[derive(Default)]
+    struct RecordingNetwork(Mutex<Vec<String>>);
+
+    struct TestConnection {
+        fails: bool,
+    }
+
+    impl Connector for RecordingNetwork {
+        fn connect(&self, _member: u64, url: &str) -> Result<PeerConnection, PeerError> {
+            self.0.lock().push(url.to_owned());
+            Ok(PeerConnection::Other(Arc::new(TestConnection { fails: url.contains("dead") })))
+        }
+    }
+
+    impl Transport for TestConnection {
+        fn call(
+            &self,
+            request: Request<Body>,
+        ) -> BoxFuture<'static, Result<Response<Body>, TransportError>> {
+            let error = || TransportError::from("connection refused");
+            let mut response = Response::<Body>::default();
+            if request.uri().path() == "/starting" {
+                *response.status_mut() = StatusCode::SERVICE_UNAVAILABLE;
+            }
+            let answer = if self.fails { Err(error()) } else { Ok(response) };
+            Box::pin(async { answer })
+        }
+    }
+
+    /// Returns the `Peers` of member 2, which knows member 3 at `urls`, together with the recording network.
+    fn peers(urls: &[&str]) -> (Arc<Peers>, Arc<RecordingNetwork>) {
+        let network = Arc::new(RecordingNetwork::default());
+        let identity = Identity { cluster_id: ClusterId(1), member_id: MemberId(2) };
+        let connector = Arc::clone(&network) as Arc<dyn Connector>;
+        let peers = Peers::new(level::LATEST, identity, connector, Arc::default());
+        let urls: Vec<String> = urls.iter().map(|&url| url.to_owned()).collect();
+        peers.update(std::iter::once((3, &urls[..])));
+        (peers, network)
+    }
+
+    async fn succeeds(mut channel: PeerChannel) -> bool {
+        channel.call(Request::default()).await.is_ok()
+    }
+
+    /// Regression: each vote used a new connection. If connecting took longer than the vote timeout, the cluster never
+    /// elected a leader.
+    #[tokio::test(start_paused = true)]
+    async fn votes_share_connection() {
+        let (peers, network) = peers(&["http://a"]);
+        let connections_after_vote = || {
+            let channel = peers.vote_channel(3).unwrap();
+            (channel, network.0.lock().len())
+        };
+        assert_eq!(connections_after_vote().1, 1);
+        let (channel, connections) = connections_after_vote();
+        assert_eq!(connections, 1, "it is still connecting");
+        assert!(succeeds(channel).await);
+        tokio::time::advance(2 * PEER_VOTE_CHANNEL_TIMEOUT).await;
+        assert_eq!(connections_after_vote().1, 1, "it answered the last vote");
+        assert_eq!(connections_after_vote().1, 2, "the old connection is silent");
+    }
+
+    /// Regression: no leader was elected if members had URLs on two networks and the first network was down.
+    #[tokio::test(start_paused = true)]
+    async fn unanswered_vote_changes_url() {
+        let (peers, network) = peers(&["http://silent", "http://dead", "http://a"]);
+        // The first vote gets no response.
+        peers.vote_channel(3).unwrap();
+        let votes = [peers.vote_channel(3), peers.vote_channel(3), peers.vote_channel(3)];
+        drop(votes);
+        assert_eq!(
+            *network.0.lock(),
+            ["http://silent", "http://dead", "http://a"],
+            "each vote tries the next URL"
+        );
+        assert!(!succeeds(peers.vote_channel(3).unwrap()).await, "this URL is dead");
+        for _ in 0..3 {
+            assert!(succeeds(peers.vote_channel(3).unwrap()).await, "the URL that works is kept");
+        }
+        assert_eq!(network.0.lock().len(), 3);
+    }
+
+    /// Regression: a message from a member arrived after the first failed call to that member. The member then counted
+    /// as active until the next start, although it was dead.
+    #[test]
+    fn dead_member_is_not_active() {
+        let (peers, _) = peers(&["http://dead"]);
+        let failure = tonic::Status::unavailable("connection refused");
+        peers.mark_unreachable(3, &failure);
+        peers.metrics_of(3).set_reachable();
+        peers.mark_unreachable(3, &failure);
+        let page = peers.metrics().render(&Gauges::default());
+        let line = |name: &str, value| format!("\n{name}{{Local=\"2\",Remote=\"3\"}} {value}\n");
+        assert!(page.contains(&line("etcd_network_active_peers", 0)), "{page}");
+        assert!(page.contains(&line("etcd_network_disconnected_peers_total", 1)), "{page}");
+    }
+
+    /// Regression: the console showed a member as responding while that member was still starting.
+    #[tokio::test]
+    async fn page_with_an_error_status_is_an_error() {
+        let (peers, _) = peers(&["http://a"]);
+        let page = |path| peers.page(3, path, Duration::from_secs(10));
+        assert!(page("/report").await.unwrap().is_empty());
+        let error = page("/starting").await.unwrap_err().to_string();
+        assert!(error.starts_with("503 Service Unavailable"), "{error}");
+    }
+
+    #[tokio::test]
+    async fn failed_call_changes_url() {
+        let (peers, network) = peers(&["http://dead", "http://a"]);
+        assert!(!succeeds(peers.channel(3).unwrap()).await);
+        for _ in 0..3 {
+            assert!(succeeds(peers.channel(3).unwrap()).await);
+        }
+        assert_eq!(*network.0.lock(), ["http://dead", "http://a"]);
+        // A member with a single URL keeps its connection, which reconnects by itself.
+        peers.update(std::iter::once((3, &["http://dead".to_owned()][..])));
+        for _ in 0..3 {
+            assert!(!succeeds(peers.channel(3).unwrap()).await);
+        }
+        assert_eq!(network.0.lock().len(), 3);
+    }
+}

@@ -1,0 +1,106 @@
+//! Remembers which members were removed from the cluster, and notifies them.
+//!
+//! The leader sends nothing more to a removed member, usually not even the entry that removes it. Instead, the removed
+//! member finds out through its own requests: every other member refuses them, and the removed member then stops. The
+//! id of a removed member is refused forever, because a member that lost its data and returned with the same id would
+//! have forgotten its votes.
+
+use std::collections::BTreeSet;
+
+use http::HeaderMap;
+use parking_lot::RwLock;
+use quorate_tasks::watch;
+use tonic::metadata::MetadataValue;
+use tonic::{Code, Status};
+
+/// Metadata key of the response to a removed member.
+const REMOVED: &str = "quorate-removed";
+
+/// The removed members, as far as this member knows.
+#[derive(Debug)]
+pub struct RemovedMembers {
+    member_id: u64,
+    removed: RwLock<BTreeSet<u64>>,
+    /// Whether this member was removed itself.
+    is_removed: watch::Sender<bool>,
+}
+
+impl RemovedMembers {
+    pub(crate) fn new(member_id: u64) -> RemovedMembers {
+        RemovedMembers {
+            member_id,
+            removed: RwLock::default(),
+            is_removed: watch::Sender::new(false),
+        }
+    }
+
+    /// Sets the removed members, possibly including this one.
+    pub fn update(&self, removed: &[u64]) {
+        // The list only grows, so comparing lengths is enough.
+        if self.removed.read().len() != removed.len() {
+            *self.removed.write() = removed.iter().copied().collect();
+        }
+        if removed.contains(&self.member_id) {
+            self.is_removed.send_replace(true);
+        }
+    }
+
+    /// Refuses a call of `member` if it was removed.
+    pub(super) fn check(&self, member: u64) -> Result<(), Status> {
+        if !self.removed.read().contains(&member) {
+            return Ok(());
+        }
+        Err(RemovedMembers::refusal())
+    }
+
+    /// The response that makes a removed member stop.
+    pub(super) fn refusal() -> Status {
+        let text = "the member has been permanently removed from the cluster";
+        let mut status = Status::new(Code::FailedPrecondition, text);
+        status.metadata_mut().insert(REMOVED, MetadataValue::from_static("1"));
+        status
+    }
+
+    /// Checks whether the response of another member reports that this member was removed.
+    pub(super) fn check_response(&self, headers: &HeaderMap) {
+        if headers.contains_key(REMOVED) {
+            self.is_removed.send_replace(true);
+        }
+    }
+
+    /// Whether this member was removed, as far as it knows.
+    pub fn is_removed(&self) -> bool {
+        *self.is_removed.borrow()
+    }
+
+    /// Completes once this member knows that it was removed.
+    pub async fn wait_removed(&self) {
+        // The sender lives as long as `self`.
+        drop(self.is_removed.subscribe().wait_for(|is_removed| *is_removed).await);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+
+    use super::*;
+
+    #[test]
+    fn removed_member_is_notified() {
+        let receiver = RemovedMembers::new(1);
+        let caller = RemovedMembers::new(2);
+        receiver.check(2).expect("it is a member");
+        receiver.update(&[7, 2]);
+        receiver.check(3).expect("it was not removed");
+        let refusal = receiver.check(2).unwrap_err().into_http::<tonic::body::Body>();
+        assert!(caller.wait_removed().now_or_never().is_none());
+        caller.check_response(&HeaderMap::new());
+        assert!(caller.wait_removed().now_or_never().is_none());
+        caller.check_response(refusal.headers());
+        assert!(caller.wait_removed().now_or_never().is_some());
+        assert!(receiver.wait_removed().now_or_never().is_none());
+        receiver.update(&[7, 2, 1]);
+        assert!(receiver.wait_removed().now_or_never().is_some(), "according to its own log");
+    }
+}

@@ -1,0 +1,227 @@
+//! The feature levels and the cluster incarnation that members exchange with every call.
+//!
+//! Cluster and member ids are derived from flags. If members lose their disks and form the cluster again with the same
+//! flags, the new cluster has the same ids as the old one. A member that kept its old data would then be accepted into
+//! the new cluster. The incarnation id prevents that: it is a random number that is chosen when a cluster is formed,
+//! and so distinguishes the two clusters.
+//!
+//! **Invariant:** members with different incarnation ids never exchange data. A member that has no incarnation id yet
+//! is accepted, because it will receive the id when the log is replicated to it.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use parking_lot::{Mutex, RwLock};
+use quorate_state::level::{self, ClusterVersion, Level, UnsupportedLevel};
+use quorate_tasks::{clock, watch};
+use tonic::metadata::{MetadataMap, MetadataValue};
+use tonic::{Code, Status};
+
+use super::hex;
+
+/// The minimum time between log messages about a refused member.
+const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(60);
+
+/// Metadata keys: the highest level that the sender supports, the level in effect, and the incarnation id.
+const SUPPORTED_LEVEL: &str = "quorate-knows-level";
+const CURRENT_LEVEL: &str = "quorate-level";
+const INCARNATION: &str = "quorate-birth";
+
+/// The versions of this member and the others.
+#[derive(Debug)]
+pub struct PeerVersion {
+    /// The highest feature level that this release supports.
+    supported: Level,
+    cluster_version: RwLock<ClusterVersion>,
+    /// The highest supported level that each other member last reported.
+    others: Mutex<BTreeMap<u64, Level>>,
+    /// For each member, the last refusal that was logged.
+    logged: Mutex<BTreeMap<u64, LoggedRefusal>>,
+    /// The id of a member of another incarnation that has called this member; 0 if there was no such call.
+    foreign_member: watch::Sender<u64>,
+}
+
+#[derive(Debug)]
+struct LoggedRefusal {
+    text: String,
+    at: Instant,
+}
+
+impl PeerVersion {
+    /// Creates the instance for a member whose release supports feature levels up to `supported`.
+    pub(crate) fn new(supported: Level) -> PeerVersion {
+        let others = Mutex::default();
+        let logged = Mutex::default();
+        PeerVersion {
+            supported,
+            cluster_version: RwLock::default(),
+            others,
+            logged,
+            foreign_member: watch::Sender::new(0),
+        }
+    }
+
+    /// The highest feature level that this member supports.
+    pub fn supported(&self) -> Level {
+        self.supported
+    }
+
+    /// The feature level in effect and the incarnation id of the cluster.
+    pub fn cluster_version(&self) -> ClusterVersion {
+        *self.cluster_version.read()
+    }
+
+    /// Sets the version of the cluster, which later calls carry.
+    pub fn set_cluster_version(&self, cluster_version: ClusterVersion) {
+        *self.cluster_version.write() = cluster_version;
+    }
+
+    /// The highest feature level that `member` supports; `None` if it has not reported one.
+    pub(crate) fn supported_by(&self, member: u64) -> Option<Level> {
+        self.others.lock().get(&member).copied()
+    }
+
+    /// Records the levels in the metadata of a response. Returns the highest level that `member` supports, and the
+    /// level in effect on that member.
+    pub(crate) fn record_response(&self, member: u64, metadata: &MetadataMap) -> (Level, Level) {
+        let supported = number(metadata, SUPPORTED_LEVEL);
+        self.others.lock().insert(member, supported);
+        (supported, number(metadata, CURRENT_LEVEL))
+    }
+
+    /// Adds this member's versions to `metadata`.
+    pub(crate) fn write_metadata(&self, metadata: &mut MetadataMap) {
+        // The first release sends no versions.
+        if self.supported == Level(0) {
+            return;
+        }
+        let ClusterVersion { level, incarnation } = self.cluster_version();
+        metadata.insert(SUPPORTED_LEVEL, MetadataValue::from(self.supported.0));
+        if level > Level(0) {
+            metadata.insert(CURRENT_LEVEL, MetadataValue::from(level.0));
+            metadata.insert(INCARNATION, hex(incarnation));
+        }
+    }
+
+    /// Checks whether a call of `member` with `metadata` may be served.
+    ///
+    /// # Errors
+    /// If the member does not support the cluster's feature level, uses a level that this release does not support, or
+    /// belongs to another incarnation of the cluster. Each case is logged.
+    pub(crate) fn check(&self, member: u64, metadata: &MetadataMap) -> Result<(), Status> {
+        let supported = number(metadata, SUPPORTED_LEVEL);
+        let level = number(metadata, CURRENT_LEVEL);
+        let incarnation =
+            text(metadata, INCARNATION).and_then(|text| u64::from_str_radix(text, 16).ok());
+        let incarnation = incarnation.unwrap_or(0);
+        self.others.lock().insert(member, supported);
+        let own = self.cluster_version();
+        let refusal = if level > self.supported {
+            let what = format!("the cluster of member {member:x}");
+            UnsupportedLevel { what, level, release: String::new(), known: self.supported }
+                .to_string()
+        } else if supported < own.level {
+            format!(
+                "member {member:x} supports feature levels up to {supported}, but the cluster is at level {}, which \
+                 requires release {} or later: start such a release there",
+                own.level,
+                level::release_of(own.level)
+            )
+        } else if incarnation != own.incarnation && incarnation != 0 && own.incarnation != 0 {
+            self.foreign_member.send_replace(member);
+            incarnation_mismatch(member, incarnation, own.incarnation)
+        } else {
+            return Ok(());
+        };
+        self.log_refusal(member, &refusal);
+        Err(Status::new(Code::FailedPrecondition, refusal))
+    }
+
+    /// Waits until a member of another incarnation has called, and returns its id.
+    pub async fn foreign_member(&self) -> u64 {
+        let mut calls = self.foreign_member.subscribe();
+        // The sender lives as long as `self`.
+        calls
+            .wait_for(|foreign_member| *foreign_member != 0)
+            .await
+            .map_or(0, |foreign_member| *foreign_member)
+    }
+
+    /// Logs why `member` was refused. The same message is repeated only after a while.
+    pub(crate) fn log_refusal(&self, member: u64, text: &str) {
+        let now = clock::now();
+        let mut logged = self.logged.lock();
+        let is_due = logged.get(&member).is_none_or(|last| {
+            last.text != text || now.saturating_duration_since(last.at) >= REFUSAL_LOG_INTERVAL
+        });
+        if is_due {
+            tracing::error!(member = format!("{member:x}"), "{text}");
+            logged.insert(member, LoggedRefusal { text: text.to_owned(), at: now });
+        }
+    }
+}
+
+fn incarnation_mismatch(member: u64, incarnation: u64, own: u64) -> String {
+    format!(
+        "member {member:x} belongs to another incarnation of this cluster (id {incarnation:x}, this member's is \
+         {own:x}): members lost their data and formed the cluster again. No data is exchanged with it, and none \
+         was changed. Choose a side. To keep the data of the majority, stop the other members, empty their data \
+         directories and start them again. To keep the data of the others as well, first copy their keys, which \
+         they still return with --consistency=s"
+    )
+}
+
+fn text<'m>(metadata: &'m MetadataMap, key: &str) -> Option<&'m str> {
+    metadata.get(key)?.to_str().ok()
+}
+
+/// Parses the level under `key`. Defaults to 0, because the first release sends no levels.
+fn number(metadata: &MetadataMap, key: &str) -> Level {
+    text(metadata, key).and_then(|text| text.parse().ok()).map_or(Level(0), Level)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn version(known: u32, level: u32, incarnation: u64) -> PeerVersion {
+        let version = PeerVersion::new(Level(known));
+        version.set_cluster_version(ClusterVersion { level: Level(level), incarnation });
+        version
+    }
+
+    fn call(receiver: &PeerVersion, caller: &PeerVersion) -> Result<(), String> {
+        let mut metadata = MetadataMap::new();
+        caller.write_metadata(&mut metadata);
+        receiver.check(7, &metadata).map_err(|status| status.message().to_owned())
+    }
+
+    #[test]
+    fn members_of_one_incarnation_are_accepted() {
+        for (receiver, caller) in [
+            (version(1, 1, 5), version(1, 1, 5)),
+            (version(1, 1, 5), version(1, 0, 0)),
+            (version(1, 0, 0), version(1, 1, 5)),
+            (version(1, 0, 0), version(0, 0, 0)),
+            (version(0, 0, 0), version(1, 0, 0)),
+            (version(1, 1, 5), version(2, 1, 5)),
+        ] {
+            assert_eq!(call(&receiver, &caller), Ok(()), "{receiver:?} {caller:?}");
+        }
+    }
+
+    /// Regression: two incarnations of a cluster have the same ids, and their members exchanged data.
+    #[test]
+    fn other_incarnation_is_refused() {
+        let text = call(&version(1, 1, 5), &version(1, 1, 6)).unwrap_err();
+        assert!(text.contains("another incarnation"), "{text}");
+    }
+
+    #[test]
+    fn unsupported_levels_are_refused() {
+        let text = call(&version(1, 1, 5), &version(0, 0, 0)).unwrap_err();
+        assert!(text.contains("level 1") && text.contains(level::release_of(Level(1))), "{text}");
+        let text = call(&version(1, 1, 5), &version(2, 2, 5)).unwrap_err();
+        assert!(text.contains("is of level 2"), "{text}");
+    }
+}

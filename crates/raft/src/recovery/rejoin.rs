@@ -1,0 +1,257 @@
+//! The rejoin check: a restarted member finds out from the others which entries it may have lost.
+//!
+//! If a disk was restored from an older copy or lost the end of its log, the member has forgotten votes and entries
+//! that it acknowledged. It could then help to elect a leader that lacks acknowledged writes. So before the member
+//! takes part in the cluster, it asks every other member for that member's saved vote and last committed entry. The
+//! leader also reports the last entry that the restarted member had acknowledged. The highest log id among all reported
+//! entries becomes the restarted member's *minimum log id*. The member votes only for candidates whose log reaches this
+//! id. Every restarted member runs the check, so there is no need to know which disks were restored.
+//!
+//! **Invariant:** a member votes only for candidates whose log reaches its minimum log id, and campaigns only once its
+//! own log reaches that id. The minimum log id is stored with the vote, so it survives restarts.
+//!
+//! **Limit:** the member waits at most an election timeout for responses. If its disk is old and the leader does not
+//! respond in that time, the member does not notice that the disk is old.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use openraft::storage::RaftLogStorage;
+use openraft::vote::leader_id_adv::LeaderId;
+use prost::Message;
+use quorate_proto::quorate::peer::{RejoinReply, RejoinRequest};
+use quorate_state::State;
+use quorate_tasks::clock;
+use tonic::{Code, Status};
+
+use super::Recovery;
+use crate::codec;
+use crate::log::{LogStore, reaches};
+use crate::options::StartError;
+use crate::peers::{Peers, remedy};
+use crate::types::{LogId, StoredMembership, Vote};
+
+/// The delay before a restarting member retries unanswered requests.
+const REJOIN_RETRY: Duration = Duration::from_millis(20);
+
+/// The maximum number of terms that [`skip_terms`] skips. The actual number is random. The range is large enough that
+/// two starts from the same copy of a disk hardly ever skip the same number of terms.
+const TERMS_SKIPPED_MAX: u64 = 1 << 16;
+
+/// Runs the rejoin check with the other members that the newest membership in `log` or `state` lists. Waits at most
+/// `timeout`, and saves the result in `log`.
+///
+/// # Errors
+/// If the disk is known to be stale, the log cannot be written, or the state's membership cannot be decoded.
+pub async fn rejoin_check(
+    peers: &Peers,
+    log: &LogStore,
+    state: &State,
+    timeout: Duration,
+) -> Result<(), StartError> {
+    let failed = |error: &dyn std::error::Error| StartError(error.to_string());
+    let me = peers.member_id();
+    let members = newest_membership(log, state)?;
+    if log.is_stale() {
+        return Err(StartError(remedy(me)));
+    }
+    peers.update(members.nodes().map(|(id, node)| (*id, node.peer_urls.as_slice())));
+    // A sole voter with learners elects itself, so no other member keeps it from reusing a term.
+    if log.is_sole_voter(me) && members.nodes().count() > 1 {
+        skip_terms(log, me).await.map_err(|error| failed(&error))?;
+    }
+    let others = members.nodes().map(|(id, _)| *id).filter(|id| *id != me);
+    let replies = request_replies(peers, log.last_log_id(), others.collect(), timeout).await;
+    save_replies(log, &replies).await.map_err(|error| failed(&error))
+}
+
+/// Returns the newest membership in `log` or `state`. Also passes the state's membership to `log`, because the log has
+/// no entry for a membership that arrived in a snapshot.
+pub(crate) fn newest_membership(
+    log: &LogStore,
+    state: &State,
+) -> Result<StoredMembership, StartError> {
+    let applied = codec::decode_stored_membership(state.membership());
+    let applied = applied.map_err(|error| StartError(error.to_string()))?;
+    log.adopt_membership(&applied, state.applied().map(codec::log_id_of));
+    Ok(log.membership().unwrap_or(applied))
+}
+
+/// Skips a random number of terms, so that a sole voter does not lead twice in the same term, even if its disk is an
+/// old copy. If the voter reused a term, its learners would mistake new entries for entries that they already have.
+async fn skip_terms(log: &LogStore, me: u64) -> io::Result<()> {
+    let voted = log.saved_vote().map_or(0, |vote| vote.leader_id.term);
+    let term = voted + fastrand::u64(1..=TERMS_SKIPPED_MAX);
+    log.clone()
+        .save_vote(&Vote { leader_id: LeaderId { term, node_id: me }, committed: false })
+        .await
+}
+
+/// Repeats the requests until all members have responded or `timeout` has passed.
+async fn request_replies(
+    peers: &Peers,
+    last: Option<LogId>,
+    mut silent: BTreeSet<u64>,
+    timeout: Duration,
+) -> Vec<RejoinReply> {
+    let deadline = clock::now() + timeout;
+    let mut replies = Vec::new();
+    let mut preliminary = BTreeMap::new();
+    loop {
+        let left = deadline.saturating_duration_since(clock::now());
+        let requests = silent.iter().map(|other| async {
+            let request = RejoinRequest { last: last.as_ref().map(codec::log_id_to_pb) };
+            (*other, peers.rejoin(*other, request, left).await)
+        });
+        for (other, answer) in join_all(requests).await {
+            match answer {
+                Ok(reply) => replies.push(reply),
+                // The member counts as silent, and is asked again.
+                Err(status) if !is_final(&status) => {
+                    preliminary.extend(preliminary_reply(&status).map(|reply| (other, reply)));
+                    continue;
+                }
+                Err(status) => {
+                    tracing::debug!(member = format!("{other:x}"), %status, "rejoin check refused")
+                }
+            }
+            silent.remove(&other);
+        }
+        if silent.is_empty() || clock::now() >= deadline {
+            // A preliminary reply counts only if no final one has followed.
+            preliminary.retain(|other, _| silent.contains(other));
+            replies.extend(preliminary.into_values());
+            return replies;
+        }
+        tokio::time::sleep(REJOIN_RETRY).await;
+    }
+}
+
+/// Extracts the preliminary reply of a new leader from `status`. A final reply may never come: the leader must first
+/// commit an entry of its own term, and may have no majority for that without the restarting member.
+fn preliminary_reply(status: &Status) -> Option<RejoinReply> {
+    let details = Some(status.details()).filter(|details| !details.is_empty());
+    RejoinReply::decode(details?).ok()
+}
+
+/// Whether retrying a failed call is pointless: the other member's release does not support the request, or the other
+/// member refuses this member.
+fn is_final(status: &Status) -> bool {
+    matches!(status.code(), Code::Unimplemented | Code::FailedPrecondition)
+}
+
+/// Saves the newest leader's vote and the minimum log id.
+async fn save_replies(log: &LogStore, replies: &[RejoinReply]) -> io::Result<()> {
+    let last = log.last_log_id();
+    let entry = |message: Option<_>| message.map(codec::log_id_from_pb);
+    let acknowledged = replies.iter().filter_map(|reply| entry(reply.acknowledged)).max();
+    let committed = replies.iter().filter_map(|reply| entry(reply.committed)).max();
+    if let Some(acknowledged) = acknowledged.filter(|acknowledged| !reaches(last, *acknowledged)) {
+        tracing::warn!(
+            acknowledged = acknowledged.index,
+            last = last.map(|last| last.index),
+            "the log of this member ends before an entry that it had acknowledged: was its disk restored \
+             from an older copy? It does not vote until it has caught up"
+        );
+    }
+    // The minimum is the highest reported entry. There is no need to save it if the log reaches it already.
+    let highest = acknowledged.into_iter().chain(committed).max();
+    if let Some(min_log_id) = highest
+        && !reaches(last, min_log_id)
+    {
+        log.raise_min_log_id(min_log_id).await?;
+    }
+    debug_assert!(
+        highest.is_none_or(|entry| reaches(last, entry) || reaches(log.min_log_id(), entry)),
+        "the log or its minimum log id reaches every reported entry"
+    );
+    // Adopt the newest leader's vote, which this member may have granted and forgotten.
+    let votes = replies.iter().filter_map(|reply| reply.vote.map(codec::vote_from_pb));
+    let newest = votes.filter(|vote| vote.committed).max_by_key(|vote| vote.leader_id);
+    let own = log.saved_vote().map(|vote| vote.leader_id);
+    if let Some(mut vote) = newest.filter(|vote| own.is_none_or(|own| vote.leader_id > own)) {
+        // Save the vote as uncommitted. The leader confirms its election with the next append.
+        vote.committed = false;
+        log.clone().save_vote(&vote).await?;
+    }
+    Ok(())
+}
+
+impl Recovery {
+    /// What this member knows about the restarting member `from`, whose log ends with `last`.
+    ///
+    /// # Errors
+    /// If this member is a new leader. A new leader knows which entries are committed only after it has committed an
+    /// entry of its own term. The details of the error contain a preliminary reply with what it knows so far.
+    pub(crate) async fn rejoin_reply_for(
+        &self,
+        from: u64,
+        last: Option<LogId>,
+    ) -> Result<RejoinReply, Status> {
+        let log = &self.engine.replica.log;
+        let mut reply = rejoin_reply(log, self.engine.member_id);
+        if reply != RejoinReply::default() {
+            // The member may have committed an entry early, and lost it since. An entry that was truncated here was
+            // not. `None` means no entry, and sorts first.
+            let announced = self.announcer.announced_to(from).min(log.last_log_id());
+            let committed = log.committed().max(announced);
+            reply.committed = committed.as_ref().map(codec::log_id_to_pb);
+        }
+        // A leader knows which entries are committed only once one of its own is.
+        let lacks_own_commit = |vote: Vote| {
+            log.committed().is_none_or(|committed| committed.leader_id < vote.leader_id)
+        };
+        let vote = log.saved_vote();
+        if self.view.is_leader() && vote.is_some_and(lacks_own_commit) {
+            let text = "this member has just become the leader";
+            let known = reply.encode_to_vec();
+            return Err(Status::with_details(Code::Unavailable, text, known.into()));
+        }
+        let acknowledged = self.engine.acknowledged_by(from);
+        if acknowledged.is_some_and(|acknowledged| !reaches(last, acknowledged)) {
+            // `allow_shorter_log` applies only once: to the next conflict, that is, the next append that does not match
+            // the follower's log. That is enough. The restarting member accepts no appends yet, so the first conflict
+            // will be caused by its lost entries.
+            self.allow_shorter_log(from).await;
+        }
+        // An empty reply must stay empty; see `rejoin_reply`.
+        if reply != RejoinReply::default() {
+            reply.acknowledged = acknowledged.as_ref().map(codec::log_id_to_pb);
+        }
+        Ok(reply)
+    }
+
+    /// Exits the process once another member has proved that this disk is older than the cluster.
+    pub(crate) async fn stop_on_stale_disk(self: Arc<Self>) {
+        let reason = self.engine.peers.stale_disk().detected().await;
+        self.mark_log_stale().await;
+        self.engine.replica.observer.fatal(&reason);
+    }
+
+    /// Marks the log as older than the cluster, so that the member refuses to start with it again.
+    pub async fn mark_log_stale(&self) {
+        if let Err(error) = self.engine.replica.log.mark_stale().await {
+            tracing::warn!(%error, "cannot mark the log as stale");
+        }
+    }
+}
+
+/// Builds the rejoin reply of the member `me` from its `log` alone.
+///
+/// If the log lists `me` as the sole voter, the reply is empty. If that log is current, the other members are learners,
+/// which need no report because they do not vote before they have caught up. If the other members are in fact voters,
+/// the disk of `me` is an old copy, and `me` may have committed entries on its own since the restore. If `me` reported
+/// those entries, the other members would wait to receive them, and could never vote again.
+pub(crate) fn rejoin_reply(log: &LogStore, me: u64) -> RejoinReply {
+    if log.is_stale() || log.is_sole_voter(me) {
+        return RejoinReply::default();
+    }
+    RejoinReply {
+        vote: log.saved_vote().as_ref().map(codec::vote_to_pb),
+        committed: log.committed().as_ref().map(codec::log_id_to_pb),
+        acknowledged: None,
+    }
+}

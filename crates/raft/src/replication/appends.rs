@@ -1,0 +1,266 @@
+//! Serves a leader's stream of log entries, and refuses a leader whose log contradicts this member's.
+
+use std::error::Error as _;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use futures_util::stream::BoxStream;
+use futures_util::{StreamExt, stream};
+use openraft::raft::AppendEntriesRequest;
+use parking_lot::Mutex;
+use quorate_proto::quorate::peer::{AppendRequest, AppendResponse};
+use quorate_state::level::{V0_3, V0_5};
+use quorate_tasks as tasks;
+use tonic::{Code, Status, Streaming};
+
+use super::deferred::defer;
+use super::early_commit::{Commit, EarlyCommit};
+use crate::election::leadership::LeaderView;
+use crate::engine::Engine;
+use crate::health::HealthMonitor;
+use crate::peers::health::Problem;
+use crate::peers::wire;
+use crate::types::{LogId, TypeConfig, Vote};
+
+/// The part of a node that accepts entries from a leader.
+pub(crate) struct Follower {
+    engine: Arc<Engine>,
+    view: Arc<LeaderView>,
+    health: Arc<HealthMonitor>,
+}
+
+impl Follower {
+    pub(crate) fn new(
+        engine: &Arc<Engine>,
+        view: &Arc<LeaderView>,
+        health: &Arc<HealthMonitor>,
+    ) -> Arc<Follower> {
+        Arc::new(Follower {
+            engine: Arc::clone(engine),
+            view: Arc::clone(view),
+            health: Arc::clone(health),
+        })
+    }
+
+    /// Appends the `messages` of the leader `sender`, and returns the responses in the same order.
+    pub(crate) fn serve(
+        self: &Arc<Self>,
+        sender: u64,
+        messages: Streaming<AppendRequest>,
+    ) -> BoxStream<'static, Result<AppendResponse, Status>> {
+        let refusal = Arc::<Mutex<Option<Status>>>::default();
+        let early_commit = Arc::<Mutex<EarlyCommit>>::default();
+        self.view.contact.stream_opened(sender);
+        let appends = AppendRequests {
+            messages,
+            sender,
+            follower: Arc::clone(self),
+            refusal: Arc::clone(&refusal),
+            early_commit: Arc::clone(&early_commit),
+            is_first: true,
+            is_complete: false,
+            has_committed: false,
+        };
+        let requests = stream::unfold(appends, |mut appends| async move {
+            let request = appends.next().await?;
+            Some((request, appends))
+        });
+        let follower = Arc::clone(self);
+        let answers = self.engine.raft.stream_append(requests).inspect(move |answer| {
+            if let Ok(Ok(matched)) = answer {
+                early_commit.lock().flushed = *matched;
+                follower.commit_early(&early_commit);
+            }
+        });
+        // Defer replies that report no progress. They usually acknowledge only a new commit index, and the leader does
+        // not wait for them. Below feature level 2, defer nothing, because earlier releases measure the round-trip time
+        // with these replies.
+        let mut last_matched = None;
+        let peers = Arc::clone(&self.engine.peers);
+        let answers = defer(answers, move |answer| match answer {
+            Ok(Ok(matched)) => {
+                last_matched.replace(*matched) == Some(*matched) && peers.level() >= V0_3
+            }
+            _ => false,
+        });
+        let responses = answers.map(|answer| match answer {
+            Ok(result) => Ok(wire::append_result_to_pb(&result)),
+            Err(fatal) => Err(Status::unavailable(fatal.to_string())),
+        });
+        // If this member refused a request, send the refusal after the responses to all earlier requests, so that the
+        // leader learns why the stream ends.
+        let end = stream::iter(std::iter::from_fn(move || refusal.lock().take().map(Err)));
+        responses.chain(end).boxed()
+    }
+
+    /// Passes a new commit index to openraft, as if the leader had sent it.
+    fn commit_early(&self, early_commit: &Mutex<EarlyCommit>) {
+        let Some(Commit { vote, entry }) = early_commit.lock().take_committed() else { return };
+        // Count it only if the leader's commit index has not arrived first.
+        if self.engine.replica.log.committed().is_none_or(|committed| committed < entry) {
+            self.engine.peers.metrics().early_commits.fetch_add(1, Relaxed);
+        }
+        let raft = self.engine.raft.clone();
+        tasks::spawn("early-commit", async move {
+            // If openraft refuses the request, the commit index arrives from the next leader.
+            drop(raft.append_entries(heartbeat(vote, Some(entry))).await);
+        });
+    }
+
+    /// Refuses a leader whose log contradicts what is committed here.
+    ///
+    /// openraft assumes that the leader's entries up to the committed index match the local entries. That is false if
+    /// the leader belongs to another incarnation of the cluster. The comparison of incarnation ids detects such a
+    /// leader only once both sides have an id. Without this additional check, the member would keep its own old entries
+    /// and append the other incarnation's entries to them.
+    ///
+    /// # Errors
+    /// If there is a contradiction, which is also logged.
+    fn reject_conflicting_history(
+        &self,
+        leader: u64,
+        request: &AppendEntriesRequest<TypeConfig>,
+    ) -> Result<(), Status> {
+        let log = &self.engine.replica.log;
+        if log.saved_vote().is_some_and(|vote| vote > request.vote) {
+            // An outdated leader. openraft rejects it.
+            return Ok(());
+        }
+        let entries = request.entries.iter().map(|entry| entry.log_id);
+        let Some(conflict) = log.conflicting_log_id(request.prev_log_id.into_iter().chain(entries))
+        else {
+            return Ok(());
+        };
+        Err(self.engine.peers.refuse_history(leader, "log", conflict.index))
+    }
+}
+
+/// A request of the leader with `vote` that matches any log.
+fn heartbeat(vote: Vote, leader_commit: Option<LogId>) -> AppendEntriesRequest<TypeConfig> {
+    AppendEntriesRequest { vote, prev_log_id: None, entries: Vec::new(), leader_commit }
+}
+
+/// The requests of one append stream.
+struct AppendRequests {
+    messages: Streaming<AppendRequest>,
+    sender: u64,
+    follower: Arc<Follower>,
+    /// Why this member ended the stream; `None` if the leader or the network did.
+    refusal: Arc<Mutex<Option<Status>>>,
+    early_commit: Arc<Mutex<EarlyCommit>>,
+    is_first: bool,
+    /// Whether the leader has ended the stream.
+    is_complete: bool,
+    /// Whether the leader's log is known to contain everything that is committed here.
+    has_committed: bool,
+}
+
+impl Drop for AppendRequests {
+    fn drop(&mut self) {
+        self.follower.view.contact.stream_ended(self.sender, !self.is_complete);
+    }
+}
+
+impl AppendRequests {
+    /// Returns the next request. `None` ends the stream, and the leader then opens a new stream.
+    async fn next(&mut self) -> Option<AppendEntriesRequest<TypeConfig>> {
+        let mut message = self.receive().await?;
+        // A request without a vote is an announcement; see `early_commit.rs`.
+        while let AppendRequest { vote: None, previous: Some(entry), .. } = message
+            && !self.is_first
+        {
+            self.early_commit.lock().announced = Some(wire::log_id_from_pb(entry).ok()?);
+            self.follower.commit_early(&self.early_commit);
+            message = self.receive().await?;
+        }
+        let mut request = match wire::append_request_from_pb(message, self.sender) {
+            Ok(request) => request,
+            Err(error) => {
+                self.refuse(&error.to_string());
+                return None;
+            }
+        };
+        if let Err(status) = self.follower.reject_conflicting_history(self.sender, &request) {
+            *self.refusal.lock() = Some(status);
+            return None;
+        }
+        let log = &self.follower.engine.replica.log;
+        self.has_committed = self.has_committed || log.is_committed_at_leader(&request);
+        if self.has_committed {
+            self.early_commit.lock().vote.get_or_insert(request.vote);
+        } else {
+            // Cap the leader's commit index at this member's own. openraft adopts the index even if it refuses the
+            // request's entries. If the leader's disk is old, this member's log may end before the leader's commit
+            // index. Without the cap, entries that are later appended up to that index would never be applied.
+            request.leader_commit = request.leader_commit.min(log.committed());
+        }
+        self.follower.view.contact.record();
+        self.follower.engine.peers.contacted_by(self.sender);
+        if std::mem::take(&mut self.is_first) {
+            self.begin(request.vote).await?;
+        }
+        Some(request)
+    }
+
+    async fn receive(&mut self) -> Option<AppendRequest> {
+        match self.messages.message().await {
+            Ok(message) => {
+                self.is_complete = message.is_none();
+                message
+            }
+            Err(status) => {
+                self.follower.engine.peers.metrics_of(self.sender).received_failures.inc();
+                // Report only decoding errors to the leader. A network error can be recognized by its `source` or by a
+                // different status code.
+                let is_undecodable = [Code::Internal, Code::OutOfRange].contains(&status.code());
+                if is_undecodable && status.source().is_none() {
+                    self.refuse(status.message());
+                }
+                None
+            }
+        }
+    }
+
+    /// Prepares for the first request, which comes from the leader with `vote`.
+    async fn begin(&mut self, vote: Vote) -> Option<()> {
+        if self.follower.engine.replica.log.saved_vote() < Some(vote) {
+            // Accept the new leader before its entries. Otherwise openraft acknowledges no heartbeat until they are
+            // flushed, which takes a slow disk longer than the election timeout.
+            return self
+                .follower
+                .engine
+                .raft
+                .append_entries(heartbeat(vote, None))
+                .await
+                .ok()
+                .map(drop);
+        }
+        // Requests of earlier streams may still be waiting for the disk. Stop reading until they are done. Otherwise a
+        // leader that keeps reconnecting would exhaust this member's memory.
+        self.follower.engine.wait_queue_drained().await.ok()?;
+        // A leader before 0.5.0 reads no health reports. Withhold its heartbeats while the log hangs, or it would count
+        // on this member when it changes the membership.
+        if self
+            .follower
+            .engine
+            .peers
+            .version()
+            .supported_by(self.sender)
+            .is_none_or(|level| level < V0_5)
+            && self.follower.health.status().has(Problem::LogHangs)
+        {
+            let log = &self.follower.engine.replica.log;
+            log.wait_durable(log.last_index()?).await.ok()?;
+        }
+        Some(())
+    }
+
+    fn refuse(&self, why: &str) {
+        self.follower.engine.peers.log_problem(
+            self.sender,
+            "cannot decode an append request of a member",
+            why,
+        );
+        *self.refusal.lock() = Some(Status::invalid_argument(why));
+    }
+}
