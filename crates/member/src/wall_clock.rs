@@ -41,16 +41,20 @@ pub async fn agree(node: &Node) {
         return;
     }
     if ahead_ms.len().is_multiple_of(2) {
-        ahead_ms.push(tie_breaker_unix_ms(node).wrapping_sub(clock::unix_ms()).cast_signed());
+        let unix_ms = tie_breaker_unix_ms(node).await;
+        ahead_ms.push(unix_ms.wrapping_sub(clock::unix_ms()).cast_signed());
     }
     node.clocks.time_of_day.set(median(ahead_ms));
 }
 
-/// The time that decides between an even number of clocks: the time agreed so far, or after a start the cluster clock.
-/// That omits outages, so it errs towards the earlier clock, by which nothing expires early.
-fn tie_breaker_unix_ms(node: &Node) -> u64 {
-    let time_of_day = &node.clocks.time_of_day;
-    if time_of_day.is_agreed() { time_of_day.unix_ms() } else { node.clocks.now_ms() }
+/// The time that decides between an even number of clocks: the time agreed so far, or after a start the one that is
+/// stored with the data. The cluster clock would not do: it began at one leader's wall clock, and is never corrected.
+async fn tie_breaker_unix_ms(node: &Node) -> u64 {
+    if node.clocks.time_of_day.is_agreed() {
+        return node.clocks.time_of_day.unix_ms();
+    }
+    // Lock asynchronously: this runs on the raft thread, which must not block while a long entry is being applied.
+    node.state.read_async().await.stored_unix_ms(node.clocks.now_ms())
 }
 
 /// Polls the other `members`. For each member that responds, returns how far its wall clock is ahead of this member's.

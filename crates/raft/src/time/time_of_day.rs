@@ -1,6 +1,6 @@
 //! The time of day of this member. It dates revisions, and is the time that clients of every API see.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use quorate_tasks::clock;
@@ -19,6 +19,8 @@ pub struct TimeOfDay {
 #[derive(Debug, Clone, Copy)]
 struct Agreement {
     at: Instant,
+    /// How long the machine had been suspended until then.
+    suspended: Duration,
     /// This member's wall clock at that moment.
     own_unix_ms: u64,
     /// How far the majority's clocks were ahead of it.
@@ -28,7 +30,10 @@ struct Agreement {
 impl Agreement {
     /// What this member's wall clock shows now, unless it has jumped.
     fn expected_own_unix_ms(&self) -> u64 {
-        let elapsed = clock::now().saturating_duration_since(self.at);
+        let awake = clock::now().saturating_duration_since(self.at);
+        // Monotonic time stands still while the machine is suspended.
+        let suspended = clock::suspended().saturating_sub(self.suspended);
+        let elapsed = awake + suspended;
         self.own_unix_ms.saturating_add(u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX))
     }
 }
@@ -38,7 +43,12 @@ impl TimeOfDay {
     pub fn set(&self, ahead_ms: i64) {
         // Read the wall clock first, so that a delay between the readings cannot put the time into the future.
         let own_unix_ms = clock::unix_ms();
-        *self.agreement.lock() = Some(Agreement { at: clock::now(), own_unix_ms, ahead_ms });
+        *self.agreement.lock() = Some(Agreement {
+            at: clock::now(),
+            suspended: clock::suspended(),
+            own_unix_ms,
+            ahead_ms,
+        });
     }
 
     /// Whether the members have agreed on a time since this member started.
@@ -51,7 +61,7 @@ impl TimeOfDay {
         self.agreement.lock().map(|agreement| agreement.at)
     }
 
-    /// Whether this member's wall clock was set, or its machine suspended, since the last agreement.
+    /// Whether this member's wall clock was set since the last agreement.
     pub fn has_jumped(&self) -> bool {
         let Some(agreement) = *self.agreement.lock() else { return false };
         agreement.expected_own_unix_ms().abs_diff(clock::unix_ms()) > JUMP_MS_MIN

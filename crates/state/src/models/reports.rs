@@ -101,4 +101,9 @@ impl State {
     pub fn report_like(&self, replaced: &State) {
         self.redis(0, 0, 0).record_like(&replaced.redis(0, 0, 0));
     }
+
+    /// The time of day that is stored with the data, at `clock_ms` on the cluster's clock.
+    pub fn stored_unix_ms(&self, clock_ms: u64) -> u64 {
+        self.redis(0, clock_ms, 0).unix_ms()
+    }
 }

@@ -405,6 +405,38 @@ pub(crate) fn expiring_keys_do_not_repeat_a_read(seed: u64) -> Vec<String> {
     })
 }
 
+/// A cluster was formed with wrong clocks, and two of them were corrected. If it restarts with one right clock and the
+/// wrong one, the corrected time must win.
+pub(crate) fn corrected_time_survives_a_restart(seed: u64) -> Vec<String> {
+    const HOUR_MS: i64 = 3_600_000;
+    run_scenario(seed, async |cluster| {
+        let clients = Clients::new(&cluster.world, &cluster.hosts);
+        let rng = &mut Rng::with_seed(seed);
+        let execute = async |rng: &mut Rng, line: &str| {
+            while clients.execute(rng, words(line)).await.is_none() {
+                sleep(cluster.world.plan.heartbeat_interval).await;
+            }
+        };
+        execute(rng, "set lock x EX 600").await;
+        cluster.hosts[1..3].iter().for_each(|host| host.shift_clock(-HOUR_MS));
+        sleep(Duration::from_secs(15)).await;
+        for host in &cluster.hosts[..3] {
+            host.stop().await;
+        }
+        join_all(cluster.hosts[..2].iter().map(|host| host.start())).await;
+        execute(rng, "set other x").await;
+        let lock = loop {
+            match clients.read(rng, "get lock").await {
+                Some((reply, _)) => break reply,
+                None => sleep(cluster.world.plan.heartbeat_interval).await,
+            }
+        };
+        if text(&lock).is_none() {
+            clients.violated("a lock ended early".to_owned());
+        }
+    })
+}
+
 /// Regression: a leader's wall clock was a day ahead. That leader expired all keys with a TTL, including locks, and
 /// shifted the cluster's time permanently. One wrong clock out of three must have no effect. When a majority of the
 /// clocks is corrected, the cluster's time must follow at once.

@@ -744,7 +744,7 @@ fn suspended_leader_answers_for_no_lease(seed: u64) -> Vec<String> {
 type Scenario = fn(u64) -> Vec<String>;
 
 /// All scenarios.
-pub(crate) const SCENARIOS: [(&str, Scenario); 83] = [
+pub(crate) const SCENARIOS: [(&str, Scenario); 84] = [
     ("disk_of_the_leader_hangs", disk_of_the_leader_hangs),
     ("watcher_does_not_read", watcher_does_not_read),
     ("snapshot_comes_below_a_watcher", snapshot_comes_below_a_watcher),
@@ -797,6 +797,7 @@ pub(crate) const SCENARIOS: [(&str, Scenario); 83] = [
     ("two_wiped_members_form_no_cluster", self_repair::two_wiped_members_form_no_cluster),
     ("keys_set_after_an_outage_keep_their_ttl", redis::keys_set_after_an_outage_keep_their_ttl),
     ("wrong_wall_clocks_move_no_lock", redis::wrong_wall_clocks_move_no_lock),
+    ("corrected_time_survives_a_restart", redis::corrected_time_survives_a_restart),
     ("time_does_not_jump_at_the_first_write", redis::time_does_not_jump_at_the_first_write),
     ("expiring_keys_do_not_repeat_a_read", redis::expiring_keys_do_not_repeat_a_read),
     ("first_network_is_lost", first_network_is_lost),
