@@ -306,8 +306,11 @@ struct Caller<'a>(&'a Metadata<'a>);
 impl fmt::Display for Caller<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let path = self.0.file().unwrap_or("unknown");
-        let start = path.rmatch_indices(['/', '\\']).nth(1).map_or(0, |(at, _)| at + 1);
-        write!(f, "{}:{}", &path[start..], self.0.line().unwrap_or(0))
+        // Skip `src`, so that a file at the root of a crate is named after that crate.
+        let mut names = path.rsplit(['/', '\\']).filter(|name| *name != "src");
+        let file = names.next().unwrap_or(path);
+        let directory = names.next().unwrap_or("src");
+        write!(f, "{directory}/{file}:{}", self.0.line().unwrap_or(0))
     }
 }
 
