@@ -6,8 +6,8 @@
 //! does not complete a change, the next leader completes it. A *read replica* stays a learner.
 //!
 //! **Invariants:**
-//! - A member becomes a voter only if it has caught up and has responded recently. A majority of the resulting voters
-//!   must also have responded recently.
+//! - A member becomes a voter only if it has caught up and has responded recently. The leader promotes it by itself
+//!   only if a majority of the resulting voters has also responded recently.
 //! - Member ids are never reused; see `peers/removed_members.rs`.
 
 use std::collections::BTreeSet;

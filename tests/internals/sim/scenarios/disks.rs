@@ -108,7 +108,9 @@ pub(crate) fn two_disks_are_lost_beside_a_silent_member(seed: u64) -> Vec<String
         cluster.replace_disk(third, async |at| cluster.hosts[at].wipe_disk()).await;
         if cluster.hosts[third].is_lost() {
             let text = format!("m{third} is refused as a member that lost its data");
-            cluster.violated("a member joins the side that its operator chose (crates/raft/src/membership/empty_disk.rs)", text);
+            let rule = "a member joins the side that its operator chose \
+                (crates/raft/src/membership/empty_disk.rs)";
+            cluster.violated(rule, text);
         }
     })
 }
