@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 use quorate_raft::Node;
 use quorate_raft::types::MemberRole;
 use quorate_tasks::clock;
@@ -30,16 +30,18 @@ pub(super) async fn follow_majority(node: Arc<Node>) {
     }
 }
 
-/// Sets the time of day of `node` to the median of the voters' clocks. Leaves it unchanged if no majority responds.
+/// Sets the time of day of `node` to the median of the members' clocks. Leaves it unchanged unless a majority of the
+/// voters responds.
 pub async fn agree(node: &Node) {
-    let voters: Vec<MemberRole> = node.members().into_iter().filter(|it| it.is_voter).collect();
+    let (voters, learners): (Vec<_>, _) = node.members().into_iter().partition(|it| it.is_voter);
     let count = voters.len();
-    let mut ahead_ms = poll(node, voters).await;
+    let (mut ahead_ms, learners_ahead_ms) = join(poll(node, voters), poll(node, learners)).await;
     // This member's own clock.
     ahead_ms.push(0);
     if count == 0 || ahead_ms.len() <= count / 2 {
         return;
     }
+    ahead_ms.extend(learners_ahead_ms);
     if ahead_ms.len().is_multiple_of(2) {
         let unix_ms = tie_breaker_unix_ms(node).await;
         ahead_ms.push(unix_ms.wrapping_sub(clock::unix_ms()).cast_signed());
@@ -48,7 +50,7 @@ pub async fn agree(node: &Node) {
 }
 
 /// The time that decides between an even number of clocks: the time agreed so far, or after a start the one that is
-/// stored with the data. The cluster clock would not do: it began at one leader's wall clock, and is never corrected.
+/// stored with the data. That is the cluster clock, with any corrections that a data model has recorded.
 async fn tie_breaker_unix_ms(node: &Node) -> u64 {
     if node.clocks.time_of_day.is_agreed() {
         return node.clocks.time_of_day.unix_ms();

@@ -4,7 +4,7 @@
 //!   must be added because the cluster clock does not count time in which leases cannot be renewed, or in which the
 //!   leader's machine was suspended. The keys' clock ignores wall-clock adjustments, so an adjustment cannot make a
 //!   lock expire early or late.
-//! - `EXAT`, `TIME` and stream ids need the *time of day*. This is the time that the majority of the voters' wall
+//! - `EXAT`, `TIME` and stream ids need the *time of day*. This is the time that the majority of the members' wall
 //!   clocks show. Unlike the keys' clock, it follows wall-clock adjustments.
 //!
 //! A leader sets both clocks along with the first commands of its term. If the clocks were set later, short-lived keys
