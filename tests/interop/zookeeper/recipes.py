@@ -37,8 +37,8 @@ def work(number):
                 # A client may notice the loss of its session only after another one has got the lock.
                 if len(holders) != 1 and not lost.is_set():
                     failures.append(f"{holders} hold the lock")
-                value, stat = client.get("/recipes/counter")
                 try:
+                    value, stat = client.get("/recipes/counter")
                     client.retry(client.set, "/recipes/counter", str(int(value) + 1).encode(), version=stat.version)
                     done += 1
                 finally:
