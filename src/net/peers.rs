@@ -15,7 +15,7 @@ use quorate_base::tls::{DetachedSocket, Socket};
 use quorate_member::{CANDIDACY_PATH, Member};
 use quorate_proto::quorate::peer::peer_server::PeerServer;
 use quorate_raft::peers::{CoalescingStream, Peers};
-use quorate_raft::{MeteredService, PeerService};
+use quorate_raft::{MeteredService, PeerService, Timeouts};
 use quorate_tasks as tasks;
 use tokio::sync::mpsc;
 
@@ -57,10 +57,11 @@ pub(crate) fn serve(
         tasks::spawn("peer-accept", accept_all(listener, tls_acceptor, sender));
     }
     let cell = Arc::clone(cell);
+    let timeouts = peers.timeouts();
     tasks::spawn("peer-arrival", async move {
         while let Some(arrival) = arrivals.recv().await {
             if let Ok(socket) = arrival.attach() {
-                let connection = serve_peer(socket, service.clone(), Arc::clone(&cell));
+                let connection = serve_peer(socket, service.clone(), Arc::clone(&cell), timeouts);
                 tasks::spawn("peer-connection", connection);
             }
         }
@@ -71,6 +72,7 @@ async fn serve_peer(
     mut socket: Socket,
     service: MeteredService<PeerServer<PeerService>>,
     cell: MemberCell,
+    timeouts: Timeouts,
 ) {
     if !connection::sends_in_time(&mut socket).await {
         return;
@@ -110,7 +112,7 @@ async fn serve_peer(
         .initial_stream_window_size(limits::PEER_STREAM_WINDOW_BYTES)
         .initial_connection_window_size(limits::PEER_CONNECTION_WINDOW_BYTES)
         .keep_alive_interval(limits::PEER_KEEPALIVE_INTERVAL)
-        .keep_alive_timeout(limits::PEER_KEEPALIVE_TIMEOUT);
+        .keep_alive_timeout(timeouts.silence());
     let socket = TokioIo::new(CoalescingStream::new(socket));
     if let Err(error) = builder.serve_connection(socket, service).await {
         tracing::debug!(error, "a peer connection ended");

@@ -21,7 +21,7 @@ use quorate_base::metrics::Metrics;
 use quorate_base::tls::{Tls, TlsError};
 use quorate_dynamodb_server::service::DynamoDbService;
 use quorate_member::{AuditLog, AuditLogError, Member, WorkerThread};
-use quorate_raft::{Problem, TcpConnector};
+use quorate_raft::{Problem, TcpConnector, Timeouts};
 use quorate_redis_server::service::{RedisPort, RedisService};
 use quorate_redis_server::{ClientRegistry, disconnect_when_out_of_service};
 use quorate_state::level;
@@ -175,7 +175,8 @@ impl Server {
         tls.watch_files();
         let tls_acceptor = start_tls_acceptor(&tls, workers, &metrics)?;
         let (on_fatal, mut failed) = fatal_errors();
-        let connector = Arc::new(TcpConnector { tls: tls.calls });
+        let timeouts = Timeouts { election: config.election_timeout };
+        let connector = Arc::new(TcpConnector::new(tls.calls, timeouts));
         let owner = data_dir.as_ref().ok().and_then(DataDir::identity);
         let repair = Repair::new(&config, &membership, Arc::clone(&connector), owner);
         let starting = starting::serve(&listeners.metrics, tls_acceptor.as_ref());

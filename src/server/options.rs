@@ -81,6 +81,7 @@ pub(super) fn node_options(config: &Config) -> NodeOptions {
         log_retained_bytes_max: limits::LOG_RETAINED_BYTES_MAX,
         strict_reconfig_check: config.strict_reconfig_check,
         learners_max: config.max_learners,
+        is_preferred_leader: config.preferred_leaders.contains(&config.name),
         skip_entry: config.skip_entry.clone(),
         state_options: open::state_options(config),
     }

@@ -77,9 +77,6 @@ pub const MEMBERS_POLL: Duration = Duration::from_millis(50);
 /// The maximum number of read replicas. The leader sends every entry to each of them.
 pub const REPLICAS_MAX: usize = 16;
 
-/// The timeout for the requests that a joining member sends to its peers, for example to ask whether it has run before.
-pub const JOIN_REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
-
 /// How long a new member keeps trying to resolve the host names in its peer URLs, as in etcd.
 pub const PEER_NAMES_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -98,9 +95,6 @@ pub const LEVEL_RAISE_DELAY: Duration = Duration::from_secs(5);
 
 /// The interval of HTTP/2 pings to other members, including on idle connections.
 pub const PEER_KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2);
-
-/// How long to wait for the response to a ping before the connection is closed.
-pub const PEER_KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The flow-control window of a stream between members.
 pub const PEER_STREAM_WINDOW_BYTES: u32 = 8 * 1024 * 1024;
@@ -229,10 +223,6 @@ pub const REDIS_OUTPUT_BYTES_MAX: usize = 256 * 1024 * 1024;
 
 /// Like [`REDIS_OUTPUT_BYTES_MAX`], for unauthenticated clients.
 pub const REDIS_UNAUTHENTICATED_OUTPUT_BYTES_MAX: usize = 64 * 1024;
-
-/// The timeout for publishing a message to the clients of another member. If it expires, that member's subscribers are
-/// not counted.
-pub const REDIS_PUBLISH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The maximum size of a request to the DynamoDB API, as in AWS. Larger requests are refused. The same limit applies to
 /// the resulting command.

@@ -9,9 +9,6 @@ use quorate_raft::Node;
 use quorate_raft::types::MemberRole;
 use quorate_tasks::clock;
 
-/// How long other members may take to report their time.
-const PEER_TIMEOUT: Duration = Duration::from_millis(300);
-
 /// Every member compares the clocks at this interval, so that it knows the time when it becomes the leader.
 const POLL_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -64,7 +61,7 @@ async fn poll(node: &Node, members: Vec<MemberRole>) -> Vec<i64> {
     let others = node.peers().responsive(members);
     let ahead_ms = others.into_iter().map(|id| async move {
         let began = clock::now();
-        let unix_ms = node.peers().wall_clock(id, PEER_TIMEOUT).await.ok()?;
+        let unix_ms = node.peers().wall_clock(id).await.ok()?;
         let on_arrival_ms = unix_ms.wrapping_sub(clock::unix_ms()).cast_signed();
         Some(estimate_ahead_ms(on_arrival_ms, clock::now() - began))
     });

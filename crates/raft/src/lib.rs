@@ -97,7 +97,7 @@ pub use peers::bootstrap_plan::{BaseSnapshot, BootstrapPlan, BootstrapStatus};
 pub use peers::health::{Capacity, Health, Problem};
 pub use peers::{
     Connector, MeteredBody, MeteredService, PeerConnection, PeerError, PeerVersion, RemovedMembers,
-    TcpConnector, Transport, TransportError,
+    TcpConnector, Timeouts, Transport, TransportError,
 };
 pub use quorate_space::{DiskReservation, SMALL_COMMAND_BYTES};
 pub use recovery::Recovery;

@@ -22,6 +22,8 @@ pub struct NodeOptions {
     pub strict_reconfig_check: bool,
     /// `--max-learners`.
     pub learners_max: usize,
+    /// Whether `--quorate-preferred-leaders` names this member.
+    pub is_preferred_leader: bool,
     /// `--quorate-skip-entry`.
     pub skip_entry: Option<SkipEntry>,
     /// Options for opening the state.
@@ -86,6 +88,7 @@ mod tests {
                 log_retained_bytes_max: 1 << 20,
                 strict_reconfig_check: true,
                 learners_max: 1,
+                is_preferred_leader: false,
                 skip_entry: None,
                 state_options: Options { value_cache_bytes: 0 },
             };

@@ -338,6 +338,9 @@ impl Peer for PeerService {
             (None, Some(log)) if !is_blank(log) => Standing::Unsure,
             (None, _) => Standing::Blank,
         };
+        if standing == Standing::New {
+            self.peers.mark_starting(from);
+        }
         let (base, begins_empty) = match (standing, self.running.get()) {
             (Standing::Blank, _) => self.bootstrap_status.answer(from, caller_base),
             (Standing::New, Some(running)) => (running.node.membership.initial_base().await, false),
@@ -355,6 +358,7 @@ impl Peer for PeerService {
         request: Request<RejoinRequest>,
     ) -> Result<Response<RejoinReply>, Status> {
         let from = self.peers.check(request.metadata())?;
+        self.peers.mark_starting(from);
         let last = request.into_inner().last.map(codec::log_id_from_pb);
         let reply = match (self.running.get(), self.log.get()) {
             (Some(running), _) => running.node.recovery.rejoin_reply_for(from, last).await?,
@@ -399,7 +403,7 @@ impl Peer for PeerService {
         };
         // Respond only if this member is up to date. Without a leader, this member cannot tell whether the newest
         // membership change is committed, and the caller may depend on that change.
-        if !running.node.read_index.is_up_to_date(limits::JOIN_REQUEST_TIMEOUT / 2).await {
+        if !running.node.read_index.is_up_to_date(self.peers.timeouts().join() / 2).await {
             return Err(Status::unavailable("the member cannot confirm that it is up to date"));
         }
         let (stored, started) = {

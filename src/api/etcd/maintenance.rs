@@ -90,7 +90,9 @@ impl Api {
             errors.push(Error::NoLeader.to_string());
         }
         let health = node.health.status();
-        let faults = [Problem::Damaged, Problem::Stalled].into_iter().filter(|it| health.has(*it));
+        let faults = [Problem::Damaged, Problem::Stalled, Problem::CutOff]
+            .into_iter()
+            .filter(|it| health.has(*it));
         errors.extend(faults.map(|problem| problem.to_string()));
         if health.has(Problem::DiskFull) {
             let name = &self.member.options().name;

@@ -76,6 +76,8 @@ impl Pages {
             None
         } else if !self.member.node().has_leader() {
             Some(NO_LEADER.to_owned())
+        } else if health.has(Problem::CutOff) {
+            Some("CUT OFF".to_owned())
         } else if health.has(Problem::Stalled) {
             Some(STALLED.to_owned())
         } else if health.has(Problem::Joining) {

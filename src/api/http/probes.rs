@@ -72,6 +72,7 @@ impl Check {
                 // Pods exclude `data_corruption`, because an alarm concerns all members. Damage concerns only this one.
                 absent(Problem::Damaged)?;
                 absent(Problem::Stalled)?;
+                absent(Problem::CutOff)?;
                 member.reads.barrier(worker).await.map_err(|error| error.to_string())
             }
             Check::NonLearner if member.node().leadership().is_restricted_learner() => {

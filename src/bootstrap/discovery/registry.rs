@@ -18,7 +18,7 @@ use quorate_base::tls::Tls;
 use quorate_proto::etcdserverpb::auth_client::AuthClient;
 use quorate_proto::etcdserverpb::kv_client::KvClient;
 use quorate_proto::etcdserverpb::{AuthenticateRequest, PutRequest, RangeRequest, RangeResponse};
-use quorate_raft::{Connector, PeerConnection, TcpConnector};
+use quorate_raft::{Connector, PeerConnection, TcpConnector, Timeouts};
 use tonic::metadata::MetadataValue;
 use tonic::{Request, Status};
 
@@ -42,7 +42,7 @@ pub(crate) async fn join(
     let tls = tls.map_err(|error| ConfigError::DiscoveryCluster(error.to_string()))?;
     let mut client = RegistryClient {
         registry,
-        network: TcpConnector { tls: Some(Arc::new(tls)) },
+        network: TcpConnector::new(Some(Arc::new(tls)), Timeouts::default()),
         session: None,
         failures: 0,
     };
@@ -242,7 +242,7 @@ mod tests {
             login: None,
             tls: TlsInfo::default(),
         };
-        let network = TcpConnector { tls: None };
+        let network = TcpConnector::default();
         let mut client =
             RegistryClient { registry: &registry, network, session: None, failures: 0 };
         let began = clock::now();

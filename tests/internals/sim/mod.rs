@@ -4,13 +4,14 @@
 //! A run injects crashes, power loss, partitions, pauses, and slow, full and failing disks. It checks that no invariant
 //! is violated (`invariants`), and that the checkers accept the client history (`support/checkers`). It also checks
 //! that the cluster works again within a bounded time after the faults have ended, and that a healthy majority
-//! serves while the other members stay slow, hung or damaged (`minority`).
+//! serves while the other members stay slow, hung or damaged (`minority`), or while no member can dial (`dialing`).
 //!
 //! `tests/run.sh sim_seeds` runs fresh seeds for a few seconds. With `QUORATE_SIM_SEEDS=5000..7000` it runs that range
 //! of seeds on all cores. With `QUORATE_SIM_SEEDS=5003` it runs only that seed. A seed that fails writes its log to
 //! `target/sim-<seed>.log`.
 
 mod clients;
+mod dialing;
 mod invariants;
 mod machines;
 mod minority;

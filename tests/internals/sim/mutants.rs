@@ -137,6 +137,12 @@ const MUTANTS: &[(&str, &str)] = &[
         "Pre-votes are requested and granted while a vote is being flushed.",
     ),
     ("mutant_renew_while_revoking", "A lease is renewed from memory while it is being revoked."),
+    ("mutant_dial_on_demand", "Members open a connection only when a call needs it."),
+    ("mutant_trust_heartbeats", "A follower that hears its leader never counts as cut off."),
+    (
+        "mutant_ignore_round_trips",
+        "A leader expects responses within three heartbeat intervals at any distance.",
+    ),
 ];
 
 /// How a mutant was caught.

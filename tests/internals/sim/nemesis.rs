@@ -22,7 +22,7 @@ use crate::sim::machines::host::{
     Crash, DAMAGED, DiskCopy, FLUSH_FAILED, Host, NO_ROOM, NOT_ADDED, REMOVED, TOO_OLD, World,
 };
 use crate::sim::machines::log::now;
-use crate::sim::machines::net::{Link, peer_urls};
+use crate::sim::machines::net::{Dialing, Link, peer_urls};
 use crate::sim::operators::wait_signal;
 use crate::sim::plan::slow_flush;
 
@@ -71,6 +71,7 @@ enum Fault {
     Pair,
     Slow,
     Cut,
+    NoDialing,
     Stall,
     SlowDisks,
     HungState,
@@ -103,6 +104,7 @@ impl Fault {
             Fault::Pair => "partial partition",
             Fault::Slow => "slow link",
             Fault::Cut => "connection cut",
+            Fault::NoDialing => "failed dialing",
             Fault::Stall => "disk stall",
             Fault::HungState => "hung state disk",
             Fault::SlowDisks => "slow disks",
@@ -203,6 +205,7 @@ impl<'w> Nemesis<'w> {
         add(faults.clocks, &[Fault::Jump]);
         add(faults.network, &[Fault::Split, Fault::Isolate, Fault::OneWay, Fault::Pair]);
         add(faults.network, &[Fault::Slow, Fault::Cut]);
+        add(faults.network && faults.dialing, &[Fault::NoDialing]);
         add(faults.slow_disks, &[Fault::Stall, Fault::Stall, Fault::SlowDisks, Fault::HungState]);
         add(faults.full_disks, &[Fault::Full]);
         add(faults.bad_disks, &[Fault::FlushFails, Fault::BitFlip, Fault::DamagedState]);
@@ -298,8 +301,8 @@ impl<'w> Nemesis<'w> {
             Fault::Jump => self.hosts[victim].shift_clock(self.rng.i64(-100_000..100_000)),
             Fault::Split | Fault::Isolate | Fault::OneWay | Fault::Pair | Fault::Slow => {
                 self.disrupt_links(fault, victim);
-                self.schedule(world.plan.election_timeout * 12, Remedy::Links);
             }
+            Fault::NoDialing => self.disrupt_links(fault, victim),
             Fault::Cut => world.net.cut(victim, self.random_host()),
             // Skips a member that is down: its start would block on the hung disk, and so block the nemesis.
             Fault::HungState if !self.hosts[victim].is_up() => {}
@@ -529,12 +532,15 @@ impl<'w> Nemesis<'w> {
             for to in 0..members {
                 let meets = match fault {
                     Fault::Split => sides[from] != sides[to],
+                    Fault::NoDialing => self.rng.bool(),
                     Fault::OneWay => from == victim && to != victim,
                     Fault::Pair => [(victim, peer), (peer, victim)].contains(&(from, to)),
                     _ => (from == victim) != (to == victim),
                 };
                 let change = |link: &mut Link| match fault {
                     Fault::Slow => link.bytes_per_second = slow,
+                    Fault::NoDialing if sides[from] => link.dialing = Dialing::Hangs,
+                    Fault::NoDialing => link.dialing = Dialing::Fails,
                     _ => link.is_blocked = true,
                 };
                 if meets {
@@ -542,6 +548,7 @@ impl<'w> Nemesis<'w> {
                 }
             }
         }
+        self.schedule(self.world.plan.election_timeout * 12, Remedy::Links);
     }
 
     /// Slows down every flush on one, two or all machines, beginning with `victim`.

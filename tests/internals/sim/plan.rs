@@ -6,7 +6,7 @@ use fastrand::Rng;
 use quorate::level::{self, Level};
 use support::workload::Mix;
 
-use crate::sim::machines::net::Link;
+use crate::sim::machines::net::{Dialing, Link};
 use crate::sim::minority;
 
 /// Seeds at or above this value select short runs with fewer calls, for quick tests.
@@ -80,6 +80,8 @@ pub(crate) struct Faults {
     pub(crate) restoration: bool,
     /// After the other faults, a minority stays impaired; see the module `minority`.
     pub(crate) minority: bool,
+    /// At the end, new connections fail; see the module `dialing`.
+    pub(crate) dialing: bool,
 }
 
 impl Plan {
@@ -144,6 +146,7 @@ impl Plan {
             operators,
             restoration,
             minority: later.u8(..10) < 4,
+            dialing: Rng::with_seed(seed ^ 0xd1a1_1269).u8(..10) < 3,
         };
         if operators || restoration {
             // Turn these faults off, because an operator's change may leave a single disk with the last intact copy of
@@ -239,6 +242,7 @@ fn link(rng: &mut Rng, noise: bool) -> Link {
     let ppm = |rng: &mut Rng| if noise { [0, 200, 2_000, 10_000][rng.usize(..4)] } else { 0 };
     Link {
         is_blocked: false,
+        dialing: Dialing::Works,
         delay_min: Duration::from_micros(rng.u64(20..=500)),
         delay_max,
         breaks_ppm: ppm(rng),

@@ -17,6 +17,7 @@ use support::history::{History, Op, Outcome};
 use support::workload::{Client, Workload};
 use tokio::time::{sleep, timeout};
 
+use super::dialing::{self, Expected};
 use super::invariants::{Checks, LoggedEntry};
 use super::minority::{self, Split};
 use super::nemesis::{FaultCounts, Nemesis};
@@ -138,6 +139,9 @@ async fn simulate(world: &Arc<World>, hosts: &Rc<[Arc<Host>]>) -> Report {
         // A member with a damaged log may still exit, and would then be missing from the majority.
         if world.plan.faults.minority && nemesis.are_logs_intact() {
             probes.check_majority().await;
+        }
+        if world.plan.faults.dialing && nemesis.are_logs_intact() {
+            probes.check_without_dialing().await;
         }
         workload.stop();
         redis_clients.stop();
@@ -276,21 +280,49 @@ impl Probes<'_> {
         self.check_all().await;
     }
 
+    /// Probes all members while new connections between them fail.
+    async fn check_without_dialing(&mut self) {
+        let expected = dialing::inject(self.world, self.hosts).await;
+        for host in self.hosts.iter().filter(|host| host.is_up() && !host.is_lost()) {
+            match expected {
+                Expected::Serve { except } if host.number == except => {}
+                Expected::Serve { .. } => self.check(host, dialing::ELECTS).await,
+                Expected::ServeOrReport => {
+                    let reports = || {
+                        host.with(|member, _| member.node().health.is_out_of_service())
+                            == Some(true)
+                    };
+                    self.check_unless(host, dialing::REPORTS, &reports).await;
+                }
+            }
+        }
+        dialing::heal(self.world, self.hosts);
+        self.check_all().await;
+    }
+
     async fn check(&mut self, host: &Arc<Host>, rule: &str) {
+        self.check_unless(host, rule, &|| false).await;
+    }
+
+    async fn check_unless(&mut self, host: &Arc<Host>, rule: &str, is_excused: &dyn Fn() -> bool) {
         let Probes { world, hosts, history, next: number } = *self;
         self.next += 1;
         let limit = world.plan.election_timeout * 20 + Duration::from_secs(15);
         let connection =
             SimClient { member: Cell::new(host.number), ..connection(world, hosts, number) };
         let probe = Client { number, connection, history };
-        if timeout(limit, put_and_get(&probe, host)).await.is_err() {
+        if timeout(limit, put_and_get(&probe, host, is_excused)).await.is_err() {
             world.checks.violated(rule, format!("{} does not serve within {limit:?}", host.name()));
         }
     }
 }
 
-/// Retries until a put and a read have succeeded.
-async fn put_and_get(probe: &Client<'_, SimClient>, host: &Arc<Host>) {
+/// Retries until a put and a read have succeeded, or the member `is_excused`.
+async fn put_and_get(
+    probe: &Client<'_, SimClient>,
+    host: &Arc<Host>,
+    is_excused: &dyn Fn() -> bool,
+) {
     let key = bytes::Bytes::from(format!("probe/{}", probe.number));
     let put = |attempt| {
         let key = key.clone();
@@ -301,7 +333,7 @@ async fn put_and_get(probe: &Client<'_, SimClient>, host: &Arc<Host>) {
     let ops: [&dyn Fn(u32) -> Op; 2] = [&put, &get];
     for op in ops {
         for attempt in 0.. {
-            if matches!(probe.call(op(attempt)).await, Outcome::Ok(_)) {
+            if is_excused() || matches!(probe.call(op(attempt)).await, Outcome::Ok(_)) {
                 break;
             }
             // Restarts a member that has exited, as a supervisor does.

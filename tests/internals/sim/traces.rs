@@ -182,8 +182,8 @@ fn description(
         ("PreVote" | "Vote" | "InstallSnapshot", _) => return recovery(name, is_request, message),
         // Leave these calls out of the trace: members without a leader keep asking whether they were removed.
         ("Standing", _) => return None,
-        // Leave these calls out, too: members poll each other's wall clocks periodically.
-        ("RedisStatus", _) => return None,
+        // Leave these calls out, too: members poll each other's wall clocks and probe their links periodically.
+        ("RedisStatus" | "AwaitApplied", _) => return None,
         ("Range", false) => {
             let revision = RangeResponse::decode(message).ok()?.header?.revision;
             format!("Range: the value at revision {revision}")

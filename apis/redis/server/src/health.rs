@@ -1,5 +1,5 @@
-//! Makes clients fail over to other members while this one is out of service: it has stalled, or has had no leader for
-//! three election timeouts.
+//! Makes clients fail over to other members while this one is out of service: it has stalled, is cut off, or has had
+//! no leader for three election timeouts.
 //!
 //! Client libraries switch to another server only when their connection ends. Subscribers and blocked clients would
 //! never notice the outage, because they send no command that could fail. The member therefore closes its existing

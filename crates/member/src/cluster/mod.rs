@@ -187,7 +187,7 @@ impl Cluster {
             return Ok(());
         }
         let moved = async {
-            self.node.elections.wait_caught_up(target).await;
+            self.node.elections.wait_electable(target).await;
             self.node.elections.transfer_leadership_to(target).await
         };
         match tokio::time::timeout(self.options.request_timeout, moved).await {

@@ -1,8 +1,8 @@
 //! Returns leadership to the members that `--quorate-preferred-leaders` names.
 //!
-//! Elections ignore the preference, so it never delays a failover. Instead, a leader that is not preferred asks the
-//! preferred voters every second whether they can lead. It transfers leadership to a voter that has agreed for a while
-//! without interruption.
+//! A preferred member comes first among the healthy successors of a leader, but no election waits for one that is down.
+//! So a leader that is not preferred asks the preferred voters every second whether they can lead. It transfers
+//! leadership to a voter that has agreed for a while without interruption.
 //!
 //! **Invariant:** a member agrees only if its own flag names it, and this module never transfers leadership away from
 //! such a member. So members whose flags contradict each other do not pass leadership back and forth.
@@ -22,7 +22,7 @@ pub const CANDIDACY_PATH: &str = "/candidacy";
 /// The response body if the member can lead. Earlier releases respond with an empty body.
 pub const CAN_LEAD: &str = "ready\n";
 
-/// The interval at which the leader asks. Also the time within which a candidate must have caught up.
+/// The interval at which the leader asks.
 const POLL: Duration = Duration::from_secs(1);
 
 /// How long a candidate must have agreed without interruption.
@@ -37,7 +37,7 @@ impl Cluster {
     pub async fn can_lead(&self) -> bool {
         self.is_preferred_leader()
             && self.node.health.status().problem().is_none()
-            && self.reads.read_latency(POLL).await.is_some()
+            && self.reads.read_latency(self.node.peers().timeouts().call()).await.is_some()
     }
 
     /// While this member leads, looks for a preferred member to take over. Returns at once if no member is preferred,
@@ -79,12 +79,14 @@ impl Cluster {
         preferred.map(|member| member.id).filter(is_voter).collect()
     }
 
-    /// The members among `voters` that can lead.
+    /// The members among `voters` that can lead, best first.
     async fn ask_candidates(&self, voters: Vec<u64>) -> Vec<u64> {
         let ask = |id| async move {
-            let page = self.node.peers().page(id, CANDIDACY_PATH, 2 * POLL).await;
+            let peers = self.node.peers();
+            let page = peers.page(id, CANDIDACY_PATH, 2 * peers.timeouts().call()).await;
             page.is_ok_and(|page| page == CAN_LEAD).then_some(id)
         };
-        join_all(voters.into_iter().map(ask)).await.into_iter().flatten().collect()
+        let ranked = self.node.elections.successors().into_iter().filter(|id| voters.contains(id));
+        join_all(ranked.map(ask)).await.into_iter().flatten().collect()
     }
 }

@@ -6,7 +6,7 @@
 //!
 //! - It neither requests nor grants one while a vote is being flushed.
 //! - It requests none for a while after each failed campaign, and that time doubles.
-//! - It gives a head start to healthier members, and to the target of a transfer.
+//! - It gives a head start to better successors, and to the target of a transfer.
 
 use std::time::{Duration, Instant};
 
@@ -17,6 +17,7 @@ use quorate_tasks::clock;
 
 use crate::codec;
 use crate::log::LogStore;
+use crate::peers::Peers;
 use crate::types::TypeConfig;
 
 /// The time that a campaign gets doubles this often, from half an election timeout to four.
@@ -53,6 +54,18 @@ impl Campaigns {
         inner.retry_at.is_none_or(|at| at <= now)
             && inner.postponed_until.is_none_or(|until| until <= now)
             && !self.log.flush_times().holds_up_raft()
+    }
+
+    /// Waits until the leader's favorite successors have had their election timeout, unless this member is one of them.
+    pub(crate) async fn wait_for_favorites(&self, peers: &Peers) {
+        let exchange = peers.health();
+        if let Some(briefed_at) = exchange.briefed_at()
+            && exchange.succession().is_some_and(|it| it.is_outranked(peers.member_id()))
+        {
+            // They begin within 1.2 election timeouts of the last heartbeat; see `options.rs`.
+            let until = briefed_at + self.election_timeout * 13 / 10;
+            tokio::time::sleep(until.saturating_duration_since(clock::now())).await;
+        }
     }
 
     /// Prevents campaigns for at least `time`.

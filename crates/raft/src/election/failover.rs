@@ -5,29 +5,27 @@
 //! with the flag `leadership_transfer`. Each of them probes the leader itself. If a majority suspects it, the follower
 //! campaigns as if the leader had handed over, which makes the voters ignore the leader's lease.
 //!
-//! A leader that hangs or is cut off is replaced after the election timeout. One that still sends heartbeats, but
-//! accepts no connections, hands over once a majority reports that.
+//! Followers take turns in the order of the leader's last ranking; see `voters.rs`. A leader that hangs or is cut off
+//! is replaced after the election timeout.
 //!
 //! **Invariants:**
-//! - A suspicion leaves no trace, so false suspicions at different times never add up to a majority.
+//! - A suspicion is not remembered, so false suspicions at different times never add up to a majority.
 //! - A member that may have lost entries does not campaign, and votes as `recovery/rejoin.rs` permits.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt;
-use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use openraft::raft::{TransferLeaderRequest, VoteRequest};
-use quorate_proto::quorate::peer::AwaitAppliedRequest;
 use quorate_proto::quorate::peer::peer_client::PeerClient;
 use quorate_state::level::V0_5;
 
 use super::Elections;
-use crate::peers::wire;
+use crate::peers::{Traffic, wire};
 use crate::types::{TypeConfig, Vote};
 
-/// This many new connections must fail in a row, [`PROBE_PAUSE`] apart.
+/// This many calls to the leader must fail in a row, [`PROBE_PAUSE`] apart.
 const PROBES: u32 = 2;
 const PROBE_PAUSE: Duration = Duration::from_millis(10);
 
@@ -41,10 +39,11 @@ impl Elections {
             self.view.contact.wait_broken().await;
             let Some(vote) = self.engine.replica.log.saved_vote() else { continue };
             for _ in 0..ATTEMPTS {
-                if !self.may_succeed(vote) || !self.suspects(vote).await {
+                if !self.may_succeed(vote) || !self.prepare(vote).await {
                     break;
                 }
-                tokio::time::sleep(self.turn(vote)).await;
+                let turn = self.position(self.engine.member_id, vote) as u32;
+                tokio::time::sleep(self.engine.options.heartbeat_interval / 4 * turn).await;
                 // Check again after each wait, because another member may have campaigned meanwhile.
                 if self.may_succeed(vote)
                     && self.majority_suspects(vote).await
@@ -62,22 +61,24 @@ impl Elections {
         }
     }
 
-    /// Finds out whether the leader accepts connections, whenever a call to it has failed.
-    pub(crate) async fn check_access_to_leader(self: Arc<Self>) {
-        let timeout = self.engine.election_timeout();
-        loop {
-            tokio::time::sleep(timeout).await;
-            let mut is_locked_out = false;
-            if let Some(leader) =
-                self.view.leader().filter(|leader| self.engine.peers.has_failed_call(*leader))
-                && let Ok(urls) = self.engine.peers.urls(leader)
-            {
-                let is_refused = self.are_all_refused(leader, urls.len(), 2 * timeout).await;
-                // The result says nothing about a leader that was elected meanwhile.
-                is_locked_out = is_refused && self.view.leader() == Some(leader);
-            }
-            self.engine.peers.health().set_locked_out(is_locked_out);
+    /// Returns whether this member suspects the leader with `vote`, and meanwhile tests its own disk.
+    ///
+    /// The ranking cannot know that a disk has just become slow. Its member must not campaign at once, because its late
+    /// vote for itself could depose a leader that the others have elected in the same term.
+    async fn prepare(&self, vote: Vote) -> bool {
+        let log = &self.engine.replica.log;
+        // The ranking accounts for a disk that was slow before, and a test would delay the election.
+        if log.flush_times().typical() > PROBE_PAUSE {
+            return self.suspects(vote).await;
         }
+        log.probe_disk();
+        if !self.suspects(vote).await {
+            return false;
+        }
+        while !log.flush_times().waiting_for().is_zero() && self.is_disconnected(vote) {
+            tokio::time::sleep(PROBE_PAUSE / 4).await;
+        }
+        true
     }
 
     /// Answers the pre-vote of a member that suspects the leader.
@@ -85,7 +86,16 @@ impl Elections {
         let log = &self.engine.replica.log;
         let Some(vote) = log.saved_vote() else { return false };
         // As for any vote, the candidate's log must be at least as complete as this member's.
-        request.last_log_id >= log.last_log_id() && self.suspects(vote).await
+        if request.last_log_id < log.last_log_id() || !self.is_disconnected(vote) {
+            return false;
+        }
+        // Among distant members, turns overlap. Leave the election to a candidate that comes first.
+        let candidate = request.vote.leader_id.node_id;
+        if self.position(candidate, vote) < self.position(self.engine.member_id, vote) {
+            let round_trip = self.engine.peers.distances().round_trip(candidate);
+            self.campaigns.postpone(self.engine.options.heartbeat_interval + 3 * round_trip);
+        }
+        self.suspects(vote).await
     }
 
     /// Whether this member still follows the leader with `vote`, and has no stream from it.
@@ -109,48 +119,29 @@ impl Elections {
             && self.is_disconnected(vote)
     }
 
-    /// How long this member leaves to the voters with higher ids, so that they do not all campaign at once.
-    fn turn(&self, vote: Vote) -> Duration {
-        let voters = self
-            .engine
-            .members()
-            .into_iter()
-            .filter(|member| member.is_voter && member.id != vote.leader_id.node_id);
-        let earlier = voters.filter(|member| member.id > self.engine.member_id).count() as u32;
-        self.engine.options.heartbeat_interval / 4 * earlier
+    /// How many voters come before `member` as successors of the leader with `vote`.
+    fn position(&self, member: u64, vote: Vote) -> usize {
+        if let Some(succession) = self.engine.peers.health().succession() {
+            return succession.position(member);
+        }
+        // Without a ranking, higher ids come first.
+        let membership = self.engine.membership();
+        membership.voter_ids().filter(|id| *id > member && *id != vote.leader_id.node_id).count()
     }
 
-    /// Whether the leader with `vote` has no stream to this member, and new connections fail at all of its URLs.
+    /// Whether the leader with `vote` has no stream to this member, and calls fail at all of its URLs.
     async fn suspects(&self, vote: Vote) -> bool {
         let leader = vote.leader_id.node_id;
-        let Ok(urls) = self.engine.peers.urls(leader) else { return false };
         for probe in 0..PROBES {
             if probe > 0 {
                 tokio::time::sleep(PROBE_PAUSE).await;
             }
             let timeout = self.engine.election_timeout() / 4;
-            if !self.is_disconnected(vote)
-                || !self.are_all_refused(leader, urls.len(), timeout).await
-            {
+            if !self.is_disconnected(vote) || !self.engine.peers.is_gone(leader, timeout).await {
                 return false;
             }
         }
         self.is_disconnected(vote)
-    }
-
-    /// Whether new connections fail at each of the `url_count` URLs of `leader`.
-    async fn are_all_refused(&self, leader: u64, url_count: usize, timeout: Duration) -> bool {
-        let probes = (0..url_count).map(|url| self.is_refused(leader, url, timeout));
-        join_all(probes).await.into_iter().all(|is_refused| is_refused)
-    }
-
-    /// Whether a call on a new connection to the `url`th URL of `leader` fails within `timeout`. Silence proves
-    /// nothing.
-    async fn is_refused(&self, leader: u64, url: usize, timeout: Duration) -> bool {
-        let Ok(channel) = self.engine.peers.connect(leader, url) else { return false };
-        let request = self.engine.peers.request(leader, AwaitAppliedRequest { index: 0 });
-        let call = async { PeerClient::new(channel).await_applied(request).await };
-        matches!(tokio::time::timeout(timeout, call).await, Ok(Err(_)))
     }
 
     /// Whether a majority, including this member, suspects the leader with `vote` and would vote for this member.
@@ -164,9 +155,9 @@ impl Elections {
         request.leadership_transfer_from = Some(vote);
         let message = wire::vote_request_to_pb(&request);
         let ask = |id| async move {
-            let mut call = self.engine.peers.request(id, message);
-            call.set_timeout(self.engine.election_timeout() / 2);
-            let mut client = PeerClient::new(self.engine.peers.vote_channel(id).ok()?);
+            let peers = &self.engine.peers;
+            let call = peers.request_within(self.engine.election_timeout() / 2, id, message);
+            let mut client = PeerClient::new(peers.channel(id, Traffic::Control).ok()?);
             client.pre_vote(call).await.ok()?.into_inner().granted.then_some(id)
         };
         let others = membership.voter_ids().filter(|id| ![me, vote.leader_id.node_id].contains(id));

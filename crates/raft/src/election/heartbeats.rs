@@ -43,6 +43,7 @@ impl Elections {
     fn switch_heartbeats(&self, role_age: Duration) {
         let lease = Duration::from_millis(self.engine.raft.config().election_timeout_max);
         let silence = self.view.majority_silence().unwrap_or(role_age);
+        let silence = silence.saturating_sub(self.view.network_silence().min(lease));
         // Pauses begin when the leader's lease expires, and outlast a follower's lease plus its election timeout.
         let is_pause = |overdue: Duration| {
             (overdue.as_micros() / (lease * 5 / 2).as_micros()).is_multiple_of(2)

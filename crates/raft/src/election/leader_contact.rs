@@ -36,6 +36,11 @@ impl LeaderContact {
         *self.last_request.lock() = clock::now();
     }
 
+    /// When a leader last sent a request.
+    pub(crate) fn last(&self) -> Instant {
+        *self.last_request.lock()
+    }
+
     /// Whether a leader has sent a request within the last `timeout`.
     pub(crate) fn is_recent(&self, timeout: Duration) -> bool {
         clock::now().saturating_duration_since(*self.last_request.lock()) <= timeout

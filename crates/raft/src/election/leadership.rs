@@ -113,6 +113,20 @@ impl LeaderView {
         self.has_majority(timeout)
     }
 
+    /// Whether the last briefing said that the leader cannot reach a majority.
+    pub(crate) fn follows_minority(&self) -> bool {
+        let succession = self.engine.peers.health().succession();
+        !self.is_leader() && succession.is_some_and(|succession| succession.lacks_majority)
+    }
+
+    /// The part of [`LeaderView::majority_silence`] that the network explains. openraft counts from when a heartbeat
+    /// was sent, and sends the next only after the response, so that is two round trips.
+    pub(crate) fn network_silence(&self) -> Duration {
+        let peers = &self.engine.peers;
+        let round_trip = |id| (!peers.is_unreachable(id)).then(|| peers.distances().round_trip(id));
+        2 * self.engine.time_to_majority(round_trip).unwrap_or_default()
+    }
+
     /// Whether a majority has responded to this leader within `time`.
     pub(crate) fn has_majority(&self, time: Duration) -> bool {
         self.majority_silence().is_some_and(|silence| silence <= time)

@@ -7,7 +7,7 @@ use openraft::errors::Fatal;
 use openraft::raft::{TransferLeaderRequest, TransferLeaderResponse};
 
 use super::Elections;
-use super::voters::Voters;
+use super::voters::{Voter, Voters, readiest};
 use crate::engine::last_acknowledged;
 use crate::types::TypeConfig;
 
@@ -62,9 +62,12 @@ impl Elections {
         self.engine.raft.handle_transfer_leader(request).await
     }
 
-    /// Waits until `follower` has every entry that is in this leader's log now. Until then, the follower cannot win an
-    /// election.
-    pub async fn wait_caught_up(&self, follower: u64) {
+    /// Waits until `follower` can win an election: it reaches a majority, and has every entry that is in this leader's
+    /// log by then.
+    pub async fn wait_electable(&self, follower: u64) {
+        while !self.successors().contains(&follower) {
+            tokio::time::sleep(self.engine.options.heartbeat_interval / 4).await;
+        }
         let mut metrics = self.engine.raft.metrics();
         let last = metrics.borrow_watched().last_log_index;
         loop {
@@ -76,12 +79,19 @@ impl Elections {
         }
     }
 
-    /// The healthiest other voter, or any other if none has responded recently.
+    /// On the leader, the voters that respond and reach a majority, best first.
+    pub fn successors(&self) -> Vec<u64> {
+        let voters = Voters::of(&self.engine);
+        let electable = voters.successors(self.engine.member_id).filter(Voter::can_take_over);
+        electable.map(|voter| voter.id).collect()
+    }
+
+    /// The best other voter, or any other if none has responded recently: a leader that leaves has nothing to lose.
     fn best_successor(&self) -> Option<u64> {
         let voters = Voters::of(&self.engine);
         let me = self.engine.member_id;
-        if let Some(best) = voters.successors(me).next() {
-            return Some(best.id);
+        if let Some(best) = readiest(&voters.successors(me).collect::<Vec<_>>()) {
+            return Some(best);
         }
         let others = voters.sets.last()?.iter().copied().filter(|id| *id != me);
         others.max_by_key(|id| self.engine.acknowledged_by(*id))

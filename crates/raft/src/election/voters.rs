@@ -1,4 +1,7 @@
 //! [`Voters`]: the voters as their leader sees them, ranked by how fit they are to succeed it.
+//!
+//! This is the only ranking. A leader follows it when it hands over or stops, and sends it to its followers for a
+//! failover. Health comes first, then `--quorate-preferred-leaders`, then the expected time of a commit.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -7,13 +10,77 @@ use std::time::Duration;
 use openraft::async_runtime::watch::WatchReceiver;
 
 use crate::engine::{Engine, last_acknowledged};
-use crate::peers::health::{Problem, Report};
+use crate::peers::health::{Problem, Reach, Report};
+use crate::types::LogId;
+
+/// A commit is clearly faster than another if the other takes half as long again, plus this margin.
+const FASTER_MARGIN: Duration = Duration::from_millis(3);
+
+/// Whether a commit that takes `time` is faster than one that takes `other`, by more than noise.
+pub(crate) fn is_clearly_faster(time: Duration, other: Duration) -> bool {
+    time * 3 / 2 + FASTER_MARGIN < other
+}
+
+/// The best of the `ranked` voters for an immediate transfer: among equals, the one with the least to catch up on.
+pub(crate) fn readiest(ranked: &[Voter]) -> Option<u64> {
+    let first = ranked.first()?;
+    let equals = ranked.iter().filter(|voter| !first.outranks(voter));
+    Some(equals.max_by_key(|voter| (voter.acknowledged, voter.id))?.id)
+}
 
 /// A voter that responds, with its last health report.
 #[derive(Clone, Copy)]
 pub(crate) struct Voter {
     pub(crate) id: u64,
     pub(crate) report: Report,
+    pub(crate) reach: Reach,
+    acknowledged: Option<LogId>,
+    /// A link from the leader to this voter is down.
+    misses_entries: bool,
+}
+
+/// What counts before the time of a commit, in the order of importance. Less is better.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Drawbacks {
+    reaches_no_majority: bool,
+    needs_the_leader: bool,
+    misses_entries: bool,
+    severity: u8,
+    delay_half_seconds: u128,
+    is_not_preferred: bool,
+    has_unknown_disk: bool,
+}
+
+impl Voter {
+    /// Whether the voter can receive the leader's last entries, win an election, and replicate its own.
+    pub(crate) fn can_take_over(&self) -> bool {
+        !self.misses_entries && self.reach.to_majority.is_some()
+    }
+
+    fn outranks(&self, other: &Voter) -> bool {
+        if self.drawbacks() != other.drawbacks() {
+            return self.drawbacks() < other.drawbacks();
+        }
+        is_clearly_faster(self.commit_time(), other.commit_time())
+    }
+
+    fn drawbacks(&self) -> Drawbacks {
+        Drawbacks {
+            reaches_no_majority: self.reach.to_majority.is_none(),
+            needs_the_leader: self.reach.without_leader.is_none(),
+            misses_entries: self.misses_entries,
+            severity: self.report.severity(),
+            delay_half_seconds: self.report.delay.as_millis() / 500,
+            is_not_preferred: !self.report.is_preferred,
+            has_unknown_disk: self.report.flush.is_zero(),
+        }
+    }
+
+    /// The time of a commit under this voter once the current leader has recovered, because nothing moves the
+    /// leadership back then.
+    fn commit_time(&self) -> Duration {
+        self.reach.to_majority.unwrap_or_default() + self.report.flush_excess()
+    }
 }
 
 /// The voters as their leader sees them.
@@ -22,7 +89,7 @@ pub(crate) struct Voters {
     pub(super) sets: Vec<BTreeSet<u64>>,
     /// Whether no change of the voters is in progress.
     pub(crate) is_settled: bool,
-    /// The voters that respond, including the leader. The healthiest come first, and among equals the longest logs.
+    /// The voters that respond, including the leader. The best successors come first.
     pub(crate) ranked: Vec<Voter>,
 }
 
@@ -43,11 +110,19 @@ impl Voters {
             }
             let report =
                 if id == engine.member_id { exchange.own().report } else { exchange.report_of(id) };
-            ranked.push(Voter { id, report });
+            // An earlier release reports no reach. Assume that a majority is as far from it as this leader is.
+            let distance = Some(engine.peers.distances().to(id));
+            let reach =
+                report.reach.unwrap_or(Reach { to_majority: distance, without_leader: distance });
+            let misses_entries = id != engine.member_id && !engine.peers.can_replicate_to(id);
+            let acknowledged = last_acknowledged(&metrics, id);
+            ranked.push(Voter { id, report, reach, acknowledged, misses_entries });
         }
+        let mut rivals = ranked.clone();
+        rivals.retain(|voter| voter.id != engine.member_id);
+        // Among equals, the highest id comes first, because it wins if both campaign in the same term.
         ranked.sort_by_key(|voter| {
-            let acknowledged = last_acknowledged(&metrics, voter.id);
-            (voter.report.rank(), Reverse(acknowledged), Reverse(voter.id))
+            (rivals.iter().filter(|rival| rival.outranks(voter)).count(), Reverse(voter.id))
         });
         let is_settled =
             sets.len() == 1 && membership.log_id() == metrics.committed_membership_config.log_id();
@@ -58,6 +133,18 @@ impl Voters {
     pub(crate) fn successors(&self, member: u64) -> impl Iterator<Item = Voter> {
         let stays = |id| self.sets.last().is_some_and(|voters| voters.contains(&id));
         self.ranked.iter().copied().filter(move |voter| voter.id != member && stays(voter.id))
+    }
+
+    /// The best successor of `member`, and those that are just as good.
+    pub(crate) fn favorites(&self, member: u64) -> impl Iterator<Item = Voter> {
+        let is_favorite =
+            move |voter: &Voter| !self.successors(member).any(|rival| rival.outranks(voter));
+        self.successors(member).take_while(is_favorite)
+    }
+
+    /// The report of the healthiest voter besides `member`.
+    pub(crate) fn healthiest_besides(&self, member: u64) -> Option<Report> {
+        self.successors(member).map(|voter| voter.report).min_by_key(Report::health_order)
     }
 
     /// How many followers the leader needs for a majority of the newest voters.
@@ -75,6 +162,7 @@ impl Voters {
         self.sets.iter().all(|voters| {
             let counts = |voter: &&Voter| {
                 voter.id != member
+                    && !voter.misses_entries
                     && voters.contains(&voter.id)
                     && voter.report.is_milder_than(limit)
             };

@@ -91,7 +91,8 @@ impl Elections {
         }
     }
 
-    fn lacks_min_log_id(&self) -> bool {
+    /// Whether this member must receive further entries before it may campaign.
+    pub(crate) fn lacks_min_log_id(&self) -> bool {
         let log = &self.engine.replica.log;
         log.min_log_id().is_some_and(|min_log_id| log.last_log_id() < Some(min_log_id))
     }

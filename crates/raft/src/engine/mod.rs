@@ -21,7 +21,7 @@
 //! | handles calls in the order in which they were made | [`Engine::wait_queue_drained`] |
 //! | postpones a purge while an append stream needs the entries | `engine/checkpoints.rs` |
 //! | accepts a shorter log of a follower once for each `allow_next_revert` | `recovery/regression.rs` |
-//! | creates separate clients for appends, heartbeats, snapshots and each vote | `network/mod.rs` |
+//! | sends heartbeats, and only those, through its heartbeat clients | `network/mod.rs` |
 //! | panics on some malformed messages, which must not reach it | `peers/wire.rs` |
 
 pub(super) mod checkpoints;
@@ -99,6 +99,24 @@ impl Engine {
     /// openraft's current membership, committed or not.
     pub(super) fn membership(&self) -> Arc<StoredMembership> {
         Arc::clone(&self.raft.server_metrics().borrow_watched().membership_config)
+    }
+
+    /// The time within which this member hears from a majority, if each other voter takes `time_of`. `None` stands for
+    /// a voter, or a majority, that is out of reach.
+    pub(super) fn time_to_majority(
+        &self,
+        time_of: impl Fn(u64) -> Option<Duration>,
+    ) -> Option<Duration> {
+        let time_of =
+            |id: &u64| if *id == self.member_id { Some(Duration::ZERO) } else { time_of(*id) };
+        let mut longest = Duration::ZERO;
+        // During a membership change, both the old and the new voters need a majority.
+        for voters in self.membership().get_joint_config() {
+            let mut times: Vec<Duration> = voters.iter().filter_map(time_of).collect();
+            times.sort_unstable();
+            longest = longest.max(*times.get(voters.len() / 2)?);
+        }
+        Some(longest)
     }
 
     /// The members that have responded to this leader within the last election timeout, and this member.

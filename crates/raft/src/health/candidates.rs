@@ -39,7 +39,7 @@ impl Candidates {
         self.since.clear();
     }
 
-    /// Records which members qualify `now`. Returns the member to transfer leadership to, if any.
+    /// Records which members qualify `now`, best first. Returns the member to transfer leadership to, if any.
     pub fn choose(&mut self, ready: &[u64], now: Instant) -> Option<u64> {
         let since = |id: &u64| (*id, self.since.get(id).copied().unwrap_or(now));
         self.since = ready.iter().map(since).collect();
@@ -47,8 +47,8 @@ impl Candidates {
             Some(last) if now < last.at + BACKOFF_RESET => (2 * last.required).min(STABLE_MAX),
             _ => self.stable_min,
         };
-        let (&id, &since) = self.since.iter().min_by_key(|(_, since)| **since)?;
-        if now < since + required {
+        let id = *ready.first()?;
+        if now < self.since[&id] + required {
             return None;
         }
         self.since.clear();

@@ -4,6 +4,8 @@
 //! - It pauses the [cluster clock](crate::ClusterClock) while it cannot commit or has stalled, because clients
 //!   cannot renew their leases and sessions.
 //! - It hands over to a healthier voter: at once if it hangs or is damaged, and otherwise after a while.
+//!
+//! **Invariant:** it hands over only to a voter that reports working links to a majority.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,9 +17,9 @@ use quorate_tasks::clock;
 
 use super::progress::Progress;
 use super::{Candidates, HealthMonitor};
-use crate::election::voters::Voters;
+use crate::election::voters::{Voter, Voters, is_clearly_faster, readiest};
 use crate::engine::Engine;
-use crate::peers::health::{Briefing, Capacity, OwnHealth, Problem, Report};
+use crate::peers::health::{Briefing, Capacity, OwnHealth, Problem, Report, Succession};
 
 /// Each successful check lets a leader's cluster clock run on for a grace period. This is the minimum length of that
 /// period.
@@ -45,8 +47,8 @@ struct Supervisor {
     commits: Progress,
     /// The voters that are healthier than this leader.
     healthier: Candidates,
-    /// The voters that cannot connect to this leader.
-    locked_out: Candidates,
+    /// The voters that could take over while too many followers are cut off from this leader.
+    better_connected: Candidates,
     /// The voters whose storage is ahead of this leader's.
     faster: Candidates,
     /// The earliest time for the next [`Handover`]. Each gets an election timeout to succeed.
@@ -61,7 +63,7 @@ pub(crate) async fn supervise(health: Arc<HealthMonitor>) {
         health,
         commits: Progress::new(clock::now()),
         healthier: Candidates::new(STABLE_MIN),
-        locked_out: Candidates::new(STABLE_MIN.max(2 * timeout)),
+        better_connected: Candidates::new(timeout / 2),
         faster: Candidates::new(BEHIND_MIN),
         next_handover_at: clock::now(),
     };
@@ -95,7 +97,7 @@ impl Supervisor {
         exchange.set_briefings(self.engine.member_id, BTreeMap::new());
         exchange.set_followers(Vec::new(), 0);
         self.healthier.clear();
-        self.locked_out.clear();
+        self.better_connected.clear();
         self.faster.clear();
     }
 
@@ -116,15 +118,25 @@ impl Supervisor {
         let mut briefings = BTreeMap::new();
         for member in self.engine.members() {
             // Without another voter, the member has nothing to compare itself with.
-            let Some(best) = voters.successors(member.id).next() else { continue };
+            let Some(best) = voters.healthiest_besides(member.id) else { continue };
             let is_spare =
                 voters.is_settled && voters.have_majority_without(member.id, Problem::DiskFull);
             let distance = distances.to(member.id).max(to_majority);
-            briefings
-                .insert(member.id, Briefing { best: best.report, is_spare, distance, capacity });
+            briefings.insert(member.id, Briefing { best, is_spare, distance, capacity });
         }
+        let followers: Vec<u64> = voters.successors(*member_id).map(|voter| voter.id).collect();
+        peers.health().set_succession(Succession {
+            lacks_majority: !self.health.view.has_leader()
+                || self.health.status().has(Problem::CutOff),
+            order: followers.clone(),
+            favorites: voters.favorites(*member_id).count(),
+            cut_off: peers
+                .others()
+                .into_iter()
+                .filter(|id| peers.gets_only_heartbeats(*id))
+                .collect(),
+        });
         peers.health().set_briefings(*member_id, briefings);
-        let followers = voters.successors(*member_id).map(|voter| voter.id).collect();
         peers.health().set_followers(followers, voters.followers_needed());
     }
 
@@ -155,7 +167,8 @@ impl Supervisor {
             tracing::warn!(to = format!("{target:x}"), "{reason}; transferring leadership");
             return Some(target);
         }
-        if let Some(target) = self.locked_out.choose(&locked_out_majority(voters), now) {
+        let better_connected = better_connected(voters, self.engine.member_id);
+        if let Some(target) = self.better_connected.choose(&better_connected, now) {
             tracing::warn!(
                 to = format!("{target:x}"),
                 "a majority cannot connect to this member's peer URLs; transferring leadership"
@@ -178,7 +191,13 @@ impl Supervisor {
         let unwritten_for = self.engine.replica.log.flush_times().waiting_for();
         // A leader's log gets only one election timeout, because every renewal depends on it.
         let log_hangs = unwritten_for >= timeout + 2 * own.flush;
-        let problem = if log_hangs { Some(Problem::LogHangs) } else { own.problem };
+        let problem = if own.is_cut_off {
+            Some(Problem::CutOff)
+        } else if log_hangs {
+            Some(Problem::LogHangs)
+        } else {
+            own.problem
+        };
         let Some(reason) = problem else {
             self.healthier.clear();
             return None;
@@ -200,27 +219,53 @@ impl Supervisor {
                 can_bypass_log && other.has_faster_disk(own.flush) && is_fit(other)
             }
             Problem::DiskFull | Problem::Corrupt | Problem::Damaged => is_fit(other),
+            // The followers of such a leader stall or report no leader through no fault of their own.
+            Problem::CutOff => other.is_milder_than(Problem::LogHangs),
         };
-        let better = voters.successors(me).filter(|voter| is_better(&voter.report));
-        let better: Vec<u64> = better.map(|voter| voter.id).collect();
+        let can_win = |voter: &Voter| match reason {
+            // A leader that cannot save its vote, or has entries that it cannot send, will not vote for the successor.
+            Problem::LogHangs | Problem::CutOff => voter.reach.without_leader.is_some(),
+            _ => voter.can_take_over(),
+        };
+        let mut better: Vec<Voter> = voters
+            .successors(me)
+            .filter(|voter| can_win(voter) && is_better(&voter.report))
+            .collect();
+        if reason == Problem::SlowDisk
+            && !better.first().is_some_and(|best| commits_sooner(voters, best, &own))
+        {
+            better.clear();
+        }
+        let ids: Vec<u64> = better.iter().map(|voter| voter.id).collect();
         // A leader that can still serve waits until another voter has been better for a while.
         let target = if reason.is_severe() {
-            *better.first()?
+            readiest(&better)?
         } else {
-            self.healthier.choose(&better, now)?
+            self.healthier.choose(&ids, now)?
         };
-        debug_assert!(better.contains(&target), "a leader hands over only to a better voter");
+        debug_assert!(ids.contains(&target), "a leader hands over only to a better voter");
         // Without a majority, no member can take over.
         self.health.view.has_leader().then_some(Handover { target, reason })
     }
 }
 
-/// The healthy voters that cannot connect to the leader, provided that they are a majority.
-fn locked_out_majority(voters: &Voters) -> Vec<u64> {
-    let counts = |report: &Report| report.is_locked_out && report.is_milder_than(Problem::Joining);
-    let locked_out = voters.ranked.iter().filter(|voter| counts(&voter.report));
-    let ids: Vec<u64> = locked_out.map(|voter| voter.id).collect();
-    if voters.is_settled_majority(&ids) { ids } else { Vec::new() }
+/// Whether `successor` would commit clearly sooner than the `leader` with its slow disk. The successor has to bypass that
+/// disk, so its majority may be further away.
+fn commits_sooner(voters: &Voters, successor: &Voter, leader: &Report) -> bool {
+    let Some(distance) = successor.reach.without_leader else { return false };
+    let flush = voters.majority_time(|voter| voter.report.flush);
+    is_clearly_faster(distance + flush, leader.flush)
+}
+
+/// The healthy successors of `leader`, provided that so many followers are cut off from it that no majority serves.
+fn better_connected(voters: &Voters, leader: u64) -> Vec<u64> {
+    let serving = voters.ranked.iter().filter(|voter| !voter.report.is_cut_off).count();
+    if !voters.is_settled || serving > voters.followers_needed() || serving == voters.ranked.len() {
+        return Vec::new();
+    }
+    let is_fit =
+        |voter: &Voter| voter.can_take_over() && voter.report.is_milder_than(Problem::Joining);
+    voters.successors(leader).filter(is_fit).map(|voter| voter.id).collect()
 }
 
 /// The healthy voters whose storage keeps up while that of the `leader`, with `backlog_bytes`, throttles writes,
@@ -234,7 +279,8 @@ fn faster_majority(voters: &Voters, leader: u64, backlog_bytes: usize) -> Vec<u6
     let keeps_up = |report: &Report| {
         report.problem.is_none() && !report.flush.is_zero() && report.backlog_bytes < limit / 8
     };
-    let faster = voters.successors(leader).filter(|voter| keeps_up(&voter.report));
+    let faster =
+        voters.successors(leader).filter(|voter| voter.can_take_over() && keeps_up(&voter.report));
     let ids: Vec<u64> = faster.map(|voter| voter.id).collect();
     if voters.is_settled_majority(&ids) { ids } else { Vec::new() }
 }

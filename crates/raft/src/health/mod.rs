@@ -4,6 +4,7 @@
 //! so Raft keeps it in its role.
 //!
 //! - `monitor`: determines this member's status, on a thread of its own
+//! - `probes`: keeps the links to other members open, and finds those that fail
 //! - `progress`: how long entries wait
 //! - `leader`: briefs the followers, pauses the cluster clock, and hands over to a healthier member
 //! - `candidates`: delays transfers of leadership that are not urgent
@@ -15,14 +16,17 @@
 mod candidates;
 mod leader;
 mod monitor;
+mod probes;
 mod progress;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use parking_lot::Mutex;
 use quorate_tasks::watch;
 
+use self::probes::Outage;
 use super::election::Elections;
 use super::election::leadership::LeaderView;
 use super::election::voters::Voters;
@@ -39,6 +43,7 @@ pub struct HealthMonitor {
     elections: Arc<Elections>,
     /// The result of the last check.
     status: watch::Sender<Health>,
+    outage: Mutex<Outage>,
 }
 
 impl HealthMonitor {
@@ -52,6 +57,7 @@ impl HealthMonitor {
             view: Arc::clone(view),
             elections: Arc::clone(elections),
             status: watch::Sender::new(Health::default()),
+            outage: Mutex::default(),
         })
     }
 
@@ -77,6 +83,24 @@ impl HealthMonitor {
     /// Whether this member's state keeps up with the cluster: the member has a leader, and is not out of service.
     pub fn is_serving(&self) -> bool {
         self.view.has_leader() && !self.is_out_of_service()
+    }
+
+    /// How long this follower has been out of touch with a working leader, beyond the usual delays. The leader's clock
+    /// runs on meanwhile, and a short session can expire before this member is out of service.
+    pub fn out_of_touch_for(&self) -> Duration {
+        let leadership = self.view.leadership();
+        if leadership.is_leader {
+            return Duration::ZERO;
+        }
+        let Outage { unheard_for, cut_off_for } = *self.outage.lock();
+        let distances = self.engine.peers.distances();
+        let round_trip = leadership.leader.map_or(Duration::ZERO, |id| distances.round_trip(id));
+        let heartbeats = 3 * self.engine.options.heartbeat_interval;
+        // A leader may have appeared since the last check.
+        let is_heard = self.view.contact.is_recent(heartbeats) && !self.view.follows_minority();
+        let unheard_for =
+            if is_heard { Duration::ZERO } else { unheard_for.saturating_sub(heartbeats) };
+        unheard_for.max(cut_off_for).saturating_sub(round_trip)
     }
 
     /// Why a copy of the state should be taken from another member. `None` if this member is fit for it, or if no other

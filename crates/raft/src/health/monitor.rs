@@ -66,10 +66,12 @@ impl Checker {
         let briefing = engine.peers.health().briefing(2 * timeout);
         let best = briefing.map(|briefing| briefing.best);
         let pace = self.pace(monitor, best, interval);
-        let has_leader = view.has_leader();
+        let has_leader = view.has_leader() && !view.follows_minority();
         self.leaderless_for =
             if has_leader { Duration::ZERO } else { self.leaderless_for + interval };
-        let is_cut_off = self.leaderless_for >= timeout * ELECTION_TIMEOUTS_MAX;
+        let is_leaderless = self.leaderless_for >= timeout * ELECTION_TIMEOUTS_MAX;
+        // A log that hangs also blocks the connection for entries.
+        let is_cut_off = monitor.is_cut_off() && !pace.log_hangs;
 
         let mut health = monitor.status();
         health.set(Problem::SlowDisk, self.is_slow(engine, best));
@@ -77,11 +79,13 @@ impl Checker {
         if let Some(is_corrupt) = monitor.is_corrupt() {
             health.set(Problem::Corrupt, is_corrupt);
         }
-        health.set(Problem::NoLeader, is_cut_off);
+        health.set(Problem::NoLeader, is_leaderless);
         health.set(Problem::Stalled, pace.is_stalled);
         health.set(Problem::LogHangs, pace.log_hangs);
+        health.set(Problem::CutOff, is_cut_off);
         // Clients are sent away only if another member may serve them better.
-        health.is_out_of_service = pace.is_outpaced || (is_cut_off && engine.members().len() > 1);
+        health.is_out_of_service =
+            pace.is_outpaced || is_cut_off || (is_leaderless && engine.members().len() > 1);
 
         let is_spare = has_leader && briefing.is_some_and(|briefing| briefing.is_spare);
         let may_leave = health.has(Problem::Damaged) && is_spare && !view.is_leader();
@@ -91,10 +95,19 @@ impl Checker {
 
         // The reported delay rises at once, and decays slowly.
         self.delay = pace.waited.max(self.delay * 7 / 8);
-        let problem = health.problem();
-        let report = Report { problem, flush: pace.flush, delay: self.delay, ..Report::default() };
+        let report = Report {
+            problem: health.without(Problem::CutOff).problem(),
+            flush: pace.flush,
+            delay: self.delay,
+            is_cut_off,
+            is_preferred: engine.options.is_preferred_leader,
+            ..Report::default()
+        };
         engine.peers.health().set_own(report, pace.waited);
-        if has_leader && best.is_some_and(|best| best.is_healthier_than(&report)) {
+        // The healthier voter may be only the leader itself.
+        let succession = engine.peers.health().succession();
+        let has_rival = succession.is_none_or(|it| it.is_outranked(engine.member_id));
+        if has_leader && has_rival && best.is_some_and(|best| best.is_healthier_than(&report)) {
             // Give healthier members a head start if the leader fails now.
             elections.campaigns.postpone(timeout);
         }
@@ -192,11 +205,22 @@ impl HealthMonitor {
         }
         self.status.send_replace(now);
         match (before.has(Problem::Stalled), now.has(Problem::Stalled)) {
-            (false, true) => tracing::warn!(
+            (false, true) if !now.has(Problem::CutOff) => tracing::warn!(
                 applied_index = self.engine.applied_index(),
                 "this member does not keep up with the log; check its disk"
             ),
             (true, false) => tracing::info!("this member has caught up with the log"),
+            _ => {}
+        }
+        match (before.has(Problem::CutOff), now.has(Problem::CutOff)) {
+            (false, true) => tracing::warn!(
+                leader = self.view.leadership().leader.map(|id| format!("{id:x}")),
+                "{}, and is out of service; check name resolution, firewalls and peer certificates",
+                Problem::CutOff
+            ),
+            (true, false) if self.view.has_leader() => {
+                tracing::info!("this member is no longer cut off")
+            }
             _ => {}
         }
         let flush = self.engine.replica.log.flush_times().typical();

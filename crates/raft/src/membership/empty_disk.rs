@@ -96,7 +96,7 @@ pub async fn bootstrap_plan(
     let mut survey = Survey::new(own, others);
     survey.needs_majority = !(is_forced && own.is_some());
     loop {
-        let timeout = limits::JOIN_REQUEST_TIMEOUT;
+        let timeout = peers.timeouts().join();
         let answers = join_all(others.iter().map(|id| peers.standing(*id, own, timeout))).await;
         let now = clock::now();
         let callers = bootstrap_status.callers();
@@ -368,7 +368,7 @@ impl Membership {
             return Standing::Known;
         }
         // Even a stale state proves that a member has run, but only a current one proves that it has not.
-        if !self.read_index.is_up_to_date(limits::JOIN_REQUEST_TIMEOUT / 4 * 3).await {
+        if !self.read_index.is_up_to_date(self.engine.peers.timeouts().join() / 4 * 3).await {
             return Standing::Unsure;
         }
         if self.has_run(asker).await { Standing::Known } else { Standing::New }

@@ -154,7 +154,7 @@ async fn peer_status(
     }
     let request = RejoinRequest { last: last.as_ref().map(codec::log_id_to_pb) };
     let is_missing = |entry| !reaches(last, codec::log_id_from_pb(entry));
-    match peers.rejoin(member, request, limits::JOIN_REQUEST_TIMEOUT).await {
+    match peers.rejoin(member, request, peers.timeouts().join()).await {
         Ok(reply) if reply.committed.is_some_and(is_missing) => PeerStatus::Ahead,
         Ok(_) => PeerStatus::Leaderless,
         Err(_) => PeerStatus::Unreachable,

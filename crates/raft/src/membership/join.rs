@@ -172,7 +172,7 @@ async fn request_members(
     let unreachable = NoMembership::Unreachable;
     let mut client = PeerClient::new(connector.connect(0, url).map_err(|_| unreachable)?);
     let asked = client.members(MembersRequest {});
-    let reply = match tokio::time::timeout(limits::JOIN_REQUEST_TIMEOUT, asked).await {
+    let reply = match tokio::time::timeout(connector.timeouts().join(), asked).await {
         Ok(Ok(reply)) => reply.into_inner(),
         // The member itself sent this error: for a network error, `source()` would return the cause.
         Ok(Err(status)) if status.code() == Code::Unavailable && status.source().is_none() => {
@@ -293,7 +293,7 @@ pub(super) async fn probe_log(connector: &dyn Connector, urls: &[String]) -> Log
     for url in urls {
         let Ok(connection) = connector.connect(0, url) else { continue };
         let mut client = PeerClient::new(connection);
-        match tokio::time::timeout(limits::JOIN_REQUEST_TIMEOUT, client.members(MembersRequest {}))
+        match tokio::time::timeout(connector.timeouts().join(), client.members(MembersRequest {}))
             .await
         {
             Ok(Ok(_)) => return LogProbe::NotBlank,

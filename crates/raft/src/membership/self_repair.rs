@@ -128,7 +128,7 @@ impl SelfRepair {
                 .map(|((id, _), _)| **id)
                 .collect();
             let peers = self.peers_in(initial);
-            let ask = |other| peers.standing(other, None, limits::JOIN_REQUEST_TIMEOUT);
+            let ask = |other| peers.standing(other, None, peers.timeouts().join());
             let answers: Vec<_> =
                 join_all(blank.into_iter().map(ask)).await.into_iter().flatten().collect();
             // If a member has a log, the cluster has started, and this member may have been a part of it.
@@ -245,7 +245,7 @@ impl SelfRepair {
         let Listing { cluster, replacement } = listing;
         let identity = cluster.identity;
         let peers = self.peers_in(&cluster);
-        let ask = |other| peers.standing(other, None, limits::JOIN_REQUEST_TIMEOUT);
+        let ask = |other| peers.standing(other, None, peers.timeouts().join());
         let answers = join_all(peers.others().into_iter().map(ask)).await;
         let is_reported = |standing| answers.iter().flatten().any(|(it, _)| *it == standing);
         if !is_reported(Standing::Known) {
@@ -272,7 +272,7 @@ impl SelfRepair {
 
 /// Sends `change` to all other members; only the leader executes it. Returns the id of the added member.
 async fn request_change(peers: &Peers, change: Change) -> Result<u64, ChangeRefusal> {
-    let request = |other| peers.change_members(other, change.clone(), limits::JOIN_REQUEST_TIMEOUT);
+    let request = |other| peers.change_members(other, change.clone(), peers.timeouts().join());
     let mut refusal = ChangeRefusal::NotLeader;
     for answer in join_all(peers.others().into_iter().map(request)).await {
         match answer {

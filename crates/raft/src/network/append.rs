@@ -18,13 +18,9 @@ use quorate_state::level;
 use quorate_tasks::{self as tasks, clock};
 use tokio::sync::{Semaphore, mpsc};
 
-use super::{NetworkClient, is_refusal, transfer_time};
-use crate::peers::{Peers, wire};
+use super::{NetworkClient, client_on, is_refusal, transfer_time};
+use crate::peers::{PeerChannel, Peers, wire};
 use crate::types::TypeConfig;
-
-/// How long a follower may take to acknowledge entries, in addition to their transmission time. On timeout the stream
-/// is closed, so that a hung follower cannot prevent the log from being purged.
-const APPEND_ACK_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The maximum number of unacknowledged appends per follower. Further appends are queued in openraft. An entry
 /// takes two appends: the second carries its commit.
@@ -69,10 +65,11 @@ impl InFlightAppends {
         oldest
     }
 
-    /// Whether the oldest append has taken longer than even a slow connection would need.
-    fn is_overdue(&self, now: Instant) -> bool {
+    /// Whether the oldest append has taken longer than `timeout`, plus what a slow connection would need. The
+    /// stream is closed then, so that a hung follower cannot prevent the log from being purged.
+    fn is_overdue(&self, timeout: Duration, now: Instant) -> bool {
         self.appends.front().is_some_and(|InFlightAppend { since, bytes, .. }| {
-            let allowance = APPEND_ACK_TIMEOUT + transfer_time(*bytes);
+            let allowance = timeout + transfer_time(*bytes);
             now.saturating_duration_since(*since) > allowance
         })
     }
@@ -88,7 +85,8 @@ impl NetStreamAppend<TypeConfig> for NetworkClient {
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
     {
         Box::pin(async move {
-            let mut client = self.client()?;
+            let channel = self.channel(self.appends)?;
+            let mut client = client_on(channel.clone());
             let in_flight = Arc::new(Mutex::new(InFlightAppends::default()));
             let window = Arc::new(SendWindow::new());
             let closer = WindowCloser(Arc::clone(&window));
@@ -99,7 +97,8 @@ impl NetStreamAppend<TypeConfig> for NetworkClient {
             let requests = read_ahead(requests, move |request| announcer.after(target, request));
             let mut call = self.peers.request(self.target, requests);
             self.peers.health().write_briefing(self.target, call.metadata_mut());
-            let opened = tokio::time::timeout(APPEND_ACK_TIMEOUT, client.append(call)).await;
+            let opened =
+                tokio::time::timeout(self.peers.timeouts().silence(), client.append(call)).await;
             let responses = match opened {
                 Ok(Ok(response)) => {
                     self.peers.version().record_response(self.target, response.metadata());
@@ -109,7 +108,8 @@ impl NetStreamAppend<TypeConfig> for NetworkClient {
                 Ok(Err(status)) => return Err(self.failed(&status)),
                 Err(_) => return Err(self.failed(&no_acknowledgement())),
             };
-            let responses = AppendResponses { client: self, responses, in_flight, window: closer };
+            let responses =
+                AppendResponses { client: self, channel, responses, in_flight, window: closer };
             // The first error ends the stream.
             let results = stream::unfold(Some(responses), |responses| async move {
                 let mut responses = responses?;
@@ -227,7 +227,8 @@ fn read_ahead<F: Future<Output = Option<AppendRequest>> + Send + 'static>(
 
 /// The follower's responses, in the order of the requests.
 struct AppendResponses<'s> {
-    client: &'s mut NetworkClient,
+    client: &'s NetworkClient,
+    channel: PeerChannel,
     responses: tonic::Streaming<AppendResponse>,
     in_flight: Arc<Mutex<InFlightAppends>>,
     window: WindowCloser,
@@ -237,8 +238,9 @@ impl AppendResponses<'_> {
     /// Returns the next response. Returns an error if the oldest request is overdue, and `None` at the end of the
     /// stream.
     async fn next(&mut self) -> Option<Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>> {
+        let timeout = self.client.peers.timeouts().silence();
         loop {
-            let wait = tokio::time::timeout(APPEND_ACK_TIMEOUT / 4, self.responses.message());
+            let wait = tokio::time::timeout(timeout / 4, self.responses.message());
             match wait.await {
                 Ok(Ok(Some(response))) => {
                     let now = clock::now();
@@ -251,6 +253,7 @@ impl AppendResponses<'_> {
                             self.client.peers.distances().record(self.client.target, took);
                         }
                     }
+                    self.channel.record_answer();
                     self.client.succeeded();
                     let result = append_result(response);
                     // Heartbeats do not pin the log, and the leader's majority may depend on them.
@@ -268,7 +271,7 @@ impl AppendResponses<'_> {
                 }
                 Ok(Ok(None)) => return None,
                 Ok(Err(status)) if is_refusal(&status) => {
-                    let NetworkClient { peers, target, .. } = &*self.client;
+                    let NetworkClient { peers, target, .. } = self.client;
                     peers.log_problem(*target, "a member refuses to append", status.message());
                     if status.code() == tonic::Code::FailedPrecondition {
                         // The follower has committed a conflicting entry; see `Follower::reject_conflicting_history`.
@@ -279,7 +282,7 @@ impl AppendResponses<'_> {
                 Ok(Err(status)) => return Some(Err(self.client.failed(&status))),
                 // Silence is a failure only if an append is overdue. The stream may just be idle.
                 Err(_) => {
-                    let is_overdue = self.in_flight.lock().is_overdue(clock::now());
+                    let is_overdue = self.in_flight.lock().is_overdue(timeout, clock::now());
                     if is_overdue {
                         return Some(Err(self.client.failed(&no_acknowledgement())));
                     }
@@ -313,7 +316,7 @@ mod tests {
     use crate::peers::TcpConnector;
     use crate::types::Vote;
 
-    const SLACK: Duration = APPEND_ACK_TIMEOUT;
+    const SLACK: Duration = Duration::from_secs(3);
     const MILLISECOND: Duration = Duration::from_millis(1);
     const MIB: usize = 1 << 20;
 
@@ -321,12 +324,12 @@ mod tests {
     fn small_append_becomes_overdue() {
         let now = clock::now();
         let mut sent = InFlightAppends::default();
-        assert!(!sent.is_overdue(now + SLACK * 100), "there is no append in flight");
+        assert!(!sent.is_overdue(SLACK, now + SLACK * 100), "there is no append in flight");
         sent.sent(60, false, now);
-        assert!(!sent.is_overdue(now + SLACK));
-        assert!(sent.is_overdue(now + SLACK + MILLISECOND));
+        assert!(!sent.is_overdue(SLACK, now + SLACK));
+        assert!(sent.is_overdue(SLACK, now + SLACK + MILLISECOND));
         sent.acknowledged(now + SLACK);
-        assert!(!sent.is_overdue(now + SLACK * 100), "all are acknowledged");
+        assert!(!sent.is_overdue(SLACK, now + SLACK * 100), "all are acknowledged");
     }
 
     /// Only heartbeats measure the round-trip time. Other appends would distort it: appends with entries wait for the
@@ -351,8 +354,8 @@ mod tests {
         let mut sent = InFlightAppends::default();
         sent.sent(2 * MIB, false, now);
         assert_eq!(transfer_time(2 * MIB), Duration::from_secs(32));
-        assert!(!sent.is_overdue(now + SLACK + Duration::from_secs(32)));
-        assert!(sent.is_overdue(now + SLACK + Duration::from_secs(32) + MILLISECOND));
+        assert!(!sent.is_overdue(SLACK, now + SLACK + Duration::from_secs(32)));
+        assert!(sent.is_overdue(SLACK, now + SLACK + Duration::from_secs(32) + MILLISECOND));
     }
 
     #[test]
@@ -364,7 +367,7 @@ mod tests {
         }
         for _ in 0..APPENDS_IN_FLIGHT_MAX {
             now += transfer_time(MIB);
-            assert!(!sent.is_overdue(now));
+            assert!(!sent.is_overdue(SLACK, now));
             sent.acknowledged(now);
         }
     }

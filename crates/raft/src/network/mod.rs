@@ -1,4 +1,4 @@
-//! openraft's outgoing calls. Each kind of call uses its own connection.
+//! openraft's outgoing calls. They use the standing connections of `peers/link.rs`.
 //!
 //! - `append`: one pipelined stream of log entries per follower
 //! - `vote`: requests for votes
@@ -19,7 +19,7 @@ use quorate_proto::quorate::peer::peer_client::PeerClient;
 use self::failed_transfers::FailedTransfers;
 use super::election::campaigns::Campaigns;
 use super::log::PurgePoint;
-use super::peers::{PeerChannel, Peers, wire};
+use super::peers::{PeerChannel, Peers, Traffic, wire};
 use super::recovery::regression::ConflictReporter;
 use super::replication::early_commit::Announcer;
 use super::types::{MemberNode, TypeConfig};
@@ -78,14 +78,16 @@ impl RaftNetworkFactory<TypeConfig> for Network {
             announcer: Arc::clone(&self.announcer),
             target,
             metrics: self.peers.metrics_of(target),
-            channel: None,
-            failures: 0,
+            appends: Traffic::Log,
         }
+    }
+
+    async fn new_heartbeat_client(&mut self, target: u64, node: &MemberNode) -> NetworkClient {
+        NetworkClient { appends: Traffic::Control, ..self.new_client(target, node).await }
     }
 }
 
-/// A client for one member. openraft creates separate clients for appends, heartbeats and snapshots, and a new client
-/// for each vote request. Vote requests use long-lived channels that [`Peers`] keeps.
+/// A client for one member. openraft creates new clients for each leadership and each vote, so they own no connection.
 pub(crate) struct NetworkClient {
     peers: Arc<Peers>,
     purge_point: Arc<PurgePoint>,
@@ -95,30 +97,27 @@ pub(crate) struct NetworkClient {
     failed_transfers: Arc<FailedTransfers>,
     target: u64,
     metrics: Arc<PeerMetrics>,
-    channel: Option<PeerChannel>,
-    failures: usize,
+    /// The link for this client's appends, which are either entries or heartbeats.
+    appends: Traffic,
+}
+
+fn client_on(channel: PeerChannel) -> PeerClient<PeerChannel> {
+    PeerClient::new(channel)
+        .max_decoding_message_size(limits::PEER_MESSAGE_BYTES_MAX)
+        .max_encoding_message_size(limits::PEER_MESSAGE_BYTES_MAX)
 }
 
 impl NetworkClient {
-    fn client(&mut self) -> Result<PeerClient<PeerChannel>, Unreachable<TypeConfig>> {
-        let channel = match &self.channel {
-            Some(channel) => channel.clone(),
-            None => {
-                let made = self.peers.connect(self.target, self.failures);
-                let channel = made.map_err(|error| Unreachable::new(&error))?;
-                self.channel.insert(channel).clone()
-            }
-        };
-        Ok(PeerClient::new(channel)
-            .max_decoding_message_size(limits::PEER_MESSAGE_BYTES_MAX)
-            .max_encoding_message_size(limits::PEER_MESSAGE_BYTES_MAX))
+    fn channel(&self, traffic: Traffic) -> Result<PeerChannel, Unreachable<TypeConfig>> {
+        self.peers.channel(self.target, traffic).map_err(|error| Unreachable::new(&error))
     }
 
-    /// Drops the connection, so that the next call resolves the address again.
-    fn failed(&mut self, status: &tonic::Status) -> RPCError<TypeConfig> {
-        self.channel = None;
-        self.failures += 1;
-        self.peers.mark_unreachable(self.target, status);
+    /// Records a failed call, and converts its error.
+    fn failed(&self, status: &tonic::Status) -> RPCError<TypeConfig> {
+        // The probes report a single link that is down. Here, each heartbeat would log the member's return.
+        if is_refusal(status) || !self.peers.gets_only_heartbeats(self.target) {
+            self.peers.mark_unreachable(self.target, status);
+        }
         // Report a refusal as `Unreachable` too: after a `NetworkError`, openraft would pointlessly retry at once.
         if status.code() == tonic::Code::Unavailable || is_refusal(status) {
             Unreachable::new(status).into()
@@ -156,10 +155,10 @@ impl NetTransferLeader<TypeConfig> for NetworkClient {
         request: TransferLeaderRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let mut client = self.client()?;
+        let mut client = client_on(self.channel(Traffic::Control)?);
         let message = wire::transfer_request_to_pb(&request);
-        let mut call = self.peers.request(self.target, message);
-        call.set_timeout(option.hard_ttl() * FLUSH_TIMEOUT_FACTOR);
+        let timeout = option.hard_ttl() * FLUSH_TIMEOUT_FACTOR;
+        let call = self.peers.request_within(timeout, self.target, message);
         match client.transfer_leader(call).await {
             Ok(reply) => Ok(wire::transfer_reply_from_pb(reply.into_inner(), &request)),
             Err(status) => Err(self.failed(&status)),

@@ -18,8 +18,8 @@ use quorate_tasks::clock;
 use tonic::Status;
 
 use super::failed_transfers::Attempt;
-use super::{NetworkClient, transfer_time};
-use crate::peers::{CONFLICTING_HISTORY, wire};
+use super::{NetworkClient, client_on, transfer_time};
+use crate::peers::{CONFLICTING_HISTORY, Traffic, wire};
 use crate::snapshot::{Snapshot, SnapshotData, is_resumable, send_snapshot};
 use crate::types::{TypeConfig, Vote};
 
@@ -53,7 +53,7 @@ impl NetSnapshot<TypeConfig> for NetworkClient {
         cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
         _option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
-        let mut client = self.client()?;
+        let mut client = client_on(self.channel(Traffic::Log)?);
         let kept = self.kept_files(&snapshot).await?;
         let attempt = self.failed_transfers.next(self.target, kept.values().sum());
         let kept = attempt.has_files.then_some(kept);

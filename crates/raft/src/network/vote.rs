@@ -1,13 +1,12 @@
 //! Requests for votes.
 
-use openraft::errors::{NetworkError, RPCError, Unreachable};
+use openraft::errors::{NetworkError, RPCError};
 use openraft::network::{NetVote, RPCOption};
 use openraft::raft::{VoteRequest, VoteResponse};
-use quorate_proto::quorate::peer::peer_client::PeerClient;
 
-use super::{FLUSH_TIMEOUT_FACTOR, NetworkClient};
+use super::{FLUSH_TIMEOUT_FACTOR, NetworkClient, client_on};
 use crate::election::campaigns::pre_vote_response;
-use crate::peers::wire;
+use crate::peers::{Traffic, wire};
 use crate::types::TypeConfig;
 
 impl NetworkClient {
@@ -17,12 +16,11 @@ impl NetworkClient {
         option: RPCOption,
         pre_vote: bool,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let channel =
-            self.peers.vote_channel(self.target).map_err(|error| Unreachable::new(&error))?;
-        let mut client = PeerClient::new(channel);
-        let mut call = self.peers.request(self.target, wire::vote_request_to_pb(&request));
+        let mut client = client_on(self.channel(Traffic::Control)?);
         // A vote waits for the voter's disk, whereas a pre-vote is not saved.
-        call.set_timeout(option.hard_ttl() * if pre_vote { 1 } else { FLUSH_TIMEOUT_FACTOR });
+        let timeout = option.hard_ttl() * if pre_vote { 1 } else { FLUSH_TIMEOUT_FACTOR };
+        let call =
+            self.peers.request_within(timeout, self.target, wire::vote_request_to_pb(&request));
         let response = if pre_vote { client.pre_vote(call).await } else { client.vote(call).await };
         match response {
             Ok(response) => {
@@ -50,6 +48,7 @@ impl NetVote<TypeConfig> for NetworkClient {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
+        self.campaigns.wait_for_favorites(&self.peers).await;
         // Hold back the campaign by refusing its pre-vote locally.
         if !self.campaigns.may_begin() {
             return Ok(pre_vote_response(false));

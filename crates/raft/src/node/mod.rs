@@ -40,6 +40,9 @@ use super::replication::early_commit::Announcer;
 use super::types::{LeaderTerm, LogId, MemberRole, ProposalBytes, TypeConfig};
 use super::{WriteError, codec};
 
+/// A response counts as recent for at least this long. Frequent heartbeats do not make a busy member respond sooner.
+const RECENT_MIN: Duration = Duration::from_millis(300);
+
 /// This member as a Raft node.
 pub struct Node {
     /// The applied state.
@@ -308,7 +311,8 @@ impl Node {
     /// Whether a majority has responded to one of this leader's last three heartbeats. This detects an outage sooner
     /// than [`Node::has_leader`].
     pub fn has_recent_majority(&self) -> bool {
-        self.view.has_majority(self.engine.options.heartbeat_interval * 3)
+        let heartbeats = (3 * self.engine.options.heartbeat_interval).max(RECENT_MIN);
+        self.view.has_majority(heartbeats + self.view.network_silence())
     }
 
     /// How many times the leader has changed.

@@ -145,7 +145,7 @@ fn spawn_tasks(
     tasks::spawn_dedicated("health", Arc::clone(health).run());
     tasks::spawn("supervise", supervise(Arc::clone(health)));
     tasks::spawn("failover", Arc::clone(elections).fail_over());
-    tasks::spawn("leader-access", Arc::clone(elections).check_access_to_leader());
+    tasks::spawn("probes", Arc::clone(health).probe_links());
     tasks::spawn("checkpoints", Checkpointer { engine: Arc::clone(engine), purge_point }.run());
     tasks::spawn("enable-elections", Arc::clone(elections).enable_elections());
     tasks::spawn("stale-disk", Arc::clone(recovery).stop_on_stale_disk());

@@ -1,9 +1,11 @@
 //! Requests to other members, besides those of openraft.
 
 use std::error::Error;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::join_all;
 use quorate_base::config::SkipEntry;
 use quorate_base::limits;
 use quorate_proto::quorate::peer::change_request::Change;
@@ -16,10 +18,12 @@ use quorate_proto::quorate::peer::{
     StandingRequest,
 };
 use quorate_storage::sled::KeptFiles;
+use quorate_tasks::clock;
 use tonic::Code;
 
 use super::bootstrap_plan::{BaseSnapshot, BootstrapPlan};
-use super::channel::{LastCall, PeerChannel};
+use super::channel::{PeerChannel, TimeLimit};
+use super::link::{Link, Traffic};
 use super::{NOT_APPENDED, Peers, unavailable, wire};
 use crate::WriteError;
 use crate::types::LeaderTerm;
@@ -30,7 +34,7 @@ impl Peers {
     /// # Errors
     /// If `target` has no usable URL.
     pub fn client(&self, target: u64) -> Result<PeerClient<PeerChannel>, tonic::Status> {
-        Ok(PeerClient::new(self.channel(target).map_err(unavailable)?))
+        Ok(PeerClient::new(self.channel(target, Traffic::Requests).map_err(unavailable)?))
     }
 
     /// A request that identifies this member to `target`, and fails after `timeout`.
@@ -41,7 +45,7 @@ impl Peers {
         message: T,
     ) -> tonic::Request<T> {
         let mut request = self.request(target, message);
-        request.set_timeout(timeout);
+        request.extensions_mut().insert(TimeLimit(timeout));
         request
     }
 
@@ -59,12 +63,50 @@ impl Peers {
         result
     }
 
-    /// Whether the last of these calls to `target` got no response, or is still waiting for its connection.
-    pub(crate) fn has_failed_call(&self, target: u64) -> bool {
-        self.channels
-            .read()
-            .get(&target)
-            .is_some_and(|(_, channel)| channel.last_call() != LastCall::Answered)
+    /// Sends the probe that [`Link::begin_probe`] has asked for, and measures the round trip.
+    pub(crate) async fn probe(&self, link: &Arc<Link>) -> Result<(), tonic::Status> {
+        let url = link.url();
+        let was_up = link.is_up();
+        let timeouts = self.timeouts();
+        let timeout = match link.traffic {
+            // The link may have to connect first.
+            _ if !was_up => 2 * timeouts.call(),
+            Traffic::Control => timeouts.call(),
+            // The probe may queue behind bulk data, so it gets as long as the connection's own pings.
+            Traffic::Log | Traffic::Requests => timeouts.silence(),
+        };
+        let began = clock::now();
+        let result = self.ping(link, url, timeout).await;
+        link.end_probe(url);
+        if was_up && result.is_ok() {
+            self.distances.record(link.member, clock::now().saturating_duration_since(began));
+        }
+        result
+    }
+
+    /// Whether a call to each URL of `target` fails within `timeout`, as it does once the process is gone. Silence
+    /// proves nothing.
+    pub(crate) async fn is_gone(&self, target: u64, timeout: Duration) -> bool {
+        let Ok(link) = self.link(target, Traffic::Control) else { return false };
+        let results =
+            join_all((0..link.urls.len()).map(|url| self.ping(&link, url, timeout))).await;
+        let is_error = |status: tonic::Status| status.code() != Code::DeadlineExceeded;
+        results.into_iter().all(|result| result.is_err_and(is_error))
+    }
+
+    /// Makes a call that a running member of any release answers at once.
+    async fn ping(
+        &self,
+        link: &Arc<Link>,
+        url: usize,
+        timeout: Duration,
+    ) -> Result<(), tonic::Status> {
+        let mut client = PeerClient::new(self.channel_on(link, url).map_err(unavailable)?);
+        let request = self.request_within(timeout, link.member, AwaitAppliedRequest { index: 0 });
+        match client.await_applied(request).await {
+            Err(status) if status.code() != Code::Unimplemented => Err(status),
+            _ => Ok(()),
+        }
     }
 
     /// Requests a read index from `leader`.
@@ -73,7 +115,7 @@ impl Peers {
         leader: u64,
         timeout: Duration,
     ) -> Result<u64, tonic::Status> {
-        let mut client = PeerClient::new(self.channel(leader).map_err(unavailable)?);
+        let mut client = self.client(leader)?;
         let request = self.request_within(timeout, leader, ReadIndexRequest {});
         let index = client.read_index(request).await?.into_inner().index;
         wire::number_from_pb(index).map_err(|error| tonic::Status::internal(error.to_string()))
@@ -111,7 +153,7 @@ impl Peers {
         ids: Vec<i64>,
         timeout: Duration,
     ) -> Result<Vec<i64>, tonic::Status> {
-        let mut client = PeerClient::new(self.channel(leader).map_err(unavailable)?);
+        let mut client = self.client(leader)?;
         let request = self.request_within(timeout, leader, LeaseRenewRequest { ids });
         Ok(client.lease_renew(request).await?.into_inner().ttls)
     }
@@ -123,7 +165,7 @@ impl Peers {
         request: LeaseTimeToLiveRequest,
         timeout: Duration,
     ) -> Result<LeaseTimeToLiveReply, tonic::Status> {
-        let client = PeerClient::new(self.channel(leader).map_err(unavailable)?);
+        let client = self.client(leader)?;
         let mut client = client.max_decoding_message_size(limits::PEER_MESSAGE_BYTES_MAX);
         let request = self.request_within(timeout, leader, request);
         Ok(client.lease_time_to_live(request).await?.into_inner())
@@ -167,8 +209,9 @@ impl Peers {
     ///
     /// # Errors
     /// If the member does not respond in time, or its release does not support the request.
-    pub async fn wall_clock(&self, target: u64, timeout: Duration) -> Result<u64, tonic::Status> {
-        let request = self.request_within(timeout, target, RedisStatusRequest::default());
+    pub async fn wall_clock(&self, target: u64) -> Result<u64, tonic::Status> {
+        let request =
+            self.request_within(self.timeouts().query(), target, RedisStatusRequest::default());
         let reply = self.client(target)?.redis_status(request).await?;
         self.mark_reachable(target);
         Ok(reply.into_inner().unix_ms)
@@ -176,7 +219,7 @@ impl Peers {
 
     /// Waits until `target` has applied the entry at `index`, or until the call fails.
     pub(crate) async fn await_applied(&self, target: u64, index: u64, timeout: Duration) {
-        let Ok(channel) = self.channel(target) else { return };
+        let Ok(channel) = self.channel(target, Traffic::Requests) else { return };
         let request = self.request_within(timeout, target, AwaitAppliedRequest { index });
         // A failure does not mark the member as unreachable: it may only be slow, or run an older release.
         drop(PeerClient::new(channel).await_applied(request).await);
@@ -213,7 +256,8 @@ impl Peers {
         change: Change,
         timeout: Duration,
     ) -> Result<ChangeReply, ChangeRefusal> {
-        let channel = self.channel(leader).map_err(|_| ChangeRefusal::NotLeader)?;
+        let channel =
+            self.channel(leader, Traffic::Requests).map_err(|_| ChangeRefusal::NotLeader)?;
         let mut client = PeerClient::new(channel);
         let request = self.request_within(timeout, leader, ChangeRequest { change: Some(change) });
         let reply = match client.change(request).await {
@@ -235,7 +279,8 @@ impl Peers {
         timeout: Duration,
     ) -> Result<(), WriteError> {
         let LeaderTerm { term, member: leader } = leader;
-        let channel = self.channel(leader).map_err(|_| WriteError::NotAppended)?;
+        let channel =
+            self.channel(leader, Traffic::Requests).map_err(|_| WriteError::NotAppended)?;
         let mut client = PeerClient::new(channel)
             .max_decoding_message_size(limits::PEER_MESSAGE_BYTES_MAX)
             .max_encoding_message_size(limits::PEER_MESSAGE_BYTES_MAX);
@@ -258,7 +303,6 @@ impl Peers {
 
 /// Whether a call got no response from the member.
 fn is_unanswered(status: &tonic::Status) -> bool {
-    // tonic reports its own timeout as `Cancelled`.
     matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded | Code::Cancelled)
 }
 

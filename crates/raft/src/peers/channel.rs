@@ -1,21 +1,21 @@
-//! [`PeerChannel`]: a connection to another member that counts the transferred bytes and knows whether its last call
-//! succeeded.
+//! [`PeerChannel`]: makes calls on a [`Link`]. It limits their time, counts their bytes and records their outcomes.
 
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::FutureExt;
-use futures_util::future::Map;
+use futures_util::future::BoxFuture;
 use http::{Request, Response};
 use http_body::{Body, Frame, SizeHint};
-use parking_lot::Mutex;
 use prometheus::IntCounter;
 use quorate_base::metrics::PeerMetrics;
 use tonic::codegen::Service;
+use tonic::{Code, Status};
 
 use super::connection::{PeerConnection, TransportError};
+use super::link::{Link, Outcome};
 use super::removed_members::RemovedMembers;
 
 /// An HTTP body that counts its bytes.
@@ -58,83 +58,73 @@ impl<B: Body<Data = Bytes> + Unpin> Body for MeteredBody<B> {
     }
 }
 
-/// The result of the last call on a channel.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) enum LastCall {
-    /// There was no call, or it is still running.
-    #[default]
-    Pending,
-    /// The member has responded, successfully or not.
-    Answered,
-    /// There was no connection, or no response in time.
-    Failed,
-}
+/// Request extension: how long the response may take. Unlike tonic's timeout, it includes the wait for a connection.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct TimeLimit(pub(super) Duration);
 
-/// A connection to another member with metrics. Clones share the connection.
+/// The connection of a link to one of its URLs. Clones share the connection.
 #[derive(Clone)]
 pub struct PeerChannel {
-    connection: PeerConnection,
-    metrics: Arc<PeerMetrics>,
-    removed_members: Arc<RemovedMembers>,
-    last_call: Arc<Mutex<LastCall>>,
+    pub(super) connection: PeerConnection,
+    pub(super) link: Arc<Link>,
+    pub(super) url: usize,
+    pub(super) metrics: Arc<PeerMetrics>,
+    pub(super) removed_members: Arc<RemovedMembers>,
 }
 
 impl PeerChannel {
-    pub(crate) fn new(
-        connection: PeerConnection,
-        metrics: Arc<PeerMetrics>,
-        removed_members: Arc<RemovedMembers>,
-    ) -> Self {
-        PeerChannel { connection, metrics, removed_members, last_call: Arc::default() }
+    /// Records that the member has responded on a stream.
+    pub(crate) fn record_answer(&self) {
+        self.link.record(self.url, Outcome::Answered);
     }
-
-    /// The result of the last call.
-    pub(crate) fn last_call(&self) -> LastCall {
-        *self.last_call.lock()
-    }
-
-    /// Resets the result before a new call.
-    pub(crate) fn reset_last_call(&self) {
-        *self.last_call.lock() = LastCall::Pending;
-    }
-}
-
-pub(super) type CallResult<B, E> = Result<Response<B>, E>;
-pub(super) type MeterResponse<E> = Box<
-    dyn FnOnce(CallResult<tonic::body::Body, E>) -> CallResult<MeteredBody<tonic::body::Body>, E>
-        + Send,
->;
-
-/// Counts the bytes of a response.
-pub(crate) fn meter_response<E>(bytes: Option<IntCounter>) -> MeterResponse<E> {
-    Box::new(|response| response.map(|response| response.map(|body| MeteredBody::new(body, bytes))))
 }
 
 impl Service<Request<tonic::body::Body>> for PeerChannel {
     type Response = Response<MeteredBody<tonic::body::Body>>;
     type Error = TransportError;
-    type Future = Map<
-        <PeerConnection as Service<Request<tonic::body::Body>>>::Future,
-        MeterResponse<TransportError>,
-    >;
+    type Future = BoxFuture<'static, Result<Self::Response, TransportError>>;
 
     fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), TransportError>> {
         self.connection.poll_ready(context)
     }
 
     fn call(&mut self, request: Request<tonic::body::Body>) -> Self::Future {
+        let limit = request.extensions().get::<TimeLimit>().copied();
         let sent = Some(self.metrics.sent_bytes.clone());
+        let received = Some(self.metrics.received_bytes.clone());
         let request = request.map(|body| tonic::body::Body::new(MeteredBody::new(body, sent)));
-        let count = meter_response(Some(self.metrics.received_bytes.clone()));
-        let last_call = Arc::clone(&self.last_call);
+        let call = self.connection.call(request);
+        let link = Arc::clone(&self.link);
+        let url = self.url;
         let removed_members = Arc::clone(&self.removed_members);
-        self.connection.call(request).map(Box::new(move |response| {
-            if let Ok(response) = &response {
-                removed_members.check_response(response.headers());
+        Box::pin(async move {
+            let in_time = match limit {
+                Some(TimeLimit(limit)) => tokio::time::timeout(limit, call).await.ok(),
+                None => Some(call.await),
+            };
+            let Some(result) = in_time else {
+                link.record(url, Outcome::TimedOut);
+                return Err(
+                    Status::deadline_exceeded("timeout: the member does not respond").into()
+                );
+            };
+            let response = result.inspect_err(|_| link.record(url, Outcome::Failed))?;
+            removed_members.check_response(response.headers());
+            if let Some(outcome) = outcome_of(&response) {
+                link.record(url, outcome);
             }
-            *last_call.lock() =
-                if response.is_ok() { LastCall::Answered } else { LastCall::Failed };
-            count(response)
-        }))
+            Ok(response.map(|body| MeteredBody::new(body, received)))
+        })
+    }
+}
+
+/// What `response` shows about its connection. Most errors show nothing, because a proxy may have sent them.
+fn outcome_of<B>(response: &Response<B>) -> Option<Outcome> {
+    let code = response.headers().get(Status::GRPC_STATUS);
+    match code.map_or(Code::Ok, |code| Code::from_bytes(code.as_bytes())) {
+        // Earlier releases lack some calls.
+        Code::Ok | Code::Unimplemented if response.status().is_success() => Some(Outcome::Answered),
+        Code::FailedPrecondition => Some(Outcome::Refused),
+        _ => None,
     }
 }

@@ -10,13 +10,12 @@ use std::time::Duration;
 
 use futures_util::stream;
 use parking_lot::Mutex;
-use quorate_proto::quorate::peer::peer_client::PeerClient;
 use quorate_proto::quorate::peer::{ConfirmReply, ConfirmRequest};
 use quorate_tasks as tasks;
 use tokio::sync::{mpsc, oneshot};
 use tonic::Status;
 
-use super::{Peers, unavailable};
+use super::Peers;
 use crate::codec;
 use crate::types::Vote;
 
@@ -142,7 +141,7 @@ async fn run_stream(
     outgoing: mpsc::UnboundedReceiver<ConfirmRequest>,
     pending: &Mutex<PendingRequests>,
 ) -> Result<(), Status> {
-    let mut client = PeerClient::new(peers.channel(member).map_err(unavailable)?);
+    let mut client = peers.client(member)?;
     let requests = stream::unfold(outgoing, |mut outgoing| async {
         let request = outgoing.recv().await?;
         Some((request, outgoing))

@@ -14,21 +14,20 @@ use quorate_base::limits;
 use quorate_base::tls::{self, Reloadable, Socket};
 use rustix::net::sockopt;
 use rustls::ClientConfig;
-use tokio::net::{TcpStream, lookup_host};
+use tokio::net::TcpStream;
 use tonic::body::Body;
 use tonic::codegen::Service;
 use tonic::transport::channel::{Channel, ResponseFuture};
 use tonic::transport::{self, Endpoint};
 
 use super::coalesce::CoalescingStream;
-
-/// The timeout for connecting to another member.
-const PEER_CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+use super::resolver::Resolver;
+use super::timeouts::Timeouts;
 
 /// The maximum amount of unsent data that the kernel buffers.
 ///
 /// HTTP/2 pings are queued behind this data. With the kernel's default limit, sending a snapshot over a link slower
-/// than 450 KiB/s would delay the pings beyond [`limits::PEER_KEEPALIVE_TIMEOUT`], and the transfer would never
+/// than 450 KiB/s would delay the pings beyond [`Timeouts::silence`], and the transfer would never
 /// complete.
 const UNSENT_BYTES_MAX: u32 = 80 * 1024;
 
@@ -61,6 +60,9 @@ pub trait Connector: Send + Sync + 'static {
     /// # Errors
     /// If the URL is invalid.
     fn connect(&self, member: u64, url: &str) -> Result<PeerConnection, PeerError>;
+
+    /// The time limits for these connections and their calls.
+    fn timeouts(&self) -> Timeouts;
 
     /// Resolves the host of `url`, and returns one URL per address. Returns no URLs if the host cannot be resolved.
     fn resolve<'u>(&'u self, url: &'u str) -> BoxFuture<'u, Vec<String>> {
@@ -117,11 +119,23 @@ impl Service<Request<Body>> for PeerConnection {
 /// Connects with HTTP/2 over TCP, and with TLS for `https` URLs.
 #[derive(Clone, Default)]
 pub struct TcpConnector {
-    /// The TLS configuration. Without it, `https` URLs cannot be used.
-    pub tls: Option<Arc<Reloadable<ClientConfig>>>,
+    tls: Option<Arc<Reloadable<ClientConfig>>>,
+    timeouts: Timeouts,
+    resolver: Resolver,
+}
+
+impl TcpConnector {
+    /// Creates a connector. Without `tls`, it cannot use `https` URLs.
+    pub fn new(tls: Option<Arc<Reloadable<ClientConfig>>>, timeouts: Timeouts) -> TcpConnector {
+        TcpConnector { tls, timeouts, resolver: Resolver::default() }
+    }
 }
 
 impl Connector for TcpConnector {
+    fn timeouts(&self) -> Timeouts {
+        self.timeouts
+    }
+
     fn connect(&self, member: u64, url: &str) -> Result<PeerConnection, PeerError> {
         let bad = |source| PeerError::BadUrl { member, url: url.to_owned(), source };
         // Give tonic an `http` URL: for `https`, it would perform the TLS handshake itself, or refuse the URL.
@@ -129,13 +143,13 @@ impl Connector for TcpConnector {
         let http_url = if is_secure { url.replacen("https", "http", 1) } else { url.to_owned() };
         let endpoint = Endpoint::from_shared(http_url).map_err(bad)?;
         let channel = endpoint
-            .connect_timeout(PEER_CONNECT_TIMEOUT)
+            .connect_timeout(self.timeouts.call())
             .http2_keep_alive_interval(limits::PEER_KEEPALIVE_INTERVAL)
-            .keep_alive_timeout(limits::PEER_KEEPALIVE_TIMEOUT)
+            .keep_alive_timeout(self.timeouts.silence())
             .keep_alive_while_idle(true)
             .initial_stream_window_size(limits::PEER_STREAM_WINDOW_BYTES)
             .initial_connection_window_size(limits::PEER_CONNECTION_WINDOW_BYTES)
-            .connect_with_connector_lazy(Dialer { tls: self.tls.clone(), is_secure });
+            .connect_with_connector_lazy(Dialer { connector: self.clone(), is_secure });
         Ok(PeerConnection::Tcp(channel))
     }
 
@@ -147,7 +161,7 @@ impl Connector for TcpConnector {
             }) else {
                 return vec![url.to_owned()];
             };
-            let found = lookup_host(at).await.into_iter().flatten();
+            let found = self.resolver.resolve(at).await.into_iter().flatten();
             found.map(|address| format!("{scheme}://{address}")).collect()
         })
     }
@@ -156,7 +170,7 @@ impl Connector for TcpConnector {
 /// Opens TCP connections and performs the TLS handshake.
 #[derive(Clone)]
 struct Dialer {
-    tls: Option<Arc<Reloadable<ClientConfig>>>,
+    connector: TcpConnector,
     is_secure: bool,
 }
 
@@ -171,17 +185,18 @@ impl Service<Uri> for Dialer {
 
     fn call(&mut self, url: Uri) -> Self::Future {
         let at = url.authority().map(ToString::to_string);
-        let Dialer { tls, is_secure } = self.clone();
+        let Dialer { connector, is_secure } = self.clone();
         let dialed = async move {
             let at = at.ok_or_else(|| io::Error::from(io::ErrorKind::InvalidInput))?;
-            let stream = TcpStream::connect(&at).await?;
+            let addresses = connector.resolver.resolve(&at).await?;
+            let stream = TcpStream::connect(&addresses[..]).await?;
             reject_self_connection(&stream)?;
             stream.set_nodelay(true)?;
             quorate_os::limit_unsent_bytes(&stream, UNSENT_BYTES_MAX)?;
             if !is_secure {
                 return Ok(TokioIo::new(CoalescingStream::new(Socket::Plain(stream))));
             }
-            let Some(tls) = tls else {
+            let Some(tls) = connector.tls else {
                 return Err(io::Error::other("an https:// URL needs --peer-trusted-ca-file"));
             };
             Ok(TokioIo::new(CoalescingStream::new(tls::connect(tls.get(), &at, stream).await?)))

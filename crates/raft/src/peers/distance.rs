@@ -1,4 +1,4 @@
-//! The distance to each follower: the part of a heartbeat's round trip that is spent on the network.
+//! The distance to each member: the part of a round trip that is spent on the network.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -11,33 +11,40 @@ const SAMPLES: usize = 15;
 /// A shorter distance counts as none. Waiting for so short a round trip costs less than further messages do.
 const DISTANCE_MIN: Duration = Duration::from_micros(1500);
 
-/// The recent round trips to each follower.
+/// The recent round trips to each member.
 #[derive(Debug, Default)]
-pub(crate) struct Distances(Mutex<BTreeMap<u64, Link>>);
+pub(crate) struct Distances(Mutex<BTreeMap<u64, Samples>>);
 
 #[derive(Debug, Default)]
-struct Link {
+struct Samples {
     round_trips: VecDeque<Duration>,
+    median: Duration,
     distance: Duration,
 }
 
 impl Distances {
-    /// Records the round trip of a heartbeat.
-    pub(crate) fn record(&self, follower: u64, round_trip: Duration) {
-        let mut links = self.0.lock();
-        let link = links.entry(follower).or_default();
-        link.round_trips.truncate(SAMPLES - 1);
-        link.round_trips.push_front(round_trip);
-        let mut sorted = Vec::from(link.round_trips.clone());
+    /// Records the round trip of a heartbeat or a probe.
+    pub(crate) fn record(&self, member: u64, round_trip: Duration) {
+        let mut all = self.0.lock();
+        let samples = all.entry(member).or_default();
+        samples.round_trips.truncate(SAMPLES - 1);
+        samples.round_trips.push_front(round_trip);
+        let mut sorted = Vec::from(samples.round_trips.clone());
         sorted.sort_unstable();
+        samples.median = sorted[sorted.len() / 2];
         // Busy CPUs also lengthen round trips, but unevenly. Subtracting the spread keeps them from looking distant.
-        let distance = sorted[0].saturating_sub(sorted[sorted.len() / 2] - sorted[0]);
-        link.distance = if distance < DISTANCE_MIN { Duration::ZERO } else { distance };
+        let distance = sorted[0].saturating_sub(samples.median - sorted[0]);
+        samples.distance = if distance < DISTANCE_MIN { Duration::ZERO } else { distance };
     }
 
-    /// The distance to `follower`; zero if it is near or unknown.
-    pub(crate) fn to(&self, follower: u64) -> Duration {
-        self.0.lock().get(&follower).map_or(Duration::ZERO, |link| link.distance)
+    /// The distance to `member`; zero if it is near or unknown.
+    pub(crate) fn to(&self, member: u64) -> Duration {
+        self.0.lock().get(&member).map_or(Duration::ZERO, |samples| samples.distance)
+    }
+
+    /// The median round trip to `member`, including jitter; zero if it is unknown.
+    pub(crate) fn round_trip(&self, member: u64) -> Duration {
+        self.0.lock().get(&member).map_or(Duration::ZERO, |samples| samples.median)
     }
 
     pub(super) fn remove(&self, member: u64) {

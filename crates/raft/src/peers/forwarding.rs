@@ -22,16 +22,12 @@ use quorate_tasks::{self as tasks, clock};
 use tokio::sync::{Notify, mpsc, oneshot};
 use tonic::Status;
 
-use super::{Peers, unavailable};
+use super::{Peers, Traffic, unavailable};
 use crate::WriteError;
 use crate::types::LeaderTerm;
 
 /// A stream is opened if two groups follow each other within this time.
 const BUSY_INTERVAL: Duration = Duration::from_millis(100);
-
-/// A stream is closed once it has had no reply for this long. This is also the minimum time between two attempts to
-/// open a stream.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Forwards groups to the leader.
 pub(crate) struct Forwarder {
@@ -127,7 +123,8 @@ impl Forwarder {
         let is_busy = is_within(state.called_at.replace(now), BUSY_INTERVAL);
         let is_supported =
             self.peers.version().supported_by(leader.member).is_some_and(|level| level >= V0_3);
-        if is_busy && is_supported && !is_within(state.opened_at, IDLE_TIMEOUT) {
+        let may_be_opening = is_within(state.opened_at, self.peers.timeouts().call());
+        if is_busy && is_supported && !may_be_opening {
             state.opened_at = Some(now);
             state.stream = Some(ForwardStream::open(&self.peers, leader));
         }
@@ -172,18 +169,22 @@ impl ForwardStream {
     }
 
     async fn run(&self, peers: &Peers) -> Result<(), Status> {
-        let channel = peers.channel(self.leader.member).map_err(unavailable)?;
-        let mut client =
-            PeerClient::new(channel).max_encoding_message_size(limits::PEER_MESSAGE_BYTES_MAX);
+        let channel = peers.channel(self.leader.member, Traffic::Requests).map_err(unavailable)?;
+        let mut client = PeerClient::new(channel.clone())
+            .max_encoding_message_size(limits::PEER_MESSAGE_BYTES_MAX);
         let (requests, mut outgoing) = mpsc::unbounded_channel();
         let outgoing = stream::poll_fn(move |context| outgoing.poll_recv(context));
         let call = client.forward(peers.request(self.leader.member, outgoing));
-        let opened = tokio::time::timeout(IDLE_TIMEOUT, call).await;
+        let timeout = peers.timeouts().call();
+        let opened = tokio::time::timeout(timeout, call).await;
         let mut replies = opened.map_err(|_| Status::unavailable("no response"))??.into_inner();
         self.pending.lock().requests = Some(requests);
         loop {
-            match tokio::time::timeout(IDLE_TIMEOUT, replies.message()).await {
-                Ok(Ok(Some(reply))) => self.deliver(reply),
+            match tokio::time::timeout(timeout, replies.message()).await {
+                Ok(Ok(Some(reply))) => {
+                    channel.record_answer();
+                    self.deliver(reply);
+                }
                 Ok(ended) => return ended.map(drop),
                 // The stream is idle. Close it at the first timeout, and give up at a later one unless a caller still
                 // waits.

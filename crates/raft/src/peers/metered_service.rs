@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use futures_util::{FutureExt, TryFutureExt};
 use http::{Request, Response};
 use tonic::codegen::Service;
 
-use super::channel::{CallResult, MeteredBody, meter_response};
+use super::channel::MeteredBody;
 use super::{FROM, Peers};
 
 /// Wraps `service` and counts the bytes of requests and responses by member.
@@ -33,7 +33,7 @@ where
 {
     type Response = Response<MeteredBody<tonic::body::Body>>;
     type Error = S::Error;
-    type Future = BoxFuture<'static, CallResult<MeteredBody<tonic::body::Body>, S::Error>>;
+    type Future = BoxFuture<'static, Result<Self::Response, S::Error>>;
 
     fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), S::Error>> {
         self.service.poll_ready(context)
@@ -46,6 +46,7 @@ where
         let sent = metrics.as_ref().map(|metrics| metrics.sent_bytes.clone());
         let received = metrics.as_ref().map(|metrics| metrics.received_bytes.clone());
         let request = request.map(|body| MeteredBody::new(body, received));
-        self.service.call(request).map(meter_response(sent)).boxed()
+        let response = self.service.call(request);
+        response.map_ok(|response| response.map(|body| MeteredBody::new(body, sent))).boxed()
     }
 }

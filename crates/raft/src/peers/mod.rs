@@ -1,13 +1,12 @@
 //! The other members: their addresses and versions, the connections to them, and the identity that every call carries.
 //!
-//! - Heartbeats and votes must not queue behind bulk data. So appends, heartbeats, votes and snapshots use separate
-//!   connections.
-//! - Addresses are resolved whenever a connection is created, so a member that has moved is found without a restart.
-//! - A member may have several URLs, some of them unreachable. After a failure or timeout, the next URL is tried.
+//! - This member keeps three connections to each other member, whatever their roles; see `link`.
+//! - Addresses are resolved whenever a connection is opened, so a member that has moved is found without a restart.
+//! - A member may have several URLs, some of them unreachable. After a failure, the next URL is tried.
 //!
 //! Files:
-//! - `connection`: opens connections. `channel`: adds metrics. `coalesce`: combines small writes. `metered_service`:
-//!   metrics of incoming calls.
+//! - `link`: keeps a connection. `connection`: opens it. `resolver`: looks up names. `channel`: makes calls.
+//! - `timeouts`: their time limits. `coalesce`: combines small writes. `metered_service`: metrics of incoming calls.
 //! - `calls`: requests to other members. `forwarding`: the stream of a follower's proposals.
 //! - `wire`: converts openraft's messages and validates incoming ones. `confirmations`: the streams for read rounds.
 //! - `version`: feature levels and the cluster incarnation. `removed_members`: refuses removed members. `stale_disk`:
@@ -23,11 +22,14 @@ mod connection;
 mod distance;
 mod forwarding;
 pub(super) mod health;
+mod link;
 mod metered_service;
 mod page;
 mod reachability;
 mod removed_members;
+mod resolver;
 mod stale_disk;
+mod timeouts;
 mod version;
 pub(crate) mod wire;
 
@@ -44,7 +46,6 @@ use quorate_tasks::clock;
 use tonic::metadata::{Ascii, MetadataMap, MetadataValue};
 
 use crate::types::MemberRole;
-use channel::LastCall;
 pub use channel::MeteredBody;
 pub(crate) use channel::PeerChannel;
 pub use coalesce::CoalescingStream;
@@ -55,14 +56,13 @@ pub use connection::{
 use distance::Distances;
 pub(crate) use forwarding::Forwarder;
 use health::HealthExchange;
+pub(crate) use link::{Link, Traffic};
 pub use metered_service::MeteredService;
 use reachability::Reachability;
 pub use removed_members::RemovedMembers;
 pub(crate) use stale_disk::{StaleDisk, remedy};
+pub use timeouts::Timeouts;
 pub use version::PeerVersion;
-
-/// The timeout for the first response on a connection for votes.
-const PEER_VOTE_CHANNEL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The minimum time between log messages about incompatible members.
 const PEER_LOG_INTERVAL: Duration = Duration::from_secs(60);
@@ -76,7 +76,7 @@ pub(crate) const NOT_APPENDED: &str = "quorate-not-appended";
 /// Status metadata key that marks a snapshot or append as refused because it contradicts the receiver's committed log.
 pub(crate) const CONFLICTING_HISTORY: &str = "quorate-conflicting-history";
 
-/// Tracks the other members, and holds the connections for calls that this member makes outside of openraft.
+/// Tracks the other members, and holds the connections to them.
 pub struct Peers {
     cluster_id: u64,
     member_id: u64,
@@ -89,45 +89,10 @@ pub struct Peers {
     metrics: Arc<Metrics>,
     peer_metrics: RwLock<BTreeMap<u64, Arc<PeerMetrics>>>,
     addresses: RwLock<BTreeMap<u64, Vec<String>>>,
-    channels: RwLock<BTreeMap<u64, (String, PeerChannel)>>,
-    vote_channels: Mutex<BTreeMap<u64, VoteChannels>>,
+    links: Mutex<BTreeMap<(u64, Traffic), Arc<Link>>>,
     reachability: Reachability,
     /// When each kind of problem with a member was last logged.
     logged_problems: Mutex<BTreeMap<(u64, &'static str), Instant>>,
-}
-
-/// The connections for votes to one member, by URL. They outlive an election: if connecting takes longer than the vote
-/// timeout, a later vote request finds the connection ready.
-#[derive(Default)]
-struct VoteChannels {
-    by_url: BTreeMap<String, VoteChannel>,
-    /// The URL to which the last vote request was sent.
-    last: String,
-}
-
-struct VoteChannel {
-    channel: PeerChannel,
-    created_at: Instant,
-}
-
-impl VoteChannel {
-    /// Whether to use this connection for the next vote request. A connection whose last request was not answered may
-    /// be dead. It is reused only if it is so new that it may still be connecting.
-    fn is_usable(&self, now: Instant) -> bool {
-        let is_new = now.saturating_duration_since(self.created_at) < PEER_VOTE_CHANNEL_TIMEOUT;
-        is_new || self.was_answered()
-    }
-
-    /// Whether the last vote request was answered.
-    fn was_answered(&self) -> bool {
-        self.channel.last_call() == LastCall::Answered
-    }
-}
-
-/// Selects the URL for the next call: the `last` URL or, if that has failed, the next URL in the list.
-fn select_url<'u>(urls: &'u [String], last: &str, has_failed: bool) -> &'u str {
-    let at = urls.iter().position(|url| url == last);
-    &urls[at.map_or(0, |at| at + usize::from(has_failed)) % urls.len()]
 }
 
 impl Peers {
@@ -153,8 +118,7 @@ impl Peers {
             metrics,
             peer_metrics: RwLock::default(),
             addresses: RwLock::default(),
-            channels: RwLock::default(),
-            vote_channels: Mutex::default(),
+            links: Mutex::default(),
             reachability: Reachability::default(),
             logged_problems: Mutex::default(),
         })
@@ -180,7 +144,7 @@ impl Peers {
         &self.health
     }
 
-    /// How far away the followers of this member are.
+    /// How far away the other members are.
     pub(crate) fn distances(&self) -> &Distances {
         &self.distances
     }
@@ -234,8 +198,7 @@ impl Peers {
         }
         for removed in stale.iter().filter(|id| !members.contains_key(id)) {
             self.addresses.write().remove(removed);
-            self.channels.write().remove(removed);
-            self.vote_channels.lock().remove(removed);
+            self.links.lock().retain(|(member, _), _| member != removed);
             self.peer_metrics.write().remove(removed);
             self.reachability.clear(*removed);
             self.health.remove(*removed);
@@ -264,21 +227,14 @@ impl Peers {
         self.peer_metrics.read().get(&member).cloned()
     }
 
-    /// A new connection to `target`, established with the first call. `attempt` selects one of its URLs.
-    pub(crate) fn connect(&self, target: u64, attempt: usize) -> Result<PeerChannel, PeerError> {
-        let urls = self.urls(target)?;
-        self.connect_to(target, &urls[attempt % urls.len()])
+    /// The peer URLs of `target`, if it is known.
+    pub(crate) fn urls(&self, target: u64) -> Option<Vec<String>> {
+        self.addresses.read().get(&target).cloned()
     }
 
-    fn connect_to(&self, target: u64, url: &str) -> Result<PeerChannel, PeerError> {
-        let channel = self.connector.connect(target, url)?;
-        Ok(PeerChannel::new(channel, self.metrics_of(target), Arc::clone(&self.removed_members)))
-    }
-
-    /// The peer URLs of `target`. There is at least one.
-    pub(crate) fn urls(&self, target: u64) -> Result<Vec<String>, PeerError> {
-        let urls = self.addresses.read().get(&target).cloned();
-        urls.filter(|urls| !urls.is_empty()).ok_or(PeerError::UnknownMember(target))
+    /// The time limits for calls to other members.
+    pub fn timeouts(&self) -> Timeouts {
+        self.connector.timeouts()
     }
 
     /// Records that `target` cannot be reached, and logs it the first time.
@@ -333,43 +289,56 @@ impl Peers {
         }
     }
 
-    /// The connection that all single calls to `target` share. After a failed call, it is replaced by a connection to
-    /// the next URL, if `target` has several.
-    pub(crate) fn channel(&self, target: u64) -> Result<PeerChannel, PeerError> {
-        let urls = self.urls(target)?;
-        let current = self.channels.read().get(&target).cloned();
-        let url = match &current {
-            Some((url, channel)) => select_url(&urls, url, channel.last_call() == LastCall::Failed),
-            None => &urls[0],
-        };
-        if let Some((connected, channel)) = current
-            && connected == url
-        {
-            return Ok(channel);
+    /// The link that carries `traffic` to `target`. It lasts until the member is removed or gets other URLs.
+    pub(crate) fn link(&self, target: u64, traffic: Traffic) -> Result<Arc<Link>, PeerError> {
+        let addresses = self.addresses.read();
+        let urls = addresses.get(&target).filter(|urls| !urls.is_empty());
+        let urls = urls.ok_or(PeerError::UnknownMember(target))?;
+        let mut links = self.links.lock();
+        if let Some(link) = links.get(&(target, traffic)).filter(|link| link.urls == *urls) {
+            return Ok(Arc::clone(link));
         }
-        let channel = self.connect_to(target, url)?;
-        self.channels.write().insert(target, (url.to_owned(), channel.clone()));
-        Ok(channel)
+        let link = Arc::new(Link::new(target, traffic, urls.clone()));
+        links.insert((target, traffic), Arc::clone(&link));
+        Ok(link)
     }
 
-    /// The connection for the next vote request to `target`. After a request without a response, the next URL is used.
-    pub(crate) fn vote_channel(&self, target: u64) -> Result<PeerChannel, PeerError> {
-        let urls = self.urls(target)?;
-        let now = clock::now();
-        let mut vote_channels = self.vote_channels.lock();
-        let VoteChannels { by_url, last } = vote_channels.entry(target).or_default();
-        by_url.retain(|url, existing| urls.contains(url) && existing.is_usable(now));
-        let url = select_url(&urls, last, !by_url.get(last).is_some_and(VoteChannel::was_answered));
-        url.clone_into(last);
-        let channel = match by_url.get(url) {
-            Some(existing) => existing.channel.clone(),
-            None => self.connect_to(target, url)?,
-        };
-        channel.reset_last_call();
-        by_url
-            .entry(url.to_owned())
-            .or_insert(VoteChannel { channel: channel.clone(), created_at: now });
-        Ok(channel)
+    /// Whether the links that a leader needs to `target` are up.
+    pub(crate) fn can_replicate_to(&self, target: u64) -> bool {
+        self.is_up(target, Traffic::Control) && self.is_up(target, Traffic::Log)
+    }
+
+    /// Whether heartbeats can reach `target`, but entries cannot.
+    pub(crate) fn gets_only_heartbeats(&self, target: u64) -> bool {
+        self.is_up(target, Traffic::Control) && !self.is_up(target, Traffic::Log)
+    }
+
+    /// Whether the link for `traffic` to `target` works.
+    pub(crate) fn is_up(&self, target: u64, traffic: Traffic) -> bool {
+        self.link(target, traffic).is_ok_and(|link| link.is_up())
+    }
+
+    /// Records that `member` is starting, so that the links to it are opened at once.
+    pub(crate) fn mark_starting(&self, member: u64) {
+        for link in self.links.lock().values().filter(|link| link.member == member) {
+            link.expire();
+        }
+    }
+
+    /// A channel for `traffic` to `target`.
+    pub(crate) fn channel(&self, target: u64, traffic: Traffic) -> Result<PeerChannel, PeerError> {
+        let link = self.link(target, traffic)?;
+        self.channel_on(&link, link.url())
+    }
+
+    fn channel_on(&self, link: &Arc<Link>, url: usize) -> Result<PeerChannel, PeerError> {
+        Ok(PeerChannel {
+            connection: link.connection(url, &*self.connector)?,
+            link: Arc::clone(link),
+            url,
+            metrics: self.metrics_of(link.member),
+            removed_members: Arc::clone(&self.removed_members),
+        })
     }
 
     /// A request to `target` with the identity of both members.
@@ -475,7 +444,7 @@ mod tests {
     use super::*;
 
     /// A network that records the created connections. Calls fail if the URL contains "dead". The page `/starting`
-    /// returns status 503.
+    /// returns status 503, `/refused` refuses the caller, and `/slow` never responds.
     #[derive(Default)]
     struct RecordingNetwork(Mutex<Vec<String>>);
 
@@ -484,6 +453,10 @@ mod tests {
     }
 
     impl Connector for RecordingNetwork {
+        fn timeouts(&self) -> Timeouts {
+            Timeouts::default()
+        }
+
         fn connect(&self, _member: u64, url: &str) -> Result<PeerConnection, PeerError> {
             self.0.lock().push(url.to_owned());
             Ok(PeerConnection::Other(Arc::new(TestConnection { fails: url.contains("dead") })))
@@ -497,8 +470,11 @@ mod tests {
         ) -> BoxFuture<'static, Result<Response<Body>, TransportError>> {
             let error = || TransportError::from("connection refused");
             let mut response = Response::<Body>::default();
-            if request.uri().path() == "/starting" {
-                *response.status_mut() = StatusCode::SERVICE_UNAVAILABLE;
+            match request.uri().path() {
+                "/starting" => *response.status_mut() = StatusCode::SERVICE_UNAVAILABLE,
+                "/refused" => response = tonic::Status::failed_precondition("").into_http(),
+                "/slow" => return Box::pin(std::future::pending()),
+                _ => {}
             }
             let answer = if self.fails { Err(error()) } else { Ok(response) };
             Box::pin(async { answer })
@@ -516,46 +492,39 @@ mod tests {
         (peers, network)
     }
 
-    async fn succeeds(mut channel: PeerChannel) -> bool {
-        channel.call(Request::default()).await.is_ok()
+    async fn responds(peers: &Peers, path: &str) -> bool {
+        let request = Request::get(path).extension(channel::TimeLimit(Duration::from_secs(1)));
+        let mut channel = peers.channel(3, Traffic::Control).unwrap();
+        channel.call(request.body(Body::empty()).unwrap()).await.is_ok()
     }
 
-    /// Regression: each vote used a new connection. If connecting took longer than the vote timeout, the cluster never
-    /// elected a leader.
     #[tokio::test(start_paused = true)]
-    async fn votes_share_connection() {
-        let (peers, network) = peers(&["http://a"]);
-        let connections_after_vote = || {
-            let channel = peers.vote_channel(3).unwrap();
-            (channel, network.0.lock().len())
-        };
-        assert_eq!(connections_after_vote().1, 1);
-        let (channel, connections) = connections_after_vote();
-        assert_eq!(connections, 1, "it is still connecting");
-        assert!(succeeds(channel).await);
-        tokio::time::advance(2 * PEER_VOTE_CHANNEL_TIMEOUT).await;
-        assert_eq!(connections_after_vote().1, 1, "it answered the last vote");
-        assert_eq!(connections_after_vote().1, 2, "the old connection is silent");
+    async fn timeout_keeps_a_connection_that_works() {
+        let (peers, network) = peers(&["http://a", "http://b"]);
+        assert!(responds(&peers, "/").await);
+        assert!(!responds(&peers, "/slow").await);
+        assert!(peers.link(3, Traffic::Control).unwrap().is_up());
+        assert!(responds(&peers, "/").await);
+        assert_eq!(*network.0.lock(), ["http://a"]);
     }
 
-    /// Regression: no leader was elected if members had URLs on two networks and the first network was down.
+    /// Regression: no leader was elected if the first of two networks was silent, or if connecting took longer than a
+    /// vote may.
     #[tokio::test(start_paused = true)]
-    async fn unanswered_vote_changes_url() {
-        let (peers, network) = peers(&["http://silent", "http://dead", "http://a"]);
-        // The first vote gets no response.
-        peers.vote_channel(3).unwrap();
-        let votes = [peers.vote_channel(3), peers.vote_channel(3), peers.vote_channel(3)];
-        drop(votes);
-        assert_eq!(
-            *network.0.lock(),
-            ["http://silent", "http://dead", "http://a"],
-            "each vote tries the next URL"
-        );
-        assert!(!succeeds(peers.vote_channel(3).unwrap()).await, "this URL is dead");
-        for _ in 0..3 {
-            assert!(succeeds(peers.vote_channel(3).unwrap()).await, "the URL that works is kept");
+    async fn silent_urls_are_tried_in_turn_on_the_same_connections() {
+        let (peers, network) = peers(&["http://a", "http://b"]);
+        for _ in 0..5 {
+            assert!(!responds(&peers, "/slow").await);
         }
-        assert_eq!(network.0.lock().len(), 3);
+        assert_eq!(*network.0.lock(), ["http://a", "http://b"]);
+    }
+
+    #[tokio::test]
+    async fn refusal_resolves_the_name_again() {
+        let (peers, network) = peers(&["http://a"]);
+        assert!(responds(&peers, "/refused").await);
+        assert!(responds(&peers, "/").await);
+        assert_eq!(*network.0.lock(), ["http://a", "http://a"]);
     }
 
     /// Regression: a message from a member arrived after the first failed call to that member. The member then counted
@@ -586,15 +555,15 @@ mod tests {
     #[tokio::test]
     async fn failed_call_changes_url() {
         let (peers, network) = peers(&["http://dead", "http://a"]);
-        assert!(!succeeds(peers.channel(3).unwrap()).await);
+        assert!(!responds(&peers, "/").await);
         for _ in 0..3 {
-            assert!(succeeds(peers.channel(3).unwrap()).await);
+            assert!(responds(&peers, "/").await);
         }
         assert_eq!(*network.0.lock(), ["http://dead", "http://a"]);
         // A member with a single URL keeps its connection, which reconnects by itself.
         peers.update(std::iter::once((3, &["http://dead".to_owned()][..])));
         for _ in 0..3 {
-            assert!(!succeeds(peers.channel(3).unwrap()).await);
+            assert!(!responds(&peers, "/").await);
         }
         assert_eq!(network.0.lock().len(), 3);
     }

@@ -8,8 +8,8 @@ use http_body_util::{BodyExt, Limited};
 use tonic::body::Body;
 use tonic::codegen::Service;
 
-use super::Peers;
 use super::connection::TransportError;
+use super::{Peers, Traffic};
 
 /// The maximum size of a page.
 const PAGE_BYTES_MAX: usize = 64 << 10;
@@ -25,7 +25,7 @@ impl Peers {
         path: &'static str,
         timeout: Duration,
     ) -> Result<Bytes, TransportError> {
-        let mut connection = self.channel(target)?;
+        let mut connection = self.channel(target, Traffic::Requests)?;
         let (metadata, ..) = self.request(target, ()).into_parts();
         let mut request = http::Request::new(Body::empty());
         *request.uri_mut() = http::Uri::from_static(path);

@@ -83,7 +83,12 @@ async fn voter(pages: &Pages, member: etcdserverpb::Member) -> Voter {
     let own = &pages.member;
     // Probe the member by requesting its timeline. Its report would take a second while there is no leader.
     let responds = member.id == own.identity().member_id.0
-        || own.node().peers().page(member.id, timeline::PATH, report::READ_TIMEOUT).await.is_ok();
+        || own
+            .node()
+            .peers()
+            .page(member.id, timeline::PATH, own.node().peers().timeouts().call())
+            .await
+            .is_ok();
     Voter { name: member.name, responds }
 }
 
@@ -127,7 +132,11 @@ async fn member_overview(pages: &Pages, member: etcdserverpb::Member) -> MemberO
         let report = report::of(own).await;
         Ok(serde_json::to_value(report).ok())
     } else {
-        let page = own.node().peers().page(member.id, report::PATH, 2 * report::READ_TIMEOUT);
+        let page = own.node().peers().page(
+            member.id,
+            report::PATH,
+            2 * own.node().peers().timeouts().call(),
+        );
         page.await.map(|page| serde_json::from_slice(&page).ok())
     };
     let (report, error) = match report {

@@ -5,7 +5,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use http::request::Parts;
 use http::{Response, StatusCode};
@@ -23,9 +22,6 @@ use crate::api::http::{error, gauges, with};
 
 /// The path of the report on the peer port.
 pub(super) const PATH: &str = "/console/report";
-
-/// The timeout for the read whose latency is reported. A slower read counts as failed, as in `quoratectl top`.
-pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The metrics that are reported, with all their labels.
 const REPORTED: &[&str] = &[
@@ -77,7 +73,7 @@ pub(super) struct Report {
 
 /// The current report of `member`.
 pub(super) async fn of(member: &Arc<Member>) -> Report {
-    let latency = member.reads.read_latency(READ_TIMEOUT).await;
+    let latency = member.reads.read_latency(member.node().peers().timeouts().call()).await;
     let reporter = Arc::clone(member);
     // Use a blocking thread: peer requests are handled on the raft thread, and counting many open files takes
     // milliseconds.

@@ -20,9 +20,6 @@ use super::json::text;
 /// The path of a member's samples on the peer port.
 pub(super) const PATH: &str = "/console/timeline";
 
-/// How long the page waits for the samples of another member.
-const PEER_TIMEOUT: Duration = Duration::from_secs(1);
-
 /// The counters from which a sample is computed.
 struct Counters {
     /// The time since sampling began.
@@ -122,7 +119,13 @@ pub(super) async fn of_cluster(member: &Member) -> Vec<MemberTimeline> {
         let json = if id == member.identity().member_id.0 {
             own(member)
         } else {
-            member.node().peers().page(id, PATH, PEER_TIMEOUT).await.unwrap_or_default().to_vec()
+            member
+                .node()
+                .peers()
+                .page(id, PATH, member.node().peers().timeouts().call())
+                .await
+                .unwrap_or_default()
+                .to_vec()
         };
         let samples = String::from_utf8(json).ok().filter(|json| !json.is_empty());
         MemberTimeline { id: format!("{id:x}"), samples }

@@ -759,10 +759,14 @@ async fn boot(
         files,
         membership: membership(plan, number, machine.joins.load(Ordering::Relaxed)),
         known_level: Level(machine.known_level.load(Ordering::Relaxed)),
-        connector: Arc::new(MemberNetwork { net: world.net.clone(), from: number }),
+        connector: Arc::new(MemberNetwork {
+            net: world.net.clone(),
+            from: number,
+            election_timeout: plan.election_timeout,
+        }),
         metrics: Arc::default(),
         options: member_options(plan, number),
-        node_options: node_options(plan),
+        node_options: node_options(plan, number),
         front_ends: quorate::api::front_ends(Default::default(), Default::default(), 1),
         forces_new_cluster: machine.forces_new_cluster.load(Ordering::Relaxed),
         repairs_itself: machine.repairs_itself.load(Ordering::Relaxed),
@@ -878,7 +882,7 @@ fn member_options(plan: &Plan, number: usize) -> MemberOptions {
     }
 }
 
-fn node_options(plan: &Plan) -> NodeOptions {
+fn node_options(plan: &Plan, number: usize) -> NodeOptions {
     NodeOptions {
         heartbeat_interval: plan.heartbeat_interval,
         election_timeout: plan.election_timeout,
@@ -886,6 +890,7 @@ fn node_options(plan: &Plan) -> NodeOptions {
         snapshot_count: plan.snapshot_count,
         log_retained_bytes_max: plan.log_retained_bytes_max,
         strict_reconfig_check: true,
+        is_preferred_leader: plan.preferred_leader == Some(number),
         skip_entry: None,
         learners_max: 1,
         state_options: Options { value_cache_bytes: plan.value_cache_bytes },

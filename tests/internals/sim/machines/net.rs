@@ -6,6 +6,7 @@
 //! - The frames of one stream may be delayed, but keep their order. Different streams can overtake each other.
 //! - A blocked link holds back all frames until it is unblocked or the connection times out.
 //! - A broken connection ends its streams. A call may have been executed even though its response is lost.
+//! - A member must dial before it can use a connection. Dialing can fail while open connections keep working.
 //! - Idempotent unary calls are sometimes delivered twice. Proposals are never duplicated, because one HTTP/2 stream
 //!   carries one call, and no layer of Quorate retries that call.
 
@@ -27,7 +28,9 @@ use parking_lot::Mutex;
 use quorate::api::etcd::Api;
 use quorate::member::Member;
 use quorate::pb::quorate::peer::peer_server::PeerServer;
-use quorate::raft::{Connector, PeerConnection, PeerError, PeerService, Transport, TransportError};
+use quorate::raft::{
+    Connector, PeerConnection, PeerError, PeerService, Timeouts, Transport, TransportError,
+};
 use quorate::tasks::{self, Scope, watch};
 use tokio::sync::{Notify, mpsc};
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
@@ -48,10 +51,36 @@ const IN_FLIGHT_MAX: usize = 64;
 /// Maximum number of immediately available frames that are taken from a body at once.
 const READY_MAX: usize = 8;
 
+/// A member closes a connection whose pings have had no response for this long.
+const PING_TIME: Duration = Duration::from_secs(5);
+
+/// What becomes of new connections.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Dialing {
+    Works,
+    /// As with an unknown name, a firewall that rejects, or an expired certificate.
+    Fails,
+    /// As with a silent name server, or a firewall that drops.
+    Hangs,
+}
+
+/// A connection that a member has opened.
+#[derive(Debug, Clone, Copy)]
+struct Dialed {
+    route: (usize, usize),
+    /// Whether new calls can use it.
+    is_open: bool,
+    /// Whether it was reset on its own, which also ends its streams.
+    is_reset: bool,
+    /// The size of the messages that it has carried.
+    bytes: usize,
+}
+
 /// One direction between two endpoints.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Link {
     pub(crate) is_blocked: bool,
+    pub(crate) dialing: Dialing,
     pub(crate) delay_min: Duration,
     pub(crate) delay_max: Duration,
     /// Probability, in parts per million, that a frame breaks its stream or loses its call.
@@ -75,6 +104,7 @@ impl Default for Link {
     fn default() -> Link {
         Link {
             is_blocked: false,
+            dialing: Dialing::Works,
             delay_min: Duration::from_micros(200),
             delay_max: Duration::from_millis(2),
             breaks_ppm: 0,
@@ -133,6 +163,7 @@ struct State {
     /// A steady delay between any two members, in addition to that of their link.
     distance: Duration,
     endpoints: BTreeMap<usize, Endpoint>,
+    dialed: Vec<Dialed>,
     /// Whether the first peer URL of every member is unreachable.
     is_first_down: bool,
     counts: Counts,
@@ -155,6 +186,7 @@ impl Net {
             default: Link::default(),
             distance,
             endpoints: BTreeMap::new(),
+            dialed: Vec::new(),
             is_first_down: false,
             counts: Counts::default(),
         };
@@ -198,8 +230,30 @@ impl Net {
         let mut state = self.inner.state.lock();
         state.link_state(one, other).epoch += 1;
         state.link_state(other, one).epoch += 1;
+        state.close(|route| route == (one, other) || route == (other, one));
         drop(state);
         self.inner.changed.notify_waiters();
+    }
+
+    /// Resets some of the connections that `from` has dialed to `to`. `is_chosen` gets the bytes that each has carried.
+    pub(crate) fn reset_dialed(
+        &self,
+        from: usize,
+        to: usize,
+        mut is_chosen: impl FnMut(usize) -> bool,
+    ) {
+        for dialed in &mut self.inner.state.lock().dialed {
+            if dialed.is_open && dialed.route == (from, to) && is_chosen(dialed.bytes) {
+                dialed.is_open = false;
+                dialed.is_reset = true;
+            }
+        }
+        self.inner.changed.notify_waiters();
+    }
+
+    /// Changes the steady one-way delay between members.
+    pub(crate) fn set_distance(&self, distance: Duration) {
+        self.inner.state.lock().distance = distance;
     }
 
     /// Makes the first peer URL of every member unreachable, and breaks the connections to these URLs. Each member has
@@ -207,6 +261,7 @@ impl Net {
     pub(crate) fn fail_first_network(&self) {
         let mut state = self.inner.state.lock();
         state.is_first_down = true;
+        state.close(|_| true);
         // Connections over the second network are broken as well; they are re-established.
         for link_state in state.links.values_mut() {
             link_state.epoch += 1;
@@ -224,6 +279,7 @@ impl Net {
     pub(crate) fn process_ended(&self, endpoint: usize, is_machine_on: bool) {
         let state = if is_machine_on { Endpoint::Refuses } else { Endpoint::Silent };
         self.inner.state.lock().endpoints.insert(endpoint, state);
+        self.inner.state.lock().close(|(_, to)| to == endpoint);
         self.inner.changed.notify_waiters();
     }
 
@@ -234,6 +290,7 @@ impl Net {
             from,
             to,
             is_first: false,
+            dialed: None,
         }))
     }
 
@@ -326,7 +383,42 @@ impl Net {
         if delivery.is_lost { Err(reset()) } else { Ok(()) }
     }
 
-    /// Connects, and returns the services at the other end.
+    /// Returns the number of an open connection: the `last` one, or else a new one.
+    async fn dial(
+        &self,
+        (from, to): (usize, usize),
+        last: Option<usize>,
+    ) -> Result<usize, TransportError> {
+        let has_timed_out = self.times_out_at(from, to, PING_TIME).is_some_and(|at| at <= now());
+        let (dialing, distance) = {
+            let mut state = self.inner.state.lock();
+            if has_timed_out {
+                state.close(|route| route == (from, to));
+            }
+            if let Some(last) = last.filter(|last| state.dialed[*last].is_open) {
+                return Ok(last);
+            }
+            (state.link_state(from, to).link.dialing, state.distance)
+        };
+        match dialing {
+            Dialing::Works => drop(self.connect(from, to).await?),
+            Dialing::Fails => return Err(not_connected("no such host")),
+            Dialing::Hangs => {
+                sleep(CONNECT_TIME).await;
+                return Err(not_connected("connecting took too long"));
+            }
+        }
+        let number = {
+            let dialed = &mut self.inner.state.lock().dialed;
+            dialed.push(Dialed { route: (from, to), is_open: true, is_reset: false, bytes: 0 });
+            dialed.len() - 1
+        };
+        // The second half of the handshake.
+        sleep(distance).await;
+        Ok(number)
+    }
+
+    /// Sends the first packet of a connection or a call, and returns the services at the other end.
     async fn connect(&self, from: usize, to: usize) -> Result<Services, TransportError> {
         let deadline = now() + CONNECT_TIME;
         let there = timeout_at(deadline, self.wait_delivery((from, to), 100, Duration::MAX)).await;
@@ -351,6 +443,13 @@ struct Delivery {
 }
 
 impl State {
+    /// Makes members dial again on the chosen routes.
+    fn close(&mut self, is_chosen: impl Fn((usize, usize)) -> bool) {
+        for dialed in self.dialed.iter_mut().filter(|dialed| is_chosen(dialed.route)) {
+            dialed.is_open = false;
+        }
+    }
+
     fn link_state(&mut self, from: usize, to: usize) -> &mut LinkState {
         let link = self.default;
         let free_at = now();
@@ -376,6 +475,7 @@ fn reset() -> Status {
 pub(crate) struct MemberNetwork {
     pub(crate) net: Net,
     pub(crate) from: usize,
+    pub(crate) election_timeout: Duration,
 }
 
 /// The peer URLs of a member. The first one belongs to a network that may fail as a whole.
@@ -387,6 +487,10 @@ pub(crate) fn peer_urls(member: usize) -> Vec<String> {
 const FIRST_NETWORK: &str = "first-";
 
 impl Connector for MemberNetwork {
+    fn timeouts(&self) -> Timeouts {
+        Timeouts { election: self.election_timeout }
+    }
+
     fn connect(&self, member: u64, url: &str) -> Result<PeerConnection, PeerError> {
         let host = url.trim_start_matches("http://");
         let second = host.trim_start_matches(FIRST_NETWORK);
@@ -395,7 +499,13 @@ impl Connector for MemberNetwork {
         let to = to.ok_or(PeerError::UnknownMember(member))?;
         let net = self.net.clone();
         let is_first = second != host;
-        Ok(PeerConnection::Other(Arc::new(SimConnection { net, from: self.from, to, is_first })))
+        Ok(PeerConnection::Other(Arc::new(SimConnection {
+            net,
+            from: self.from,
+            to,
+            is_first,
+            dialed: Some(Arc::default()),
+        })))
     }
 }
 
@@ -405,6 +515,8 @@ struct SimConnection {
     to: usize,
     /// Whether the connection goes to the member's first peer URL.
     is_first: bool,
+    /// The number of the connection that a member has dialed last. Clients connect for each call, and have `None`.
+    dialed: Option<Arc<Mutex<Option<usize>>>>,
 }
 
 impl Transport for SimConnection {
@@ -416,6 +528,7 @@ impl Transport for SimConnection {
         let from = self.from;
         let to = self.to;
         let is_first = self.is_first;
+        let dialed = self.dialed.clone();
         let is_server_side = request.extensions().get::<ServerSideDeadline>().is_some();
         let limit = time_limit(&request).filter(|_| !is_server_side);
         let forwarded = async move {
@@ -423,7 +536,13 @@ impl Transport for SimConnection {
                 sleep(CONNECT_TIME).await;
                 return Err(not_connected("connecting took too long"));
             }
-            send_call(net, (from, to), request).await
+            let mut connection = None;
+            if let Some(dialed) = dialed {
+                let last = *dialed.lock();
+                connection = Some(net.dial((from, to), last).await?);
+                *dialed.lock() = connection;
+            }
+            send_call(net, (from, to), connection, request).await
         };
         Box::pin(async move {
             match limit {
@@ -463,6 +582,8 @@ struct Stream {
     /// The path of the gRPC method.
     method: String,
     epochs: (u64, u64),
+    /// The number of the connection, if a member has dialed it.
+    connection: Option<usize>,
     /// Timeout of a blocked connection.
     connection_timeout: Duration,
     /// Set when the caller has dropped the call.
@@ -473,6 +594,9 @@ impl Stream {
     fn trace(&self, route: (usize, usize), frame: &Frame<Bytes>) {
         if let Some(data) = frame.data_ref() {
             traces::sends(route, &self.method, route.0 == self.from, data);
+            if let Some(connection) = self.connection {
+                self.net.inner.state.lock().dialed[connection].bytes += data.len();
+            }
         }
     }
 
@@ -481,7 +605,8 @@ impl Stream {
         loop {
             let changed = self.net.inner.changed.notified();
             let epochs = (self.net.epoch(self.from, self.to), self.net.epoch(self.to, self.from));
-            if epochs != self.epochs {
+            let is_reset = |at: usize| self.net.inner.state.lock().dialed[at].is_reset;
+            if epochs != self.epochs || self.connection.is_some_and(is_reset) {
                 return;
             }
             match self.net.times_out_at(self.from, self.to, self.connection_timeout) {
@@ -531,6 +656,7 @@ impl Drop for CancelOnDrop {
 async fn send_call(
     net: Net,
     (from, to): (usize, usize),
+    connection: Option<usize>,
     request: Request<Body>,
 ) -> Result<Response<Body>, TransportError> {
     net.inner.state.lock().counts.calls += 1;
@@ -539,7 +665,8 @@ async fn send_call(
     let connection_timeout = Duration::from_millis(net.draw(2500..6000));
     let dropped = watch::Sender::new(false);
     let method = request.uri().path().to_owned();
-    let call = Arc::new(Stream { net, from, to, method, epochs, connection_timeout, dropped });
+    let call =
+        Arc::new(Stream { net, from, to, method, epochs, connection, connection_timeout, dropped });
     let cancel_on_drop = CancelOnDrop(Arc::clone(&call));
     let (head, body) = request.into_parts();
     let body = transfer(&call, (from, to), body);
@@ -598,6 +725,7 @@ fn maybe_duplicate(call: &Arc<Stream>, services: &Services, copy: Request<Receiv
             to: call.to,
             method: call.method.clone(),
             epochs: call.epochs,
+            connection: call.connection,
             connection_timeout: call.connection_timeout,
             dropped: watch::Sender::new(false),
         });

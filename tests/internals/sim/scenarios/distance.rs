@@ -127,6 +127,13 @@ pub(crate) fn early_commit_outlasts_its_leader(seed: u64) -> Vec<String> {
             }
             cluster.hosts[writer].start().await;
             cluster.check_keys_outlast(leader, Crash::PowerLoss, 1).await;
+            let names_leader = cluster
+                .world
+                .log
+                .text()
+                .contains(&format!("Member m{leader} (a{leader}) must return"));
+            let rule = "the log names the member that must return (docs/guarantees.md)";
+            cluster.check(names_leader == is_restored, rule, names_leader);
         })
     };
     [false, true].into_iter().flat_map(scenario).collect()

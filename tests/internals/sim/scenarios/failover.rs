@@ -58,7 +58,8 @@ pub(crate) fn leader_with_a_closed_port_hands_over(seed: u64) -> Vec<String> {
         let leader = cluster.settled_leader().await;
         cluster.world.net.process_ended(leader, true);
         sleep(20 * SECOND).await;
-        let rule = "a leader that accepts no connections hands over (crates/raft/src/election/failover.rs)";
+        let rule =
+            "a leader that accepts no connections hands over (crates/raft/src/health/leader.rs)";
         cluster.check_put((leader + 1) % 3, SECOND, rule).await;
     })
 }

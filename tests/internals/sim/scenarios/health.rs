@@ -21,7 +21,7 @@ fn with_patient_clients(seed: u64) -> Plan {
 
 impl SimCluster {
     /// Puts a key twice a second for about `time`.
-    async fn write_for(&self, at: usize, time: Duration) {
+    pub(super) async fn write_for(&self, at: usize, time: Duration) {
         for _ in 0..2 * time.as_secs() {
             tokio::join!(biased; self.put(at, 1, 10), sleep(SECOND / 2));
         }

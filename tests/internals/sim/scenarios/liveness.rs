@@ -407,7 +407,11 @@ pub(crate) fn clients_learn_of_changes_or_are_disconnected(seed: u64) -> Vec<Str
             cluster.settle().await;
             let victim = (leader + seed as usize % 2) % 3;
             let healthy = (leader + 2) % 3;
-            let session = cluster.hosts[victim].call(open_session).await.expect("it is healthy");
+            let session = cluster.hosts[victim]
+                .call(|member, client| open_session(member, client, 6000))
+                .await
+                .map(|it| it.1)
+                .expect("it is healthy");
             cluster.hosts[victim].allow_error(NO_ROOM);
             cluster.set_trouble(trouble, victim, true);
             // Write enough data to fill the free space in the log's files.
@@ -455,11 +459,12 @@ pub(crate) fn follower_whose_log_hangs_counts_as_failed(seed: u64) -> Vec<String
     })
 }
 
-async fn open_session(
+/// Opens a ZooKeeper session. Returns its id and its connection.
+pub(super) async fn open_session(
     member: Arc<Member>,
     client: quorate::member::Client,
-) -> Result<quorate::api::zookeeper::service::ZooKeeperConnection, quorate::member::Error> {
-    let timeout_ms = 6000;
+    timeout_ms: i32,
+) -> Result<(i64, quorate::api::zookeeper::service::ZooKeeperConnection), quorate::member::Error> {
     let command = Command::CreateSession { password: [1; PASSWORD_BYTES], timeout_ms };
     let register = |grant: &Grant| Registration {
         session: grant.session,
@@ -470,5 +475,6 @@ async fn open_session(
         statistics: Arc::default(),
     };
     let opened = ZooKeeperService::of(&member).open_session(&client, command, 0, register).await;
-    Ok(opened.expect("the cluster is healthy").1)
+    let (grant, connection) = opened.expect("the cluster is healthy");
+    Ok((grant.session, connection))
 }

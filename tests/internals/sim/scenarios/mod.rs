@@ -1,8 +1,10 @@
 //! Scenarios with one fixed fault each, instead of faults drawn at random.
 
 mod calls;
+mod connections;
 mod disks;
 mod distance;
+mod expiry;
 mod failover;
 mod grown;
 mod health;
@@ -14,6 +16,7 @@ mod queue;
 mod request_ids;
 mod self_repair;
 mod stamps;
+mod succession;
 pub(crate) mod takeover;
 mod waiters;
 
@@ -744,7 +747,7 @@ fn suspended_leader_answers_for_no_lease(seed: u64) -> Vec<String> {
 type Scenario = fn(u64) -> Vec<String>;
 
 /// All scenarios.
-pub(crate) const SCENARIOS: [(&str, Scenario); 84] = [
+pub(crate) const SCENARIOS: [(&str, Scenario); 93] = [
     ("disk_of_the_leader_hangs", disk_of_the_leader_hangs),
     ("watcher_does_not_read", watcher_does_not_read),
     ("snapshot_comes_below_a_watcher", snapshot_comes_below_a_watcher),
@@ -865,6 +868,21 @@ pub(crate) const SCENARIOS: [(&str, Scenario); 84] = [
     ("repairs_follow_each_other_at_once", self_repair::repairs_follow_each_other_at_once),
     ("revoked_lease_is_not_renewed", liveness::revoked_lease_is_not_renewed),
     ("leader_renews_leases_without_any_disk", liveness::leader_renews_leases_without_any_disk),
+    ("leader_changes_without_dialing", connections::leader_changes_without_dialing),
+    ("follower_that_is_cut_off_says_so", connections::follower_that_is_cut_off_says_so),
+    ("follower_of_a_minority_says_so", connections::follower_of_a_minority_says_so),
+    ("only_heartbeats_pass", connections::only_heartbeats_pass),
+    (
+        "no_handover_to_a_member_without_connections",
+        connections::no_handover_to_a_member_without_connections,
+    ),
+    ("near_member_succeeds", succession::near_member_succeeds),
+    ("preferred_member_succeeds", succession::preferred_member_succeeds),
+    ("slow_candidate_deposes_no_leader", succession::slow_candidate_deposes_no_leader),
+    (
+        "everything_expires_at_the_longest_distance",
+        expiry::everything_expires_at_the_longest_distance,
+    ),
 ];
 
 #[test]
@@ -873,9 +891,16 @@ fn sim_scenarios_pass() {
     let only = std::env::var("QUORATE_SCENARIO").unwrap_or_default();
     let chosen: Vec<_> = SCENARIOS.iter().filter(|(name, _)| name.contains(&*only)).collect();
     assert!(!chosen.is_empty(), "no scenario has a name with {only}");
+    let mut failed = Vec::new();
     for (name, scenario) in chosen {
         for seed in 1..=number("QUORATE_SCENARIO_SEEDS", 2) {
-            assert_eq!(scenario(seed), Vec::<String>::new(), "{name}, seed {seed}");
+            let violations = std::panic::catch_unwind(|| scenario(seed))
+                .unwrap_or_else(|_| vec!["a panic".to_owned()]);
+            if !violations.is_empty() {
+                eprintln!("{name}, seed {seed}: {violations:?}");
+                failed.push((name, seed));
+            }
         }
     }
+    assert!(failed.is_empty(), "{failed:?}");
 }

@@ -2,9 +2,8 @@
 
 use std::any::Any;
 use std::sync::Arc;
-use std::time::Duration;
 
-use quorate_base::limits::{PEER_MESSAGE_BYTES_MAX, REDIS_PUBLISH_TIMEOUT};
+use quorate_base::limits::PEER_MESSAGE_BYTES_MAX;
 use quorate_proto::quorate::peer::{
     PublishReply, PublishRequest, RecordReadsReply, RecordReadsRequest, RedisStatusReply,
     RedisStatusRequest, Subscriptions, SubscriptionsRequest,
@@ -14,16 +13,13 @@ use tonic::Code;
 
 use super::{RedisPort, RedisService};
 
-/// How long another member may take to report its addresses.
-const STATUS_TIMEOUT: Duration = Duration::from_millis(300);
-
 impl RedisService {
     /// Sends a pub/sub message to the clients of `target`. Returns how many received it, or `None` if the call fails.
     pub(super) async fn send_message(&self, target: u64, message: PublishRequest) -> Option<u64> {
         let peers = self.node.peers();
         let mut client =
             peers.client(target).ok()?.max_encoding_message_size(PEER_MESSAGE_BYTES_MAX);
-        let request = peers.request_within(REDIS_PUBLISH_TIMEOUT, target, message);
+        let request = peers.request_within(peers.timeouts().call(), target, message);
         Some(peers.record(target, client.tell(request).await).ok()?.into_inner().receivers)
     }
 
@@ -33,7 +29,7 @@ impl RedisService {
         let peers = self.node.peers();
         let Ok(mut client) = peers.client(target) else { return false };
         let report = RedisStatusRequest { has_missed: true };
-        let request = peers.request_within(REDIS_PUBLISH_TIMEOUT, target, report);
+        let request = peers.request_within(peers.timeouts().call(), target, report);
         match client.redis_status(request).await {
             Err(status) if status.code() != Code::Unimplemented => false,
             _ => {
@@ -48,7 +44,7 @@ impl RedisService {
         let peers = self.node.peers();
         let Ok(mut client) = peers.client(leader) else { return };
         let request =
-            peers.request_within(REDIS_PUBLISH_TIMEOUT, leader, RecordReadsRequest { read });
+            peers.request_within(peers.timeouts().call(), leader, RecordReadsRequest { read });
         // If the report is lost, the only harm is that the keys are evicted a little earlier.
         drop(client.used(request).await);
     }
@@ -56,7 +52,8 @@ impl RedisService {
     /// Requests the addresses of `target`. `None` if the call fails.
     pub(super) async fn status_of(&self, target: u64) -> Option<RedisStatusReply> {
         let peers = self.node.peers();
-        let request = peers.request_within(STATUS_TIMEOUT, target, RedisStatusRequest::default());
+        let request =
+            peers.request_within(peers.timeouts().query(), target, RedisStatusRequest::default());
         let reply = peers.client(target).ok()?.redis_status(request).await.ok()?;
         peers.mark_reachable(target);
         Some(reply.into_inner())
@@ -67,7 +64,8 @@ impl RedisService {
         let peers = self.node.peers();
         let mut client =
             peers.client(target).ok()?.max_decoding_message_size(PEER_MESSAGE_BYTES_MAX);
-        let request = peers.request_within(REDIS_PUBLISH_TIMEOUT, target, SubscriptionsRequest {});
+        let request =
+            peers.request_within(peers.timeouts().call(), target, SubscriptionsRequest {});
         Some(peers.record(target, client.listened_to(request).await).ok()?.into_inner())
     }
 

@@ -9,7 +9,6 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use quorate_base::limits;
 use quorate_proto::quorate::peer::PublishRequest;
 use quorate_redis::reply::Data;
 use quorate_tasks as tasks;
@@ -85,7 +84,7 @@ impl RedisService {
         let mut applied = self.node.watch_applied();
         let reached = applied.wait_for(|at| *at >= request.applied);
         // After the timeout, deliver the message anyway.
-        drop(tokio::time::timeout(limits::REDIS_PUBLISH_TIMEOUT / 2, reached).await);
+        drop(tokio::time::timeout(self.node.peers().timeouts().call() / 2, reached).await);
         let name = Data::from(&request.channel[..]);
         let channel = Subscription::in_channel(name, request.is_sharded);
         self.local.pubsub.publish(&channel, &Data::from(&request.payload[..])) as u64

@@ -294,7 +294,7 @@ impl Connections {
             let timeout_ms = u64::from(registration.timeout_ms.unsigned_abs());
             if silence >= Duration::from_millis(timeout_ms / 3) {
                 events.set_status(ConnectionStatus::Closed(
-                    "this member has no leader, or has stalled",
+                    "this member cannot reach a leader, or has stalled",
                 ));
             }
         }

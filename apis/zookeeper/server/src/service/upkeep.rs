@@ -67,7 +67,8 @@ impl ZooKeeperService {
         self.maintain_config(client);
         let now = clock::now();
         let local = &self.local;
-        let silence = local.silence(self.node.health.is_serving(), now);
+        let health = &self.node.health;
+        let silence = local.silence(health.is_serving(), now).max(health.out_of_touch_for());
         if !silence.is_zero() {
             self.local.workers.iter().for_each(|it| it.close_after(silence));
         }

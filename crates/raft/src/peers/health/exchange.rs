@@ -3,6 +3,7 @@
 //! A follower attaches its [`Report`] to each response. The leader attaches a [`Briefing`] to each request, which
 //! describes the rest of the cluster from that follower's point of view. Both are lists of numbers, to which later
 //! releases may append. Releases before 0.5.0 send neither, and count as healthy while they respond.
+//! From 0.6.0 on, a briefing comes with the [`Succession`].
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -13,8 +14,10 @@ use tonic::metadata::MetadataMap;
 
 use super::capacity::Capacity;
 use super::status::Problem;
+use super::succession::{Reach, Succession};
 
 const KEY: &str = "quorate-health";
+const SUCCESSION_KEY: &str = "quorate-succession";
 
 /// A disk is much slower than another if its flushes take this many times as long, and [`SLOW_MARGIN`] longer.
 const SLOW_FACTOR: u32 = 4;
@@ -23,22 +26,26 @@ const SLOW_MARGIN: Duration = Duration::from_millis(20);
 /// What a member tells the leader about its health.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Report {
-    /// The worst problem.
+    /// The worst problem other than [`Problem::CutOff`].
     pub(crate) problem: Option<Problem>,
     /// The typical duration of a flush of the log; zero if it is unknown.
     pub(crate) flush: Duration,
     /// The longest time that an entry has recently waited to be flushed or applied.
     pub(crate) delay: Duration,
-    /// The member cannot connect to its leader, so it can forward no requests.
-    pub(crate) is_locked_out: bool,
+    /// See [`Problem::CutOff`]. The fault may be the leader's, so it does not make the member a worse successor.
+    pub(crate) is_cut_off: bool,
     pub(crate) capacity: Capacity,
     /// What the storage has yet to write.
     pub(crate) backlog_bytes: usize,
+    /// Whether the member's `--quorate-preferred-leaders` names it.
+    pub(crate) is_preferred: bool,
+    /// `None` before release 0.6.0.
+    pub(crate) reach: Option<Reach>,
 }
 
 impl Report {
     /// 0 for a healthy member, and otherwise the number of its worst problem. Higher is worse.
-    fn severity(&self) -> u8 {
+    pub(crate) fn severity(&self) -> u8 {
         self.problem.map_or(0, |problem| problem as u8)
     }
 
@@ -63,8 +70,13 @@ impl Report {
         !self.flush.is_zero() && flush > (self.flush * SLOW_FACTOR).max(self.flush + SLOW_MARGIN)
     }
 
+    /// The part of a flush that is not mere noise.
+    pub(crate) fn flush_excess(&self) -> Duration {
+        self.flush.saturating_sub(SLOW_MARGIN)
+    }
+
     /// A key that sorts healthier members first. It ignores differences that are probably noise.
-    pub(crate) fn rank(&self) -> impl Ord + use<> {
+    pub(crate) fn health_order(&self) -> impl Ord + use<> {
         // A flush below the margin has the class `None`, which sorts first.
         let flush_class = (self.flush.as_millis() / SLOW_MARGIN.as_millis()).checked_ilog2();
         (self.severity(), self.delay.as_secs(), self.flush.is_zero(), flush_class)
@@ -72,26 +84,39 @@ impl Report {
 
     fn encode(&self) -> String {
         let problem = self.severity();
-        let is_locked_out = u8::from(self.is_locked_out);
+        let is_cut_off = u8::from(self.is_cut_off);
         format!(
-            "{problem},{},{},{is_locked_out},{},{}",
+            "{problem},{},{},{is_cut_off},{},{},{},{}",
             self.flush.as_micros(),
             self.delay.as_millis(),
             self.capacity.encode(),
-            self.backlog_bytes
+            self.backlog_bytes,
+            u8::from(self.is_preferred),
+            self.reach.as_ref().map(Reach::encode).unwrap_or_default()
         )
     }
 
     fn decode(numbers: &mut impl Iterator<Item = u64>) -> Option<Report> {
-        let number = numbers.next()?;
-        // An unknown problem counts as the worst one.
+        // An unknown problem counts as the worst one that reports carry.
+        let number = numbers.next()?.min(Problem::LogHangs as u64);
         let problem = Problem::ALL.into_iter().rfind(|problem| *problem as u64 <= number);
         let flush = Duration::from_micros(numbers.next()?);
         let delay = Duration::from_millis(numbers.next()?);
-        let is_locked_out = numbers.next()? == 1;
+        let is_cut_off = numbers.next()? == 1;
         let capacity = Capacity::decode(numbers);
         let backlog_bytes = numbers.next().unwrap_or(0) as usize;
-        Some(Report { problem, flush, delay, is_locked_out, capacity, backlog_bytes })
+        let is_preferred = numbers.next() == Some(1);
+        let reach = Reach::decode(numbers);
+        Some(Report {
+            problem,
+            flush,
+            delay,
+            is_cut_off,
+            capacity,
+            backlog_bytes,
+            is_preferred,
+            reach,
+        })
     }
 }
 
@@ -131,6 +156,8 @@ struct Inner {
     followers_needed: usize,
     to_send: BTreeMap<u64, Briefing>,
     received: Option<ReceivedBriefing>,
+    /// The succession that belongs to the last briefing, which a leader gives itself.
+    succession: Option<Succession>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -145,11 +172,10 @@ impl HealthExchange {
         OwnHealth { report: inner.own, waited: inner.waited }
     }
 
-    /// Sets what the health check determines: all but [`Report::is_locked_out`] and the capacity.
+    /// Sets what the health check determines: all but the reach and the capacity.
     pub(crate) fn set_own(&self, own: Report, waited: Duration) {
         let mut inner = self.0.lock();
-        inner.own =
-            Report { is_locked_out: inner.own.is_locked_out, capacity: inner.own.capacity, ..own };
+        inner.own = Report { reach: inner.own.reach, capacity: inner.own.capacity, ..own };
         inner.waited = waited;
     }
 
@@ -157,8 +183,22 @@ impl HealthExchange {
         self.0.lock().own.capacity = capacity;
     }
 
-    pub(crate) fn set_locked_out(&self, is_locked_out: bool) {
-        self.0.lock().own.is_locked_out = is_locked_out;
+    pub(crate) fn set_reach(&self, reach: Reach) {
+        self.0.lock().own.reach = Some(reach);
+    }
+
+    pub(crate) fn set_succession(&self, succession: Succession) {
+        self.0.lock().succession = Some(succession);
+    }
+
+    /// The succession of the last briefing; `None` if its sender runs a release before 0.6.0.
+    pub(crate) fn succession(&self) -> Option<Succession> {
+        self.0.lock().succession.clone()
+    }
+
+    /// When this member was last briefed.
+    pub(crate) fn briefed_at(&self) -> Option<Instant> {
+        Some(self.0.lock().received?.at)
     }
 
     /// The last report of `follower`. It is current if the follower responds to this leader's heartbeats.
@@ -205,7 +245,11 @@ impl HealthExchange {
 
     /// Adds the briefing of `follower` to a request.
     pub(crate) fn write_briefing(&self, follower: u64, metadata: &mut MetadataMap) {
-        if let Some(briefing) = self.0.lock().to_send.get(&follower) {
+        let inner = self.0.lock();
+        if let (Some(briefing), Some(succession)) =
+            (inner.to_send.get(&follower), &inner.succession)
+        {
+            metadata.insert(SUCCESSION_KEY, succession.encode().parse().expect("it is ASCII"));
             let is_spare = u8::from(briefing.is_spare);
             let distance = briefing.distance.as_micros();
             let capacity = briefing.capacity.encode();
@@ -220,9 +264,12 @@ impl HealthExchange {
         let is_spare = numbers.next() == Some(1);
         let distance = Duration::from_micros(numbers.next().unwrap_or(0));
         let capacity = Capacity::decode(&mut numbers);
+        let succession = metadata.get(SUCCESSION_KEY).and_then(|value| value.to_str().ok());
+        let mut inner = self.0.lock();
+        inner.succession = succession.and_then(Succession::decode);
         if let Some(best) = Report::decode(&mut numbers) {
             let briefing = Briefing { best, is_spare, distance, capacity };
-            self.0.lock().received = Some(ReceivedBriefing { briefing, at: clock::now() });
+            inner.received = Some(ReceivedBriefing { briefing, at: clock::now() });
         }
     }
 
@@ -262,8 +309,18 @@ mod tests {
             exchange.report_of(2)
         };
         let mut metadata = MetadataMap::new();
-        for problem in Problem::ALL.map(Some).into_iter().chain([None]) {
-            let report = Report { problem, flush: 2 * MS, delay: 250 * MS, ..Report::default() };
+        let reach = Reach { to_majority: Some(30 * MS), without_leader: None };
+        exchange.set_reach(reach);
+        let reported = Problem::ALL.into_iter().filter(|problem| *problem != Problem::CutOff);
+        for problem in reported.map(Some).chain([None]) {
+            let report = Report {
+                problem,
+                flush: 2 * MS,
+                delay: 250 * MS,
+                is_preferred: true,
+                reach: Some(reach),
+                ..Report::default()
+            };
             exchange.set_own(report, Duration::ZERO);
             exchange.write_report(0, &mut metadata);
             assert_eq!(received(&metadata), report);
@@ -276,9 +333,10 @@ mod tests {
                 problem: Some(Problem::LogHangs),
                 flush: MS,
                 delay: MS,
-                is_locked_out: true,
+                is_cut_off: true,
                 capacity,
-                backlog_bytes: 4
+                backlog_bytes: 4,
+                ..Report::default()
             }
         );
         assert_eq!(received(&MetadataMap::new()), Report::default());

@@ -2,12 +2,15 @@
 //!
 //! - `status`: the possible problems
 //! - `capacity`: the memory and disk space of the voters
+//! - `succession`: who should lead next
 //! - `exchange`: the reports that members attach to heartbeats
 
 mod capacity;
 mod exchange;
 mod status;
+mod succession;
 
 pub use capacity::Capacity;
 pub(crate) use exchange::{Briefing, HealthExchange, OwnHealth, Report};
 pub use status::{Health, Problem};
+pub(crate) use succession::{Reach, Succession};

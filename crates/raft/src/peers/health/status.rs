@@ -15,17 +15,20 @@ pub enum Problem {
     Corrupt = 4,
     /// The member has found damage in its state on disk.
     Damaged = 5,
-    /// The member has had no leader for three election timeouts.
+    /// The member has had no leader with a majority for three election timeouts.
     NoLeader = 6,
     /// Committed entries are not applied within the time limit.
     Stalled = 7,
     /// The log is not written within the time limit. Such a member has stalled, too.
     LogHangs = 8,
+    /// Heartbeats pass, but requests or entries do not: between this follower and its leader, or between this leader
+    /// and a majority.
+    CutOff = 9,
 }
 
 impl Problem {
     /// All problems, in ascending order.
-    pub const ALL: [Problem; 8] = [
+    pub const ALL: [Problem; 9] = [
         Problem::SlowDisk,
         Problem::DiskFull,
         Problem::Joining,
@@ -34,13 +37,18 @@ impl Problem {
         Problem::NoLeader,
         Problem::Stalled,
         Problem::LogHangs,
+        Problem::CutOff,
     ];
 
     /// Whether the member's state may be unreadable or outdated, so that it should neither lead nor be copied.
     pub(crate) fn is_severe(self) -> bool {
         match self {
             Problem::SlowDisk | Problem::DiskFull | Problem::Joining | Problem::Corrupt => false,
-            Problem::Damaged | Problem::NoLeader | Problem::Stalled | Problem::LogHangs => true,
+            Problem::Damaged
+            | Problem::NoLeader
+            | Problem::Stalled
+            | Problem::LogHangs
+            | Problem::CutOff => true,
         }
     }
 
@@ -55,6 +63,7 @@ impl Problem {
             Problem::NoLeader => "no_leader",
             Problem::Stalled => "stalled",
             Problem::LogHangs => "log_hangs",
+            Problem::CutOff => "cut_off",
         }
     }
 }
@@ -70,6 +79,7 @@ impl fmt::Display for Problem {
             Problem::NoLeader => "the member has no leader",
             Problem::Stalled => "the member does not apply committed entries",
             Problem::LogHangs => "the disk does not write the log",
+            Problem::CutOff => "the member cannot reach the leader or a majority",
         })
     }
 }
@@ -79,8 +89,8 @@ impl fmt::Display for Problem {
 pub struct Health {
     /// One bit for each [`Problem`].
     problems: u16,
-    /// Clients should use another member, because this member has no leader, or has stalled while another has not. The
-    /// only member of a cluster always stays in service, because its state cannot be stale.
+    /// Clients should use another member, because this member has no leader, is cut off, or has stalled while another
+    /// has not. The only member of a cluster always stays in service, because its state cannot be stale.
     pub is_out_of_service: bool,
     /// This member is damaged, and the healthy voters are a majority without it.
     pub is_replaceable: bool,
@@ -95,6 +105,11 @@ impl Health {
     /// The worst problem; `None` if the member is healthy.
     pub fn problem(self) -> Option<Problem> {
         Problem::ALL.into_iter().rfind(|problem| self.has(*problem))
+    }
+
+    pub(crate) fn without(mut self, problem: Problem) -> Health {
+        self.set(problem, false);
+        self
     }
 
     pub(crate) fn set(&mut self, problem: Problem, is_present: bool) {
