@@ -57,6 +57,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has no leader."
           action: "Check the network between the members."
+      - alert: QuorateMemberCutOff
+        expr: quorate_health_problem{job="quorate",reason="cut_off"} > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} cannot reach the leader or a majority, and serves no requests."
+          action: "Check name resolution, firewalls and peer certificates. Its log has the error."
       - alert: QuorateManyLeaderChanges
         expr: increase(etcd_server_leader_changes_seen_total{job="quorate"}[15m]) >= 4
         for: 5m

@@ -120,17 +120,17 @@ interface Problem {
 }
 
 const checkDisk = (): Step => ({ text: "Check its disk, and what else uses it:", command: "iostat -x 1" });
+const checkNetwork = (): Step => ({
+  text: "Check its network:",
+  command: "quoratectl endpoint status --cluster",
+});
 
 /** The problems of a member's health status, worst first. */
 const PROBLEMS: Problem[] = [
+  { reason: "cut_off", text: "cannot reach the leader or a majority", level: "bad", step: checkNetwork },
   { reason: "log_hangs", text: "cannot write its log", level: "bad", step: checkDisk },
   { reason: "stalled", text: "does not apply committed entries", level: "bad", step: checkDisk },
-  {
-    reason: "no_leader",
-    text: "has no leader",
-    level: "bad",
-    step: () => ({ text: "Check its network:", command: "quoratectl endpoint status --cluster" }),
-  },
+  { reason: "no_leader", text: "has no leader", level: "bad", step: checkNetwork },
   {
     reason: "damaged",
     text: "has damaged data",

@@ -24,10 +24,11 @@ const PAGE_BYTES_MAX: u64 = 16 * 1024 * 1024;
 /// Problems of a member's health, in the server's words.
 pub(crate) const SLOW_DISK: &str = "the member's disk is much slower than that of another member";
 pub(crate) const STALLED: &str = "the member does not apply committed entries";
+pub(crate) const CUT_OFF: &str = "the member cannot reach the leader or a majority";
 const DAMAGED: &str = "the member's data is damaged";
 
 /// The errors of a status that concern only the member that reports them, and do not name it.
-pub(crate) const FAULTS: [&str; 2] = [DAMAGED, STALLED];
+pub(crate) const FAULTS: [&str; 3] = [DAMAGED, STALLED, CUT_OFF];
 
 /// The text of a page: lines of `name{labels} value`, with one line for each set of labels.
 pub(crate) struct MetricsPage(pub(crate) String);
@@ -83,9 +84,13 @@ impl MetricsPage {
         is_full.then(|| format!("the disk of {name} is full: free some space on it"))
     }
 
-    /// Those of [`FAULTS`] that the member has. Release 0.4.0 has these gauges, too.
+    /// Those of [`FAULTS`] that the member has. Release 0.4.0 has the first two gauges, too.
     fn faults(&self) -> impl Iterator<Item = String> {
-        let gauges = [("quorate_storage_damaged", DAMAGED), ("quorate_apply_stalled", STALLED)];
+        let gauges = [
+            ("quorate_storage_damaged", DAMAGED),
+            ("quorate_apply_stalled", STALLED),
+            (r#"quorate_health_problem{reason="cut_off"}"#, CUT_OFF),
+        ];
         gauges.into_iter().filter(|(name, _)| self.is_set(name)).map(|(_, text)| text.to_owned())
     }
 
@@ -93,7 +98,7 @@ impl MetricsPage {
     pub(crate) fn problems(&self) -> Vec<String> {
         let present = self.samples("quorate_health_problem").filter(|(_, value)| *value > 0.0);
         let others = present.filter_map(|(labels, _)| match label_in(labels, "reason")?.as_str() {
-            "no_leader" | "disk_full" | "corrupt" | "damaged" | "stalled" => None,
+            "no_leader" | "disk_full" | "corrupt" | "damaged" | "stalled" | "cut_off" => None,
             "slow_disk" => Some(SLOW_DISK.to_owned()),
             "joining" => Some("the member's vote does not count yet".to_owned()),
             "log_hangs" => Some("the disk does not write the log".to_owned()),

@@ -9,7 +9,7 @@ use quorate_proto::etcdserverpb::{MemberListRequest, StatusRequest, StatusRespon
 use tokio::time::timeout;
 
 use crate::client::Session;
-use crate::client::metrics::{MetricsPage, STALLED, TIMEOUT, is_full_disk};
+use crate::client::metrics::{CUT_OFF, MetricsPage, STALLED, TIMEOUT, is_full_disk};
 use crate::error::NO_LEADER;
 
 /// What one member reports.
@@ -36,6 +36,10 @@ impl Report {
 
     fn has_leader(&self) -> bool {
         !self.status.errors.iter().any(|error| error == NO_LEADER)
+    }
+
+    fn is_cut_off(&self) -> bool {
+        self.status.errors.iter().any(|error| error == CUT_OFF)
     }
 
     fn is_stalled(&self) -> bool {
@@ -81,7 +85,9 @@ async fn count_voters(session: &Session) -> Option<usize> {
 /// Why the cluster may not serve requests. `voters` is `None` if the members could not be listed.
 fn reasons(reports: &[Report], voters: Option<usize>) -> Vec<String> {
     let mut reasons: Vec<String> = reports.iter().filter_map(Report::full_disk).cloned().collect();
-    let stalled = reports.iter().filter(|report| report.is_stalled());
+    let cut_off = reports.iter().filter(|report| report.is_cut_off());
+    reasons.extend(cut_off.map(|report| format!("{}: {CUT_OFF}; check its network", report.name)));
+    let stalled = reports.iter().filter(|report| report.is_stalled() && !report.is_cut_off());
     reasons.extend(stalled.map(|report| format!("{}: {STALLED}; check its disk", report.name)));
     let Some(alone) = reports.iter().find(|report| !report.has_leader()) else { return reasons };
     if let Some(other) = reports.iter().find(|report| report.has_leader()) {
