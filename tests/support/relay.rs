@@ -31,6 +31,9 @@ impl Link {
 pub struct Relay {
     address: SocketAddr,
     is_dropped: Arc<AtomicBool>,
+    is_refusing: Arc<AtomicBool>,
+    /// Each of the two threads of a connection holds a clone, and so does the one that accepts.
+    threads: Arc<()>,
 }
 
 impl Relay {
@@ -40,13 +43,23 @@ impl Relay {
     pub fn start(target: &str, route: impl Fn(u16) -> Vec<Link> + Send + Sync + 'static) -> Relay {
         let route = Arc::new(route);
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let relay = Relay { address: listener.local_addr().unwrap(), is_dropped: Arc::default() };
+        let relay = Relay {
+            address: listener.local_addr().unwrap(),
+            is_dropped: Arc::default(),
+            is_refusing: Arc::default(),
+            threads: Arc::default(),
+        };
+        let threads = Arc::clone(&relay.threads);
+        let is_refusing = Arc::clone(&relay.is_refusing);
         let is_dropped = Arc::clone(&relay.is_dropped);
         let target = target.trim_start_matches("http://").to_owned();
         spawn(move || {
             while let Ok((client, source)) = listener.accept()
                 && !is_dropped.load(Ordering::SeqCst)
             {
+                if is_refusing.load(Ordering::SeqCst) {
+                    continue;
+                }
                 let Ok(server) = TcpStream::connect(&target) else { continue };
                 let route = Arc::clone(&route);
                 let links = Arc::new(LazyLock::new(move || route(source.port())));
@@ -58,7 +71,11 @@ impl Relay {
                             && links.iter().any(Link::is_cut)
                             && !is_dropped.load(Ordering::SeqCst)
                     };
-                    spawn(move || copy(from, to, is_held));
+                    let thread = Arc::clone(&threads);
+                    spawn(move || {
+                        copy(from, to, is_held);
+                        drop(thread);
+                    });
                 }
             }
         });
@@ -70,6 +87,16 @@ impl Relay {
         let link = Link::default();
         let links = vec![link.clone()];
         (Relay::start(target, move |_| links.clone()), link)
+    }
+
+    /// Sets whether new connections are closed at once. Open ones keep working.
+    pub fn set_refusing(&self, is_refusing: bool) {
+        self.is_refusing.store(is_refusing, Ordering::SeqCst);
+    }
+
+    /// The number of open connections.
+    pub fn connections(&self) -> usize {
+        Arc::strong_count(&self.threads) / 2 - 1
     }
 
     pub fn url(&self) -> String {
