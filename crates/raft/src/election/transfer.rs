@@ -18,7 +18,7 @@ impl Elections {
         if !self.view.is_leader() || !self.view.has_leader() {
             return;
         }
-        let Some(target) = self.best_successor() else { return };
+        let Some(target) = self.best_successor().await else { return };
         if tokio::time::timeout(timeout, self.transfer_leadership_to(target)).await.is_err() {
             tracing::warn!("leadership was not transferred in time");
         }
@@ -68,6 +68,10 @@ impl Elections {
         while !self.successors().contains(&follower) {
             tokio::time::sleep(self.engine.options.heartbeat_interval / 4).await;
         }
+        self.wait_caught_up(follower).await;
+    }
+
+    async fn wait_caught_up(&self, follower: u64) {
         let mut metrics = self.engine.raft.metrics();
         let last = metrics.borrow_watched().last_log_index;
         loop {
@@ -87,11 +91,23 @@ impl Elections {
     }
 
     /// The best other voter, or any other if none has responded recently: a leader that leaves has nothing to lose.
-    fn best_successor(&self) -> Option<u64> {
+    async fn best_successor(&self) -> Option<u64> {
         let voters = Voters::of(&self.engine);
         let me = self.engine.member_id;
-        if let Some(best) = readiest(&voters.successors(me).collect::<Vec<_>>()) {
-            return Some(best);
+        let successors: Vec<Voter> = voters.successors(me).collect();
+        if let Some(best) = readiest(&successors) {
+            // Writes pause until the successor has caught up. If that takes long, prefer a healthy voter that is ahead.
+            let round_trip = self.engine.peers.distances().round_trip(best);
+            let patience = self.engine.options.heartbeat_interval + round_trip;
+            if tokio::time::timeout(patience, self.wait_caught_up(best)).await.is_ok() {
+                return Some(best);
+            }
+            let is_ahead = |voter: &&Voter| {
+                voter.can_take_over()
+                    && voter.report.problem.is_none()
+                    && self.engine.acknowledged_by(voter.id) > self.engine.acknowledged_by(best)
+            };
+            return Some(successors.iter().find(is_ahead).map_or(best, |voter| voter.id));
         }
         let others = voters.sets.last()?.iter().copied().filter(|id| *id != me);
         others.max_by_key(|id| self.engine.acknowledged_by(*id))

@@ -747,7 +747,7 @@ fn suspended_leader_answers_for_no_lease(seed: u64) -> Vec<String> {
 type Scenario = fn(u64) -> Vec<String>;
 
 /// All scenarios.
-pub(crate) const SCENARIOS: [(&str, Scenario); 93] = [
+pub(crate) const SCENARIOS: [(&str, Scenario); 94] = [
     ("disk_of_the_leader_hangs", disk_of_the_leader_hangs),
     ("watcher_does_not_read", watcher_does_not_read),
     ("snapshot_comes_below_a_watcher", snapshot_comes_below_a_watcher),
@@ -876,6 +876,7 @@ pub(crate) const SCENARIOS: [(&str, Scenario); 93] = [
         "no_handover_to_a_member_without_connections",
         connections::no_handover_to_a_member_without_connections,
     ),
+    ("lagging_member_is_passed_over", succession::lagging_member_is_passed_over),
     ("near_member_succeeds", succession::near_member_succeeds),
     ("preferred_member_succeeds", succession::preferred_member_succeeds),
     ("slow_candidate_deposes_no_leader", succession::slow_candidate_deposes_no_leader),

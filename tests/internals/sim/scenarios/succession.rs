@@ -103,3 +103,21 @@ pub(crate) fn slow_candidate_deposes_no_leader(seed: u64) -> Vec<String> {
         cluster.check_term(term + 1, BEST);
     })
 }
+
+/// A leader that stops passes over the preferred member, because that would take seconds to flush its last entry.
+pub(crate) fn lagging_member_is_passed_over(seed: u64) -> Vec<String> {
+    run_scenario_in(
+        Plan { preferred_leader: Some(0), ..Plan::without_faults(seed) },
+        async |cluster| {
+            cluster.settled_leader().await;
+            cluster.move_leader(0).await;
+            sleep(2 * SECOND).await;
+            cluster.move_leader(1).await;
+            cluster.settle().await;
+            cluster.hosts[0].stall(2 * SECOND);
+            cluster.put(1, 1, 10).await;
+            cluster.hosts[1].stop().await;
+            cluster.check(cluster.hosts[2].leads(), BEST, "m2 has not taken over");
+        },
+    )
+}
