@@ -12,6 +12,8 @@ pub enum Rules {
     /// The behaviour of release 0.4.0.
     Level3,
     /// The behaviour of release 0.5.0.
-    #[default]
     Level4,
+    /// The behaviour of release 0.6.0.
+    #[default]
+    Level5,
 }
