@@ -31,7 +31,7 @@ use super::{
 };
 use crate::watch::{Feed, Hub};
 
-/// The outcomes of an entry may take this many bytes even if the member is low on memory.
+/// An outcome may take this many bytes even if the member is low on memory.
 const OUTCOME_BYTES_MIN: usize = 4 << 20;
 
 /// An entry that takes this long may have allocated megabytes, so the memory is measured after it.

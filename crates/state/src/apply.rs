@@ -41,7 +41,7 @@ impl<Commands> CommittedEntry<Commands> {
 
 /// How this member applies one entry. No option influences the new state, so members may choose differently.
 pub struct ApplyOptions<'a> {
-    /// The limit for the total size of the pairs in the results. Pairs beyond it are omitted.
+    /// The limit for the pairs in one result. Pairs beyond it are omitted. All results together get a few MiB more.
     pub result_bytes_max: usize,
     /// Where the entry gets the records of pairs that are not cached.
     pub reads: EntryReads,

@@ -40,6 +40,14 @@ const DELETE_EVENTS_BYTES_MAX: usize = 8 << 20;
 /// The maximum size of a response that is kept in order to answer retries with the same request id.
 pub const KEPT_RESPONSE_BYTES_MAX: usize = 64 * 1024;
 
+/// The results of an entry may exceed the limit for one result by this much, so that a result of any size leaves room
+/// for the others. With the smallest limit, that covers the 10 MB of pairs that [`State::affordable`] lets share an
+/// entry.
+const OTHER_RESULTS_BYTES: usize = 6 << 20;
+
+/// A result of this size, such as that of a lock, fits whatever the other commands of its entry have returned.
+const SMALL_RESULT_BYTES: usize = 8 * 1024;
+
 /// Collects the writes of one log entry until they are committed to the storage.
 #[derive(Debug, Default)]
 pub(crate) struct PendingWrites {
@@ -116,8 +124,10 @@ pub(crate) struct WriteTxn<'a> {
 
 impl<'a> WriteTxn<'a> {
     pub(crate) fn new(state: &'a mut State, pending: &'a mut PendingWrites) -> Self {
-        let left_in_entry = state.result_bytes_max.saturating_sub(pending.result_bytes);
-        let awaited = if pending.omits_pairs { 0 } else { left_in_entry.min(RESPONSE_BYTES_MAX) };
+        let entry_bytes_max = state.result_bytes_max.saturating_add(OTHER_RESULTS_BYTES);
+        let left_in_entry = entry_bytes_max.saturating_sub(pending.result_bytes);
+        let bytes_max = left_in_entry.max(SMALL_RESULT_BYTES).min(state.result_bytes_max);
+        let awaited = if pending.omits_pairs { 0 } else { bytes_max.min(RESPONSE_BYTES_MAX) };
         let response_budget =
             awaited.max(pending.kept_bytes.map_or(0, |_| KEPT_RESPONSE_BYTES_MAX));
         WriteTxn { state, pending, changes: Changes::default(), response_budget }
@@ -436,7 +446,7 @@ mod tests {
 
     use super::*;
     use crate::response::{OpResult, Response, TxnOpResult, TxnResult};
-    use crate::testing::plain_entry;
+    use crate::testing::{plain_entry, put};
     use crate::{ApplyOptions, Options, Position};
     use quorate_proto::etcdserverpb::request_op::Request;
     use quorate_proto::etcdserverpb::{RequestOp, TxnRequest};
@@ -477,6 +487,25 @@ mod tests {
         let delete = DeleteRangeRequest { key: "a".into(), range_end: "z".into(), prev_kv: true };
         let deleted = txn.delete_range(&delete).unwrap();
         assert_eq!((deleted.deleted, deleted.prev_kvs.len(), deleted.omitted_bytes), (3, 2, pair));
+    }
+
+    /// Regression: one client's `prev_kv` made another client's write take effect with an error.
+    #[test]
+    fn large_result_leaves_room_for_the_others_of_its_entry() {
+        let mut state = State::latest();
+        let large = "x".repeat(OTHER_RESULTS_BYTES);
+        state.run_at(1, &[put("a", &large), put("b", &large[100..]), put("c", &large[..1000])]);
+        let result_bytes_max = state.index.get(b"a").unwrap().latest().len as usize;
+        let commands = ["a", "b", "c"].map(|key| {
+            let request = PutRequest { key: key.into(), prev_kv: true, ..Default::default() };
+            Command::from(Body::Put(request))
+        });
+        let entry = plain_entry(state.next_position(), 1, commands.iter().map(|it| (it, true)));
+        let options = ApplyOptions { result_bytes_max, ..ApplyOptions::default() };
+        for applied in state.apply(entry, options).unwrap() {
+            let Ok(Response::Operation(OpResult::Put(result))) = applied.outcome else { panic!() };
+            assert_eq!(result.omitted_bytes, 0);
+        }
     }
 
     /// Regression: each member kept everything that an entry's Txns had read until the whole entry was applied. It did
