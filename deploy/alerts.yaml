@@ -263,13 +263,12 @@ groups:
           action: "Check the disk of --quorate-audit-log. The member continues by itself."
       - alert: QuorateMemoryNearLimit
         expr: >-
-          process_resident_memory_bytes{job="quorate"} / on (instance) group_left ()
-          label_replace(node_memory_MemTotal_bytes, "instance", "$1:2379", "instance", "([^:]+):.*") > 0.8
+          process_resident_memory_bytes{job="quorate"} / quorate_memory_limit_bytes{job="quorate"} > 0.8
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} uses more than 80 % of the machine's memory."
-          action: "All keys are in memory: delete some, or use a larger machine."
+          summary: "{{ $labels.instance }} uses more than 80 % of the memory of its machine or container."
+          action: "All keys are in memory: delete some, compact etcd's history, or add memory."
       - alert: QuorateBackupOld
         expr: time() - quorate_backup_last_success_timestamp_seconds > 3 * 3600
         for: 5m
