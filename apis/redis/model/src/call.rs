@@ -42,7 +42,7 @@ impl View<'_> {
     /// Runs `read` within what is left of the view's limits.
     fn within_limits(&self, args: Args<'_>, read: impl FnOnce() -> Answer) -> Answer {
         let Some(room) = self.room.get() else { return read() };
-        let mut measured = measure(room, args, read);
+        let mut measured = measure(self.space.prices(), room, args, read);
         if let Some(limit) = Exceeded::of(measured.used, room) {
             measured.result = Err(limit.error("command"));
         }

@@ -36,7 +36,7 @@ impl Work<'_> {
         let Some(limit) = self.space.task_room().filter(|_| !spec.is_script()) else {
             return self.dispatch(spec, args);
         };
-        let measured = measure(limit, args, || self.dispatch(spec, args));
+        let measured = measure(self.space.prices(), limit, args, || self.dispatch(spec, args));
         self.space.count_measured(spec, &measured, limit);
         measured.result
     }

@@ -9,8 +9,11 @@
 //!
 //! **Invariant:** amounts depend only on the command and on what the records contain. Times are nominal nanoseconds of
 //! a slow machine. They decide which commands are refused, so changing one needs a new feature level.
+//! `benches/steps` compares them with the real times.
 
 use std::cell::Cell;
+
+use crate::Rules;
 
 /// The command has exceeded a limit.
 pub(crate) struct Spent;
@@ -26,11 +29,31 @@ pub(crate) struct Reading {
     pub(crate) bytes: u64,
 }
 
+/// The prices that depend on the keyspace.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Prices {
+    /// [`charge_extra`] and [`charge_accesses`] count nothing.
+    Level4,
+    Level5 {
+        /// The time to read memory at a random address.
+        access_nanos: usize,
+    },
+}
+
+impl Prices {
+    /// The prices for keys that take `memory_bytes`. The larger they are, the more accesses miss the CPU's caches.
+    pub(crate) fn of(rules: Rules, memory_bytes: u64) -> Prices {
+        let access_nanos = (20 + (memory_bytes >> 18)).min(140) as usize;
+        if rules >= Rules::Level5 { Prices::Level5 { access_nanos } } else { Prices::Level4 }
+    }
+}
+
 struct CommandMeter {
     /// `None` outside of [`run`].
     limit: Cell<Option<Reading>>,
     used: Cell<Reading>,
     kept_bytes: Cell<u64>,
+    prices: Cell<Prices>,
 }
 
 thread_local! {
@@ -39,6 +62,7 @@ thread_local! {
             limit: Cell::new(None),
             used: Cell::new(Reading { nanos: 0, bytes: 0 }),
             kept_bytes: Cell::new(0),
+prices: Cell::new(Prices::Level4),
         }
     };
 }
@@ -53,10 +77,11 @@ pub(crate) struct Measured<T> {
 }
 
 /// Runs `command` within `limit`. Calls must not be nested.
-pub(crate) fn run<T>(limit: Reading, command: impl FnOnce() -> T) -> Measured<T> {
+pub(crate) fn run<T>(prices: Prices, limit: Reading, command: impl FnOnce() -> T) -> Measured<T> {
     METER.with(|meter| {
         let outer = meter.limit.replace(Some(limit));
         debug_assert!(outer.is_none(), "a script is not metered, only its commands are");
+        meter.prices.set(prices);
         let result = command();
         meter.limit.set(None);
         Measured { result, used: meter.used.take(), kept_bytes: meter.kept_bytes.take() }
@@ -77,6 +102,22 @@ pub(crate) fn charge(nanos: usize, bytes: usize) -> bool {
         }
         is_within(used)
     })
+}
+
+/// From feature level 5 on: counts time that earlier levels count too low. The next charge notices a spent meter.
+#[inline]
+pub(crate) fn charge_extra(nanos: usize) {
+    if METER.with(|meter| meter.prices.get()) != Prices::Level4 {
+        charge(nanos, 0);
+    }
+}
+
+/// Like [`charge_extra`], for `count` accesses to scattered memory, including those that undoing would need.
+#[inline]
+pub(crate) fn charge_accesses(count: usize) {
+    if let Prices::Level5 { access_nanos } = METER.with(|meter| meter.prices.get()) {
+        charge(count * access_nanos, 0);
+    }
 }
 
 /// Like [`charge`], for a caller that can return early.
@@ -104,6 +145,8 @@ pub(crate) fn room_bytes() -> usize {
 
 /// Counts bookkeeping that outlives the command, such as what is needed to undo it.
 pub(crate) fn keep(bytes: usize) {
+    // Larger amounts are copies of a bucket or a row. Copying and restoring them touches each of their elements.
+    charge_accesses(if bytes < 1024 { bytes / 24 } else { bytes.min(4096) / 12 });
     charge(bytes / 2, bytes);
     METER.with(|meter| {
         if meter.limit.get().is_some() {
@@ -121,6 +164,7 @@ pub(crate) fn is_spent() -> bool {
 /// Like [`require`], for sorting `elements`. `len` returns how many bytes of an element are compared.
 pub(crate) fn require_sort<T>(elements: &[T], len: impl Fn(&T) -> usize) -> Result<(), Spent> {
     let pass_nanos: usize = elements.iter().map(|element| 12 + len(element) / 16).sum();
+    charge_accesses(2 * elements.len());
     require(pass_nanos * elements.len().max(1).ilog2() as usize, elements.len() * ELEMENT_BYTES / 2)
 }
 
@@ -165,5 +209,6 @@ impl<I: Iterator> Metering for I {}
 
 /// Charges for visiting a name of a set or a map, which the command may hash and collect.
 pub(crate) fn visit(name: &[u8]) -> bool {
+    charge_accesses(2);
     charge(60 + name.len() / 2, 32)
 }

@@ -4,6 +4,7 @@ use rustc_apfloat::Float;
 use rustc_apfloat::ieee::X87DoubleExtended;
 
 use crate::Rules;
+use crate::meter;
 use crate::reply::Error;
 
 /// Parses an integer without blanks, `+` or leading zeros.
@@ -241,7 +242,9 @@ pub(crate) fn sum(rules: Rules, one: &[u8], other: &[u8]) -> Result<Option<Strin
         if text.len() >= DIGITS_MAX {
             return Err(Error::NOT_A_FLOAT);
         }
-        float_by(rules, text)?;
+        // The time to convert a number grows with its digits and its exponent.
+        let exponent = libm::frexp(float_by(rules, text)?).1.unsigned_abs() as usize;
+        meter::charge_extra(1200 + 30 * text.len() + 8 * exponent);
         let text = std::str::from_utf8(text).map_err(|_| Error::NOT_A_FLOAT)?;
         // Add an exponent to hexadecimal numbers, because the parser requires an exponent. `float_by` has already
         // accepted the text. So parsing can fail only for infinity, which this parser spells differently.

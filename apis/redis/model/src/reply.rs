@@ -317,7 +317,11 @@ impl Reply {
 
     /// Bulk strings, as the elements of a reply.
     pub(crate) fn elements(all: impl IntoIterator<Item = Data>) -> Vec<Reply> {
-        all.into_iter().metered(40, meter::ELEMENT_BYTES).map(Reply::Bulk).collect()
+        all.into_iter()
+            .inspect(|_| meter::charge_accesses(1))
+            .metered(40, meter::ELEMENT_BYTES)
+            .map(Reply::Bulk)
+            .collect()
     }
 }
 

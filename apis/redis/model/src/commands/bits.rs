@@ -79,7 +79,7 @@ fn bitcount(view: &View<'_>, args: Args<'_>) -> Answer {
         // Count piece by piece, so that the compiler can vectorize the loop.
         let ones =
             |piece: &[u8]| piece.iter().map(|byte| i64::from(byte.count_ones())).sum::<i64>();
-        text.pieces(bytes).map(ones).sum::<i64>()
+        text.pieces(bytes).inspect(|piece| meter::charge_extra(piece.len())).map(ones).sum::<i64>()
     };
     if !in_bits {
         return Ok(Reply::Integer(count(part_span(start, end, text.len()))));

@@ -51,6 +51,7 @@ fn restore(work: &mut Work<'_>, args: Args<'_>) -> Answer {
     if ttl_ms < 0 {
         return Err(Error::new("ERR Invalid TTL value, must be >= 0"));
     }
+    meter::charge_extra(3 * payload.len());
     meter::require(3 * payload.len(), 0)?;
     let encoded = rdb::checked(payload, work.space.rules)
         .ok_or(Error::new("ERR DUMP payload version or checksum are wrong"))?;

@@ -2,7 +2,7 @@
 
 use crate::keyspace::stream::Entry;
 use crate::keyspace::stream_id::Id;
-use crate::meter::Metering as _;
+use crate::meter::{self, Metering as _};
 use crate::number::c_unsigned;
 use crate::reply::{Error, Reply};
 use crate::rules::Rules;
@@ -55,6 +55,7 @@ pub(super) fn last(rules: Rules, text: &[u8]) -> Result<Id, Error> {
 }
 
 pub(super) fn entry_reply(entry: Entry<'_>) -> Reply {
+    meter::charge_accesses(3);
     let parts = entry.parts().metered(0, 0).map(Reply::text).collect();
     Reply::Array(vec![Reply::text(entry.id().to_string()), Reply::Array(parts)])
 }

@@ -111,6 +111,8 @@ fn copy(work: &mut Work<'_>, args: Args<'_>) -> Answer {
         return Ok(false.into());
     }
     let memory = entry.footprint().memory;
+    // A copy shares the elements, and so changes their reference counts.
+    meter::charge_accesses(entry.len().min(memory / 64));
     meter::require(memory / 4, 0)?;
     meter::require_room(memory)?;
     let value = entry.copied(owner, seed);

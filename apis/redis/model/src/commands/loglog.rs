@@ -53,6 +53,7 @@ impl Registers {
         if !head.starts_with(DENSE) || body.len() != DENSE_BYTES {
             return Err(NOT_HYPERLOGLOG);
         }
+        meter::charge_extra(REGISTERS);
         // Three bytes contain four registers, starting with the lowest bits.
         let four = |part: &[u8; 3]| {
             let bits = u32::from_le_bytes([part[0], part[1], part[2], 0]);
@@ -62,6 +63,7 @@ impl Registers {
     }
 
     fn from_runs(mut body: &[u8]) -> Option<Registers> {
+        meter::charge_extra(15 * body.len());
         let mut registers = Vec::with_capacity(REGISTERS);
         while let Some((&first, rest)) = body.split_first() {
             body = rest;
@@ -88,6 +90,7 @@ impl Registers {
         if let Some(runs) = self.runs() {
             return [head(SPARSE), runs].concat();
         }
+        meter::charge_extra(2 * REGISTERS);
         let mut out = head(DENSE);
         for four in self.0.as_chunks::<4>().0 {
             let bits = four.iter().rev().fold(0, |bits, rank| bits << 6 | u32::from(*rank));
@@ -146,6 +149,7 @@ impl Registers {
     /// The estimated number of distinct elements (Ertl, "New cardinality estimation algorithms for HyperLogLog
     /// sketches", 2017).
     fn count(&self) -> u64 {
+        meter::charge_extra(2 * REGISTERS);
         let mut seen = [0u32; RANK_MAX + 1];
         self.0.iter().for_each(|rank| seen[usize::from(*rank).min(RANK_MAX)] += 1);
         let all = REGISTERS as f64;

@@ -79,6 +79,7 @@ fn keys_of(_rules: Rules, args: Args<'_>) -> Vec<&Bytes> {
 /// pattern contains `->`. The bytes of the pattern and of the value are charged to `View::meter`, because both may be
 /// long and this function runs for every element.
 fn look_up(view: &View<'_>, pattern: &[u8], element: &Data) -> Result<Option<Data>, Error> {
+    meter::charge_accesses(2);
     meter::require(50, 24)?;
     if pattern == b"#" {
         return Ok(Some(Data::clone(element)));

@@ -184,6 +184,7 @@ impl<V: Part> Dict<V> {
 
     /// Charges for finding `field`, and for `bytes` of new memory.
     fn charge(&self, field: &[u8], bytes: usize) -> bool {
+        meter::charge_accesses(if self.is_large() { 4 } else { 2 });
         meter::charge(20 + 2 * self.len().min(SMALL_FIELDS) + field.len() / 2 + bytes / 2, bytes)
     }
 
@@ -308,6 +309,7 @@ impl<V: Part> Dict<V> {
 
     /// The field that `random` selects; `None` if the map is empty.
     pub(crate) fn any(&self, random: u64) -> Option<(&Data, &V)> {
+        meter::charge_accesses(2);
         meter::charge(150, 24).then_some(())?;
         match &self.form {
             Form::Small(row) if row.is_empty() => None,

@@ -224,6 +224,7 @@ impl Group {
 
     /// Records a request of the consumer `name`, and creates the consumer if necessary. Returns whether it is new.
     pub(crate) fn touch_consumer(&mut self, name: &[u8], now_ms: u64) -> bool {
+        meter::charge_extra(1200);
         if !meter::charge(200, 400) {
             return false;
         }
@@ -255,6 +256,7 @@ impl Group {
 
     /// Removes a consumer and its pending entries. Returns the number of these entries.
     pub(crate) fn remove_consumer(&mut self, name: &[u8]) -> Option<usize> {
+        meter::charge_accesses(8 * self.consumer(name)?.pending());
         // The removal cannot stop halfway, so check that the saved buckets will fit.
         meter::require_room(64 * self.len().min(8 * self.consumer(name)?.pending())).ok()?;
         let consumer = self.consumers.remove(&self.numbers.remove(name)?)?;
@@ -268,6 +270,7 @@ impl Group {
 
     /// Assigns the pending entry `id` to a consumer, even if the entry belonged to another consumer.
     pub(crate) fn assign_pending(&mut self, id: Id, to: ConsumerNumber, given_ms: u64, times: u64) {
+        meter::charge_accesses(4);
         if !meter::charge(500, 64) {
             return;
         }
@@ -293,6 +296,7 @@ impl Group {
     /// Removes the entry `id` from the pending entries. Returns whether it was pending.
     pub(crate) fn acknowledge(&mut self, id: Id) -> bool {
         let Some(pending) = self.pending.remove(&id.bytes()) else { return false };
+        meter::charge_accesses(8);
         self.ids.remove(&id);
         self.release(pending.consumer, id);
         true

@@ -150,6 +150,7 @@ impl Groups {
 
     /// Adds a group; returns false if the name exists.
     pub(crate) fn add(&mut self, name: &[u8], group: Group) -> bool {
+        meter::charge_extra(1500);
         let is_new = meter::charge(500, 600 + name.len()) && !self.all.contains_key(name);
         if is_new {
             self.totals.add(name, &group);

@@ -11,13 +11,13 @@
 
 use super::Keyspace;
 use super::steps::DEFERRAL_STEPS;
-use super::task::{Exceeded, KeyspaceLimits, LOCK_BYTES_MAX, Purpose, Task, Usage};
-use crate::meter::{self, Measured, Reading};
+use super::task::{
+    Exceeded, KeyspaceLimits, LOCK_BYTES_MAX, Purpose, SCRIPT_STEP_NANOS, Task, Usage,
+};
+use crate::Rules;
+use crate::meter::{self, Measured, Prices, Reading};
 use crate::reply::{Answer, Reply};
 use crate::spec::{Args, Spec, flag};
-
-/// The metered nanoseconds that count as one step of a script; see `steps`.
-const SCRIPT_STEP_NANOS: u64 = 6;
 
 /// Once an entry has used [`DEFERRAL_STEPS`], its tasks are *late*, and get only this many script steps each. That is
 /// enough for a lock. Late tasks together get another `DEFERRAL_STEPS`.
@@ -37,6 +37,11 @@ impl Keyspace {
     /// The memory that all keys and stored scripts take, including the overhead of the allocator.
     pub fn memory_bytes(&self) -> u64 {
         self.databases.iter().map(|database| database.memory as u64).sum()
+    }
+
+    /// The meter's prices for a command that begins now.
+    pub(crate) fn prices(&self) -> Prices {
+        Prices::of(self.rules, self.memory_bytes())
     }
 
     /// Whether the last command or transaction was deferred. If so, it had no effect, its reply is meaningless, and it
@@ -63,7 +68,7 @@ impl Keyspace {
         let is_late = is_deferrable && self.entry_steps() >= DEFERRAL_STEPS;
         let steps_max = match is_late {
             true => LATE_STEPS.min(DEFERRAL_STEPS.saturating_sub(self.steps.late)),
-            false => limits.metered().nanos / SCRIPT_STEP_NANOS,
+            false => limits.script_steps(),
         };
         self.task = Some(Task {
             limits,
@@ -79,6 +84,7 @@ impl Keyspace {
             memory: self.memory_bytes(),
             first_slot: self.journal.next_slot,
             lua_bytes: 0,
+            script_steps_left: None,
             purpose: Purpose::default(),
             exceeded: None,
         });
@@ -98,15 +104,36 @@ impl Keyspace {
         }
     }
 
+    /// Records the steps that the running script has left for a command.
+    pub(crate) fn set_script_steps_left(&mut self, steps: Option<u64>) {
+        if let Some(task) = &mut self.task {
+            task.script_steps_left = steps;
+        }
+    }
+
+    /// What is left of the budget that the scripts and the commands of `task` share from level 5 on; `None` if they have
+    /// exceeded it.
+    fn shared_steps_left(&self, task: &Task) -> Option<u64> {
+        if self.rules < Rules::Level5 {
+            return Some(u64::MAX);
+        }
+        let used = self.entry_steps() - task.steps.commands - task.steps.scripts;
+        let left = (task.steps_max + slack_steps(task)).checked_sub(used)?;
+        Some(task.script_steps_left.map_or(left, |script| left.min(script + slack_steps(task))))
+    }
+
     /// The script steps of the running task.
     pub(super) fn task_steps_max(&self) -> u64 {
-        self.task.as_ref().map_or(u64::MAX, |task| task.steps_max)
+        self.task
+            .as_ref()
+            .map_or(u64::MAX, |task| task.steps_max.min(self.shared_steps_left(task).unwrap_or(0)))
     }
 
     /// What the running task has left for its next command; `None` if there is no task.
     pub(crate) fn task_room(&self) -> Option<Reading> {
         let task = self.task.as_ref()?;
         let steps = task.steps_max.saturating_sub(self.steps.commands - task.steps.commands);
+        let steps = steps.min(self.shared_steps_left(task).unwrap_or(0));
         let used = self.usage.scratch_since(task.usage) + task.lua_bytes;
         Some(Reading {
             nanos: steps * SCRIPT_STEP_NANOS,
@@ -121,9 +148,10 @@ impl Keyspace {
         measured: &Measured<Answer>,
         limit: Reading,
     ) {
-        /// The time that a script pays for each call anyway.
+        /// Below level 5, the fixed price of a script's call covers this much.
         const CALL_NANOS: u64 = 1000;
-        let paid_nanos = if self.is_in_script { CALL_NANOS } else { 0 };
+        let paid_nanos =
+            if self.is_in_script && self.rules < Rules::Level5 { CALL_NANOS } else { 0 };
         let steps =
             measured.used.nanos.min(limit.nanos).saturating_sub(paid_nanos) / SCRIPT_STEP_NANOS;
         self.count_steps(steps, steps);
@@ -150,10 +178,9 @@ impl Keyspace {
     /// The limit that the running task has exceeded. If there is one, the task must not run another command.
     pub(crate) fn exceeded(&self) -> Option<Exceeded> {
         let task = self.task.as_ref()?;
-        // As in `steps`, a script that reaches its own limit does not fail its transaction.
-        let script_steps_max = task.steps_max + if task.is_late { 0 } else { DEFERRAL_STEPS };
         let is_slow = self.steps.commands - task.steps.commands > task.steps_max
-            || self.steps.scripts - task.steps.scripts > script_steps_max;
+            || self.steps.scripts - task.steps.scripts > task.steps_max + slack_steps(task)
+            || self.shared_steps_left(task).is_none();
         let is_large = self.usage.scratch_since(task.usage) > task.scratch_bytes_max;
         task.exceeded
             .or(is_large.then_some(Exceeded::Scratch))
@@ -204,14 +231,22 @@ impl Keyspace {
     }
 }
 
+/// By how much scripts may exceed the steps of their task. As in `steps`, a script that reaches its own limit does not
+/// fail its transaction.
+fn slack_steps(task: &Task) -> u64 {
+    if task.is_late { 0 } else { DEFERRAL_STEPS }
+}
+
 /// Runs a command under the meter, and charges for its arguments.
 pub(crate) fn measure(
+    prices: Prices,
     limit: Reading,
     args: Args<'_>,
     command: impl FnOnce() -> Answer,
 ) -> Measured<Answer> {
-    meter::run(limit, || {
+    meter::run(prices, limit, || {
         let bytes: usize = args.iter().map(|argument| argument.len()).sum();
+        meter::charge_accesses(5);
         meter::require(50 * args.len() + bytes / 4, meter::ELEMENT_BYTES * args.len())?;
         meter::require_room(bytes)?;
         command()

@@ -174,6 +174,7 @@ impl List {
     }
 
     pub(crate) fn push(&mut self, end: End, element: Data) {
+        meter::charge_accesses(1);
         if !meter::charge(60 + element.len() / 4, 44 + element.len()) {
             return;
         }
@@ -431,6 +432,7 @@ impl List {
             }
             left -= count;
             let nanos = 10 * self.rows[at].elements.len() + self.rows[at].bytes / 16;
+            meter::charge_accesses(self.rows[at].elements.len() / 8);
             if !meter::charge(nanos, 0) || left == 0 {
                 break;
             }
@@ -451,7 +453,10 @@ impl List {
 
     pub(crate) fn iter(&self) -> impl DoubleEndedIterator<Item = &Data> {
         let all = self.rows.iter().flat_map(|row| row.elements.iter());
-        all.metered_by(|element| meter::charge(10 + element.len() / 16, 0))
+        all.metered_by(|element| {
+            meter::charge_extra(35);
+            meter::charge(10 + element.len() / 16, 0)
+        })
     }
 
     /// Up to `count` elements from index `start` on.

@@ -50,6 +50,7 @@ impl Ranks {
         let is_before = |row: &Vec<(f64, Data)>| {
             row.last().is_some_and(|(at, it)| compare((*at, it), (score, member)).is_lt())
         };
+        meter::charge_accesses(self.len.max(1).ilog2() as usize / 2);
         meter::charge(self.len.max(1).ilog2() as usize * (20 + member.len() / 16), 0);
         self.rows.partition_point(is_before)
     }

@@ -9,7 +9,7 @@
 //!
 //! A transaction cannot be split across entries. Instead, it has two budgets: one for all of its scripts, and one for
 //! all of its other commands. Each budget is about the limit of a single script. A transaction that exceeds either
-//! budget is refused as a whole.
+//! budget is refused as a whole. From level 5 on, the same limit also applies to their sum.
 
 use super::Keyspace;
 use crate::Rules;
@@ -43,19 +43,21 @@ impl Keyspace {
     /// one.
     pub(crate) fn count_steps(&mut self, of_entry: u64, of_transaction: u64) {
         self.steps.commands = self.steps.commands.saturating_add(of_entry);
+        let steps_max = self.steps_max();
         let Some(transaction) = &mut self.transaction else { return };
         transaction.steps.commands = transaction.steps.commands.saturating_add(of_transaction);
-        if transaction.steps.commands > ScriptLimits::of(self.rules).steps {
+        if transaction.steps.commands > steps_max {
             self.refuse_transaction(TOO_MANY_STEPS);
         }
     }
 
-    /// Counts the steps of a script that has ended.
-    pub(crate) fn count_script(&mut self, steps: u64) {
+    /// Counts the steps of a script that has ended. They include `of_commands`, which its commands have counted already.
+    pub(crate) fn count_script(&mut self, steps: u64, of_commands: u64) {
         if self.rules < Rules::Level3 {
             return;
         }
-        self.steps.scripts += steps;
+        self.steps.scripts +=
+            if self.rules >= Rules::Level5 { steps.saturating_sub(of_commands) } else { steps };
         let steps_max = self.transaction_steps_max();
         let Some(transaction) = &mut self.transaction else { return };
         transaction.steps.scripts += steps;
@@ -64,10 +66,18 @@ impl Keyspace {
         }
     }
 
+    /// The step limit of a script. Below level 5, the limits of an entry can only lower it.
+    fn steps_max(&self) -> u64 {
+        match self.limits {
+            Some(limits) if self.rules >= Rules::Level5 => limits.script_steps(),
+            _ => ScriptLimits::of(self.rules).steps,
+        }
+    }
+
     /// The step limit for all scripts of a transaction together. It is a little higher than the limit of one script, so
     /// that short scripts can still run after one script has reached its own limit.
     fn transaction_steps_max(&self) -> u64 {
-        self.script_steps.unwrap_or(ScriptLimits::of(self.rules).steps) + DEFERRAL_STEPS
+        self.script_steps.unwrap_or(self.steps_max()) + DEFERRAL_STEPS
     }
 
     /// Sets the maximum number of steps of a script. This is for tests only, because members with different limits
@@ -82,7 +92,8 @@ impl Keyspace {
         let usual = ScriptLimits::of(self.rules);
         let used = self.transaction.as_ref().map_or(0, |transaction| transaction.steps.scripts);
         let left = self.transaction_steps_max().saturating_sub(used);
-        let steps = self.script_steps.unwrap_or(usual.steps).min(left).min(self.task_steps_max());
+        let steps =
+            self.script_steps.unwrap_or(self.steps_max()).min(left).min(self.task_steps_max());
         // Lua needs about twice its limit while it grows a table or joins strings.
         let room = self.task_room().map_or(usize::MAX, |room| (room.bytes / 2) as usize);
         ScriptLimits { steps, memory: usual.memory.min(room), ..usual }

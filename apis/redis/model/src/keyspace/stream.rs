@@ -111,6 +111,7 @@ impl Stream {
 
     /// The position of the first entry whose id is at least `id`.
     fn position(&self, id: Id) -> Position {
+        meter::charge_accesses(5);
         meter::charge(200, 0);
         self.entries.partition(|entry| Entry(entry).id() < id)
     }

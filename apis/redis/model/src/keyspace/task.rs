@@ -6,6 +6,8 @@ use crate::reply::Error;
 
 /// The nanoseconds of a step in [`KeyspaceLimits::steps`].
 const LIMIT_STEP_NANOS: u64 = 2;
+/// The metered nanoseconds that count as one step of a script; see `steps`.
+pub(super) const SCRIPT_STEP_NANOS: u64 = 6;
 
 /// The most that acquiring a lock, or loading its script, adds.
 pub(super) const LOCK_BYTES_MAX: i64 = 8 * 1024;
@@ -28,6 +30,11 @@ pub struct KeyspaceLimits {
 }
 
 impl KeyspaceLimits {
+    /// The work in steps of a script.
+    pub(super) fn script_steps(self) -> u64 {
+        self.metered().nanos / SCRIPT_STEP_NANOS
+    }
+
     /// The limits that the meter enforces.
     pub(crate) fn metered(self) -> Reading {
         Reading { nanos: self.steps.saturating_mul(LIMIT_STEP_NANOS), bytes: self.scratch_bytes }
@@ -111,6 +118,8 @@ pub(crate) struct Task {
     pub(super) first_slot: u64,
     /// The memory of the running script.
     pub(super) lua_bytes: u64,
+    /// While a script runs a command: the steps that the script has left.
+    pub(super) script_steps_left: Option<u64>,
     pub(super) purpose: Purpose,
     pub(super) exceeded: Option<Exceeded>,
 }

@@ -110,6 +110,7 @@ impl<'a> View<'a> {
 
     /// The entry of `name`, unless it has expired.
     pub(crate) fn entry(&self, name: &[u8]) -> Option<&'a Entry> {
+        meter::charge_accesses(4);
         meter::charge(100 + name.len() / 2, 0);
         let entry = self.database().table.get(self.space.hash(name), name)?;
         self.is_there(entry).then_some(entry)
@@ -127,6 +128,7 @@ impl<'a> View<'a> {
             return Ok(glob::fits_at_level_2(pattern, name));
         }
         let mut meter = self.meter.get();
+        meter::charge_accesses(2);
         meter::require(40 + name.len() / 2, 0)?;
         let fits = glob::fits_name(pattern, name, &mut meter);
         self.meter.set(meter);

@@ -183,6 +183,7 @@ impl Work<'_> {
 
     /// Sets a string. If `deadline_ms` is `None`, the expiry is kept.
     pub(crate) fn put_string(&mut self, name: &[u8], text: &[u8], deadline_ms: Option<u64>) {
+        meter::charge_accesses(10);
         if !meter::charge(200 + text.len() / 4, name.len() + text.len()) {
             return;
         }
@@ -295,6 +296,7 @@ impl Work<'_> {
         }
         let footprint = entry.footprint();
         self.space.usage.change(Footprint::default(), footprint);
+        meter::charge_accesses(4);
         // A short string is copied into the journal at once.
         meter::charge(200, 64 + entry.short_record().map_or(0, <[u8]>::len));
         meter::keep(TOUCHED_BYTES + entry.name().len());
@@ -381,6 +383,7 @@ impl Work<'_> {
 
     /// Deletes a key; returns whether it existed.
     pub(crate) fn delete(&mut self, name: &[u8]) -> bool {
+        meter::charge_accesses(3);
         let is_gone = meter::charge(200, 0) && self.discard(name);
         if is_gone {
             self.notify(class::GENERIC, "del", name);
@@ -416,6 +419,7 @@ impl Work<'_> {
         if self.space.rules >= Rules::Level2 && version < self.space.begun_slot {
             value.forget_marks();
         }
+        meter::charge_accesses(4);
         let stored_len = value.stored_len();
         self.space.undo.changes(database_index, entry);
         let old = entry.footprint_since(self.space.begun_slot);

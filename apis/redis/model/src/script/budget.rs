@@ -39,8 +39,7 @@ impl ScriptLimits {
     /// The same limits as in release 0.2.0, so that scripts are aborted at the same step.
     const LEVEL_1: ScriptLimits =
         ScriptLimits { steps: 3_000_000, memory: 32 << 20, interval: 100 };
-    /// The step limit allows a few seconds of execution. For comparison, a script that removes 50,000 finished jobs
-    /// from a queue takes 100 million steps.
+    /// The step limit allows a few seconds of execution. From level 5 on, the limit of the log entry replaces it.
     const LEVEL_2: ScriptLimits =
         ScriptLimits { steps: 500_000_000, memory: 256 << 20, interval: 1000 };
 
@@ -166,6 +165,14 @@ impl Budget {
     pub(super) fn take(&self, steps: u64) -> bool {
         self.used.set(self.used.get().saturating_add(steps));
         !self.is_spent()
+    }
+
+    /// From level 5 on: consumes steps for work that earlier levels count too low. The next check notices if there are
+    /// none left. `benches/steps` checks these amounts.
+    pub(super) fn take_extra(&self, steps: usize) {
+        if self.rules >= Rules::Level5 {
+            self.take(steps as u64);
+        }
     }
 
     /// Consumes steps that each take `factor` times as long as an instruction. Level 1 ignores the factor.

@@ -296,7 +296,10 @@ impl<'a, 'w> Host<'a, 'w> {
                 Ok(texts.split().freeze())
             }
             Value::Integer(number) => Ok(Bytes::from(number.to_string())),
-            Value::Number(number) => Ok(Bytes::from(shortest(*number))),
+            Value::Number(number) => {
+                self.context.budget.take_extra(100);
+                Ok(Bytes::from(shortest(*number)))
+            }
             _ => {
                 let text = "ERR Lua redis lib command arguments must be strings or integers";
                 Err(self.worded(text, "ERR Command arguments must be strings or integers"))
@@ -381,6 +384,7 @@ impl<'a, 'w> Host<'a, 'w> {
         arguments: &[Bytes],
     ) -> Result<Reply, Error> {
         if let Some(guard) = work.guard {
+            self.context.budget.take_extra(40 + 15 * arguments.len());
             guard(self.database.get(), arguments)?;
         }
         if work.space.rules >= Rules::Level2
@@ -396,7 +400,9 @@ impl<'a, 'w> Host<'a, 'w> {
         let is_out_of_memory = self.is_out_of_memory(work, has_changes);
         let counted = work.space.command_steps();
         work.space.set_lua_bytes(self.context.budget.lua_bytes.get());
+        work.space.set_script_steps_left(Some(self.context.budget.left()));
         let reply = work.call_within(spec, arguments, is_out_of_memory);
+        work.space.set_script_steps_left(None);
         work.space.set_lua_bytes(0);
         if let Some(limit) = work.space.exceeded() {
             // Undoing the script frees its memory, but the task has to fail all the same.

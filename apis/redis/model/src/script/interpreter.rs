@@ -122,6 +122,9 @@ impl Interpreter {
         // Free the garbage of the setup now, so that later collections free no old objects.
         lua.gc_collect()?;
         lua.gc_stop();
+        if rules >= Rules::Level5 {
+            control.call::<()>("calibrate")?;
+        }
         let initial_bytes = lua.used_memory();
         let checksum = checksum.to_owned();
         let bytes = initial_bytes;

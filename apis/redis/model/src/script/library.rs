@@ -30,6 +30,7 @@ pub(super) fn redis(lua: &Lua, budget: &Rc<Budget>) -> mlua::Result<Table> {
                 return Ok(reply);
             };
             let text = text.as_bytes().to_vec();
+            budget.take_extra(40);
             budget.scans(text.len())?;
             let text = match text.strip_prefix(b"-") {
                 _ if name == "err" && is_exact => error_text(&text),
@@ -46,6 +47,7 @@ pub(super) fn redis(lua: &Lua, budget: &Rc<Budget>) -> mlua::Result<Table> {
     let budget = Rc::clone(budget);
     let sha1 = lua.create_function(move |_, args: MultiValue| match args.front() {
         Some(Value::String(text)) if args.len() == 1 => {
+            budget.take_extra(80 + text.as_bytes().len() / 4);
             read(&budget, text)?;
             Ok(checksum(&text.as_bytes()))
         }
@@ -84,7 +86,7 @@ fn error_text(text: &[u8]) -> Vec<u8> {
 }
 
 /// `bit`: operations on 32-bit integers.
-pub(super) fn bits(lua: &Lua) -> mlua::Result<Table> {
+pub(super) fn bits(lua: &Lua, budget: Rc<Budget>) -> mlua::Result<Table> {
     fn of(number: f64) -> i32 {
         // Round, and reduce modulo 2^32, with the same result as Lua's BitOp.
         number.rem_euclid(4_294_967_296.0).round_ties_even() as u64 as u32 as i32
@@ -111,7 +113,8 @@ pub(super) fn bits(lua: &Lua) -> mlua::Result<Table> {
     bits.raw_set("arshift", shift(lua, |number, by| number >> by)?)?;
     bits.raw_set("rol", shift(lua, |number, by| number.rotate_left(by))?)?;
     bits.raw_set("ror", shift(lua, |number, by| number.rotate_right(by))?)?;
-    let hex = lua.create_function(|_, (number, digits): (f64, Option<i64>)| {
+    let hex = lua.create_function(move |_, (number, digits): (f64, Option<i64>)| {
+        budget.take_extra(30);
         let digits = digits.unwrap_or(8);
         let count = usize::try_from(digits.unsigned_abs()).unwrap_or(8).min(8);
         let text = format!("{:08x}", of(number));
@@ -163,10 +166,13 @@ pub(super) fn chance(lua: &Lua, math: &Table, context: &Rc<Context>) -> mlua::Re
         ("sqrt", libm::sqrt),
     ];
     for (name, function) in functions {
-        math.raw_set(
-            name,
-            lua.create_function(move |_, number| Ok(portable(function(number), rules)))?,
-        )?;
+        let budget = Rc::clone(&context.budget);
+        let function = lua.create_function(move |_, number: f64| {
+            // Reducing a large angle takes longer than the rest of the call.
+            budget.take_extra(if number.abs() > 1e6 { 30 } else { 0 });
+            Ok(portable(function(number), rules))
+        })?;
+        math.raw_set(name, function)?;
     }
     math.raw_set("pow", power(lua, rules)?)?;
     math.raw_set(

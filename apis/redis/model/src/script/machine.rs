@@ -63,7 +63,7 @@ pub(super) fn add_libraries(
         globals.raw_set("os", clock)?;
     }
     if libraries.bits {
-        globals.raw_set("bit", library::bits(lua)?)?;
+        globals.raw_set("bit", library::bits(lua, budget())?)?;
     }
     if libraries.math {
         library::chance(lua, &globals.raw_get("math")?, context)?;

@@ -273,6 +273,7 @@ fn execute(work: &mut Work<'_>, script: &Script<'_>) -> Answer {
     let budget = &interpreter.context.budget;
     budget.reset(work.space.script_limits());
     let before = work.space.changes();
+    let counted = work.space.command_steps();
     let host = Host::new(work, &interpreter.context, script.only_reads, program.flags, script.find);
     let result = host.run(&interpreter, script);
     let line = host.line.get();
@@ -282,7 +283,7 @@ fn execute(work: &mut Work<'_>, script: &Script<'_>) -> Answer {
         budget.end(Reached::Memory);
     }
     let uncounted = result.as_ref().map_or(0, |(_, ended)| ended.uncounted_steps);
-    work.space.count_script(budget.used_with(uncounted));
+    work.space.count_script(budget.used_with(uncounted), work.space.command_steps() - counted);
     let Some(reached) = budget.reached() else {
         let (reply, ended) = result.map_err(|error| not_read(&error))?;
         if ended.is_unchanged {

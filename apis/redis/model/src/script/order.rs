@@ -141,6 +141,7 @@ pub(super) fn sorted<'a>(lua: &'a Lua, table: &'a Table, budget: &'a Budget) -> 
         copied.add(&key)?;
         sort_keys.push(objects.charged(&key, budget)?);
     }
+    budget.take_extra(40 + 5 * sort_keys.len() * sort_keys.len().max(1).ilog2() as usize);
     sort_keys.sort_by(SortKey::order);
     Ok(Sorted { table, keys: Keys::Copies(sort_keys, objects, copied) })
 }

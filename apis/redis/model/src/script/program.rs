@@ -102,7 +102,7 @@ impl Programs {
 
 /// The checksum that identifies a script.
 pub(super) fn checksum(script: &[u8]) -> String {
-    Sha1::digest(script).iter().map(|byte| format!("{byte:02x}")).collect()
+    format!("{:x}", Sha1::digest(script))
 }
 
 pub(super) fn compiled(lua: &Lua, source: &[u8]) -> mlua::Result<Function> {

@@ -20,6 +20,7 @@ fn counted<T>(
     let mut steps = Steps { left: before, is_exact: budget.is_exact };
     let found = look(&mut steps);
     budget.take(before - steps.left);
+    budget.take_extra((before - steps.left) as usize / 2);
     found.map_err(|failure| match failure {
         // Charge for the whole pattern, because finding the error may have required scanning all of it.
         Failure::Malformed(text) => {
@@ -27,6 +28,8 @@ fn counted<T>(
         }
         Failure::Spent => {
             budget.take(before);
+            // Using exactly all steps does not exceed the limit, and the script would not be undone.
+            budget.take_extra(1);
             Error::runtime(BUDGET_EXHAUSTED)
         }
     })
@@ -201,6 +204,7 @@ impl Replacement {
 
 /// Runs code of the script while `gsub` holds its partial result `out`.
 fn call_back(budget: &Budget, out: &[u8], call: impl FnOnce() -> Result<Value>) -> Result<Value> {
+    budget.take_extra(60);
     let result = budget.retains(out.len()).and_then(|()| call());
     budget.releases(out.len());
     if let Err(error) = &result {

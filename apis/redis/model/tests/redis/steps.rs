@@ -2,11 +2,11 @@
 //! elements that the function produces or visits. Otherwise, a script could block every member for minutes before it
 //! reaches its limit.
 
-use std::time::Instant;
-
 use bytes::Bytes;
-use quorate_redis::Keyspace;
 use quorate_redis::reply::Reply;
+use quorate_redis::{Keyspace, KeyspaceLimits, Rules};
+
+use crate::limits::AMPLE;
 
 /// Variables for [`CALLS`].
 const VARIABLES: &str = "
@@ -104,16 +104,76 @@ fn calls_use_steps_for_what_they_produce_or_visit() {
     }
 }
 
-/// `cargo test --release --test redis steps_take_about -- --ignored --nocapture`
+/// Begins a log entry with a time limit.
+fn entry(rules: Rules, millis: u64) -> Keyspace {
+    let mut space = Keyspace::default();
+    space.set_rules(rules);
+    space.begin(1000, 7, false);
+    space.set_limits(Some(KeyspaceLimits { steps: millis * 500_000, ..AMPLE }));
+    space
+}
+
+fn eval(space: &mut Keyspace, script: &str) -> Reply {
+    space.work(0).call(&["eval", script, "0"].map(|it| Bytes::from(it.to_owned())))
+}
+
+/// Members of different releases must count alike at the same level. `benches/steps` justifies the counts of level 5.
 #[test]
-#[ignore = "it measures"]
-#[expect(clippy::print_stdout, clippy::disallowed_methods, reason = "it prints a duration")]
-fn manual_steps_take_about_the_same_time() {
-    const STEPS: u64 = 30_000_000;
-    for (call, _) in [("", 0), ("local t = {}", 0), ("tostring(1.5)", 0)].iter().chain(CALLS) {
-        let began = Instant::now();
-        let (done, _) = calls(call, STEPS);
-        let nanos = began.elapsed().as_secs_f64() * 1e9 / STEPS as f64;
-        println!("{nanos:8.2} ns a step, {:10} steps: {call}", STEPS / (done + 1));
+fn counts_change_only_with_the_feature_level() {
+    let cases = [
+        ("t[#t + 1] = {i / 7 .. 'x'}", [19_731, 59_917]),
+        ("pcall(cjson.decode, '{')", [191_671, 2_025_013]),
+        ("coroutine.wrap(function() for n = 1, 990 do end end)()", [45_049, 206_532]),
+        ("redis.sha1hex(cjson.encode({a = 0.5}))", [47_012, 140_635]),
+        ("redis.call('incr', 'hits:' .. i)", [52_517, 109_723]),
+        ("redis.call('incrbyfloat', 'n', 1e-300)", [52_361, 468_758]),
+    ];
+    for (body, expected) in cases {
+        let counts = [Rules::Level4, Rules::Level5].map(|rules| {
+            let mut space = entry(rules, 3000);
+            let script = format!("local t = {{}} for i = 1, 200 do {body} end");
+            assert_eq!(eval(&mut space, &script), Reply::Null);
+            space.entry_steps()
+        });
+        assert_eq!(counts, expected, "{body}");
     }
+}
+
+#[test]
+fn entry_can_raise_the_limit_from_level_5_on() {
+    // Compiling is charged as if it took quadratic time, so this uses 640 million steps at once.
+    let script = "loadstring((' '):rep(4e5))";
+    let fits = |rules, millis| eval(&mut entry(rules, millis), script) == Reply::Null;
+    assert!(fits(Rules::Level5, 6000) && !fits(Rules::Level5, 3000) && !fits(Rules::Level4, 6000));
+}
+
+#[test]
+fn scripts_and_commands_of_a_transaction_share_one_limit() {
+    for (rules, fits) in [(Rules::Level4, true), (Rules::Level5, false)] {
+        let mut space = entry(rules, 100);
+        space.begin_transaction([]).unwrap();
+        // Each takes most of the limit. Compiling a script counts like a command.
+        eval(&mut space, &" ".repeat(60_000));
+        eval(&mut space, "loadstring((' '):rep(6e4))");
+        assert_eq!(space.end_transaction().is_ok(), fits);
+    }
+}
+
+/// Regression: a script kept its changes if a match began when exactly no steps were left.
+#[test]
+fn script_that_runs_out_of_steps_in_a_match_is_undone() {
+    for steps in 5000..5040 {
+        let mut space = entry(Rules::Level5, 100);
+        space.set_script_steps(steps);
+        let reply =
+            eval(&mut space, "redis.call('incr', 'n') string.gsub(('x'):rep(999), 'y', '')");
+        assert_eq!(space.keys(0).0, 0, "{steps}: {reply:?}");
+    }
+}
+
+#[test]
+fn whole_numbers_are_formatted_as_by_the_c_library() {
+    let script = "for _, n in ipairs({0, 1, 10, 907, 1e14 - 1, 1e14, 2^63, 1.5, 1 / 0}) do
+        assert(n .. ' ' .. -n == ('%.14g %.14g'):format(n, -n), n) end";
+    assert_eq!(eval(&mut entry(Rules::Level5, 100), script), Reply::Null);
 }

@@ -153,7 +153,7 @@ impl Decoder<'_> {
                     self.at += 1;
                     return Ok(text);
                 }
-                b'\\' => {}
+                b'\\' => self.budget.take_extra(2),
                 _ => return Err("unexpected end of string"),
             }
             let plain = match self.byte(self.at + 1) {

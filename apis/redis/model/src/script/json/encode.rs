@@ -72,6 +72,11 @@ impl Encoder<'_> {
                 }
             }
         } else if self.budget.is_exact {
+            self.budget.take_extra(if number.fract() == 0.0 && number.abs() < 1e14 {
+                0
+            } else {
+                200
+            });
             let digits = usize::try_from(self.config.digits).unwrap_or(1);
             self.out.extend_from_slice(general(number, digits).as_bytes());
         } else if let Some(text) = self.lua.coerce_string(value.clone())? {
