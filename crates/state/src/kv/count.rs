@@ -70,6 +70,11 @@ fn read_steps(bytes: u64) -> u64 {
     PAIR_STEPS * (1 + bytes / 1024)
 }
 
+/// The work of counting scans of `steps`, which visits their keys without reading the pairs.
+pub(super) fn counting_steps(steps: u64) -> u64 {
+    steps / (1 + PAIR_STEPS / VISIT_STEPS)
+}
+
 fn start_of(range: KeyRange<'_>) -> &[u8] {
     let (KeyRange::Key(start) | KeyRange::Span { start, .. }) = range;
     start
@@ -106,6 +111,17 @@ impl State {
             }
         });
         result.and_then(|()| self.meter.charge(Cost::steps(steps)))
+    }
+
+    /// Charges only the steps of [`State::count_writes`].
+    pub(super) fn count_write_steps(
+        &mut self,
+        puts: &[NewPair<'_>],
+        deletions: &mut [KeyRange<'_>],
+    ) -> Result<(), Exceeded> {
+        let keys: u64 = disjoint(deletions).map(|it| self.index.count(it).unsigned_abs()).sum();
+        let put_steps: u64 = puts.iter().map(|put| put.cost().steps).sum();
+        self.meter.charge(Cost::steps(keys * VISIT_STEPS + put_steps))
     }
 
     /// Charges a scan of the keys in `range` that have any history.

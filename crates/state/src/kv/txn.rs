@@ -3,25 +3,32 @@
 //! All compares, including those of nested Txns, see the store as it was before the Txn. The compares determine the
 //! operations that will run. All of these operations are checked before the first is executed. After the checks they
 //! cannot fail, so a Txn takes effect completely or not at all.
+//!
+//! Compares can take seconds. So before the first expensive one, a [`Forecast`] checks that the whole Txn fits.
 
 use std::cmp::Ordering;
 use std::ops::ControlFlow;
 
 use super::check;
-use super::count::NewPair;
+use super::count::{NewPair, counting_steps};
 use super::key_range::KeyRange;
 use super::range::View;
 use super::write::WriteTxn;
 use crate::State;
 use crate::error::RequestError;
+use crate::level::V0_6;
 use crate::mvcc::entry::{Entry, KeyVersion};
 use crate::mvcc::index::Traversal;
 use crate::mvcc::record::Pair;
 use crate::response::{OpResult, TxnOpResult, TxnResult};
+use quorate_data_model::{Cost, Meter};
 use quorate_proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use quorate_proto::etcdserverpb::request_op::Request;
 use quorate_proto::etcdserverpb::{Compare, RangeRequest, RequestOp, TxnRequest};
 use quorate_storage::StorageError;
+
+/// The compares of a Txn may take this many steps, or about 10 ms, before it is known whether the Txn fits.
+const CHEAP_STEPS: u64 = 5_000_000;
 
 /// Whether a Txn contains only reads. As in etcd, a Txn that contains a nested Txn does not count as read-only.
 pub fn is_read_only(request: &TxnRequest) -> bool {
@@ -66,25 +73,147 @@ pub(crate) fn execute(
     if let Err(refusal) = check::txn(request, usize::MAX) {
         return Ok(Err(refusal));
     }
-    let path = match choose(txn, request)? {
-        Ok(path) => path,
-        Err(refusal) => return Ok(Err(refusal)),
-    };
-    if let Err(refusal) =
-        check_path(txn, &path).and_then(|()| txn.count(|it| count_path(it, &path)))
-    {
-        return Ok(Err(refusal));
+    let mut forecast = Forecast::new(txn.state(), request);
+    let checked = choose(txn, request, &mut forecast)?.and_then(|path| {
+        check_path(txn, &path)?;
+        txn.count(|state| count_path(state, &path))?;
+        Ok(path)
+    });
+    // The forecast's own work counts last, so that it cannot make a Txn fail that it has admitted.
+    txn.meter().record(Cost::steps(counting_steps(forecast.counted_steps)));
+    match checked {
+        Ok(path) => run(txn, &path).map(Ok),
+        Err(refusal) => Ok(Err(refusal)),
     }
-    run(txn, &path).map(Ok)
+}
+
+/// Counts the most expensive path that a Txn may take. Cheap compares are evaluated, and the others may go either way.
+struct Forecast<'r> {
+    request: &'r TxnRequest,
+    /// The meter before the Txn.
+    began: Meter,
+    /// False below feature level 5, and once the forecast is made.
+    is_pending: bool,
+    /// What is left of [`CHEAP_STEPS`].
+    cheap_steps: u64,
+    /// The steps of the paths that have been counted to their end.
+    counted_steps: u64,
+    has_deletions: bool,
+}
+
+impl<'r> Forecast<'r> {
+    fn new(state: &State, request: &'r TxnRequest) -> Self {
+        Forecast {
+            request,
+            began: state.meter,
+            is_pending: state.level() >= V0_6,
+            cheap_steps: CHEAP_STEPS,
+            counted_steps: 0,
+            has_deletions: false,
+        }
+    }
+
+    /// Makes the forecast if the compares that have been charged are no longer cheap.
+    fn check(&mut self, txn: &mut WriteTxn<'_>) -> Result<Result<(), RequestError>, StorageError> {
+        let began_steps = self.began.used().steps;
+        if !self.is_pending || txn.meter().used().steps - began_steps <= CHEAP_STEPS {
+            return Ok(Ok(()));
+        }
+        self.is_pending = false;
+        self.has_deletions = may_delete(self.request);
+        let actual = std::mem::replace(txn.meter(), self.began);
+        let result = self.count_txn(txn, self.request);
+        let worst = std::mem::replace(txn.meter(), actual);
+        self.counted_steps += worst.used().steps - began_steps;
+        result
+    }
+
+    fn count_txn(
+        &mut self,
+        txn: &mut WriteTxn<'_>,
+        request: &TxnRequest,
+    ) -> Result<Result<(), RequestError>, StorageError> {
+        let mut may_fail = false;
+        for compare in &request.compare {
+            let before = txn.meter().used().steps;
+            if let Err(refusal) = txn.count(|it| it.count_compare(compare, needs_pair(compare))) {
+                return Ok(Err(refusal));
+            }
+            let Some(left) = self.cheap_steps.checked_sub(txn.meter().used().steps - before) else {
+                may_fail = true;
+                continue;
+            };
+            self.cheap_steps = left;
+            if !holds(txn, compare)? {
+                return self.count_branch(txn, &request.failure);
+            }
+        }
+        let before = *txn.meter();
+        let result = self.count_branch(txn, &request.success)?;
+        if result.is_err() || !may_fail {
+            return Ok(result);
+        }
+        // Count the other branch from the same start, and continue with the more expensive one.
+        let mut other = std::mem::replace(txn.meter(), before);
+        let result = self.count_branch(txn, &request.failure)?;
+        if other.used().steps > txn.meter().used().steps {
+            std::mem::swap(txn.meter(), &mut other);
+        }
+        self.counted_steps += other.used().steps - before.used().steps;
+        // Counting takes time, too, and nested Txns can have thousands of branches. So the cheaper ones share a limit.
+        let counting = Cost::steps(self.counted_steps);
+        Ok(result.and_then(|()| Ok(self.began.check(counting)?)))
+    }
+
+    fn count_branch(
+        &mut self,
+        txn: &mut WriteTxn<'_>,
+        ops: &[RequestOp],
+    ) -> Result<Result<(), RequestError>, StorageError> {
+        let mut puts = Vec::new();
+        let mut deletions = Vec::new();
+        for request in ops.iter().flat_map(|op| &op.request) {
+            match request {
+                Request::RequestRange(_) => {}
+                Request::RequestPut(put) => puts.push(NewPair::of(txn.state(), put)),
+                Request::RequestDeleteRange(it) => {
+                    deletions.push(KeyRange::new(&it.key, &it.range_end))
+                }
+                Request::RequestTxn(inner) => {
+                    if let Err(refusal) = self.count_txn(txn, inner)? {
+                        return Ok(Err(refusal));
+                    }
+                }
+            }
+        }
+        puts.sort_by_key(|put| put.key);
+        Ok(txn.count(|state| {
+            ranges(ops).try_for_each(|it| state.count_range(it, &puts, self.has_deletions))?;
+            state.count_write_steps(&puts, &mut deletions)
+        }))
+    }
+}
+
+/// Whether any branch of a Txn has a deletion.
+fn may_delete(request: &TxnRequest) -> bool {
+    request.success.iter().chain(&request.failure).any(|op| match &op.request {
+        Some(Request::RequestDeleteRange(_)) => true,
+        Some(Request::RequestTxn(inner)) => may_delete(inner),
+        Some(Request::RequestRange(_) | Request::RequestPut(_)) | None => false,
+    })
 }
 
 fn choose<'r>(
     txn: &mut WriteTxn<'_>,
     request: &'r TxnRequest,
+    forecast: &mut Forecast<'_>,
 ) -> Result<Result<Path<'r>, RequestError>, StorageError> {
     let mut succeeded = true;
     for compare in &request.compare {
         if let Err(refusal) = txn.count(|state| state.count_compare(compare, needs_pair(compare))) {
+            return Ok(Err(refusal));
+        }
+        if let Err(refusal) = forecast.check(txn)? {
             return Ok(Err(refusal));
         }
         if !holds(txn, compare)? {
@@ -96,7 +225,7 @@ fn choose<'r>(
     let mut nested = Vec::new();
     for op in ops {
         if let Some(Request::RequestTxn(inner)) = &op.request {
-            match choose(txn, inner)? {
+            match choose(txn, inner, forecast)? {
                 Ok(path) => nested.push(path),
                 refused => return Ok(refused),
             }
@@ -300,5 +429,66 @@ pub(crate) fn holds_for(compare: &Compare, pair: &Pair<'_>) -> bool {
         Ok(CompareResult::NotEqual) => order.is_ne(),
         // As in etcd, an unknown comparison succeeds.
         Err(_) => true,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Limits;
+    use crate::kv::write::PendingWrites;
+    use crate::level::{Level, V0_5};
+    use crate::testing::put;
+
+    fn compare(key: &'static str, result: CompareResult) -> Compare {
+        let target = CompareTarget::Value.into();
+        Compare { key: key.into(), target, result: result.into(), ..Compare::default() }
+    }
+
+    fn txn(compare: &[Compare], success: Vec<Request>, failure: Vec<Request>) -> TxnRequest {
+        let ops =
+            |all: Vec<Request>| all.into_iter().map(|it| RequestOp { request: Some(it) }).collect();
+        TxnRequest { compare: compare.to_vec(), success: ops(success), failure: ops(failure) }
+    }
+
+    /// Runs a Txn that has only its free scans. Returns whether it fits, and the whole scans that it has cost.
+    fn run_at(level: Level, request: &TxnRequest) -> (bool, u64) {
+        let mut state = State::at_level(level);
+        state.run(put("large", &"x".repeat(11 << 20)));
+        let limits = Limits { scratch_bytes: 1 << 30, ..Limits::default() };
+        state.reset_meter(Some(limits));
+        let mut pending = PendingWrites::default();
+        let refusal = execute(&mut WriteTxn::new(&mut state, &mut pending), request).unwrap().err();
+        assert!(matches!(refusal, None | Some(RequestError::TooExpensive)), "{refusal:?}");
+        (refusal.is_none(), state.meter.used().steps / (state.free_scan_steps() / 8))
+    }
+
+    #[test]
+    fn txn_that_does_not_fit_is_refused_before_its_expensive_compares() {
+        let scans = |count| vec![compare("large", CompareResult::NotEqual); count];
+        let nested = |count| vec![Request::RequestTxn(txn(&scans(count), vec![], vec![]))];
+        let by_value = RangeRequest {
+            key: "large".into(),
+            sort_order: 1,
+            sort_target: 4,
+            ..RangeRequest::default()
+        };
+        for request in [
+            txn(&scans(9), vec![], vec![]),
+            txn(&scans(4), nested(5), vec![]),
+            txn(&scans(4), vec![Request::RequestRange(by_value); 5], vec![]),
+        ] {
+            assert_eq!(run_at(V0_5, &request), (false, 8));
+            // Only the first compare has been charged.
+            assert_eq!(run_at(V0_6, &request), (false, 1));
+        }
+        let guarded = [scans(1), vec![compare("missing", CompareResult::Equal)], scans(9)].concat();
+        for request in [
+            txn(&scans(8), vec![], vec![]),
+            txn(&scans(1), nested(7), nested(7)),
+            txn(&guarded, nested(9), nested(7)),
+        ] {
+            assert!(run_at(V0_6, &request).0);
+        }
     }
 }

@@ -146,6 +146,11 @@ impl<'a> WriteTxn<'a> {
         if self.state.limits.is_some() { count(self.state).map_err(Into::into) } else { Ok(()) }
     }
 
+    /// The account of the log entry.
+    pub(crate) fn meter(&mut self) -> &mut quorate_data_model::Meter {
+        &mut self.state.meter
+    }
+
     /// The revision at which reads inside the transaction are executed.
     pub(crate) fn revision(&self) -> i64 {
         self.state.revision() + i64::from(self.changes.count > 0)
