@@ -45,6 +45,7 @@ pub(super) fn member_options(
         warning_unary_request_duration: config.warning_unary_request_duration,
         warning_apply_duration: config.warning_apply_duration,
         txn_ops_max: config.max_txn_ops,
+        command_time_limit: config.command_time_limit,
         lease_ttl_seconds_min: min_lease_ttl_seconds(config),
         quota_bytes: config.quota_backend_bytes.map_or(0, u64::cast_signed),
         process_bytes_max: Some(memory::memory_bytes() as u64),

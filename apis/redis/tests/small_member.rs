@@ -110,3 +110,19 @@ async fn transaction_of_wide_searches_is_undone() {
     assert_eq!(redis.call("exists n").await, ":0");
     assert_usable(&member).await;
 }
+
+#[tokio::test]
+async fn lowest_time_limit_stops_a_long_script_but_no_lock() {
+    let dir = tempfile::tempdir().unwrap();
+    let flags = ["--quorate-redis-urls=redis://127.0.0.1:0", "--quorate-command-time-limit=100ms"];
+    let mut member =
+        Server::launch(Launch::alone(&program_under_test(), &dir.path().join("data"), &flags));
+    member.until_ready().await;
+    let mut redis = Redis::to(&member).await;
+    let script =
+        |rounds| format!("eval \"for i = 1, {rounds} do end return redis.call('incr', 'n')\" 0");
+    let reply = redis.call(&script(40_000_000)).await;
+    assert!(reply.contains("too many steps"), "{reply}");
+    assert_eq!(redis.call(&script(5_000_000)).await, ":1");
+    assert_usable(&member).await;
+}

@@ -199,6 +199,15 @@ pub const WAL_SEGMENT_BYTES_MIN: u64 = 1024 * 1024;
 /// The maximum of `--quorate-wal-segment-bytes`.
 pub const WAL_SEGMENT_BYTES_MAX: u64 = 1024 * 1024 * 1024;
 
+/// The default of `--quorate-command-time-limit`. Job queues empty a whole queue with one script, which needs seconds.
+pub const COMMAND_TIME_DEFAULT: Duration = Duration::from_secs(3);
+
+/// The minimum of `--quorate-command-time-limit`. It is enough to compile the scripts of locks and job queues.
+pub const COMMAND_TIME_MIN: Duration = Duration::from_millis(100);
+
+/// The maximum of `--quorate-command-time-limit`. A member that takes longer for an entry counts as stalled.
+pub const COMMAND_TIME_MAX: Duration = Duration::from_secs(30);
+
 /// The maximum of `--quorate-serving-threads`.
 pub const WORKER_THREADS_MAX: u64 = 1024;
 

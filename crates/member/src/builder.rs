@@ -72,7 +72,7 @@ impl MemberBuilder {
             hubs.map(|(number, hub)| Worker::new(number, hub)).unzip();
         let memory = ProcessMemory::new(options.process_bytes_max);
         let proposer_options = ProposerOptions {
-            limiter: Limiter::new(state, &memory),
+            limiter: Limiter::new(state, &memory, options.command_time_limit),
             member_id: identity.member_id.0,
             request_bytes_max: options.request_bytes_max,
             request_timeout: options.request_timeout,

@@ -28,6 +28,8 @@ pub struct MemberOptions {
     pub warning_apply_duration: Duration,
     /// `--max-txn-ops`.
     pub txn_ops_max: usize,
+    /// `--quorate-command-time-limit`. The leader writes it into each entry.
+    pub command_time_limit: Duration,
     /// Minimum TTL of a lease in seconds: 1.5 election timeouts.
     pub lease_ttl_seconds_min: i64,
     /// `--quota-backend-bytes`: writes are refused above this size; 0 means no limit.

@@ -89,7 +89,7 @@ pub use kv::txn_read::{TxnPlan, TxnRead};
 pub use kv::write::KEPT_RESPONSE_BYTES_MAX;
 pub use kv::{bulk, check, hash, history, key_range, range, txn};
 pub use lease::{Lease, LeaseExpiries};
-pub use limits::{ENTRY_STEPS, Limits};
+pub use limits::{Limits, steps_in};
 pub use migration::Migration;
 pub use models::dynamodb::read_changes;
 pub use models::kind::ModelKind;

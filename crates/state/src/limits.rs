@@ -5,14 +5,18 @@
 
 pub use quorate_proto::quorate::command::Limits;
 
+use std::time::Duration;
+
 use prost::Message as _;
 use quorate_data_model::{Cost, Exceeded, Meter, Priority, Share};
 use quorate_proto::quorate::command::Command;
 
 use crate::{Api, State, level};
 
-/// The work that an entry may do, in steps of about two nanoseconds.
-pub const ENTRY_STEPS: u64 = 1_500_000_000;
+/// The work that takes about `time`, as a value of [`Limits::steps`].
+pub fn steps_in(time: Duration) -> u64 {
+    time.as_nanos() as u64 / 2
+}
 
 pub(crate) fn share_bytes(limits: &Limits, api: Api) -> u64 {
     match api {

@@ -5,7 +5,7 @@
 //! evict.
 
 use crate::limits::share_bytes;
-use crate::{Api, ENTRY_STEPS, Limits, State};
+use crate::{Api, Limits, State};
 
 const APIS: [Api; 4] = [Api::Etcd, Api::Redis, Api::ZooKeeper, Api::DynamoDb];
 
@@ -42,7 +42,6 @@ impl State {
                 }
             });
         Limits {
-            steps: ENTRY_STEPS,
             etcd_bytes,
             redis_bytes,
             zookeeper_bytes,

@@ -7,8 +7,9 @@ use super::{
     ClusterState, Config, ConfigError, InitialCluster, Resolve, Scheme, Url, advertised_urls,
 };
 use crate::limits::{
-    ELECTION_MILLISECONDS_MAX, REQUEST_BYTES_MAX, REQUEST_BYTES_RECOMMENDED_MAX,
-    WAL_SEGMENT_BYTES_MAX, WAL_SEGMENT_BYTES_MIN, WATCH_PROGRESS_MIN, WORKER_THREADS_MAX,
+    COMMAND_TIME_MAX, COMMAND_TIME_MIN, ELECTION_MILLISECONDS_MAX, REQUEST_BYTES_MAX,
+    REQUEST_BYTES_RECOMMENDED_MAX, WAL_SEGMENT_BYTES_MAX, WAL_SEGMENT_BYTES_MIN,
+    WATCH_PROGRESS_MIN, WORKER_THREADS_MAX,
 };
 
 impl Config {
@@ -69,6 +70,9 @@ impl Config {
             if found < min || found > max {
                 return Err(ConfigError::OutOfBounds { name, min, max, found });
             }
+        }
+        if !(COMMAND_TIME_MIN..=COMMAND_TIME_MAX).contains(&self.command_time_limit) {
+            return Err(ConfigError::CommandTimeLimit(self.command_time_limit));
         }
         if self.watch_progress_notify_interval < WATCH_PROGRESS_MIN {
             self.watch_progress_notify_interval = WATCH_PROGRESS_MIN;

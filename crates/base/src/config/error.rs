@@ -166,6 +166,8 @@ pub enum ConfigError {
     LogOutputEmpty,
     #[error("--{name} must be between {min} and {max} (set to {found})")]
     OutOfBounds { name: &'static str, min: u64, max: u64, found: u64 },
+    #[error("--quorate-command-time-limit must be between 100ms and 30s (set to {0:?})")]
+    CommandTimeLimit(std::time::Duration),
     #[error(
         "--quorate-redis-urls and the other Redis addresses must be URLs such as \
          redis://127.0.0.1:6379 or rediss://…, not {0:?}; --quorate-redis-urls also takes unix:///PATH"

@@ -191,6 +191,8 @@ pub struct Config {
     pub wal_segment_bytes: u64,
     /// `--quorate-client-memory-bytes`. If 0, the limit is derived from the memory available to the process.
     pub client_memory_bytes: u64,
+    /// `--quorate-command-time-limit`.
+    pub command_time_limit: Duration,
     /// `--quorate-serving-threads`: the number of worker threads; `None` means one per core.
     pub worker_threads: Option<usize>,
     /// The flags that are set, from any source, as `--name=value`. Secrets are masked.
@@ -369,6 +371,7 @@ impl Config {
             value_cache_bytes: given_size(values, "quorate-value-cache-bytes"),
             wal_segment_bytes: values.uint("quorate-wal-segment-bytes"),
             client_memory_bytes: values.uint("quorate-client-memory-bytes"),
+            command_time_limit: values.duration("quorate-command-time-limit"),
             worker_threads: Some(size(values.uint("quorate-serving-threads"))).filter(|n| *n > 0),
             shown_flags: values.shown(),
         })

@@ -399,6 +399,7 @@ fn unsafe_settings_are_errors() {
             "multiple discovery or bootstrap flags are set",
         ),
         ("--listen-peer-urls=unix://s", "members cannot communicate over Unix sockets"),
+        ("--quorate-command-time-limit=99ms", "must be between 100ms and 30s"),
         ("--quorate-wal-segment-bytes=5", "must be between 1048576 and"),
     ] {
         let (code, text) = refusal(parse(line));

@@ -1,6 +1,7 @@
 //! The limits that the leader writes into each entry. They follow the voters' memory and disk space.
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use quorate_base::memory::ProcessMemory;
@@ -33,7 +34,7 @@ struct Inner {
 
 impl Limiter {
     /// The limiter of a member that starts with `state`.
-    pub(crate) fn new(state: &State, memory: &ProcessMemory) -> Limiter {
+    pub(crate) fn new(state: &State, memory: &ProcessMemory, time_limit: Duration) -> Limiter {
         let data_bytes = state.data_bytes();
         let capacity = Capacity {
             data_bytes: memory.data_bytes_max(data_bytes),
@@ -41,6 +42,7 @@ impl Limiter {
             ..Capacity::default()
         };
         let mut inner = Inner { capacity, ..Inner::default() };
+        inner.limits.steps = quorate_state::steps_in(time_limit);
         inner.update(state);
         Limiter(Mutex::new(inner))
     }
@@ -119,6 +121,7 @@ impl Inner {
         self.history_bytes = state.history_memory_bytes();
         let Capacity { data_bytes, memory_bytes, .. } = self.capacity;
         self.limits = Limits {
+            steps: self.limits.steps,
             scratch_bytes: SCRATCH_BYTES_MIN,
             memory_bytes,
             ..state.shares_of(data_bytes, &self.limits)

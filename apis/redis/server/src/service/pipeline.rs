@@ -7,6 +7,7 @@
 
 use std::collections::VecDeque;
 
+use quorate_base::limits::COMMAND_TIME_DEFAULT;
 use quorate_member::{Client, Error};
 use quorate_proto::quorate::command::{RedisCommand, RedisCommands};
 use quorate_redis::cost::TimeEstimate;
@@ -108,7 +109,10 @@ impl RedisService {
 
     /// The longest estimated duration of a command or transaction in one log entry, in microseconds.
     pub fn micros_max(&self) -> u64 {
-        self.member.options().election_timeout.as_micros() as u64 / 2
+        let options = self.member.options();
+        // Under a lowered time limit, long pops and trims have to be split earlier, or they would be undone.
+        let factor = options.command_time_limit.div_duration_f64(COMMAND_TIME_DEFAULT).min(1.0);
+        options.election_timeout.mul_f64(factor).as_micros() as u64 / 2
     }
 
     /// Refuses `commands` if they would block every member for so long that followers could start an election. In that

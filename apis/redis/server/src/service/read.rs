@@ -9,7 +9,7 @@ use quorate_member::{Client, Error};
 use quorate_proto::quorate::command::{RedisCommand, RedisCommands};
 use quorate_redis::reply::{Replies, Reply};
 use quorate_redis::{Notice, View, command};
-use quorate_state::State;
+use quorate_state::{Limits, State, steps_in};
 use quorate_tasks as tasks;
 use tokio::sync::Semaphore;
 
@@ -192,7 +192,9 @@ impl RedisService {
             0 => self.member.limits().scratch_bytes,
             known => known,
         };
-        state.redis_within(bytes_max, number, clock_ms, fastrand::u64(..))
+        let steps = steps_in(self.member.options().command_time_limit);
+        let limits = Limits { steps, scratch_bytes: bytes_max, ..Limits::default() };
+        state.redis_within(limits, number, clock_ms, fastrand::u64(..))
     }
 
     /// Writes an empty entry, whose timestamp expires the same keys on all members.

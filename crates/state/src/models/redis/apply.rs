@@ -6,7 +6,6 @@ use quorate_redis::{ABORTED, Candidate, Garbage, Notice, Policy, Rules, Tracker,
 
 use crate::State;
 use crate::auth::{AuthError, Caller};
-use crate::limits::ENTRY_STEPS;
 use crate::response::Response;
 use quorate_data_model::Stored;
 use quorate_proto::quorate::command::{Command, Limits, RedisCommand, RedisCommands};
@@ -50,15 +49,14 @@ impl State {
         self.models.redis.model.view(database, self.time_unix_ms, clock_ms, random)
     }
 
-    /// Like [`State::redis`], for commands that together may take `scratch_bytes` and the time of an entry.
+    /// Like [`State::redis`], for commands that together may take the steps and the scratch memory of `limits`.
     pub fn redis_within(
         &self,
-        scratch_bytes: u64,
+        limits: Limits,
         database: usize,
         clock_ms: u64,
         random: u64,
     ) -> View<'_> {
-        let limits = Limits { steps: ENTRY_STEPS, scratch_bytes, ..Limits::default() };
         self.redis(database, clock_ms, random).limited(redis_limits(limits))
     }
 
