@@ -33,7 +33,9 @@ impl Session {
         }
         let number = command.database as usize;
         let look = |view: &quorate_redis::View<'_>| {
-            if is_write && view.fits_entry(&command.arguments, self.api.service.micros_max()) {
+            if is_write
+                && view.fits_entry(&command.arguments, self.api.service.unsplit_micros_max())
+            {
                 return None;
             }
             view.split(&command.arguments)

@@ -7,7 +7,6 @@
 
 use std::collections::VecDeque;
 
-use quorate_base::limits::COMMAND_TIME_DEFAULT;
 use quorate_member::{Client, Error};
 use quorate_proto::quorate::command::{RedisCommand, RedisCommands};
 use quorate_redis::cost::TimeEstimate;
@@ -109,10 +108,13 @@ impl RedisService {
 
     /// The longest estimated duration of a command or transaction in one log entry, in microseconds.
     pub fn micros_max(&self) -> u64 {
-        let options = self.member.options();
-        // Under a lowered time limit, long pops and trims have to be split earlier, or they would be undone.
-        let factor = options.command_time_limit.div_duration_f64(COMMAND_TIME_DEFAULT).min(1.0);
-        options.election_timeout.mul_f64(factor).as_micros() as u64 / 2
+        self.member.options().election_timeout.as_micros() as u64 / 2
+    }
+
+    /// The estimated duration above which a pop or a trim is split. Estimates leave out cache misses and undoing, so
+    /// the meter counts up to six times as much against the time limit.
+    pub fn unsplit_micros_max(&self) -> u64 {
+        self.micros_max().min(self.member.options().command_time_limit.as_micros() as u64 / 6)
     }
 
     /// Refuses `commands` if they would block every member for so long that followers could start an election. In that
