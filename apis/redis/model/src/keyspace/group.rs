@@ -270,7 +270,7 @@ impl Group {
 
     /// Assigns the pending entry `id` to a consumer, even if the entry belonged to another consumer.
     pub(crate) fn assign_pending(&mut self, id: Id, to: ConsumerNumber, given_ms: u64, times: u64) {
-        meter::charge_accesses(4);
+        meter::charge_accesses(12);
         if !meter::charge(500, 64) {
             return;
         }
@@ -296,7 +296,7 @@ impl Group {
     /// Removes the entry `id` from the pending entries. Returns whether it was pending.
     pub(crate) fn acknowledge(&mut self, id: Id) -> bool {
         let Some(pending) = self.pending.remove(&id.bytes()) else { return false };
-        meter::charge_accesses(8);
+        meter::charge_accesses(20);
         self.ids.remove(&id);
         self.release(pending.consumer, id);
         true

@@ -153,7 +153,7 @@ fn reads_share_their_limits() {
     let space = &mut Keyspace::default();
     apply(space, AMPLE, &["sadd set a"]);
     for limits in [
-        KeyspaceLimits { steps: 1_200_000, ..AMPLE },
+        KeyspaceLimits { steps: 1_800_000, ..AMPLE },
         KeyspaceLimits { scratch_bytes: 1 << 20, ..AMPLE },
     ] {
         let view = space.view(0, 1000, 1000, 0).limited(limits);

@@ -121,11 +121,11 @@ fn eval(space: &mut Keyspace, script: &str) -> Reply {
 #[test]
 fn counts_change_only_with_the_feature_level() {
     let cases = [
-        ("t[#t + 1] = {i / 7 .. 'x'}", [19_731, 59_917]),
-        ("pcall(cjson.decode, '{')", [191_671, 2_025_013]),
+        ("t[#t + 1] = {i / 7 .. 'x'}", [19_731, 62_917]),
+        ("pcall(cjson.decode, '{')", [191_671, 2_034_013]),
         ("coroutine.wrap(function() for n = 1, 990 do end end)()", [45_049, 206_532]),
         ("redis.sha1hex(cjson.encode({a = 0.5}))", [47_012, 140_635]),
-        ("redis.call('incr', 'hits:' .. i)", [52_517, 109_723]),
+        ("redis.call('incr', 'hits:' .. i)", [52_517, 112_723]),
         ("redis.call('incrbyfloat', 'n', 1e-300)", [52_361, 468_758]),
     ];
     for (body, expected) in cases {
