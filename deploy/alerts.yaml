@@ -212,6 +212,21 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot load its new certificate, and still uses the old one."
           action: "Check that key and certificate belong together, and that the user of the service can read them."
+      - alert: QuorateHistoryNearLimit
+        expr: >-
+          quorate_history_memory_bytes{job="quorate"} / quorate_history_share_bytes{job="quorate"} > 0.8
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "etcd's history on {{ $labels.instance }} uses 80 % of its share of the memory."
+          action: "Compact it, and set or shorten --auto-compaction-retention. See 'Look after a cluster' in docs/operations.md."
+      - alert: QuorateHistoryFull
+        expr: max by (job, namespace) (quorate_health_problem{job="quorate",reason="history_full"}) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "etcd's history has filled its share of the memory, so puts and Txns are refused."
+          action: "Compact it, and set or shorten --auto-compaction-retention. See 'Look after a cluster' in docs/operations.md."
       - alert: QuorateRedisMemoryNearLimit
         expr: >-
           quorate_redis_keys_bytes{job="quorate"} / quorate_redis_maxmemory_bytes{job="quorate"} > 0.9

@@ -104,6 +104,7 @@ fn request_error_code(error: &RequestError) -> Code {
         RequestError::NoSpace
         | RequestError::NoSpaceToDelete
         | RequestError::NoMemory
+        | RequestError::HistoryFull
         | RequestError::TooExpensive
         | RequestError::TooManyRequestIds => Code::ResourceExhausted,
         RequestError::RollbackOutdated => Code::Aborted,

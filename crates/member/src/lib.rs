@@ -81,6 +81,7 @@ pub use reads::range::{run_blocking, run_blocking_with};
 pub use reads::{Reads, StateGuard};
 pub use statistics::counts::OperationCounts;
 pub use writes::Writes;
+pub use writes::limits::HistoryUsage;
 
 pub use cluster::preferred_leader::{CAN_LEAD, CANDIDACY_PATH};
 pub use worker::{Reply, Worker};
@@ -158,6 +159,11 @@ impl Member {
     /// For each API, the memory that its data uses and its share.
     pub fn shares(&self) -> Vec<(Api, u64, u64)> {
         self.writes.proposer.limiter.usage()
+    }
+
+    /// The memory that etcd's history uses, and its share.
+    pub fn history_usage(&self) -> HistoryUsage {
+        self.writes.proposer.limiter.history(&self.node)
     }
 
     /// Operation counters, for the metrics.

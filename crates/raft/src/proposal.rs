@@ -57,7 +57,7 @@ impl EncodedGroups {
     /// Clears the timestamps and limits of `proposal`, and encodes its groups for a cluster at `level`.
     pub(super) fn new(level: Level, proposal: &mut Proposal) -> EncodedGroups {
         /// Room for the timestamps and the limits.
-        const HEADER_BYTES_MAX: usize = 128;
+        const HEADER_BYTES_MAX: usize = 160;
         proposal.time_unix_ms = 0;
         proposal.time_of_day_ms = 0;
         proposal.limits = None;

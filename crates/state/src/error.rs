@@ -63,6 +63,11 @@ pub enum RequestError {
     /// The write does not fit into the members' memory.
     #[error("the member is short of memory; delete some data, or give the members more memory")]
     NoMemory,
+    /// etcd's history has filled its share. Locks, deletions and compactions are still accepted.
+    #[error(
+        "etcd's history has filled its share of the memory; compact it, and set or shorten --auto-compaction-retention"
+    )]
+    HistoryFull,
     /// The write would block all members for too long.
     #[error(
         "the transaction scans the same large range too often; use fewer ranges, or a transaction that only reads"

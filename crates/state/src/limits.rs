@@ -73,9 +73,34 @@ impl State {
     }
 
     /// The memory of etcd's earlier versions and deleted keys, and of the locations of long values. It depends on this
-    /// member's progress in compacting, so it counts against no share.
+    /// member's progress in compacting, so no result may depend on it.
     pub fn history_memory_bytes(&self) -> u64 {
         self.index.usage().history_bytes
+    }
+
+    /// The part of [`State::history_memory_bytes`] that has a share: from feature level 5 on, the history above the
+    /// compact revision.
+    pub fn uncompacted_bytes(&self) -> u64 {
+        if self.level() >= level::V0_6 { self.index.usage().uncompacted.bytes() } else { 0 }
+    }
+
+    /// The share of etcd's history within `limits`, if it has one. It is what etcd's data leaves, but never so little
+    /// that keys which fill their own share cannot be updated.
+    pub fn history_share_bytes(&self, limits: &Limits) -> Option<u64> {
+        if self.level() < level::V0_6 || limits.etcd_with_history_bytes == 0 {
+            return None;
+        }
+        let left = limits.etcd_with_history_bytes.saturating_sub(self.memory_bytes(Api::Etcd));
+        Some(left.max(limits.reserve_bytes.saturating_mul(2)))
+    }
+
+    /// Whether the history has room for a write of `priority`.
+    pub(crate) fn history_admits(&self, priority: Priority) -> bool {
+        let Some(limits) = &self.limits else { return true };
+        // Releasing a lock does not return its part of this reserve, so it is four times as large as that for data.
+        let reserve_bytes = limits.reserve_bytes.saturating_mul(priority as u64);
+        self.history_share_bytes(limits)
+            .is_none_or(|share| self.uncompacted_bytes() < share.saturating_add(reserve_bytes))
     }
 
     /// The size of the tombstones that the end of all leases would write. The member has to keep disk space for them.

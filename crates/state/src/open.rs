@@ -183,6 +183,7 @@ fn load_index(
     note_record: &mut dyn FnMut(&LoadedRecord<'_>),
 ) -> Result<Index, StorageError> {
     let mut loader = IndexLoader::new(options.value_cache_bytes);
+    loader.set_compact_revision(compact_revision);
     let mut error = None;
     let mut newest = REVISION_FRESH;
     let bounds = (schema::record_key(Revision::default()), schema::RECORDS_END);

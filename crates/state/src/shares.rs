@@ -3,11 +3,14 @@
 //! An API may take whatever the others do not use, except for some headroom for each API that has less data. So the
 //! largest API is full first, while the others can still grow. Their growth shrinks its share, which makes a cache
 //! evict.
+//!
+//! etcd's history counts with etcd's data, so it too may take whatever is not used otherwise.
 
 use crate::limits::share_bytes;
-use crate::{Api, Limits, State};
+use crate::{Api, Limits, State, level};
 
 const APIS: [Api; 4] = [Api::Etcd, Api::Redis, Api::ZooKeeper, Api::DynamoDb];
+const ETCD: usize = Api::Etcd as usize;
 
 /// The headroom for an API is this part of the memory for data, up to [`HEADROOM_BYTES_MAX`].
 const HEADROOM_PART: u64 = 32;
@@ -17,7 +20,7 @@ const HEADROOM_BYTES_MAX: u64 = 64 << 20;
 const CACHE_WEIGHT: u64 = 4;
 
 impl State {
-    /// The memory that counts against all shares together.
+    /// The memory that counts against the shares of all APIs together.
     pub fn data_bytes(&self) -> u64 {
         APIS.into_iter().map(|api| self.memory_bytes(api)).sum()
     }
@@ -30,7 +33,15 @@ impl State {
         let used = APIS.map(|api| self.memory_bytes(api));
         let evicts = APIS.map(|api| api == Api::Redis && self.redis_policy().is_some());
         let reserve_bytes = headroom_bytes(budget_bytes) / 2;
-        let shares = divide(budget_bytes, used, evicts);
+        let history_bytes = self.uncompacted_bytes();
+        let mut with_history = used;
+        with_history[ETCD] += history_bytes;
+        let mut shares = divide(budget_bytes, with_history, evicts);
+        let etcd_with_history_bytes = self.share_with_history(shares[ETCD], before);
+        // The history is full a headroom before etcd's data. So the refusal names it, and leases still fit.
+        let headroom = headroom_bytes(budget_bytes);
+        shares[ETCD] =
+            shares[ETCD].saturating_sub(history_bytes.saturating_sub(headroom)).max(headroom);
         let [etcd_bytes, redis_bytes, zookeeper_bytes, dynamodb_bytes] =
             std::array::from_fn(|at| {
                 let kept = shares[at].max(used[at].min(share_bytes(before, APIS[at])));
@@ -47,7 +58,19 @@ impl State {
             zookeeper_bytes,
             dynamodb_bytes,
             reserve_bytes,
+            etcd_with_history_bytes,
             ..Limits::default()
+        }
+    }
+
+    /// The limit for etcd's data with its history, if their share is `share_bytes`. A first limit covers all that is
+    /// used, so that a history that has grown without one does not keep out locks.
+    fn share_with_history(&self, share_bytes: u64, before: &Limits) -> u64 {
+        let used = self.memory_bytes(Api::Etcd) + self.uncompacted_bytes();
+        match before.etcd_with_history_bytes {
+            _ if self.level() < level::V0_6 => 0,
+            0 => share_bytes.max(used),
+            before => share_bytes.max(used.min(before)),
         }
     }
 

@@ -17,7 +17,7 @@ use quorate_proto::etcdserverpb::{
 };
 use quorate_proto::quorate::command::command::Body;
 use quorate_raft::Problem;
-use quorate_state::{Access, HashResult, Response};
+use quorate_state::{Access, HashResult, RequestError, Response};
 use quorate_tasks as tasks;
 
 use super::Api;
@@ -97,6 +97,9 @@ impl Api {
         if health.has(Problem::DiskFull) {
             let name = &self.member.options().name;
             errors.push(format!("the disk of {name} is full: free some space on it"));
+        }
+        if self.member.history_usage().is_full() {
+            errors.push(RequestError::HistoryFull.to_string());
         }
         errors.extend(self.member.reads.alarms().iter().map(|AlarmMember { member_id, alarm }| {
             let name = AlarmType::try_from(*alarm).map_or("", |alarm| alarm.as_str_name());

@@ -37,11 +37,16 @@ fn read(member: &Member, metrics: &Metrics) -> Gauges {
     let count = |kind: AlarmType| {
         alarms.iter().filter(|alarm| alarm.alarm == i32::from(kind)).count() as u64
     };
+    let history = member.history_usage();
+    let problems = Problem::ALL.map(|problem| (problem.label(), health.has(problem)));
     Gauges {
         alarms: [count(AlarmType::Nospace), count(AlarmType::Corrupt)],
         failures_tolerated: fault_tolerance.as_ref().map(|it| it.failures_tolerated as u64),
         entries_behind: others.map(|other| (other.id, other.entries_behind)).collect(),
-        problems: Problem::ALL.map(|problem| (problem.label(), health.has(problem))).into(),
+        // A full history concerns all members alike, so it is no `Problem`, by which they are ranked.
+        problems: problems.into_iter().chain([("history_full", history.is_full())]).collect(),
+        history_bytes: history.bytes,
+        history_share_bytes: history.share_bytes,
         is_stalled: health.has(Problem::Stalled),
         has_leader: node.has_leader(),
         pipeline_latency_seconds: node.health.pipeline_latency().as_secs_f64(),

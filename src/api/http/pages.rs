@@ -8,6 +8,7 @@ use quorate_grpc::Body;
 use quorate_member::Error;
 use quorate_proto::etcdserverpb::AlarmType;
 use quorate_raft::Problem;
+use quorate_state::RequestError;
 use serde::Serialize;
 
 use super::{
@@ -82,6 +83,8 @@ impl Pages {
             Some(STALLED.to_owned())
         } else if health.has(Problem::Joining) {
             Some("JOINING".to_owned())
+        } else if self.member.history_usage().is_full() && !has("exclude=NOSPACE") {
+            Some(format!("HISTORY FULL: {}", RequestError::HistoryFull))
         } else {
             let read = self.member.reads.barrier(&self.worker).await;
             read.err().map(|error: Error| format!("RANGE ERROR:{error}"))

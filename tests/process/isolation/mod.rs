@@ -5,6 +5,7 @@ mod client_memory;
 mod every_command;
 mod fair_shares;
 pub(crate) mod full_disk;
+mod full_history;
 mod full_memory;
 mod large_changes;
 mod liveness;

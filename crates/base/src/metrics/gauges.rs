@@ -108,6 +108,10 @@ pub struct Gauges {
     pub memory_limit_bytes: u64,
     /// For each API, the memory that its data uses and its share.
     pub shares: Vec<(&'static str, u64, u64)>,
+    /// The memory of etcd's history since the last compaction.
+    pub history_bytes: u64,
+    /// The limit for `history_bytes`.
+    pub history_share_bytes: u64,
     /// Watchers.
     pub watchers: u64,
     /// Watchers that have fallen behind.
@@ -142,6 +146,13 @@ pub(super) fn render(gauges: &Gauges, text: &mut String) {
 fn render_memory(gauges: &Gauges, text: &mut String) {
     Family::gauge("quorate_memory_limit_bytes", "Memory that this member may use.")
         .single(text, gauges.memory_limit_bytes);
+    Family::gauge(
+        "quorate_history_memory_bytes",
+        "Memory of etcd's history since the last compaction.",
+    )
+    .single(text, gauges.history_bytes);
+    Family::gauge("quorate_history_share_bytes", "Memory to which etcd's history may grow.")
+        .single(text, gauges.history_share_bytes);
     let used = Family::gauge("quorate_data_memory_bytes", "Memory of an API's data.");
     used.header(text);
     for (api, bytes, _) in &gauges.shares {

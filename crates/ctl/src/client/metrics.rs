@@ -25,6 +25,8 @@ const PAGE_BYTES_MAX: u64 = 16 * 1024 * 1024;
 pub(crate) const SLOW_DISK: &str = "the member's disk is much slower than that of another member";
 pub(crate) const STALLED: &str = "the member does not apply committed entries";
 pub(crate) const CUT_OFF: &str = "the member cannot reach the leader or a majority";
+pub(crate) const HISTORY_FULL: &str = "etcd's history has filled its share of the memory; compact it, and set or \
+                                       shorten --auto-compaction-retention";
 const DAMAGED: &str = "the member's data is damaged";
 
 /// The errors of a status that concern only the member that reports them, and do not name it.
@@ -99,6 +101,7 @@ impl MetricsPage {
         let present = self.samples("quorate_health_problem").filter(|(_, value)| *value > 0.0);
         let others = present.filter_map(|(labels, _)| match label_in(labels, "reason")?.as_str() {
             "no_leader" | "disk_full" | "corrupt" | "damaged" | "stalled" | "cut_off" => None,
+            "history_full" => Some(HISTORY_FULL.to_owned()),
             "slow_disk" => Some(SLOW_DISK.to_owned()),
             "joining" => Some("the member's vote does not count yet".to_owned()),
             "log_hangs" => Some("the disk does not write the log".to_owned()),

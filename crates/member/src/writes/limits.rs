@@ -3,10 +3,11 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use quorate_base::memory::ProcessMemory;
 use quorate_proto::quorate::command::Proposal;
 use quorate_raft::{Capacity, Node};
+use quorate_state::level::V0_6;
 use quorate_state::{Api, Cost, Limits, State};
 
 /// The shares shrink only if memory was short in this many samples, which take five seconds. So a brief peak, such as a
@@ -15,6 +16,25 @@ const SAMPLES: usize = 20;
 
 /// An entry may always take this much scratch memory, which is enough for etcd's largest request by default.
 const SCRATCH_BYTES_MIN: u64 = 6 << 20;
+
+/// The reports of all voters are renewed within this many samples.
+const REPORT_SAMPLES: u8 = 8;
+
+/// The memory of etcd's history since the last compaction. Both sizes are 0 below feature level 5.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct HistoryUsage {
+    /// The memory in use.
+    pub bytes: u64,
+    /// The size from which ordinary writes are refused.
+    pub share_bytes: u64,
+}
+
+impl HistoryUsage {
+    /// Whether writes are refused, or about to be. The margin is for the share, which moves with the measured memory.
+    pub fn is_full(self) -> bool {
+        self.bytes > self.share_bytes - self.share_bytes / 32
+    }
+}
 
 /// Derives the limits of entries.
 #[derive(Default)]
@@ -28,7 +48,11 @@ struct Inner {
     /// The last limits, which stay in use while the state is busy.
     limits: Limits,
     data_bytes: u64,
-    history_bytes: u64,
+    history: HistoryUsage,
+    /// The history that has no share, such as what is retained, or compacted but not removed yet.
+    unshared_bytes: u64,
+    /// For this many more samples, `capacity` may date from below feature level 5, where it excludes all history.
+    outdated_samples: u8,
     usage: Vec<(Api, u64, u64)>,
 }
 
@@ -36,8 +60,13 @@ impl Limiter {
     /// The limiter of a member that starts with `state`.
     pub(crate) fn new(state: &State, memory: &ProcessMemory, time_limit: Duration) -> Limiter {
         let data_bytes = state.data_bytes();
+        let history_bytes = state.history_memory_bytes();
+        let unshared_bytes = history_bytes.saturating_sub(state.uncompacted_bytes());
         let capacity = Capacity {
-            data_bytes: memory.data_bytes_max(data_bytes),
+            data_bytes: for_shares(
+                memory.data_bytes_max(data_bytes + history_bytes),
+                unshared_bytes,
+            ),
             memory_bytes: memory.free_bytes().saturating_add(data_bytes),
             ..Capacity::default()
         };
@@ -55,11 +84,11 @@ impl Limiter {
             inner.update(&state);
             inner.usage = state.share_usage(&inner.limits).into();
         }
-        let Inner { data_bytes, history_bytes, .. } = *inner;
-        // The history has no share, so it reduces the room for data, but to no less than a quarter.
-        let with_history = memory.data_bytes_max(data_bytes + history_bytes);
+        let Inner { data_bytes, history, unshared_bytes, .. } = *inner;
+        let room_bytes = memory.data_bytes_max(data_bytes + history.bytes + unshared_bytes);
         inner.samples.truncate(SAMPLES - 1);
-        inner.samples.push_front(with_history.saturating_sub(history_bytes).max(with_history / 4));
+        inner.samples.push_front(for_shares(room_bytes, unshared_bytes));
+        inner.outdated_samples = inner.outdated_samples.saturating_sub(1);
         inner.capacity = node.health.exchange_capacity(Capacity {
             // The best recent sample counts; see `SAMPLES`.
             data_bytes: inner.samples.iter().copied().max().unwrap_or(0),
@@ -67,14 +96,32 @@ impl Limiter {
             // The leader's own disk is checked for each entry, so an outdated sample must not count.
             disk_bytes: if node.is_leader() { u64::MAX } else { node.disk.account.usable_bytes() },
         });
+        if !node.is_leader() {
+            // Follow the leader, so that all members report the same shares, and a new leader starts with them.
+            let voters = node.health.voters_capacity();
+            inner.capacity.data_bytes = inner.capacity.data_bytes.min(voters.data_bytes);
+            // The leader may have allowed more history, so a new leader starts from what is used.
+            inner.limits.etcd_with_history_bytes = 0;
+        }
     }
 
-    /// The current limits, with all usable disk space. On a follower, they follow from its own capacity.
-    pub(crate) fn current(&self, node: &Node) -> Limits {
+    /// The memory of etcd's history, and its share.
+    pub(crate) fn history(&self, node: &Node) -> HistoryUsage {
+        self.updated(node).history
+    }
+
+    /// Locks the limits, and updates them unless the state is busy.
+    fn updated(&self, node: &Node) -> MutexGuard<'_, Inner> {
         let mut inner = self.0.lock();
         if let Some(state) = node.state.try_read() {
             inner.update(&state);
         }
+        inner
+    }
+
+    /// The current limits, with all usable disk space.
+    pub(crate) fn current(&self, node: &Node) -> Limits {
+        let inner = self.updated(node);
         let disk_bytes = inner.capacity.disk_bytes.min(node.disk.account.usable_bytes());
         Limits { disk_bytes, ..inner.limits }
     }
@@ -118,8 +165,14 @@ impl Inner {
     /// Derives the limits from the last capacity and the data in `state`.
     fn update(&mut self, state: &State) {
         self.data_bytes = state.data_bytes();
-        self.history_bytes = state.history_memory_bytes();
-        let Capacity { data_bytes, memory_bytes, .. } = self.capacity;
+        self.history.bytes = state.uncompacted_bytes();
+        self.unshared_bytes = state.history_memory_bytes().saturating_sub(self.history.bytes);
+        let Capacity { mut data_bytes, memory_bytes, .. } = self.capacity;
+        if state.level() < V0_6 {
+            self.outdated_samples = REPORT_SAMPLES;
+        } else if self.outdated_samples > 0 {
+            data_bytes = data_bytes.saturating_add(self.history.bytes);
+        }
         self.limits = Limits {
             steps: self.limits.steps,
             scratch_bytes: SCRATCH_BYTES_MIN,
@@ -127,5 +180,11 @@ impl Inner {
             ..state.shares_of(data_bytes, &self.limits)
         };
         self.limits.scratch_bytes = state.scratch_bytes(&self.limits);
+        self.history.share_bytes = state.history_share_bytes(&self.limits).unwrap_or(0);
     }
+}
+
+/// What the history without a share leaves of `room_bytes`, but no less than a quarter.
+fn for_shares(room_bytes: u64, unshared_bytes: u64) -> u64 {
+    room_bytes.saturating_sub(unshared_bytes).max(room_bytes / 4)
 }

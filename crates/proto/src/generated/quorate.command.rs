@@ -50,6 +50,10 @@ pub struct Limits {
     /// memory, if that is more than `scratch_bytes`. So it shrinks by what the entries in flight have added.
     #[prost(uint64, tag = "10")]
     pub memory_bytes: u64,
+    /// From level 5 on: the memory to which etcd's data and its history together may grow; 0 means no limit. It limits
+    /// the sum, because a deletion turns data into history.
+    #[prost(uint64, tag = "11")]
+    pub etcd_with_history_bytes: u64,
 }
 /// The commands that one member batched. The first three fields identify the requests that wait for the results.
 #[derive(Clone, PartialEq, ::prost::Message)]

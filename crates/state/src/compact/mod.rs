@@ -121,6 +121,7 @@ impl State {
         if revision > self.revision() {
             return Err(RequestError::FutureRev);
         }
+        self.index.set_compact_revision(revision);
         let compaction = &mut self.compaction;
         compaction.requested = revision;
         let value = schema::encode_compact(revision, compaction.finished);

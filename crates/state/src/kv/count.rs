@@ -190,6 +190,7 @@ impl State {
         puts: &[NewPair<'_>],
         deletions: &mut [KeyRange<'_>],
     ) -> Result<(), RequestError> {
+        self.check_history(puts)?;
         let (mut keys, mut disk_bytes, mut freed_bytes) = (0, 0, 0);
         let deletions: Vec<_> = disjoint(deletions).collect();
         for &range in &deletions {
@@ -216,6 +217,26 @@ impl State {
         Ok(())
     }
 
+    /// How much `put`, which is one of a command's `puts`, looks like a lock.
+    fn priority_of(&self, put: &NewPair<'_>, puts: usize) -> Priority {
+        let lease = self.lease(put.lease).filter(|_| put.bytes <= LOCK_BYTES_MAX);
+        lease.map_or(Priority::Data, |it| it.priority(puts))
+    }
+
+    /// Refuses `puts` if the history is full. That includes new keys, because their deletion cannot be refused.
+    fn check_history(&self, puts: &[NewPair<'_>]) -> Result<(), RequestError> {
+        if self.history_admits(Priority::Data) {
+            return Ok(());
+        }
+        let fits = |put: &NewPair<'_>| {
+            // A client that keeps updating a key with a lease must leave room for acquiring locks.
+            let is_update = self.index.get(put.key).is_some_and(|it| it.latest().is_live());
+            let highest = if is_update { Priority::Medium } else { Priority::Lock };
+            self.history_admits(self.priority_of(put, puts.len()).min(highest))
+        };
+        if puts.iter().all(fits) { Ok(()) } else { Err(RequestError::HistoryFull) }
+    }
+
     /// Refuses `puts` if they take more memory than `freed_bytes`, and the difference does not fit into the share.
     fn check_growth(
         &self,
@@ -239,8 +260,7 @@ impl State {
                 freed_bytes += old_bytes;
             }
             if memory_of(put) > old_bytes {
-                let lease = self.lease(put.lease).filter(|_| put.bytes <= LOCK_BYTES_MAX);
-                priority = priority.min(lease.map_or(Priority::Data, |it| it.priority(puts.len())));
+                priority = priority.min(self.priority_of(put, puts.len()));
             }
         }
         self.check_share(priority, added_bytes.saturating_sub(freed_bytes))

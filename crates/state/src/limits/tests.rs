@@ -7,7 +7,7 @@ use quorate_proto::etcdserverpb::request_op::Request;
 use quorate_proto::etcdserverpb::*;
 use quorate_proto::quorate::command::auth_change::Change;
 use quorate_proto::quorate::command::command::Body;
-use quorate_proto::quorate::command::{AuthChange, Rollback};
+use quorate_proto::quorate::command::{AuthChange, RaiseLevel, Rollback};
 use quorate_zookeeper::{self as zk, flag};
 
 use super::*;
@@ -25,6 +25,7 @@ const ROOMY: Limits = Limits {
     zookeeper_bytes: 1 << 30,
     dynamodb_bytes: 1 << 30,
     reserve_bytes: 64 << 10,
+    etcd_with_history_bytes: 0,
 };
 
 fn shares(bytes: u64) -> Limits {
@@ -196,6 +197,42 @@ fn full_shares_leave_room_for_locks_updates_and_deletions() {
 }
 
 #[test]
+fn full_history_leaves_room_for_locks_and_deletions_until_a_compaction() {
+    let state = &mut with_keys(500);
+    let limits = state.shares_of(200_000, &Limits::default());
+    let limits = Limits { disk_bytes: 1 << 30, ..limits };
+    assert_eq!(fill(state, limits, |_, _| put("k", "")), "HistoryFull");
+    assert!(state.data_bytes() + state.uncompacted_bytes() > 180_000);
+    assert_eq!(entry(state, limits, &[put("new", ""), grant(1)]), ["HistoryFull", "ok"]);
+    assert_eq!(fill(state, limits, |_, _| leased("heartbeat", 1)), "HistoryFull");
+    let revoke = Body::LeaseRevoke(LeaseRevokeRequest { id: 1 }).into();
+    let commands = [txn(vec![deletion("0", "1")]), leased("lock", 1), delete("lock"), revoke];
+    assert_eq!(entry(state, limits, &commands), ["ok"; 4]);
+
+    // Locks can use up their reserve, but new limits do not extend it.
+    assert_eq!(one(state, limits, grant(2)), "ok");
+    let cycle = |_: &State, n| if n % 2 == 0 { leased("lock", 2) } else { delete("lock") };
+    assert_eq!(fill(state, limits, cycle), "HistoryFull");
+    let limits = Limits { disk_bytes: 1 << 30, ..state.shares_of(200_000, &limits) };
+    let commands = [leased("lock", 2), grant(3), connect()];
+    assert_eq!(entry(state, limits, &commands), ["HistoryFull", "ok", "ok"]);
+    state.request_compaction(state.revision());
+    assert_eq!(one(state, limits, put("k", "")), "ok");
+}
+
+#[test]
+fn history_beyond_its_share_admits_locks_after_an_upgrade() {
+    let state = &mut State::at_level(level::V0_5);
+    let tight = Limits { etcd_with_history_bytes: 1, reserve_bytes: 0, ..ROOMY };
+    assert_eq!(entry(state, tight, &vec![put("k", ""); 3000]), ["ok"; 3000]);
+    let before = state.shares_of(100_000, &Limits::default());
+    state.run(Body::RaiseLevel(RaiseLevel { level: level::V0_6.0, ..Default::default() }).into());
+    let limits = Limits { disk_bytes: 1 << 30, ..state.shares_of(100_000, &before) };
+    let commands = [put("k", ""), grant(1), leased("lock", 1)];
+    assert_eq!(entry(state, limits, &commands), ["HistoryFull", "ok", "ok"]);
+}
+
+#[test]
 fn kept_values_count_but_do_not_displace_a_lock() {
     let commands =
         [put("k", &"x".repeat(100_000)), touch("k"), touch("k"), grant(1), leased("lock", 1)];
@@ -351,6 +388,7 @@ fn members_that_ran_restarted_or_installed_a_snapshot_count_and_refuse_alike() {
             disk_bytes,
             disk_reserve_bytes,
             reserve_bytes,
+            etcd_with_history_bytes: random.u64(..1 << 16),
             ..shares(share)
         };
         let commands = Vec::from_iter((0..8).map(|_| random_command(random, &ran)));
@@ -367,7 +405,7 @@ fn members_that_ran_restarted_or_installed_a_snapshot_count_and_refuse_alike() {
                 (verdict(&applied), applied.revision, state.meter.used(), memory)
             }));
             state.commit(pending).unwrap();
-            (counts, state.model_checksums(), state.free_scan_steps())
+            (counts, state.model_checksums(), state.free_scan_steps(), state.uncompacted_bytes())
         };
         let expected = apply(&mut ran, true);
         assert_eq!(apply(&mut restarted, false), expected);

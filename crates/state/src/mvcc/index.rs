@@ -42,6 +42,11 @@ impl Index {
         self.cached_bytes_max = cached_bytes_max;
     }
 
+    /// Stops counting the history up to `revision`, which [`Index::compact`] removes later.
+    pub(crate) fn set_compact_revision(&mut self, revision: i64) {
+        self.usage.uncompacted.compact(revision);
+    }
+
     /// The entry of `key`, which may be a deleted key.
     pub(crate) fn get(&self, key: &[u8]) -> Option<&Entry> {
         self.tree.get(key)

@@ -72,6 +72,11 @@ impl IndexLoader {
         IndexLoader { index, cached_bytes_max, sorted, unsorted, records: 0 }
     }
 
+    /// See [`Index::set_compact_revision`]. Call it first, so that compacted revisions take no memory for counting.
+    pub(crate) fn set_compact_revision(&mut self, revision: i64) {
+        self.index.set_compact_revision(revision);
+    }
+
     /// Adds a version of `key`, and its encoded `pair` if that is to be cached. Revisions must increase.
     pub(crate) fn add(&mut self, key: &[u8], version: KeyVersion, pair: Option<&[u8]>) {
         let Run { records, data } = &mut self.unsorted;

@@ -17,6 +17,7 @@
 //! - [`creation_bounds`]: lets searches by create revision skip subtrees.
 //! - [`index`]: the tree, the cache of pairs, and compaction.
 //! - [`usage`]: the memory of the index.
+//! - [`uncompacted`]: the memory of the history, by revision.
 //! - [`loader`]: rebuilds the index.
 
 pub(crate) mod creation_bounds;
@@ -26,4 +27,5 @@ mod leaf;
 pub(crate) mod loader;
 pub(crate) mod record;
 pub(crate) mod tree;
+mod uncompacted;
 pub(crate) mod usage;

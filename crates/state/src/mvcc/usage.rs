@@ -1,6 +1,7 @@
 //! Running totals of the index, from which its memory follows.
 
 use super::entry::KeyVersion;
+use super::uncompacted::Uncompacted;
 use crate::records;
 
 /// An upper bound of the size of a record, besides the key and the value of its pair.
@@ -24,7 +25,7 @@ fn version_bytes(version: &KeyVersion) -> u64 {
     VERSION_BYTES + if records::is_short(version.len) { 0 } else { LOCATION_BYTES }
 }
 
-/// Totals of the live keys, which are a function of the log, and of the history, which is not.
+/// Totals of the index. All but `history_bytes` are a function of the log.
 #[derive(Debug, Default)]
 pub(crate) struct Usage {
     pub(crate) keys: u64,
@@ -37,6 +38,8 @@ pub(crate) struct Usage {
     pub(crate) leased_tombstone_bytes: u64,
     /// All other memory of the index, except for the cache.
     pub(crate) history_bytes: u64,
+    /// The part of it that counts against the share of the history.
+    pub(crate) uncompacted: Uncompacted,
 }
 
 impl Usage {
@@ -48,6 +51,20 @@ impl Usage {
         }
         self.count_live(key, before, -1);
         self.count_live(key, after, 1);
+        self.count_uncompacted(key, before, after);
+    }
+
+    fn count_uncompacted(&mut self, key: &[u8], before: &KeyVersion, after: &KeyVersion) {
+        let deleted_bytes = key_memory_bytes(key, false);
+        if !after.is_live() {
+            // A deletion cannot be refused, so it adds no more to the history than it takes from the data.
+            self.uncompacted.replace(after.main, 0, deleted_bytes);
+        } else if after.version > 1 {
+            self.uncompacted.replace(after.main, 0, version_bytes(after));
+        } else if before.main != 0 && !before.is_live() {
+            // The entry counts as data again. Its last write and its tombstone remain history.
+            self.uncompacted.replace(before.main, deleted_bytes, 2 * VERSION_BYTES);
+        }
     }
 
     fn count_live(&mut self, key: &[u8], version: &KeyVersion, sign: i64) {

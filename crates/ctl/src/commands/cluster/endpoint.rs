@@ -245,8 +245,11 @@ async fn problems(client: &Client) -> Vec<String> {
         MaintenanceClient::new(session.channel).status(request).await
     });
     let mut errors = status.await.unwrap_or_default().errors;
-    errors
-        .retain(|error| metrics::FAULTS.contains(&error.as_str()) || metrics::is_full_disk(error));
+    errors.retain(|error| {
+        metrics::FAULTS.contains(&error.as_str())
+            || metrics::is_full_disk(error)
+            || error == metrics::HISTORY_FULL
+    });
     errors
 }
 

@@ -1,0 +1,76 @@
+//! etcd's history does not take the memory that locks need.
+
+use std::time::Duration;
+
+use quorate_proto::etcdserverpb::lease_client::LeaseClient;
+use quorate_proto::etcdserverpb::request_op::Request;
+use quorate_proto::etcdserverpb::{
+    CompactionRequest, DeleteRangeRequest, LeaseGrantRequest, RequestOp, TxnRequest,
+};
+use quorate_proto::v3lockpb::lock_client::LockClient;
+use quorate_proto::v3lockpb::{LockRequest, UnlockRequest};
+use support::client::{channel, http_get, kv, put, revision};
+use support::cluster::status;
+use support::redis::Redis;
+use support::server::{Server, with_memory};
+use support::wait::until_true;
+
+use super::small_cluster::{SmallCluster, within_memory};
+
+const MEMORY_MIB: u64 = 128;
+const TIMEOUT: Duration = Duration::from_secs(120);
+
+/// Replaces a hundred keys with new ones until that is refused.
+async fn fill_history(member: &Server) {
+    let mut kv = kv(channel(member.endpoint(), TIMEOUT));
+    for round in 0..5000 {
+        let range_end = format!("k{round:04}").into();
+        let old = DeleteRangeRequest { key: "k".into(), range_end, prev_kv: false };
+        let new = (0..100).map(|at| Request::RequestPut(put(format!("k{round:04}{at:0195}"), "")));
+        let requests = new.chain([Request::RequestDeleteRange(old)]);
+        let success = requests.map(|it| RequestOp { request: Some(it) }).collect();
+        if let Err(refusal) = kv.txn(TxnRequest { success, ..TxnRequest::default() }).await {
+            eprintln!("refused after {round}00 keys");
+            assert!(refusal.message().contains("history") && round > 1000, "{refusal}");
+            return;
+        }
+    }
+    panic!("no write is refused");
+}
+
+async fn acquire_locks(member: &Server) {
+    let channel = channel(member.endpoint(), TIMEOUT);
+    let request = LeaseGrantRequest { id: 0, ttl: 300 };
+    let lease = LeaseClient::new(channel.clone()).lease_grant(request).await.unwrap();
+    let mut locks = LockClient::new(channel);
+    let locked = locks.lock(LockRequest { name: "lock".into(), lease: lease.get_ref().id }).await;
+    locks.unlock(UnlockRequest { key: locked.unwrap().into_inner().key }).await.unwrap();
+    let mut redis = Redis::to(member).await;
+    assert_eq!(redis.call("set lock me nx px 300000").await, "+OK");
+    assert_eq!(redis.call("del lock").await, ":1");
+}
+
+/// Regression: Txns used up the reserve for the locks of all APIs, while the members reported no problem.
+#[tokio::test]
+#[ignore = "slow"]
+async fn full_history_is_reported_and_admits_locks_until_it_is_compacted() {
+    let flags = ["--quorate-redis-urls=redis://127.0.0.1:0"];
+    let cluster = SmallCluster::start_with(2, 512, &flags, &with_memory(MEMORY_MIB)).await;
+    let Some(mut cluster) = cluster else { return };
+    within_memory(&cluster.members, MEMORY_MIB, fill_history(&cluster.members[0])).await;
+    for member in &cluster.members {
+        acquire_locks(member).await;
+        let is_reported = async || http_get(member.endpoint(), "/health").await.contains("compact");
+        until_true("the member reports the history", is_reported).await;
+        assert!(status(member.endpoint()).await.unwrap().errors.concat().contains("history"));
+        assert_eq!(http_get(member.endpoint(), "/readyz").await, "ok\n");
+    }
+    cluster.restart().await;
+    acquire_locks(&cluster.members[0]).await;
+    let endpoint = cluster.members[0].endpoint();
+    let revision = revision(&status(endpoint).await.unwrap().header);
+    let mut kv = kv(channel(endpoint, TIMEOUT));
+    kv.compact(CompactionRequest { revision, physical: false }).await.unwrap();
+    kv.put(put("key", "value")).await.unwrap();
+    assert!(http_get(endpoint, "/health").await.contains("true"));
+}
