@@ -422,16 +422,15 @@ impl WorkerThreads<'_> {
                             member.cluster.publish(&worker).await;
                             member.cluster.wait_joined().await;
                             quorate_raft::wait_first_level(member.node()).await;
+                            member.cluster.publish_memory(&worker).await;
                             member.maintenance.compare_at_start().await;
-                            member
-                                .node()
-                                .health
-                                .wait_for(|it| it.problem() < Some(Problem::NoLeader))
-                                .await;
+                            let health = &member.node().health;
+                            health.wait_for(|it| it.problem() < Some(Problem::NoLeader)).await;
                             ZooKeeperService::of(&member).publish_config(&worker).await;
                             // Fails only if the server is stopping already.
                             ready.send(()).ok();
                             member.access.report_empty_passwords().await;
+                            member.cluster.keep_memory_published(&worker).await;
                         });
                     }
                     connection::serve_all(Arc::new(services), &account, connections, stopped).await;

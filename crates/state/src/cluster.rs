@@ -10,7 +10,7 @@ use super::response::Response;
 use super::schema;
 use super::{RequestError, State};
 use crate::kv::write::PendingWrites;
-use crate::level::{ClusterVersion, Level, V0_3};
+use crate::level::{ClusterVersion, Level, V0_3, V0_6};
 use quorate_proto::quorate::command::{Cluster, HoldLevel, PublishMember, RaiseLevel};
 
 impl State {
@@ -90,9 +90,11 @@ impl State {
         member: &PublishMember,
         pending: &mut PendingWrites,
     ) -> Response {
+        let memory_bytes = if self.level() >= V0_6 { member.memory_bytes } else { 0 };
+        let member = PublishMember { memory_bytes, ..member.clone() };
         let key = schema::member_key(member.member_id);
         pending.metadata.put(key, member.encode_to_vec());
-        self.members.insert(member.member_id, member.clone());
+        self.members.insert(member.member_id, member);
         Response::Cluster
     }
 

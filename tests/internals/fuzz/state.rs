@@ -117,6 +117,7 @@ fn bodies() -> Vec<Body> {
             member_id: 3,
             name: "three".into(),
             client_urls: vec!["http://a:1".into(), "http://b:2".into()],
+            memory_bytes: 0,
         }),
         Body::Compact(CompactionRequest { revision: 3, physical: true }),
         Body::LeaseExpire(LeaseExpire { id: 7, expires_at_ms: 6000 }),

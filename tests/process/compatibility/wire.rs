@@ -124,6 +124,7 @@ fn bodies() -> Vec<(&'static str, Body)> {
         member_id: 0xfedc_ba98_7654_3210,
         name: "m".into(),
         client_urls: vec!["http://m:2379".into()],
+        memory_bytes: 0,
     };
     vec![
         ("put", Body::Put(put)),

@@ -7,10 +7,11 @@ use quorate_proto::etcdserverpb::lease_client::LeaseClient;
 use quorate_proto::v3electionpb::CampaignRequest;
 use quorate_proto::v3electionpb::election_client::ElectionClient;
 use rustix::process::Signal;
-use support::client::{channel, kv, put};
+use support::client::{channel, kv, metric, put};
 use support::purge::write_until_purged;
 use support::redis::Redis;
 use support::server::{Launch, Server, with_memory};
+use support::wait::until_true;
 
 use super::small_cluster::{SmallCluster, within_memory};
 
@@ -138,6 +139,30 @@ mod long {
             assert!(refusal.starts_with("-OOM the member is short of memory"), "{refusal}");
         };
         within_memory(&cluster.members[2..], MEMORY_MIB, writes).await;
+    }
+
+    /// Regression: the shares grew while the smallest voter was away, so that it could not start again.
+    #[tokio::test]
+    #[ignore = "slow"]
+    async fn small_voter_limits_the_shares_while_it_is_away() {
+        let cluster = SmallCluster::start_with(3, 768, &FLAGS[..1], &with_memory(512)).await;
+        let Some(mut cluster) = cluster else { return };
+        let mut small = cluster.members.pop().unwrap();
+        small.kill().await;
+        small =
+            Server::launch(Launch { within: with_memory(MEMORY_MIB), ..small.launched().clone() });
+        small.until_ready().await;
+        small.kill().await;
+        cluster.restart().await;
+        fill(&cluster.members[0], "key", 150).await;
+        for member in &cluster.members {
+            let share = metric(member.endpoint(), r#"quorate_data_share_bytes{api="redis"}"#).await;
+            assert!(share < (MEMORY_MIB << 19) as f64, "{share}");
+        }
+        small.restart();
+        let is_ready = async || small.line("ready to serve").is_some();
+        let caught_up = until_true("the small voter has caught up", is_ready);
+        within_memory(std::slice::from_ref(&small), MEMORY_MIB, caught_up).await;
     }
 
     #[tokio::test]

@@ -54,6 +54,12 @@ impl ProcessMemory {
         Arc::new(memory)
     }
 
+    /// An estimate for another member, which may use `limit` bytes and has no data or clients.
+    pub fn idle(limit: u64) -> ProcessMemory {
+        let resident_bytes = (fixed_bytes(limit) / 2).into();
+        ProcessMemory { limit: Some(limit), resident_bytes, ..ProcessMemory::default() }
+    }
+
     /// A process that always has `resident_bytes` of `limit`.
     #[cfg(test)]
     pub(super) fn fixed(limit: u64, resident_bytes: u64) -> Arc<ProcessMemory> {
@@ -85,7 +91,7 @@ impl ProcessMemory {
     /// reserve earlier, as with much history, fragmentation or many clients.
     pub fn data_bytes_max(&self, data_bytes: u64) -> u64 {
         let Some(limit) = self.limit else { return u64::MAX };
-        let planned = limit / 16 * 13 - FIXED_BYTES.min(limit / 8 * 3);
+        let planned = limit / 16 * 13 - fixed_bytes(limit);
         let kept = self.reserve_bytes() + MARGIN_BYTES_MAX.min(self.reserve_bytes() / 2);
         let measured = self.unused_bytes().saturating_add(data_bytes).saturating_sub(kept);
         measured.clamp(planned / 2, planned)
@@ -128,6 +134,10 @@ impl Drop for MemoryReservation {
         self.memory.resident_bytes.fetch_add(self.kept_bytes, Relaxed);
         self.memory.reserved_bytes.fetch_sub(self.bytes, Relaxed);
     }
+}
+
+fn fixed_bytes(limit: u64) -> u64 {
+    FIXED_BYTES.min(limit / 8 * 3)
 }
 
 /// The resident memory, excluding mapped files because the kernel can drop their pages.

@@ -17,6 +17,7 @@ use quorate_proto::quorate::command::command::Body;
 use quorate_proto::quorate::peer::change_request::Change;
 use quorate_proto::quorate::peer::{AddMember, ChangeRefusal, ChangeReply};
 use quorate_raft::{Node, list_members};
+use quorate_state::level::V0_6;
 use quorate_tasks::clock;
 
 use super::{Auditor, Client, Error, MemberOptions, Reads, Worker, Writes};
@@ -143,14 +144,15 @@ impl Cluster {
         }
     }
 
-    /// Publishes this member's name and client URLs through the log, with retries until it succeeds or the member
-    /// stops.
+    /// Publishes this member's name, client URLs and memory through the log, with retries until it succeeds or the
+    /// member stops.
     pub async fn publish(&self, worker: &Arc<Worker>) {
         let client = Client::internal(worker);
         let announcement = PublishMember {
             member_id: self.identity.member_id.0,
             name: self.options.name.clone(),
             client_urls: self.options.client_urls.clone(),
+            memory_bytes: self.memory_to_publish().unwrap_or(0),
         };
         let mut attempt_timeout = PUBLISH_RETRY;
         loop {
@@ -166,6 +168,30 @@ impl Cluster {
                 // a snapshot, which has no outcomes. Publishing the same data again is safe.
                 Err(_) => attempt_timeout *= 2,
             }
+        }
+    }
+
+    /// This member's memory, if the feature level lets it be published.
+    fn memory_to_publish(&self) -> Option<u64> {
+        self.options.process_bytes_max.filter(|_| self.node.level() >= V0_6)
+    }
+
+    /// Publishes this member again if the state lacks its memory, as after the rise to feature level 5.
+    pub async fn publish_memory(&self, worker: &Arc<Worker>) {
+        let Some(bytes) = self.memory_to_publish() else { return };
+        let id = self.identity.member_id.0;
+        let published = self.reads.state().await.members().get(&id).map(|it| it.memory_bytes);
+        if published != Some(bytes) {
+            self.publish(worker).await;
+        }
+    }
+
+    /// Repeats [`Cluster::publish_memory`] forever. Once is not enough, because a delayed attempt from before the rise
+    /// of the level, or from before a restart, can replace what was published.
+    pub async fn keep_memory_published(&self, worker: &Arc<Worker>) {
+        loop {
+            tokio::time::sleep(PUBLISH_RETRY).await;
+            self.publish_memory(worker).await;
         }
     }
 

@@ -1,4 +1,7 @@
 //! The limits that the leader writes into each entry. They follow the voters' memory and disk space.
+//!
+//! Voters report what they measure with each heartbeat. A voter that is away reports nothing, but must be able to apply
+//! every entry when it returns. So the limits also stay within the memory that each voter has published in the log.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -44,7 +47,10 @@ pub(crate) struct Limiter(Mutex<Inner>);
 struct Inner {
     /// This member's recent results of [`ProcessMemory::data_bytes_max`].
     samples: VecDeque<u64>,
+    /// What the voters that respond have room for.
     capacity: Capacity,
+    /// The least memory that a voter has published.
+    smallest_voter_bytes: Option<u64>,
     /// The last limits, which stay in use while the state is busy.
     limits: Limits,
     data_bytes: u64,
@@ -81,6 +87,7 @@ impl Limiter {
         memory.measure();
         let mut inner = self.0.lock();
         if let Some(state) = node.state.try_read() {
+            inner.smallest_voter_bytes = smallest_voter_bytes(node, &state);
             inner.update(&state);
             inner.usage = state.share_usage(&inner.limits).into();
         }
@@ -114,6 +121,10 @@ impl Limiter {
     fn updated(&self, node: &Node) -> MutexGuard<'_, Inner> {
         let mut inner = self.0.lock();
         if let Some(state) = node.state.try_read() {
+            // A member can become the leader before its first sample.
+            if inner.samples.is_empty() {
+                inner.smallest_voter_bytes = smallest_voter_bytes(node, &state);
+            }
             inner.update(&state);
         }
         inner
@@ -152,7 +163,8 @@ impl Limiter {
     /// The free memory of the voter that has the least.
     pub(crate) fn voters_free_bytes(&self, node: &Node) -> u64 {
         let memory_bytes = node.health.voters_capacity().memory_bytes;
-        memory_bytes.saturating_sub(self.0.lock().data_bytes)
+        let inner = self.0.lock();
+        memory_bytes.min(inner.published_capacity().memory_bytes).saturating_sub(inner.data_bytes)
     }
 
     /// For each API, the memory that it uses and its share.
@@ -162,6 +174,19 @@ impl Limiter {
 }
 
 impl Inner {
+    /// The most that the smallest voter could report.
+    fn published_capacity(&self) -> Capacity {
+        let Some(limit) = self.smallest_voter_bytes else { return Capacity::default() };
+        let memory = ProcessMemory::idle(limit);
+        Capacity {
+            data_bytes: for_shares(memory.data_bytes_max(0), self.unshared_bytes),
+            memory_bytes: memory
+                .free_bytes()
+                .saturating_sub(self.history.bytes + self.unshared_bytes),
+            ..Capacity::default()
+        }
+    }
+
     /// Derives the limits from the last capacity and the data in `state`.
     fn update(&mut self, state: &State) {
         self.data_bytes = state.data_bytes();
@@ -173,11 +198,12 @@ impl Inner {
         } else if self.outdated_samples > 0 {
             data_bytes = data_bytes.saturating_add(self.history.bytes);
         }
+        let published = self.published_capacity();
         self.limits = Limits {
             steps: self.limits.steps,
             scratch_bytes: SCRATCH_BYTES_MIN,
-            memory_bytes,
-            ..state.shares_of(data_bytes, &self.limits)
+            memory_bytes: memory_bytes.min(published.memory_bytes),
+            ..state.shares_of(data_bytes.min(published.data_bytes), &self.limits)
         };
         self.limits.scratch_bytes = state.scratch_bytes(&self.limits);
         self.history.share_bytes = state.history_share_bytes(&self.limits).unwrap_or(0);
@@ -187,4 +213,11 @@ impl Inner {
 /// What the history without a share leaves of `room_bytes`, but no less than a quarter.
 fn for_shares(room_bytes: u64, unshared_bytes: u64) -> u64 {
     room_bytes.saturating_sub(unshared_bytes).max(room_bytes / 4)
+}
+
+/// The least memory that a voter has published; `None` below feature level 5.
+fn smallest_voter_bytes(node: &Node, state: &State) -> Option<u64> {
+    let voters = node.members().into_iter().filter(|member| member.is_voter);
+    let published = voters.filter_map(|voter| state.members().get(&voter.id));
+    published.map(|voter| voter.memory_bytes).filter(|bytes| *bytes > 0).min()
 }

@@ -478,4 +478,7 @@ pub struct PublishMember {
     pub name: ::prost::alloc::string::String,
     #[prost(string, repeated, tag = "3")]
     pub client_urls: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// From level 5 on: the memory that the member may use, which limits the shares also while it is away. 0: unknown.
+    #[prost(uint64, tag = "4")]
+    pub memory_bytes: u64,
 }

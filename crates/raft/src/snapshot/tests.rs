@@ -32,6 +32,7 @@ fn commands() -> Vec<Command> {
         member_id: 0xab,
         name: "a".to_owned(),
         client_urls: vec!["http://a:2379".to_owned()],
+        memory_bytes: 0,
     };
     let bodies = [
         CommandBody::PublishMember(member),
