@@ -26,6 +26,7 @@ impl From<Error> for Status {
                 ChangeRefusal::None | ChangeRefusal::Unknown | ChangeRefusal::Unhealthy,
             )
             | Error::Stopped => Code::Unavailable,
+            Error::Canceled => Code::Cancelled,
             Error::TimeoutNoLeader => Code::DeadlineExceeded,
             Error::Members(ChangeRefusal::NotFound) => Code::NotFound,
             // etcd's `rpctypes` declares this error with another code, but the etcd server sends it as Unknown.

@@ -54,6 +54,9 @@ pub enum Error {
     /// The password cannot be hashed.
     #[error("{0}")]
     Password(String),
+    /// The call was canceled before its write was proposed.
+    #[error("context canceled")]
+    Canceled,
     /// The member is stopping.
     #[error("etcdserver: server stopped")]
     Stopped,

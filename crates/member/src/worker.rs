@@ -4,7 +4,7 @@
 //! request. Instead it sends each worker thread one batch of results. A task on that thread then completes the waiting
 //! requests, which only wakes tasks on the same thread.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use quorate_state::Applied;
 use tokio::sync::{mpsc, oneshot};
@@ -28,6 +28,16 @@ pub(crate) type ReadSender = oneshot::Sender<ReadResult>;
 pub(crate) struct ReplySlot {
     pub(crate) worker: usize,
     pub(crate) sender: oneshot::Sender<Reply>,
+    /// Alive for as long as the call; `None` if the command runs in any case. `sender` cannot tell, because the audit
+    /// log may hold its receiver.
+    pub(crate) call: Option<Weak<()>>,
+}
+
+impl ReplySlot {
+    /// Whether the command should no longer be proposed.
+    pub(crate) fn is_canceled(&self) -> bool {
+        self.call.as_ref().is_some_and(|call| call.strong_count() == 0)
+    }
 }
 
 /// A message to a worker thread.

@@ -1,7 +1,9 @@
 //! The steps that all calls share: deadline, authentication, receiving the request, checks and metrics.
 
+use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -211,6 +213,10 @@ impl Api {
             received?.message
         };
         self.metrics.received(method.number(), message.len());
+        // A canceled write could overwrite what its client has written since. A canceled read does no harm.
+        if !is_stream && !matches!(method, Method::Range) {
+            end_if_canceled().await;
+        }
         // Check the permission again. A client can take arbitrarily long to send its request, and permissions may have
         // changed in the meantime.
         self.check_permission(method).await?;
@@ -237,6 +243,19 @@ impl Api {
         };
         self.message_bytes_max.max(method_bytes_max)
     }
+}
+
+/// Returns `Pending` once, because only then does hyper check whether the client has reset the stream, and drop the
+/// call. Unlike with `yield_now`, the thread does not poll its sockets first, so this costs no system call.
+fn end_if_canceled() -> impl Future<Output = ()> {
+    let mut is_checked = false;
+    poll_fn(move |context| {
+        if std::mem::replace(&mut is_checked, true) {
+            return Poll::Ready(());
+        }
+        context.waker().wake_by_ref();
+        Poll::Pending
+    })
 }
 
 /// The response to a successful call.

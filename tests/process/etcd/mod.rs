@@ -1,6 +1,7 @@
 //! The etcd API.
 
 mod auth;
+mod canceled;
 mod conformance;
 mod gateway;
 mod known_bugs;

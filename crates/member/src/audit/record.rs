@@ -74,6 +74,7 @@ impl From<&Error> for Outcome {
             | Error::NotSupportedForLearner
             | Error::Password(_)
             | Error::TooManyRequests
+            | Error::Canceled
             | Error::NoMemory
             | Error::OutOfMemory(_) => Outcome::Failed(error.to_string()),
         }

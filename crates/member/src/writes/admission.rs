@@ -21,7 +21,9 @@
 //! lacks the memory to receive or decode.
 
 use std::future::ready;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 use futures_util::future::{Either, FutureExt};
 use quorate_base::memory::MemoryReservation;
@@ -33,7 +35,9 @@ use quorate_state::{Access, Api, Applied, RequestError, Space, State, properties
 use quorate_tasks::clock;
 use tokio::sync::oneshot;
 
+use super::propose::Submitter;
 use crate::audit::AuditedWrite;
+use crate::time_slice::Connection;
 use crate::{Client, Error, Writes};
 
 /// A pipeline of scripts up to this size is admitted even if the member is out of memory or disk space.
@@ -47,6 +51,8 @@ pub(crate) struct Admitted {
     pub(crate) outcome: oneshot::Receiver<Result<Applied, Error>>,
     /// Must be held until the command is applied.
     _reservation: Option<Reservation>,
+    /// Dropping this cancels the command, unless it is proposed already.
+    _call: Option<Arc<()>>,
 }
 
 /// The space for a command that adds data, or is very large.
@@ -128,9 +134,18 @@ impl Writes {
             false => self.reserve(&mut command, space)?,
             true => Some(self.reserve_with_request_id(&command, space)?),
         };
-        let outcome = self.proposer.submit(client.worker().id, client.command(command))?;
+        let command = client.command(command);
+        // Clients of the other APIs may send a request and disconnect.
+        let call = (Api::of(&command) == Api::Etcd && !command.is_own).then(Arc::default);
+        let submitter = Submitter {
+            worker: client.worker().id,
+            connection: Connection::current(),
+            call: call.as_ref().map(Arc::downgrade),
+            waited: Duration::ZERO,
+        };
+        let outcome = self.proposer.enqueue(command, submitter)?;
         self.quota.record_admitted(space.stored_bytes, self.options.quota_bytes.cast_unsigned());
-        Ok(Admitted { outcome, _reservation: reservation })
+        Ok(Admitted { outcome, _reservation: reservation, _call: call })
     }
 
     /// Reserves `space`. An open-ended command (one whose growth is not known in advance, such as a script) is also

@@ -55,8 +55,8 @@ pub struct Writes {
 impl Writes {
     /// Writes `command` to the log and returns the outcome that this member computed.
     ///
-    /// The command may be queued before the future is polled. Dropping the future does not cancel the command, and
-    /// leaves its outcome unknown.
+    /// The command may be queued before the future is polled. Dropping the future leaves the outcome unknown. A client's
+    /// command of etcd's API is then not proposed any more. Other commands still run if they are queued.
     ///
     /// # Errors
     /// See [`Error`]. If the state machine refuses the command, the error is in the [`Applied`].

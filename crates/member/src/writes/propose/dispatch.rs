@@ -146,6 +146,7 @@ impl Proposer {
         mut entry: EntryBuilder,
         state: Option<&State>,
     ) -> Option<Attempt> {
+        self.cancel(entry.take_canceled());
         queue.put_back(entry.lane, entry.split_off_excess(state));
         let EntryBuilder { lane, term, bytes, commands, mut groups, forwarded, .. } = entry;
         debug_assert_eq!(groups.len(), forwarded.len(), "one sender for each forwarded group");

@@ -164,6 +164,16 @@ impl EntryBuilder {
         self.forwarded.push(next.done);
     }
 
+    /// Removes the commands whose calls are canceled, and returns their slots.
+    pub(super) fn take_canceled(&mut self) -> Vec<ReplySlot> {
+        let mut slots = Vec::new();
+        for queued in self.commands.extract_if(.., |queued| queued.slot.is_canceled()) {
+            self.bytes -= queued.bytes;
+            slots.push(queued.slot);
+        }
+        slots
+    }
+
     /// Removes and returns the commands that exceed the budget of a group. The first command always stays. Without
     /// `state`, the apply time cannot be estimated, and a fixed limit is used instead.
     /// Without the budget, `burst_of_txns_does_not_make_the_state_busy` fails.

@@ -84,6 +84,17 @@ pub(crate) struct Proposer {
     revocations: Arc<Revocations>,
 }
 
+/// The request that waits for a command.
+#[derive(Default)]
+pub(crate) struct Submitter {
+    pub(crate) worker: usize,
+    pub(crate) connection: Option<Arc<Connection>>,
+    /// See [`ReplySlot::call`].
+    pub(crate) call: Option<Weak<()>>,
+    /// How much of the request timeout has passed.
+    pub(crate) waited: Duration,
+}
+
 /// A group in flight.
 struct PendingGroup {
     lane: Lane,
@@ -163,23 +174,13 @@ impl Proposer {
         &self.revocations
     }
 
-    /// Queues `command` for the connection of the running task. The receiver gets its outcome.
-    ///
-    /// Dropping the receiver does not cancel the command.
-    pub(crate) fn submit(
+    /// Queues `command`. The receiver gets its outcome.
+    pub(crate) fn enqueue(
         &self,
-        worker: usize,
         command: Command,
+        submitter: Submitter,
     ) -> Result<oneshot::Receiver<Reply>, Error> {
-        self.submit_for(Connection::current(), worker, command)
-    }
-
-    fn submit_for(
-        &self,
-        connection: Option<Arc<Connection>>,
-        worker: usize,
-        command: Command,
-    ) -> Result<oneshot::Receiver<Reply>, Error> {
+        let Submitter { worker, connection, call, waited } = submitter;
         let bytes = command.encoded_len();
         let bytes_max = match self.hooks.of(Api::of(&command)) {
             Some(hooks) => hooks.request_bytes_max(),
@@ -191,9 +192,9 @@ impl Proposer {
             return Err(RequestError::RequestTooLarge.into());
         }
         let (sender, receiver) = oneshot::channel();
-        let deadline = clock::now() + self.request_timeout;
+        let deadline = clock::now() + self.request_timeout.saturating_sub(waited);
         let lane = self.lane_of(&command, bytes, connection.as_deref());
-        let slot = ReplySlot { worker, sender };
+        let slot = ReplySlot { worker, sender, call };
         let next = Waiting::Local(QueuedCommand { command, bytes, connection, slot, deadline });
         let queue = self.queue.lock();
         if queue.closed {

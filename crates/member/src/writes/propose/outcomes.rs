@@ -44,6 +44,13 @@ impl Proposer {
         }
     }
 
+    /// Ends the requests of commands that were taken out because their calls are canceled.
+    pub(super) fn cancel(&self, slots: Vec<ReplySlot>) {
+        if !slots.is_empty() {
+            self.deliver(slots.into_iter().map(|slot| (slot, Err(Error::Canceled))));
+        }
+    }
+
     /// Fails the requests of our group `sequence` if it is still pending.
     pub(super) fn fail(&self, sequence: u64, error: impl Fn() -> Error) {
         let pending = self.pending.lock().remove(&sequence);

@@ -35,6 +35,17 @@ impl Next {
     }
 }
 
+impl Proposer {
+    /// Queues a command that has no connection, and cannot be canceled.
+    pub(super) fn submit(
+        &self,
+        worker: usize,
+        command: Command,
+    ) -> Result<oneshot::Receiver<Reply>, Error> {
+        self.enqueue(command, Submitter { worker, ..Submitter::default() })
+    }
+}
+
 /// Creates a proposer with one worker thread.
 pub(super) fn proposer() -> Proposer {
     let (worker, _messages) = Worker::new(0, Hub::new(&Feed::new(1, 1, 0), 0));
@@ -87,6 +98,28 @@ fn abandoned_group_is_not_proposed() {
     let attempt = proposer.next_attempt(LEADER, None).due().expect("one group is still waiting");
     assert_eq!(attempt.proposal.groups.len(), 1);
     assert_eq!(attempt.proposal.groups[0].sequence, 3);
+    assert!(proposer.is_idle());
+}
+
+/// Regression: a put that had timed out while there was no leader overwrote a newer value after the election.
+#[test]
+fn canceled_command_is_neither_proposed_nor_retried() {
+    let proposer = proposer();
+    let [first, second, third] = [1, 2, 3].map(|bytes| {
+        let call = Arc::new(());
+        let submitter = Submitter { call: Some(Arc::downgrade(&call)), ..Submitter::default() };
+        drop(proposer.enqueue(put(bytes), submitter).unwrap());
+        call
+    });
+    drop(first);
+    let mut group = proposer.next_attempt(LEADER, None).due().unwrap().proposal.groups.remove(0);
+    assert_eq!(group.commands, [put(2), put(3)]);
+    for (call, left) in [(second, vec![put(3)]), (third, Vec::new())] {
+        drop(call);
+        proposer.mark_not_appended(group.sequence);
+        assert_eq!(proposer.prepare_retry(&mut group), !left.is_empty());
+        assert_eq!(group.commands, left);
+    }
     assert!(proposer.is_idle());
 }
 
@@ -214,7 +247,8 @@ pub(super) fn submit_all(proposer: &Proposer, commands: impl IntoIterator<Item =
 }
 
 pub(super) fn submit_for(proposer: &Proposer, connection: &Arc<Connection>, command: Command) {
-    drop(proposer.submit_for(Some(Arc::clone(connection)), 0, command).unwrap());
+    let submitter = Submitter { connection: Some(Arc::clone(connection)), ..Submitter::default() };
+    drop(proposer.enqueue(command, submitter).unwrap());
 }
 
 /// Applies the next entry, which has one [`expensive`] command, and returns its milliseconds. Time must be paused.

@@ -1,6 +1,6 @@
 //! Writes an entry to the log, locally or through the leader, and decides when a write is proposed twice.
 //!
-//! A command is proposed again in two cases, and only while its request has not timed out:
+//! A command is proposed again in two cases, and only while its request has neither timed out nor been canceled:
 //!
 //! 1. **It reached no log** ([`WriteError::NotAppended`]), for example because there was no leader.
 //!    [`Proposer::write_attempt`] sends the same group again.
@@ -67,7 +67,7 @@ impl Proposer {
                     if node.leader_term().unwrap_or_default() == leader {
                         node.wait_leader_change(limits::PROPOSE_RETRY).await;
                     }
-                    if !self.may_retry(sequence) {
+                    if !self.prepare_retry(&mut attempt.proposal.groups[0]) {
                         return Ending::Done;
                     }
                 }
@@ -190,20 +190,33 @@ impl Proposer {
     }
 
     /// Records that the last attempt did not append our group `sequence` to any log.
-    fn mark_not_appended(&self, sequence: u64) {
+    pub(super) fn mark_not_appended(&self, sequence: u64) {
         if let Some(pending) = self.pending.lock().get_mut(&sequence) {
             pending.is_not_appended = true;
         }
     }
 
-    /// Whether our group `sequence` may be written again. Returns false if its requests have timed out. Their clients
-    /// may already have been told that the write is in no log, so it must not be written afterwards.
-    fn may_retry(&self, sequence: u64) -> bool {
-        let mut pending = self.pending.lock();
-        let Some(group) = pending.get_mut(&sequence) else { return false };
-        debug_assert!(group.is_not_appended, "only a group that is in no log is sent again");
-        group.is_not_appended = false;
-        true
+    /// Removes the commands of canceled calls from our `group`, and returns whether the rest may be written again.
+    /// Returns false if its requests have timed out. Their clients may already have been told that the write is in no
+    /// log, so it must not be written afterwards.
+    pub(super) fn prepare_retry(&self, group: &mut Group) -> bool {
+        let mut groups = self.pending.lock();
+        let Some(pending) = groups.get_mut(&group.sequence) else { return false };
+        debug_assert!(pending.is_not_appended, "only a group that is in no log is sent again");
+        pending.is_not_appended = false;
+        let mut canceled = Vec::new();
+        for at in (0..pending.slots.len()).rev() {
+            if pending.slots[at].is_canceled() {
+                canceled.push(pending.slots.remove(at));
+                pending.connections.remove(at);
+                group.commands.remove(at);
+            }
+        }
+        self.cancel(canceled);
+        if group.commands.is_empty() {
+            groups.remove(&group.sequence);
+        }
+        !group.commands.is_empty()
     }
 
     /// Forwards our group to `leader`. Groups that followers had forwarded to this member are rejected, so that the
