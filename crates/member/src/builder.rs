@@ -22,6 +22,7 @@ use super::reads::history::StateHistory;
 use super::reads::read_rounds::ReadRounds;
 use super::worker::WorkerMessage;
 use super::writes::limits::Limiter;
+use super::writes::memory_queue::MemoryQueue;
 use super::writes::propose::{Proposer, ProposerOptions};
 use super::writes::quota::Quota;
 use super::writes::rate_limiter::RateLimiter;
@@ -173,6 +174,7 @@ impl MemberBuilder {
             counts: Arc::clone(&self.counts),
             proposer: Arc::clone(&self.proposer),
             memory: Arc::clone(&self.memory),
+            memory_queue: MemoryQueue::new(self.options.process_bytes_max),
             rate_limiter: RateLimiter::default(),
             quota: Quota::default(),
         });

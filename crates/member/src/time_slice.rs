@@ -38,6 +38,8 @@ pub(super) struct Connection {
     pub(super) id: u64,
     /// How many more of its expensive commands must turn out fast before the next one is expected to be.
     pub(super) probation: AtomicU8,
+    /// Held by the first of its writes that wait for memory.
+    pub(super) memory_turn: tokio::sync::Mutex<()>,
     slice: Mutex<Slice>,
 }
 
@@ -54,7 +56,12 @@ impl Connection {
     pub(super) fn new() -> Arc<Connection> {
         static NEXT_ID: AtomicU64 = AtomicU64::new(1);
         let id = NEXT_ID.fetch_add(1, Relaxed);
-        Arc::new(Connection { id, probation: AtomicU8::new(1), slice: Mutex::default() })
+        Arc::new(Connection {
+            id,
+            probation: AtomicU8::new(1),
+            memory_turn: tokio::sync::Mutex::new(()),
+            slice: Mutex::default(),
+        })
     }
 
     /// The connection of the running task; `None` in background tasks.

@@ -25,6 +25,11 @@ impl State {
         APIS.into_iter().map(|api| self.memory_bytes(api)).sum()
     }
 
+    /// The part of [`State::data_bytes`] that is in a cache, which evicts when its share shrinks.
+    pub fn evictable_bytes(&self) -> u64 {
+        self.redis_policy().map_or(0, |_| self.memory_bytes(Api::Redis))
+    }
+
     /// Limits with the shares that follow from `budget_bytes` for all data. They allow no scratch memory or disk space.
     ///
     /// Unless its API evicts, a share does not shrink from `before` to less than is used. The reserve for locks lies

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use quorate_proto::etcdserverpb::LeaseGrantRequest;
 use quorate_proto::etcdserverpb::lease_client::LeaseClient;
 use quorate_proto::v3electionpb::CampaignRequest;
@@ -12,6 +13,7 @@ use support::purge::write_until_purged;
 use support::redis::Redis;
 use support::server::{Launch, Server, with_memory};
 use support::wait::until_true;
+use tonic::transport::Channel;
 
 use super::small_cluster::{SmallCluster, within_memory};
 
@@ -38,17 +40,17 @@ async fn fill(member: &Server, prefix: &str, mib: u64) {
         for _ in 0..128 {
             assert_eq!(redis.next().await, "+OK", "after {round} MiB");
         }
-        let granted = LeaseClient::new(channel.clone())
-            .lease_grant(LeaseGrantRequest { id: 0, ttl: 600 })
-            .await;
-        let campaign = CampaignRequest {
-            name: name.into(),
-            lease: granted.unwrap().into_inner().id,
-            value: "me".into(),
-        };
-        ElectionClient::new(channel.clone()).campaign(campaign).await.unwrap();
+        elect(&channel, name).await;
         kv(channel.clone()).put(put("setting", &value[..])).await.unwrap();
     }
+}
+
+/// Wins the election `name` with a new lease.
+async fn elect(channel: &Channel, name: String) {
+    let request = LeaseGrantRequest { id: 0, ttl: 600 };
+    let lease = LeaseClient::new(channel.clone()).lease_grant(request).await.unwrap().get_ref().id;
+    let campaign = CampaignRequest { name: name.into(), lease, value: "me".into() };
+    ElectionClient::new(channel.clone()).campaign(campaign).await.unwrap();
 }
 
 mod long {
@@ -68,6 +70,35 @@ mod long {
             fill(&cluster.members[0], "key", 10 * MEMORY_MIB),
         )
         .await;
+    }
+
+    /// Regression: half of these writes were refused, because the others held the memory.
+    #[tokio::test]
+    #[ignore = "slow"]
+    async fn fifty_clients_write_ten_times_the_memory_without_an_error() {
+        const MEMORY_MIB: u64 = 256;
+        let cluster = SmallCluster::start_with(1, 2048, &FLAGS, &with_memory(MEMORY_MIB)).await;
+        let Some(cluster) = cluster else { return };
+        let member = &cluster.members[0];
+        let policy = Redis::to(member).await.call("config set maxmemory-policy allkeys-lru").await;
+        assert_eq!(policy, "+OK");
+        let channel = channel(member.endpoint(), TIMEOUT);
+        let page = Vec::from_iter((0..200_000).map(|_| fastrand::u8(..)));
+        let write = async |client: u64| {
+            let mut redis = Redis::to(member).await;
+            for round in 0..(10 * (MEMORY_MIB << 20)).div_ceil(50 * page.len() as u64) {
+                let key = format!("{client}:{round}");
+                let reply = redis.call_bytes(&[b"set", key.as_bytes(), &page]).await;
+                assert_eq!(reply.unwrap(), "+OK", "{key}");
+                if round % 50 == client {
+                    let lock =
+                        format!("eval return(redis.call(ARGV[1],KEYS[1],1)) 1 lock{key} set");
+                    assert_eq!(redis.call(&lock).await, "+OK");
+                    elect(&channel, key).await;
+                }
+            }
+        };
+        within_memory(&cluster.members, MEMORY_MIB, join_all((0..50).map(write))).await;
     }
 
     #[tokio::test]

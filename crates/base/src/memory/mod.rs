@@ -35,4 +35,4 @@ pub use charge::{Charge, OutOfMemory, SMALL_BYTES_MAX};
 pub use consumer::Consumer;
 pub use ledger::ClientKind;
 pub use machine::memory_bytes;
-pub use process::{MemoryReservation, ProcessMemory};
+pub use process::{MemoryReservation, ProcessMemory, SMALL_WRITE_BYTES};

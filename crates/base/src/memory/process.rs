@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use rustix::param::page_size;
+use tokio::sync::Notify;
 
 use crate::limits;
 
@@ -20,7 +21,7 @@ const RESERVE_BYTES_MIN: u64 = 48 << 20;
 const MARGIN_BYTES_MAX: u64 = limits::STORAGE_BACKLOG_BYTES_MAX as u64;
 
 /// Writes that need no more than this may use most of the reserve, so that clients can still acquire locks.
-const SMALL_WRITE_BYTES: u64 = 32 * 1024;
+pub const SMALL_WRITE_BYTES: u64 = 32 * 1024;
 
 /// What a member needs besides its data, however small that is: code, caches, buffers of the log and the storage, and
 /// peers. It counts as at most three eighths of the memory limit.
@@ -35,6 +36,7 @@ pub struct ProcessMemory {
     /// The last measurement, plus what writes have stored since.
     resident_bytes: AtomicU64,
     reserved_bytes: AtomicU64,
+    released: Notify,
 }
 
 /// The memory for a write. Must be held until the write is applied.
@@ -92,7 +94,7 @@ impl ProcessMemory {
     pub fn data_bytes_max(&self, data_bytes: u64) -> u64 {
         let Some(limit) = self.limit else { return u64::MAX };
         let planned = limit / 16 * 13 - fixed_bytes(limit);
-        let kept = self.reserve_bytes() + MARGIN_BYTES_MAX.min(self.reserve_bytes() / 2);
+        let kept = self.reserve_bytes() + self.margin_bytes();
         let measured = self.unused_bytes().saturating_add(data_bytes).saturating_sub(kept);
         measured.clamp(planned / 2, planned)
     }
@@ -110,12 +112,35 @@ impl ProcessMemory {
 
     /// Reserves `bytes` for a write. `kept_bytes` is the part that stays in use after the write. Returns `None` if
     /// there is not enough memory.
-    pub fn reserve(self: &Arc<Self>, bytes: u64, kept_bytes: u64) -> Option<MemoryReservation> {
-        let usable = self.limit.unwrap_or(u64::MAX) - self.reserve_bytes();
+    ///
+    /// `credit_bytes` is memory that other writes will release. Up to half of the reserve stands in for it.
+    pub fn reserve(
+        self: &Arc<Self>,
+        bytes: u64,
+        kept_bytes: u64,
+        credit_bytes: u64,
+    ) -> Option<MemoryReservation> {
+        let credit_bytes = credit_bytes.min(self.reserve_bytes() / 2);
+        let usable = self.limit.unwrap_or(u64::MAX) - self.reserve_bytes() + credit_bytes;
         let usable = usable.saturating_sub(self.resident_bytes.load(Relaxed));
         let add = |reserved: u64| reserved.checked_add(bytes).filter(|sum| *sum <= usable);
         self.reserved_bytes.fetch_update(Relaxed, Relaxed, add).ok()?;
         Some(MemoryReservation { memory: Arc::clone(self), bytes, kept_bytes })
+    }
+
+    /// The memory that writes in flight have reserved.
+    pub fn reserved_bytes(&self) -> u64 {
+        self.reserved_bytes.load(Relaxed)
+    }
+
+    /// Waits until a reservation has ended since the previous call. Only one task may wait at a time.
+    pub async fn wait_released(&self) {
+        self.released.notified().await;
+    }
+
+    /// The memory that full shares leave for writes in flight.
+    pub fn margin_bytes(&self) -> u64 {
+        MARGIN_BYTES_MAX.min(self.reserve_bytes() / 2)
     }
 
     fn left_bytes(&self) -> u64 {
@@ -133,6 +158,7 @@ impl Drop for MemoryReservation {
     fn drop(&mut self) {
         self.memory.resident_bytes.fetch_add(self.kept_bytes, Relaxed);
         self.memory.reserved_bytes.fetch_sub(self.bytes, Relaxed);
+        self.memory.released.notify_one();
     }
 }
 
@@ -170,7 +196,9 @@ mod tests {
         let limit = 128 * MIB;
         let overhead = 50 * MIB;
         let data_bytes = ProcessMemory::fixed(limit, overhead).data_bytes_max(0);
-        assert!(ProcessMemory::fixed(limit, overhead + data_bytes).reserve(8 * MIB, 0).is_some());
+        assert!(
+            ProcessMemory::fixed(limit, overhead + data_bytes).reserve(8 * MIB, 0, 0).is_some()
+        );
     }
 
     #[test]
@@ -178,9 +206,10 @@ mod tests {
         let memory = ProcessMemory::new(Some(800 * MIB));
         memory.resident_bytes.store(400 * MIB, Relaxed);
         assert_eq!(memory.room_bytes(), 300 * MIB);
-        assert!(memory.reserve(u64::MAX, 0).is_none());
-        let first = memory.reserve(200 * MIB, 50 * MIB).unwrap();
-        assert!(memory.reserve(200 * MIB, 0).is_none());
+        assert!(memory.reserve(u64::MAX, 0, 0).is_none());
+        let first = memory.reserve(200 * MIB, 50 * MIB, 0).unwrap();
+        assert!(memory.reserve(200 * MIB, 0, u64::MAX).is_none());
+        assert!(memory.reserve(150 * MIB, 0, 50 * MIB).is_some());
         drop(first);
         assert_eq!(
             memory.room_bytes(),
@@ -189,7 +218,7 @@ mod tests {
         );
 
         memory.resident_bytes.store(750 * MIB, Relaxed);
-        assert!(memory.reserve(MIB, 0).is_none() && memory.admits_small(1000, true));
+        assert!(memory.reserve(MIB, 0, 0).is_none() && memory.admits_small(1000, true));
         assert!(!memory.admits_small(1000, false));
         memory.resident_bytes.store(780 * MIB, Relaxed);
         assert!(!memory.admits_small(1000, true));

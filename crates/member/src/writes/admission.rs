@@ -5,15 +5,9 @@
 //!
 //! # Why a write is refused for memory
 //!
-//! Every member holds several copies of a command until it is applied, and replays it after a restart. A command that
-//! exhausts the memory would therefore stop all members, again and again. [`Writes::reserve_memory`] refuses it with
-//! [`Error::NoMemory`] if its copies do not fit:
-//!
-//! 1. into the free memory of the voter that has the least, or
-//! 2. into this member's memory, less its reserve and the reservations of other writes in flight.
-//!
-//! Clients must still be able to take and release locks, and to free memory. So small writes may use most of the
-//! reserve, and [`Writes::reserve`] admits commands that need no space, and short scripts that add no data.
+//! [`Writes::reserve_memory`] refuses a command with [`Error::NoMemory`] if its copies do not fit even after a wait.
+//! Clients must still be able to release locks, and to free memory. So commands that need no space are admitted, and so
+//! are short scripts that add no data.
 //!
 //! Two later checks also concern memory. The proposer refuses a command with [`Error::TooManyRequests`] if its queue is
 //! full. And `apply` refuses it with [`RequestError::NoMemory`], on all members alike, if it exceeds its API's share of
@@ -35,6 +29,7 @@ use quorate_state::{Access, Api, Applied, RequestError, Space, State, properties
 use quorate_tasks::clock;
 use tokio::sync::oneshot;
 
+use super::memory::{Reserved, with_response};
 use super::propose::Submitter;
 use crate::audit::AuditedWrite;
 use crate::time_slice::Connection;
@@ -42,9 +37,6 @@ use crate::{Client, Error, Writes};
 
 /// A pipeline of scripts up to this size is admitted even if the member is out of memory or disk space.
 const SHORT_SCRIPTS_BYTES: u64 = 256 * 1024;
-
-/// Even a full voter has this much memory for a command.
-const ANY_VOTER_BYTES: u64 = 256 * 1024;
 
 /// A command that was admitted and queued.
 pub(crate) struct Admitted {
@@ -61,6 +53,14 @@ struct Reservation {
     _disk: Option<DiskReservation>,
     /// `None` for a small command. Boxed, to keep the future of every write small.
     _memory: Option<Box<MemoryReservation>>,
+}
+
+/// What a command needs, and the memory that it got.
+struct Room {
+    space: Space,
+    memory: Reserved,
+    /// How long it has waited for the memory.
+    waited: Duration,
 }
 
 impl Writes {
@@ -86,8 +86,10 @@ impl Writes {
         if !may_exceed_quota
             && lease_to_check.is_none()
             && let Some(space) = self.try_space(&command)
+            && let Some(memory) = self.try_reserve_memory(client, &command, space)
         {
-            let admitted = self.admit_with_space(client, command, space);
+            let room = Room { space, memory, waited: Duration::ZERO };
+            let admitted = self.admit_with_room(client, command, room);
             return Either::Left(ready(record(audited, admitted)));
         }
         let admitted = async move {
@@ -97,8 +99,18 @@ impl Writes {
             if let Some(id) = lease_to_check {
                 self.check_revocation(client, id).await?;
             }
-            let space = Space::of(&command, Some(&*self.reads.state().await));
-            self.admit_with_space(client, command, space.expect("the state is known"))
+            let space = match self.try_space(&command) {
+                Some(space) => space,
+                None => Space::of(&command, Some(&*self.reads.state().await))
+                    .expect("the state is known"),
+            };
+            let began = clock::now();
+            let memory = self.reserve_memory(client, &command, space).await;
+            self.admit_with_room(
+                client,
+                command,
+                Room { space, memory, waited: clock::now() - began },
+            )
         };
         Either::Right(Box::pin(admitted.map(|admitted| record(audited, admitted))))
     }
@@ -109,12 +121,12 @@ impl Writes {
         Space::of(command, None::<&State>).or_else(of_state)
     }
 
-    /// The part of admission that never waits: the feature level, the rate limit, `space`, and room in the queue.
-    fn admit_with_space(
+    /// The part of admission that never waits: the feature level, the rate limit, the disk, and the queue.
+    fn admit_with_room(
         &self,
         client: &Client,
         mut command: Body,
-        space: Space,
+        Room { space, memory, waited }: Room,
     ) -> Result<Admitted, Error> {
         let level = self.node.level();
         // Refuse what a member of an earlier release could not apply.
@@ -130,10 +142,7 @@ impl Writes {
         {
             return Err(Error::TooManyRequests);
         }
-        let reservation = match client.has_request_id() {
-            false => self.reserve(&mut command, space)?,
-            true => Some(self.reserve_with_request_id(&command, space)?),
-        };
+        let reservation = self.reserve(client, &mut command, space, memory)?;
         let command = client.command(command);
         // Clients of the other APIs may send a request and disconnect.
         let call = (Api::of(&command) == Api::Etcd && !command.is_own).then(Arc::default);
@@ -141,7 +150,7 @@ impl Writes {
             worker: client.worker().id,
             connection: Connection::current(),
             call: call.as_ref().map(Arc::downgrade),
-            waited: Duration::ZERO,
+            waited,
         };
         let outcome = self.proposer.enqueue(command, submitter)?;
         self.quota.record_admitted(space.stored_bytes, self.options.quota_bytes.cast_unsigned());
@@ -150,14 +159,20 @@ impl Writes {
 
     /// Reserves `space`. An open-ended command (one whose growth is not known in advance, such as a script) is also
     /// limited to the memory and disk space that is left.
-    fn reserve(&self, command: &mut Body, space: Space) -> Result<Option<Reservation>, Error> {
-        // A command that needs no space, such as an ordinary deletion, is admitted even by a full member.
-        if space == Space::default() {
-            return Ok(None);
-        }
-        let reservation = self.reserve_fixed(command, space);
+    fn reserve(
+        &self,
+        client: &Client,
+        command: &mut Body,
+        space: Space,
+        memory: Reserved,
+    ) -> Result<Option<Reservation>, Error> {
+        let disk = self.reserve_disk(client, command, space);
+        let reservation = disk.and_then(|disk| Ok(Reservation { _disk: disk, _memory: memory? }));
         if space.is_open_ended {
-            let memory_bytes = self.memory.room_bytes() / Space::DATA_COPIES;
+            // The limit is on the total of the data, so it has to cover the writes in flight, too.
+            let memory_bytes =
+                self.memory.room_bytes().saturating_add(self.memory.reserved_bytes());
+            let memory_bytes = memory_bytes / Space::DATA_COPIES;
             let room_bytes = memory_bytes.min(self.node.disk.room_bytes());
             // If the member is out of space, still admit short scripts, so that clients can release their locks. Such
             // scripts may not add data.
@@ -169,6 +184,7 @@ impl Writes {
             match reservation {
                 // The known part fits. The rest may take the room that is left.
                 Ok(_) => _ = limit_growth(command, room_bytes.max(SMALL_COMMAND_BYTES)),
+                Err(Error::TooManyRequests) => {}
                 Err(_) if is_short && limit_growth(command, 0) => return Ok(None),
                 Err(_) => {}
             }
@@ -176,58 +192,23 @@ impl Writes {
         reservation.map(Some)
     }
 
-    /// Reserves `space`. If the request has an id, also reserves room to store its response.
-    fn reserve_with_request_id(&self, command: &Body, space: Space) -> Result<Reservation, Error> {
-        self.reserve_fixed(command, space.with_request_id(command)).or_else(|_| {
-            // Report `TooManyRequestIds` only if the command would fit without its request id.
-            if space != Space::default() {
-                self.reserve_fixed(command, space)?;
-            }
-            Err(RequestError::TooManyRequestIds.into())
-        })
-    }
-
-    /// Reserves the disk space and the memory that `command` is known to need.
-    fn reserve_fixed(&self, command: &Body, space: Space) -> Result<Reservation, Error> {
-        let disk = match space.stored_bytes {
-            0 => None,
-            bytes => Some(self.node.disk.reserve(bytes).ok_or(RequestError::NoSpace)?),
-        };
-        let memory = self.reserve_memory(command, space)?;
-        Ok(Reservation { _disk: disk, _memory: memory })
-    }
-
-    /// Reserves the memory for the copies of `command`. A small command needs no reservation.
-    ///
-    /// # Errors
-    /// [`Error::NoMemory`] if this member or another voter lacks the memory.
-    fn reserve_memory(
+    /// Reserves the disk space that `command` is known to need. If the request has an id, that includes its response.
+    fn reserve_disk(
         &self,
+        client: &Client,
         command: &Body,
         space: Space,
-    ) -> Result<Option<Box<MemoryReservation>>, Error> {
-        // A small write may use the reserve. A put without a lease gets less of it: it is no lock, and overwriting a
-        // key adds to its history, which has no share.
-        let may_be_lock = !matches!(command, Body::Put(put) if put.lease == 0);
-        if self.memory.admits_small(space.memory_bytes, may_be_lock) {
-            return Ok(None);
+    ) -> Result<Option<DiskReservation>, Error> {
+        let reserve = |space: Space| match space.stored_bytes {
+            0 => Ok(None),
+            bytes => self.node.disk.reserve(bytes).map(Some).ok_or(RequestError::NoSpace),
+        };
+        match reserve(with_response(client, command, space)) {
+            Err(_) if client.has_request_id() && reserve(space).is_ok() => {
+                Err(RequestError::TooManyRequestIds.into())
+            }
+            reserved => Ok(reserved?),
         }
-        // Every voter holds copies of the command, too, though about half as many.
-        let voters_free_bytes = self.proposer.limiter.voters_free_bytes(&self.node);
-        if space.memory_bytes / 2 > voters_free_bytes.max(ANY_VOTER_BYTES) {
-            return Err(Error::NoMemory);
-        }
-        let reserve = || self.memory.reserve(space.memory_bytes, space.stored_bytes).map(Box::new);
-        if let Some(reservation) = reserve() {
-            return Ok(Some(reservation));
-        }
-        // Measure before refusing: recent writes count as growth, although they may have replaced or evicted data.
-        self.memory.measure();
-        if self.memory.admits_small(space.memory_bytes, may_be_lock) {
-            return Ok(None);
-        }
-        let reservation = reserve().ok_or(Error::NoMemory)?;
-        Ok(Some(reservation))
     }
 
     /// Checks that `client` may revoke the lease `id`.

@@ -17,6 +17,9 @@ use quorate_state::{Api, Cost, Limits, State};
 /// large script, evicts nothing.
 const SAMPLES: usize = 20;
 
+/// While writes wait for memory, a cache gives way after this many samples, well before they time out.
+const URGENT_SAMPLES: usize = 4;
+
 /// An entry may always take this much scratch memory, which is enough for etcd's largest request by default.
 const SCRATCH_BYTES_MIN: u64 = 6 << 20;
 
@@ -54,6 +57,7 @@ struct Inner {
     /// The last limits, which stay in use while the state is busy.
     limits: Limits,
     data_bytes: u64,
+    evictable_bytes: u64,
     history: HistoryUsage,
     /// The history that has no share, such as what is retained, or compacted but not removed yet.
     unshared_bytes: u64,
@@ -83,7 +87,7 @@ impl Limiter {
     }
 
     /// Measures this member, and takes the others' reports into account. Called several times per second.
-    pub(crate) fn sample(&self, node: &Node, memory: &ProcessMemory) {
+    pub(crate) fn sample(&self, node: &Node, memory: &ProcessMemory, has_waiting_writes: bool) {
         memory.measure();
         let mut inner = self.0.lock();
         if let Some(state) = node.state.try_read() {
@@ -93,7 +97,9 @@ impl Limiter {
         }
         let Inner { data_bytes, history, unshared_bytes, .. } = *inner;
         let room_bytes = memory.data_bytes_max(data_bytes + history.bytes + unshared_bytes);
-        inner.samples.truncate(SAMPLES - 1);
+        let is_urgent = has_waiting_writes && inner.evictable_bytes > 0;
+        let samples = if is_urgent { URGENT_SAMPLES } else { SAMPLES };
+        inner.samples.truncate(samples - 1);
         inner.samples.push_front(for_shares(room_bytes, unshared_bytes));
         inner.outdated_samples = inner.outdated_samples.saturating_sub(1);
         inner.capacity = node.health.exchange_capacity(Capacity {
@@ -167,6 +173,11 @@ impl Limiter {
         memory_bytes.min(inner.published_capacity().memory_bytes).saturating_sub(inner.data_bytes)
     }
 
+    /// See [`State::evictable_bytes`].
+    pub(crate) fn evictable_bytes(&self) -> u64 {
+        self.0.lock().evictable_bytes
+    }
+
     /// For each API, the memory that it uses and its share.
     pub(crate) fn usage(&self) -> Vec<(Api, u64, u64)> {
         self.0.lock().usage.clone()
@@ -190,6 +201,7 @@ impl Inner {
     /// Derives the limits from the last capacity and the data in `state`.
     fn update(&mut self, state: &State) {
         self.data_bytes = state.data_bytes();
+        self.evictable_bytes = state.evictable_bytes();
         self.history.bytes = state.uncompacted_bytes();
         self.unshared_bytes = state.history_memory_bytes().saturating_sub(self.history.bytes);
         let Capacity { mut data_bytes, memory_bytes, .. } = self.capacity;

@@ -1,6 +1,7 @@
 //! Writes: admits commands, proposes them, and returns their outcomes.
 //!
 //! - `admission`: whether a command may be proposed. `quota`: the last check of `--quota-backend-bytes`.
+//! - `memory`: the memory for writes in flight. `memory_queue`: the writes that wait for it.
 //! - `limits`: what an entry may use when it is applied.
 //! - `rate_limits`, `rate_limiter`: limits for the writes of users.
 //! - `propose/`: the queue, log entries and outcomes. `batching`: when queued writes become an entry.
@@ -8,6 +9,8 @@
 pub(super) mod admission;
 pub(super) mod batching;
 pub(super) mod limits;
+pub(super) mod memory;
+pub(super) mod memory_queue;
 pub(super) mod propose;
 pub(super) mod quota;
 pub(super) mod rate_limiter;
@@ -26,6 +29,7 @@ use quorate_tasks::clock;
 use super::hooks::Hooks;
 use super::statistics::counts::PendingProposal;
 use super::{Auditor, Client, Error, MemberOptions, OperationCounts, Reads};
+use memory_queue::MemoryQueue;
 use propose::{Proposer, TimedOut};
 use quota::Quota;
 use rate_limiter::RateLimiter;
@@ -48,6 +52,7 @@ pub struct Writes {
     pub(super) proposer: Arc<Proposer>,
     /// The memory of the process, from which writes reserve their part.
     pub memory: Arc<ProcessMemory>,
+    pub(super) memory_queue: MemoryQueue,
     pub(super) rate_limiter: RateLimiter,
     pub(super) quota: Quota,
 }
@@ -120,7 +125,7 @@ impl Writes {
                 elected_at = Some(now);
             }
             self.update_rate_limits();
-            self.proposer.limiter.sample(&self.node, &self.memory);
+            self.proposer.limiter.sample(&self.node, &self.memory, self.memory_queue.bytes() > 0);
             maintain();
             let has_leader = self.node.leader().is_some();
             self.proposer.fail_timed_out(now, awaits_outcomes, |timed_out| {
