@@ -8,6 +8,7 @@ use quorate_raft::{EntryUsage, GroupId};
 
 use super::Proposer;
 use super::entry::{self, THIS_MEMBER};
+use super::lane::Lane;
 use super::queue::SLOW;
 use crate::time_slice::Connection;
 
@@ -38,7 +39,12 @@ impl Proposer {
             let own = pending.get(&sequence).filter(|_| is_own);
             for (at, (command, took)) in commands.iter().zip(&mut times).enumerate() {
                 let connection = own.and_then(|own| own.connections.get(at)?.as_deref());
-                queue[lane].turns.charge(&entry::path(command, member, connection), took);
+                // A large command has paid for its bytes. Time beyond that is chance, such as an eviction that it has
+                // triggered, and would make its connection sit out so many rounds that its next write may time out.
+                // Without this exception, `large_write_that_was_slow_by_chance_keeps_its_turn` fails.
+                if lane != Lane::Large {
+                    queue[lane].turns.charge(&entry::path(command, member, connection), took);
+                }
                 elapsed += took;
                 let Some(Connection { probation, .. }) = connection else { continue };
                 if took >= SLOW {

@@ -1,8 +1,8 @@
 //! The commands that wait for a log entry: whose turn it is, and when an entry is due.
 //!
 //! An entry holds commands of one [`Lane`]. Within a lane, APIs take turns, then users, members and connections. Each is
-//! charged for its bytes and for the measured time of its commands. Only a follower knows its connections, so it has
-//! few groups in flight, and orders the rest of its commands itself.
+//! charged for its bytes and, except in `Lane::Large`, for the measured time of its commands. Only a follower knows its
+//! connections, so it has few groups in flight, and orders the rest of its commands itself.
 
 use std::ops::{Index, IndexMut};
 use std::time::{Duration, Instant};

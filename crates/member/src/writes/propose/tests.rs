@@ -348,6 +348,20 @@ async fn users_get_equal_time_however_many_connections_they_have() {
 }
 
 #[test]
+fn large_write_that_was_slow_by_chance_keeps_its_turn() {
+    let proposer = proposer();
+    for bytes in [600 << 10, 601 << 10] {
+        let connection = Connection::new();
+        (0..4).for_each(|_| submit_for(&proposer, &connection, put(bytes)));
+    }
+    let slow = proposer.next_attempt(LEADER, None).due().unwrap().proposal;
+    let took = 200 * MS;
+    let marks = vec![clock::now(), clock::now() + took];
+    proposer.charge(&slow, &EntryUsage { took, marks, stored_bytes: 0 });
+    assert!((0..3).any(|_| next_group(&proposer).commands == slow.groups[0].commands));
+}
+
+#[test]
 fn follower_forwards_one_group_of_each_expensive_lane() {
     let proposer = proposer();
     let light = Connection::new();
