@@ -138,12 +138,6 @@ impl Index {
         self.entries.remove(entry);
     }
 
-    /// Sets all entries at once.
-    pub(crate) fn fill(&mut self, entries: BTreeSet<Key>) {
-        self.memory = entries.iter().map(|entry| entry.bytes.len() + OVERHEAD).sum();
-        self.entries = entries;
-    }
-
     /// Adds index entries for `rows`, which must be the items right after the cursor. Then advances the cursor past
     /// these rows.
     pub(crate) fn cover<'a>(&mut self, rows: impl Iterator<Item = &'a Row>, keys: &KeySchema) {

@@ -1,6 +1,7 @@
 //! Rebuilds the tables from their records.
 //!
-//! Items are collected first and sorted once. Then the indexes are built from them.
+//! Items and index entries are inserted in sorted batches, which saves most misses of the CPU cache. Sorting a whole
+//! table at once would take about as much memory again as small items do.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,16 +22,20 @@ use crate::codec::Reader;
 /// would take 146,000 years.
 const COUNT_MAX: u64 = 1 << 62;
 
+/// A batch is at most this part of its table.
+const BATCH_PART: usize = 32;
+
+/// The number of changes in a block. Each block is freed as soon as its changes are in their stream.
+const BLOCK_CHANGES: usize = 4096;
+
 /// Rebuilds [`Tables`].
 #[derive(Debug)]
 pub struct Loader {
     tables: Tables,
-    /// Items by table, in the order of their slots.
-    rows: BTreeMap<u64, Vec<Row>>,
-    /// Changes by table, in the order of their slots.
-    changes: BTreeMap<u64, Vec<Change>>,
-    /// The last tombstone of each item that has one.
-    gone: BTreeMap<(u64, Key), u64>,
+    /// Items by table. A table's own record may follow those of its items.
+    items: BTreeMap<u64, Items>,
+    /// Blocks of changes by table, in the order of their slots.
+    changes: BTreeMap<u64, Vec<Vec<Change>>>,
     outdated: Vec<Stored>,
 }
 
@@ -45,10 +50,12 @@ impl quorate_data_model::Loader for Loader {
         let sum = u32::try_from(reader.number()?).ok()?;
         let writer = Writer::new(next_slot, sum);
         let tables = Tables { writer, next_table, ..Tables::default() };
-        let rows = BTreeMap::new();
-        let changes = BTreeMap::new();
-        let gone = BTreeMap::new();
-        Some(Loader { tables, rows, changes, gone, outdated: Vec::new() })
+        Some(Loader {
+            tables,
+            items: BTreeMap::new(),
+            changes: BTreeMap::new(),
+            outdated: Vec::new(),
+        })
     }
 
     fn take(&mut self, slot: Slot, record: &[u8]) -> Option<()> {
@@ -66,13 +73,17 @@ impl quorate_data_model::Loader for Loader {
             ITEM => {
                 let (table, key, attributes) = read_item(&mut reader)?;
                 let row = Row::new(slot.main, &key.bytes, attributes);
-                self.rows.entry(table).or_default().push(row);
+                self.items.entry(table).or_default().add(table, row, &mut self.outdated);
                 None
             }
             CHANGE => {
                 let change = ChangeRecord::read(&mut reader)?;
-                let changes = self.changes.entry(change.table).or_default();
-                changes.push(Change::new(stored, change.seconds));
+                let blocks = self.changes.entry(change.table).or_default();
+                let change = Change::new(stored, change.seconds);
+                match blocks.last_mut().filter(|block| block.len() < BLOCK_CHANGES) {
+                    Some(block) => block.push(change),
+                    None => blocks.push(vec![change]),
+                }
                 None
             }
             TABLE => {
@@ -90,7 +101,7 @@ impl quorate_data_model::Loader for Loader {
             _ => match kind ^ GONE {
                 ITEM => {
                     let (table, key, _) = read_item(&mut reader)?;
-                    self.gone.insert((table, key), slot.main);
+                    self.items.entry(table).or_default().remove(table, &key, &mut self.outdated);
                     None
                 }
                 TABLE => tables.tables.remove(&reader.number()?).map(|table| table.stored),
@@ -108,18 +119,18 @@ impl quorate_data_model::Loader for Loader {
     }
 
     fn finish(mut self) -> Option<(Tables, Vec<Stored>)> {
-        for (id, rows) in std::mem::take(&mut self.rows) {
-            let current = self.current(id, &rows);
+        for (id, mut items) in self.items {
+            items.insert_batch(id, &mut self.outdated);
             match self.tables.tables.get_mut(&id) {
-                Some(table) => table.fill(rows, &current),
+                Some(table) => table.fill(items),
                 // The table was deleted, and its items are still to be removed.
-                None => self.outdated.extend(current.iter().map(|at| rows[*at].stored(id))),
+                None => self.outdated.extend(items.rows.into_iter().map(|row| row.stored(id))),
             }
         }
-        for (id, changes) in std::mem::take(&mut self.changes) {
+        for (id, blocks) in self.changes {
             self.outdated.extend(match self.tables.tables.get_mut(&id) {
-                Some(table) => table.fill_streams(changes),
-                None => changes.into_iter().map(Change::stored).collect(),
+                Some(table) => table.fill_streams(blocks),
+                None => blocks.into_iter().flatten().map(Change::stored).collect(),
             });
         }
         self.tables.stream_bytes = self.tables.tables.values().map(Table::stream_bytes).sum();
@@ -133,87 +144,80 @@ impl quorate_data_model::Loader for Loader {
     }
 }
 
-impl Loader {
-    /// For each item that still exists, returns the position of its newest row in `rows`. The positions are sorted by
-    /// item key. All other rows are marked as outdated.
-    fn current(&mut self, table: u64, rows: &[Row]) -> Vec<usize> {
-        let mut current = sorted_positions(rows);
-        current.dedup_by(|newer, older| {
-            let is_same_item = rows[*newer] == rows[*older];
-            if is_same_item {
-                self.outdated.push(rows[*older].stored(table));
-                *older = *newer;
-            }
-            is_same_item
-        });
-        if !self.gone.is_empty() {
-            let Loader { gone, outdated, .. } = self;
-            current.retain(|at| {
-                let key_ref = rows[*at].key_ref();
-                let key = Key { bytes: key_ref.bytes.into(), hash: key_ref.hash as u32 };
-                let stored = rows[*at].stored(table);
-                let is_gone = gone.get(&(table, key)).is_some_and(|slot| *slot > stored.0.main);
-                outdated.extend(is_gone.then_some(stored));
-                !is_gone
-            });
+/// The items of a table. The methods add the records that they find to be superseded to `outdated`.
+#[derive(Debug, Default)]
+struct Items {
+    rows: BTreeSet<Row>,
+    rows_memory: usize,
+    /// Items that are newer than `rows`, in the order of their slots.
+    batch: Vec<Row>,
+    batch_memory: usize,
+}
+
+impl Items {
+    fn add(&mut self, table: u64, row: Row, outdated: &mut Vec<Stored>) {
+        self.batch_memory += row.memory();
+        self.batch.push(row);
+        if self.batch_memory > self.rows_memory / BATCH_PART {
+            self.insert_batch(table, outdated);
         }
-        current
+    }
+
+    fn remove(&mut self, table: u64, key: &Key, outdated: &mut Vec<Stored>) {
+        self.insert_batch(table, outdated);
+        if let Some(row) = self.rows.take(&key.key_ref() as &dyn AsKeyRef) {
+            self.rows_memory -= row.memory();
+            outdated.push(row.stored(table));
+        }
+    }
+
+    fn insert_batch(&mut self, table: u64, outdated: &mut Vec<Stored>) {
+        // A stable sort, so that the newest row of an item comes last.
+        self.batch.sort();
+        self.rows_memory += std::mem::take(&mut self.batch_memory);
+        for row in self.batch.drain(..) {
+            if let Some(older) = self.rows.replace(row) {
+                self.rows_memory -= older.memory();
+                outdated.push(older.stored(table));
+            }
+        }
     }
 }
 
 impl Table {
-    /// Sets the items to the `rows` at the positions in `current`, and builds the indexes.
-    fn fill(&mut self, rows: Vec<Row>, current: &[usize]) {
-        let mut is_current = vec![false; rows.len()];
-        current.iter().for_each(|at| is_current[*at] = true);
-        let keys = &self.definition.keys;
-        let mut entries: Vec<Vec<Key>> =
-            self.indexes.iter().map(|_| Vec::with_capacity(current.len())).collect();
-        // Visit the rows in allocation order. In sorted order, each row would cause a CPU cache miss.
-        for (row, _) in rows.iter().zip(is_current).filter(|(_, is_current)| *is_current) {
-            let item = row.item(keys);
-            self.size += item.size() as u64;
-            self.items_memory += row.memory();
-            let covering = self.indexes.iter().zip(&mut entries);
-            for (index, entries) in covering.filter(|(index, _)| index.covers(row.key_ref())) {
-                entries.extend(index.entry(row.key(), &item));
+    /// Sets the items, and builds the indexes.
+    fn fill(&mut self, items: Items) {
+        self.rows = items.rows;
+        self.items_memory = items.rows_memory;
+        let mut rows = self.rows.iter();
+        let mut batches: Vec<Vec<Key>> = self.indexes.iter().map(|_| Vec::new()).collect();
+        for _ in 0..BATCH_PART {
+            for row in rows.by_ref().take(self.rows.len().div_ceil(BATCH_PART)) {
+                let item = row.item(&self.definition.keys);
+                self.size += item.size() as u64;
+                let covering = self.indexes.iter().zip(&mut batches);
+                for (index, batch) in covering.filter(|(index, _)| index.covers(row.key_ref())) {
+                    batch.extend(index.entry(row.key(), &item));
+                }
             }
-        }
-        self.rows = set_of(rows, current);
-        for (index, entries) in self.indexes.iter_mut().zip(entries) {
-            let positions = sorted_positions(&entries);
-            index.fill(set_of(entries, &positions));
+            for (index, batch) in self.indexes.iter_mut().zip(&mut batches) {
+                batch.sort_unstable();
+                batch.drain(..).for_each(|entry| index.add(entry));
+            }
         }
     }
 }
 
-/// Collects the `elements` at `positions` into a set. `positions` must list them in sorted order.
-fn set_of<T: Ord>(elements: Vec<T>, positions: &[usize]) -> BTreeSet<T> {
-    let mut elements: Vec<Option<T>> = elements.into_iter().map(Some).collect();
-    let take = |at: &usize| elements[*at].take().expect("positions are distinct");
-    let sorted: Vec<T> = positions.iter().map(take).collect();
-    drop(elements);
-    sorted.into_iter().collect()
-}
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-/// The positions of `elements` in sorted order. The sort is stable.
-fn sorted_positions<T: AsKeyRef + Ord>(elements: &[T]) -> Vec<usize> {
-    // Store a key prefix next to each position, so that most comparisons do not have to access the element. The prefix
-    // has to be long enough to reach into the item's key. Many index entries are identical up to that point: they have
-    // the same hash, followed by the same 6 bytes.
-    let prefix = |element: &T| {
-        let key_ref = element.key_ref();
-        let mut bytes = [0; 24];
-        let (hash, rest) = bytes.split_at_mut(4);
-        hash.copy_from_slice(&(key_ref.hash as u32).to_be_bytes());
-        let len = key_ref.bytes.len().min(rest.len());
-        rest[..len].copy_from_slice(&key_ref.bytes[..len]);
-        let word = |at: usize| u64::from_be_bytes(bytes.as_chunks().0[at]);
-        (word(0), word(1), word(2))
-    };
-    let mut sorted: Vec<_> = elements.iter().map(prefix).zip(0..).collect();
-    sorted.sort_unstable_by(|(prefix, at): &(_, usize), (other_prefix, other)| {
-        prefix.cmp(other_prefix).then_with(|| (&elements[*at], at).cmp(&(&elements[*other], other)))
-    });
-    sorted.iter().map(|(_, at)| *at).collect()
+    #[test]
+    fn superseded_items_are_freed_while_loading() {
+        let key = &[0, 1, 7];
+        let mut items = Items::default();
+        let mut outdated = Vec::new();
+        (0..100).for_each(|slot| items.add(1, Row::new(slot, key, &[]), &mut outdated));
+        assert_eq!((items.rows.len(), items.batch.len(), outdated.len()), (1, 0, 99));
+    }
 }

@@ -122,9 +122,17 @@ impl Table {
 
     /// Loads changes in the order of their slots. Returns the records of the changes that no longer belong to any
     /// stream.
-    pub(super) fn fill_streams(&mut self, changes: Vec<Change>) -> Vec<Stored> {
+    pub(super) fn fill_streams(&mut self, blocks: Vec<Vec<Change>>) -> Vec<Stored> {
+        // Reserve the capacity that pushes would reach, because a queue is in memory twice while it grows.
+        let mut end = u64::MAX;
+        for stream in self.streams.iter_mut().rev() {
+            let is_own = |change: &&Change| (stream.definition.start..end).contains(&change.slot);
+            let count = blocks.iter().flatten().filter(is_own).count();
+            stream.changes.reserve_exact(count.next_power_of_two());
+            end = stream.definition.first;
+        }
         let mut outdated = Vec::new();
-        for change in changes {
+        for change in blocks.into_iter().flatten() {
             let begun = |stream: &&mut Stream| stream.definition.first <= change.slot;
             match self.streams.iter_mut().rev().find(begun) {
                 Some(stream) if stream.definition.start <= change.slot => {
