@@ -14,8 +14,10 @@ use super::index::{Index, IndexWrite};
 /// The size at which a run is sorted. Tests use short runs, so that they merge many.
 const RUN_BYTES: usize = if cfg!(test) { 1 << 10 } else { 2 << 20 };
 
-/// Runs are merged once they take this many bytes per record loaded so far. The index itself takes at least as much.
-const RUN_BYTES_PER_RECORD: usize = size_of::<KeyVersion>();
+/// Runs are merged once they take the half of the cache that is not filled yet, within these bounds for each record
+/// loaded so far. The index may take nearly all other memory.
+const RUN_BYTES_PER_RECORD_MIN: usize = 2;
+const RUN_BYTES_PER_RECORD_MAX: usize = size_of::<KeyVersion>();
 
 /// An index, and the records that are not in it yet.
 pub(crate) struct IndexLoader {
@@ -90,8 +92,11 @@ impl IndexLoader {
             return;
         }
         self.sort_run();
-        if self.sorted.iter().map(Run::bytes).sum::<usize>() >= self.records * RUN_BYTES_PER_RECORD
-        {
+        let bytes_max = (self.cached_bytes_max / 2).clamp(
+            self.records * RUN_BYTES_PER_RECORD_MIN,
+            self.records * RUN_BYTES_PER_RECORD_MAX,
+        );
+        if self.sorted.iter().map(Run::bytes).sum::<usize>() >= bytes_max {
             self.merge_runs();
         }
     }
@@ -142,6 +147,15 @@ mod tests {
 
     use super::*;
     use crate::kv::key_range::KeyRange;
+
+    #[test]
+    fn runs_take_little_memory_beside_a_large_index() {
+        let mut loader = IndexLoader::new(50_000);
+        for main in 1..10_000 {
+            loader.add(b"key", KeyVersion { main, version: main, ..KeyVersion::default() }, None);
+            assert!(loader.sorted.iter().map(Run::bytes).sum::<usize>() < 25_000);
+        }
+    }
 
     #[test]
     fn merged_runs_keep_all_versions_in_order() {

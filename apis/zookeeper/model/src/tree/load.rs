@@ -73,7 +73,8 @@ impl Tree {
     /// Derives everything that has no record. `None` if the nodes do not form a tree, or something is missing.
     fn derive(&mut self) -> Option<()> {
         // A preorder traversal: parents before their children.
-        let mut order = vec![(ROOT, ROOT)];
+        let mut order = Vec::with_capacity(self.nodes.len());
+        order.push((ROOT, ROOT));
         let mut open = vec![(ROOT, 0)];
         while let Some((index, path_len)) = open.pop() {
             let names = std::mem::take(&mut self.make_directory(index).names);
