@@ -48,7 +48,6 @@ const EXCEPTIONS: &[(&str, &[&str])] = &[
     ("apis/redis/model/src/spec.rs", &["HashMap"]),
     ("apis/redis/model/src/commands/combine.rs", &["HashMap", "HashSet"]),
     ("apis/redis/model/src/commands/sets.rs", &["HashSet"]),
-    ("apis/redis/model/src/keyspace/load.rs", &["HashMap"]),
     ("apis/redis/model/src/script/program.rs", &["HashMap"]),
     // Watches belong to the connections of one member.
     ("apis/zookeeper/model/src/watches.rs", &["HashMap"]),

@@ -74,6 +74,9 @@ pub trait DataModel: Default {
 }
 
 /// Rebuilds a data model from its records.
+///
+/// The model may take most of the member's memory, even in one object. So a loader must not hold a second copy of an
+/// object, nor collect the contents of outdated records.
 pub trait Loader: Sized {
     /// The data model.
     type Model;
@@ -83,6 +86,11 @@ pub trait Loader: Sized {
 
     /// Takes the next record, in the order of slots; `None` if it is damaged.
     fn take(&mut self, slot: Slot, record: &[u8]) -> Option<()>;
+
+    /// Ends a pass over all records. Returns whether the loader needs another one; `None` if records are missing.
+    fn end_pass(&mut self) -> Option<bool> {
+        Some(false)
+    }
 
     /// Returns the data model, and its outdated records in the order in which they have to be removed. Returns `None`
     /// if records are missing.

@@ -73,19 +73,25 @@ impl<M: StoredModel> ModelStore<M> {
         let mut loader =
             M::Loader::new(&metadata).ok_or_else(|| damaged(format!("{name} is malformed")))?;
         let start = schema::model_key(M::PREFIX, Slot::default());
-        let mut malformed = None;
-        records::scan(backend, &start, &[M::PREFIX + 1], &mut |at, record| {
-            let slot = Slot { main: at.main.cast_unsigned(), sub: at.sub };
-            if loader.take(slot, record).is_none() {
-                malformed = Some(slot);
-                return ControlFlow::Break(());
-            }
-            ControlFlow::Continue(())
-        })?;
-        if let Some(slot) = malformed {
-            return Err(damaged(format!("the record of {name} at {slot:?} is malformed")));
-        }
         let incomplete = || damaged(format!("records of {name} are missing"));
+        loop {
+            let mut malformed = None;
+            records::scan(backend, &start, &[M::PREFIX + 1], &mut |at, record| {
+                let slot = Slot { main: at.main.cast_unsigned(), sub: at.sub };
+                if loader.take(slot, record).is_none() {
+                    malformed = Some(slot);
+                    return ControlFlow::Break(());
+                }
+                ControlFlow::Continue(())
+            })?;
+            if let Some(slot) = malformed {
+                return Err(damaged(format!("the record of {name} at {slot:?} is malformed")));
+            }
+            let needs_pass = loader.end_pass().ok_or_else(incomplete)?;
+            if !needs_pass {
+                break;
+            }
+        }
         let (model, outdated) = loader.finish().ok_or_else(incomplete)?;
         Ok(ModelStore { ordered: outdated.into(), ..Self::new(model) })
     }

@@ -1,6 +1,6 @@
 //! Iterating over keys and elements: KEYS, SCAN, HSCAN, SSCAN and ZSCAN.
 //!
-//! A cursor is a hash value; see `keyspace/table.rs`. Cursors never expire, and are valid on every member of the
+//! A cursor is a hash value; see `keyspace/table`. Cursors never expire, and are valid on every member of the
 //! cluster.
 
 use super::args::is;

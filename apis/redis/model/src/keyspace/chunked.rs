@@ -9,6 +9,7 @@ use std::sync::{Arc, LazyLock};
 use super::footprint::{Footprint, RECORD_BYTES};
 use super::frames::{Frames, Undoable};
 use super::journal::{self, Journal, put_number, take_number};
+use super::parts::StoredPart;
 use super::table::RecordLocation;
 use crate::meter::{self, Metering as _};
 use crate::reply::Data;
@@ -228,22 +229,26 @@ impl Chunked {
         record_locations.filter(|location| location.slot != 0).collect()
     }
 
-    /// The inverse of [`Chunked::save`]. `parts` contains the chunks' numbers, locations and records. Returns `None` if
-    /// the records are damaged.
-    pub(crate) fn load(
+    /// The inverse of [`Chunked::save`], with chunks of zeros. Returns `None` if records are damaged or missing.
+    pub(super) fn load(
         from: &mut &[u8],
-        parts: &[(u64, RecordLocation, Vec<u8>)],
+        parts: impl FnOnce() -> Option<Vec<StoredPart>>,
     ) -> Option<Chunked> {
+        let parts = parts()?;
         let len = usize::try_from(take_number(from)?).ok()?;
         let stored = usize::try_from(take_number(from)?).ok().filter(|it| *it == parts.len())?;
         let mut chunked = Chunked { stored, ..Chunked::default() };
         chunked.extend(Some(len).filter(|len| *len <= STORED_BYTES_MAX)?);
-        for (number, location, data) in parts {
-            let chunk = chunked.chunks.get_mut(usize::try_from(*number).ok()?)?;
-            (chunk.data.len() == data.len()).then_some(())?;
-            *chunk = Chunk { data: data[..].into(), location: *location, is_changed: false };
+        for part in parts {
+            chunked.chunks.get_mut(usize::try_from(part.number).ok()?)?.location = part.location;
         }
         Some(chunked)
+    }
+
+    /// Fills the chunk `number`; `None` if `body` has the wrong length.
+    pub(super) fn load_part(&mut self, number: u64, body: &[u8]) -> Option<()> {
+        let chunk = self.chunks.get_mut(usize::try_from(number).ok()?)?;
+        (chunk.data.len() == body.len()).then(|| chunk.data = body.into())
     }
 }
 

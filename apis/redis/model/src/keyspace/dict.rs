@@ -10,6 +10,7 @@
 use super::footprint::{Footprint, allocations, trimmed};
 use super::frames::{Exchanged, Frames, Undoable};
 use super::journal::{self, Journal, put_bytes, take_bytes};
+use super::parts::StoredPart;
 use super::table::{self, Item, Named, RecordLocation, Table};
 use crate::meter::{self, Metering as _};
 use crate::reply::Data;
@@ -369,12 +370,12 @@ impl<V: Part> Dict<V> {
         }
     }
 
-    /// The inverse of [`Dict::save`]. `parts` contains the buckets' numbers, locations and records. Returns `None` if
-    /// they are damaged.
-    pub(crate) fn load(
+    /// The inverse of [`Dict::save`]. The buckets of a large map stay empty until [`Dict::load_part`] fills them.
+    /// Returns `None` if records are damaged or missing.
+    pub(super) fn load(
         seed: u64,
         from: &mut &[u8],
-        parts: &[(u64, RecordLocation, Vec<u8>)],
+        parts: impl FnOnce() -> Option<Vec<StoredPart>>,
     ) -> Option<Self> {
         let buckets = usize::try_from(journal::take_number(from)?).ok()?;
         let mut dict = Dict::new(seed);
@@ -384,18 +385,16 @@ impl<V: Part> Dict<V> {
             dict.form = Form::Small(row);
             return Some(dict);
         }
-        // Skip records whose bucket number is beyond the last bucket. They are the deletion marks of removed buckets.
-        let parts = || parts.iter().filter(|(number, ..)| *number < buckets as u64);
-        let mut table = (parts().count() == buckets).then(|| Table::with_buckets(buckets))?;
-        for (number, location, items) in parts() {
-            let fields = read_fields::<V>(&mut &items[..])?;
-            dict.bytes +=
-                fields.iter().map(|(name, value)| name.len() + value.bytes()).sum::<usize>();
-            let hashed = fields.into_iter().map(|field| (table::hash(seed, &field.0), field));
-            table.restore(*number, *location, hashed.collect())?;
-        }
-        dict.form = Form::Large(Box::new(table));
+        dict.form = Form::Large(Box::new(Table::load(buckets, &parts()?)?));
         Some(dict)
+    }
+
+    /// Fills the bucket `number`; `None` if `body` is damaged.
+    pub(super) fn load_part(&mut self, number: u64, mut body: &[u8]) -> Option<()> {
+        let Form::Large(table) = &mut self.form else { return None };
+        let items = table.load_bucket(number, self.seed, read_fields::<V>(&mut body)?)?;
+        self.bytes += items.iter().map(|item| item.it.0.len() + item.it.1.bytes()).sum::<usize>();
+        Some(())
     }
 }
 

@@ -6,6 +6,7 @@ use super::dict::{Dict, Part};
 use super::footprint::Footprint;
 use super::frames::{Frames, Undoable};
 use super::journal::{Journal, put_bytes, put_number, take_bytes, take_number};
+use super::parts::{PartsOf, Role};
 use super::stream_id::Id;
 use super::table::RecordLocation;
 use crate::meter::{self, Metering as _};
@@ -358,28 +359,42 @@ impl Group {
         self.pending.save(self.owners[1], journal, out);
     }
 
-    /// The inverse of [`Group::save`]. `parts` returns the parts of an owner. Returns `None` if they are damaged.
+    /// The inverse of [`Group::save`] for the group `name`; see [`Dict::load`].
     pub(super) fn load(
         seed: u64,
+        name: &[u8],
         from: &mut &[u8],
-        parts: &mut dyn FnMut(u64) -> Vec<(u64, RecordLocation, Vec<u8>)>,
+        parts: PartsOf<'_>,
     ) -> Option<Group> {
         let owners = [take_number(from)?, take_number(from)?];
         let last = Id::read(from)?;
         let read = take_number(from)?.checked_sub(1);
-        let mut group = Group { owners, ..Group::new(seed, last, read) };
-        let known = Dict::<ConsumerInfo>::load(seed, &mut take_bytes(from)?, &parts(owners[0]))?;
-        known.iter().for_each(|(name, info)| group.add(Data::clone(name), *info));
-        // Use the loaded map instead of the map that `add` has just built. Only the loaded map knows where its records
-        // are stored.
-        group.known = known;
-        group.pending = Dict::load(seed, from, &parts(owners[1]))?;
-        for (id, pending) in group.pending.iter() {
-            let id = Id::read(&mut &id[..])?;
-            let consumer = group.consumers.get_mut(&pending.consumer)?;
-            consumer.pending.insert(id);
-            group.ids.insert(id);
+        let consumers = || parts(owners[0], Role::Consumers(name.into()));
+        let known = Dict::load(seed, &mut take_bytes(from)?, consumers)?;
+        let pending = Dict::load(seed, from, || parts(owners[1], Role::Pending(name.into())))?;
+        Some(Group { known, pending, owners, ..Group::new(seed, last, read) })
+    }
+
+    /// As [`Dict::load_part`].
+    pub(super) fn load_part(&mut self, role: &Role, number: u64, body: &[u8]) -> Option<()> {
+        match role {
+            Role::Consumers(_) => self.known.load_part(number, body),
+            _ => self.pending.load_part(number, body),
         }
-        Some(group)
+    }
+
+    /// Builds the indexes, once all parts are loaded. Returns `None` if a pending entry lacks its consumer.
+    pub(super) fn finish_load(&mut self) -> Option<()> {
+        for (name, &info) in self.known.iter() {
+            self.numbers.insert(Data::clone(name), info.number);
+            let consumer = Consumer { name: Data::clone(name), info, pending: BTreeSet::new() };
+            self.consumers.insert(info.number, consumer);
+        }
+        for (id, pending) in self.pending.iter() {
+            let id = Id::read(&mut &id[..])?;
+            self.consumers.get_mut(&pending.consumer)?.pending.insert(id);
+            self.ids.insert(id);
+        }
+        Some(())
     }
 }

@@ -6,6 +6,7 @@ use super::footprint::Footprint;
 use super::frames::{Frames, Undoable};
 use super::group::{GROUP_RECORD_BYTES, Group};
 use super::journal::{Journal, put_bytes, put_number, take_bytes, take_number};
+use super::parts::PartsOf;
 use super::table::RecordLocation;
 use crate::Rules;
 use crate::meter::{self, Metering as _};
@@ -226,18 +227,24 @@ impl Groups {
     }
 
     /// As [`Group::load`].
-    pub(super) fn load(
-        seed: u64,
-        from: &mut &[u8],
-        parts: &mut dyn FnMut(u64) -> Vec<(u64, RecordLocation, Vec<u8>)>,
-    ) -> Option<Groups> {
+    pub(super) fn load(seed: u64, from: &mut &[u8], parts: PartsOf<'_>) -> Option<Groups> {
         let mut groups = Groups::default();
         for _ in 0..take_number(from)? {
             let name = take_bytes(from)?;
             let mut body = take_bytes(from)?;
-            let group = Group::load(seed, &mut body, parts)?;
+            let group = Group::load(seed, name, &mut body, parts)?;
             (body.is_empty() && groups.add(name, group)).then_some(())?;
         }
         Some(groups)
+    }
+
+    /// As [`Group::finish_load`].
+    pub(super) fn finish_load(&mut self) -> Option<()> {
+        for (name, group) in &mut self.all {
+            self.totals.subtract(name, group);
+            group.finish_load()?;
+            self.totals.add(name, group);
+        }
+        Some(())
     }
 }

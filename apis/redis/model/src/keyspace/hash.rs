@@ -11,12 +11,10 @@ use super::dict::Dict;
 use super::footprint::Footprint;
 use super::frames::{Frames, Undoable};
 use super::journal::{Journal, put_bytes, put_number, take_bytes, take_number};
+use super::parts::{PartsOf, Role};
 use super::sorted::Sorted;
 use super::table::RecordLocation;
 use crate::reply::Data;
-
-/// The number, location and content of each part that is stored under one owner number.
-type Parts = Vec<(u64, RecordLocation, Vec<u8>)>;
 
 /// Fields with values. Deadlines are in milliseconds on the keys' clock, and 0 stands for none.
 #[derive(Debug, Clone)]
@@ -193,30 +191,41 @@ impl Hash {
         locations
     }
 
-    /// The inverse of [`Hash::save`] for the format without deadlines; see [`Dict::load`].
-    pub(crate) fn load(
+    /// The inverse of [`Hash::save`]; see [`Dict::load`].
+    pub(super) fn load(
         seed: u64,
+        owner: u64,
+        has_deadlines: bool,
         from: &mut &[u8],
-        parts: &[(u64, RecordLocation, Vec<u8>)],
+        parts: PartsOf<'_>,
     ) -> Option<Hash> {
-        Some(Hash { values: Dict::load(seed, from, parts)?, ..Hash::new(seed) })
+        let mut hash = Hash::new(seed);
+        if has_deadlines {
+            let owner = take_number(from)?;
+            let fields =
+                Sorted::load(seed, &mut take_bytes(from)?, || parts(owner, Role::Deadlines))?;
+            hash.deadlines = Some(Box::new(Deadlines { owner, fields }));
+        }
+        hash.values = Dict::load(seed, from, || parts(owner, Role::Elements))?;
+        Some(hash)
     }
 
-    /// As [`Hash::load`], for the format with deadlines. `parts_of` returns the parts of an owner number.
-    pub(crate) fn load_with_deadlines(
-        seed: u64,
-        from: &mut &[u8],
-        parts: &[(u64, RecordLocation, Vec<u8>)],
-        parts_of: impl FnOnce(u64) -> Parts,
-    ) -> Option<Hash> {
-        let owner = take_number(from)?;
-        let fields = Sorted::load(seed, &mut take_bytes(from)?, &parts_of(owner))?;
-        let deadlines = Some(Box::new(Deadlines { owner, fields }));
-        let hash = Hash { deadlines, ..Hash::load(seed, from, parts)? };
+    /// As [`Dict::load_part`].
+    pub(super) fn load_part(&mut self, role: &Role, number: u64, body: &[u8]) -> Option<()> {
+        match role {
+            Role::Deadlines => self.deadlines.as_mut()?.fields.load_part(number, body),
+            _ => self.values.load_part(number, body),
+        }
+    }
+
+    /// As [`Sorted::finish_load`]. Returns `None` if a deadline lacks its field.
+    pub(super) fn finish_load(&mut self) -> Option<()> {
+        if let Some(deadlines) = &mut self.deadlines {
+            deadlines.fields.finish_load();
+        }
         let is_sound = |(deadline_ms, field): (u64, &Data)| {
-            deadline_ms != 0 && hash.values.get(field).is_some()
+            deadline_ms != 0 && self.values.get(field).is_some()
         };
-        let is_sound = hash.by_deadline().all(is_sound);
-        is_sound.then_some(hash)
+        self.by_deadline().all(is_sound).then_some(())
     }
 }

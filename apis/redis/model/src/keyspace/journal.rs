@@ -36,6 +36,9 @@ pub(crate) mod kind {
     pub(crate) const EXPIRING_HASH: u8 = 11;
 }
 
+/// Added to the number of a row or a bucket to get the number of its tombstone record.
+pub(super) const TOMBSTONES: u64 = 1 << 63;
+
 /// The records that a log entry adds and removes.
 #[derive(Debug, Default)]
 pub struct Journal {

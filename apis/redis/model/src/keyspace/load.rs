@@ -4,25 +4,32 @@
 //! of a large value, is the valid one. The loader returns the obsolete records, so that they can be removed. A record
 //! is obsolete if a newer one replaces it, if it is part of a deleted collection, or if its key was deleted by FLUSHDB
 //! or FLUSHALL.
+//!
+//! One value may take most of the memory, so the contents of parts are never collected. Loading takes two passes:
+//!
+//! 1. Values without parts go straight into the keyspace. Of a part, only the location is noted. At the end, the other
+//!    values are created with empty parts.
+//! 2. Each valid part is decoded into its place. This pass is skipped if there are none.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 
 use super::Keyspace;
 use super::entry::Entry;
 use super::metadata::{Metadata, STORED_DATABASES};
 use quorate_data_model::Slot;
 
-use super::journal::{kind, take_bytes, take_number};
-use super::table::{Named as _, RecordLocation};
+use super::journal::{TOMBSTONES, kind, take_bytes, take_number};
+use super::parts::{PartIndex, PartsOf, Role};
+use super::table::Named as _;
 use super::value::Value;
 
-/// The slot and the length of the last record for a key or part.
+/// The slot and the length of the last record for a key.
 struct RecordSlot {
     slot: Slot,
     len: u32,
 }
 
-/// The last record of a key whose value may have parts.
+/// The record of a key whose value may have parts.
 struct Head {
     stored: RecordSlot,
     kind: u8,
@@ -30,19 +37,34 @@ struct Head {
     body: Vec<u8>,
 }
 
-struct PartRecord {
-    stored: RecordSlot,
-    body: Vec<u8>,
+impl Head {
+    /// The key with empty parts; see [`Value::load`].
+    fn entry(
+        &self,
+        seed: u64,
+        database_index: u8,
+        name: &[u8],
+        parts: PartsOf<'_>,
+    ) -> Option<Entry> {
+        let value = Value::load(self.kind, self.stored.len, seed, &self.body, parts)?;
+        let mut entry = Entry::new(database_index, name, self.deadline_ms, value);
+        entry.version = self.stored.slot.main;
+        Some(entry)
+    }
 }
 
-/// Collects records, and creates a keyspace from them.
+/// Creates a keyspace from its records.
 pub struct Loader {
     space: Keyspace,
-    /// The last record of each key, by database index and name. Plain strings are not collected here: they are
-    /// numerous, so they go straight into the keyspace.
+    /// In the first pass: the keys with parts, by database index and name.
     heads: BTreeMap<(u8, Box<[u8]>), Head>,
-    /// The last record of each part, by owner number and part number.
-    parts: HashMap<u64, BTreeMap<u64, PartRecord>>,
+    /// `None` after the first pass.
+    parts: Option<PartIndex>,
+    /// In the second pass: the keys with parts, and their database indexes.
+    unfinished: Vec<(u8, Entry)>,
+    /// For each owner number in use, the index of its key in `unfinished`.
+    owners: BTreeMap<u64, (usize, Role)>,
+    /// The obsolete records. Sorted after the first pass.
     stale: Vec<(Slot, u32)>,
 }
 
@@ -51,7 +73,28 @@ impl Loader {
     /// is damaged.
     pub fn new(metadata: &[u8]) -> Option<Loader> {
         let space = Keyspace::new(Metadata::decode(metadata)?);
-        Some(Loader { space, heads: BTreeMap::new(), parts: HashMap::new(), stale: Vec::new() })
+        Some(Loader {
+            space,
+            heads: BTreeMap::new(),
+            parts: Some(PartIndex::default()),
+            unfinished: Vec::new(),
+            owners: BTreeMap::new(),
+            stale: Vec::new(),
+        })
+    }
+
+    /// Loads records that are in memory. The result is that of [`Loader::finish`].
+    pub fn load(
+        metadata: &[u8],
+        records: &BTreeMap<Slot, Vec<u8>>,
+    ) -> Option<(Keyspace, Vec<(Slot, u32)>)> {
+        let mut loader = Loader::new(metadata)?;
+        loop {
+            records.iter().try_for_each(|(slot, record)| loader.take(*slot, record))?;
+            if !loader.end_pass()? {
+                return loader.finish();
+            }
+        }
     }
 
     /// Adds the next record; `None` if it is damaged.
@@ -64,9 +107,16 @@ impl Loader {
         if kind == kind::PART {
             let owner = take_number(&mut rest)?;
             let number = take_number(&mut rest)?;
-            let part = PartRecord { stored, body: rest.to_vec() };
-            let before = self.parts.entry(owner).or_default().insert(number, part);
-            self.stale.extend(before.map(|part| (part.stored.slot, part.stored.len)));
+            if let Some(parts) = &mut self.parts {
+                parts.add(owner, number, (slot, stored.len), rest);
+            } else if number < TOMBSTONES && self.stale.binary_search(&(slot, stored.len)).is_err()
+            {
+                let (at, role) = self.owners.get(&owner)?;
+                self.unfinished[*at].1.value_mut()?.load_part(role, number, rest)?;
+            }
+            return Some(());
+        }
+        if self.parts.is_none() {
             return Some(());
         }
         let (&database_index, mut rest) = rest.split_first()?;
@@ -83,18 +133,19 @@ impl Loader {
         match kind {
             kind::NO_KEY => self.stale.push((slot, stored.len)),
             kind::STRING => self.add(database_index, Entry::read(slot.main, record)?),
-            kind::CHUNKED_STRING
-            | kind::LIST
-            | kind::HASH
-            | kind::EXPIRING_HASH
-            | kind::SET
-            | kind::SORTED
-            | kind::STREAM
-            | kind::GROUPED_STREAM => {
+            _ => {
                 let head = Head { stored, kind, deadline_ms, body: rest.to_vec() };
-                self.heads.insert((database_index, name.into()), head);
+                let mut has_parts = false;
+                let entry = head.entry(self.space.seed(), database_index, name, &mut |_, _| {
+                    has_parts = true;
+                    None
+                });
+                if has_parts {
+                    self.heads.insert((database_index, name.into()), head);
+                } else {
+                    self.finish_entry(database_index, entry?)?;
+                }
             }
-            _ => return None,
         }
         Some(())
     }
@@ -125,36 +176,40 @@ impl Loader {
         database.table.insert(hash, entry);
     }
 
-    /// The keyspace and the obsolete records; `None` if a collection lacks parts.
-    pub fn finish(mut self) -> Option<(Keyspace, Vec<(Slot, u32)>)> {
+    /// Adds a key whose parts are all loaded; `None` if they contradict each other.
+    fn finish_entry(&mut self, database_index: u8, mut entry: Entry) -> Option<()> {
+        entry.value_mut()?.finish_load()?;
+        self.add(database_index, entry);
+        Some(())
+    }
+
+    /// Ends a pass over all records. Returns whether another one is needed; `None` if a collection lacks parts.
+    pub fn end_pass(&mut self) -> Option<bool> {
+        let Some(mut parts) = self.parts.take() else { return Some(false) };
+        parts.sort(&mut self.stale);
+        self.unfinished.reserve_exact(self.heads.len());
         for ((database_index, name), head) in std::mem::take(&mut self.heads) {
-            let owned = |owner| {
-                let mut parts = Vec::new();
-                let owned = self.parts.remove(&owner).unwrap_or_default();
-                for (number, PartRecord { stored, body }) in owned {
-                    if stored.slot.sub == 0 {
-                        parts.push((
-                            number,
-                            RecordLocation { slot: stored.slot.main, len: stored.len },
-                            body,
-                        ));
-                    } else {
-                        self.stale.push((stored.slot, stored.len));
-                    }
-                }
-                parts
-            };
-            let seed = self.space.metadata.seed;
-            let value = Value::load(head.kind, head.stored.len, seed, &head.body, owned)?;
-            let mut entry = Entry::new(database_index, &name, head.deadline_ms, value);
-            entry.version = head.stored.slot.main;
-            self.add(database_index, entry);
+            let entry =
+                head.entry(self.space.seed(), database_index, &name, &mut |owner, role| {
+                    let other = self.owners.insert(owner, (self.unfinished.len(), role));
+                    parts.take(owner).filter(|_| other.is_none())
+                })?;
+            self.unfinished.push((database_index, entry));
         }
-        let orphans = self.parts.into_values().flat_map(BTreeMap::into_values);
-        self.stale.extend(orphans.map(|part| (part.stored.slot, part.stored.len)));
+        self.stale.extend(parts.into_orphans(|owner| self.owners.contains_key(&owner)));
         // Sort by slot, so that each deletion mark is removed after the records that it invalidates. If the mark were
         // removed first, a later load could take those records as valid.
         self.stale.sort_unstable();
+        Some(!self.unfinished.is_empty())
+    }
+
+    /// The keyspace and the obsolete records; `None` if a collection is damaged.
+    pub fn finish(mut self) -> Option<(Keyspace, Vec<(Slot, u32)>)> {
+        assert!(self.heads.is_empty(), "the first pass has ended");
+        self.owners.clear();
+        for (database_index, entry) in std::mem::take(&mut self.unfinished) {
+            self.finish_entry(database_index, entry)?;
+        }
         Some((self.space, self.stale))
     }
 }

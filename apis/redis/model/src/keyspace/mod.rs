@@ -25,7 +25,8 @@
 //! - `undo`: savepoints. `transaction`: MULTI. `steps`: the budget of a log entry. `recording`: configures `trace` and
 //!   `accesses`.
 //! - `limits`: enforces the limits of a log entry. `task`, `footprint`: what counts against them.
-//! - `load`: loading a keyspace from its records. `model`: the keyspace as a data model of the replicated state.
+//! - `load`, `parts`: loading a keyspace from its records.
+//! - `model`: the keyspace as a data model of the replicated state.
 
 mod accesses;
 pub(crate) mod chunked;
@@ -47,6 +48,7 @@ mod load;
 mod log_entry;
 pub(crate) mod metadata;
 mod model;
+mod parts;
 pub(crate) mod policy;
 pub(crate) mod ranks;
 mod recording;

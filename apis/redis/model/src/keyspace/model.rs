@@ -48,6 +48,10 @@ impl model::Loader for Loader {
         Loader::take(self, slot, record)
     }
 
+    fn end_pass(&mut self) -> Option<bool> {
+        Loader::end_pass(self)
+    }
+
     fn finish(self) -> Option<(Keyspace, Vec<Stored>)> {
         Loader::finish(self)
     }

@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 
 use super::footprint::RECORD_BYTES;
 use super::journal::{take_bytes, take_number};
+use super::parts::StoredPart;
 use super::table::RecordLocation;
 use crate::reply::Data;
 
@@ -86,35 +87,39 @@ impl Row {
         location.filter(|location| location.slot != 0)
     }
 
-    /// Appends the stored `elements`; `None` if they are damaged.
-    pub(super) fn load(&mut self, mut elements: &[u8]) -> Option<()> {
-        while !elements.is_empty() {
-            let element = Data::from(take_bytes(&mut elements)?);
-            self.bytes += element.len();
-            self.elements.push_back(element);
+    /// A stored row with its tombstones, but without its elements; `None` if the tombstones are damaged.
+    pub(super) fn stored(part: &StoredPart) -> Option<Row> {
+        let mut row = Row { location: part.location, ..Row::new(part.number) };
+        let Some((location, record)) = &part.tombstones else { return Some(row) };
+        let mut record = &record[..];
+        let mut positions = Vec::new();
+        while !record.is_empty() {
+            positions.push(u32::try_from(take_number(&mut record)?).ok()?);
         }
-        Some(())
+        row.tombstones = Some(Box::new(Tombstones { positions, bytes: 0, location: *location }));
+        Some(row)
     }
 
-    /// Removes the elements whose positions are in `record`; `None` if it is damaged.
-    pub(super) fn load_tombstones(
-        &mut self,
-        location: RecordLocation,
-        mut record: &[u8],
-    ) -> Option<()> {
-        (location.slot > self.location.slot).then_some(())?;
-        let mut positions = Vec::new();
-        let stored_bytes = self.bytes;
-        while !record.is_empty() {
-            let position = u32::try_from(take_number(&mut record)?).ok()?;
-            positions.last().is_none_or(|last| *last < position).then_some(())?;
-            let at = position as usize - positions.len();
-            self.bytes -= self.elements.remove(at)?.len();
-            positions.push(position);
+    /// Appends those of the stored `elements` that have no tombstone; `None` if either is damaged.
+    pub(super) fn load(&mut self, mut elements: &[u8]) -> Option<()> {
+        let mut none = Tombstones::default();
+        let Tombstones { positions, bytes, .. } =
+            self.tombstones.as_deref_mut().unwrap_or(&mut none);
+        let mut removed = 0;
+        while !elements.is_empty() {
+            let element = take_bytes(&mut elements)?;
+            if positions
+                .get(removed)
+                .is_some_and(|at| *at as usize == removed + self.elements.len())
+            {
+                removed += 1;
+                *bytes += element.len();
+            } else {
+                self.bytes += element.len();
+                self.elements.push_back(element.into());
+            }
         }
-        let bytes = stored_bytes - self.bytes;
-        self.tombstones = Some(Box::new(Tombstones { positions, bytes, location }));
-        Some(())
+        (removed == positions.len()).then_some(())
     }
 
     pub(super) fn is_full(&self) -> bool {

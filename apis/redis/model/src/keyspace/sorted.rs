@@ -4,6 +4,7 @@ use super::dict::Dict;
 use super::footprint::Footprint;
 use super::frames::Undoable;
 use super::journal::Journal;
+use super::parts::StoredPart;
 use super::ranks::Ranks;
 use super::table::RecordLocation;
 use crate::meter;
@@ -109,13 +110,23 @@ impl Sorted {
     }
 
     /// As [`Dict::load`].
-    pub(crate) fn load(
+    pub(super) fn load(
         seed: u64,
         from: &mut &[u8],
-        parts: &[(u64, RecordLocation, Vec<u8>)],
+        parts: impl FnOnce() -> Option<Vec<StoredPart>>,
     ) -> Option<Sorted> {
-        let scores = Dict::<f64>::load(seed, from, parts)?;
-        let members = scores.iter().map(|(member, score)| (*score, Data::clone(member)));
-        Some(Sorted { ranks: Ranks::new(members.collect()), scores })
+        Some(Sorted { scores: Dict::load(seed, from, parts)?, ranks: Ranks::default() })
+    }
+
+    /// As [`Dict::load_part`].
+    pub(super) fn load_part(&mut self, number: u64, body: &[u8]) -> Option<()> {
+        self.scores.load_part(number, body)
+    }
+
+    /// Builds the ranks, once all parts are loaded.
+    pub(super) fn finish_load(&mut self) {
+        let mut members = Vec::with_capacity(self.len());
+        members.extend(self.scores.iter().map(|(member, score)| (*score, Data::clone(member))));
+        self.ranks = Ranks::new(members);
     }
 }

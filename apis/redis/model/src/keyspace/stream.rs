@@ -9,6 +9,7 @@ use super::frames::{Frames, Undoable};
 use super::groups::Groups;
 use super::journal::{self, Journal};
 use super::list::{End, List, Position};
+use super::parts::{PartsOf, Role};
 use super::stream_id::Id;
 use super::table::RecordLocation;
 use crate::meter;
@@ -232,25 +233,35 @@ impl Stream {
         record_locations
     }
 
-    /// As [`List::load`]. `groups` loads the consumer groups, if there are any.
-    pub(crate) fn load(
+    /// As [`List::load`].
+    pub(super) fn load(
+        seed: u64,
+        owner: u64,
+        has_groups: bool,
         from: &mut &[u8],
-        parts: &[(u64, RecordLocation, Vec<u8>)],
-        groups: impl FnOnce(&mut &[u8]) -> Option<Groups>,
+        parts: PartsOf<'_>,
     ) -> Option<Stream> {
         let last = Id::read(from)?;
         let deleted = Id::read(from)?;
         let added = journal::take_number(from)?;
-        let groups = groups(from)?;
-        let entries = List::load(from, parts)?;
-        let is_sound = entries.iter().all(|entry| entry.len() >= Id::BYTES);
-        is_sound.then_some(Stream {
-            entries,
-            last,
-            added,
-            deleted,
-            groups,
-            frames: Frames::default(),
-        })
+        let groups = if has_groups { Groups::load(seed, from, parts)? } else { Groups::default() };
+        let entries = List::load(from, || parts(owner, Role::Elements))?;
+        Some(Stream { entries, last, added, deleted, groups, frames: Frames::default() })
+    }
+
+    /// As [`List::load_part`].
+    pub(super) fn load_part(&mut self, role: &Role, number: u64, body: &[u8]) -> Option<()> {
+        match role {
+            Role::Consumers(name) | Role::Pending(name) => {
+                self.groups.change(name, |group| group.load_part(role, number, body))?
+            }
+            _ => self.entries.load_part(number, body),
+        }
+    }
+
+    /// As [`Groups::finish_load`]. Also checks that each entry has an id.
+    pub(super) fn finish_load(&mut self) -> Option<()> {
+        self.groups.finish_load()?;
+        self.entries.iter().all(|entry| entry.len() >= Id::BYTES).then_some(())
     }
 }

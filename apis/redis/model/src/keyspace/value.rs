@@ -4,10 +4,10 @@ use super::chunked::Chunked;
 use super::dict::Dict;
 use super::footprint::{Footprint, allocation};
 use super::frames::Undoable;
-use super::groups::Groups;
 use super::hash::Hash;
 use super::journal::{Journal, kind};
 use super::list::List;
+use super::parts::{PartsOf, Role};
 use super::sorted::Sorted;
 use super::stream::Stream;
 use super::table::RecordLocation;
@@ -300,44 +300,61 @@ impl Value {
         }
     }
 
-    /// The inverse of [`Value::save`]. Returns `None` if the record or its parts are damaged.
-    pub(crate) fn load(
+    /// The inverse of [`Value::save`], except for plain strings. The parts stay empty: call [`Value::load_part`] for
+    /// each, and then [`Value::finish_load`]. All three return `None` if records are damaged or missing.
+    pub(super) fn load(
         kind: u8,
         record_len: u32,
         seed: u64,
         mut from: &[u8],
-        mut parts: impl FnMut(u64) -> Vec<(u64, RecordLocation, Vec<u8>)>,
+        parts: PartsOf<'_>,
     ) -> Option<Value> {
-        if kind == kind::STRING {
-            return Some(Value::String(Data::from(from)));
-        }
         let owner = super::journal::take_number(&mut from)?;
         let from = &mut from;
-        let own = &parts(owner)[..];
+        let own = || parts(owner, Role::Elements);
         let mut value = match kind {
             kind::CHUNKED_STRING => {
                 Value::Chunked(Collection::new(owner, Chunked::load(from, own)?))
             }
             kind::LIST => Value::List(Collection::new(owner, List::load(from, own)?)),
-            kind::HASH => Value::Hash(Collection::new(owner, Hash::load(seed, from, own)?)),
-            kind::EXPIRING_HASH => {
-                let hash = Hash::load_with_deadlines(seed, from, own, &mut parts)?;
-                Value::Hash(Collection::new(owner, hash))
-            }
             kind::SET => Value::Set(Collection::new(owner, Set::load(seed, from, own)?)),
             kind::SORTED => Value::Sorted(Collection::new(owner, Sorted::load(seed, from, own)?)),
-            kind::STREAM => {
-                let stream = Stream::load(from, own, |_| Some(Groups::default()))?;
-                Value::Stream(Collection::new(owner, stream))
+            kind::HASH | kind::EXPIRING_HASH => {
+                let hash = Hash::load(seed, owner, kind == kind::EXPIRING_HASH, from, parts)?;
+                Value::Hash(Collection::new(owner, hash))
             }
-            kind::GROUPED_STREAM => {
-                let groups = |from: &mut &[u8]| Groups::load(seed, from, &mut parts);
-                Value::Stream(Collection::new(owner, Stream::load(from, own, groups)?))
+            kind::STREAM | kind::GROUPED_STREAM => {
+                let stream = Stream::load(seed, owner, kind == kind::GROUPED_STREAM, from, parts)?;
+                Value::Stream(Collection::new(owner, stream))
             }
             _ => return None,
         };
         for_each_type!(&mut value, _ => {}, kept => kept.stored_len = record_len);
-        value.count_again();
-        Some(value).filter(|value| value.len() > 0 && from.is_empty())
+        from.is_empty().then_some(value)
+    }
+
+    /// Fills the part `number` from the `body` of its record.
+    pub(super) fn load_part(&mut self, role: &Role, number: u64, body: &[u8]) -> Option<()> {
+        match self {
+            Value::String(_) => None,
+            Value::Chunked(kept) => kept.it.load_part(number, body),
+            Value::List(kept) => kept.it.load_part(number, body),
+            Value::Set(kept) => kept.it.load_part(number, body),
+            Value::Sorted(kept) => kept.it.load_part(number, body),
+            Value::Hash(kept) => kept.it.load_part(role, number, body),
+            Value::Stream(kept) => kept.it.load_part(role, number, body),
+        }
+    }
+
+    /// Builds the indexes and totals, which have no records.
+    pub(super) fn finish_load(&mut self) -> Option<()> {
+        match self {
+            Value::String(_) | Value::Chunked(_) | Value::List(_) | Value::Set(_) => {}
+            Value::Sorted(kept) => kept.it.finish_load(),
+            Value::Hash(kept) => kept.it.finish_load()?,
+            Value::Stream(kept) => kept.it.finish_load()?,
+        }
+        self.count_again();
+        (self.len() > 0).then_some(())
     }
 }

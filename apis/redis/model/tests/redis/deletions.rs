@@ -39,22 +39,16 @@ impl Disk {
         lines.map(|line| self.call(&[line.to_owned()]).0)
     }
 
-    fn loader(&self) -> Loader {
-        let mut loader = Loader::new(&self.space.encoded_metadata()).unwrap();
-        self.records.iter().for_each(|(slot, record)| loader.take(*slot, record).unwrap());
-        loader
-    }
-
     /// The keyspace after a restart.
     fn reloaded(&self) -> Disk {
-        let mut space = self.loader().finish().unwrap().0;
+        let mut space = Loader::load(&self.space.encoded_metadata(), &self.records).unwrap().0;
         space.set_rules(self.space.rules());
         Disk { space, records: self.records.clone() }
     }
 
     /// The size of the records that are not outdated.
     fn valid_bytes(&self) -> usize {
-        let (_, outdated) = self.loader().finish().unwrap();
+        let (_, outdated) = Loader::load(&self.space.encoded_metadata(), &self.records).unwrap();
         let outdated: usize = outdated.iter().map(|(_, len)| *len as usize).sum();
         self.records.values().map(Vec::len).sum::<usize>() - outdated
     }

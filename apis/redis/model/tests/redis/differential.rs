@@ -132,12 +132,8 @@ impl Ours {
 
     /// Loads the keyspace from its records, as a restart does.
     fn restart(&mut self) {
-        let mut loader =
-            Loader::new(&self.space.encoded_metadata()).expect("the metadata is valid");
-        for (slot, record) in &self.disk {
-            loader.take(*slot, record).expect("records are sound");
-        }
-        let (space, stale) = loader.finish().expect("all parts are there");
+        let (space, stale) =
+            Loader::load(&self.space.encoded_metadata(), &self.disk).expect("all parts are there");
         assert_eq!(space.bytes(), self.space.bytes(), "memory is counted anew");
         self.space = space;
         if self.held.take().is_none() {

@@ -64,9 +64,7 @@ impl Member {
     }
 
     fn restart(&mut self) {
-        let mut loader = Loader::new(&self.space.encoded_metadata()).unwrap();
-        self.disk.iter().for_each(|(slot, record)| loader.take(*slot, record).unwrap());
-        let (space, outdated) = loader.finish().unwrap();
+        let (space, outdated) = Loader::load(&self.space.encoded_metadata(), &self.disk).unwrap();
         assert_eq!((space.bytes(), outdated), (self.space.bytes(), Vec::new()));
         self.space = space;
     }

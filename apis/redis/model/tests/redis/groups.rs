@@ -38,9 +38,7 @@ impl Disk {
     }
 
     fn restart(&mut self) {
-        let mut loader = Loader::new(&self.space.encoded_metadata()).unwrap();
-        self.records.iter().for_each(|(slot, record)| loader.take(*slot, record).unwrap());
-        let (space, stale) = loader.finish().unwrap();
+        let (space, stale) = Loader::load(&self.space.encoded_metadata(), &self.records).unwrap();
         assert!(stale.is_empty(), "nothing is left behind: {stale:?}");
         assert_eq!(space.bytes(), self.space.bytes());
         self.space = space;

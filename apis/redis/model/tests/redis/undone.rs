@@ -85,9 +85,7 @@ impl Member {
     /// Loads the keyspace from its records, as a restart does.
     fn load(&mut self) {
         let rules = self.space.rules();
-        let mut loader = Loader::new(&self.metadata).unwrap();
-        self.disk.iter().for_each(|(slot, record)| loader.take(*slot, record).unwrap());
-        self.space = loader.finish().unwrap().0;
+        self.space = Loader::load(&self.metadata, &self.disk).unwrap().0;
         self.space.set_rules(rules);
         self.space.set_script_steps(self.steps);
     }

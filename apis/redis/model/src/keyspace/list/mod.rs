@@ -13,7 +13,8 @@ use std::collections::VecDeque;
 
 use super::footprint::{Footprint, allocations, trimmed};
 use super::frames::{Frames, Undoable};
-use super::journal::{self, Journal, put_bytes, put_number};
+use super::journal::{self, Journal, TOMBSTONES, put_bytes, put_number};
+use super::parts::StoredPart;
 use super::row::{ROW_ELEMENTS, Row};
 use super::table::RecordLocation;
 use crate::Rules;
@@ -36,8 +37,6 @@ const SPACED_ROWS: u64 = 5 << 60;
 /// The distance between row numbers in a list with gaps. A row can be split this many times at the same position before
 /// the gap is used up.
 const ROW_DISTANCE: u64 = 1 << 10;
-/// Added to a row's number to get the number of its tombstone record.
-const TOMBSTONES: u64 = 1 << 63;
 
 /// The step between row numbers when a row is added at an end of the list. `number` is the number of the row that is
 /// currently at that end.
@@ -532,44 +531,38 @@ impl List {
         record_locations.filter(|location| location.slot != 0).collect()
     }
 
-    /// The inverse of [`List::save`]. `parts` contains the rows' numbers, locations and records. Returns `None` if they
-    /// are damaged.
-    pub(crate) fn load(from: &mut &[u8], parts: &[(u64, RecordLocation, Vec<u8>)]) -> Option<Self> {
+    /// The inverse of [`List::save`]. Rows with their own records stay empty until [`List::load_part`] fills them.
+    /// Returns `None` if the records are damaged.
+    pub(super) fn load(
+        from: &mut &[u8],
+        parts: impl FnOnce() -> Option<Vec<StoredPart>>,
+    ) -> Option<Self> {
         let (&is_parted, rest) = from.split_first()?;
         *from = rest;
-        let mut list = List::default();
         if is_parted == 0 {
             // A list that was stored as a single row is loaded as a single row, however full that row is. Otherwise,
             // this member would write different records than the other members.
-            let mut row = Row::new(FIRST_ROW);
-            row.load(std::mem::take(from))?;
-            list.add_stored(row);
+            let mut list = List { rows: [Row::new(FIRST_ROW)].into(), ..List::default() };
+            list.load_part(FIRST_ROW, std::mem::take(from))?;
             return Some(list);
         }
-        list.is_parted = true;
-        let mut sorted: Vec<_> =
-            parts.iter().filter(|(.., elements)| !elements.is_empty()).collect();
-        sorted.sort_unstable_by_key(|(number, ..)| *number);
-        let rows = sorted.partition_point(|(number, ..)| *number < TOMBSTONES);
-        let mut tombstones = sorted.split_off(rows).into_iter().peekable();
-        for (number, location, elements) in sorted {
-            let mut row = Row { location: *location, ..Row::new(*number) };
-            row.load(elements)?;
-            let own = tombstones.next_if(|(of, ..)| *of == number + TOMBSTONES);
-            if let Some((_, location, positions)) = own {
-                row.load_tombstones(*location, positions)?;
-            }
-            list.add_stored(row);
-        }
-        tombstones.next().is_none().then_some(list)
+        let rows = parts()?
+            .iter()
+            .filter(|part| !part.is_empty)
+            .map(Row::stored)
+            .collect::<Option<_>>()?;
+        Some(List { rows, is_parted: true, ..List::default() })
     }
 
-    /// Appends a row that was loaded from the disk.
-    fn add_stored(&mut self, row: Row) {
-        self.len += row.elements.len();
-        self.bytes += row.bytes;
-        self.rows.reserve_exact(usize::from(self.rows.is_empty()));
-        self.rows.push_back(row);
+    /// Fills the row `number`; `None` if `body` is damaged.
+    pub(super) fn load_part(&mut self, number: u64, body: &[u8]) -> Option<()> {
+        if !body.is_empty() {
+            let at = self.rows.binary_search_by_key(&number, |row| row.number).ok()?;
+            self.rows[at].load(body)?;
+            self.len += self.rows[at].elements.len();
+            self.bytes += self.rows[at].bytes;
+        }
+        Some(())
     }
 }
 
@@ -582,8 +575,11 @@ fn sum_up_to(mut counts: impl Iterator<Item = usize>, sum_max: usize) -> usize {
 
 #[cfg(test)]
 mod tests {
+    use quorate_data_model::Slot;
+
     use super::*;
     use crate::keyspace::journal::take_number;
+    use crate::keyspace::parts::PartIndex;
 
     fn data(number: u32) -> Data {
         Data::from(vec![b'x'; number as usize % 200].as_slice())
@@ -597,17 +593,19 @@ mod tests {
         list.save(9, &mut journal, &mut head);
         disk.extend(journal.added.into_iter().map(|(slot, record)| (slot.main, record)));
         journal.removed.iter().for_each(|(slot, _)| assert!(disk.remove(&slot.main).is_some()));
-        let parts: Vec<_> = disk
-            .iter()
-            .map(|(&slot, record)| {
-                let mut rest = &record[1..];
-                let owner = take_number(&mut rest).unwrap();
-                let number = take_number(&mut rest).unwrap();
-                assert_eq!(owner, 9);
-                (number, RecordLocation { slot, len: record.len() as u32 }, rest.to_vec())
-            })
-            .collect();
-        List::load(&mut &head[..], &parts).unwrap()
+        let mut index = PartIndex::default();
+        let mut rows = Vec::new();
+        for (&main, record) in &*disk {
+            let mut rest = &record[1..];
+            assert_eq!(take_number(&mut rest), Some(9));
+            let number = take_number(&mut rest).unwrap();
+            index.add(9, number, (Slot { main, sub: 0 }, record.len() as u32), rest);
+            rows.extend((number < TOMBSTONES).then_some((number, rest)));
+        }
+        index.sort(&mut Vec::new());
+        let mut list = List::load(&mut &head[..], || index.take(9)).unwrap();
+        rows.into_iter().for_each(|(number, body)| list.load_part(number, body).unwrap());
+        list
     }
 
     /// Regression: every 128th insertion at the same position wrote the whole list again.

@@ -15,6 +15,7 @@ use siphasher::sip::SipHasher13;
 
 use super::footprint::{RECORD_BYTES, trimmed};
 use super::frames::{Exchanged, Frames};
+use super::parts::StoredPart;
 use crate::meter::{self, Metering as _};
 
 /// The number of bits in a hash. Hashes serve as cursors, and this many bits survive even in clients that store numbers
@@ -359,29 +360,40 @@ impl<T: Named + Clone> Table<T> {
         record_locations.filter(|location| location.slot != 0)
     }
 
-    /// An empty table with `count` buckets, to be filled with [`Table::restore`].
-    pub(crate) fn with_buckets(count: usize) -> Self {
-        let buckets = std::iter::repeat_with(Bucket::default).take(count.max(1)).collect();
-        Table { buckets, ..Table::noting() }
+    /// A table with `count` empty buckets, to be filled by [`Table::load_bucket`]; `None` if one lacks its record.
+    /// Both ignore records beyond the last bucket.
+    pub(super) fn load(count: usize, parts: &[StoredPart]) -> Option<Self> {
+        let parts = parts.get(..count)?;
+        (parts.last()?.number == count as u64 - 1).then_some(())?;
+        // Reserve the capacity that growth would have reached, so that the next insertions do not copy the array.
+        let mut buckets = Vec::with_capacity(count.next_power_of_two());
+        for part in parts {
+            buckets.push(Bucket { location: part.location, ..Bucket::default() });
+        }
+        Some(Table { buckets, ..Table::noting() })
     }
 
-    /// Restores the stored bucket `at`; `None` if these names do not belong to it.
-    pub(crate) fn restore(
+    /// Fills a bucket with the `elements` of its record, and returns its items; `None` if they do not belong to it.
+    pub(super) fn load_bucket(
         &mut self,
-        at: u64,
-        location: RecordLocation,
-        items: Vec<(u64, T)>,
-    ) -> Option<()> {
-        let at = usize::try_from(at).ok().filter(|at| *at < self.buckets.len())?;
-        let fits = items.iter().all(|(hash, _)| self.bucket_of(*hash) == at);
-        let items: Vec<_> = items.into_iter().map(|(hash, it)| Item { hash, it }).collect();
+        number: u64,
+        seed: u64,
+        elements: Vec<T>,
+    ) -> Option<&[Item<T>]> {
+        let at = usize::try_from(number).ok()?;
+        if at >= self.buckets.len() {
+            return Some(&[]);
+        }
+        let items: Vec<_> =
+            elements.into_iter().map(|it| Item { hash: hash(seed, it.name()), it }).collect();
+        let fits = items.iter().all(|item| self.bucket_of(item.hash) == at);
         let order = |item: &Item<T>, next: &Item<T>| {
             (item.hash, item.it.name()) < (next.hash, next.it.name())
         };
-        let is_sound = fits && items.is_sorted_by(order) && self.buckets[at].location.slot == 0;
+        (fits && items.is_sorted_by(order)).then_some(())?;
         self.len += items.len();
-        self.buckets[at] = Bucket { items, location, is_changed: false };
-        is_sound.then_some(())
+        self.buckets[at].items = items;
+        Some(&self.buckets[at].items)
     }
 
     /// Removes an arbitrary bucket with its elements; `None` if there are none left.
