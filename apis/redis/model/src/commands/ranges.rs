@@ -400,8 +400,13 @@ fn zlexcount(view: &View<'_>, args: Args<'_>) -> Answer {
 
 fn remove(work: &mut Work<'_>, args: Args<'_>, by: By) -> Answer {
     let part = Part::read(work.space.rules, by, &args[2], &args[3])?;
+    let rules = work.space.rules;
     let gone = work.change(&args[1], |sorted: &mut Sorted| {
         let found = part.ranks(sorted, false);
+        if rules >= Rules::Level5 {
+            sorted.remove_ranks(found.clone());
+            return (found.len(), !found.is_empty());
+        }
         let members = sorted.ranks().from(found.start).take(found.len());
         let members: Vec<Data> = members.map(|(_, member)| Data::clone(member)).collect();
         for member in members.iter() {

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
 
 use super::footprint::{Footprint, RECORD_BYTES};
-use super::frames::{Frames, Undoable};
+use super::frames::{Epoch, Frames, Undoable};
 use super::journal::{self, Journal, put_number, take_number};
 use super::parts::StoredPart;
 use super::table::RecordLocation;
@@ -70,7 +70,7 @@ struct Frame {
 }
 
 impl Undoable for Chunked {
-    fn begin_frame(&mut self, _epoch: u64) {
+    fn begin_frame(&mut self, _epoch: Epoch) {
         let changed = self.changed.len();
         self.frames.push(Frame { len: self.len, changed, saved: BTreeMap::new() });
     }

@@ -97,7 +97,7 @@ impl Garbage {
                     .for_each(|location| add(location.slot, location.len));
             }
             Garbage::Database(_, mut table) => {
-                while let Some((items, _)) = table.take_apart() {
+                while let Some(items) = table.take_apart() {
                     for item in items {
                         add(item.it.version, item.it.record_len());
                         let record_locations =

@@ -8,7 +8,7 @@
 //! including a member that has loaded the map from disk.
 
 use super::footprint::{Footprint, allocations, trimmed};
-use super::frames::{Exchanged, Frames, Undoable};
+use super::frames::{Epoch, Exchanged, Frames, Undoable};
 use super::journal::{self, Journal, put_bytes, take_bytes};
 use super::parts::StoredPart;
 use super::table::{self, Item, Named, RecordLocation, Table};
@@ -113,14 +113,14 @@ struct Frame<V> {
 }
 
 impl<V: Part> Undoable for Dict<V> {
-    fn begin_frame(&mut self, _epoch: u64) {
+    fn begin_frame(&mut self, epoch: Epoch) {
         let small = match &mut self.form {
             Form::Small(row) => {
                 meter::keep(32 * row.len());
                 Some(row.clone())
             }
             Form::Large(table) => {
-                table.begin_frame();
+                table.begin_frame(epoch);
                 None
             }
         };
@@ -175,7 +175,7 @@ impl<V: Part> Dict<V> {
     pub(super) fn footprint(&self) -> Footprint {
         let (empty, unsaved) = match &self.form {
             Form::Small(row) => (112, self.bytes + 2 * row.len()),
-            Form::Large(table) => (256, table.unsaved_bytes()),
+            Form::Large(table) => (256 + table.spare_bytes(), table.unsaved_bytes()),
         };
         Footprint {
             memory: empty + allocations(self.bytes) + self.len() * V::OVERHEAD_BYTES,
@@ -199,6 +199,14 @@ impl<V: Part> Dict<V> {
         let Form::Large(table) = &self.form else { return self.bytes };
         let (items, _) = table.bucket_at(table::hash(self.seed, field));
         items.iter().map(|Item { it: (name, value), .. }| name.len() + value.bytes()).sum()
+    }
+
+    /// The approximate memory for undoing the removal of `count` fields.
+    pub(super) fn removal_bytes(&self, count: usize) -> usize {
+        match &self.form {
+            Form::Large(table) if table.has_cheap_removals() => table::REMOVAL_BYTES * count,
+            _ => 64 * self.len().min(8 * count),
+        }
     }
 
     /// Whether each bucket has its own record.
@@ -342,23 +350,10 @@ impl<V: Part> Dict<V> {
             }
             Form::Large(table) => table,
         };
-        let emptied = table.take_changed(|number, items, location| {
-            let mut record = journal::part_head(owner, number);
-            for Item { it: (name, value), .. } in items {
-                put_bytes(&mut record, name);
-                value.write(&mut record);
-            }
-            journal.replaced(*location);
-            *location = journal.add(record);
+        table.save(owner, journal, |(name, value), record| {
+            put_bytes(record, name);
+            value.write(record);
         });
-        for (number, location) in emptied {
-            journal.replaced(location);
-            // Write a deletion mark for the bucket. No mark is needed if a bucket with this number has been created
-            // again, because the new bucket's record already replaces the old record.
-            if number >= table.buckets() as u64 {
-                journal.ended(|| journal::part_head(owner, number));
-            }
-        }
         journal::put_number(out, table.buckets() as u64);
     }
 

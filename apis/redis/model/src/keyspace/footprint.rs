@@ -9,6 +9,13 @@ use std::ops::{Add, Sub};
 /// What a record takes besides its content: its storage key, its header, and the removal of its predecessor.
 pub(super) const RECORD_BYTES: usize = 64;
 
+/// Removals from a collection are *bulk removals* once its unsaved records exceed this size. They may touch every part,
+/// and all records of a log entry are in memory at once. So they write tombstones instead of whole parts.
+pub(super) const BULK_BYTES: usize = 8 * 1024;
+/// A bulk removal still rewrites a part that has shrunk by this factor. That bounds both the records of the log
+/// entry and the removed data on the disk.
+pub(super) const BULK_REWRITE_FACTOR: usize = 8;
+
 /// The space that data takes.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Footprint {

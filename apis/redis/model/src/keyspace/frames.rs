@@ -1,5 +1,23 @@
 //! Undo frames. While a savepoint is open, a collection keeps its earlier state in such frames; see `undo`.
 
+use crate::Rules;
+
+/// The time from one savepoint to the next; see `undo`.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Epoch {
+    /// Counted from 1.
+    pub(super) number: u64,
+    pub(super) rules: Rules,
+}
+
+impl Epoch {
+    /// Whether a removal costs memory in proportion to the removed elements, not to the parts that they were in. The
+    /// frame then logs the elements instead of copying their parts, and bulk removals write tombstones.
+    pub(super) fn has_cheap_removals(self) -> bool {
+        self.rules >= Rules::Level5
+    }
+}
+
 /// A stack of frames. Changes are recorded in the top frame, which keeps the previous state of each changed part.
 #[derive(Debug, Clone)]
 #[expect(clippy::box_collection, reason = "every collection has one, and nearly all are empty")]
@@ -19,6 +37,11 @@ impl<F> Frames<F> {
     /// The frame that records changes, if there is one.
     pub(crate) fn top(&mut self) -> Option<&mut F> {
         self.0.as_mut()?.last_mut()
+    }
+
+    /// Like [`Frames::top`], for reading.
+    pub(crate) fn last(&self) -> Option<&F> {
+        self.0.as_ref()?.last()
     }
 
     /// Removes the top frame, which must exist.
@@ -41,7 +64,7 @@ impl<F> Frames<F> {
 pub(crate) trait Undoable {
     /// Begins a frame. `epoch` (see `undo`) differs from the epochs of the collection's other open frames. It may equal
     /// the epoch of a frame that was undone.
-    fn begin_frame(&mut self, epoch: u64);
+    fn begin_frame(&mut self, epoch: Epoch);
     /// Restores the state at the beginning of the top frame, and removes the frame. This also restores how the
     /// collection was divided into parts.
     fn undo_frame(&mut self);

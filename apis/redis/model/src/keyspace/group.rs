@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::dict::{Dict, Part};
 use super::footprint::Footprint;
-use super::frames::{Frames, Undoable};
+use super::frames::{Epoch, Frames, Undoable};
 use super::journal::{Journal, put_bytes, put_number, take_bytes, take_number};
 use super::parts::{PartsOf, Role};
 use super::stream_id::Id;
@@ -120,7 +120,7 @@ pub(crate) struct Group {
 }
 
 impl Undoable for Group {
-    fn begin_frame(&mut self, epoch: u64) {
+    fn begin_frame(&mut self, epoch: Epoch) {
         self.frames.push((self.last, self.read));
         self.known.begin_frame(epoch);
         self.pending.begin_frame(epoch);
@@ -258,8 +258,8 @@ impl Group {
     /// Removes a consumer and its pending entries. Returns the number of these entries.
     pub(crate) fn remove_consumer(&mut self, name: &[u8]) -> Option<usize> {
         meter::charge_accesses(8 * self.consumer(name)?.pending());
-        // The removal cannot stop halfway, so check that the saved buckets will fit.
-        meter::require_room(64 * self.len().min(8 * self.consumer(name)?.pending())).ok()?;
+        // The removal cannot stop halfway, so check that its undo frame will fit.
+        meter::require_room(self.pending.removal_bytes(self.consumer(name)?.pending())).ok()?;
         let consumer = self.consumers.remove(&self.numbers.remove(name)?)?;
         self.known.force_remove(name);
         for id in &consumer.pending {

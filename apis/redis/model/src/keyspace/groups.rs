@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::footprint::Footprint;
-use super::frames::{Frames, Undoable};
+use super::frames::{Epoch, Frames, Undoable};
 use super::group::{GROUP_RECORD_BYTES, Group};
 use super::journal::{Journal, put_bytes, put_number, take_bytes, take_number};
 use super::parts::PartsOf;
@@ -57,7 +57,7 @@ impl Totals {
 /// An earlier state of the groups of a stream.
 #[derive(Debug, Clone)]
 struct Frame {
-    epoch: u64,
+    epoch: Epoch,
     gone: usize,
     /// The earlier state of each group that was accessed since the frame began.
     used: BTreeMap<Data, Earlier>,
@@ -74,7 +74,7 @@ enum Earlier {
 }
 
 impl Undoable for Groups {
-    fn begin_frame(&mut self, epoch: u64) {
+    fn begin_frame(&mut self, epoch: Epoch) {
         self.frames.push(Frame { epoch, gone: self.gone.len(), used: BTreeMap::new() });
     }
 

@@ -9,7 +9,7 @@
 
 use super::dict::Dict;
 use super::footprint::Footprint;
-use super::frames::{Frames, Undoable};
+use super::frames::{Epoch, Frames, Undoable};
 use super::journal::{Journal, put_bytes, put_number, take_bytes, take_number};
 use super::parts::{PartsOf, Role};
 use super::sorted::Sorted;
@@ -35,7 +35,7 @@ struct Deadlines {
 }
 
 impl Undoable for Hash {
-    fn begin_frame(&mut self, epoch: u64) {
+    fn begin_frame(&mut self, epoch: Epoch) {
         self.values.begin_frame(epoch);
         self.frames.push(self.deadlines.is_some());
         if let Some(deadlines) = &mut self.deadlines {

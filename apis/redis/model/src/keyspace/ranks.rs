@@ -136,6 +136,12 @@ impl Ranks {
         Some((self.rows.first()?.first()?.0, self.rows.last()?.last()?.0))
     }
 
+    /// The member with this rank.
+    pub(super) fn member_at(&self, rank: usize) -> Option<&Data> {
+        let (row, at) = self.lengths.find(rank);
+        self.rows.get(row)?.get(at).map(|(_, member)| member)
+    }
+
     /// The members from rank `start` on.
     pub(crate) fn from(&self, start: usize) -> impl Iterator<Item = (f64, &Data)> {
         let (row, at) = self.lengths.find(start);

@@ -61,14 +61,16 @@ impl Row {
         if self.is_changed { bytes } else { 0 }
     }
 
-    /// Records that an element of `len` bytes was removed at index `at`.
-    pub(super) fn add_tombstone(&mut self, at: usize, len: usize) {
+    /// Records that an element of `len` bytes was removed at index `at`. The row is marked to be rewritten instead once
+    /// it has shrunk by `rewrite_factor`.
+    pub(super) fn add_tombstone(&mut self, at: usize, len: usize, rewrite_factor: usize) {
         if self.is_rewritten || self.location.slot == 0 {
             return;
         }
         let Tombstones { positions, bytes, .. } = self.tombstones.get_or_insert_default().as_mut();
         *bytes += len;
-        if positions.len() >= self.elements.len() || *bytes > self.bytes {
+        let ratio = rewrite_factor - 1;
+        if positions.len() >= ratio * self.elements.len() || *bytes > ratio * self.bytes {
             self.is_rewritten = true;
             return;
         }

@@ -1,13 +1,15 @@
 //! Sorted sets: members by name, and in the order of their scores.
 
+use std::ops::Range;
+
 use super::dict::Dict;
 use super::footprint::Footprint;
-use super::frames::Undoable;
+use super::frames::{Epoch, Undoable};
 use super::journal::Journal;
 use super::parts::StoredPart;
 use super::ranks::Ranks;
 use super::table::RecordLocation;
-use crate::meter;
+use crate::meter::{self, Metering as _};
 use crate::reply::Data;
 
 /// The memory of a member in [`Ranks`].
@@ -21,7 +23,7 @@ pub(crate) struct Sorted {
 }
 
 impl Undoable for Sorted {
-    fn begin_frame(&mut self, epoch: u64) {
+    fn begin_frame(&mut self, epoch: Epoch) {
         self.scores.begin_frame(epoch);
     }
 
@@ -82,6 +84,15 @@ impl Sorted {
         let score = self.scores.remove(member)?;
         self.ranks.remove(score, member);
         Some(score)
+    }
+
+    /// Removes the members with these ranks, without collecting them first.
+    pub(crate) fn remove_ranks(&mut self, ranks: Range<usize>) {
+        // Begin at the end, so that fewer members and rows have to move.
+        for rank in ranks.rev().metered(60, 0) {
+            let member = self.ranks.member_at(rank).cloned().expect("the ranks exist");
+            self.remove(&member);
+        }
     }
 
     /// The members in order.

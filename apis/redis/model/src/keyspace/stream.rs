@@ -5,7 +5,7 @@
 use std::cmp::Ordering;
 
 use super::footprint::Footprint;
-use super::frames::{Frames, Undoable};
+use super::frames::{Epoch, Frames, Undoable};
 use super::groups::Groups;
 use super::journal::{self, Journal};
 use super::list::{End, List, Position};
@@ -59,7 +59,7 @@ struct Frame {
 }
 
 impl Undoable for Stream {
-    fn begin_frame(&mut self, epoch: u64) {
+    fn begin_frame(&mut self, epoch: Epoch) {
         self.frames.push(Frame { last: self.last, added: self.added, deleted: self.deleted });
         self.entries.begin_frame(epoch);
         self.groups.begin_frame(epoch);

@@ -1,8 +1,8 @@
 //! Savepoints, which undo a script or a transaction that reaches a limit.
 //!
 //! While a savepoint is open, changes of keys are logged here. Collections are not copied. Instead, a collection saves
-//! the previous state of each changed part in an undo frame (see `frames`). So time and memory depend on the amount of
-//! changed data, not on the size or the number of the keys.
+//! its removed elements, and the previous state of parts with other changes, in an undo frame (see `frames`). So time
+//! and memory depend on the amount of changed data, not on the size or the number of the keys.
 //!
 //! Each savepoint begins an *epoch*. A value that was created in the current epoch is *new*. Neither changes to a new
 //! value nor its removal are logged, because undoing its insertion removes the value anyway. A collection gets one
@@ -14,7 +14,7 @@
 use super::Keyspace;
 use super::database::{Database, Garbage};
 use super::entry::Entry;
-use super::frames::Undoable as _;
+use super::frames::{Epoch, Undoable as _};
 use super::table::Named as _;
 use super::undo_log::{Change, Savepoint};
 use super::value::Value;
@@ -43,7 +43,7 @@ impl Keyspace {
 
     /// Opens a savepoint. [`Keyspace::release`] or [`Keyspace::roll_back`] closes it, in the same log entry.
     pub(crate) fn save(&mut self) {
-        self.undo.epoch += 1;
+        self.undo.epoch = Epoch { number: self.undo.epoch.number + 1, rules: self.rules };
         self.undo.first_slot = self.journal.next_slot;
         self.undo.savepoints.push(Savepoint {
             changes: self.undo.changes.len(),

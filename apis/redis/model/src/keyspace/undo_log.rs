@@ -3,7 +3,7 @@
 
 use super::database::Database;
 use super::entry::Entry;
-use super::frames::Undoable as _;
+use super::frames::{Epoch, Undoable as _};
 use super::metadata::{Metadata, STORED_DATABASES};
 use super::table::Named as _;
 use super::task::Usage;
@@ -63,8 +63,7 @@ pub(super) struct Savepoint {
 pub(super) struct UndoLog {
     pub(super) savepoints: Vec<Savepoint>,
     pub(super) changes: Vec<(usize, Change)>,
-    /// The number of the current epoch, counted from 1.
-    pub(super) epoch: u64,
+    pub(super) epoch: Epoch,
     /// The first slot of the current epoch.
     pub(super) first_slot: u64,
 }
@@ -110,7 +109,8 @@ impl UndoLog {
 
     /// Begins a frame if the collection of `entry` needs one. Call this before the collection is changed in place.
     pub(super) fn changes(&mut self, database_index: usize, entry: &mut Entry) {
-        let needs_frame = |value: &Value| value.owner().is_some() && value.epoch() != self.epoch;
+        let needs_frame =
+            |value: &Value| value.owner().is_some() && value.epoch() != self.epoch.number;
         if !self.protects(entry) || !entry.value().is_some_and(needs_frame) {
             return;
         }

@@ -3,7 +3,7 @@
 use super::chunked::Chunked;
 use super::dict::Dict;
 use super::footprint::{Footprint, allocation};
-use super::frames::Undoable;
+use super::frames::{Epoch, Undoable};
 use super::hash::Hash;
 use super::journal::{Journal, kind};
 use super::list::List;
@@ -101,9 +101,9 @@ macro_rules! for_each_type {
 }
 
 impl Undoable for Value {
-    fn begin_frame(&mut self, epoch: u64) {
+    fn begin_frame(&mut self, epoch: Epoch) {
         for_each_type!(self, _ => {}, kept => {
-            kept.epoch = epoch;
+            kept.epoch = epoch.number;
             kept.it.begin_frame(epoch);
         });
     }

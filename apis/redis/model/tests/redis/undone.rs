@@ -9,11 +9,15 @@ use quorate_data_model::Slot;
 use quorate_redis::reply::{Error, Reply};
 use quorate_redis::{Garbage, Keyspace, KeyspaceLimits, Loader, Rules, unique_time_us};
 
+use crate::limits::AMPLE;
+
 /// A keyspace with its records, as on a member.
 #[derive(Default)]
 struct Member {
     space: Keyspace,
     disk: BTreeMap<Slot, Vec<u8>>,
+    /// The records of the last log entry, including deletion marks.
+    added: Vec<(Slot, Vec<u8>)>,
     /// The stored metadata.
     metadata: Vec<u8>,
     entry: u64,
@@ -61,6 +65,7 @@ impl Member {
     fn finish(&mut self) -> impl PartialEq + use<> {
         let (journal, notices) = self.space.finish();
         self.disk.extend(journal.added.clone());
+        self.added.clone_from(&journal.added);
         let garbage = self.space.take_garbage().into_iter().flat_map(Garbage::records);
         // Sort the records, because the short strings of a flushed database are listed in the order of its hash
         // buckets.
@@ -353,6 +358,126 @@ fn commands_that_are_stopped_anywhere_leave_no_trace() {
         }
     }
     assert!((100..900).contains(&refused), "{refused}");
+}
+
+/// The elements of the keys in the tests of bulk removals.
+const MANY: usize = 4000;
+
+/// Repeats what follows `*` in `line` for each of `numbers`. `N` stands for the number, and `#` for it with `padding`.
+fn with_elements(line: &str, numbers: impl Iterator<Item = usize>, padding: usize) -> Vec<Bytes> {
+    let (once, repeated) = line.split_once('*').unwrap_or((line, ""));
+    let repeated = numbers.map(|number| {
+        repeated.replace('#', &format!("{number:0padding$}")).replace('N', &number.to_string())
+    });
+    let line = once.to_owned() + &repeated.collect::<String>();
+    words(&line.split_whitespace().collect::<Vec<_>>())
+}
+
+/// For each type, the command that adds elements to the key `k`, and commands that remove some. `LEFT` and `GONE` stand
+/// for their numbers.
+const REMOVALS: [(&str, &[&str]); 5] = [
+    ("zadd k * N #", &["zremrangebyscore k 1 GONE", "zrem k * #"]),
+    ("sadd k * #", &["srem k * #"]),
+    ("hset k * N #", &["hdel k * N"]),
+    ("rpush k * #", &["ltrim k GONE -1"]),
+    ("xadd k * N f #", &["xtrim k maxlen LEFT", "xdel k * N"]),
+];
+
+/// Commands in the form of `line` that remove about `percent` of the elements. Named elements are scattered.
+fn removals(line: &str, percent: usize, padding: usize) -> Vec<Vec<Bytes>> {
+    let gone = MANY * percent / 100;
+    let line = line.replace("GONE", &gone.to_string()).replace("LEFT", &(MANY - gone).to_string());
+    let numbers: Vec<usize> = (0..gone).map(|at| 1 + at * 1237 % MANY).collect();
+    let chunks = numbers.chunks(if line.contains('*') { 50 } else { MANY });
+    chunks.map(|numbers| with_elements(&line, numbers.iter().copied(), padding)).collect()
+}
+
+fn filled(add: &str, padding: usize) -> Member {
+    let mut member = Member::new(100_000_000);
+    member.begin(false);
+    for number in 1..=MANY {
+        member.space.work(0).call(&with_elements(add, [number].into_iter(), padding));
+    }
+    member.finish();
+    member
+}
+
+/// Regression: at a full share, a transaction could not remove a tenth of a sorted set.
+#[test]
+#[ignore = "slow"]
+fn removals_need_only_a_small_part_of_the_memory_of_their_key() {
+    for ((add, lines), padding) in REMOVALS.into_iter().flat_map(|it| [(it, 8), (it, 1000)]) {
+        let full = filled(add, padding);
+        let share_bytes = full.space.memory_bytes();
+        let limits =
+            KeyspaceLimits { scratch_bytes: share_bytes / 4, share_bytes, disk_bytes: 0, ..AMPLE };
+        for (line, percent) in lines.iter().flat_map(|line| [10, 60, 90, 100].map(|it| (line, it)))
+        {
+            let remove = |rules| {
+                let mut member = Member {
+                    disk: full.disk.clone(),
+                    metadata: full.metadata.clone(),
+                    ..Member::default()
+                };
+                member.space.set_rules(rules);
+                member.load();
+                member.space.set_limits(Some(limits));
+                member.begin(false);
+                member
+                    .transaction(&removals(line, percent, padding))
+                    .map(|_| member.space.memory_bytes())
+            };
+            let left = remove(Rules::Level5);
+            assert!(
+                left.is_ok_and(|left| left < share_bytes),
+                "{line}: {percent} % of {padding} bytes"
+            );
+            assert!(!line.starts_with("zrem") || remove(Rules::Level4).is_err());
+        }
+    }
+}
+
+/// Compares three members that mix bulk removals with insertions. The first also undoes some. The second restarts after
+/// each entry, also with outdated records. The third writes no tombstones for buckets.
+#[test]
+#[ignore = "slow"]
+fn bulk_removals_are_undone_and_loaded_exactly() {
+    let seed =
+        std::env::var("QUORATE_SEED").map_or_else(|_| fastrand::u64(..), |it| it.parse().unwrap());
+    eprintln!("seed {seed}");
+    let mut random = Rng::with_seed(seed);
+    for (add, lines) in REMOVALS {
+        let mut members = [0; 3].map(|_| filled(add, 40));
+        members[2].space.set_rules(Rules::Level4);
+        let mut all_records = members[1].disk.clone();
+        for percent in [5, 20, 20, 60, 80, 95, 100] {
+            let mut mixed = |percent| {
+                let mut commands = removals(random.choice(lines).unwrap(), percent, 40);
+                for _ in 0..3 {
+                    let numbers = (random.usize(1..MANY)..).take(1 << random.u8(..10));
+                    commands
+                        .insert(random.usize(..=commands.len()), with_elements(add, numbers, 40));
+                }
+                commands
+            };
+            let (undone, kept) = (mixed(98), mixed(percent));
+            let mut all = kept.clone();
+            all.insert(random.usize(..=kept.len()), script_of(&undone, true));
+            for (member, commands) in members.iter_mut().zip([&all, &kept, &kept]) {
+                member.begin(true);
+                member.transaction(commands).unwrap();
+            }
+            let [one, restarted, _] = members.each_mut().map(Member::finish);
+            assert!(one == restarted, "{add}: {percent} %");
+            all_records.extend(members[1].added.clone());
+            let (space, outdated) = Loader::load(&members[1].metadata, &all_records).unwrap();
+            assert_eq!(all_records.len() - outdated.len(), members[1].disk.len());
+            assert_eq!(space.memory_bytes(), members[0].space.memory_bytes());
+            members[1].load();
+            let dumps = members.each_mut().map(|member| member.call(&words(&["dump", "k"])));
+            assert!(dumps[0] == dumps[1] && dumps[0] == dumps[2], "{add}: {percent} %");
+        }
+    }
 }
 
 /// The key versions that an undone script assigned are used again for later changes. WATCH must not mistake the undone

@@ -7,12 +7,16 @@
 //! From feature level 2 on, removing an element writes only a tombstone. The row keeps its record, and a second record
 //! lists the positions of the removed elements. A command that deletes elements all over a long list or stream
 //! therefore writes a few bytes per row instead of 4 KB. Once half of a row's elements or bytes are removed, the whole
-//! row is written again.
+//! row is written again. A [bulk removal](BULK_BYTES) waits longer.
+//!
+//! - `undo`: undo frames
+
+mod undo;
 
 use std::collections::VecDeque;
 
-use super::footprint::{Footprint, allocations, trimmed};
-use super::frames::{Frames, Undoable};
+use super::footprint::{BULK_BYTES, BULK_REWRITE_FACTOR, Footprint, allocations, trimmed};
+use super::frames::Frames;
 use super::journal::{self, Journal, TOMBSTONES, put_bytes, put_number};
 use super::parts::StoredPart;
 use super::row::{ROW_ELEMENTS, Row};
@@ -20,6 +24,7 @@ use super::table::RecordLocation;
 use crate::Rules;
 use crate::meter::{self, Metering as _};
 use crate::reply::Data;
+use undo::Frame;
 
 /// From feature level 3 on, a row with more bytes than this is split when one of its elements is replaced or an element
 /// is inserted. Otherwise each small change to the row could write gigabytes. Pushes alone never make a row this large.
@@ -75,80 +80,7 @@ pub(crate) struct List {
     frames: Frames<Frame>,
 }
 
-/// An undo frame. It holds the list's `len` and `bytes`, and the lengths of `changed` and `emptied`, from when the
-/// frame began. It also holds the changes to the rows since then.
-#[derive(Debug, Clone)]
-struct Frame {
-    epoch: u64,
-    len: usize,
-    bytes: usize,
-    changed: usize,
-    emptied: usize,
-    unsaved: usize,
-    /// The changes in order, each with the index that its row had at that time.
-    rows: Vec<(usize, RowChange)>,
-}
-
-#[derive(Debug, Clone)]
-enum RowChange {
-    /// The row before its first change.
-    Changed(Box<Row>),
-    Inserted,
-    /// The row was removed. Its content need not be saved here, because a `Changed` or `Inserted` for the same row
-    /// always comes first.
-    Removed,
-}
-
-impl Undoable for List {
-    fn begin_frame(&mut self, epoch: u64) {
-        let List { len, bytes, unsaved, .. } = *self;
-        let changed = self.changed.len();
-        let emptied = self.emptied.len();
-        self.frames.push(Frame { epoch, len, bytes, changed, emptied, unsaved, rows: Vec::new() });
-    }
-
-    fn undo_frame(&mut self) {
-        let frame = self.frames.pop();
-        for (at, change) in frame.rows.into_iter().rev() {
-            match change {
-                RowChange::Changed(row) => self.rows[at] = *row,
-                RowChange::Inserted => drop(self.rows.remove(at)),
-                RowChange::Removed => self.rows.insert(at, Row::new(0)),
-            }
-        }
-        self.len = frame.len;
-        self.bytes = frame.bytes;
-        self.unsaved = frame.unsaved;
-        self.changed.truncate(frame.changed);
-        self.emptied.truncate(frame.emptied);
-    }
-
-    fn drop_frames(&mut self) {
-        self.frames.take();
-    }
-}
-
 impl List {
-    /// Saves row `at` in the top frame, unless the frame can already restore it. Call this before the row changes.
-    fn save_row(&mut self, at: usize) {
-        let row = &mut self.rows[at];
-        if let Some(frame) = self.frames.top().filter(|frame| frame.epoch != row.epoch) {
-            // An empty row counts nothing, because it exists only after loading.
-            meter::keep(16 * row.elements.len() + 160 * row.elements.len().min(1));
-            frame.rows.push((at, RowChange::Changed(Box::new(row.clone()))));
-            row.epoch = frame.epoch;
-        }
-    }
-
-    fn insert_row(&mut self, at: usize, mut row: Row) {
-        if let Some(frame) = self.frames.top() {
-            frame.rows.push((at, RowChange::Inserted));
-            row.epoch = frame.epoch;
-        }
-        self.rows.reserve_exact(usize::from(self.rows.is_empty()));
-        self.rows.insert(at, row);
-    }
-
     pub(crate) fn len(&self) -> usize {
         self.len
     }
@@ -231,10 +163,7 @@ impl List {
         meter::charge(4 * at.min(self.rows.len() - at), 0);
         self.unsaved -= self.rows[at].unsaved_bytes();
         self.rows.shrink_to(trimmed(self.rows.len(), self.rows.capacity()));
-        if let Some(frame) = self.frames.top() {
-            frame.rows.push((at, RowChange::Removed));
-        }
-        if let Some(row) = self.rows.remove(at).filter(|row| row.location.slot != 0) {
+        if let Some(row) = self.remove_row(at).filter(|row| row.location.slot != 0) {
             self.emptied.push((row.number, row.location));
             let tombstones = row.tombstones_location();
             self.emptied.extend(tombstones.map(|location| (row.number + TOMBSTONES, location)));
@@ -305,13 +234,15 @@ impl List {
     /// Removes the element at a position.
     pub(crate) fn remove(&mut self, position: Position) -> Option<Data> {
         self.rows.get(position.row)?.elements.get(position.at).filter(|_| meter::charge(80, 0))?;
-        self.save_row(position.row);
+        self.save_element(position);
+        let is_bulk = self.has_cheap_removals() && self.unsaved > BULK_BYTES;
+        let rewrite_factor = if is_bulk { BULK_REWRITE_FACTOR } else { 2 };
         self.unsaved -= self.rows[position.row].unsaved_bytes();
         let elements = &mut self.rows[position.row].elements;
         let element = elements.remove(position.at)?;
         elements.shrink_to(trimmed(elements.len(), elements.capacity()));
         self.changes(position.row, -(element.len() as isize), -1);
-        self.rows[position.row].add_tombstone(position.at, element.len());
+        self.rows[position.row].add_tombstone(position.at, element.len(), rewrite_factor);
         self.unsaved += self.rows[position.row].unsaved_bytes();
         self.drop_if_empty(position.row);
         Some(element)

@@ -8,15 +8,21 @@
 //! rehash all names. A bucket contains the names whose hashes start with the same bits. The bucket's number consists of
 //! these bits in reverse order. With this numbering, appending a bucket splits a single existing bucket, and all other
 //! buckets keep their numbers.
+//!
+//! - `records`: which buckets have changed, and how they are saved and loaded
+//! - `undo`: undo frames
 
-use std::collections::BTreeMap;
+mod records;
+mod undo;
 
 use siphasher::sip::SipHasher13;
 
-use super::footprint::{RECORD_BYTES, trimmed};
-use super::frames::{Exchanged, Frames};
-use super::parts::StoredPart;
+use super::footprint::trimmed;
+use super::frames::Frames;
 use crate::meter::{self, Metering as _};
+use records::{BucketRecords, Unsaved};
+pub(super) use undo::REMOVAL_BYTES;
+use undo::{Frame, Removal};
 
 /// The number of bits in a hash. Hashes serve as cursors, and this many bits survive even in clients that store numbers
 /// as floating point.
@@ -33,6 +39,11 @@ pub(crate) fn hash(seed: u64, name: &[u8]) -> u64 {
 /// A random position in the order of hashes.
 pub(crate) fn cursor(random: u64) -> u64 {
     random % (1 << HASH_BITS)
+}
+
+/// The bucket from which `bucket` was split.
+fn split_from(bucket: usize) -> usize {
+    bucket - (1 << bucket.ilog2())
 }
 
 /// An element that a table finds by its name.
@@ -71,19 +82,12 @@ pub(crate) struct RecordLocation {
 struct Bucket<T> {
     /// Ordered by hash, then by name.
     items: Vec<Item<T>>,
-    location: RecordLocation,
-    is_changed: bool,
-}
-
-impl<T: Named> Bucket<T> {
-    fn record_bytes(&self) -> usize {
-        self.items.iter().map(|item| item.it.record_bytes()).sum()
-    }
+    records: BucketRecords,
 }
 
 impl<T> Default for Bucket<T> {
     fn default() -> Self {
-        Bucket { items: Vec::new(), location: RecordLocation::default(), is_changed: false }
+        Bucket { items: Vec::new(), records: BucketRecords::default() }
     }
 }
 
@@ -94,23 +98,11 @@ pub(crate) struct Table<T> {
     len: usize,
     /// The buckets that changed since they were last saved; `None` if the buckets of this table are not stored.
     changed: Option<Vec<usize>>,
-    /// Deleted buckets, with the locations of their records.
+    /// The part numbers and locations of the records of deleted buckets and tombstones.
     emptied: Vec<(u64, RecordLocation)>,
     /// The size of the records of the changed buckets.
     unsaved: usize,
     frames: Frames<Frame<T>>,
-}
-
-/// An undo frame. It holds the table's `len`, and the lengths of `buckets`, `changed` and `emptied`, from when the
-/// frame began. It also holds the old contents of the buckets that have changed since then.
-#[derive(Debug, Clone)]
-struct Frame<T> {
-    len: usize,
-    buckets: usize,
-    changed: usize,
-    emptied: usize,
-    unsaved: usize,
-    saved: BTreeMap<usize, Bucket<T>>,
 }
 
 impl<T: Named + Clone> Table<T> {
@@ -137,6 +129,11 @@ impl<T: Named + Clone> Table<T> {
 
     pub(super) fn unsaved_bytes(&self) -> usize {
         self.unsaved
+    }
+
+    /// The memory of the buckets that a bulk removal has left beyond the usual number.
+    pub(super) fn spare_bytes(&self) -> usize {
+        56 * (self.buckets.len() - 1).saturating_sub(self.len * 2 / BUCKET_NAMES)
     }
 
     /// The binary logarithm of the number of buckets, rounded down.
@@ -214,13 +211,22 @@ impl<T: Named + Clone> Table<T> {
     pub(crate) fn remove(&mut self, hash: u64, name: &[u8]) -> Option<T> {
         let (bucket, place) = self.place(hash, name);
         let at = place.ok()?;
-        self.mark(bucket);
+        let is_logged = self.prepare_removal(&[bucket]);
+        let unsaved = self.buckets[bucket].records.unsaved;
+        let tombstone = self.mark_removal(bucket, at);
         let items = &mut self.buckets[bucket].items;
         let item = items.remove(at);
         if items.capacity() > items.len() + 4 {
             items.shrink_to(items.len() + 1);
         }
-        self.unsaved -= item.it.record_bytes();
+        if is_logged {
+            self.log(Removal::Item {
+                bucket: bucket as u32,
+                item: item.clone(),
+                unsaved,
+                tombstone,
+            });
+        }
         self.len -= 1;
         if self.buckets.len() > 1 && self.len * 2 < self.buckets.len() * BUCKET_NAMES {
             self.shrink();
@@ -230,7 +236,7 @@ impl<T: Named + Clone> Table<T> {
 
     fn grow(&mut self) {
         let added = self.buckets.len();
-        let from = added - (1 << self.level());
+        let from = split_from(added);
         self.mark(from);
         let items = std::mem::take(&mut self.buckets[from].items);
         self.buckets.push(Bucket::default());
@@ -243,20 +249,23 @@ impl<T: Named + Clone> Table<T> {
         self.buckets[added].items = go;
     }
 
+    /// Merges the last bucket into the one from which it was split.
     fn shrink(&mut self) {
-        self.save(self.buckets.len() - 1);
+        let from = self.buckets.len() - 1;
+        let to = split_from(from);
+        // A merge rewrites both buckets, so a bulk removal waits until they are nearly empty.
+        if self.len > from && (self.is_bulk(from) || self.is_bulk(to)) {
+            return;
+        }
+        if self.prepare_removal(&[from, to]) {
+            let (records, unsaved) = (self.buckets[from].records, self.buckets[to].records.unsaved);
+            self.log(Removal::Bucket { bucket: from as u32, records, unsaved });
+        }
         let Some(last) = self.buckets.pop() else { return };
         self.buckets.shrink_to(trimmed(self.buckets.len(), self.buckets.capacity()));
-        if last.is_changed {
-            self.unsaved -= RECORD_BYTES;
-        } else {
-            self.unsaved += last.record_bytes();
-        }
-        if last.location.slot != 0 {
-            self.emptied.push((self.buckets.len() as u64, last.location));
-        }
-        let to = self.buckets.len() - (1 << self.level());
-        self.mark(to);
+        self.unsaved = self.unsaved + last.record_bytes() - last.unsaved_bytes();
+        self.emptied.extend(last.records.parts(from as u64));
+        self.set_unsaved(to, Unsaved::Whole);
         // Append the removed bucket's items to bucket `to`. This keeps the order, because all of their hashes are
         // higher than the hashes in bucket `to`.
         let items = &mut self.buckets[to].items;
@@ -264,88 +273,10 @@ impl<T: Named + Clone> Table<T> {
         items.extend(last.items);
     }
 
-    /// Saves a bucket in the top undo frame, unless the frame already has it.
-    fn save(&mut self, bucket: usize) {
-        if let Some(frame) = self.frames.top().filter(|frame| bucket < frame.buckets) {
-            frame.saved.entry(bucket).or_insert_with(|| {
-                meter::keep(128 + 48 * self.buckets[bucket].items.len());
-                self.buckets[bucket].clone()
-            });
-        }
-    }
-
-    /// As [`Undoable::begin_frame`](super::frames::Undoable::begin_frame).
-    pub(crate) fn begin_frame(&mut self) {
-        self.frames.push(Frame {
-            len: self.len,
-            buckets: self.buckets.len(),
-            changed: self.changed.as_ref().map_or(0, Vec::len),
-            emptied: self.emptied.len(),
-            unsaved: self.unsaved,
-            saved: BTreeMap::new(),
-        });
-    }
-
-    /// As [`Undoable::undo_frame`](super::frames::Undoable::undo_frame).
-    pub(crate) fn undo_frame(&mut self) -> Exchanged<T> {
-        let frame = self.frames.pop();
-        let mut removed = self.buckets.split_off(frame.buckets.min(self.buckets.len()));
-        self.buckets.resize_with(frame.buckets, Bucket::default);
-        let mut restored = Vec::new();
-        for (at, bucket) in frame.saved {
-            restored.extend(bucket.items.iter().map(|item| item.it.clone()));
-            removed.push(std::mem::replace(&mut self.buckets[at], bucket));
-        }
-        self.len = frame.len;
-        self.unsaved = frame.unsaved;
-        self.changed.iter_mut().for_each(|changed| changed.truncate(frame.changed));
-        self.emptied.truncate(frame.emptied);
-        let removed = removed.into_iter().flat_map(|bucket| bucket.items);
-        Exchanged { removed: removed.map(|item| item.it).collect(), restored }
-    }
-
-    /// As [`Undoable::drop_frames`](super::frames::Undoable::drop_frames).
-    pub(crate) fn drop_frames(&mut self) {
-        self.frames.take();
-    }
-
-    /// Saves a bucket for undo and marks it as changed. Call this before the bucket changes.
+    /// Copies a bucket for undo and marks it to be rewritten. Call this before the bucket changes.
     fn mark(&mut self, bucket: usize) {
-        self.save(bucket);
-        if let Some(changed) = &mut self.changed
-            && !self.buckets[bucket].is_changed
-        {
-            self.buckets[bucket].is_changed = true;
-            changed.push(bucket);
-            self.unsaved += RECORD_BYTES + self.buckets[bucket].record_bytes();
-        }
-    }
-
-    /// Marks all buckets as saved.
-    pub(crate) fn forget_marks(&mut self) {
-        self.unsaved = 0;
-        for at in self.changed.as_mut().map(std::mem::take).unwrap_or_default() {
-            if let Some(bucket) = self.buckets.get_mut(at) {
-                bucket.is_changed = false;
-            }
-        }
-    }
-
-    /// Calls `visit` for each changed bucket with its number and location, and marks the bucket as saved. Returns the
-    /// deleted buckets.
-    pub(crate) fn take_changed(
-        &mut self,
-        mut visit: impl FnMut(u64, &[Item<T>], &mut RecordLocation),
-    ) -> Vec<(u64, RecordLocation)> {
-        self.unsaved = 0;
-        for at in self.changed.as_mut().map(std::mem::take).unwrap_or_default() {
-            if let Some(bucket) = self.buckets.get_mut(at)
-                && std::mem::take(&mut bucket.is_changed)
-            {
-                visit(at as u64, &bucket.items, &mut bucket.location);
-            }
-        }
-        std::mem::take(&mut self.emptied)
+        self.copy_for_undo(bucket);
+        self.set_unsaved(bucket, Unsaved::Whole);
     }
 
     /// The number of buckets.
@@ -353,55 +284,11 @@ impl<T: Named + Clone> Table<T> {
         self.buckets.len()
     }
 
-    /// The locations of all stored buckets.
-    pub(crate) fn record_locations(&self) -> impl Iterator<Item = RecordLocation> {
-        let emptied = self.emptied.iter().map(|(_, location)| *location);
-        let record_locations = self.buckets.iter().map(|bucket| bucket.location).chain(emptied);
-        record_locations.filter(|location| location.slot != 0)
-    }
-
-    /// A table with `count` empty buckets, to be filled by [`Table::load_bucket`]; `None` if one lacks its record.
-    /// Both ignore records beyond the last bucket.
-    pub(super) fn load(count: usize, parts: &[StoredPart]) -> Option<Self> {
-        let parts = parts.get(..count)?;
-        (parts.last()?.number == count as u64 - 1).then_some(())?;
-        // Reserve the capacity that growth would have reached, so that the next insertions do not copy the array.
-        let mut buckets = Vec::with_capacity(count.next_power_of_two());
-        for part in parts {
-            buckets.push(Bucket { location: part.location, ..Bucket::default() });
-        }
-        Some(Table { buckets, ..Table::noting() })
-    }
-
-    /// Fills a bucket with the `elements` of its record, and returns its items; `None` if they do not belong to it.
-    pub(super) fn load_bucket(
-        &mut self,
-        number: u64,
-        seed: u64,
-        elements: Vec<T>,
-    ) -> Option<&[Item<T>]> {
-        let at = usize::try_from(number).ok()?;
-        if at >= self.buckets.len() {
-            return Some(&[]);
-        }
-        let items: Vec<_> =
-            elements.into_iter().map(|it| Item { hash: hash(seed, it.name()), it }).collect();
-        let fits = items.iter().all(|item| self.bucket_of(item.hash) == at);
-        let order = |item: &Item<T>, next: &Item<T>| {
-            (item.hash, item.it.name()) < (next.hash, next.it.name())
-        };
-        (fits && items.is_sorted_by(order)).then_some(())?;
-        self.len += items.len();
-        self.buckets[at].items = items;
-        Some(&self.buckets[at].items)
-    }
-
     /// Removes an arbitrary bucket with its elements; `None` if there are none left.
     ///
     /// After the first call, the only valid operation on the table is to call this method again.
-    pub(crate) fn take_apart(&mut self) -> Option<(Vec<Item<T>>, RecordLocation)> {
-        let bucket = self.buckets.pop()?;
-        Some((bucket.items, bucket.location))
+    pub(crate) fn take_apart(&mut self) -> Option<Vec<Item<T>>> {
+        Some(self.buckets.pop()?.items)
     }
 
     /// All elements in order.
@@ -479,7 +366,10 @@ impl<T: Named + Clone> Table<T> {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
     use super::*;
+    use crate::keyspace::Journal;
     use crate::reply::Data;
 
     impl Named for (Data, u32) {
@@ -558,15 +448,11 @@ mod tests {
             let (hash, name) = named(number);
             table.insert(hash, (name, number));
         }
-        let mut slot = 0;
-        let mut take = |table: &mut Names| {
+        let take = |table: &mut Names| {
             let mut count = 0;
-            let gone = table.take_changed(|_, items, location| {
-                slot += 1;
-                location.slot = slot;
-                count += items.len();
-            });
-            (count, gone.len())
+            let mut journal = Journal { next_slot: 1, ..Journal::default() };
+            table.save(9, &mut journal, |_, _| count += 1);
+            (count, journal.removed.len())
         };
         assert_eq!(take(&mut table), (100, 0));
         assert_eq!(take(&mut table), (0, 0));
