@@ -1,7 +1,8 @@
 //! Records which keys a log entry reads and changes, for client-side caching (CLIENT TRACKING).
 //!
 //! The record is local to this member and does not affect results. A change stays in the record even if it is rolled
-//! back: a needless invalidation is harmless, but a missing one leaves a stale value in a client's cache.
+//! back: a needless invalidation is harmless, but a missing one leaves a stale value in a client's cache. Dropping
+//! all caches is not harmless, so a rollback withdraws that.
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
@@ -36,6 +37,14 @@ pub(crate) struct Accesses {
     is_all_changed: bool,
 }
 
+/// The state of [`Accesses`] at a savepoint.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct AccessMark {
+    len: usize,
+    bytes: usize,
+    is_all_changed: bool,
+}
+
 impl Accesses {
     /// Records that the current command has read `key`.
     pub(crate) fn read(&mut self, database: usize, key: &[u8]) {
@@ -50,7 +59,6 @@ impl Accesses {
     /// Records that any key may have changed.
     pub(super) fn changed_all(&mut self) {
         self.is_all_changed = self.is_on.load(Relaxed);
-        self.all = Vec::new();
     }
 
     fn add(&mut self, database: usize, key: &[u8], is_change: bool) {
@@ -72,24 +80,30 @@ impl Accesses {
         self.all.push(Access { database, key: key.into(), tracker, is_change });
     }
 
-    /// The number of accesses so far, for [`Accesses::undo_from`].
-    pub(super) fn len(&self) -> usize {
-        self.all.len()
+    /// The current position, for [`Accesses::undo_from`].
+    pub(super) fn mark(&self) -> AccessMark {
+        AccessMark { len: self.all.len(), bytes: self.bytes, is_all_changed: self.is_all_changed }
     }
 
-    /// Marks the changes from position `first` on as undone. They are no longer attributed to their client, so that it
-    /// is notified even with NOLOOP. Otherwise the member would stop tracking the key without telling the client, which
-    /// still caches the old value.
-    pub(super) fn undo_from(&mut self, first: usize) {
-        self.all.iter_mut().skip(first).filter(|it| it.is_change).for_each(|it| it.tracker = 0);
+    /// Marks the changes since `mark` as undone. They are no longer attributed to their client, so that it is notified
+    /// even with NOLOOP. Otherwise the member would stop tracking the key without telling the client, which still
+    /// caches the old value.
+    pub(super) fn undo_from(&mut self, mark: AccessMark) {
+        if std::mem::replace(&mut self.is_all_changed, mark.is_all_changed) {
+            // The undone accesses may have used up the memory for those of later commands.
+            self.all.truncate(mark.len);
+            self.bytes = mark.bytes;
+        }
+        self.all.iter_mut().skip(mark.len).filter(|it| it.is_change).for_each(|it| it.tracker = 0);
     }
 
     /// Ends the log entry. Returns its accesses as a notice, unless there were none.
     pub(super) fn finish(&mut self) -> Option<Notice> {
         self.bytes = 0;
+        let all = std::mem::take(&mut self.all);
         if std::mem::take(&mut self.is_all_changed) {
             return Some(Notice::AllChanged);
         }
-        (!self.all.is_empty()).then(|| Notice::Accesses(std::mem::take(&mut self.all)))
+        (!all.is_empty()).then_some(Notice::Accesses(all))
     }
 }

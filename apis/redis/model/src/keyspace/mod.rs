@@ -362,6 +362,9 @@ impl Keyspace {
     pub fn set_time_of_day(&mut self, unix_ms: u64, outage_ms_max: u64) {
         // A shorter gap does not count as an outage: the clocks of members may differ by this much.
         const OUTAGE_MS_MIN: u64 = 1000;
+        // The leader reads the two clocks at slightly different moments. Following that would shift the Unix time of
+        // every deadline. This is half of the difference at which the leader corrects the time of day.
+        const JITTER_MS_MAX: u64 = 50;
         const UNIX_MS_MAX: u64 = 1 << 53;
         if self.rules < Rules::Level2 {
             return;
@@ -371,7 +374,10 @@ impl Keyspace {
         if missed_ms >= OUTAGE_MS_MIN {
             self.set_ahead(self.metadata.ahead_ms + missed_ms);
         }
-        self.metadata.day_offset_ms = unix_ms.cast_signed() - self.now_ms.cast_signed();
+        let is_jitter = unix_ms.abs_diff(self.day_of(self.now_ms)) <= JITTER_MS_MAX;
+        if !is_jitter || self.rules < Rules::Level5 {
+            self.metadata.day_offset_ms = unix_ms.cast_signed() - self.now_ms.cast_signed();
+        }
     }
 
     /// Converts a time of the keys' clock to Unix time, in milliseconds.

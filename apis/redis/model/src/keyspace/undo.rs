@@ -58,7 +58,7 @@ impl Keyspace {
             touched: self.touched.len(),
             notices: self.notices.len(),
             missed: self.missed,
-            accesses: self.accesses.len(),
+            accesses: self.accesses.mark(),
             garbage: self.garbage.len(),
             expired: self.expired,
             expired_fields: self.expired_fields,

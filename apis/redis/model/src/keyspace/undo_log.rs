@@ -1,6 +1,7 @@
 //! The undo log: the open savepoints, and the changes of keys since the first savepoint. The `undo` module explains how
 //! they are used.
 
+use super::accesses::AccessMark;
 use super::database::Database;
 use super::entry::Entry;
 use super::frames::{Epoch, Undoable as _};
@@ -50,7 +51,7 @@ pub(super) struct Savepoint {
     pub(super) touched: usize,
     pub(super) notices: usize,
     pub(super) missed: usize,
-    pub(super) accesses: usize,
+    pub(super) accesses: AccessMark,
     pub(super) garbage: usize,
     pub(super) expired: u64,
     pub(super) expired_fields: u64,

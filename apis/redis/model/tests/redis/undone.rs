@@ -7,7 +7,7 @@ use bytes::Bytes;
 use fastrand::Rng;
 use quorate_data_model::Slot;
 use quorate_redis::reply::{Error, Reply};
-use quorate_redis::{Garbage, Keyspace, KeyspaceLimits, Loader, Rules, unique_time_us};
+use quorate_redis::{Garbage, Keyspace, KeyspaceLimits, Loader, Notice, Rules, unique_time_us};
 
 use crate::limits::AMPLE;
 
@@ -489,6 +489,41 @@ fn undone_removal_does_not_disturb_watch() {
     assert!(error(&member.call(&eval(script))).contains("undone"));
     let view = member.space.view(0, 2000, 2000, 0);
     assert!(!view.has_existed_since(b"k", view.newest()));
+}
+
+#[test]
+fn undone_flush_does_not_drop_the_caches_of_clients() {
+    let mut member = Member::new(100_000_000);
+    member.space.view(0, 0, 0, 0).record_accesses();
+    let undone = script_of(&[words(&["flushdb"])], true);
+    let mut last_notice = |first: &[&str]| {
+        member.begin(false);
+        member.transaction(&[words(first), undone.clone(), words(&["incr", "b"])]).unwrap();
+        member.space.finish().1.pop().unwrap()
+    };
+    let Notice::Accesses(accesses) = last_notice(&["incr", "a"]) else { panic!("all changed") };
+    assert!(accesses.iter().map(|access| &access.key[..]).eq([b"a", b"b"]));
+    assert_eq!(last_notice(&["flushdb"]), Notice::AllChanged);
+}
+
+#[test]
+fn expiry_times_do_not_follow_the_jitter_of_the_time_of_day() {
+    for (rules, expected) in [(Rules::Level4, 9_000_001), (Rules::Level5, 9_000_000)] {
+        let mut space = Keyspace::default();
+        space.set_rules(rules);
+        space.begin(1000, 7, false);
+        let mut call = |unix_ms, line: &str| {
+            space.set_time_of_day(unix_ms, u64::MAX);
+            space.work(0).call(&words(&line.split(' ').collect::<Vec<_>>()))
+        };
+        call(5_000_000, "hsetex k pxat 9000000 fields 1 f v");
+        call(5_000_000, "pexpireat k 9000000");
+        assert_eq!(call(5_000_001, "pexpiretime k"), Reply::Integer(expected));
+        assert_eq!(
+            call(5_000_001, "hpexpiretime k fields 1 f"),
+            Reply::Array(vec![Reply::Integer(expected)])
+        );
+    }
 }
 
 /// Regression: each script of a transaction got the full step limit, so one log entry could take hours.
