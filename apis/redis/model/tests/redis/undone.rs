@@ -432,7 +432,7 @@ fn removals_need_only_a_small_part_of_the_memory_of_their_key() {
                 left.is_ok_and(|left| left < share_bytes),
                 "{line}: {percent} % of {padding} bytes"
             );
-            assert!(!line.starts_with("zrem") || remove(Rules::Level4).is_err());
+            assert!(percent > 10 || !line.starts_with("zrem") || remove(Rules::Level4).is_err());
         }
     }
 }

@@ -13,10 +13,10 @@
 
 mod undo;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use super::footprint::{BULK_BYTES, BULK_REWRITE_FACTOR, Footprint, allocations, trimmed};
-use super::frames::Frames;
+use super::frames::{Epoch, Frames};
 use super::journal::{self, Journal, TOMBSTONES, put_bytes, put_number};
 use super::parts::StoredPart;
 use super::row::{ROW_ELEMENTS, Row};
@@ -24,7 +24,6 @@ use super::table::RecordLocation;
 use crate::Rules;
 use crate::meter::{self, Metering as _};
 use crate::reply::Data;
-use undo::Frame;
 
 /// From feature level 3 on, a row with more bytes than this is split when one of its elements is replaced or an element
 /// is inserted. Otherwise each small change to the row could write gigabytes. Pushes alone never make a row this large.
@@ -78,6 +77,42 @@ pub(crate) struct List {
     /// The sum of [`Row::unsaved_bytes`].
     unsaved: usize,
     frames: Frames<Frame>,
+}
+
+/// An undo frame. It holds the list's `len` and `bytes`, and the lengths of `changed` and `emptied`, from when the
+/// frame began. It also holds the changes to the rows since then.
+#[derive(Debug, Clone)]
+struct Frame {
+    epoch: Epoch,
+    len: usize,
+    bytes: usize,
+    changed: usize,
+    emptied: usize,
+    unsaved: usize,
+    /// The changes in order, each with the index that its row had at that time.
+    rows: Vec<(usize, RowChange)>,
+    /// The index in `rows` of each [`RowChange::Thinned`], by the slot of its row.
+    thinned: BTreeMap<u64, usize>,
+}
+
+#[derive(Debug, Clone)]
+enum RowChange {
+    /// The row when it was copied.
+    Changed(Box<Row>),
+    Thinned(Box<Thinned>),
+    Inserted,
+    /// The row was removed. Its content need not be saved here, because another change of the same row always comes
+    /// first.
+    Removed,
+}
+
+/// The removals from a row that was not copied yet.
+#[derive(Debug, Clone)]
+struct Thinned {
+    /// The row before the first of them, but with only the removed elements, in the order of their removal.
+    before: Row,
+    /// The index that each element had when it was removed.
+    indexes: Vec<u16>,
 }
 
 impl List {

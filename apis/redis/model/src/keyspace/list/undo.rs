@@ -4,47 +4,11 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use super::{List, Position};
+use super::{Frame, List, Position, RowChange, Thinned};
 use crate::keyspace::frames::{Epoch, Undoable};
 use crate::keyspace::row::Row;
 use crate::meter;
 use crate::reply::Data;
-
-/// An undo frame. It holds the list's `len` and `bytes`, and the lengths of `changed` and `emptied`, from when the
-/// frame began. It also holds the changes to the rows since then.
-#[derive(Debug, Clone)]
-pub(super) struct Frame {
-    epoch: Epoch,
-    len: usize,
-    bytes: usize,
-    changed: usize,
-    emptied: usize,
-    unsaved: usize,
-    /// The changes in order, each with the index that its row had at that time.
-    rows: Vec<(usize, RowChange)>,
-    /// The index in `rows` of each [`RowChange::Thinned`], by the slot of its row.
-    thinned: BTreeMap<u64, usize>,
-}
-
-#[derive(Debug, Clone)]
-enum RowChange {
-    /// The row when it was copied.
-    Changed(Box<Row>),
-    Thinned(Box<Thinned>),
-    Inserted,
-    /// The row was removed. Its content need not be saved here, because another change of the same row always comes
-    /// first.
-    Removed,
-}
-
-/// The removals from a row that was not copied yet.
-#[derive(Debug, Clone)]
-struct Thinned {
-    /// The row before the first of them, but with only the removed elements, in the order of their removal.
-    before: Row,
-    /// The index that each element had when it was removed.
-    indexes: Vec<u16>,
-}
 
 impl Thinned {
     fn revert(self, row: &mut Row) {

@@ -15,20 +15,21 @@
 mod records;
 mod undo;
 
+use std::collections::BTreeMap;
+
 use siphasher::sip::SipHasher13;
 
 use super::footprint::trimmed;
-use super::frames::Frames;
+use super::frames::{Epoch, Frames};
 use crate::meter::{self, Metering as _};
-use records::{BucketRecords, Unsaved};
-pub(super) use undo::REMOVAL_BYTES;
-use undo::{Frame, Removal};
 
 /// The number of bits in a hash. Hashes serve as cursors, and this many bits survive even in clients that store numbers
 /// as floating point.
 const HASH_BITS: u32 = 52;
 /// The average number of names in a bucket at which the table grows.
 const BUCKET_NAMES: usize = 8;
+/// The memory of a [`Removal`] besides its item or bucket, which has left the table and is still counted.
+pub(super) const REMOVAL_BYTES: usize = 8;
 
 /// The hash of `name`. It is never 0, because cursor 0 means the start of an iteration.
 pub(crate) fn hash(seed: u64, name: &[u8]) -> u64 {
@@ -78,6 +79,27 @@ pub(crate) struct RecordLocation {
     pub(crate) len: u32,
 }
 
+/// What has to be written for a bucket at the end of the log entry.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+enum Unsaved {
+    #[default]
+    Nothing,
+    Tombstones,
+    Whole,
+}
+
+/// How a bucket is stored.
+#[derive(Debug, Clone, Copy, Default)]
+struct BucketRecords {
+    location: RecordLocation,
+    /// The location of the tombstones, without the padding of a [`RecordLocation`].
+    tombstones_slot: u64,
+    tombstones_len: u8,
+    /// Bit `n` is set if element `n` of the record has a tombstone.
+    removed: u32,
+    unsaved: Unsaved,
+}
+
 #[derive(Debug, Clone)]
 struct Bucket<T> {
     /// Ordered by hash, then by name.
@@ -103,6 +125,29 @@ pub(crate) struct Table<T> {
     /// The size of the records of the changed buckets.
     unsaved: usize,
     frames: Frames<Frame<T>>,
+}
+
+/// An undo frame. It holds the table's `len`, and the lengths of `buckets`, `changed` and `emptied`, from when the
+/// frame began.
+#[derive(Debug, Clone)]
+struct Frame<T> {
+    epoch: Epoch,
+    len: usize,
+    buckets: usize,
+    changed: usize,
+    emptied: usize,
+    unsaved: usize,
+    copies: BTreeMap<usize, Bucket<T>>,
+    log: Vec<Vec<Removal<T>>>,
+}
+
+/// A logged change. `unsaved` is the earlier mark of the bucket that remains.
+#[derive(Debug, Clone)]
+enum Removal<T> {
+    /// An item was removed from `bucket`. `tombstone` is the bit that was set for it.
+    Item { bucket: u32, item: Item<T>, unsaved: Unsaved, tombstone: Option<u8> },
+    /// The last bucket was merged into the one from which it was split.
+    Bucket { bucket: u32, records: BucketRecords, unsaved: Unsaved },
 }
 
 impl<T: Named + Clone> Table<T> {
@@ -366,8 +411,6 @@ impl<T: Named + Clone> Table<T> {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
-
     use super::*;
     use crate::keyspace::Journal;
     use crate::reply::Data;

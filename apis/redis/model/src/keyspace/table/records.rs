@@ -3,34 +3,13 @@
 //! A change normally rewrites its bucket. From feature level 5 on, a [bulk removal](BULK_BYTES) leaves the bucket's
 //! record alone, and writes a second one with a bit for each removed element. The next rewrite drops these tombstones.
 
-use super::{Bucket, Item, Named, RecordLocation, Table, hash};
+use super::{Bucket, BucketRecords, Item, Named, RecordLocation, Table, Unsaved, hash};
 use crate::keyspace::footprint::{BULK_BYTES, BULK_REWRITE_FACTOR, RECORD_BYTES};
 use crate::keyspace::journal::{Journal, TOMBSTONES, part_head, put_number, take_number};
 use crate::keyspace::parts::StoredPart;
 
 /// Any removal from a bucket with a longer record is a bulk removal.
 const HEAVY_BUCKET_BYTES: u32 = 1 << 20;
-
-/// What has to be written for a bucket at the end of the log entry.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) enum Unsaved {
-    #[default]
-    Nothing,
-    Tombstones,
-    Whole,
-}
-
-/// How a bucket is stored.
-#[derive(Debug, Clone, Copy, Default)]
-pub(super) struct BucketRecords {
-    location: RecordLocation,
-    /// The location of the tombstones, without the padding of a [`RecordLocation`].
-    tombstones_slot: u64,
-    tombstones_len: u8,
-    /// Bit `n` is set if element `n` of the record has a tombstone.
-    pub(super) removed: u32,
-    pub(super) unsaved: Unsaved,
-}
 
 impl BucketRecords {
     fn load(part: &StoredPart) -> Option<BucketRecords> {

@@ -8,39 +8,12 @@
 
 use std::collections::BTreeMap;
 
-use super::records::{BucketRecords, Unsaved};
-use super::{Bucket, HASH_BITS, Item, Named, Table, split_from};
+use super::{Bucket, Frame, HASH_BITS, Item, Named, REMOVAL_BYTES, Removal, Table, split_from};
 use crate::keyspace::frames::{Epoch, Exchanged};
 use crate::meter;
 
-/// The memory of a [`Removal`] besides its item or bucket, which has left the table and is still counted.
-pub(crate) const REMOVAL_BYTES: usize = 8;
-
 /// The number of removals in a block of the log. A single array would be in memory twice while it grows.
 const BLOCK_REMOVALS: usize = 1024;
-
-/// An undo frame. It holds the table's `len`, and the lengths of `buckets`, `changed` and `emptied`, from when the
-/// frame began.
-#[derive(Debug, Clone)]
-pub(super) struct Frame<T> {
-    epoch: Epoch,
-    len: usize,
-    buckets: usize,
-    changed: usize,
-    emptied: usize,
-    unsaved: usize,
-    copies: BTreeMap<usize, Bucket<T>>,
-    log: Vec<Vec<Removal<T>>>,
-}
-
-/// A logged change. `unsaved` is the earlier mark of the bucket that remains.
-#[derive(Debug, Clone)]
-pub(super) enum Removal<T> {
-    /// An item was removed from `bucket`. `tombstone` is the bit that was set for it.
-    Item { bucket: u32, item: Item<T>, unsaved: Unsaved, tombstone: Option<u8> },
-    /// The last bucket was merged into the one from which it was split.
-    Bucket { bucket: u32, records: BucketRecords, unsaved: Unsaved },
-}
 
 impl<T: Named + Clone> Table<T> {
     /// See [`Epoch::has_cheap_removals`]. False without a frame.
