@@ -15,7 +15,8 @@
 #   restore     1 GiB (QUORATE_RESTORE_MIB) from a bucket that fails a fifth of the requests and is away for two minutes
 #   strict      the limits on downtime and latency, one test at a time; needs an otherwise idle machine
 #   isolation   large commands of every API, and random programs of them, cost no other client its lock; needs an
-#               otherwise idle machine, because three members share its CPU for entries that take many seconds
+#               otherwise idle machine, because three members share its CPU for entries that take many seconds.
+#               Also, a share that one object fills is loaded within the memory
 #   fuzz        random input for every decoder, 30 seconds each
 #   sanitizers  the tests of scripts and their fuzzer, with Lua under ASan and UBSan
 #   clients     real clients, applications of Redis libraries, and kube-apiserver
@@ -96,7 +97,9 @@ step_strict() {
 }
 
 # The random programs cover Redis. Each of its commands at the largest size, QUORATE_CASES=redis, takes 15 minutes more.
-step_isolation() { QUORATE_CASES=${QUORATE_CASES:-etcd,zookeeper,dynamodb} run --nocapture every_command::; }
+step_isolation() {
+    QUORATE_CASES=${QUORATE_CASES:-etcd,zookeeper,dynamodb} run --nocapture every_command:: one_object::long::
+}
 
 # The fuzz tests of private decoders are unit tests of their packages.
 step_fuzz() { QUORATE_FUZZ_SECONDS=${QUORATE_FUZZ_SECONDS:-30} run --tests fuzz; }

@@ -16,15 +16,24 @@ const TIME_LIMIT: Duration = Duration::from_secs(120);
 ///
 /// The member needs a low `--snapshot-count` and `--snapshot-catchup-entries`.
 pub async fn write_until_purged(endpoint: &str) {
+    let kv = kv(channel(endpoint, TIME_LIMIT));
+    let write = || {
+        let mut kv = kv.clone();
+        async move { drop(kv.put(put("purge", "")).await.expect("the cluster takes writes")) }
+    };
+    repeat_until_purged(endpoint, write).await;
+}
+
+/// Like [`write_until_purged`], with another `write`.
+pub async fn repeat_until_purged<F: Future>(endpoint: &str, write: impl Fn() -> F) {
     let channel = channel(endpoint, TIME_LIMIT);
-    let mut operate = OperateClient::new(channel.clone()).max_decoding_message_size(usize::MAX);
-    let mut kv = kv(channel);
+    let mut operate = OperateClient::new(channel).max_decoding_message_size(usize::MAX);
     let deadline = clock::now() + TIME_LIMIT;
     let end = operate.read_log(ReadLogRequest::default()).await.expect("read the end of the log");
     let after = end.into_inner().end;
     loop {
         for _ in 0..50 {
-            kv.put(put("purge", "")).await.expect("the cluster takes writes");
+            write().await;
         }
         match operate.read_log(ReadLogRequest { after }).await {
             Ok(_) => assert!(clock::now() < deadline, "the log still has the entry {after:?}"),

@@ -10,6 +10,7 @@ mod full_memory;
 mod large_changes;
 mod liveness;
 mod long_entries;
+mod one_object;
 mod shares;
 mod small_cluster;
 mod turns;
