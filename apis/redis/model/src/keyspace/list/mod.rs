@@ -552,7 +552,7 @@ mod tests {
     }
 
     /// Stores `list` as a member does, and loads it again.
-    fn stored(list: &mut List, disk: &mut std::collections::BTreeMap<u64, Vec<u8>>) -> List {
+    fn stored(list: &mut List, disk: &mut BTreeMap<u64, Vec<u8>>) -> List {
         let mut journal = Journal { next_slot: disk.len() as u64 + 100_000, ..Journal::default() };
         journal.next_slot = disk.keys().next_back().map_or(1, |last| last + 1);
         let mut head = Vec::new();
@@ -622,7 +622,7 @@ mod tests {
     #[test]
     fn reloaded_list_is_written_identically() {
         let mut list = List::default();
-        let mut disk = std::collections::BTreeMap::new();
+        let mut disk = BTreeMap::new();
         list.push(End::Left, data(1));
         list.push(End::Left, Data::from(vec![b'x'; 5000]));
         let read = stored(&mut list, &mut disk);

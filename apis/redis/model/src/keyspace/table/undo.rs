@@ -8,7 +8,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Bucket, Frame, HASH_BITS, Item, Named, REMOVAL_BYTES, Removal, Table, split_from};
+use super::{Bucket, Frame, HASH_BITS, Named, REMOVAL_BYTES, Removal, Table, split_from};
 use crate::keyspace::frames::{Epoch, Exchanged};
 use crate::meter;
 
