@@ -85,7 +85,7 @@ impl MemberBuilder {
             identity.member_id.0,
             options.request_timeout,
             options.election_timeout,
-            Arc::clone(proposer.revocations()),
+            Arc::clone(proposer.lease_changes()),
             workers.clone(),
         );
         let counts: Arc<OperationCounts> = Arc::default();

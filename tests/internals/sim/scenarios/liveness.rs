@@ -394,6 +394,14 @@ pub(crate) fn revoked_lease_is_not_renewed(seed: u64) -> Vec<String> {
         let revoke = LeaseRevokeRequest { id: OTHER_LEASE };
         cluster.call_until_ok((leader + 1) % 3, Op::Revoke(revoke)).await;
         cluster.check_other_lease_is_not_renewed(leader).await;
+        // The leader tells a lease that does not exist from one whose grant it has not applied.
+        cluster.check(
+            cluster.keep_alive(leader).await == Some(Duration::ZERO),
+            EXPIRES,
+            "no answer",
+        );
+        cluster.grant((leader + 1) % 3).await;
+        cluster.check(cluster.keep_alive(leader).await == Some(TTL), SURVIVES, "it is unknown");
     })
 }
 

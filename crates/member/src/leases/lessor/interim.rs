@@ -51,7 +51,7 @@ impl Lessor {
         let timestamp_ms = node.clocks.timestamp_ms();
         let uncertain_seconds = if timestamp_ms.is_some() { 0 } else { UNCERTAIN_SECONDS };
         let answer = |&id: &i64| {
-            let is_doubtful = removals.contains(&id) || self.revocations.contains(id);
+            let is_doubtful = removals.contains(&id) || self.lease_changes.is_revoking(id);
             let ttl =
                 self.inner.lock().known.ttl_seconds.get(&id).map(|ttl| ttl - uncertain_seconds);
             match ttl {

@@ -46,7 +46,7 @@ use tokio::sync::{Notify, oneshot};
 
 use crate::Error;
 use crate::worker::{Renewal, Worker};
-use crate::writes::propose::Revocations;
+use crate::writes::propose::LeaseChanges;
 
 mod batches;
 mod expiry;
@@ -110,7 +110,7 @@ pub(crate) struct Lessor {
     election_timeout: Duration,
     /// Weak, because the node refers to the lessor.
     node: OnceLock<Weak<Node>>,
-    revocations: Arc<Revocations>,
+    lease_changes: Arc<LeaseChanges>,
     renewers: Renewers,
     inner: Mutex<Inner>,
     /// Notified when there are keep-alives to renew.
@@ -206,7 +206,7 @@ impl Lessor {
         member_id: u64,
         request_timeout: Duration,
         election_timeout: Duration,
-        revocations: Arc<Revocations>,
+        lease_changes: Arc<LeaseChanges>,
         workers: Vec<Arc<Worker>>,
     ) -> Arc<Lessor> {
         Arc::new(Lessor {
@@ -214,7 +214,7 @@ impl Lessor {
             request_timeout,
             election_timeout,
             node: OnceLock::new(),
-            revocations,
+            lease_changes,
             renewers: Renewers::default(),
             inner: Mutex::default(),
             keep_alives_queued: Notify::new(),
@@ -267,7 +267,7 @@ impl Lessor {
         let is_current = !clock.is_paused(now) && clock.is_confirmed(inner.term);
         let renew_now = |inner: &mut Inner, id| {
             // A follower may already have told a client that a lease with a revocation in flight is gone.
-            let is_certain = is_current && !self.revocations.contains(id);
+            let is_certain = is_current && !self.lease_changes.is_revoking(id);
             let renewed = if is_certain { inner.renew_now(id, worker, now_ms) } else { None };
             if renewed.is_none() {
                 // The lease must not expire while its keep-alive is waiting.

@@ -19,7 +19,7 @@ use quorate_state::level::V0_4;
 use quorate_tasks::clock;
 
 use super::keep_alives::{KeepAliveResults, LeaseTtl};
-use super::{Lessor, QueuedKeepAlive, RenewalEntry, TTL_EXPIRING};
+use super::{Lessor, QueuedKeepAlive, RenewalEntry, TTL_EXPIRING, TTL_NOT_FOUND};
 
 /// How long to wait for a renewal to be applied. After that, its keep-alives are answered as soon as it is committed.
 const APPLY_WAIT: Duration = Duration::from_millis(50);
@@ -86,9 +86,14 @@ impl Lessor {
         }
         // The entry is only committed, so answer from the table. Ignore the table of an earlier term: it lacks the
         // changes made by the leaders in between.
-        let table = inner.table.as_ref().filter(|_| term == node.leadership().term)?;
+        let is_current = node.leader_term() == Some(LeaderTerm { term, member: self.member_id });
+        let table = inner.table.as_ref().filter(|_| is_current)?;
         let answer = |id| match table.ttl_seconds(id) {
-            Some(seconds) if !self.revocations.contains(id) => LeaseTtl { id, seconds },
+            Some(seconds) if !self.lease_changes.is_revoking(id) => LeaseTtl { id, seconds },
+            // Do not retry this: on a leader with a slow disk, no retry would be applied in time either.
+            None if !table.contains(id) && !self.lease_changes.is_granting(id) => {
+                LeaseTtl { id, seconds: TTL_NOT_FOUND }
+            }
             // An unapplied entry may grant or remove the lease. Its keep-alives are retried.
             _ => LeaseTtl { id, seconds: TTL_EXPIRING },
         };
@@ -121,7 +126,7 @@ impl Lessor {
         let mut answers = KeepAliveResults::new(self.workers.len());
         for keep_alive in std::mem::take(batch) {
             match table.durable_seconds(keep_alive.id, now_ms) {
-                Some(ttl) if ttl >= ttl_min && !self.revocations.contains(keep_alive.id) => {
+                Some(ttl) if ttl >= ttl_min && !self.lease_changes.is_revoking(keep_alive.id) => {
                     answers.add(keep_alive, Ok(ttl))
                 }
                 // Too little can be promised, so the keep-alive continues to wait for its entry.

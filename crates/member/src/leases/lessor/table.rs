@@ -196,6 +196,11 @@ impl LeaseTable {
         lease.map(|lease| lease.ttl_seconds)
     }
 
+    /// Whether the lease exists, even if it is expiring.
+    pub(super) fn contains(&self, id: i64) -> bool {
+        self.leases.contains_key(&id)
+    }
+
     /// The number of whole seconds that the lease would have left if this leader crashed now, at most its TTL.
     pub(super) fn durable_seconds(&self, id: i64, now_ms: u64) -> Option<i64> {
         let end_ms = self.leases.get(&id)?.expires_at_ms.saturating_add(SLACK_MS);

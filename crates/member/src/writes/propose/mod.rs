@@ -18,7 +18,7 @@
 //! | `write` | writing an entry, here or through the leader; when a write is proposed twice |
 //! | `outcomes` | returning outcomes and timeouts to the waiting requests |
 //! | `charge` | charging clients for the time that their commands took to apply |
-//! | `revocations` | revocations of leases in flight |
+//! | `lease_changes` | grants and revocations of leases in flight |
 //!
 //! A heuristic names the test that fails when it is switched off. Tests that need a whole cluster are in
 //! `tests/internals/sim/scenarios/queue.rs`.
@@ -30,9 +30,9 @@ mod classify;
 mod dispatch;
 mod entry;
 mod lane;
+mod lease_changes;
 mod outcomes;
 mod queue;
-mod revocations;
 mod turns;
 mod write;
 
@@ -58,8 +58,8 @@ use crate::time_slice::Connection;
 use crate::worker::{Reply, ReplySlot, Worker};
 use entry::{ForwardedGroup, QueuedCommand, Waiting};
 pub use lane::Lane;
+pub(crate) use lease_changes::LeaseChanges;
 use queue::{AttemptSize, Queue};
-pub(crate) use revocations::Revocations;
 
 /// Queues writes, and returns their outcomes to the waiting requests.
 pub(crate) struct Proposer {
@@ -81,7 +81,7 @@ pub(crate) struct Proposer {
     pub(crate) limiter: Limiter,
     /// The last term in which writes have waited for the members to agree on the time of day.
     time_asked_term: AtomicU64,
-    revocations: Arc<Revocations>,
+    lease_changes: Arc<LeaseChanges>,
 }
 
 /// The request that waits for a command.
@@ -164,14 +164,14 @@ impl Proposer {
             hooks,
             limiter: options.limiter,
             time_asked_term: AtomicU64::new(0),
-            revocations: Arc::default(),
+            lease_changes: Arc::default(),
             workers,
         }
     }
 
     /// The leases that this member is revoking as the leader.
-    pub(crate) fn revocations(&self) -> &Arc<Revocations> {
-        &self.revocations
+    pub(crate) fn lease_changes(&self) -> &Arc<LeaseChanges> {
+        &self.lease_changes
     }
 
     /// Queues `command`. The receiver gets its outcome.

@@ -130,14 +130,14 @@ impl Proposer {
         });
         // Front ends may change the proposal for this try. They learn the result below, in reverse order.
         let amendments = self.hooks.amend(node, &mut attempt.proposal);
-        let revoking = self.revocations.begin(&attempt.proposal);
+        let in_flight = self.lease_changes.begin(&attempt.proposal);
         // Discard the encoded groups if front ends have changed them. That is rare.
         let encoded = encoded.filter(|_| amendments.is_empty());
         let level = node.level();
         let payload = encoded.and_then(|encoded| encoded.finish(level, &attempt.proposal));
         let payload = payload.unwrap_or_else(|| proposal::encode(level, &attempt.proposal));
         let written = node.write(leader, payload).await;
-        drop(revoking);
+        drop(in_flight);
         for finish in amendments.into_iter().rev() {
             finish(written.is_ok(), &mut attempt.proposal);
         }
