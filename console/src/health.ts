@@ -139,6 +139,7 @@ const PROBLEMS: Problem[] = [
   },
   { reason: "corrupt", text: "has different data than the others", level: "bad" },
   { reason: "joining", text: "is joining; its vote does not count yet", level: "warning" },
+  { reason: "history_full", text: "has no room for more history; compact it", level: "bad" },
   { reason: "disk_full", text: "has a full disk", level: "bad" },
   {
     reason: "slow_disk",
