@@ -76,6 +76,7 @@ pub use cost::ApplyPlan;
 pub use cost::space::Space;
 pub use error::RequestError;
 pub use kv::change_list::ChangeList;
+pub use kv::count::COMPACTION_KEY;
 pub use kv::creation::CreatedKey;
 pub use kv::encoded_kvs::FetchedPair;
 pub use kv::entry_reads::{DiskCalls, EntryReads, Preloaded};

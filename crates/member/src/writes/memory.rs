@@ -16,7 +16,7 @@ use quorate_base::memory::{MemoryReservation, SMALL_WRITE_BYTES};
 use quorate_proto::etcdserverpb::request_op::Request;
 use quorate_proto::etcdserverpb::{PutRequest, TxnRequest};
 use quorate_proto::quorate::command::command::Body;
-use quorate_state::{RequestError, Space};
+use quorate_state::{COMPACTION_KEY, RequestError, Space};
 use quorate_tasks::clock;
 use tokio::time::timeout;
 
@@ -161,21 +161,21 @@ pub(super) fn with_response(client: &Client, command: &Body, space: Space) -> Sp
 /// Whether `command` may use the part of the reserve that is kept for locks. etcd's locks have a lease.
 fn may_be_lock(command: &Body) -> bool {
     match command {
-        Body::Put(put) => has_lease(put),
-        Body::Txn(txn) => all_have_leases(txn),
+        Body::Put(put) => is_essential(put),
+        Body::Txn(txn) => all_are_essential(txn),
         Body::Import(_) | Body::Rollback(_) => false,
         _ => true,
     }
 }
 
-fn has_lease(put: &PutRequest) -> bool {
-    put.lease != 0 || put.ignore_lease
+fn is_essential(put: &PutRequest) -> bool {
+    put.lease != 0 || put.ignore_lease || put.key == COMPACTION_KEY
 }
 
-fn all_have_leases(txn: &TxnRequest) -> bool {
+fn all_are_essential(txn: &TxnRequest) -> bool {
     txn.success.iter().chain(&txn.failure).all(|operation| match &operation.request {
-        Some(Request::RequestPut(put)) => has_lease(put),
-        Some(Request::RequestTxn(nested)) => all_have_leases(nested),
+        Some(Request::RequestPut(put)) => is_essential(put),
+        Some(Request::RequestTxn(nested)) => all_are_essential(nested),
         Some(Request::RequestRange(_) | Request::RequestDeleteRange(_)) | None => true,
     })
 }

@@ -80,6 +80,9 @@ fn start_of(range: KeyRange<'_>) -> &[u8] {
     start
 }
 
+/// kube-apiserver compacts only after it has put this key, so a full history must not refuse that.
+pub const COMPACTION_KEY: &[u8] = b"compact_rev_key";
+
 impl State {
     /// The steps that an entry gets in addition to its limit.
     pub(crate) fn free_scan_steps(&self) -> u64 {
@@ -232,7 +235,8 @@ impl State {
             // A client that keeps updating a key with a lease must leave room for acquiring locks.
             let is_update = self.index.get(put.key).is_some_and(|it| it.latest().is_live());
             let highest = if is_update { Priority::Medium } else { Priority::Lock };
-            self.history_admits(self.priority_of(put, puts.len()).min(highest))
+            put.key == COMPACTION_KEY
+                || self.history_admits(self.priority_of(put, puts.len()).min(highest))
         };
         if puts.iter().all(fits) { Ok(()) } else { Err(RequestError::HistoryFull) }
     }

@@ -201,6 +201,7 @@ fn full_history_leaves_room_for_locks_and_deletions_until_a_compaction() {
     let state = &mut with_keys(500);
     let limits = state.shares_of(200_000, &Limits::default());
     let limits = Limits { disk_bytes: 1 << 30, ..limits };
+    assert_eq!(one(state, limits, put("compact_rev_key", "1")), "ok");
     assert_eq!(fill(state, limits, |_, _| put("k", "")), "HistoryFull");
     assert!(state.data_bytes() + state.uncompacted_bytes() > 180_000);
     assert_eq!(entry(state, limits, &[put("new", ""), grant(1)]), ["HistoryFull", "ok"]);
@@ -216,6 +217,7 @@ fn full_history_leaves_room_for_locks_and_deletions_until_a_compaction() {
     let limits = Limits { disk_bytes: 1 << 30, ..state.shares_of(200_000, &limits) };
     let commands = [leased("lock", 2), grant(3), connect()];
     assert_eq!(entry(state, limits, &commands), ["HistoryFull", "ok", "ok"]);
+    assert_eq!(one(state, limits, put("compact_rev_key", "2")), "ok");
     state.request_compaction(state.revision());
     assert_eq!(one(state, limits, put("k", "")), "ok");
 }
