@@ -32,6 +32,9 @@ const MEMORY_POLL: Duration = Duration::from_millis(5);
 /// The time after a write within which its memory is returned to the system, and the other voters have reported that.
 const RELEASE_DELAY: Duration = Duration::from_secs(2);
 
+/// How often a write that does not fit by itself tries again during [`RELEASE_DELAY`].
+const TURNS_MAX: u32 = 20;
+
 /// The memory for a write, or why it gets none. A small write needs no reservation. Boxed, to keep the future of every
 /// write small.
 pub(super) type Reserved = Result<Option<Box<MemoryReservation>>, Error>;
@@ -67,28 +70,50 @@ impl Writes {
         }
         let space = with_response(client, command, space);
         let bytes = command.encoded_len() as u64;
-        let reserve = async {
-            loop {
-                // The requests behind this one take memory, too, which is freed only if the queue moves.
-                let behind_bytes = self.memory_queue.bytes() - bytes;
-                if let Some(reservation) = self.reserve_copies(space, 2 * behind_bytes) {
-                    return Ok(Some(reservation));
-                }
-                if !self.may_fit_later(space) {
-                    return Err(Error::NoMemory);
-                }
-                // Timeout or notification: either way, the loop tries again.
-                _ = timeout(MEMORY_POLL, self.memory.wait_released()).await;
-            }
-        };
         let connection = Connection::current();
-        let reserved = self.memory_queue.in_turn(connection.as_deref(), bytes, reserve);
+        let reserved = async {
+            for _ in 0..TURNS_MAX {
+                let turn = self.reserve_in_turn(space, bytes);
+                let reservation =
+                    self.memory_queue.in_turn(connection.as_deref(), bytes, turn).await?;
+                if reservation.is_some() {
+                    return Ok(reservation);
+                }
+                tokio::time::sleep(RELEASE_DELAY / TURNS_MAX).await;
+            }
+            Err(Error::NoMemory)
+        };
         // Leave some of the time for the commit, or the write would end with an unknown outcome.
         let wait_max = self.options.request_timeout - self.options.request_timeout / 8;
         timeout(wait_max, reserved).await.unwrap_or_else(|_| {
             let is_busy = self.memory.reserved_bytes() > 0;
             Err(if is_busy { Error::TooManyRequests } else { Error::NoMemory })
         })
+    }
+
+    /// Waits at the head of the queue until `space` fits. Returns `None` if the write gives up its turn.
+    async fn reserve_in_turn(
+        &self,
+        space: Space,
+        bytes: u64,
+    ) -> Result<Option<Box<MemoryReservation>>, Error> {
+        loop {
+            // The requests behind this one take memory, too, which is freed only if the queue moves.
+            let behind_bytes = self.memory_queue.bytes() - bytes;
+            if let Some(reservation) = self.reserve_copies(space, 2 * behind_bytes) {
+                return Ok(Some(reservation));
+            }
+            if !self.may_fit_later(space) {
+                return Err(Error::NoMemory);
+            }
+            // The shares leave only the margin free. A larger write may never fit, so it must not hold up the others.
+            if space.memory_bytes > self.memory.margin_bytes() && self.memory.reserved_bytes() == 0
+            {
+                return Ok(None);
+            }
+            // Timeout or notification: either way, the loop tries again.
+            _ = timeout(MEMORY_POLL, self.memory.wait_released()).await;
+        }
     }
 
     /// Whether enough memory for `space` may still be released.
