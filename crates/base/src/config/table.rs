@@ -45,7 +45,7 @@ const NO_TRACING: Support = Inert(
     "there are no traces; slow requests are logged, and --metrics=extensive measures durations",
 );
 const PINGS_PEERS: Support =
-    Inert("the connection to a member that does not answer pings for three seconds is replaced");
+    Inert("the connection to a member that does not answer pings in time is replaced");
 const NO_BBOLT: Support = Inert("there is no bbolt file");
 const WAL_PURGE: Support = Inert("the log is purged automatically up to the last checkpoint");
 const NO_PROFILER: Support = Inert(
