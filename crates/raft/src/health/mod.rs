@@ -26,7 +26,6 @@ use futures_util::future::join_all;
 use parking_lot::Mutex;
 use quorate_tasks::watch;
 
-use self::probes::Outage;
 use super::election::Elections;
 use super::election::leadership::LeaderView;
 use super::election::voters::Voters;
@@ -35,6 +34,15 @@ use super::peers::health::{Capacity, Health, Problem};
 
 pub use candidates::Candidates;
 pub(super) use leader::supervise;
+
+/// How long this member has been failing in each of two ways.
+#[derive(Debug, Clone, Copy, Default)]
+struct Outage {
+    /// No heartbeat has come from a leader with a majority.
+    unheard_for: Duration,
+    /// Heartbeats have passed, but requests or entries have not.
+    cut_off_for: Duration,
+}
 
 /// The part of a node that knows how this member and the other voters are doing.
 pub struct HealthMonitor {

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use quorate_tasks::{self as tasks, clock};
 
-use super::HealthMonitor;
+use super::{HealthMonitor, Outage};
 use crate::peers::health::Reach;
 use crate::peers::{Link, Peers, Traffic, failure_reason};
 
@@ -20,15 +20,6 @@ const TICK: Duration = Duration::from_millis(125);
 
 /// How long the link for requests to the leader may be idle. All other links get the time limit of a call.
 const LEADER_IDLE_MAX: Duration = Duration::from_millis(200);
-
-/// How long this member has been failing in each of two ways.
-#[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Outage {
-    /// No heartbeat has come from a leader with a majority.
-    pub(super) unheard_for: Duration,
-    /// Heartbeats have passed, but requests or entries have not.
-    pub(super) cut_off_for: Duration,
-}
 
 /// What a check compares with the previous one.
 #[derive(Clone, Copy)]

@@ -171,7 +171,7 @@ pub(crate) fn only_heartbeats_pass(seed: u64) -> Vec<String> {
     [(1, false), (1, true), (2, false), (2, true)].into_iter().flat_map(scenario).collect()
 }
 
-/// Neither an operator nor a slow disk moves the leadership to a member that can dial nobody.
+/// Neither an operator nor a slow disk moves the leadership to a member that cannot dial.
 pub(crate) fn no_handover_to_a_member_without_connections(seed: u64) -> Vec<String> {
     run_scenario(seed, async |cluster| {
         let leader = cluster.settled_leader().await;

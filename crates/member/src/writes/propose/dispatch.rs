@@ -36,6 +36,7 @@ const BUSY_GRACE: Duration = Duration::from_millis(25);
 const SMALL_ATTEMPT_BYTES: usize = 64 * 1024;
 
 /// What the task does next.
+#[expect(clippy::large_enum_variant, reason = "a box would cost each entry an allocation")]
 pub(super) enum Next {
     /// An entry is due. The queue already counts this attempt as in flight.
     Write(Attempt),
