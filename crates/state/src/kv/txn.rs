@@ -4,7 +4,7 @@
 //! operations that will run. All of these operations are checked before the first is executed. After the checks they
 //! cannot fail, so a Txn takes effect completely or not at all.
 //!
-//! Compares can take seconds. So before the first expensive one, a [`Forecast`] checks that the whole Txn fits.
+//! Compares can take seconds. So before the first expensive one, a `Forecast` checks that the whole Txn fits.
 
 use std::cmp::Ordering;
 use std::ops::ControlFlow;
