@@ -257,7 +257,7 @@ fn commits_sooner(voters: &Voters, successor: &Voter, leader: &Report) -> bool {
     is_clearly_faster(distance + flush, leader.flush)
 }
 
-/// The healthy successors of `leader`, provided that so many followers are cut off from it that no majority serves.
+/// The healthy successors of `leader`, if followers are cut off from it and the remaining voters are not a majority.
 fn better_connected(voters: &Voters, leader: u64) -> Vec<u64> {
     let serving = voters.ranked.iter().filter(|voter| !voter.report.is_cut_off).count();
     if !voters.is_settled || serving > voters.followers_needed() || serving == voters.ranked.len() {
