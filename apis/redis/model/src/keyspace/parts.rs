@@ -25,9 +25,16 @@ pub(crate) enum Role {
 pub(crate) struct StoredPart {
     pub(super) number: u64,
     pub(super) location: RecordLocation,
-    pub(super) is_empty: bool,
+    /// The length of the record's header, which precedes the content.
+    pub(super) head_len: u8,
     /// The location and the content of the record that lists its removed elements.
     pub(super) tombstones: Option<(RecordLocation, Box<[u8]>)>,
+}
+
+impl StoredPart {
+    pub(super) fn is_empty(&self) -> bool {
+        self.location.len == u32::from(self.head_len)
+    }
 }
 
 /// Returns the parts of an owner number in the order of their numbers; `None` if they are not available.
@@ -89,8 +96,8 @@ impl PartIndex {
         for &PartRecord { number, main, len, .. } in &self.records[start..end] {
             let location = RecordLocation { slot: main, len };
             if number < TOMBSTONES {
-                let is_empty = len as usize == 1 + number_len(owner) + number_len(number);
-                parts.push(StoredPart { number, location, is_empty, tombstones: None });
+                let head_len = (1 + number_len(owner) + number_len(number)) as u8;
+                parts.push(StoredPart { number, location, head_len, tombstones: None });
                 continue;
             }
             let at = parts.binary_search_by_key(&(number - TOMBSTONES), |part| part.number).ok()?;

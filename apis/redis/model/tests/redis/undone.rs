@@ -460,7 +460,8 @@ fn bulk_removals_are_undone_and_loaded_exactly() {
                 }
                 commands
             };
-            let (undone, kept) = (mixed(98), mixed(percent));
+            let undone = mixed(98);
+            let kept = mixed(percent);
             let mut all = kept.clone();
             all.insert(random.usize(..=kept.len()), script_of(&undone, true));
             for (member, commands) in members.iter_mut().zip([&all, &kept, &kept]) {

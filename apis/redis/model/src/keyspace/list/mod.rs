@@ -514,7 +514,7 @@ impl List {
         }
         let rows = parts()?
             .iter()
-            .filter(|part| !part.is_empty)
+            .filter(|part| !part.is_empty())
             .map(Row::stored)
             .collect::<Option<_>>()?;
         Some(List { rows, is_parted: true, ..List::default() })

@@ -92,6 +92,8 @@ enum Unsaved {
 #[derive(Debug, Clone, Copy, Default)]
 struct BucketRecords {
     location: RecordLocation,
+    /// The length of the header of that record.
+    head_len: u8,
     /// The location of the tombstones, without the padding of a [`RecordLocation`].
     tombstones_slot: u64,
     tombstones_len: u8,
@@ -303,7 +305,8 @@ impl<T: Named + Clone> Table<T> {
             return;
         }
         if self.prepare_removal(&[from, to]) {
-            let (records, unsaved) = (self.buckets[from].records, self.buckets[to].records.unsaved);
+            let records = self.buckets[from].records;
+            let unsaved = self.buckets[to].records.unsaved;
             self.log(Removal::Bucket { bucket: from as u32, records, unsaved });
         }
         let Some(last) = self.buckets.pop() else { return };

@@ -8,18 +8,28 @@ use crate::keyspace::footprint::{BULK_BYTES, BULK_REWRITE_FACTOR, RECORD_BYTES};
 use crate::keyspace::journal::{Journal, TOMBSTONES, part_head, put_number, take_number};
 use crate::keyspace::parts::StoredPart;
 
-/// Any removal from a bucket with a longer record is a bulk removal.
+/// Any removal from a bucket with more content is a bulk removal.
 const HEAVY_BUCKET_BYTES: u32 = 1 << 20;
 
 impl BucketRecords {
     fn load(part: &StoredPart) -> Option<BucketRecords> {
-        let mut records = BucketRecords { location: part.location, ..BucketRecords::default() };
+        let mut records = BucketRecords {
+            location: part.location,
+            head_len: part.head_len,
+            ..BucketRecords::default()
+        };
         if let Some((location, body)) = &part.tombstones {
             records.tombstones_slot = location.slot;
             records.tombstones_len = location.len.try_into().ok()?;
             records.removed = take_number(&mut &body[..])?.try_into().ok()?;
         }
         Some(records)
+    }
+
+    /// The length of the elements in the bucket's record. Unlike the length of the record, it is the same on all
+    /// members: the header has an owner number, which may differ in a cluster that once ran release 0.2.0.
+    fn content_len(self) -> u32 {
+        self.location.len - u32::from(self.head_len)
     }
 
     fn tombstones(self) -> RecordLocation {
@@ -48,9 +58,10 @@ impl<T: Named> Bucket<T> {
 
     /// The bit for a tombstone of item `at`; `None` if the bucket has to be rewritten instead.
     fn tombstone_of(&self, at: usize) -> Option<u8> {
-        let BucketRecords { location, removed, unsaved, .. } = self.records;
+        let BucketRecords { removed, unsaved, .. } = self.records;
+        let stored_bytes = self.records.content_len() as usize;
         let left_bytes = self.record_bytes() - self.items[at].it.record_bytes();
-        if unsaved == Unsaved::Whole || left_bytes * BULK_REWRITE_FACTOR <= location.len as usize {
+        if unsaved == Unsaved::Whole || left_bytes * BULK_REWRITE_FACTOR <= stored_bytes {
             return None;
         }
         (0..u32::BITS as u8).filter(|bit| removed & (1 << bit) == 0).nth(at)
@@ -60,10 +71,10 @@ impl<T: Named> Bucket<T> {
 impl<T: Named + Clone> Table<T> {
     /// Whether a removal from `bucket` is a bulk removal.
     pub(super) fn is_bulk(&self, bucket: usize) -> bool {
-        let location = self.buckets[bucket].records.location;
+        let records = self.buckets[bucket].records;
         self.has_cheap_removals()
-            && location.slot != 0
-            && (self.unsaved > BULK_BYTES || location.len > HEAVY_BUCKET_BYTES)
+            && records.location.slot != 0
+            && (self.unsaved > BULK_BYTES || records.content_len() > HEAVY_BUCKET_BYTES)
     }
 
     /// Sets what has to be written for a bucket, if the table is stored.
@@ -129,13 +140,14 @@ impl<T: Named + Clone> Table<T> {
                 }
                 Unsaved::Whole => {
                     let mut record = part_head(owner, number);
+                    let head_len = record.len() as u8;
                     items.iter().for_each(|item| put(&item.it, &mut record));
                     journal.replaced(records.location);
                     if records.tombstones_slot != 0 {
                         self.emptied.push((number + TOMBSTONES, records.tombstones()));
                     }
-                    *records =
-                        BucketRecords { location: journal.add(record), ..BucketRecords::default() };
+                    let location = journal.add(record);
+                    *records = BucketRecords { location, head_len, ..BucketRecords::default() };
                 }
             }
         }
@@ -196,5 +208,39 @@ impl<T: Named + Clone> Table<T> {
         self.len += items.len();
         self.buckets[at].items = items;
         Some(&self.buckets[at].items)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// An element with a name of one byte, and its size.
+    #[derive(Clone)]
+    struct Element([u8; 1], usize);
+
+    impl Named for Element {
+        fn name(&self) -> &[u8] {
+            &self.0
+        }
+
+        fn record_bytes(&self) -> usize {
+            self.1
+        }
+    }
+
+    #[test]
+    fn choice_of_a_tombstone_ignores_the_owner_number() {
+        let tombstone = |owner, removed_bytes| {
+            let mut table = Table::noting();
+            table.insert(1, Element([1], removed_bytes));
+            table.insert(2, Element([2], 10));
+            let mut space = crate::Keyspace::default();
+            table.save(owner, &mut space.journal, |it, record| record.extend(vec![0; it.1]));
+            table.buckets[0].tombstone_of(0)
+        };
+        for owner in [127, 128] {
+            assert_eq!([69, 70].map(|bytes| tombstone(owner, bytes)), [Some(0), None]);
+        }
     }
 }
