@@ -7,13 +7,14 @@
 
 use std::collections::VecDeque;
 
+use quorate_base::limits::COMMAND_TIME_DEFAULT;
 use quorate_member::{Client, Error};
 use quorate_proto::quorate::command::{RedisCommand, RedisCommands};
 use quorate_redis::cost::TimeEstimate;
 use quorate_redis::is_deferrable;
 use quorate_redis::reply::{Error as Refusal, Reply};
 use quorate_state::State;
-use quorate_state::level::V0_4;
+use quorate_state::level::{V0_4, V0_6};
 
 use super::RedisService;
 
@@ -114,7 +115,12 @@ impl RedisService {
     /// The estimated duration above which a pop or a trim is split. Estimates leave out cache misses and undoing, so
     /// the meter counts up to six times as much against the time limit.
     pub fn unsplit_micros_max(&self) -> u64 {
-        self.micros_max().min(self.member.options().command_time_limit.as_micros() as u64 / 6)
+        let time_limit = self.member.options().command_time_limit;
+        // Below level 5, the meter counts as in release 0.5.0, so keep atomic what was atomic there.
+        if self.node.level() < V0_6 && time_limit >= COMMAND_TIME_DEFAULT {
+            return self.micros_max();
+        }
+        self.micros_max().min(time_limit.as_micros() as u64 / 6)
     }
 
     /// Refuses `commands` if they would block every member for so long that followers could start an election. In that
