@@ -39,8 +39,8 @@ impl Proposer {
             let own = pending.get(&sequence).filter(|_| is_own);
             for (at, (command, took)) in commands.iter().zip(&mut times).enumerate() {
                 let connection = own.and_then(|own| own.connections.get(at)?.as_deref());
-                // A large command has paid for its bytes. Time beyond that is chance, such as an eviction that it has
-                // triggered, and would make its connection sit out so many rounds that its next write may time out.
+                // Do not charge a large command again: it has paid for its bytes. Further time is incidental, such as
+                // an eviction that it triggered, and could delay the connection's next write until that times out.
                 // Without this exception, `large_write_that_was_slow_by_chance_keeps_its_turn` fails.
                 if lane != Lane::Large {
                     queue[lane].turns.charge(&entry::path(command, member, connection), took);
