@@ -1,6 +1,6 @@
 //! Small members stay within their memory, and a cache takes its share of it without any setting but its policy.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use quorate_proto::etcdserverpb::LeaseGrantRequest;
@@ -99,6 +99,41 @@ mod long {
             }
         };
         within_memory(&cluster.members, MEMORY_MIB, join_all((0..50).map(write))).await;
+    }
+
+    /// Regression: a write that nearly fitted blocked the queue for as long as it waited for memory.
+    #[tokio::test]
+    #[ignore = "slow"]
+    async fn writes_pass_one_that_is_too_large() {
+        let cluster = SmallCluster::start_with(1, 1024, &FLAGS, &with_memory(MEMORY_MIB)).await;
+        let Some(cluster) = cluster else { return };
+        let set = async |bytes: usize| {
+            let mut redis = Redis::to(&cluster.members[0]).await;
+            let started_at = Instant::now();
+            let reply = redis.call_bytes(&[b"set", b"key", &vec![0; bytes]]).await;
+            (reply.is_ok_and(|reply| reply == "+OK"), started_at.elapsed())
+        };
+        let mut slowest_write = Duration::ZERO;
+        let ordinary = async {
+            loop {
+                let (is_stored, took) = set(200_000).await;
+                assert!(is_stored);
+                slowest_write = slowest_write.max(took);
+            }
+        };
+        // Approach the limit from above, until a write is close enough to wait before it is refused.
+        let oversized = async {
+            for kib in (1024..32 * 1024).rev().step_by(256) {
+                let (is_stored, took) = set(kib * 1024).await;
+                assert!(!is_stored, "no write above {kib} KiB has waited");
+                if took >= Duration::from_secs(2) {
+                    return took;
+                }
+            }
+            panic!("even 1 MiB is refused");
+        };
+        let wait = tokio::select! { wait = oversized => wait, never = ordinary => never };
+        assert!(slowest_write < wait / 2, "a write took {slowest_write:?} of {wait:?}");
     }
 
     #[tokio::test]
