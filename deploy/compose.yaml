@@ -4,7 +4,8 @@
 #   docker compose -f deploy/compose.yaml up -d
 #   docker compose -f deploy/compose.yaml exec quorate-1 quoratectl --endpoints=quorate-1:2379 endpoint status --cluster
 #
-# Clients connect to the ports 2379, 22379 and 32379 of this machine. The data are in volumes.
+# Clients connect to the ports 2379, 22379 and 32379. They need no login, so the ports are published only to this
+# machine. The data are in volumes.
 # compose-apis.yaml adds the Redis, ZooKeeper and DynamoDB APIs.
 name: quorate
 
@@ -28,6 +29,9 @@ x-cluster: &cluster
   ETCD_INITIAL_CLUSTER: quorate-1=http://quorate-1:2380,quorate-2=http://quorate-2:2380,quorate-3=http://quorate-3:2380
   ETCD_INITIAL_CLUSTER_TOKEN: compose
   ETCD_AUTO_COMPACTION_RETENTION: 1h
+  # Keeps out the web pages that a browser on this machine shows.
+  ETCD_CORS: none
+  ETCD_HOST_WHITELIST: localhost,127.0.0.1,quorate-1,quorate-2,quorate-3
 
 services:
   quorate-1:
@@ -37,7 +41,7 @@ services:
       ETCD_NAME: quorate-1
       ETCD_ADVERTISE_CLIENT_URLS: http://quorate-1:2379
       ETCD_INITIAL_ADVERTISE_PEER_URLS: http://quorate-1:2380
-    ports: ["2379:2379"]
+    ports: ["127.0.0.1:2379:2379"]
     volumes: ["data-1:/var/lib/quorate"]
   quorate-2:
     <<: *member
@@ -46,7 +50,7 @@ services:
       ETCD_NAME: quorate-2
       ETCD_ADVERTISE_CLIENT_URLS: http://quorate-2:2379
       ETCD_INITIAL_ADVERTISE_PEER_URLS: http://quorate-2:2380
-    ports: ["22379:2379"]
+    ports: ["127.0.0.1:22379:2379"]
     volumes: ["data-2:/var/lib/quorate"]
   quorate-3:
     <<: *member
@@ -55,7 +59,7 @@ services:
       ETCD_NAME: quorate-3
       ETCD_ADVERTISE_CLIENT_URLS: http://quorate-3:2379
       ETCD_INITIAL_ADVERTISE_PEER_URLS: http://quorate-3:2380
-    ports: ["32379:2379"]
+    ports: ["127.0.0.1:32379:2379"]
     volumes: ["data-3:/var/lib/quorate"]
 
 volumes:

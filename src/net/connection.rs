@@ -40,7 +40,7 @@ use super::listen::Protocol;
 use super::silent;
 use crate::api::etcd::Api;
 use crate::api::etcd::gateway::Gateway;
-use crate::api::http::access::AccessControl;
+use crate::api::http::access::{AccessControl, Transport};
 use crate::api::http::console::{self, Console, PortRules};
 use crate::api::http::{self as plain, Pages, Port, path};
 
@@ -125,7 +125,7 @@ impl Services {
         self: &Arc<Self>,
         api: Arc<Api>,
         port: Port,
-        is_secure: bool,
+        transport: Transport,
         request: Request<Incoming>,
     ) -> impl Future<Output = Result<Response<Body>, Infallible>> + Send + use<> {
         let path = request.uri().path();
@@ -147,10 +147,17 @@ impl Services {
         let services = Arc::clone(self);
         let response = async move {
             time_slice::yield_if_over().await;
+            let headers = match services.access.check_certificate(&request, transport) {
+                Ok(headers) => headers,
+                Err(refusal) => return Ok(*refusal),
+            };
+            let is_secure = transport != Transport::Plain;
             let memory = Charge::new(api.memory());
-            let response = match port {
+            let mut response = match port {
                 Port::DynamoDb => {
-                    return Ok(services.dynamodb.handle(is_secure, request, memory).await);
+                    let mut response = services.dynamodb.handle(is_secure, request, memory).await;
+                    response.headers_mut().extend(headers);
+                    return Ok(response);
                 }
                 Port::ZooKeeperAdmin => match services.access.check(&request, is_secure, false) {
                     Ok(_) => services.zookeeper.handle_admin(&request).await,
@@ -158,6 +165,7 @@ impl Services {
                 },
                 _ => services.handle_http(api, port, is_secure, request).await,
             };
+            response.headers_mut().extend(headers);
             Ok(response.map(|body| body.charged(memory)))
         };
         response.boxed().right_future()
@@ -367,7 +375,7 @@ async fn serve(
     if !has_request {
         return;
     }
-    let is_secure = matches!(socket, Socket::Tls(_));
+    let transport = Transport::of(&socket);
     let builder = for_connection(&services.builder);
     let api = Arc::new(services.api.for_connection(from.ip(), memory));
     let service = service_fn(move |mut request: Request<Incoming>| {
@@ -380,7 +388,7 @@ async fn serve(
         if is_plain || services.pages.member.access.is_auth_enabled() || console::serves(&request) {
             request.extensions_mut().insert(from);
         }
-        services.handle(Arc::clone(&api), port, is_secure, request)
+        services.handle(Arc::clone(&api), port, transport, request)
     });
     let stream = CorkedStream::new(socket);
     stream.report_to(memory.clone());

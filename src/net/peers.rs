@@ -79,6 +79,11 @@ async fn serve_peer(
     }
     let rpcs = TowerToHyperService::new(service);
     let service = service_fn(move |request: Request<Incoming>| {
+        if let Some(refusal) = plain::access::refuse_at_peer_port(&request) {
+            return std::future::ready(Ok(refusal.map(Either::Right)))
+                .right_future()
+                .right_future();
+        }
         if report::serves(request.uri().path()) {
             let cell = Arc::clone(&cell);
             let report = async move {

@@ -4,6 +4,7 @@
 //! `--flag=false`, values that begin with a dash, `ETCDCTL_*` variables, and the error texts.
 
 use std::ffi::{OsStr, OsString};
+use std::path::Path;
 use std::time::Duration;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
@@ -62,6 +63,9 @@ pub(crate) struct GlobalFlags {
     /// Skip verification of server certificates; for tests only
     #[arg(long, global = true)]
     pub(crate) insecure_skip_tls_verify: bool,
+    /// Directory with ca.crt, tls.crt and tls.key, the defaults of --cacert, --cert and --key
+    #[arg(long, global = true, value_name = "DIR")]
+    pub(crate) tls_dir: Option<String>,
     /// Verify server certificates with the CA certificates in this file
     #[arg(long, global = true)]
     pub(crate) cacert: Option<String>,
@@ -80,6 +84,23 @@ pub(crate) struct GlobalFlags {
     /// Accept SRV records of members without TLS
     #[arg(long, global = true, default_value = "true")]
     pub(crate) insecure_discovery: bool,
+}
+
+impl GlobalFlags {
+    /// Replaces `--tls-dir` by the flags that it stands for, unless they are set already. An empty value selects no
+    /// directory, so that a command can override the variable.
+    pub(crate) fn expand_tls_dir(mut self) -> GlobalFlags {
+        let Some(dir) = self.tls_dir.take().filter(|dir| !dir.is_empty()) else { return self };
+        let [ca, cert, key] =
+            ["ca.crt", "tls.crt", "tls.key"].map(|name| Path::new(&dir).join(name));
+        self.cacert.get_or_insert_with(|| ca.display().to_string());
+        // A client that logs in with a password may have only the CA.
+        if cert.exists() || key.exists() {
+            self.cert.get_or_insert_with(|| cert.display().to_string());
+            self.key.get_or_insert_with(|| key.display().to_string());
+        }
+        self
+    }
 }
 
 /// Returns the argument if there is exactly one, otherwise an error with `text`.
@@ -256,7 +277,7 @@ pub(crate) fn global_flags_in(command: Command, words: &[String]) -> Option<Glob
     let given = given.into_iter().map(OsString::from).collect();
     let given = arguments_with_environment(&command, given, &environment()).ok()?;
     let matches = command.try_get_matches_from(given).ok()?;
-    GlobalFlags::from_arg_matches(&matches).ok()
+    GlobalFlags::from_arg_matches(&matches).ok().map(GlobalFlags::expand_tls_dir)
 }
 
 /// Whether a word is a flag. `-` is a value, and `--` ends the flags.

@@ -306,7 +306,7 @@ fn run(cli: Cli, out: &mut dyn Write) -> Result<(), Error> {
         Verb::Cert(args) => return cert::run(args, out),
         _ => {}
     }
-    let flags = discovery::with_discovered(cli.flags)?;
+    let flags = discovery::with_discovered(cli.flags.expand_tls_dir())?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let result = runtime.block_on(run_verb(&cli.verb, &flags, out));
     // Do not wait for blocking threads: one may still be reading standard input.

@@ -5,6 +5,10 @@
 //! the responses. That is not enough. Browsers send a plain-text POST without a preflight request, so a page of any
 //! origin could still write.
 //!
+//! A browser presents its client certificate on behalf of any page. So on a connection with a certificate, `*` allows
+//! nothing: every HTTP port refuses other origins unless `--cors` names them. gRPC calls need no check, because browsers
+//! send their content type only after a preflight request, which fails.
+//!
 //! A page can bypass the origin check by making its own host name resolve to a member's address (DNS rebinding), so
 //! that its requests count as same-origin. The browser still sends the page's host name in `Host`, so
 //! `--host-whitelist` stops this attack by listing the valid host names. Over TLS the attack fails anyway, because the
@@ -13,8 +17,9 @@
 use std::sync::Arc;
 
 use http::uri::Authority;
-use http::{HeaderName, HeaderValue, Method, Request, Response, StatusCode, header};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, header};
 use quorate_base::config::Url;
+use quorate_base::tls::Socket;
 use quorate_grpc::{Body, CommonName};
 
 use super::error;
@@ -27,7 +32,29 @@ const NAME_IGNORED: &str = "CommonName of client sending a request against gatew
 const GATEWAY: [&str; 2] = ["/v3/", "/v3beta/"];
 
 /// The header in which a browser says how the requesting page is related to the server, such as `same-origin`.
-pub(super) const FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
+const FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
+
+/// The header in which a browser says what the response is for. It is `document` for the page of a tab.
+const FETCH_DESTINATION: HeaderName = HeaderName::from_static("sec-fetch-dest");
+
+/// How a connection is protected.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Transport {
+    Plain,
+    Tls,
+    /// The client has presented a certificate, which need not name a user.
+    MutualTls,
+}
+
+impl Transport {
+    pub(crate) fn of(socket: &Socket) -> Transport {
+        match socket {
+            Socket::Plain(_) => Transport::Plain,
+            Socket::Tls(tls) if tls.certificate().is_some() => Transport::MutualTls,
+            Socket::Tls(_) => Transport::Tls,
+        }
+    }
+}
 
 /// What `--cors` and `--host-whitelist` allow.
 #[derive(Debug, Clone)]
@@ -45,6 +72,27 @@ pub(crate) struct CorsHeaders {
 }
 
 impl AccessControl {
+    /// Checks that the sender of a request may use the client certificate of its connection. Returns the headers to add
+    /// to the response, or the refusal.
+    pub(crate) fn check_certificate<B>(
+        &self,
+        request: &Request<B>,
+        transport: Transport,
+    ) -> Result<HeaderMap, Box<Response<Body>>> {
+        let mut headers = HeaderMap::new();
+        if transport != Transport::MutualTls {
+            return Ok(headers);
+        }
+        if self.named_origin(request).is_some() {
+            headers
+                .insert(header::ACCESS_CONTROL_ALLOW_CREDENTIALS, HeaderValue::from_static("true"));
+        } else if (is_cross_origin(request) || is_from_plain_page(request)) && !is_link(request) {
+            let text = "this page may not use the client certificate; add its origin to --cors";
+            return Err(Box::new(error(StatusCode::FORBIDDEN, text)));
+        }
+        Ok(headers)
+    }
+
     /// Checks a request. Returns an error response if it is refused, or if it is a CORS preflight request.
     pub(crate) fn check<B>(
         &self,
@@ -82,7 +130,15 @@ impl AccessControl {
 
     /// The value of `Access-Control-Allow-Origin` for this request.
     fn allowed_origin<B>(&self, request: &Request<B>) -> Option<HeaderValue> {
-        let Some(origins) = &self.origins else { return Some(HeaderValue::from_static("*")) };
+        match self.origins {
+            Some(_) => self.named_origin(request),
+            None => Some(HeaderValue::from_static("*")),
+        }
+    }
+
+    /// The origin of this request, if `--cors` lists it.
+    fn named_origin<B>(&self, request: &Request<B>) -> Option<HeaderValue> {
+        let origins = self.origins.as_ref()?;
         let origin = request.headers().get(header::ORIGIN)?;
         origins.iter().any(|known| known.is_origin(origin.as_bytes())).then(|| origin.clone())
     }
@@ -100,11 +156,36 @@ impl CorsHeaders {
     }
 }
 
-/// Whether the request comes from a page of another origin.
-fn is_cross_origin<B>(request: &Request<B>) -> bool {
+/// The refusal of the peer port for a page of another origin. No page has any use for that port, whatever `--cors` says.
+pub(crate) fn refuse_at_peer_port<B>(request: &Request<B>) -> Option<Response<Body>> {
+    is_cross_origin(request)
+        .then(|| error(StatusCode::FORBIDDEN, "web pages may not use the peer port"))
+}
+
+/// Whether a tab follows a link, such as one to the console. The page with the link cannot read the response.
+fn is_link<B>(request: &Request<B>) -> bool {
+    request.method() == Method::GET
+        && request.headers().get(FETCH_DESTINATION).is_some_and(|it| it == "document")
+}
+
+/// Whether the request comes from a page without TLS, which the network can forge even at the member's own address.
+/// [`is_cross_origin`] ignores the scheme, because a proxy may have terminated TLS.
+fn is_from_plain_page<B>(request: &Request<B>) -> bool {
+    let headers = request.headers();
+    !headers.contains_key(FETCH_SITE)
+        && headers.get(header::ORIGIN).is_some_and(|origin| origin.as_bytes().starts_with(b"http:"))
+}
+
+/// Whether the request comes from a page of another origin, and not from a page of this member, the address bar, or a
+/// program other than a browser.
+pub(super) fn is_cross_origin<B>(request: &Request<B>) -> bool {
     let field = |name| request.headers().get(name).and_then(|value| value.to_str().ok());
-    // Check `Sec-Fetch-Site` first: it is correct even if a proxy has changed `Host`. Older browsers do not send it.
-    if !request.headers().contains_key(header::ORIGIN) || field(FETCH_SITE) == Some("same-origin") {
+    // Check `Sec-Fetch-Site` first: it is correct even if a proxy has changed `Host`. Browsers send it only over TLS or
+    // to localhost, and some omit it for WebSockets.
+    if let Some(site) = field(FETCH_SITE) {
+        return !matches!(site, "same-origin" | "none");
+    }
+    if !request.headers().contains_key(header::ORIGIN) {
         return false;
     }
     let named = request.uri().authority().map(Authority::as_str).or(field(header::HOST));
@@ -157,6 +238,36 @@ mod tests {
         }
         let request = Request::get("http://b.example:1/version").header(header::HOST, "a.example");
         assert_eq!(host(&request.body(()).unwrap()), "b.example");
+    }
+
+    #[test]
+    fn only_own_and_named_pages_can_use_a_certificate() {
+        let named = Arc::from([Url::parse("https://a.example:443").unwrap()]);
+        let named = AccessControl { origins: Some(named), hosts: None };
+        let any = AccessControl { origins: None, hosts: None };
+        for (access, method, fields, expected) in [
+            (&any, "POST", "", true),
+            (&any, "POST", "origin=https://own.example:2379", true),
+            (&any, "POST", "origin=http://localhost:1 sec-fetch-site=same-origin", true),
+            (&any, "GET", "sec-fetch-site=cross-site sec-fetch-dest=document", true),
+            (&named, "POST", "origin=https://a.example sec-fetch-site=cross-site", true),
+            (&named, "POST", "origin=https://b.example sec-fetch-site=cross-site", false),
+            (&any, "POST", "origin=https://a.example sec-fetch-site=cross-site", false),
+            (&any, "POST", "sec-fetch-site=cross-site sec-fetch-dest=document", false),
+            (&any, "GET", "sec-fetch-site=same-site sec-fetch-dest=script", false),
+            (&any, "GET", "origin=http://own.example:2379", false),
+            (&any, "OPTIONS", "origin=null", false),
+        ] {
+            let mut request =
+                Request::builder().method(method).header(header::HOST, "own.example:2379");
+            for (name, value) in fields.split(' ').filter_map(|field| field.split_once('=')) {
+                request = request.header(name, value);
+            }
+            let request = request.body(()).unwrap();
+            let is_accepted = |transport| access.check_certificate(&request, transport).is_ok();
+            assert_eq!(is_accepted(Transport::MutualTls), expected, "{method} {fields}");
+            assert!(is_accepted(Transport::Tls), "{method} {fields}");
+        }
     }
 
     /// Regression test: `--cors` only kept other origins from reading responses, so a page of any origin could still

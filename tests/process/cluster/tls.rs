@@ -14,6 +14,8 @@ use quorate_tasks::clock;
 use rustls::ClientConfig;
 use support::certificates::{Authority, channel, client_of, connect};
 use support::client::{get, kv, put};
+use support::ctl::{command_line, ctl, stdout, try_ctl};
+use support::program::quoratectl;
 use support::server::{MemberAddresses, Server, program_under_test};
 use support::skip::oracle;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -174,4 +176,59 @@ async fn slow_handshakes_time_out_without_delaying_others() {
         stream.read_to_end(&mut Vec::new()).await.ok();
     }));
     tokio::time::timeout(Duration::from_secs(60), ended).await.expect("they are sent away");
+}
+
+/// Runs `cert init` for the member `m` and the client `root`, in the directory `name` of `scratch`. Returns its path.
+fn cert_init(scratch: &tempfile::TempDir, name: &str) -> String {
+    let dir = scratch.path().join(name).display().to_string();
+    stdout(Command::new(quoratectl()).args(["cert", "init", "m=127.0.0.1", "--dir", &dir]));
+    dir
+}
+
+/// Asserts that `quoratectl` cannot read with `flags`, and that its error mentions `cause`.
+fn assert_refused(endpoint: &str, flags: &str, cause: &str) {
+    let error = try_ctl(endpoint, &format!("get k --command-timeout=3s {flags}")).unwrap_err();
+    assert!(error.contains(cause), "{flags}: {error}");
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_tls_directory_secures_members_and_clients() {
+    let scratch = tempfile::tempdir().unwrap();
+    let certs = cert_init(&scratch, "certs");
+    let all = ["a", "b"].map(addresses);
+    let servers = start(&all, &[format!("--quorate-tls-dir={certs}/m")]);
+    let endpoint = servers[0].endpoint().trim_start_matches("https://");
+    let root = format!("--tls-dir={certs}/root");
+    for line in ["user add root --no-password", "auth enable", "put k v"] {
+        ctl(endpoint, &format!("{line} {root}"));
+    }
+    let mut read = command_line(endpoint, "get k");
+    assert_eq!(stdout(read.env("QUORATECTL_TLS_DIR", format!("{certs}/root"))), "k\nv\n");
+    assert_refused(endpoint, &format!("--tls-dir={certs}/m"), "permission denied");
+    assert_refused(endpoint, &format!("--tls-dir={certs}/missing"), "missing/ca.crt");
+    for port in [endpoint, &all[0].peer_url] {
+        assert_refused(port, &format!("--tls-dir={certs}"), "client certificate");
+    }
+    assert_eq!(servers[0].line("any web page"), None);
+}
+
+#[test]
+fn other_flags_take_precedence_over_a_tls_directory() {
+    let scratch = tempfile::tempdir().unwrap();
+    let [own, other] = ["own", "other"].map(|name| cert_init(&scratch, name));
+    let client = format!("{other}/root");
+    let dir = format!("--quorate-tls-dir={own}/m");
+    let servers =
+        start(&[addresses("a")], &[dir.clone(), format!("--trusted-ca-file={other}/ca.crt")]);
+    let endpoint = servers[0].endpoint();
+    ctl(endpoint, &format!("get k --tls-dir={client} --cacert={own}/ca.crt"));
+    ctl(
+        endpoint,
+        &format!("get k --tls-dir={own}/root --cert={client}/tls.crt --key={client}/tls.key"),
+    );
+
+    let servers = start(&[addresses("b")], &[dir, "--client-cert-auth=false".to_owned()]);
+    ctl(servers[0].endpoint(), &format!("get k --tls-dir={own}"));
+    assert!(servers[0].line("any web page").is_some());
 }

@@ -1,7 +1,8 @@
 //! `quorate demo` serves all four APIs with data that changes, and leaves nothing behind.
 
 use std::fs;
-use std::io::{BufRead, BufReader, Lines};
+use std::io::{BufRead, BufReader, Lines, Write};
+use std::net::TcpStream;
 use std::path::Path;
 use std::process::{Child, ChildStdout, Command, Stdio};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -59,6 +60,23 @@ impl Drop for Demo {
     }
 }
 
+/// Asserts that a member serves its own page, but neither another origin nor another host name.
+pub(super) fn assert_closed_to_web_pages(url: &str) {
+    for (host, origin, status) in [
+        ("localhost", "localhost", 200),
+        ("localhost", "page.example", 403),
+        ("page.example", "page.example", 421),
+    ] {
+        let mut socket = TcpStream::connect(url.trim_start_matches("http://")).unwrap();
+        socket.set_read_timeout(Some(TIMEOUT)).unwrap();
+        let fields = format!("Host: {host}\r\nOrigin: http://{origin}\r\nContent-Length: 2");
+        let request = format!("POST /v3/maintenance/status HTTP/1.1\r\n{fields}\r\n\r\n{{}}");
+        socket.write_all(request.as_bytes()).unwrap();
+        let line = BufReader::new(socket).lines().next().unwrap().unwrap();
+        assert!(line.starts_with(&format!("HTTP/1.1 {status} ")), "{fields}: {line}");
+    }
+}
+
 /// Polls `read` until it has returned two different results.
 fn wait_for_change(what: &str, read: impl Fn() -> Option<String>) {
     let deadline = clock::now() + TIMEOUT;
@@ -79,6 +97,7 @@ fn data_of_all_apis_keeps_changing_when_a_member_is_killed() {
         let line = text.lines().find(|line| line.trim().starts_with(start)).expect(&text);
         line.split([' ', ',']).filter(|word| !word.is_empty()).collect()
     };
+    assert_closed_to_web_pages(words("n1")[1]);
     let [_, endpoint, redis, ..] = words("n3")[..] else { panic!("{text}") };
     let on_n3 = |line: &str| try_ctl(endpoint, line).ok();
     assert_eq!(on_n3("get demo/greeting").unwrap(), "demo/greeting\nHello from Quorate\n");

@@ -306,7 +306,9 @@ async fn the_members_of_the_compose_file_form_a_cluster() {
             assert!(clock::now() < deadline, "{}: {error}", addresses.name);
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
+        super::demo::assert_closed_to_web_pages(&addresses.client_url);
     }
+    assert_eq!(text("compose.yaml").matches("ports: [\"127.0.0.1:").count(), services.len());
 }
 
 #[test]

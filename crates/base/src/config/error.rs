@@ -202,7 +202,7 @@ pub enum ConfigError {
     ZooKeeperSettings(String),
     #[error("--quorate-dynamodb-urls must be URLs such as http://127.0.0.1:8000, not {0:?}")]
     DynamoDbUrls(String),
-    #[error("--cors must be '*' or URLs: {0}")]
+    #[error("--cors must be '*', 'none' or URLs: {0}")]
     Cors(UrlError),
     #[error("error setting up initial cluster: {0}")]
     InitialCluster(UrlError),

@@ -176,6 +176,34 @@ impl Values {
         Ok(())
     }
 
+    /// Sets the flags that `--quorate-tls-dir` stands for, unless they are set already.
+    pub(super) fn fill_from_tls_dir(&mut self) {
+        let dir = PathBuf::from(self.text("quorate-tls-dir"));
+        if dir.as_os_str().is_empty() {
+            return;
+        }
+        for flag in ["client-cert-auth", "peer-client-cert-auth"] {
+            self.given.entry(flag).or_insert(Value::Bool(true));
+        }
+        let mut files = vec![
+            ("cert-file", "tls.crt"),
+            ("key-file", "tls.key"),
+            ("peer-cert-file", "tls.crt"),
+            ("peer-key-file", "tls.key"),
+            ("peer-trusted-ca-file", "ca.crt"),
+        ];
+        // A trusted CA makes client certificates mandatory, which would undo `--client-cert-auth=false`.
+        if self.bool("client-cert-auth") {
+            files.push(("trusted-ca-file", "ca.crt"));
+        }
+        for (flag, file) in files {
+            // An empty path counts as unset. Otherwise, an empty CA file would make the member trust the system's CAs.
+            if self.text(flag).is_empty() {
+                self.given.insert(flag, Value::Text(dir.join(file).display().to_string()));
+            }
+        }
+    }
+
     /// Takes the ports and settings of ZooKeeper clients from the text of a `zoo.cfg`. Flags take precedence.
     pub(super) fn fill_from_zoo_cfg(
         &mut self,

@@ -274,6 +274,7 @@ impl Config {
                 values.fill_from_package(&packaged)?;
             }
         }
+        values.fill_from_tls_dir();
         let zoo_cfg = PathBuf::from(values.text("quorate-zookeeper-config"));
         if !zoo_cfg.as_os_str().is_empty() {
             let text = read(&zoo_cfg).map_err(|error| ConfigError::unreadable(&zoo_cfg, &error))?;
@@ -386,10 +387,11 @@ fn watch_progress_notify_interval(values: &Values) -> Duration {
     nonzero(values.duration("watch-progress-notify-interval"), WATCH_PROGRESS_DEFAULT)
 }
 
-/// Parses `--cors`. As in etcd, `*` means any origin, and every other value must be a URL.
+/// Parses `--cors`. As in etcd, `*` means any origin. `none` is an extension: etcd cannot express an empty list.
 fn cors(values: &Values) -> Result<Option<Vec<Url>>, ConfigError> {
     match values.text("cors").as_str() {
         "*" => Ok(None),
+        "none" => Ok(Some(Vec::new())),
         text => Url::parse_list(text).map(Some).map_err(ConfigError::Cors),
     }
 }

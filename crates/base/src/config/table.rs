@@ -181,7 +181,7 @@ const SECURITY: &[Flag] = &[
     flag("tls-min-version", Text, "TLS1.2", Works, "TLS1.2 or TLS1.3."),
     flag("tls-max-version", Text, "", Works, "TLS1.2 or TLS1.3; empty means the latest."),
     flag("self-signed-cert-validity", Uint, "1", Works, "Validity of the certificates of --auto-tls in years."),
-    flag("cors", Text, "*", Works, "Allowed origins of browser requests."),
+    flag("cors", Text, "*", Works, "Origins whose web pages may send requests, or 'none'. '*' does not let them use a client certificate."),
     flag("host-whitelist", Text, "*", Works, "Allowed host names in HTTP requests without TLS."),
 ];
 
@@ -248,6 +248,7 @@ const UNSAFE: &[Flag] = &[
 
 #[rustfmt::skip]
 const QUORATE: &[Flag] = &[
+    flag("quorate-tls-dir", Text, "", Works, "Directory with ca.crt, tls.crt and tls.key, for mutual TLS with clients and members. Other TLS flags take precedence."),
     flag("quorate-value-cache-bytes", Uint, "67108864", Works, "Size of the cache for recent values. If not set, a sixteenth of the available memory, up to 8 GiB."),
     flag("quorate-client-memory-bytes", Uint, "0", Works, "Memory for the requests, responses and watches of clients; 0 means a third of the available memory."),
     flag("quorate-command-time-limit", Duration, "3s", Works, "Work after which a script, transaction or other command is refused or undone, from 100ms to 30s."),

@@ -75,11 +75,13 @@ pub(crate) fn certificate_problem(cause: &str) -> Option<&'static str> {
 /// The explanation if a connection failed because only one side uses TLS.
 pub(crate) fn mismatch(cause: &str, uses_tls: bool) -> Option<String> {
     if uses_tls && cause.contains("InvalidContentType") {
-        return Some("does not use TLS: use http://, without --cacert and --cert".to_owned());
+        return Some(
+            "does not use TLS: use http://, without --tls-dir, --cacert and --cert".to_owned(),
+        );
     }
     // A server with TLS responds to plain HTTP/2 with an alert, or closes the connection.
     let is_refused = cause.contains("http2 error") || cause.contains("frame with invalid size");
-    let advice = "uses TLS: use https://, with --cacert=FILE for a private CA";
+    let advice = "uses TLS: use https://, with --tls-dir=DIR or --cacert=FILE for a private CA";
     if !uses_tls && is_refused {
         return Some(advice.to_owned());
     }

@@ -262,7 +262,7 @@ impl Line {
                 "user" => Source::Users,
                 "lease" => Source::Leases,
                 "prune" | "prefix" => Source::Keys,
-                "cacert" | "cert" | "key" | "data-dir" | "dir" => Source::Files,
+                "cacert" | "cert" | "key" | "tls-dir" | "data-dir" | "dir" => Source::Files,
                 _ => Source::Nothing,
             };
         }

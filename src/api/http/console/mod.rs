@@ -27,7 +27,7 @@ use quorate_base::memory::Charge;
 use quorate_grpc::Body;
 use quorate_member::Error;
 
-use super::{Pages, error, not_allowed, not_found, path};
+use super::{Pages, access, error, not_allowed, not_found, path};
 
 mod assets;
 mod browse;
@@ -96,7 +96,7 @@ pub(crate) async fn handle(
         };
         return ControlFlow::Break(response);
     };
-    if !session::is_from_own_page(&request) {
+    if access::is_cross_origin(&request) {
         let text = "only the console's own page may use this address";
         return ControlFlow::Break(error(StatusCode::FORBIDDEN, text));
     }

@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use http::header::{AUTHORIZATION, COOKIE, HOST, ORIGIN, SET_COOKIE};
+use http::header::{AUTHORIZATION, COOKIE, SET_COOKIE};
 use http::{HeaderMap, HeaderValue, Request, Response, StatusCode, Uri};
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
@@ -17,7 +17,6 @@ use quorate_member::{Client, Error};
 use quorate_state::{Access, AuthError, Caller, Credential};
 use serde::{Deserialize, Serialize};
 
-use crate::api::http::access::FETCH_SITE;
 use crate::api::http::{Pages, error, with};
 
 /// Largest body of a login.
@@ -36,20 +35,6 @@ struct Login {
 #[derive(Serialize)]
 struct Refusal {
     message: String,
-}
-
-/// Whether a request comes from a page of this member, from a user's address bar, or from a program other than a
-/// browser.
-pub(super) fn is_from_own_page<B>(request: &Request<B>) -> bool {
-    let field = |name| request.headers().get(name).and_then(|value| value.to_str().ok());
-    if let Some(site) = field(FETCH_SITE) {
-        return matches!(site, "same-origin" | "none");
-    }
-    // Fall back to `Origin`. Older browsers never send `Sec-Fetch-Site`, and newer browsers send it only over TLS or to
-    // localhost.
-    let Some(origin) = field(ORIGIN) else { return true };
-    let host = request.uri().authority().map(http::uri::Authority::as_str).or(field(HOST));
-    origin.split_once("://").is_some_and(|(_, own)| Some(own) == host)
 }
 
 /// The cookie's name. It contains the cluster id, because browsers share cookies between all ports of a host.
@@ -163,6 +148,7 @@ fn with_cookie(pages: &Pages, token: &str, more: &str) -> Response<Body> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::api::http::access::is_cross_origin;
 
     fn request(fields: &[(&'static str, &'static str)]) -> Request<()> {
         let mut request = Request::post("/console/api/v3/kv/put").body(()).unwrap();
@@ -185,7 +171,7 @@ mod tests {
             (&[host, ("origin", "http://a.example")], false),
             (&[host, ("origin", "null")], false),
         ] {
-            assert_eq!(is_from_own_page(&request(fields)), expected, "{fields:?}");
+            assert_eq!(!is_cross_origin(&request(fields)), expected, "{fields:?}");
         }
     }
 

@@ -54,12 +54,10 @@ const CLOCK_TOLERANCE: Duration = Duration::from_secs(3600);
 
 /// Instructions for installing the member certificates.
 const MEMBER_STEPS: &str = "
-Copy each member's directory to /etc/quorate/tls on its machine, readable by the user `quorate`, and set there:
+Copy each member's directory to /etc/quorate/tls on its machine, readable by the user `quorate`. There, use https://
+in its URLs, and set:
 
-  ETCD_CERT_FILE=/etc/quorate/tls/tls.crt         ETCD_PEER_CERT_FILE=/etc/quorate/tls/tls.crt
-  ETCD_KEY_FILE=/etc/quorate/tls/tls.key          ETCD_PEER_KEY_FILE=/etc/quorate/tls/tls.key
-  ETCD_TRUSTED_CA_FILE=/etc/quorate/tls/ca.crt    ETCD_PEER_TRUSTED_CA_FILE=/etc/quorate/tls/ca.crt
-  ETCD_CLIENT_CERT_AUTH=true                      ETCD_PEER_CLIENT_CERT_AUTH=true
+  ETCD_QUORATE_TLS_DIR=/etc/quorate/tls
 ";
 
 /// Members of the StatefulSet in `deploy/kubernetes/quorate.yaml`.
@@ -464,10 +462,7 @@ fn next_steps(args: &InitArgs, out: &mut dyn Write) -> Result<(), Error> {
         out.write_all(MEMBER_STEPS.as_bytes())?;
     }
     if let Some(client) = args.clients().next() {
-        let files = format!(
-            "--cacert={dir}/ca.crt --cert={dir}/{client}/tls.crt --key={dir}/{client}/tls.key"
-        );
-        writeln!(out, "\nClients: quoratectl {files}")?;
+        writeln!(out, "\nClients: quoratectl --tls-dir={dir}/{client}")?;
     }
     Ok(())
 }
@@ -562,12 +557,12 @@ mod tests {
     fn clients_need_no_certificate_of_a_member() {
         let dir = tempfile::tempdir().unwrap();
         let text = init(dir.path(), &["--client=ann,bob"]).unwrap();
-        assert!(!text.contains("ETCD_PEER"), "{text}");
+        assert!(!text.contains("ETCD_QUORATE_TLS_DIR"), "{text}");
         let entries = fs::read_dir(dir.path()).unwrap().map(|entry| entry.unwrap().file_name());
         let mut names: Vec<_> = entries.map(|name| name.into_string().unwrap()).collect();
         names.sort();
         assert_eq!(names, ["ann", "bob", "ca.crt", "ca.key"]);
-        assert!(init(dir.path(), &[]).unwrap().contains("ETCD_PEER"));
+        assert!(init(dir.path(), &[]).unwrap().contains("ETCD_QUORATE_TLS_DIR"));
     }
 
     /// Regression: client certificates expired unnoticed, because the output of a renewal did not list the certificates
