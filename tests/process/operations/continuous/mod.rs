@@ -5,14 +5,18 @@
 //! - `histories`: drills, empty clusters and copies of disks in the same directory.
 //! - `restoring`: joining a restored member, disk space, and lost objects.
 //! - `outage`: a restore from a bucket that fails.
+//! - `listings`: buckets whose listings are late or cut short.
+//! - `units`: the settings of the package's systemd units.
 //! - `programs`: the same commands with MinIO, and decrypting our files with the program age.
 
 mod directory;
 mod histories;
+mod listings;
 mod outage;
 mod programs;
 mod restoring;
 mod retention;
+mod units;
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};

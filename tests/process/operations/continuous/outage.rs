@@ -124,7 +124,7 @@ async fn a_restore_outlasts_a_failing_bucket() {
         peak >> 20
     };
     let peak = thread::Builder::new().spawn(measure).unwrap();
-    let (restored, _) = operator.restore("--keep-revision").await;
+    let (restored, _) = operator.restore("--keep-revision --listing-lag=0").await;
     drop(stop);
     let peak = peak.join().unwrap();
     eprintln!(

@@ -4,10 +4,13 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::Args;
+use clap::parser::ValueSource;
+use clap::{ArgGroup, ArgMatches, Args, Command, FromArgMatches, ValueEnum};
 
 use super::age::Recipient;
 use super::labels::Id;
+use super::listing::parse_lag;
+use crate::error::Error;
 use crate::go;
 
 /// The longest `--upload-interval`. A history that is silent for much longer has no uploader.
@@ -21,7 +24,11 @@ fn parse_upload_interval(text: &str) -> Result<Duration, String> {
 
 /// Arguments of `backup run`.
 #[derive(Args, Clone, Debug, Default)]
+#[command(group(ArgGroup::new("kind").args(["continuous", "mode"]).multiple(true)))]
 pub(super) struct RunArgs {
+    // This field comes first, because clap removes each flag from the matches when it fills the flag's field.
+    #[command(flatten)]
+    pub(super) given: Given,
     /// Directory of the backup, or s3://BUCKET/PREFIX with settings from the variables AWS_*
     #[arg(long)]
     pub(super) dir: PathBuf,
@@ -37,15 +44,21 @@ pub(super) struct RunArgs {
     /// Also save the log, so that any moment can be restored
     #[arg(long)]
     pub(super) continuous: bool,
+    /// What to save, whether or not --continuous is set; MODE in the settings of quorate-backup.service
+    #[arg(long)]
+    pub(super) mode: Option<Mode>,
     /// How far back the moments of --continuous can be restored
-    #[arg(long, default_value = "48h", value_parser = go::parse_duration, requires = "continuous")]
+    #[arg(long, default_value = "48h", value_parser = go::parse_duration, requires = "kind")]
     pub(super) retain: Duration,
     /// Interval between uploads of the log, which is about what a disaster loses
-    #[arg(long, default_value = "1s", value_parser = parse_upload_interval, requires = "continuous")]
+    #[arg(long, default_value = "1s", value_parser = parse_upload_interval, requires = "kind")]
     pub(super) upload_interval: Duration,
     /// Interval between checks that the current base and its log are still in the backup
-    #[arg(long, default_value = "1m", value_parser = go::parse_duration, requires = "continuous")]
+    #[arg(long, default_value = "1m", value_parser = go::parse_duration, requires = "kind")]
     pub(super) check_interval: Duration,
+    /// How long a bucket may take to list a new object, before the object counts as lost
+    #[arg(long, default_value = "30s", value_name = "DURATION", value_parser = parse_lag)]
+    pub(super) listing_lag: Duration,
     /// Declare that this cluster replaces another history in the backup; may be repeated
     #[arg(long, value_name = "ID", value_parser = Id::parse)]
     pub(super) supersede: Vec<Id>,
@@ -56,6 +69,95 @@ pub(super) struct RunArgs {
     #[arg(long, value_name = "DIR")]
     pub(super) metrics_dir: Option<PathBuf>,
     /// Also serve /metrics and /readyz of --continuous over HTTP, such as at 0.0.0.0:2381
-    #[arg(long, value_name = "IP:PORT", requires = "continuous")]
+    #[arg(long, value_name = "IP:PORT", requires = "kind")]
     pub(super) listen_metrics: Option<SocketAddr>,
+}
+
+/// The values of `--mode`.
+#[derive(Clone, Copy, Debug, ValueEnum)]
+pub(super) enum Mode {
+    /// Bases and the log
+    Continuous,
+    /// Snapshots in etcd's format
+    Snapshots,
+    /// What the other flags suggest, with a warning if that is snapshots
+    Auto,
+}
+
+/// The flags that only one mode accepts.
+const CONTINUOUS_FLAGS: [&str; 4] =
+    ["retain", "upload-interval", "check-interval", "listen-metrics"];
+const SNAPSHOT_FLAGS: [&str; 2] = ["keep", "once"];
+
+impl RunArgs {
+    /// Sets `continuous` according to `--mode`. Fails if a flag belongs to the other mode.
+    pub(super) fn resolve_mode(mut self) -> Result<RunArgs, Error> {
+        let Some(mode) = self.mode else { return Ok(self) };
+        self.continuous = match mode {
+            Mode::Continuous => true,
+            Mode::Snapshots => false,
+            Mode::Auto => self.suggests_continuous(),
+        };
+        let (name, refused) = match self.continuous {
+            true => ("continuous", self.given.find(&SNAPSHOT_FLAGS)),
+            false => ("snapshots", self.given.find(&CONTINUOUS_FLAGS)),
+        };
+        if let Some(flag) = refused {
+            return Err(Error::BadArgs(format!("--{flag} cannot be used in the mode {name}")));
+        }
+        if matches!(mode, Mode::Auto) && !self.continuous {
+            eprintln!(
+                "Warning: this backup is not continuous: it saves a snapshot every {}. Set MODE=continuous or \
+                 MODE=snapshots in /etc/quorate/backup.conf",
+                go::format_duration(self.every)
+            );
+        }
+        Ok(self)
+    }
+
+    /// Interprets a settings file without `MODE`. Before 0.6.0, such a file selected snapshots by replacing the unit's
+    /// `FLAGS=--continuous` with nothing, or with a schedule. Flags that have another purpose do not select them.
+    fn suggests_continuous(&self) -> bool {
+        let has = |flags: &[&'static str]| self.given.find(flags).is_some();
+        if has(&["continuous"]) {
+            return self.continuous;
+        }
+        let has_schedule = has(&SNAPSHOT_FLAGS) || has(&["every"]);
+        has(&CONTINUOUS_FLAGS)
+            || (has(&["encrypt-to", "supersede", "listing-lag"]) && !has_schedule)
+    }
+}
+
+/// The names of the flags that were set, as opposed to those that have their default. It adds no flag.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Given(Vec<String>);
+
+impl Given {
+    /// The first of `flags` that was set.
+    fn find(&self, flags: &[&'static str]) -> Option<&'static str> {
+        flags.iter().copied().find(|flag| self.0.iter().any(|given| given == flag))
+    }
+}
+
+impl FromArgMatches for Given {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Given, clap::Error> {
+        let ids = matches.ids().map(clap::Id::as_str);
+        let given = ids.filter(|id| matches.value_source(id) == Some(ValueSource::CommandLine));
+        Ok(Given(given.map(|id| id.replace('_', "-")).collect()))
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        *self = Given::from_arg_matches(matches)?;
+        Ok(())
+    }
+}
+
+impl Args for Given {
+    fn augment_args(command: Command) -> Command {
+        command
+    }
+
+    fn augment_args_for_update(command: Command) -> Command {
+        command
+    }
 }

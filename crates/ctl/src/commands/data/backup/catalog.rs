@@ -16,7 +16,8 @@ use std::time::{Duration, UNIX_EPOCH};
 use quorate_proto::quorate::operate::{LogCursor, StateDigest};
 
 use super::labels::{CLAIMS, Claim, FACTS, Fact, Id};
-use super::store::{ENCRYPTED, Listing, Store, Stored};
+use super::listing::{Listing, Stored};
+use super::store::{ENCRYPTED, Store};
 use crate::calendar;
 use crate::commands::keys::history::Time;
 use crate::error::Error;
@@ -228,9 +229,35 @@ impl Catalog {
         Ok(names)
     }
 
+    /// Reads the catalog, and again if it has a hole, because a bucket may list an object before an earlier one.
+    fn read_settled(store: &Store) -> Result<Catalog, Error> {
+        let first = Catalog::read(store)?;
+        if store.listing_lag().is_zero() || !first.has_hole() {
+            return Ok(first);
+        }
+        store.wait_for_listings()?;
+        let mut second = Catalog::read(store)?;
+        if second.has_hole() {
+            // Leave out what a running uploader has added meanwhile, which may have new holes.
+            let end_ms = first.objects().map(|(unix_ms, _)| unix_ms).max().unwrap_or(0);
+            for chain in second.chains.values_mut() {
+                chain.segments.retain(|segment| segment.end.unix_ms <= end_ms);
+            }
+        }
+        Ok(second)
+    }
+
+    /// Whether the newest chain lacks its base, or a part of its log.
+    fn has_hole(&self) -> bool {
+        let spans = self.spans();
+        spans.split_last().is_some_and(|(last, earlier)| {
+            last.bases.is_empty() || earlier.iter().any(|span| span.chain == last.chain)
+        })
+    }
+
     /// Reads the catalog, and fails if it is empty.
     pub(super) fn read_existing(store: &Store) -> Result<Catalog, Error> {
-        let catalog = Catalog::read(store)?;
+        let catalog = Catalog::read_settled(store)?;
         if catalog.snapshots.is_empty() && catalog.chains().next().is_none() {
             return Err(Error::General(format!("there is no backup in {}", store.location)));
         }

@@ -20,6 +20,7 @@ use quorate_client::raw::{Address, Dialer};
 use rustls::ClientConfig;
 use tokio::time::timeout;
 
+use super::listing::PageEnd;
 use crate::client::now;
 
 const WARNING_INTERVAL: Duration = Duration::from_secs(15);
@@ -97,10 +98,14 @@ impl Service {
             return Ok(response.map(|body| HttpResponseBody::new(body.map_err(interrupted))));
         }
         // Read listings and other replies here, because object_store resumes only the bodies of objects.
-        let (head, body) = response.into_parts();
+        let (mut head, body) = response.into_parts();
         let body = timeout(2 * RESPONSE_TIMEOUT, body.collect()).await;
         let body = body.map_err(|elapsed| HttpError::new(HttpErrorKind::Timeout, elapsed))?;
-        Ok(HttpResponse::from_parts(head, body.map_err(interrupted)?.to_bytes().into()))
+        let body = body.map_err(interrupted)?.to_bytes();
+        if let Some(end) = PageEnd::of(&body) {
+            head.extensions.insert(end);
+        }
+        Ok(HttpResponse::from_parts(head, body.into()))
     }
 
     fn take_idle(&self, origin: &str) -> Option<SendRequest<HttpRequestBody>> {

@@ -14,6 +14,7 @@
 //! - [`replay`]: rebuilds a state from a base and the log
 //! - [`frames`]: the format of bases and segments
 //! - [`store`]: directories and buckets
+//! - [`listing`]: listings of buckets, which may be late or cut short
 //! - [`transfer`]: uploads and downloads
 //! - [`http`]: the HTTP client for buckets
 //! - [`age`]: encrypts and decrypts objects
@@ -28,6 +29,7 @@ mod frames;
 mod history;
 mod http;
 mod labels;
+mod listing;
 mod metrics;
 mod owner;
 mod plan;
@@ -83,7 +85,7 @@ pub(crate) async fn run(
     out: &mut dyn Write,
 ) -> Result<(), Error> {
     match &args.verb {
-        BackupVerb::Run(args) => Box::pin(save(args, flags, out)).await,
+        BackupVerb::Run(args) => Box::pin(save(&args.clone().resolve_mode()?, flags, out)).await,
         BackupVerb::List { location } => {
             let store = Store::open(Location::parse(location)?, None)?;
             Ok(plan::describe(&blocking(move || Catalog::read_existing(&store)).await?, out)?)
@@ -104,7 +106,7 @@ async fn save(args: &RunArgs, flags: &GlobalFlags, out: &mut dyn Write) -> Resul
         // Fail at once if the directory is read-only.
         create_private_dir(&dir.join(catalog::CHAINS))?;
     }
-    let mut store = Store::open(location, None)?;
+    let mut store = Store::open(location, None)?.with_listing_lag(args.listing_lag);
     store.recipients = args.encrypt_to.clone().into();
     let flags = &with_password(flags)?;
     let result = match args.continuous {

@@ -14,6 +14,7 @@ use super::age::Identity;
 use super::catalog::{Catalog, Point, Snapshot};
 use super::history::Histories;
 use super::labels::Id;
+use super::listing::parse_lag;
 use super::plan::{self, Plan, Replay, Target};
 use super::store::{Location, Store, blocking};
 use super::transfer::PATIENCE_MAX;
@@ -62,6 +63,9 @@ pub(super) struct MomentArgs {
     /// Give up once the bucket has failed for this long
     #[arg(long, default_value = "5m", value_name = "DURATION", value_parser = parse_patience)]
     retry_for: Duration,
+    /// How long a bucket may take to list a new object. A restore first waits that long
+    #[arg(long, default_value = "10s", value_name = "DURATION", value_parser = parse_lag)]
+    listing_lag: Duration,
 }
 
 fn parse_patience(text: &str) -> Result<Duration, String> {
@@ -103,12 +107,23 @@ pub(super) struct Fetched {
     pub(super) report: Vec<u8>,
 }
 
+impl Fetched {
+    pub(super) fn is_snapshot(&self) -> bool {
+        self.source.position.is_none()
+    }
+}
+
 impl MomentArgs {
+    pub(super) fn target(&self) -> Target {
+        let target = self.time.map(Target::Time).or(self.revision.map(Target::Revision));
+        target.unwrap_or(Target::Newest)
+    }
+
     pub(super) fn open(&self) -> Result<Store, Error> {
         let identities = self.identity.as_deref().map(Identity::read_all).transpose()?;
         let mut store = Store::open(Location::parse(&self.location)?, Some(self.retry_for))?;
         store.identities = identities.unwrap_or_default().into();
-        Ok(store)
+        Ok(store.with_listing_lag(self.listing_lag))
     }
 
     /// Creates the file `db` or the directory `state` in `dir`.
@@ -118,8 +133,11 @@ impl MomentArgs {
         dir: &Path,
         purpose: Purpose,
     ) -> Result<Fetched, Error> {
-        let target = self.time.map(Target::Time).or(self.revision.map(Target::Revision));
-        let target = target.unwrap_or(Target::Newest);
+        if purpose == Purpose::Restore {
+            // Nothing in a listing shows that the newest objects are missing from it.
+            store.wait_for_listings()?;
+        }
+        let target = self.target();
         let mut fetched = with_current_plan(store, self.history, target, |plan| {
             // Discard what a failed attempt has left. If that fails, so does creating it again.
             fs::remove_file(dir.join("db")).ok();

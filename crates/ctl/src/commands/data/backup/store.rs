@@ -4,7 +4,6 @@
 //!
 //! **Invariant:** an object appears under its name only when it is complete and durable.
 
-use std::collections::BTreeMap;
 use std::io::{self, BufRead, BufReader, Read};
 use std::os::unix::fs::{MetadataExt, lchown};
 use std::path::{Path, PathBuf};
@@ -19,15 +18,16 @@ use object_store::list::{PaginatedListOptions, PaginatedListStore};
 use object_store::local::LocalFileSystem;
 use object_store::path::Path as Key;
 use object_store::prefix::PrefixStore;
-use object_store::{BackoffConfig, ObjectMeta, ObjectStore, ObjectStoreExt, RetryConfig};
+use object_store::{BackoffConfig, ObjectStore, ObjectStoreExt, RetryConfig};
 use tokio::sync::watch;
 
 use super::age::{Decryptor, Encryptor, Identity, Recipient};
 use super::http::Connector;
+use super::listing::{self, Listing, RecentUploads, listed};
 use super::transfer::{Download, PATIENCE, Upload, wait};
-use crate::calendar;
 use crate::commands::data::snapshot::restore::create_private_dir;
 use crate::error::{Error, at};
+use crate::{calendar, go};
 
 /// The suffix of the names of encrypted objects.
 pub(super) const ENCRYPTED: &str = ".age";
@@ -108,22 +108,6 @@ impl fmt::Display for Location {
     }
 }
 
-/// What a listing says about an object.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Stored {
-    pub(super) bytes: u64,
-    /// When it was written, on the store's clock.
-    pub(super) unix_ms: u64,
-}
-
-/// Objects by name.
-pub(super) type Listing = BTreeMap<String, Stored>;
-
-fn listed(object: ObjectMeta) -> (String, Stored) {
-    let unix_ms = u64::try_from(object.last_modified.timestamp_millis()).unwrap_or(0);
-    (object.location.into(), Stored { bytes: object.size, unix_ms })
-}
-
 /// The objects of a backup. Names are relative to its location.
 #[derive(Clone)]
 pub(super) struct Store {
@@ -133,6 +117,7 @@ pub(super) struct Store {
     patient: Arc<dyn ObjectStore>,
     /// The whole bucket, for listings by a part of the name.
     bucket: Option<AmazonS3>,
+    recent: RecentUploads,
     patience: Duration,
     /// Each upload has a receiver.
     is_aborted: watch::Sender<bool>,
@@ -172,11 +157,39 @@ impl Store {
             objects,
             patient,
             bucket,
+            recent: RecentUploads::default(),
             patience,
             is_aborted,
             recipients,
             identities,
         })
+    }
+
+    /// Allows a bucket this much time to list a new object. A directory lists it at once.
+    pub(super) fn with_listing_lag(mut self, lag: Duration) -> Store {
+        if self.bucket.is_some() {
+            self.recent.lag = lag;
+        }
+        self
+    }
+
+    pub(super) fn listing_lag(&self) -> Duration {
+        self.recent.lag
+    }
+
+    /// Waits until listings have all objects that exist now.
+    pub(super) fn wait_for_listings(&self) -> Result<(), Error> {
+        let lag = self.listing_lag();
+        if !lag.is_zero() {
+            // Report wrong credentials or a wrong bucket before the wait.
+            self.list_top()?;
+            eprintln!(
+                "Waiting {} for the bucket to list its newest objects (--listing-lag)",
+                go::format_duration(lag)
+            );
+            std::thread::sleep(lag);
+        }
+        Ok(())
     }
 
     /// Aborts all uploads. A bucket would keep their parts, and charge for them.
@@ -203,20 +216,17 @@ impl Store {
         Error::General(format!("{}/{name}{what}: {error}", self.location))
     }
 
-    /// The names of the objects at the top.
+    /// The names of the objects and folders at the top.
     pub(super) fn list_top(&self) -> Result<Vec<String>, Error> {
-        let failed = |error| self.listing_failure(&error);
+        let Some(dir) = self.location.directory() else {
+            return Ok(self.list_bucket("", one_level())?.into_keys().collect());
+        };
         // Read a directory directly: it may contain unrelated files with names that object_store refuses.
-        if let Some(dir) = self.location.directory().filter(|dir| dir.exists()) {
-            let files: io::Result<Vec<_>> = fs::read_dir(dir).and_then(Iterator::collect);
-            return Ok(files
-                .map_err(failed)?
-                .iter()
-                .flat_map(|it| it.file_name().into_string())
-                .collect());
+        match fs::read_dir(dir).and_then(Iterator::collect::<io::Result<Vec<_>>>) {
+            Ok(files) => Ok(files.iter().flat_map(|it| it.file_name().into_string()).collect()),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
+            Err(error) => Err(self.listing_failure(&error)),
         }
-        let top = wait(self.objects.list_with_delimiter(None)).map_err(failed)?;
-        Ok(top.objects.into_iter().map(|it| it.location.into()).collect())
     }
 
     /// All objects below `folder`.
@@ -226,6 +236,14 @@ impl Store {
 
     /// The names of the folders in `folder`.
     pub(super) fn list_folders(&self, folder: &str) -> Result<Vec<String>, Error> {
+        if self.bucket.is_some() {
+            let names = self.list_bucket(&format!("{folder}/"), one_level())?;
+            return Ok(names
+                .keys()
+                .filter_map(|name| name.strip_suffix('/'))
+                .map(str::to_owned)
+                .collect());
+        }
         let listed = wait(self.objects.list_with_delimiter(Some(&folder.into())));
         let folders = listed.map_err(|error| self.listing_failure(&error))?.common_prefixes;
         Ok(folders.into_iter().map(String::from).collect())
@@ -241,31 +259,43 @@ impl Store {
         let failed = |error| self.listing_failure(&error);
         let has_offset = !offset.is_empty();
         let [prefix, offset] = [prefix, offset].map(|name| format!("{folder}/{name}"));
-        let mut objects = Listing::new();
-        if let (Some(bucket), Location::Bucket { prefix: root, .. }, false) =
-            (&self.bucket, &self.location, has_offset)
-        {
-            // Let the bucket select the names. Not all servers sort them, so a listing cannot stop after the last match.
-            let root = if root.as_ref().is_empty() { String::new() } else { format!("{root}/") };
-            let (prefix, mut options) =
-                (format!("{root}{prefix}"), PaginatedListOptions::default());
-            loop {
-                let page =
-                    wait(bucket.list_paginated(Some(&prefix), options.clone())).map_err(failed)?;
-                for (name, stored) in page.result.objects.into_iter().map(listed) {
-                    objects.extend(name.strip_prefix(&root).map(|name| (name.to_owned(), stored)));
-                }
-                options.page_token = page.page_token;
-                if options.page_token.is_none() {
-                    return Ok(objects);
-                }
-            }
+        if self.bucket.is_some() {
+            let offset = has_offset.then_some(offset);
+            return self.list_bucket(
+                &prefix,
+                PaginatedListOptions { offset, ..PaginatedListOptions::default() },
+            );
         }
+        let mut objects = Listing::new();
         let mut all = self.objects.list_with_offset(Some(&folder.into()), &offset.into());
         while let Some(object) = wait(all.try_next()).map_err(failed)? {
             objects.extend(Some(listed(object)).filter(|(name, _)| name.starts_with(&prefix)));
         }
         Ok(objects)
+    }
+
+    /// The names in a bucket that begin with `prefix`, including this process's recent uploads.
+    fn list_bucket(
+        &self,
+        prefix: &str,
+        mut options: PaginatedListOptions,
+    ) -> Result<Listing, Error> {
+        let (Some(bucket), Location::Bucket { prefix: root, .. }) = (&self.bucket, &self.location)
+        else {
+            unreachable!("the callers list directories themselves");
+        };
+        // Read these first. Otherwise, an upload could be too new for the listing, and then too old to count as recent.
+        let mut names = self.recent.list(prefix, &options);
+        let root = if root.as_ref().is_empty() { String::new() } else { format!("{root}/") };
+        let prefix = Some(format!("{root}{prefix}")).filter(|prefix| !prefix.is_empty());
+        options.offset = options.offset.map(|offset| format!("{root}{offset}"));
+        let listed = listing::list(options, |options| {
+            wait(bucket.list_paginated(prefix.as_deref(), options))
+        });
+        for (name, stored) in listed.map_err(|error| self.listing_failure(&error))? {
+            names.extend(name.strip_prefix(&root).map(|name| (name.to_owned(), stored)));
+        }
+        Ok(names)
     }
 
     fn listing_failure(&self, error: &io::Error) -> Error {
@@ -274,6 +304,9 @@ impl Store {
 
     /// Deletes objects. Another process may have deleted them already.
     pub(super) fn delete(&self, names: Vec<String>) -> Result<(), Error> {
+        for name in &names {
+            self.recent.remove(name);
+        }
         let keys = stream::iter(names).map(|name| Ok(Key::from(name)));
         let mut results = self.objects.delete_stream(keys.boxed()).filter(|result| {
             future::ready(!matches!(result, Err(object_store::Error::NotFound { .. })))
@@ -306,6 +339,7 @@ impl Store {
     pub(super) fn create_empty(&self, name: &str) -> Result<(), Error> {
         let created = wait(self.objects.put(&name.into(), Bytes::new().into()));
         created.map_err(|error| self.failure(name, &error))?;
+        self.recent.insert(name, 0);
         // If root has created the folder, give it to the backup's owner, who could otherwise not write to it.
         if let Some((dir, (folder, _))) = self.location.directory().zip(name.split_once('/'))
             && let Ok(owner) = fs::metadata(dir)
@@ -339,6 +373,7 @@ impl Store {
             parts: None,
             sent_bytes: 0,
             is_aborted,
+            recent: self.recent.clone(),
         })
     }
 
@@ -383,6 +418,11 @@ impl Store {
     }
 }
 
+/// The options for a listing that does not descend into folders.
+fn one_level() -> PaginatedListOptions {
+    PaginatedListOptions { delimiter: Some("/".into()), ..PaginatedListOptions::default() }
+}
+
 /// Whether `error` is about the contents of an object, and not about reaching it.
 pub(super) fn is_damage(error: &io::Error) -> bool {
     use io::ErrorKind::{InvalidData, InvalidInput, UnexpectedEof};
@@ -410,21 +450,26 @@ fn time_in(dir: &Path) -> SystemTime {
     created.unwrap_or_else(|_| calendar::now())
 }
 
+/// Whether one source of credentials is complete. Otherwise, `object_store` asks the EC2 instance.
+fn has_credentials(settings: &AmazonS3Builder) -> bool {
+    use AmazonS3ConfigKey as Setting;
+    let has = |key| settings.get_config_value(&key).is_some();
+    has(Setting::AccessKeyId)
+        || (has(Setting::WebIdentityTokenFile) && has(Setting::RoleArn))
+        || has(Setting::ContainerCredentialsRelativeUri)
+        || (has(Setting::ContainerCredentialsFullUri)
+            && has(Setting::ContainerAuthorizationTokenFile))
+}
+
 /// The settings from the variables `AWS_*`.
 fn bucket_settings(patience: Option<Duration>) -> Result<AmazonS3Builder, Error> {
     use AmazonS3ConfigKey as Setting;
     let settings = AmazonS3Builder::from_env();
-    let sources = [
-        Setting::AccessKeyId,
-        Setting::WebIdentityTokenFile,
-        Setting::ContainerCredentialsRelativeUri,
-        Setting::ContainerCredentialsFullUri,
-    ];
-    let has_credentials = sources.iter().any(|key| settings.get_config_value(key).is_some());
     // Check this variable here: all AWS SDKs respect it, but object_store does not.
     let disabled = env::var("AWS_EC2_METADATA_DISABLED").unwrap_or_default();
-    if !has_credentials && disabled.eq_ignore_ascii_case("true") {
-        let text = "no credentials for S3: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY";
+    if !has_credentials(&settings) && disabled.eq_ignore_ascii_case("true") {
+        let text = "no credentials for S3: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. A web identity also needs \
+                    AWS_ROLE_ARN, and a container's full URI needs AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE";
         return Err(Error::BadArgs(text.to_owned()));
     }
     let endpoints = [Setting::Endpoint, Setting::S3Endpoint];
@@ -474,6 +519,19 @@ pub(super) mod tests {
             assert_eq!(path.exists(), is_kept, "{name}");
         }
         assert!(!is_abandoned(now, [future, now]) && !is_abandoned(now, [now, past]));
+    }
+
+    #[test]
+    fn half_of_a_source_of_credentials_does_not_count() {
+        use AmazonS3ConfigKey as Setting;
+        for (first, second) in [
+            (Setting::WebIdentityTokenFile, Setting::RoleArn),
+            (Setting::ContainerCredentialsFullUri, Setting::ContainerAuthorizationTokenFile),
+        ] {
+            let only = |key| AmazonS3Builder::new().with_config(key, "value");
+            assert!(!has_credentials(&only(first)) && !has_credentials(&only(second)));
+            assert!(has_credentials(&only(first).with_config(second, "value")));
+        }
     }
 
     #[test]

@@ -15,6 +15,7 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use super::age::Encryptor;
+use super::listing::RecentUploads;
 use crate::client::now;
 
 /// Larger objects are uploaded in parts of this size. S3 allows 10,000 parts, which limits an object to 156 GiB.
@@ -57,6 +58,7 @@ pub(super) struct Upload {
     pub(super) parts: Option<Box<dyn MultipartUpload>>,
     pub(super) sent_bytes: u64,
     pub(super) is_aborted: watch::Receiver<bool>,
+    pub(super) recent: RecentUploads,
 }
 
 /// A complete object.
@@ -81,6 +83,7 @@ impl Upload {
             parts.complete().await
         })?;
         self.parts = None;
+        self.recent.insert(self.key.as_ref(), bytes);
         Ok(Uploaded { name: self.key.to_string(), bytes })
     }
 }

@@ -10,6 +10,7 @@ use quorate_proto::quorate::operate::StatePart;
 
 use super::catalog::Catalog;
 use super::frames::Reader;
+use super::plan::Target;
 use super::restore::{MomentArgs, Purpose, fetch_snapshot};
 use super::store::{Store, blocking};
 use super::{metrics, plan, replay};
@@ -32,6 +33,9 @@ pub(super) struct VerifyArgs {
     /// Fail if the newest moment is older than this
     #[arg(long, value_name = "DURATION", value_parser = go::parse_duration, conflicts_with_all = ["time", "revision"])]
     max_age: Option<Duration>,
+    /// The same, unless --max-age, --time or --revision is set. An older snapshot causes only a warning
+    #[arg(long, value_name = "DURATION", value_parser = go::parse_duration)]
+    default_max_age: Option<Duration>,
     /// Write the result to quorate_backup_verify.prom in this directory, for Prometheus
     #[arg(long, value_name = "DIR")]
     metrics_dir: Option<PathBuf>,
@@ -85,11 +89,15 @@ fn verify(args: &VerifyArgs, dir: &Path) -> Result<Vec<u8>, Error> {
     let begun = Time::now();
     let fetched = args.moment.fetch(&store, dir, Purpose::Verify)?;
     let age = Duration::from_millis(begun.unix_ms.saturating_sub(fetched.covered.unix_ms));
-    if args.max_age.is_some_and(|age_max| age > age_max) {
-        return Err(Error::General(format!(
-            "the backup ends at {}, which is older than --max-age",
-            fetched.covered
-        )));
+    let default_max_age =
+        args.default_max_age.filter(|_| matches!(args.moment.target(), Target::Newest));
+    if args.max_age.or(default_max_age).is_some_and(|age_max| age > age_max) {
+        let text = format!("the backup ends at {}, which is older than --max-age", fetched.covered);
+        // No default suits every schedule of snapshots.
+        if args.max_age.is_some() || !fetched.is_snapshot() {
+            return Err(Error::General(text));
+        }
+        eprintln!("Warning: {text}; set that flag to suit the interval between snapshots");
     }
     Ok([report, fetched.report].concat())
 }

@@ -2,7 +2,7 @@
 
 use std::io::{self, Write};
 use std::rc::Rc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use prost::Message;
 use quorate_proto::quorate::operate::{ReadStateRequest, StatePart};
@@ -22,6 +22,19 @@ use crate::error::Error;
 use crate::go;
 use crate::terminal::progress::StatusLine;
 
+/// The longest delay between two bases that replace lost ones.
+const REPLACEMENT_DELAY_MAX: Duration = Duration::from_mins(10);
+
+/// Spaces out the bases that replace lost ones. Otherwise, a bucket that keeps losing objects would make the members
+/// send their whole state without a pause.
+struct Replacements {
+    /// The chain of the last base that this process has uploaded.
+    chain: Option<Rc<str>>,
+    /// Doubles with each replacement, until a base lasts for `--every`.
+    delay: Duration,
+    allowed_at: Instant,
+}
+
 impl Uploader<'_> {
     /// Uploads a base for each new chain, and another after every `--every`. Returns only if writing to `out` fails.
     pub(super) async fn maintain_bases(&self, out: &mut dyn Write) -> io::Error {
@@ -30,6 +43,8 @@ impl Uploader<'_> {
         // Schedule by the monotonic clock, so that a jump of the cluster's time neither adds bases nor stops them.
         let (mut base, mut due) = (None, now());
         let mut deleted_at = None;
+        let mut replacements =
+            Replacements { chain: None, delay: Duration::ZERO, allowed_at: now() };
         // The first checks follow each other quickly, because most mistakes show at the start.
         let (mut check_at, mut check_interval) = (now(), RETRY_DELAY);
         loop {
@@ -57,7 +72,7 @@ impl Uploader<'_> {
                 true => begun < due,
                 false => !self.time_left(*at, &place).is_zero(),
             };
-            match Box::pin(self.renew_base(&uploaded, is_recent, out)).await {
+            match Box::pin(self.renew_base(&uploaded, is_recent, &mut replacements, out)).await {
                 Ok(at) => {
                     check_interval = self.args.check_interval.min(2 * check_interval);
                     check_at = now() + check_interval;
@@ -93,9 +108,17 @@ impl Uploader<'_> {
         &self,
         place: &Place,
         is_recent: impl Fn(&Point) -> bool,
+        replacements: &mut Replacements,
         out: &mut dyn Write,
     ) -> Result<Point, Error> {
-        let base = match self.check(place).await?.filter(is_recent) {
+        let intact = self.check(place).await?;
+        let is_lost = intact.is_none() && replacements.chain.as_ref() == Some(&place.chain);
+        if is_lost && now() < replacements.allowed_at {
+            return Err(Error::General(
+                "objects were lost repeatedly, so the next base is delayed".to_owned(),
+            ));
+        }
+        let base = match intact.filter(is_recent) {
             Some(at) => {
                 if self.restorable.borrow().is_none() {
                     writeln!(out, "Continuing {}/{}", self.store.location, place.chain)?;
@@ -104,6 +127,13 @@ impl Uploader<'_> {
             }
             None => {
                 let (name, at) = self.upload_base(&place.chain).await?;
+                let delay = match is_lost {
+                    true => (2 * replacements.delay).clamp(2 * RETRY_DELAY, REPLACEMENT_DELAY_MAX),
+                    false => Duration::ZERO,
+                };
+                let allowed_at = now() + delay.min(self.args.every);
+                *replacements =
+                    Replacements { chain: Some(Rc::clone(&place.chain)), delay, allowed_at };
                 writeln!(out, "Saved {}/{name}: revision {}", self.store.location, at.revision)?;
                 at
             }

@@ -1,11 +1,13 @@
 //! Checks that the backup still has the current base and the log after it, unchanged.
 //!
 //! It compares the names, sizes and times in listings, so the uploader needs no key and no permission to read objects.
+//! The store adds its recent uploads to listings, so a new object counts as lost only after `--listing-lag`.
 
 use super::super::catalog::{Catalog, Owner, Point};
 use super::super::history::Histories;
+use super::super::listing::{Listing, Stored};
 use super::super::owner::{Cluster, count_histories};
-use super::super::store::{Listing, Stored, blocking};
+use super::super::store::blocking;
 use super::super::transfer::Uploaded;
 use super::{Place, Uploader};
 use crate::error::Error;
@@ -40,7 +42,7 @@ impl Uploader<'_> {
             if self.restorable.take().is_some_and(|chain| chain == uploaded.chain) {
                 self.report_gap(
                     uploaded.point.time(),
-                    "its base or a part of its log was deleted or altered",
+                    "its base or a part of its log was deleted or altered, or is not listed within --listing-lag",
                 );
                 self.update_metrics(|metrics| metrics.last_success = 0);
             }
@@ -67,7 +69,8 @@ impl Uploader<'_> {
             if expected.unix_ms == 0 {
                 expected.unix_ms = stored.unix_ms;
             }
-            expected == stored && stored.bytes > 0
+            let is_rewritten = stored.unix_ms != 0 && stored.unix_ms != expected.unix_ms;
+            !is_rewritten && stored.bytes == expected.bytes && stored.bytes > 0
         });
         let catalog = Catalog::of(intact.map(|(name, _)| name.clone()));
         let spans = catalog.spans();
