@@ -222,7 +222,11 @@ fn main() -> ExitCode {
         return code;
     }
     let mut out = BufWriter::new(io::stdout().lock());
-    let result = parse(&mut out).and_then(|cli| cli.map_or(Ok(()), |cli| run(cli, &mut out)));
+    let parsed = parse(&mut out);
+    if parsed.is_err() {
+        snapshot::target::mark_if_restore(&Vec::from_iter(std::env::args_os()));
+    }
+    let result = parsed.and_then(|cli| cli.map_or(Ok(()), |cli| run(cli, &mut out)));
     let result = result.and_then(|()| Ok(out.flush()?));
     match result {
         Ok(()) => ExitCode::SUCCESS,

@@ -1,4 +1,4 @@
-//! `member init`: allows a member with `--quorate-self-repair` to form a new cluster.
+//! `member init`: allows a member to form a new cluster, with `--quorate-self-repair` or after a failed restore.
 //!
 //! The permission is a file in the data directory, not a setting, so that it is lost together with the data.
 

@@ -103,7 +103,7 @@ enum MemberVerb {
         #[arg(value_name = "MEMBER_ID")]
         arguments: Vec<String>,
     },
-    /// Allow a member with --quorate-self-repair to form a new cluster; run it once on each machine
+    /// Allow a member to form a new cluster, with --quorate-self-repair or after a failed restore; run it on each machine
     Init {
         /// Data directory of the member, which has been started
         #[arg(long, value_name = "DIR")]

@@ -50,7 +50,7 @@ use self::args::RunArgs;
 use self::catalog::Catalog;
 use self::store::{Location, Store, blocking};
 use crate::client::with_password;
-use crate::commands::data::snapshot::restore::create_private_dir;
+use crate::commands::data::snapshot::target::create_private_dir;
 use crate::error::{Error, at};
 use crate::flags::GlobalFlags;
 use crate::local;

@@ -1,8 +1,8 @@
 //! Finds the history that a running cluster owns in a backup, or starts one.
 //!
 //! Ids alone do not tell. Clusters with the same flags have the same cluster id, and they even share an incarnation if
-//! they were restored from the same file, or started from copies of one disk. So the cluster must also descend from the
-//! end of the history, and have one of its members at the same address.
+//! they were started from copies of one disk, or restored from one file by a release before 0.6.0. So the cluster must
+//! also descend from the end of the history, and have one of its members at the same address.
 
 use quorate_proto::etcdserverpb::MemberListRequest;
 use quorate_proto::etcdserverpb::cluster_client::ClusterClient;

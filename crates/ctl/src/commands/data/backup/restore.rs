@@ -19,6 +19,7 @@ use super::plan::{self, Plan, Replay, Target};
 use super::store::{Location, Store, blocking};
 use super::transfer::PATIENCE_MAX;
 use super::{frames, replay};
+use crate::commands::data::snapshot::members::Members;
 use crate::commands::data::snapshot::restore::{self, RestoreOptions, Source, hex};
 use crate::commands::data::snapshot::{SUM_BYTES, Status, read_status};
 use crate::commands::keys::history::Time;
@@ -291,6 +292,7 @@ fn fetch_state(
         source: Source {
             sha256,
             position: Some((applied.term, applied.index)),
+            members: Some(Members::of_state(state)),
             ..Source::default()
         },
         status,

@@ -25,7 +25,7 @@ use super::age::{Decryptor, Encryptor, Identity, Recipient};
 use super::http::Connector;
 use super::listing::{self, Listing, RecentUploads, listed};
 use super::transfer::{Download, PATIENCE, Upload, wait};
-use crate::commands::data::snapshot::restore::create_private_dir;
+use crate::commands::data::snapshot::target::create_private_dir;
 use crate::error::{Error, at};
 use crate::{calendar, go};
 

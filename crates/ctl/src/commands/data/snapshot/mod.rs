@@ -5,11 +5,15 @@
 //!
 //! - [`mod@file`]: reads and verifies snapshot files
 //! - [`restore`]: creates a data directory from a snapshot
+//! - [`target`]: that directory during a restore, and after a failure
+//! - [`members`]: the members that a backup records
 //! - [`advertised`]: validates the peer URLs of `restore`
 
 mod advertised;
 mod file;
+pub(crate) mod members;
 pub(crate) mod restore;
+pub(crate) mod target;
 
 pub(crate) use file::{PIECE_BYTES, SUM_BYTES, Status, read_status};
 

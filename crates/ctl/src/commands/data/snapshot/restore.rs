@@ -1,12 +1,11 @@
 //! `snapshot restore`: creates the data directory of a member of a new cluster from a snapshot.
 //!
 //! This command only copies and verifies the file. The member imports the copy when it starts. The command therefore
-//! needs no server code. A member refuses to start if the copy is incomplete.
+//! needs no server code. A member waits while the copy is incomplete.
 
 use std::ffi::OsString;
-use std::fs::{self, DirEntry, File};
+use std::fs::{self, File};
 use std::io::{self, Read, Write};
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
@@ -15,15 +14,13 @@ use quorate_etcd_files::read::BoltError;
 use serde_json::json;
 use sha2::{Digest, Sha256};
 
-use super::advertised;
 use super::file::{self, PIECE_BYTES, SUM_BYTES};
+use super::members::Members;
+use super::{advertised, target};
 use crate::error::Error;
 use crate::flags::{parse_int, parse_uint};
 use crate::local::{check_space, create_private};
 use crate::terminal::progress::byte_bar;
-
-/// The directory of an incomplete copy. The server checks for the same name.
-const PART: &str = "restore.part";
 
 /// Where a member without settings listens for the others.
 const DEFAULT_PEER_URL: &str = "http://localhost:2380";
@@ -88,6 +85,8 @@ pub(crate) struct Source {
     pub(crate) history: Option<u32>,
     /// The number of revisions to skip. Unless it is 0, all older revisions are compacted.
     pub(crate) bump_revision: u64,
+    /// The voters of a rebuilt state; `None` for a snapshot file.
+    pub(crate) members: Option<Members>,
 }
 
 impl RestoreOptions {
@@ -99,9 +98,18 @@ impl RestoreOptions {
         }
     }
 
-    /// Tells the user how to start the restored member.
+    /// The members of the new cluster. As in etcdutl, the default is this member alone.
+    fn cluster(&self) -> String {
+        match self.initial_cluster.as_str() {
+            "" => format!("{}={DEFAULT_PEER_URL}", self.name),
+            cluster => cluster.to_owned(),
+        }
+    }
+
+    /// Tells the user which members the cluster has, and how to start the restored one.
     pub(crate) fn write_next_step(&self, out: &mut dyn Write) -> io::Result<()> {
         let (name, data_dir) = (&self.name, self.data_dir());
+        writeln!(out, "Members of the restored cluster: {}", self.cluster())?;
         writeln!(
             out,
             "Start the member with: quorate --name={name} --data-dir={}",
@@ -117,11 +125,14 @@ impl RestoreOptions {
 /// Runs `snapshot restore`.
 pub(super) fn restore(args: &RestoreArgs, out: &mut dyn Write) -> Result<(), Error> {
     let [path] = &args.arguments[..] else {
+        if !args.options.data_dir.is_empty() {
+            target::mark(&args.options.data_dir())?;
+        }
         return Err(Error::BadArgs("snapshot restore requires exactly one argument".to_owned()));
     };
-    crate::local::check(path)?;
     let (file, options) = (PathBuf::from(path), &args.options);
     create(options, |dir| {
+        crate::local::check(path)?;
         let sha256 = copy(&file, dir, options.skip_hash_check)?;
         Ok(Source { sha256, bump_revision: options.bump_revision, ..Source::default() })
     })?;
@@ -135,7 +146,8 @@ pub(crate) fn create(
     args: &RestoreOptions,
     fetch: impl FnOnce(&Path) -> Result<Source, Error>,
 ) -> Result<(), Error> {
-    crate::local::check(&args.data_dir)?;
+    let data_dir = args.data_dir();
+    target::mark(&data_dir)?;
     if (args.bump_revision > 0) != args.mark_compacted {
         return Err(Error::BadArgs("--mark-compacted required if --revision-bump > 0".to_owned()));
     }
@@ -143,34 +155,15 @@ pub(crate) fn create(
         let text = format!("--bump-revision must not exceed {BUMP_REVISION_MAX}");
         return Err(Error::BadArgs(text));
     }
-    let cluster = match &args.initial_cluster {
-        cluster if cluster.is_empty() => format!("{}={DEFAULT_PEER_URL}", args.name),
-        cluster => cluster.clone(),
-    };
+    let cluster = args.cluster();
     let advertised = &args.initial_advertise_peer_urls;
     advertised::check(&args.name, &cluster, advertised).map_err(Error::General)?;
-    let data_dir = args.data_dir();
-    let part = data_dir.join(PART);
-    let is_other = |entry: io::Result<DirEntry>| !entry.is_ok_and(|it| it.file_name() == PART);
-    if fs::read_dir(&data_dir).is_ok_and(|mut entries| entries.any(is_other)) {
-        let text = format!("data-dir {:?} not empty or could not be read", data_dir.display());
-        return Err(Error::General(text));
-    }
-    if part.exists() {
-        // Remove what a killed restore left behind.
-        fs::remove_dir_all(&part)?;
-    }
-    let owner = owner_for(&data_dir);
-    let created = first_missing(&data_dir).to_owned();
-    create_private_dir(&part)?;
-    if let Some(owner) = owner {
-        // Change the owner before copying. If this process is killed, the directories remain, and the next attempt uses
-        // their owner for all new files.
-        chown_recursive(&created, owner)?;
-    }
+    let part = target::prepare(&data_dir)?;
     let restored = fetch(&part).and_then(|source| {
         // The member needs as much again for the import.
         check_space(&part, size_of_files(&part)?)?;
+        let members = source.members.map_or_else(|| Members::of_file(&part.join("db")), Ok)?;
+        members.warn_unless(&cluster);
         let plan = json!({
             "name": args.name,
             "initial-cluster": cluster,
@@ -186,16 +179,7 @@ pub(crate) fn create(
         file.sync_all()?;
         Ok(File::open(&part)?.sync_all()?)
     });
-    if let Err(error) = restored {
-        // Remove the incomplete copy, or the member would refuse to start.
-        fs::remove_dir_all(&part).ok();
-        return Err(error);
-    }
-    if let Some(owner) = owner {
-        chown_recursive(&part, owner)?;
-    }
-    fs::rename(&part, data_dir.join("restore"))?;
-    Ok(File::open(&data_dir)?.sync_all()?)
+    target::finish(&data_dir, restored)
 }
 
 fn size_of_files(path: &Path) -> io::Result<u64> {
@@ -203,38 +187,6 @@ fn size_of_files(path: &Path) -> io::Result<u64> {
         return Ok(path.metadata()?.len());
     }
     fs::read_dir(path)?.map(|entry| size_of_files(&entry?.path())).sum()
-}
-
-/// If this process runs as root, returns the user and group that new files should belong to. They are taken from
-/// `data_dir`, or from its nearest existing ancestor. The service is assumed to run as that user and group.
-fn owner_for(data_dir: &Path) -> Option<(u32, u32)> {
-    let parents =
-        data_dir.ancestors().map(|path| if path == Path::new("") { Path::new(".") } else { path });
-    let metadata = parents.filter_map(|path| fs::metadata(path).ok()).next()?;
-    let owner = (metadata.uid(), metadata.gid());
-    (rustix::process::geteuid().is_root() && owner != (0, 0)).then_some(owner)
-}
-
-/// The outermost directory that has to be created for `data_dir`; `data_dir` itself if its parent exists.
-fn first_missing(data_dir: &Path) -> &Path {
-    let missing = data_dir.ancestors().take_while(|path| *path != Path::new("") && !path.exists());
-    missing.last().unwrap_or(data_dir)
-}
-
-/// Changes the owner of a directory with everything in it.
-fn chown_recursive(path: &Path, (user, group): (u32, u32)) -> Result<(), Error> {
-    if path.is_dir() {
-        for entry in fs::read_dir(path)? {
-            chown_recursive(&entry?.path(), (user, group))?;
-        }
-    }
-    Ok(std::os::unix::fs::lchown(path, Some(user), Some(group))?)
-}
-
-/// Creates a directory that only its owner can read.
-pub(crate) fn create_private_dir(dir: &Path) -> Result<(), Error> {
-    use std::os::unix::fs::DirBuilderExt;
-    Ok(fs::DirBuilder::new().recursive(true).mode(0o700).create(dir)?)
 }
 
 /// Copies a file into `dir` without its checksum, and verifies it. Returns the checksum.
@@ -289,6 +241,7 @@ mod tests {
     use clap::Parser;
     use quorate_etcd_files::write::whole;
 
+    use super::target::{PART, create_private_dir};
     use super::*;
     use crate::commands::data::snapshot::SnapshotVerb;
     use crate::{Cli, Verb};
@@ -320,17 +273,6 @@ mod tests {
         assert!(error.contains("not empty"), "{error}");
     }
 
-    /// Regression: the service could not reach the data directory, because it did not own the new parent directories.
-    #[test]
-    fn new_parents_belong_to_the_data_directory() {
-        let dir = tempfile::tempdir().unwrap();
-        let path = |name: &str| dir.path().join(name);
-        assert_eq!(first_missing(&path("a/b/data")), path("a"));
-        assert_eq!(first_missing(&path("data")), path("data"));
-        assert_eq!(first_missing(dir.path()), dir.path());
-        assert_eq!(first_missing(Path::new("missing/data")), Path::new("missing"));
-    }
-
     #[test]
     fn what_no_member_can_start_with_is_refused() {
         let dir = tempfile::tempdir().unwrap();
@@ -345,7 +287,7 @@ mod tests {
         ] {
             let error = run("f", &data_dir, flag).unwrap_err();
             assert!(error.contains(reason), "{flag}: {error}");
-            assert!(!data_dir.exists(), "{flag}");
+            assert!(!data_dir.join("restore").exists(), "{flag}");
         }
     }
 }

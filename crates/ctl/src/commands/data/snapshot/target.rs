@@ -1,0 +1,170 @@
+//! The data directory that a restore writes to.
+//!
+//! The operator may have moved the member's old data away, and the member may start at any time, as after a reboot.
+//!
+//! **Invariant:** from the start of a restore until its success, a directory without a member's data contains [`PART`].
+//! The member then waits, instead of forming an empty cluster.
+
+use std::ffi::{OsStr, OsString};
+use std::fs::{self, DirEntry, File};
+use std::io;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt};
+use std::path::{Path, PathBuf};
+
+use crate::error::{Error, at};
+
+/// The directory of a restore that has not succeeded. The server checks for the same name.
+pub(super) const PART: &str = "restore.part";
+
+/// Paths in a data directory that show data: of a member, of an etcd, or of a finished restore.
+const DATA: [&str; 3] = ["member/IDENTITY", "member/snap", "restore"];
+
+/// What a waiting member leaves in its data directory: its lock, and the certificates of `--auto-tls`.
+const WAITING: [&str; 2] = ["member", "fixtures"];
+
+fn has_data(data_dir: &Path) -> bool {
+    let has_log =
+        fs::read_dir(data_dir.join("member/wal")).is_ok_and(|mut log| log.next().is_some());
+    has_log || DATA.iter().any(|path| data_dir.join(path).exists())
+}
+
+/// Durably records in `data_dir` that a restore has begun. Leaves a directory with data unchanged.
+pub(super) fn mark(data_dir: &Path) -> Result<(), Error> {
+    crate::local::check(data_dir)?;
+    if has_data(data_dir) {
+        return Ok(());
+    }
+    let part = data_dir.join(PART);
+    let owner = owner_for(data_dir);
+    let created = first_missing(&part).to_owned();
+    create_private_dir(&part)?;
+    if let Some(owner) = owner {
+        // Change the owner now, so that the member can start, and the next attempt finds the same owner.
+        chown_recursive(&created, owner)?;
+    }
+    // Withdraw an earlier `member init`, if there was one.
+    fs::remove_file(data_dir.join("member/INIT")).ok();
+    for dir in part.ancestors().take_while(|dir| dir.starts_with(&created)) {
+        // A parent that this user may not read cannot be flushed.
+        if let Ok(parent) = File::open(dir.join("..")) {
+            parent.sync_all()?;
+        }
+    }
+    Ok(())
+}
+
+/// Calls [`mark`] if `arguments`, which could not be parsed, ask for a restore into a named directory.
+pub(crate) fn mark_if_restore(arguments: &[OsString]) {
+    if let Some(data_dir) = named_in(arguments) {
+        // The error in the arguments is the one to report.
+        mark(data_dir).ok();
+    }
+}
+
+fn named_in(arguments: &[OsString]) -> Option<&Path> {
+    let group = arguments.iter().position(|word| word == "snapshot" || word == "backup")?;
+    arguments[group..].iter().find(|word| *word == "restore")?;
+    let value = arguments.windows(2).rev().find_map(|pair| match pair[1].as_bytes() {
+        word if pair[0] == "--data-dir" && !word.starts_with(b"-") => Some(word),
+        word => word.strip_prefix(b"--data-dir="),
+    })?;
+    (!value.is_empty()).then(|| Path::new(OsStr::from_bytes(value)))
+}
+
+/// Checks that the marked `data_dir` is unused, and returns the empty directory to restore into.
+pub(super) fn prepare(data_dir: &Path) -> Result<PathBuf, Error> {
+    let has_waited = data_dir.join("member/LOCK").exists();
+    let is_expected =
+        |name: OsString| name == PART || (has_waited && WAITING.iter().any(|it| name == *it));
+    let is_other = |entry: io::Result<DirEntry>| !entry.is_ok_and(|it| is_expected(it.file_name()));
+    if has_data(data_dir) || fs::read_dir(data_dir).is_ok_and(|mut entries| entries.any(is_other)) {
+        let text = format!("data-dir {:?} not empty or could not be read", data_dir.display());
+        return Err(Error::General(text));
+    }
+    let part = data_dir.join(PART);
+    // Remove what a killed restore left behind.
+    clear(&part).map_err(at(&part))?;
+    Ok(part)
+}
+
+/// Ends a restore into `data_dir`. After a success, the member finds the data. After a failure, only the mark remains.
+pub(super) fn finish(data_dir: &Path, restored: Result<(), Error>) -> Result<(), Error> {
+    let part = data_dir.join(PART);
+    if has_data(data_dir) {
+        fs::remove_dir_all(&part).ok();
+        return Err(Error::General(format!(
+            "nothing was restored, because the member in {} has joined a cluster meanwhile",
+            data_dir.display()
+        )));
+    }
+    if restored.is_err() {
+        // The next attempt tries again to free the space.
+        clear(&part).ok();
+        return restored;
+    }
+    if let Some(owner) = owner_for(data_dir) {
+        chown_recursive(&part, owner)?;
+    }
+    fs::rename(&part, data_dir.join("restore"))?;
+    Ok(File::open(data_dir)?.sync_all()?)
+}
+
+/// Removes everything in `dir`, but not the directory itself.
+fn clear(dir: &Path) -> io::Result<()> {
+    // The service owns the data directory. It must not make root empty another one.
+    if dir.is_symlink() {
+        return Err(io::ErrorKind::NotADirectory.into());
+    }
+    fs::read_dir(dir)?.try_for_each(|entry| {
+        let path = entry?.path();
+        if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) }
+    })
+}
+
+/// If this process runs as root, returns the user and group that new files should belong to. They are taken from
+/// `data_dir`, or from its nearest existing ancestor. The service is assumed to run as that user and group.
+fn owner_for(data_dir: &Path) -> Option<(u32, u32)> {
+    let parents =
+        data_dir.ancestors().map(|path| if path == Path::new("") { Path::new(".") } else { path });
+    let metadata = parents.filter_map(|path| fs::metadata(path).ok()).next()?;
+    let owner = (metadata.uid(), metadata.gid());
+    (rustix::process::geteuid().is_root() && owner != (0, 0)).then_some(owner)
+}
+
+/// The outermost directory that has to be created for `dir`; `dir` itself if its parent exists.
+fn first_missing(dir: &Path) -> &Path {
+    let missing = dir.ancestors().take_while(|path| *path != Path::new("") && !path.exists());
+    missing.last().unwrap_or(dir)
+}
+
+/// Changes the owner of a directory with everything in it.
+fn chown_recursive(path: &Path, (user, group): (u32, u32)) -> Result<(), Error> {
+    if path.symlink_metadata()?.is_dir() {
+        for entry in fs::read_dir(path)? {
+            chown_recursive(&entry?.path(), (user, group))?;
+        }
+    }
+    Ok(std::os::unix::fs::lchown(path, Some(user), Some(group))?)
+}
+
+/// Creates a directory that only its owner can read.
+pub(crate) fn create_private_dir(dir: &Path) -> Result<(), Error> {
+    Ok(fs::DirBuilder::new().recursive(true).mode(0o700).create(dir)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Regression: the service could not reach the data directory, because it did not own the new parent directories.
+    #[test]
+    fn new_parents_belong_to_the_data_directory() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = |name: &str| dir.path().join(name);
+        assert_eq!(first_missing(&path("a/b/data")), path("a"));
+        assert_eq!(first_missing(&path("data")), path("data"));
+        assert_eq!(first_missing(dir.path()), dir.path());
+        assert_eq!(first_missing(Path::new("missing/data")), Path::new("missing"));
+    }
+}
