@@ -18,14 +18,15 @@ use quorate_raft::log::LogStore;
 use quorate_raft::peers::Peers;
 use quorate_raft::types::{MemberNode, StoredMembership};
 use quorate_raft::{
-    BaseSnapshot, BootstrapPlan, Connector, ForceNewClusterError, FoundCluster, InitialData,
-    MemberNotAdded, Node, NodeOptions, NodeParts, PeerService, SelfRepair, StartError, StateDir,
-    bootstrap_plan, check_others_stopped, find_cluster, find_members, find_replacement,
-    force_new_cluster, record_force_flag, rejoin_check,
+    BootstrapPlan, Connector, ForceNewClusterError, FoundCluster, InitialData, MemberNotAdded,
+    Node, NodeOptions, NodeParts, PeerService, SelfRepair, StartError, bootstrap_plan,
+    check_others_stopped, find_cluster, find_members, find_replacement, force_new_cluster,
+    is_superseded, record_force_flag, rejoin_check,
 };
-use quorate_state::State;
 use quorate_state::level::{ClusterVersion, Level, V0_2};
-use quorate_tasks as tasks;
+use quorate_tasks::{self as tasks, clock};
+
+use super::files::{MemberFiles, OpenedFiles};
 
 /// A restarted member waits this many election timeouts for the other members to report which entries it must have. It
 /// may not vote without those entries; see `crates/raft/src/recovery/rejoin.rs`.
@@ -40,84 +41,6 @@ const FIRST_CALL_ELECTION_TIMEOUTS: u32 = 3;
 /// that function to find out whether it was added as a replacement. If so, the running cluster lists a new member with
 /// this member's URLs. The timeout is short because in a new cluster no member can respond yet.
 const REPLACEMENT_TIMEOUT_DIVISOR: u32 = 5;
-
-/// The files of a member, which may not exist yet.
-pub trait MemberFiles: Send + Sync {
-    /// Why the files cannot be used.
-    type Error: std::error::Error + Send + Sync + 'static;
-
-    /// The member that the files belong to; `None` if there are none.
-    fn owner(&self) -> Option<Identity>;
-
-    /// Creates the files, and records `identity` as their owner and `cluster_version` as the version that they require.
-    ///
-    /// # Errors
-    /// When the disk fails.
-    fn claim(
-        &mut self,
-        identity: Identity,
-        cluster_version: ClusterVersion,
-    ) -> Result<(), Self::Error>;
-
-    /// The cluster version that the files require.
-    fn cluster_version(&self) -> ClusterVersion;
-
-    /// Whether the operator has allowed this member to form a cluster. Only self-repair requires this permission.
-    fn may_form_cluster(&self) -> bool;
-
-    /// Withdraws that permission.
-    ///
-    /// # Errors
-    /// When the disk fails.
-    fn forbid_forming(&mut self) -> Result<(), Self::Error>;
-
-    /// Imported data that a new cluster can start with.
-    fn initial_data(&self) -> Option<BaseSnapshot> {
-        None
-    }
-
-    /// Whether that data is the moment that `quoratectl backup restore` has chosen, and not one copy among several.
-    fn is_data_chosen(&self) -> bool {
-        false
-    }
-
-    /// Turns the imported data into this member's state, for a cluster with `members`. Then records `identity` as the
-    /// owner of the files, as `claim` does.
-    ///
-    /// # Errors
-    /// When the data cannot be used, or the disk fails.
-    fn import_data(
-        &mut self,
-        identity: Identity,
-        members: &BTreeMap<u64, MemberNode>,
-    ) -> impl Future<Output = Result<(), Self::Error>> + Send {
-        let _ = (identity, members);
-        async { unreachable!("there is no imported data") }
-    }
-
-    /// Opens the files of `identity`.
-    ///
-    /// # Errors
-    /// When they cannot be used.
-    fn open(self, identity: Identity) -> Result<OpenedFiles, Self::Error>;
-}
-
-/// The opened files of a member.
-pub struct OpenedFiles {
-    /// The log.
-    pub log: LogStore,
-    /// The state. No entries are missing between the state and the log.
-    pub state: State,
-    /// The directory of states, for snapshots.
-    pub state_dir: Arc<dyn StateDir>,
-}
-
-impl OpenedFiles {
-    /// Whether the member has never received an entry or a snapshot.
-    fn are_empty(&self) -> bool {
-        self.log.last_log_id().is_none() && self.state.applied().is_none()
-    }
-}
 
 /// The cluster as configured by flags. Used only while the member has no data.
 #[derive(Debug, Clone)]
@@ -153,6 +76,20 @@ impl InitialMembership {
                 peers.update(others.iter().map(|(id, node)| (*id, node.peer_urls.as_slice())));
             }
         });
+    }
+
+    /// Whether the cluster of these flags runs under another incarnation id than `own` has; see [`is_superseded`].
+    async fn is_superseded(&self, own: &Peers, connector: &Arc<dyn Connector>) -> bool {
+        let incarnation = own.version().cluster_version().incarnation;
+        let Identity { cluster_id, member_id } = self.identity;
+        // Without its files, the member can join only if the flags describe it.
+        if incarnation == 0 || cluster_id.0 != own.cluster_id() || member_id.0 != own.member_id() {
+            return false;
+        }
+        let supported = own.version().supported();
+        let peers = Peers::new(supported, self.identity, Arc::clone(connector), Arc::default());
+        peers.update(self.members.iter().map(|(id, node)| (*id, node.peer_urls.as_slice())));
+        Box::pin(is_superseded(&peers, incarnation)).await
     }
 
     /// Enables the detection of a disk that was restored from an old copy. From here on, each peer that sends a request
@@ -207,6 +144,8 @@ pub struct Boot<P> {
     pub node_options: NodeOptions,
     /// `--force-new-cluster`: the majority is lost, and the member continues alone.
     pub forces_new_cluster: bool,
+    /// `--initial-advertise-peer-urls`, sorted, if it is set. A member that is forced to continue alone takes them.
+    pub advertised_urls: Option<Vec<String>>,
     /// `--quorate-self-repair`: a member without data replaces its old member id, and forms no cluster unless allowed
     /// to.
     pub repairs_itself: bool,
@@ -230,12 +169,19 @@ pub enum BootError<E: std::error::Error + 'static> {
     /// There is data to import, but the cluster already runs with other data.
     #[error(
         "the data for member {0} (a restored backup, or the files of an etcd) was not imported: its cluster is already \
-         running with other data. Nothing was changed. To continue with the cluster's data, empty the data directory \
-         and replace this member: quoratectl member replace {0} --peer-urls=URL tells how. To go back to this data, and \
-         lose all later writes, first stop the other members and empty their data directories; or restore the same \
-         backup on each of them"
+         running with other data. Nothing was changed. To continue with the cluster's data, move the data directory \
+         aside and replace this member: quoratectl member replace {0} --peer-urls=URL tells how. To go back to this \
+         data, and lose all later writes, first stop the other members and move their data directories aside"
     )]
     StillRuns(MemberId),
+    /// The member must start again, to import a backup.
+    #[error("a backup was restored while this member was waiting")]
+    Restored,
+    /// The member must set its files aside, and start again. They contain no write of a client.
+    #[error(
+        "this member was interrupted while its cluster formed, and the others have formed it again"
+    )]
+    Superseded,
     /// The running cluster does not list this member.
     #[error(transparent)]
     Join(#[from] MemberNotAdded),
@@ -290,7 +236,11 @@ impl<P: MemberFiles> Boot<P> {
         let FoundCluster { identity, members } = match owner {
             // Leave the list of members empty, because it is read from the files later.
             Some(identity) => FoundCluster { identity, members: BTreeMap::new() },
-            None => self.find_own_cluster().await?,
+            None => tokio::select! {
+                biased;
+                found = self.find_own_cluster() => found?,
+                () = self.wait_for_restore() => return Err(BootError::Restored),
+            },
         };
         let connector = Arc::clone(&self.connector);
         let metrics = Arc::clone(&self.metrics);
@@ -308,30 +258,24 @@ impl<P: MemberFiles> Boot<P> {
             cluster_version = self.files.cluster_version();
             files = open_files(self.files, identity, &peers, &service)?;
             serve(&service, &peers);
+            if files.are_unused() && self.membership.is_superseded(&peers, &self.connector).await {
+                return Err(BootError::Superseded);
+            }
             if files.are_empty() {
                 self.membership.discover_members(&self.connector, &self.options.name, &peers);
             }
         }
         let is_restart = owner.is_some() || files.log.has_seen_term();
-        let timeout = REJOIN_ELECTION_TIMEOUTS * election_timeout;
         // As in etcd, the flag has no effect on a member without data.
         if self.forces_new_cluster && !files.are_empty() {
-            form_new_cluster(&peers, &*self.connector, &files, election_timeout).await?;
+            let urls = self.advertised_urls.as_deref();
+            form_new_cluster(&peers, &*self.connector, &files, urls, election_timeout).await?;
         }
         record_force_flag(&files.log, self.forces_new_cluster).await?;
         if is_restart {
             self.membership.detect_stale_disk(&peers, &files.log, identity);
         }
-        tokio::select! {
-            biased;
-            () = peers.removed_members().wait_removed() => return Err(BootError::Removed),
-            checked = rejoin_check(&peers, &files.log, &files.state, timeout) => {
-                checked.map_err(if files.log.is_stale() { BootError::Stale } else { BootError::Raft })?;
-            }
-        }
-        if peers.removed_members().is_removed() {
-            return Err(BootError::Removed);
-        }
+        rejoin(&peers, &files, REJOIN_ELECTION_TIMEOUTS * election_timeout).await?;
         Ok(PreparedMember {
             identity,
             is_new: owner.is_none(),
@@ -388,7 +332,29 @@ impl<P: MemberFiles> Boot<P> {
 
     /// Whether this member may help to form a cluster without data.
     fn may_form(&self) -> bool {
-        !self.membership.joins && (!self.repairs_itself || self.files.may_form_cluster())
+        let needs_permission = self.repairs_itself || self.files.has_unfinished_restore();
+        !self.membership.joins && (!needs_permission || self.files.may_form_cluster())
+    }
+
+    /// Whether a restore has failed here, and the operator has not given it up.
+    fn awaits_restore(&self) -> bool {
+        self.files.has_unfinished_restore() && !self.files.may_form_cluster()
+    }
+
+    /// Completes once a backup has been restored into the directory of this waiting member.
+    async fn wait_for_restore(&self) {
+        let mut log_at = clock::now();
+        while !self.files.has_new_restore() {
+            if clock::now() >= log_at && self.awaits_restore() {
+                log_at = clock::now() + limits::JOIN_LOG_INTERVAL;
+                tracing::warn!(
+                    "a restore has failed or is incomplete, so this member forms no empty cluster. Repeat `quoratectl \
+                     backup restore` or `snapshot restore`, or stop the member and put its old data back. To start \
+                     without data, run `quoratectl member init --data-dir=DIR`"
+                );
+            }
+            tokio::time::sleep(limits::JOIN_RETRY).await;
+        }
     }
 
     /// Asks the other `members` how this member starts; see [`bootstrap_plan`]. In a running cluster, members that are
@@ -406,6 +372,7 @@ impl<P: MemberFiles> Boot<P> {
         let is_chosen = self.files.is_data_chosen();
         loop {
             let needs_base = base.is_none() && !self.may_form();
+            service.bootstrap_status().set_awaits_restore(needs_base && self.awaits_restore());
             let data =
                 InitialData { base, is_forced: self.forces_new_cluster, is_chosen, needs_base };
             // The operator may give up a restore, and run `member init` instead.
@@ -455,37 +422,58 @@ impl<P: MemberFiles> Boot<P> {
         let own = self.files.initial_data();
         let plan = tokio::select! {
             biased;
-            () = peers.removed_members().wait_removed() => return Err(BootError::Removed),
+            () = self.wait_for_restore() => return Err(BootError::Restored),
             plan = self.plan(identity, members.clone(), peers, service) => plan,
         };
         // The permission is used up even if the member turns out not to be new.
         self.files.forbid_forming().map_err(BootError::Files)?;
         let plan = plan.ok_or(match own {
             Some(_) => BootError::StillRuns(identity.member_id),
+            None if peers.removed_members().is_removed() => BootError::Removed,
             None => BootError::DataLost(identity.member_id),
         })?;
         let chosen = plan.base;
-        if let Some(own) = own.filter(|own| chosen.is_some_and(|chosen| chosen.id == own.id)) {
+        let incarnation = chosen.map_or(0, |chosen| chosen.id);
+        if let Some(own) = own.filter(|own| chosen.is_some_and(|chosen| own.has_data_of(&chosen))) {
             tracing::info!(
                 term = own.term,
                 index = own.index,
+                incarnation = format!("{incarnation:x}"),
                 "the cluster starts with the data of this member"
             );
-            self.files.import_data(identity, members).await.map_err(BootError::Files)?;
+            self.files
+                .import_data(identity, members, incarnation)
+                .await
+                .map_err(BootError::Files)?;
         } else {
             if own.is_some() {
                 tracing::warn!(
-                    "the cluster starts with newer data of another member; the data of this member is not used"
+                    "the cluster starts with the data of another member; the data of this member is not used"
                 );
             }
             // The leader will send the other member's data as a snapshot.
             let level = if chosen.is_some() { V0_2 } else { plan.level };
-            let incarnation = chosen.map_or(0, |chosen| chosen.id);
             let cluster_version = ClusterVersion { level, incarnation };
             self.files.claim(identity, cluster_version).map_err(BootError::Files)?;
         }
         Ok(())
     }
+}
+
+/// Learns from the other members which entries this member must have, or that it was removed.
+async fn rejoin<E: std::error::Error + 'static>(
+    peers: &Peers,
+    files: &OpenedFiles,
+    timeout: Duration,
+) -> Result<(), BootError<E>> {
+    tokio::select! {
+        biased;
+        () = peers.removed_members().wait_removed() => {}
+        checked = rejoin_check(peers, &files.log, &files.state, timeout) => {
+            checked.map_err(if files.log.is_stale() { BootError::Stale } else { BootError::Raft })?;
+        }
+    }
+    if peers.removed_members().is_removed() { Err(BootError::Removed) } else { Ok(()) }
 }
 
 /// Opens the files of `identity`, and makes their contents known to `peers` and `service`.
@@ -509,9 +497,7 @@ fn publish_version(cluster_version: ClusterVersion, peers: &Peers, service: &Pee
         service.bootstrap_status().set_empty();
     } else {
         peers.version().set_cluster_version(cluster_version);
-        service
-            .bootstrap_status()
-            .set_base(Some(BaseSnapshot::adopted(cluster_version.incarnation)));
+        service.bootstrap_status().set_adopted(cluster_version.incarnation);
     }
 }
 
@@ -520,11 +506,12 @@ async fn form_new_cluster(
     peers: &Peers,
     connector: &dyn Connector,
     files: &OpenedFiles,
+    peer_urls: Option<&[String]>,
     election_timeout: Duration,
 ) -> Result<(), ForceNewClusterError> {
     let OpenedFiles { log, state, .. } = files;
     check_others_stopped(peers, connector, log, state, election_timeout).await?;
-    Ok(force_new_cluster(log, state, peers.member_id()).await?)
+    Ok(force_new_cluster(log, state, peers.member_id(), peer_urls).await?)
 }
 
 impl PreparedMember {

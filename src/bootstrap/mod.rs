@@ -1,16 +1,21 @@
 //! Member startup: finds the cluster and opens the data. This module runs at every start, not only at the first start.
 //!
 //! - `boot`: determines whether the member is new, joins a cluster, or has lost its data, before it takes part.
-//! - `open`: opens the log and the state, and checks that they match.
+//! - `files`: what it needs from the files. `open`: opens the log and the state, and checks that they match.
+//! - `settings`: compares `--initial-cluster` with the members in the data.
 //! - `discovery`: finds the initial members of a cluster. `resolve`: resolves host names.
 //! - `import`: a restored backup, or the data directory of an etcd.
 
 mod boot;
 pub(crate) mod discovery;
+mod files;
 pub(crate) mod import;
 pub(crate) mod open;
 pub(crate) mod resolve;
+mod settings;
 
-pub use boot::{Boot, BootError, InitialMembership, MemberFiles, OpenedFiles, PreparedMember};
+pub use boot::{Boot, BootError, InitialMembership, PreparedMember};
+pub use files::{MemberFiles, OpenedFiles};
 pub use import::{Backup, BackupError, DataImportError, LogTail, LogTailError, Restored};
 pub use open::OpenError;
+pub use settings::SecondCluster;

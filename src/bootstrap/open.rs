@@ -13,7 +13,7 @@ use quorate_base::metrics::Metrics;
 use quorate_base::{limits, memory};
 use quorate_raft::log::LogStore;
 use quorate_raft::types::MemberNode;
-use quorate_raft::{BaseSnapshot, SledStateDir};
+use quorate_raft::{BaseSnapshot, SledStateDir, newest_membership};
 use quorate_space::DiskAccount;
 use quorate_state::level::{ClusterVersion, V0_2};
 use quorate_state::{Options, Position, State};
@@ -22,7 +22,8 @@ use quorate_storage::sled::{DamagedValue, SledBackend, SledOptions};
 use quorate_tasks as tasks;
 use quorate_wal as wal;
 
-use super::import::{DataImport, DataImportError};
+use super::import::{self, DataImport, DataImportError};
+use super::settings::{self, SecondCluster};
 use crate::bootstrap::{self, OpenedFiles};
 
 /// A member's files in its data directory.
@@ -59,6 +60,9 @@ pub enum OpenError {
     /// The imported data cannot be used.
     #[error(transparent)]
     Import(#[from] DataImportError),
+    /// The data contradicts the settings.
+    #[error(transparent)]
+    Settings(#[from] SecondCluster),
     /// The state is damaged.
     #[error(
         "{source}; the state in {path} is damaged: remove the member from the cluster, empty \
@@ -141,7 +145,7 @@ impl OpenError {
             | Self::Values { .. }
             | Self::StateLost { .. }
             | Self::LogLost { .. } => true,
-            Self::Wal(_) | Self::Import(_) => false,
+            Self::Wal(_) | Self::Import(_) | Self::Settings(_) => false,
         }
     }
 
@@ -202,6 +206,7 @@ impl bootstrap::MemberFiles for DiskFiles<'_> {
         cluster_version: ClusterVersion,
     ) -> Result<(), OpenError> {
         self.data_dir.claim(identity, cluster_version)?;
+        import::restore::discard_unfinished(self.config);
         let Some(data_import) = self.data_import.take() else { return Ok(()) };
         if data_import.staging().is_some() {
             // Create the log before the takeover, so that etcd's files stay in place if the disk is full.
@@ -223,6 +228,14 @@ impl bootstrap::MemberFiles for DiskFiles<'_> {
         Ok(self.data_dir.forbid_forming()?)
     }
 
+    fn has_unfinished_restore(&self) -> bool {
+        import::restore::is_unfinished(self.config)
+    }
+
+    fn has_new_restore(&self) -> bool {
+        self.data_import.is_none() && import::restore::is_finished(self.config)
+    }
+
     fn initial_data(&self) -> Option<BaseSnapshot> {
         self.data_import.as_ref().map(|data_import| data_import.initial_data)
     }
@@ -235,13 +248,13 @@ impl bootstrap::MemberFiles for DiskFiles<'_> {
         &mut self,
         identity: Identity,
         members: &BTreeMap<u64, MemberNode>,
+        incarnation: u64,
     ) -> Result<(), OpenError> {
         let data_import = self.data_import.take().expect("there is data to import");
-        let incarnation = data_import.initial_data.id;
         let members = members.clone();
         let staging = self.data_dir.new_staging_dir()?;
         let filled = tasks::spawn_blocking(move || {
-            data_import.fill(staging.path(), &members)?;
+            data_import.fill(staging.path(), &members, incarnation)?;
             Ok::<_, OpenError>((staging, data_import))
         });
         let (staging, data_import) = filled.await.expect("a panic ends the process")?;
@@ -268,6 +281,7 @@ impl bootstrap::MemberFiles for DiskFiles<'_> {
         // when the directory was created.
         data_dir.record_version(state.cluster_version())?;
         check_no_gap(&data_dir, &log, state.applied().unwrap_or_default())?;
+        check_members(config, identity, &log, &state)?;
         // Skip the check for imported data, which has its own list of members. The same goes for a member that has yet
         // to receive the imported data from the leader.
         let is_imported =
@@ -302,12 +316,33 @@ fn open_log(
     Ok((LogStore::open(options)?, account))
 }
 
+/// Compares the members in `log` and `state` with the settings.
+fn check_members(
+    config: &Config,
+    identity: Identity,
+    log: &LogStore,
+    state: &State,
+) -> Result<(), SecondCluster> {
+    // The rejoin check reports a membership that cannot be decoded.
+    let Ok(membership) = newest_membership(log, state) else { return Ok(()) };
+    let members = membership.nodes().map(|(id, node)| (*id, node.clone())).collect();
+    settings::check_not_alone(config, identity, &members, || {
+        // The state knows of a removal only once it has applied it.
+        log.has_listed_several()
+            || !state.removed_members().is_empty()
+            || (state.is_imported() && import::etcd::had_other_members(config))
+    })?;
+    settings::warn_of_differences(config, &members, &membership.voter_ids().collect());
+    Ok(())
+}
+
 /// Refuses a data directory that belongs to a different member than the one that the flags describe.
 ///
 /// As in etcd, the stored membership takes precedence, and the flags can be left out. If the flags yield a different
-/// member id, that is an error, with two exceptions:
+/// member id, that is an error, with three exceptions:
 /// - The membership has changed since the cluster was formed, so the flags may be older or newer than the data.
 /// - The log has no entries, so this member may be a replacement for the member that the flags describe.
+/// - The member has kept its name, and is forced to continue alone at a new address.
 fn check_same_member(
     config: &Config,
     found: Identity,
@@ -320,7 +355,10 @@ fn check_same_member(
         || !state.removed_members().is_empty();
     let is_described =
         config.has_explicit_identity && config.initial_cluster_state == ClusterState::New;
-    if !is_described || has_changed || member_id == found.member_id {
+    let membership = newest_membership(log, state).unwrap_or_default();
+    let node = membership.get_node(&found.member_id.0);
+    let has_moved = config.force_new_cluster && node.is_some_and(|node| node.name == config.name);
+    if !is_described || has_changed || has_moved || member_id == found.member_id {
         return Ok(());
     }
     let expected = Identity { cluster_id: config.initial_cluster_id(), member_id };

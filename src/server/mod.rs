@@ -259,6 +259,7 @@ fn boot(
         front_ends: options::front_ends(config, workers),
         node_options: node_options(config),
         forces_new_cluster: config.force_new_cluster,
+        advertised_urls: options::advertised_urls(config),
         repairs_itself: config.self_repair,
         on_fatal,
         files,

@@ -30,6 +30,14 @@ pub(super) fn initial_membership(config: &Config) -> InitialMembership {
     }
 }
 
+/// The sorted `--initial-advertise-peer-urls`; `None` for the default, which says nothing about this machine.
+pub(super) fn advertised_urls(config: &Config) -> Option<Vec<String>> {
+    let urls = config.initial_advertise_peer_urls.iter();
+    let mut urls: Vec<String> = urls.map(|url| url.as_str().to_owned()).collect();
+    urls.sort_unstable();
+    (urls != ["http://localhost:2380"]).then_some(urls)
+}
+
 pub(super) fn member_options(
     config: &Config,
     auth: AuthOptions,

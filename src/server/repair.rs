@@ -16,6 +16,7 @@ use quorate_state::level;
 
 use super::exit::ExitReason;
 use super::signals::Signals;
+use crate::bootstrap::import::restore;
 use crate::bootstrap::{BootError, InitialMembership, OpenError};
 
 /// How long a removed member continues to run, so that its clients get their responses.
@@ -71,8 +72,17 @@ impl<'c> Repair<'c> {
         if !is_repairable {
             return match error {
                 BootError::Removed => Ok(ExitReason::Code(removed().await)),
+                BootError::Restored => {
+                    tracing::info!("{error}; restarting to import it");
+                    Ok(ExitReason::Restart)
+                }
                 error => Err(error),
             };
+        }
+        if matches!(error, BootError::Superseded) {
+            tracing::warn!("{error}; it sets its files aside, and joins them");
+            restore::mark_unfinished(self.config)
+                .map_err(|error| BootError::Files(error.into()))?;
         }
         let Config { data_dir, wal_dir, .. } = self.config;
         let kept = data_dir::set_aside(data_dir, wal_dir.as_deref());
@@ -84,6 +94,8 @@ impl<'c> Repair<'c> {
     /// Whether the member should give up its files. Waits while that depends on members without a majority.
     async fn is_repairable(&self, error: &BootError<OpenError>) -> bool {
         let owners = match (error, self.owner) {
+            // This needs no self-repair, because the member has acknowledged nothing, and keeps its id.
+            (BootError::Superseded, _) => return true,
             _ if !self.is_on() => return false,
             (BootError::Files(error), _) if error.is_damage() => {
                 tracing::error!(%error, "the data is damaged; self-repair replaces this member");
@@ -91,7 +103,10 @@ impl<'c> Repair<'c> {
                 return true;
             }
             // A volume that was missing at an earlier start returns with the files of a former self.
-            (BootError::Removed | BootError::Stale(_), Some(owner)) => vec![owner],
+            (
+                BootError::Removed | BootError::Stale(_) | BootError::Files(OpenError::Settings(_)),
+                Some(owner),
+            ) => vec![owner],
             // The same has happened to only one of the data directory and `--wal-dir`.
             (
                 BootError::Files(OpenError::DataDir(DataDirError::OtherOwner {
@@ -149,6 +164,10 @@ impl<'c> Repair<'c> {
 async fn removed() -> ExitCode {
     tracing::warn!("the member has been permanently removed from the cluster");
     tracing::warn!("the data-dir used by this member must be removed");
+    tracing::warn!(
+        "to use this machine again, move its data directory aside, and add it as a new member. Keep that directory if \
+         the cluster was continued with --force-new-cluster: it may have the only copy of some writes"
+    );
     tokio::time::sleep(REMOVED_PAUSE).await;
     ExitCode::SUCCESS
 }

@@ -87,13 +87,14 @@ pub use membership::force_new_cluster::{
 pub use membership::join::{
     FoundCluster, MemberNotAdded, find_cluster, find_members, find_replacement,
 };
+pub use membership::restore::is_superseded;
 pub use membership::self_repair::SelfRepair;
 pub use node::clocks::Clocks;
 pub use node::feature_level::wait_first_level;
 pub use node::start::NodeParts;
 pub use node::{AppendedEntry, Node};
 pub use options::{NodeOptions, StartError};
-pub use peers::bootstrap_plan::{BaseSnapshot, BootstrapPlan, BootstrapStatus};
+pub use peers::bootstrap_plan::{BaseSnapshot, BootstrapPlan, BootstrapStatus, Restore};
 pub use peers::health::{Capacity, Health, Problem};
 pub use peers::{
     Connector, MeteredBody, MeteredService, PeerConnection, PeerError, PeerVersion, RemovedMembers,
@@ -101,7 +102,7 @@ pub use peers::{
 };
 pub use quorate_space::{DiskReservation, SMALL_COMMAND_BYTES};
 pub use recovery::Recovery;
-pub use recovery::rejoin::rejoin_check;
+pub use recovery::rejoin::{newest_membership, rejoin_check};
 pub use replica::disk_space::DiskSpace;
 pub use replica::lost_writes::SentWrite;
 pub use replica::member_list::list_members;

@@ -34,7 +34,7 @@ use super::log::LogStore;
 use super::membership::empty_disk::is_blank;
 use super::membership::join::STARTING_BLANK;
 use super::node::Node;
-use super::peers::bootstrap_plan::{BaseSnapshot, BootstrapStatus};
+use super::peers::bootstrap_plan::{BaseSnapshot, BootstrapPlan, BootstrapStatus};
 use super::peers::{NOT_APPENDED, Peers, wire};
 use super::recovery::rejoin::rejoin_reply;
 use super::replication::deferred::defer;
@@ -341,14 +341,16 @@ impl Peer for PeerService {
         if standing == Standing::New {
             self.peers.mark_starting(from);
         }
-        let (base, begins_empty) = match (standing, self.running.get()) {
+        let plan = match (standing, self.running.get()) {
             (Standing::Blank, _) => self.bootstrap_status.answer(from, caller_base),
-            (Standing::New, Some(running)) => (running.node.membership.initial_base().await, false),
-            _ => (None, false),
+            (Standing::New, Some(running)) => {
+                let incarnation = running.node.membership.imported_incarnation().await;
+                let base = incarnation.map(|id| self.bootstrap_status.adopted(id));
+                BootstrapPlan { base, ..BootstrapPlan::default() }
+            }
+            _ => BootstrapPlan::default(),
         };
-        let standing = standing.into();
-        let base = base.map(BaseSnapshot::into);
-        let mut reply = Response::new(StandingReply { standing, base, begins_empty });
+        let mut reply = plan.to_reply(standing);
         self.peers.version().write_metadata(reply.metadata_mut());
         Ok(reply)
     }

@@ -44,14 +44,16 @@ pub(crate) enum Cleanup {
 }
 
 impl DataImport {
-    /// Imports the data into the directory `state`, for a cluster with `members`. This can take a long time.
+    /// Imports the data into the directory `state`, for the cluster `incarnation` with `members`. This can take a long
+    /// time.
     pub(crate) fn fill(
         &self,
         state: &Path,
         members: &BTreeMap<u64, MemberNode>,
+        incarnation: u64,
     ) -> Result<(), DataImportError> {
         let options = ImportOptions {
-            incarnation: self.initial_data.id,
+            incarnation,
             bump_revision: self.bump_revision,
             mark_compacted: self.mark_compacted,
             ..ImportOptions::default()

@@ -5,6 +5,7 @@
 //! can start with data of its own; see [`super::takeover`].
 
 use std::error::Error;
+use std::fs::{self, File};
 use std::io::{self, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
 use std::path::{Path, PathBuf};
@@ -19,6 +20,7 @@ use quorate_raft::BaseSnapshot;
 use super::data::{Cleanup, DataImport};
 use super::error::DataImportError;
 use super::takeover::{self, Takeover};
+use crate::bootstrap::settings::check_not_alone;
 use crate::bootstrap::{Backup, InitialMembership, LogTail};
 
 /// How often to check whether the etcd cluster that is being imported still runs on another host.
@@ -60,6 +62,8 @@ pub(crate) fn find(config: &Config, tls: &Tls) -> Result<Option<DataImport>, Dat
         Ok((tail, members))
     };
     let (tail, members) = read().map_err(refused)?;
+    check_not_alone(config, identity, &members, || backup.has_had_several_members())
+        .map_err(|error| DataImportError::new(&member, error))?;
     if tail.v2_writes() > 0 {
         tracing::warn!(
             writes = tail.v2_writes(),
@@ -86,6 +90,24 @@ pub(crate) fn find(config: &Config, tls: &Tls) -> Result<Option<DataImport>, Dat
         tail,
         cleanup: Cleanup::Takeover(takeover),
     }))
+}
+
+/// Whether this member took over from an etcd whose cluster once had other members. Only etcd's archived files tell, so
+/// a positive result is recorded for the time after the operator has deleted them.
+pub(crate) fn had_other_members(config: &Config) -> bool {
+    let marker = config.data_dir.join("member/SHRUNK");
+    if marker.exists() {
+        return true;
+    }
+    let archives = fs::read_dir(&config.data_dir).into_iter().flatten().flatten();
+    let mut databases =
+        archives.flat_map(|archive| Backup::open(&archive.path().join("member/snap/db")));
+    let had_others = databases.any(|database| database.has_had_several_members());
+    if had_others {
+        // After a failure, the next start tries again.
+        File::create(marker).ok();
+    }
+    had_others
 }
 
 /// The files of an etcd.
@@ -132,7 +154,7 @@ impl EtcdFiles {
         let (term, index) = log.last.max(backup.applied());
         // The random id breaks ties between members whose last entry is the same. It does not matter which member wins,
         // because their data is equivalent.
-        let initial_data = BaseSnapshot { term, index, id: fastrand::u64(1..) };
+        let initial_data = BaseSnapshot { term, index, id: fastrand::u64(1..), restore: None };
         Ok(EtcdFiles { file, backup, log, initial_data })
     }
 }

@@ -13,9 +13,9 @@ use quorate_base::tls::Tls;
 mod data;
 mod database;
 mod error;
-mod etcd;
+pub(super) mod etcd;
 mod etcd_log;
-mod restore;
+pub(crate) mod restore;
 mod takeover;
 
 pub(crate) use data::DataImport;

@@ -4,7 +4,7 @@
 //! <data-dir>/restore/db             the snapshot file, verified
 //!                   /state/         or else a state that was rebuilt from a continuous backup
 //!                   /restore.json   the member and cluster that it was restored for
-//!           /restore.part/          the same while the command runs, or after it was killed
+//!           /restore.part/          the same while the command runs, or after it was killed; empty after a failure
 //! ```
 //!
 //! All members of the cluster import the same file and therefore start with equal states. A member without the file
@@ -14,13 +14,17 @@ use std::fs;
 use std::io;
 
 use quorate_base::config::{Config, InitialCluster, Url};
-use quorate_raft::BaseSnapshot;
+use quorate_raft::{BaseSnapshot, Restore};
 use serde::Deserialize;
 use sha2::{Digest, Sha256};
 
 use super::data::{Cleanup, DataImport};
 use super::error::DataImportError;
+use crate::bootstrap::settings::check_not_alone;
 use crate::bootstrap::{Backup, InitialMembership, LogTail};
+
+/// The directory of a restore that has not succeeded. `quoratectl` uses the same name.
+const PART: &str = "restore.part";
 
 /// The contents of `restore.json`, which correspond to the command's flags.
 #[derive(Debug, Deserialize)]
@@ -39,17 +43,31 @@ struct RestoreOptions {
     history: Option<u32>,
 }
 
+/// Whether a restore into the data directory has begun, and has not succeeded.
+pub(crate) fn is_unfinished(config: &Config) -> bool {
+    config.data_dir.join(PART).exists()
+}
+
+/// Whether [`find`] would find a backup.
+pub(crate) fn is_finished(config: &Config) -> bool {
+    config.data_dir.join("restore/restore.json").exists()
+}
+
+/// Keeps the member from forming an empty cluster, as a failed restore does.
+pub(crate) fn mark_unfinished(config: &Config) -> Result<(), DataImportError> {
+    let part = config.data_dir.join(PART);
+    fs::create_dir_all(&part).map_err(|error| DataImportError::new(&part, error))
+}
+
+/// Removes the remains of a restore, once the member belongs to a cluster.
+pub(crate) fn discard_unfinished(config: &Config) {
+    // A failure only wastes space, because a member with data ignores the directory.
+    fs::remove_dir_all(config.data_dir.join(PART)).ok();
+}
+
 /// Looks for a backup in the data directory.
 pub(crate) fn find(config: &Config) -> Result<Option<DataImport>, DataImportError> {
-    let data_dir = &config.data_dir;
-    let dir = data_dir.join("restore");
-    let part = data_dir.join("restore.part");
-    if part.exists() && !dir.exists() {
-        // Refuse to start: without the backup, the member would form an empty cluster.
-        let reason =
-            "`quoratectl backup restore` or `snapshot restore` was interrupted; run it again";
-        return Err(DataImportError::new(&part, reason));
-    }
+    let dir = config.data_dir.join("restore");
     // If the data directory is not a directory, or may not be read, opening it later reports a better error.
     if fs::metadata(&dir).is_err() {
         return Ok(None);
@@ -70,6 +88,8 @@ pub(crate) fn find(config: &Config) -> Result<Option<DataImport>, DataImportErro
         let reason = format!("the member {} is not in the initial cluster", options.name);
         return Err(DataImportError::new(&path, reason));
     };
+    check_not_alone(config, membership.identity, &membership.members, || false)
+        .map_err(|error| DataImportError::new(&dir, error))?;
     // Skip the check for a member without peers, which works with any peer URL.
     if membership.members.len() > 1 && !config.force_new_cluster {
         let restored = cluster.peer_urls(&options.name).unwrap_or_default();
@@ -86,14 +106,18 @@ pub(crate) fn find(config: &Config) -> Result<Option<DataImport>, DataImportErro
     };
     let cluster_id = membership.identity.cluster_id;
     let all = format!("{sha256} {cluster_id} {bump_revision} {mark_compacted}");
-    let id = Sha256::digest(all.as_bytes());
-    let id = u32::from_be_bytes(*id.first_chunk().expect("it is longer"));
+    let hash = Sha256::digest(all.as_bytes());
+    let hash = u32::from_be_bytes(*hash.first_chunk().expect("it is longer"));
     // The lower half of an incarnation names the cluster's history in backups, and the upper half names its parent.
     // Avoid the id 0, which means that there is no data.
-    let id = history.map_or(incarnation, u64::from) << 32 | u64::from(id.max(1));
+    let parent = history.map_or(incarnation, u64::from) << 32;
+    let id = parent | u64::from(fastrand::u32(1..));
+    // Members of earlier releases compute the same digest.
+    let digest = parent | u64::from(hash.max(1));
+    let restore = Some(Restore { digest, bump_revision: bump_revision.cast_unsigned() });
     Ok(Some(DataImport {
         membership,
-        initial_data: BaseSnapshot { term, index, id },
+        initial_data: BaseSnapshot { term, index, id, restore },
         is_chosen: history.is_some(),
         file,
         bump_revision,

@@ -4,6 +4,7 @@ mod dialing;
 mod discovery;
 mod failover;
 mod faults;
+pub(crate) mod formations;
 mod health;
 pub(crate) mod members;
 mod preferred_leader;

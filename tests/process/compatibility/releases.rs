@@ -35,6 +35,7 @@ use support::{is_strict, seed};
 use tonic::{Code, Status};
 
 use super::upgrade_apis::{API_FLAGS, Clients as ApiClients};
+use crate::cluster::formations::{Machines, assert_serve};
 use crate::operations::backup::restore;
 use crate::operations::continuous::{ENCRYPT, Operator};
 
@@ -384,6 +385,45 @@ mod since_0_3 {
 /// The tests that need release 0.4.0 or later.
 mod since_0_4 {
     use super::*;
+
+    /// Members of both releases form one cluster from a restore by the older `quoratectl`.
+    #[tokio::test]
+    #[ignore = "it needs another release: tests/releases.sh runs it"]
+    async fn members_of_two_releases_restore_one_cluster() {
+        let (old, new) = releases("old", "QUORATE_OLD_SERVER");
+        let mut machines = Machines::new(&old.program).await;
+        machines.ctl = std::env::var_os("QUORATE_OLD_CTL").expect("QUORATE_OLD_CTL is set").into();
+        // Repeat each case, because the owner of the data is drawn at random.
+        for old_members in [1, 2].repeat(3) {
+            machines.restore(0..3);
+            let mut members = [0, 1, 2].map(|at| {
+                machines.program.clone_from(if at < old_members {
+                    &old.program
+                } else {
+                    &new.program
+                });
+                machines.start(at)
+            });
+            assert_serve(&mut members, &["saved"]).await;
+        }
+    }
+
+    /// The forgotten member reports that one of the others was removed, and does not say in which incarnation.
+    #[tokio::test]
+    #[ignore = "it needs another release: tests/releases.sh runs it"]
+    async fn forgotten_member_of_the_old_release_disturbs_no_restore() {
+        let (old, new) = releases("old", "QUORATE_OLD_SERVER");
+        let mut machines = Machines::new(&old.program).await;
+        machines.restore_twice().await;
+        let _forgotten = machines.start(2);
+        machines.program = new.program;
+        let mut cluster = Cluster { members: [0, 1].map(|at| machines.start(at)).into() };
+        assert_serve(&mut cluster.members, &["saved"]).await;
+        until_level(&cluster, level::LATEST).await;
+        stop(&mut cluster.members[0]).await;
+        cluster.members[0].restart();
+        assert_serve(&mut cluster.members, &["saved"]).await;
+    }
 
     /// Uploaders of both releases back a cluster up without a gap while it is upgraded, and the older one can also begin a
     /// backup afterwards. Only restoring needs the newer release.

@@ -187,7 +187,7 @@ async fn stops_with_old_disk(mut first: Server) {
     copy(&older, &data_dir);
     for _ in 0..2 {
         first.restart();
-        first.until_line("Empty the data directory and replace this member", TIMEOUT).await;
+        first.until_line("Move the data directory aside and replace this member", TIMEOUT).await;
         assert!(!first.until_exit(TIMEOUT).await.success());
     }
     for other in &others {

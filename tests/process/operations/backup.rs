@@ -304,13 +304,18 @@ async fn restored_url_that_contradicts_tls_is_refused() {
 
 /// Regression: if `restore` had been killed, the member formed a new, empty cluster.
 #[tokio::test]
-async fn member_does_not_start_beside_an_incomplete_backup() {
+async fn member_waits_beside_an_incomplete_backup() {
     let addresses = MemberAddresses::free("a");
     let scratch = TempDir::new().unwrap();
     std::fs::create_dir_all(scratch.path().join("restore.part")).unwrap();
     let mut member = launch(&addresses, std::slice::from_ref(&addresses), scratch.path());
-    assert_eq!(member.until_exit(DEADLINE).await.code(), Some(1));
-    member.until_line("run it again", DEADLINE).await;
+    member.until_line("a restore has failed or is incomplete", DEADLINE).await;
+    let init = output(
+        Command::new(quoratectl()).args(["member", "init", "--data-dir"]).arg(scratch.path()),
+    );
+    assert!(String::from_utf8(init.stdout).unwrap().contains("may form a new cluster"));
+    member.until_ready().await;
+    assert!(!scratch.path().join("restore.part").exists());
 }
 
 /// Regression: a member without a majority was backed up as if its data were current, although the data may be stale.

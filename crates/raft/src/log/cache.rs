@@ -203,6 +203,11 @@ impl LogCache {
         self.memberships.iter().any(|stored| stored.membership().get_node(&member).is_some())
     }
 
+    /// Whether one of the known memberships has more than one member.
+    pub(super) fn has_listed_several(&self) -> bool {
+        self.memberships.iter().any(|stored| stored.nodes().count() > 1)
+    }
+
     /// The last known membership.
     pub(super) fn membership(&self) -> Option<StoredMembership> {
         self.memberships.last().cloned()

@@ -295,6 +295,11 @@ impl LogStore {
         self.inner.cache.lock().has_listed(member)
     }
 
+    /// Whether one of the memberships that the log still knows has more than one member.
+    pub fn has_listed_several(&self) -> bool {
+        self.inner.cache.lock().has_listed_several()
+    }
+
     /// Whether the membership has changed since the cluster was formed, as far as this log knows.
     pub fn has_changed_members(&self) -> bool {
         let membership = self.membership();

@@ -21,6 +21,9 @@
 //! only the base snapshots of a majority are certain to include all acknowledged writes. The exception is a moment that
 //! `quoratectl backup restore` has chosen, which needs to be on only one member.
 //!
+//! Among copies of one backup, the random id determines the owner. The others then import their own copies at the same
+//! time, under the owner's id. An id is stored only with a finished import, so a later restore does not get it again.
+//!
 //! **Invariant:** two members that can reach each other do not decide differently. Each request describes the caller's
 //! base snapshot. Before a member decides, it takes into account every request that it has received. After it has
 //! decided, it reports its decision to every caller.
@@ -33,14 +36,15 @@ use std::time::{Duration, Instant};
 use futures_util::future::join_all;
 use quorate_base::limits;
 use quorate_proto::quorate::peer::Standing;
-use quorate_state::level::Level;
+use quorate_state::level::{Level, V0_6};
 use quorate_tasks::clock;
 use tonic::Status;
 
 use super::Membership;
+use super::restore::{Answer, OtherCluster, ignore_other_clusters, is_left_over};
 use crate::log::LogStore;
 use crate::peers::bootstrap_plan::{BaseSnapshot, BootstrapPlan, BootstrapStatus};
-use crate::peers::{Peers, failure_reason};
+use crate::peers::{Peers, RemovedMembers, failure_reason};
 
 /// The time, in election timeouts, for which blank members wait for a member that does not respond. After that, they
 /// start the cluster without the silent member. The wait is long, because that member may be the only one that still
@@ -64,9 +68,6 @@ enum Finding {
     Undecided,
 }
 
-/// Another member's response: what it knows about this member, and how a new member should start.
-type Answer = (Standing, BootstrapPlan);
-
 /// The data that a member without a log can start from.
 #[derive(Debug, Clone, Copy)]
 pub struct InitialData {
@@ -82,9 +83,9 @@ pub struct InitialData {
 }
 
 /// Determines how this member starts. The member has no data except perhaps its [`InitialData`], and its cluster
-/// consists of itself and `others`. Returns `None` if the member has run before, or if the cluster is going ahead
-/// without this member's base snapshot. Repeats its requests until the result is certain, and publishes the result in
-/// `bootstrap_status`.
+/// consists of itself and `others`. Returns `None` if the member has run before or was removed, or if the cluster is
+/// going ahead without this member's base snapshot. Repeats its requests until the result is certain, and publishes the
+/// result in `bootstrap_status`.
 pub async fn bootstrap_plan(
     peers: &Peers,
     bootstrap_status: &BootstrapStatus,
@@ -95,27 +96,50 @@ pub async fn bootstrap_plan(
     bootstrap_status.set_base(own);
     let mut survey = Survey::new(own, others);
     survey.needs_majority = !(is_forced && own.is_some());
+    // Reports of a removal are evaluated below, once it is known whose they are.
+    peers.version().require_proof(true);
     loop {
+        let own = survey.own;
         let timeout = peers.timeouts().join();
-        let answers = join_all(others.iter().map(|id| peers.standing(*id, own, timeout))).await;
+        let earlier_callers = bootstrap_status.callers();
+        let mut answers = join_all(others.iter().map(|id| peers.standing(*id, own, timeout))).await;
+        let other_cluster =
+            ignore_other_clusters(peers, others, &mut answers, own.is_some() && !is_forced).await;
+        if answers.iter().any(|answer| answer.as_ref().is_err_and(RemovedMembers::is_refusal)) {
+            peers.removed_members().set_removed();
+            return None;
+        }
         let now = clock::now();
         let callers = bootstrap_status.callers();
+        // A member that has restarted since it responded has drawn another id.
+        if own.is_some() && callers != earlier_callers {
+            continue;
+        }
         survey.record(&answers, &callers, now);
         let max_wait = survey.max_wait(&answers) * election_timeout;
         let errors = failures(peers, others, &answers);
         let answers: Vec<Option<Answer>> = answers.into_iter().map(Result::ok).collect();
+        if own.is_some_and(|own| !is_forced && is_left_over(own, is_chosen, &answers)) {
+            survey.own = own.map(BaseSnapshot::withdrawn);
+            bootstrap_status.set_base(survey.own);
+            continue;
+        }
         let waited = now.saturating_duration_since(survey.since);
-        let round = Round { is_chosen, needs_base, ..survey.round(&answers, waited < max_wait) };
+        let round = Round {
+            is_chosen,
+            needs_base,
+            other_cluster,
+            ..survey.round(&answers, waited < max_wait)
+        };
         match round.finding() {
             Finding::New(base) => {
-                let is_own = own.map(|own| own.id) == base.map(|base| base.id);
-                let published =
-                    base.map(|base| if is_own { BaseSnapshot::selected(base.id) } else { base });
+                let imports = |base| own.is_some_and(|own| own.has_data_of(&base));
+                let published = base.map(|base| if imports(base) { base.selected() } else { base });
                 // If another member has called meanwhile, the next round takes its request into account.
                 if bootstrap_status.decide(published, &callers) {
-                    let level = answers.iter().flatten().map(|(_, plan)| plan.level);
-                    let level = level.fold(peers.version().supported(), Level::min);
-                    return Some(BootstrapPlan { level, base, begins_empty: base.is_none() });
+                    let plan = round.plan(base, peers.version().supported());
+                    peers.version().require_proof(base.is_some() && plan.level >= V0_6);
+                    return Some(plan);
                 }
             }
             Finding::Known => return None,
@@ -224,9 +248,22 @@ struct Round<'a> {
     /// As in [`InitialData`].
     is_chosen: bool,
     needs_base: bool,
+    other_cluster: OtherCluster,
 }
 
 impl Round<'_> {
+    /// Whether this member has no data, and a restore has failed on another one.
+    fn awaits_restore(&self) -> bool {
+        self.own.is_none() && self.answers.iter().flatten().any(|(_, plan)| plan.awaits_restore)
+    }
+
+    /// Whether this member imports its own data under the id of `newest`: as the owner, or because it has a copy and
+    /// the owner has decided. With `--force-new-cluster` it does not wait for the owner, which may lack a majority.
+    fn imports(&self, newest: BaseSnapshot) -> bool {
+        let is_decided = newest == newest.selected() || !self.needs_majority;
+        self.own.is_some_and(|own| own.id == newest.id || (is_decided && own.has_data_of(&newest)))
+    }
+
     fn count(&self, standing: Standing) -> usize {
         self.answers.iter().flatten().filter(|(it, _)| *it == standing).count()
     }
@@ -251,6 +288,9 @@ impl Round<'_> {
         if self.count(Standing::Unsure) > 0 {
             return Finding::Undecided;
         }
+        if self.other_cluster == OtherCluster::Serving {
+            return Finding::Undecided;
+        }
         // From here on, all members that have responded are blank.
         let new_if =
             |is_enough, base| if is_enough { Finding::New(base) } else { Finding::Undecided };
@@ -264,7 +304,7 @@ impl Round<'_> {
             return new_if(suffices(blank + 1), newest);
         }
         // This member may only follow such an owner.
-        if self.needs_base {
+        if self.needs_base || self.awaits_restore() {
             return Finding::Undecided;
         }
         // Another member has already decided to start without data.
@@ -277,14 +317,22 @@ impl Round<'_> {
         match newest {
             // No responding member has data. Start empty, unless a silent member has reported some.
             None => new_if(is_complete || (!self.has_base && suffices(blank + 1)), None),
-            // This member owns the newest base snapshot.
-            Some(newest) if self.own.is_some_and(|own| own.id == newest.id) => {
-                let others = if self.is_chosen { blank } else { self.bases().count() };
+            Some(newest) if self.imports(newest) => {
+                // Members without data cannot outvote one that still has the data of the previous cluster.
+                let counts_all = self.is_chosen && self.other_cluster == OtherCluster::Absent;
+                let others = if counts_all { blank } else { self.bases().count() };
                 new_if(suffices(others + 1), Some(newest))
             }
             // The owner of the newest base snapshot decides.
             Some(_) => Finding::Undecided,
         }
+    }
+
+    /// The plan to start with `base`, at the highest level up to `supported` that the responses allow.
+    fn plan(&self, base: Option<BaseSnapshot>, supported: Level) -> BootstrapPlan {
+        let levels = self.answers.iter().flatten().map(|(_, plan)| plan.level);
+        let level = levels.fold(supported, Level::min);
+        BootstrapPlan { level, base, begins_empty: base.is_none(), ..BootstrapPlan::default() }
     }
 
     /// Logs why the member does not start. `left` is the remaining time to wait for silent members, and `error` has the
@@ -301,7 +349,15 @@ impl Round<'_> {
                 error,
                 "other members of the new cluster cannot be reached; it will start without them soon"
             );
-        } else if self.bases().any(|base| self.own.is_none_or(|own| base > own)) {
+        } else if self.other_cluster != OtherCluster::Absent {
+            tracing::warn!(
+                error,
+                "this member waits with its imported data, because a listed member has other data"
+            );
+        } else if self
+            .bases()
+            .any(|base| self.own.is_none_or(|own| base.position() > own.position()))
+        {
             tracing::info!(
                 "another member has newer data, which becomes the state of the cluster; waiting"
             );
@@ -312,6 +368,11 @@ impl Round<'_> {
                 with_data,
                 error,
                 "the cluster starts with existing data, and waits for all members, or for a majority that has such data"
+            );
+        } else if self.awaits_restore() {
+            tracing::warn!(
+                "this member has no data, and waits because a restore has failed or is incomplete on another member; \
+                 see the log of that member"
             );
         } else {
             tracing::warn!(
@@ -374,10 +435,10 @@ impl Membership {
         if self.has_run(asker).await { Standing::Known } else { Standing::New }
     }
 
-    /// The base snapshot with which the cluster started; `None` if it started without data.
-    pub(crate) async fn initial_base(&self) -> Option<BaseSnapshot> {
+    /// The incarnation id of the cluster; `None` if it started without data.
+    pub(crate) async fn imported_incarnation(&self) -> Option<u64> {
         let state = self.engine.replica.state.read_async().await;
-        state.is_imported().then(|| BaseSnapshot::adopted(state.cluster_version().incarnation))
+        state.is_imported().then(|| state.cluster_version().incarnation)
     }
 
     /// Whether `member` has published its name, or has acknowledged entries to this leader.
@@ -396,11 +457,11 @@ mod tests {
     const SILENT: Option<Answer> = None;
 
     fn replies(standing: Standing) -> Option<Answer> {
-        Some((standing, BootstrapPlan { level: Level(0), base: None, begins_empty: false }))
+        Some((standing, BootstrapPlan::default()))
     }
 
     fn replies_with(standing: Standing, base: BaseSnapshot) -> Option<Answer> {
-        Some((standing, BootstrapPlan { level: Level(0), base: Some(base), begins_empty: false }))
+        Some((standing, BootstrapPlan { base: Some(base), ..BootstrapPlan::default() }))
     }
 
     fn round(
@@ -474,8 +535,8 @@ mod tests {
         );
     }
 
-    const OLD: BaseSnapshot = BaseSnapshot { term: 2, index: 10, id: 1 };
-    const NEWER: BaseSnapshot = BaseSnapshot { term: 2, index: 20, id: 2 };
+    const OLD: BaseSnapshot = BaseSnapshot { term: 2, index: 10, id: 1, restore: None };
+    const NEWER: BaseSnapshot = BaseSnapshot { term: 2, index: 20, id: 2, restore: None };
 
     /// Only members with data count towards the majority, because a member without data holds no acknowledged writes.
     #[test]
@@ -525,7 +586,7 @@ mod tests {
             open
         );
         assert_eq!(findings(&[replies_with(Blank, NEWER), replies(Blank)]), open);
-        let selected = BaseSnapshot::selected(OLD.id);
+        let selected = OLD.selected();
         assert_eq!(
             findings_with(Some(NEWER), &[replies_with(Blank, selected), replies_with(Blank, OLD)]),
             open
@@ -537,6 +598,20 @@ mod tests {
             adopts_base
         );
         assert_eq!(findings(&[replies_with(Blank, adopted), replies(Blank)]), adopts_base);
+    }
+
+    #[test]
+    fn copy_of_a_backup_is_imported_once_its_owner_has_decided() {
+        let restore = Some(crate::Restore { digest: 77, bump_revision: 0 });
+        let own = BaseSnapshot { restore, ..OLD };
+        let finding = |other| {
+            round(&[replies_with(Blank, other), replies(Blank)], Some(own), true, true).finding()
+        };
+        // The second owner runs an earlier release, whose id is the digest.
+        for owner in [BaseSnapshot { id: 9, ..own }, BaseSnapshot { id: 77, ..OLD }] {
+            assert_eq!(finding(owner), Finding::Undecided);
+            assert_eq!(finding(owner.selected()), Finding::New(Some(owner.selected())));
+        }
     }
 
     /// Regression: a new cluster waited a minute for an unreachable member.

@@ -4,6 +4,9 @@
 //! the log, the member appends a membership that contains only itself. The other members count as removed: if one of
 //! them returns, it is refused and cannot rejoin under its old id.
 //!
+//! The cluster keeps its incarnation id, because its log continues. With a new id, the other members could not be told
+//! that they were removed, and two of them that return would serve as a second cluster.
+//!
 //! It is easy to leave the flag in a configuration file by mistake. To avoid removing the other members by accident,
 //! the member refuses to start in three cases: the cluster works without this member, another member has newer entries,
 //! or this member's previous start also used the flag. Without the last check, the first member to start after a power
@@ -161,8 +164,8 @@ async fn peer_status(
     }
 }
 
-/// Makes `member` the only member of its cluster. Must be called before its Raft node starts. Does nothing if it is the
-/// only member already.
+/// Makes `member` the only member of its cluster. Must be called before its Raft node starts. The member gets the
+/// `peer_urls`, if any, because it may have lost its majority through a change of addresses.
 ///
 /// # Errors
 /// If the log cannot be written, or does not contain this member.
@@ -170,15 +173,26 @@ pub async fn force_new_cluster(
     log: &LogStore,
     state: &State,
     member: u64,
+    peer_urls: Option<&[String]>,
 ) -> Result<(), StartError> {
     let failed = |error: &dyn std::error::Error| StartError(error.to_string());
     let membership = newest_membership(log, state)?;
-    if membership.nodes().map(|(id, _)| *id).eq([member]) && !log.is_stale() {
-        return Ok(());
-    }
     let Some(mut node) = membership.get_node(&member).cloned() else {
         return Err(StartError("this member has not joined a cluster yet".to_owned()));
     };
+    // A flag that was left in the configuration must not undo a later `member update`.
+    match peer_urls.filter(|urls| *urls != node.peer_urls && !log.had_force_flag()) {
+        Some(urls) => {
+            tracing::warn!(
+                old = node.peer_urls.join(","),
+                new = urls.join(","),
+                "this member takes its peer URLs from --initial-advertise-peer-urls"
+            );
+            node.peer_urls = urls.to_vec();
+        }
+        None if membership.nodes().count() == 1 && !log.is_stale() => return Ok(()),
+        None => {}
+    }
     // The only member has to vote, even if it was a read replica.
     node.is_replica = false;
     let others = membership.nodes().count() - 1;

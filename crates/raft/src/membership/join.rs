@@ -139,7 +139,8 @@ pub(super) enum NoMembership {
     Unreachable,
     #[error(
         "the members at the listed peer URLs have no leader. Start the members that are down; during a restore, start \
-         the restored one. Only if the cluster cannot regain a majority, start the member with the newest data once \
+         the restored one, and move the old data of all others aside. \
+         Only if the cluster cannot regain a majority, start the member with the newest data once \
          with --force-new-cluster, and add this member again"
     )]
     NoLeader,
@@ -165,7 +166,7 @@ pub(crate) async fn has_leader(connector: &dyn Connector, url: &str, cluster_id:
     request_members(connector, url).await.is_ok_and(|(found, _)| found.0 == cluster_id)
 }
 
-async fn request_members(
+pub(super) async fn request_members(
     connector: &dyn Connector,
     url: &str,
 ) -> Result<(ClusterId, Members), NoMembership> {

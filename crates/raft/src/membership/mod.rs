@@ -1,6 +1,7 @@
 //! Cluster membership: forming a cluster, joining one, and changing its members.
 //!
 //! - `empty_disk`: whether a member without data is new or has lost its data
+//! - `restore`: what a restore does about the remains of an earlier cluster or an earlier restore
 //! - `join`: finds the running cluster that a new member belongs to
 //! - `self_repair`: a member that has lost its data replaces its old member id
 //! - `changes`: adds, promotes, replaces, updates and removes members
@@ -20,6 +21,7 @@ pub(super) mod join;
 mod majority;
 mod plan;
 mod removal_check;
+pub(super) mod restore;
 pub(super) mod self_repair;
 
 use std::collections::BTreeMap;

@@ -60,7 +60,7 @@ enum Obstacle {
     NoOthers,
     #[error(
         "the other members have no majority. If you are restoring a backup, start the restored member with the same \
-         --initial-cluster and --initial-cluster-token, and empty the data directories of all others. Otherwise, if \
+         --initial-cluster and --initial-cluster-token, and move the data of all others aside. Otherwise, if \
          they cannot regain a majority, start the one with the newest data once with --force-new-cluster, and add this \
          member again"
     )]

@@ -187,6 +187,7 @@ async fn monitor_raft(node: Arc<Node>) {
 /// Updates the connections to the members of `membership`.
 fn update_peers(node: &Node, membership: &StoredMembership) {
     let members = membership.nodes().map(|(id, member)| (*id, member.peer_urls.as_slice()));
+    node.peers().set_voters(membership.voter_ids());
     for changed in node.peers().set_members(members) {
         node.read_index.confirmations.close(changed);
     }

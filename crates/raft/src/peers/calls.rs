@@ -24,6 +24,7 @@ use tonic::Code;
 use super::bootstrap_plan::{BaseSnapshot, BootstrapPlan};
 use super::channel::{PeerChannel, TimeLimit};
 use super::link::{Link, Traffic};
+use super::version::incarnation_in;
 use super::{NOT_APPENDED, Peers, unavailable, wire};
 use crate::WriteError;
 use crate::types::LeaderTerm;
@@ -184,13 +185,11 @@ impl Peers {
         let request = self.request_within(timeout, target, message);
         let response = client.standing(request).await?;
         let (supported, current) = self.version.record_response(target, response.metadata());
-        let reply = response.into_inner();
-        let standing = reply.standing();
+        let standing = response.get_ref().standing();
         // A new cluster starts with the highest level that its members support.
         let level = if standing == Standing::Blank { supported } else { current };
-        let base = reply.base.map(BaseSnapshot::from);
-        let begins_empty = reply.begins_empty;
-        Ok((standing, BootstrapPlan { level, base, begins_empty }))
+        let incarnation = incarnation_in(response.metadata());
+        Ok((standing, BootstrapPlan { level, incarnation, ..BootstrapPlan::from_reply(&response) }))
     }
 
     /// Requests the checksum of the history up to `revision` from `target`.

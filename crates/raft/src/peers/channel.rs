@@ -17,6 +17,7 @@ use tonic::{Code, Status};
 use super::connection::{PeerConnection, TransportError};
 use super::link::{Link, Outcome};
 use super::removed_members::RemovedMembers;
+use super::version::PeerVersion;
 
 /// An HTTP body that counts its bytes.
 #[derive(Debug)]
@@ -70,6 +71,7 @@ pub struct PeerChannel {
     pub(super) url: usize,
     pub(super) metrics: Arc<PeerMetrics>,
     pub(super) removed_members: Arc<RemovedMembers>,
+    pub(super) version: Arc<PeerVersion>,
 }
 
 impl PeerChannel {
@@ -97,6 +99,7 @@ impl Service<Request<tonic::body::Body>> for PeerChannel {
         let link = Arc::clone(&self.link);
         let url = self.url;
         let removed_members = Arc::clone(&self.removed_members);
+        let version = Arc::clone(&self.version);
         Box::pin(async move {
             let in_time = match limit {
                 Some(TimeLimit(limit)) => tokio::time::timeout(limit, call).await.ok(),
@@ -109,7 +112,7 @@ impl Service<Request<tonic::body::Body>> for PeerChannel {
                 );
             };
             let response = result.inspect_err(|_| link.record(url, Outcome::Failed))?;
-            removed_members.check_response(response.headers());
+            removed_members.check_response(response.headers(), &version);
             if let Some(outcome) = outcome_of(&response) {
                 link.record(url, outcome);
             }

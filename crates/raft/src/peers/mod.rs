@@ -11,6 +11,7 @@
 //! - `wire`: converts openraft's messages and validates incoming ones. `confirmations`: the streams for read rounds.
 //! - `version`: feature levels and the cluster incarnation. `removed_members`: refuses removed members. `stale_disk`:
 //!   detects a restored disk. `reachability`: which members cannot be reached. `distance`: how far away they are.
+//! - `formation`: members of a cluster that was formed at the same addresses at another time.
 //! - `health/`: the health reports of members. `bootstrap_plan`: what they report about the start of the cluster.
 
 pub(super) mod bootstrap_plan;
@@ -20,6 +21,7 @@ mod coalesce;
 mod confirmations;
 mod connection;
 mod distance;
+mod formation;
 mod forwarding;
 pub(super) mod health;
 mod link;
@@ -54,6 +56,7 @@ pub use connection::{
     Connector, PeerConnection, PeerError, TcpConnector, Transport, TransportError,
 };
 use distance::Distances;
+use formation::{ForeignVoters, Formation};
 pub(crate) use forwarding::Forwarder;
 use health::HealthExchange;
 pub(crate) use link::{Link, Traffic};
@@ -63,6 +66,7 @@ pub use removed_members::RemovedMembers;
 pub(crate) use stale_disk::{StaleDisk, remedy};
 pub use timeouts::Timeouts;
 pub use version::PeerVersion;
+pub(crate) use version::incarnation_in;
 
 /// The minimum time between log messages about incompatible members.
 const PEER_LOG_INTERVAL: Duration = Duration::from_secs(60);
@@ -80,7 +84,8 @@ pub(crate) const CONFLICTING_HISTORY: &str = "quorate-conflicting-history";
 pub struct Peers {
     cluster_id: u64,
     member_id: u64,
-    version: PeerVersion,
+    version: Arc<PeerVersion>,
+    foreign_voters: ForeignVoters,
     removed_members: Arc<RemovedMembers>,
     health: HealthExchange,
     distances: Distances,
@@ -109,7 +114,8 @@ impl Peers {
         Arc::new(Peers {
             cluster_id,
             member_id,
-            version: PeerVersion::new(supported),
+            version: Arc::new(PeerVersion::new(supported)),
+            foreign_voters: ForeignVoters::default(),
             removed_members: Arc::new(RemovedMembers::new(member_id)),
             health: HealthExchange::default(),
             distances: Distances::default(),
@@ -162,6 +168,27 @@ impl Peers {
     /// The cluster's id.
     pub fn cluster_id(&self) -> u64 {
         self.cluster_id
+    }
+
+    fn formation(&self) -> Formation {
+        let incarnation = self.version.cluster_version().incarnation;
+        Formation { cluster_id: self.cluster_id, incarnation }
+    }
+
+    /// Why this member is kept out of its cluster, and what to do. `None` unless most of its voters have called it from
+    /// another formation of the cluster.
+    pub fn exclusion(&self) -> Option<String> {
+        self.foreign_voters.exclusion(self.formation())
+    }
+
+    /// Sets the voters that count for [`Peers::exclusion`].
+    pub(crate) fn set_voters(&self, voters: impl Iterator<Item = u64>) {
+        self.foreign_voters.set_voters(voters);
+    }
+
+    /// Opens connections outside of the links.
+    pub(crate) fn connector(&self) -> &dyn Connector {
+        &*self.connector
     }
 
     /// Adds members with their peer URLs, or updates their URLs.
@@ -245,7 +272,13 @@ impl Peers {
         metrics.set_unreachable(was_reachable);
         if was_reachable {
             let member = format!("{target:x}");
-            tracing::warn!(member, error = failure_reason(status), "a member cannot be reached");
+            let urls = self.urls(target).map(|urls| urls.join(","));
+            tracing::warn!(
+                member,
+                urls,
+                error = failure_reason(status),
+                "a member cannot be reached"
+            );
         }
     }
 
@@ -285,7 +318,8 @@ impl Peers {
             last.is_none_or(|last| now.saturating_duration_since(*last) >= PEER_LOG_INTERVAL);
         if is_due {
             logged.insert((member, what), now);
-            tracing::warn!(member = format!("{member:x}"), error = why, "{what}");
+            let urls = self.urls(member).map(|urls| urls.join(","));
+            tracing::warn!(member = format!("{member:x}"), urls, error = why, "{what}");
         }
     }
 
@@ -338,6 +372,7 @@ impl Peers {
             url,
             metrics: self.metrics_of(link.member),
             removed_members: Arc::clone(&self.removed_members),
+            version: Arc::clone(&self.version),
         })
     }
 
@@ -387,10 +422,14 @@ impl Peers {
         let (Some(cluster), Some(from), Some(to)) = (id(CLUSTER_ID), id(FROM), id(TO)) else {
             return Err(tonic::Status::invalid_argument("the call carries no member identity"));
         };
-        if cluster != self.cluster_id {
-            return Err(tonic::Status::failed_precondition("etcdserver: cluster ID mismatch"));
+        // Check the formation first, because member ids mean nothing outside of it.
+        self.check_formation(from, cluster, metadata)?;
+        // A call for an unknown member shows that the caller has gone on without this one. That happens if both were
+        // started with `--force-new-cluster`, and each has removed the other.
+        let knows_target = to == self.member_id || self.removed_members.contains(to);
+        if knows_target && self.removed_members.contains(from) {
+            return Err(RemovedMembers::refusal(&self.version));
         }
-        self.removed_members.check(from)?;
         if to != self.member_id || from == self.member_id {
             let text = format!("this is member {:x}, not {to:x}", self.member_id);
             return Err(tonic::Status::failed_precondition(text));
@@ -402,6 +441,36 @@ impl Peers {
             metrics.set_reachable();
         }
         Ok(from)
+    }
+
+    /// Refuses the member `from` of `cluster_id` if it belongs to another formation, and logs why.
+    fn check_formation(
+        &self,
+        from: u64,
+        cluster_id: u64,
+        metadata: &MetadataMap,
+    ) -> Result<(), tonic::Status> {
+        let is_same_cluster = cluster_id == self.cluster_id;
+        let incarnation = if is_same_cluster {
+            self.version.other_incarnation(from, metadata)
+        } else {
+            Some(incarnation_in(metadata))
+        };
+        let other = incarnation.map(|incarnation| Formation { cluster_id, incarnation });
+        // A caller without an incarnation has not formed a cluster, so it keeps no member out.
+        self.foreign_voters.record(from, other.filter(|other| other.incarnation != 0));
+        let Some(other) = other else { return Ok(()) };
+        let refusal = self.formation().refusal(self.member_id, from, other);
+        if is_same_cluster {
+            self.version.log_refusal(from, &refusal);
+        } else {
+            // These callers share one rate limit, because there may be any number of them.
+            self.log_problem(self.member_id, "this member was called by another cluster", &refusal);
+        }
+        if let Some(exclusion) = self.exclusion() {
+            self.version.log_refusal(self.member_id, &exclusion);
+        }
+        Err(tonic::Status::failed_precondition(refusal))
     }
 }
 
@@ -540,6 +609,23 @@ mod tests {
         let line = |name: &str, value| format!("\n{name}{{Local=\"2\",Remote=\"3\"}} {value}\n");
         assert!(page.contains(&line("etcd_network_active_peers", 0)), "{page}");
         assert!(page.contains(&line("etcd_network_disconnected_peers_total", 1)), "{page}");
+    }
+
+    /// Regression: a member with outdated data made healthy members exit, by telling them that they were removed.
+    #[test]
+    fn removal_is_reported_only_within_one_history() {
+        let version = |incarnation| level::ClusterVersion { level: level::LATEST, incarnation };
+        let (receiver, network) = peers(&[]);
+        receiver.version.set_cluster_version(version(7));
+        receiver.removed_members.update(&[3, 4]);
+        let identity = Identity { cluster_id: ClusterId(1), member_id: MemberId(3) };
+        let caller = Peers::new(level::LATEST, identity, network, Arc::default());
+        for (incarnation, to, is_told) in [(7, 2, true), (7, 4, true), (8, 2, false), (7, 9, false)]
+        {
+            caller.version.set_cluster_version(version(incarnation));
+            let refusal = receiver.check(caller.request(to, ()).metadata()).unwrap_err();
+            assert_eq!(RemovedMembers::is_refusal(&refusal), is_told, "{refusal}");
+        }
     }
 
     /// Regression: the console showed a member as responding while that member was still starting.

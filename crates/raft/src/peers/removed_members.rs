@@ -13,6 +13,8 @@ use quorate_tasks::watch;
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Status};
 
+use super::version::PeerVersion;
+
 /// Metadata key of the response to a removed member.
 const REMOVED: &str = "quorate-removed";
 
@@ -41,31 +43,40 @@ impl RemovedMembers {
             *self.removed.write() = removed.iter().copied().collect();
         }
         if removed.contains(&self.member_id) {
-            self.is_removed.send_replace(true);
+            self.set_removed();
         }
     }
 
-    /// Refuses a call of `member` if it was removed.
-    pub(super) fn check(&self, member: u64) -> Result<(), Status> {
-        if !self.removed.read().contains(&member) {
-            return Ok(());
-        }
-        Err(RemovedMembers::refusal())
+    /// Whether `member` was removed.
+    pub(super) fn contains(&self, member: u64) -> bool {
+        self.removed.read().contains(&member)
     }
 
     /// The response that makes a removed member stop.
-    pub(super) fn refusal() -> Status {
+    pub(super) fn refusal(version: &PeerVersion) -> Status {
         let text = "the member has been permanently removed from the cluster";
         let mut status = Status::new(Code::FailedPrecondition, text);
         status.metadata_mut().insert(REMOVED, MetadataValue::from_static("1"));
+        version.write_metadata(status.metadata_mut());
         status
     }
 
-    /// Checks whether the response of another member reports that this member was removed.
-    pub(super) fn check_response(&self, headers: &HeaderMap) {
-        if headers.contains_key(REMOVED) {
-            self.is_removed.send_replace(true);
+    /// Whether `status` is such a response.
+    pub(crate) fn is_refusal(status: &Status) -> bool {
+        status.metadata().contains_key(REMOVED)
+    }
+
+    /// Checks whether the response of another member reports that this member was removed. Another incarnation of the
+    /// cluster may have removed the same id, which does not count.
+    pub(super) fn check_response(&self, headers: &HeaderMap, version: &PeerVersion) {
+        if headers.contains_key(REMOVED) && version.is_own_cluster(headers) {
+            self.set_removed();
         }
+    }
+
+    /// Records that this member was removed.
+    pub(crate) fn set_removed(&self) {
+        self.is_removed.send_replace(true);
     }
 
     /// Whether this member was removed, as far as it knows.
@@ -90,14 +101,15 @@ mod tests {
     fn removed_member_is_notified() {
         let receiver = RemovedMembers::new(1);
         let caller = RemovedMembers::new(2);
-        receiver.check(2).expect("it is a member");
+        let version = PeerVersion::new(quorate_state::level::LATEST);
+        assert!(!receiver.contains(2));
         receiver.update(&[7, 2]);
-        receiver.check(3).expect("it was not removed");
-        let refusal = receiver.check(2).unwrap_err().into_http::<tonic::body::Body>();
+        assert!(receiver.contains(2) && !receiver.contains(3));
+        let refusal = RemovedMembers::refusal(&version).into_http::<tonic::body::Body>();
         assert!(caller.wait_removed().now_or_never().is_none());
-        caller.check_response(&HeaderMap::new());
+        caller.check_response(&HeaderMap::new(), &version);
         assert!(caller.wait_removed().now_or_never().is_none());
-        caller.check_response(refusal.headers());
+        caller.check_response(refusal.headers(), &version);
         assert!(caller.wait_removed().now_or_never().is_some());
         assert!(receiver.wait_removed().now_or_never().is_none());
         receiver.update(&[7, 2, 1]);

@@ -20,7 +20,7 @@ use crate::log::LogStore;
 pub(crate) fn remedy(member: u64) -> String {
     format!(
         "this disk was restored from a copy that is older than the cluster, and would bring back stale data. \
-         Empty the data directory and replace this member: quoratectl member replace {member:x} \
+         Move the data directory aside and replace this member: quoratectl member replace {member:x} \
          --peer-urls=URL tells how. If the others have no majority without it, first start the one with the \
          newest data with --force-new-cluster"
     )

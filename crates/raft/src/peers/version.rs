@@ -1,7 +1,7 @@
 //! The feature levels and the cluster incarnation that members exchange with every call.
 //!
-//! Cluster and member ids are derived from flags. If members lose their disks and form the cluster again with the same
-//! flags, the new cluster has the same ids as the old one. A member that kept its old data would then be accepted into
+//! Cluster and member ids are derived from flags. If the cluster is formed again with the same flags, empty or from a
+//! backup, the new cluster has the same ids as the old one. A member that kept its old data would then be accepted into
 //! the new cluster. The incarnation id prevents that: it is a random number that is chosen when a cluster is formed,
 //! and so distinguishes the two clusters.
 //!
@@ -9,8 +9,10 @@
 //! is accepted, because it will receive the id when the log is replicated to it.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use http::HeaderMap;
 use parking_lot::{Mutex, RwLock};
 use quorate_state::level::{self, ClusterVersion, Level, UnsupportedLevel};
 use quorate_tasks::{clock, watch};
@@ -39,6 +41,8 @@ pub struct PeerVersion {
     logged: Mutex<BTreeMap<u64, LoggedRefusal>>,
     /// The id of a member of another incarnation that has called this member; 0 if there was no such call.
     foreign_member: watch::Sender<u64>,
+    /// See [`PeerVersion::require_proof`].
+    requires_proof: AtomicBool,
 }
 
 #[derive(Debug)]
@@ -58,6 +62,7 @@ impl PeerVersion {
             others,
             logged,
             foreign_member: watch::Sender::new(0),
+            requires_proof: AtomicBool::new(false),
         }
     }
 
@@ -89,6 +94,11 @@ impl PeerVersion {
         (supported, number(metadata, CURRENT_LEVEL))
     }
 
+    /// Forgets the level that `member` has reported, because the report came from another cluster.
+    pub(crate) fn forget(&self, member: u64) {
+        self.others.lock().remove(&member);
+    }
+
     /// Adds this member's versions to `metadata`.
     pub(crate) fn write_metadata(&self, metadata: &mut MetadataMap) {
         // The first release sends no versions.
@@ -103,17 +113,42 @@ impl PeerVersion {
         }
     }
 
-    /// Checks whether a call of `member` with `metadata` may be served.
+    /// Returns the incarnation id of the caller `member` if it contradicts this member's.
+    pub(super) fn other_incarnation(&self, member: u64, metadata: &MetadataMap) -> Option<u64> {
+        let incarnation = incarnation_in(metadata);
+        let own = self.cluster_version().incarnation;
+        if incarnation == own || incarnation == 0 || own == 0 {
+            return None;
+        }
+        self.foreign_member.send_replace(member);
+        Some(incarnation)
+    }
+
+    /// Sets whether [`PeerVersion::is_own_cluster`] requires an incarnation id at every feature level. A member that
+    /// forms a cluster knows the releases of the others before the level has risen.
+    pub(crate) fn require_proof(&self, requires_proof: bool) {
+        self.requires_proof.store(requires_proof, Ordering::Relaxed);
+    }
+
+    /// Whether a refusal with `headers` counts as one by this member's cluster. Releases before 0.6.0 send no
+    /// incarnation id with it, so none is required as long as they may be members.
+    pub(super) fn is_own_cluster(&self, headers: &HeaderMap) -> bool {
+        let own = self.cluster_version();
+        let sender = incarnation_in(&MetadataMap::from_headers(headers.clone()));
+        if own.incarnation != 0 && sender != 0 {
+            return sender == own.incarnation;
+        }
+        own.level < level::V0_6 && !self.requires_proof.load(Ordering::Relaxed)
+    }
+
+    /// Checks whether the feature levels of `member` allow its call with `metadata` to be served.
     ///
     /// # Errors
-    /// If the member does not support the cluster's feature level, uses a level that this release does not support, or
-    /// belongs to another incarnation of the cluster. Each case is logged.
+    /// If the member does not support the cluster's feature level, or uses a level that this release does not support.
+    /// Each case is logged.
     pub(crate) fn check(&self, member: u64, metadata: &MetadataMap) -> Result<(), Status> {
         let supported = number(metadata, SUPPORTED_LEVEL);
         let level = number(metadata, CURRENT_LEVEL);
-        let incarnation =
-            text(metadata, INCARNATION).and_then(|text| u64::from_str_radix(text, 16).ok());
-        let incarnation = incarnation.unwrap_or(0);
         self.others.lock().insert(member, supported);
         let own = self.cluster_version();
         let refusal = if level > self.supported {
@@ -127,9 +162,6 @@ impl PeerVersion {
                 own.level,
                 level::release_of(own.level)
             )
-        } else if incarnation != own.incarnation && incarnation != 0 && own.incarnation != 0 {
-            self.foreign_member.send_replace(member);
-            incarnation_mismatch(member, incarnation, own.incarnation)
         } else {
             return Ok(());
         };
@@ -161,14 +193,9 @@ impl PeerVersion {
     }
 }
 
-fn incarnation_mismatch(member: u64, incarnation: u64, own: u64) -> String {
-    format!(
-        "member {member:x} belongs to another incarnation of this cluster (id {incarnation:x}, this member's is \
-         {own:x}): members lost their data and formed the cluster again. No data is exchanged with it, and none \
-         was changed. Choose a side. To keep the data of the majority, stop the other members, empty their data \
-         directories and start them again. To keep the data of the others as well, first copy their keys, which \
-         they still return with --consistency=s"
-    )
+/// The incarnation id of the member that has sent `metadata`; 0 if there is none.
+pub(crate) fn incarnation_in(metadata: &MetadataMap) -> u64 {
+    text(metadata, INCARNATION).and_then(|text| u64::from_str_radix(text, 16).ok()).unwrap_or(0)
 }
 
 fn text<'m>(metadata: &'m MetadataMap, key: &str) -> Option<&'m str> {
@@ -193,6 +220,9 @@ mod tests {
     fn call(receiver: &PeerVersion, caller: &PeerVersion) -> Result<(), String> {
         let mut metadata = MetadataMap::new();
         caller.write_metadata(&mut metadata);
+        if let Some(other) = receiver.other_incarnation(7, &metadata) {
+            return Err(format!("another incarnation, {other}"));
+        }
         receiver.check(7, &metadata).map_err(|status| status.message().to_owned())
     }
 
@@ -215,6 +245,22 @@ mod tests {
     fn other_incarnation_is_refused() {
         let text = call(&version(1, 1, 5), &version(1, 1, 6)).unwrap_err();
         assert!(text.contains("another incarnation"), "{text}");
+    }
+
+    #[test]
+    fn refusal_without_incarnation_counts_only_among_earlier_releases() {
+        let counts = |receiver: &PeerVersion, sender: PeerVersion| {
+            let mut metadata = MetadataMap::new();
+            sender.write_metadata(&mut metadata);
+            receiver.is_own_cluster(&metadata.into_headers())
+        };
+        assert!(counts(&version(5, 5, 7), version(5, 5, 7)));
+        assert!(!counts(&version(5, 5, 7), version(5, 5, 8)));
+        assert!(!counts(&version(5, 5, 7), version(0, 0, 0)));
+        let upgrading = version(5, 4, 7);
+        assert!(counts(&upgrading, version(0, 0, 0)));
+        upgrading.require_proof(true);
+        assert!(!counts(&upgrading, version(0, 0, 0)));
     }
 
     #[test]

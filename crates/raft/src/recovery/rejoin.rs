@@ -70,10 +70,10 @@ pub async fn rejoin_check(
 
 /// Returns the newest membership in `log` or `state`. Also passes the state's membership to `log`, because the log has
 /// no entry for a membership that arrived in a snapshot.
-pub(crate) fn newest_membership(
-    log: &LogStore,
-    state: &State,
-) -> Result<StoredMembership, StartError> {
+///
+/// # Errors
+/// If the state's membership cannot be decoded.
+pub fn newest_membership(log: &LogStore, state: &State) -> Result<StoredMembership, StartError> {
     let applied = codec::decode_stored_membership(state.membership());
     let applied = applied.map_err(|error| StartError(error.to_string()))?;
     log.adopt_membership(&applied, state.applied().map(codec::log_id_of));

@@ -22,7 +22,7 @@ use quorate::raft::log::LogStore;
 use quorate::raft::peers::Peers;
 use quorate::raft::types::MemberNode;
 use quorate::raft::{BaseSnapshot, Node, NodeOptions, PeerService, Problem};
-use quorate::state::{Options, State};
+use quorate::state::{Options, Position, State};
 use quorate::tasks::{self, Environment, Scope};
 use quorate::wal::sim::{Loss, SimDisk};
 use quorate::wal::{self, WalError, WalObserver, Workers};
@@ -70,9 +70,11 @@ struct Inner {
     state_dir: SimStateDir,
     rng: Rng,
     process: Option<Process>,
+    /// The tasks of a member that is starting.
+    starting: Option<Scope>,
     /// Whether a member has run on the disk since `apply_crash` last decided which writes survive.
     is_used: bool,
-    /// The data of a former etcd member. The member imports it if the disk has no owner yet.
+    /// The data of a former etcd member, or a backup. The member imports it if the disk has no owner yet.
     etcd_data: Option<EtcdData>,
     /// Set if this machine cannot start a member. There are three possible reasons: no member was ever added for the
     /// machine; the member's acknowledged data is damaged; the member was removed.
@@ -108,6 +110,9 @@ pub(crate) const EMPTY: &[&str] = &["has already been bootstrapped"];
 /// Error texts of a joining member if none of the members that it reached has it in the member list yet. The error is
 /// transient, because the next start may reach other members.
 pub(crate) const NOT_ADDED: &[&str] = &["no new member of the running cluster"];
+
+/// Error texts of a member whose import the others have not followed. A real member sets its files aside, and restarts.
+pub(crate) const SUPERSEDED: &[&str] = &["the others have formed it again"];
 
 /// The error text of a member that was removed.
 pub(crate) const REMOVED: &str = "permanently removed";
@@ -164,6 +169,7 @@ impl Host {
             state_dir: SimStateDir::new(number, &world.checks),
             rng: Rng::with_seed(!seed),
             process: None,
+            starting: None,
             is_used: false,
             etcd_data: None,
             is_lost: number >= world.plan.members,
@@ -256,11 +262,18 @@ impl Host {
         let files = {
             let mut inner = self.inner.lock();
             inner.is_used = true;
+            inner.starting = Some(scope.clone());
+            // As in `src/bootstrap/import`, every start draws another id.
+            let Inner { etcd_data, rng, .. } = &mut *inner;
+            if let Some(data) = etcd_data {
+                data.initial_data.id = rng.u64(1..);
+            }
             (inner.disk.clone(), inner.state_dir.clone(), inner.etcd_data)
         };
         self.world.log.record(self.name(), "starts");
         let boot = boot(Arc::clone(&self.world), Arc::clone(&self.machine), files);
         let booted = scope.enter(|| tasks::spawn("boot", boot)).await;
+        self.inner.lock().starting = None;
         match booted {
             Ok(Ok((member, worker, log, services))) => {
                 self.world.net.serve(self.number, services);
@@ -299,7 +312,8 @@ impl Host {
             self.world.checks.violated(rule, format!("{}: {refusal}", self.name()));
         }
         // These errors are transient: a full disk gets free space again, and an injected flush failure happens once.
-        let mut passing = NO_ROOM.iter().chain(FLUSH_FAILED).chain(TOO_OLD).chain(NOT_ADDED);
+        let mut passing =
+            NO_ROOM.iter().chain(FLUSH_FAILED).chain(TOO_OLD).chain(NOT_ADDED).chain(SUPERSEDED);
         if !passing.any(|reason| refusal.contains(reason)) {
             self.inner.lock().is_lost = true;
         }
@@ -317,6 +331,18 @@ impl Host {
         self.world.log.record(self.name(), format_args!("{crash:?}"));
         self.apply_crash(crash);
         self.clean_up().await;
+    }
+
+    /// Kills the member, even if it is starting.
+    pub(crate) async fn interrupt(&self) {
+        let starting = self.inner.lock().starting.take();
+        match starting {
+            Some(scope) => {
+                self.world.log.record(self.name(), "is killed while it starts");
+                scope.kill();
+            }
+            None => self.crash(Crash::Kill).await,
+        }
     }
 
     /// Decides what the disk holds after its member has crashed.
@@ -398,6 +424,7 @@ impl Host {
         assert!(!self.is_up(), "its disk is in use");
         let mut inner = self.inner.lock();
         inner.disk = SimDisk::new();
+        inner.etcd_data = None;
         inner.state_dir = SimStateDir::new(self.number, &self.world.checks);
     }
 
@@ -710,12 +737,15 @@ impl bootstrap::MemberFiles for MemberFiles {
         &mut self,
         identity: Identity,
         members: &BTreeMap<u64, MemberNode>,
+        incarnation: u64,
     ) -> Result<(), Refusal> {
         let etcd_data = self.etcd_data.expect("`initial_data` has returned it");
         // Sleep for about as long as a real member needs to read etcd's data.
         tokio::time::sleep(Duration::from_secs(3)).await;
-        etcd_data.fill(&self.state_dir, members).map_err(|error| Refusal(error.to_string()))?;
-        self.claim(identity, ClusterVersion { level: V0_2, incarnation: etcd_data.initial_data.id })
+        etcd_data
+            .fill(&self.state_dir, members, incarnation)
+            .map_err(|error| Refusal(error.to_string()))?;
+        self.claim(identity, ClusterVersion { level: V0_2, incarnation })
     }
 
     fn open(self, identity: Identity) -> Result<OpenedFiles, Refusal> {
@@ -728,9 +758,7 @@ impl bootstrap::MemberFiles for MemberFiles {
             open_log(&world.plan, identity, &machine, disk, cluster_version).map_err(Refusal)?;
         let state =
             open_state(&world.plan, &state_dir).map_err(|error| Refusal(error.to_string()))?;
-        // Ignore term 0. It marks the last entry of restored data, which no leader wrote.
-        let applied = state.applied().filter(|at| at.term > 0).map(|at| at.index);
-        check_together(&log, applied).map_err(Refusal)?;
+        check_together(&log, state.applied().unwrap_or_default()).map_err(Refusal)?;
         world.checks.opened(machine.number, state.applied().map(|at| at.index));
         Ok(OpenedFiles { log, state, state_dir: Arc::new(state_dir) })
     }
@@ -769,6 +797,7 @@ async fn boot(
         node_options: node_options(plan, number),
         front_ends: quorate::api::front_ends(Default::default(), Default::default(), 1),
         forces_new_cluster: machine.forces_new_cluster.load(Ordering::Relaxed),
+        advertised_urls: None,
         repairs_itself: machine.repairs_itself.load(Ordering::Relaxed),
         on_fatal: Arc::new(move |reason: &str| at_fatal.exit(reason)),
     };
@@ -844,9 +873,10 @@ fn open_state(
 
 /// Checks that the log and the state fit together, as `src/bootstrap/open.rs` does. Fails if entries are missing
 /// between the state and the log, or if the log is new but the state is not empty.
-fn check_together(log: &LogStore, applied: Option<u64>) -> Result<(), String> {
-    let applied = applied.unwrap_or(0);
-    if log.is_fresh() && applied > 0 {
+fn check_together(log: &LogStore, at: Position) -> Result<(), String> {
+    let applied = at.index;
+    // Term 0 marks the last entry of restored data, which no leader wrote.
+    if log.is_fresh() && at.term > 0 {
         return Err(format!("the log is empty, the state holds entries up to {applied}"));
     }
     match log.purged_index() {

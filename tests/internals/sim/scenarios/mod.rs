@@ -6,6 +6,7 @@ mod disks;
 mod distance;
 mod expiry;
 mod failover;
+mod formations;
 mod grown;
 mod health;
 mod links;
@@ -747,7 +748,7 @@ fn suspended_leader_answers_for_no_lease(seed: u64) -> Vec<String> {
 type Scenario = fn(u64) -> Vec<String>;
 
 /// All scenarios.
-pub(crate) const SCENARIOS: [(&str, Scenario); 94] = [
+pub(crate) const SCENARIOS: [(&str, Scenario); 98] = [
     ("disk_of_the_leader_hangs", disk_of_the_leader_hangs),
     ("watcher_does_not_read", watcher_does_not_read),
     ("snapshot_comes_below_a_watcher", snapshot_comes_below_a_watcher),
@@ -811,6 +812,13 @@ pub(crate) const SCENARIOS: [(&str, Scenario); 94] = [
     ("snapshot_overtakes_a_flush", snapshot_overtakes_a_flush),
     ("undecodable_append_is_reported", undecodable_append_is_reported),
     ("the_newest_data_arrive_last", takeover::the_newest_data_arrive_last),
+    (
+        "formation_second_restore_keeps_out_the_first",
+        formations::second_restore_keeps_out_the_first,
+    ),
+    ("formation_restore_of_a_minority_is_refused", formations::restore_of_a_minority_is_refused),
+    ("formation_unstarted_restore_gives_way", formations::unstarted_restore_gives_way),
+    ("formation_restore_survives_crashes", formations::restore_survives_crashes),
     ("suspended_leader_answers_for_no_lease", suspended_leader_answers_for_no_lease),
     ("large_values_starve_no_follower", overload::large_values_starve_no_follower),
     ("bulk_writer_waits_for_the_storage", overload::bulk_writer_waits_for_the_storage),

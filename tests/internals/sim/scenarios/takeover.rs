@@ -15,7 +15,7 @@ use crate::sim::machines::host::Crash;
 use crate::sim::machines::store::SimStateDir;
 use crate::sim::scenarios::run_scenario;
 
-/// The data of a former etcd member, described by its number of keys.
+/// The data of a former etcd member or of a backup, described by its number of keys.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct EtcdData {
     pub(crate) initial_data: BaseSnapshot,
@@ -28,6 +28,7 @@ impl EtcdData {
         &self,
         state_dir: &SimStateDir,
         members: &BTreeMap<u64, MemberNode>,
+        incarnation: u64,
     ) -> Result<(), ImportError> {
         let stage = state_dir.stage()?;
         let mut import = Import::new(&*stage.backend);
@@ -44,11 +45,7 @@ impl EtcdData {
             import.record(&at, &pair.encode_to_vec())?;
         }
         let membership = encode_first_membership(members).expect("the members make a cluster");
-        import.finish(ImportOptions {
-            incarnation: self.initial_data.id,
-            membership,
-            ..ImportOptions::default()
-        })?;
+        import.finish(ImportOptions { incarnation, membership, ..ImportOptions::default() })?;
         Ok((stage.adopt)()?)
     }
 }
@@ -63,10 +60,12 @@ pub(crate) fn the_newest_data_arrive_last(seed: u64) -> Vec<String> {
             host.wipe_disk();
         }
         cluster.world.checks.start_new_incarnation();
-        let etcd_data =
-            |index, id, keys| EtcdData { initial_data: BaseSnapshot { term: 2, index, id }, keys };
-        cluster.hosts[0].put_etcd_data(etcd_data(10, 7, 10));
-        cluster.hosts[2].put_etcd_data(etcd_data(20, 8, 20));
+        let etcd_data = |index, keys| EtcdData {
+            initial_data: BaseSnapshot { term: 2, index, id: 0, restore: None },
+            keys,
+        };
+        cluster.hosts[0].put_etcd_data(etcd_data(10, 10));
+        cluster.hosts[2].put_etcd_data(etcd_data(20, 20));
         let last = async {
             sleep(Duration::from_secs(2 + seed % 5)).await;
             cluster.hosts[2].start().await;
