@@ -40,7 +40,7 @@ start_members() {
         member_pids+=($!)
     done
     for number in $(seq 0 $((count - 1))); do
-        until_ready "$folder/m$number.log" "${member_pids[number]}" || return 1
+        until_ready "$folder/m$number.log" "${member_pids[number - count]}" || return 1
     done
 }
 

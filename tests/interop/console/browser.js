@@ -8,7 +8,7 @@ import { chromium } from "playwright-core";
 import { base64, call, endpoints, put } from "./clients.js";
 import { addUsers, fill, HOSTILE, SCRIPT } from "./data.js";
 import { allPages, overview, pageLooks } from "./pages.js";
-import { button, checkLooks, close, goTo, link, logIn, open, row, search } from "./support.js";
+import { BROWSER, button, checkLooks, close, goTo, link, logIn, open, row, search } from "./support.js";
 import { longNames, transfer, transferPermissions } from "./transfer.js";
 
 const processes = process.env.MEMBER_PIDS.split(" ").map(Number);
@@ -298,10 +298,7 @@ async function failures(browser) {
   await lostMajority(page, await failover(page));
 }
 
-const browser = await chromium.launch({
-  executablePath: process.env.CHROMIUM,
-  args: ["--disable-gpu", "--disable-quic", "--disable-background-networking", "--disable-component-update"],
-});
+const browser = await chromium.launch(BROWSER);
 try {
   const parts = [fill, overview, looks, keyboard, keys, keyHistory, rollback, rollbackLimits, transfer, longNames];
   for (const part of [...parts, users, transferPermissions, allPages, pageLooks, failures]) {

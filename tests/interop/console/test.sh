@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# Tests the web console of three members in a headless Chromium; see browser.js.
+# Tests the web console of three members in a headless Chromium; see browser.js. Before that, origins.js tests what
+# pages of other origins can do.
 #
 #   tests/interop/console/test.sh DIR      DIR has the programs quorate and quoratectl
 #
@@ -16,6 +17,10 @@ if [ -z "$CHROMIUM" ]; then
 fi
 if ! command -v npm >/dev/null; then
     "$here/../../report.sh" skipped 'interop console: there is no npm'
+    exit
+fi
+if ! command -v certutil >/dev/null; then
+    "$here/../../report.sh" skipped 'interop console: there is no certutil; install the package libnss3-tools'
     exit
 fi
 export CHROMIUM
@@ -35,7 +40,26 @@ cp "$here"/*.js "$cache"
 
 scratch=$(mktemp -d)
 trap 'stop_members; rm -rf "$scratch"' EXIT
-redis=yes zookeeper=yes dynamodb=yes start_members "$programs/quorate" "$scratch" 3 --bcrypt-cost=4
+
+# Single members for origins.js. The first trusts a CA without --client-cert-auth, so its certificates name no user.
+export CERTS=$scratch/certs
+"$programs/quoratectl" cert init --dir="$CERTS" m=127.0.0.1 >/dev/null
+mapfile -t more_ports < <(free_ports 3)
+export PAGE_PORT=${more_ports[0]} METRICS_URL=https://127.0.0.1:${more_ports[1]} TABLES_URL=https://127.0.0.1:${more_ports[2]}
+scheme=https start_members "$programs/quorate" "$scratch/secure" 1 --quorate-tls-dir="$CERTS/m" \
+    --client-cert-auth=false --trusted-ca-file="$CERTS/ca.crt" \
+    --listen-metrics-urls="$METRICS_URL" --quorate-dynamodb-urls="$TABLES_URL"
+export SECURE_URL=$endpoints
+scheme=https start_members "$programs/quorate" "$scratch/named" 1 --quorate-tls-dir="$CERTS/m" \
+    --cors="http://localhost:$PAGE_PORT"
+export NAMED_URL=$endpoints
+start_members "$programs/quorate" "$scratch/open" 1
+export OPEN_URL=$endpoints
+start_members "$programs/quorate" "$scratch/closed" 1 --cors=none --host-whitelist=127.0.0.1
+CLOSED_URL=$endpoints QUORATECTL=$programs/quoratectl node "$cache/origins.js"
+stop_members
+
+redis=yes zookeeper=yes dynamodb=yes start_members "$programs/quorate" "$scratch" 3 --bcrypt-cost=4 --cors=none
 QUORATECTL=$programs/quoratectl ENDPOINTS=$endpoints MEMBER_PIDS=${member_pids[*]} REDIS_URLS=${redis_urls[*]} \
     ZOOKEEPER_ADDRESSES=${zookeeper_addresses[*]} DYNAMODB_URLS=${dynamodb_urls[*]} node "$cache/browser.js"
 echo 'interop console: passed'
