@@ -41,6 +41,22 @@ groups:
         annotations:
           summary: "No member reaches a majority, so the cluster accepts no writes."
           action: "Start the other members. If their disks are lost, see 'Survive a lost majority' in docs/operations.md."
+      # The second condition finds clusters whose ids are equal, or whose members do not report them.
+      - alert: QuorateSeveralClusters
+        expr: >-
+          count by (job, namespace, cluster_id, incarnation) (quorate_cluster_info{job="quorate"})
+          and on (job, namespace) count by (job, namespace) (
+            group by (job, namespace, cluster_id, incarnation) (quorate_cluster_info{job="quorate"})
+          ) > 1
+          or on (job, namespace) sum by (job, namespace) (etcd_server_is_leader{job="quorate"}) > 1
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: >-
+            The members form several clusters:
+            {{ if $labels.cluster_id }}cluster {{ $labels.cluster_id }} (incarnation {{ $labels.incarnation }}) has
+            {{ $value }} of them{{ else }}there are {{ $value }} leaders{{ end }}.
+          action: "quoratectl top with all endpoints names them. See 'There are two clusters' in docs/troubleshooting.md."
       - alert: QuorateNoFailureTolerated
         expr: >-
           max by (job, namespace) (quorate_failures_tolerated{job="quorate"}) == 0

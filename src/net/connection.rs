@@ -4,15 +4,15 @@
 use std::convert::Infallible;
 use std::future::poll_fn;
 use std::ops::ControlFlow;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
 
-use ::http::{Request, Response, Version};
+use ::http::{Request, Response, StatusCode, Version};
 use futures_util::FutureExt;
 use hyper::body::Incoming;
 use hyper::rt::Executor;
-use hyper::service::service_fn;
+use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use hyper_util::server::graceful::GracefulConnection;
@@ -38,14 +38,19 @@ use super::handshake::PREFACE;
 use super::header_timer::HeaderTimer;
 use super::listen::Protocol;
 use super::silent;
-use crate::api::etcd::Api;
 use crate::api::etcd::gateway::Gateway;
+use crate::api::etcd::{Api, Gate};
 use crate::api::http::access::{AccessControl, Transport};
 use crate::api::http::console::{self, Console, PortRules};
 use crate::api::http::{self as plain, Pages, Port, path};
+use crate::api::phase::Phase;
 
 /// The interval at which a connection with an incomplete preface is checked.
 const PREFACE_POLL: Duration = Duration::from_millis(50);
+
+/// A member that cannot become ready delays each new connection by this much, so that clients prefer other members.
+/// gRPC libraries use the first address that responds, and try the next one after 250 ms.
+const RESTRICTED_DELAY: Duration = Duration::from_millis(300);
 
 /// The flow-control window of a client's connection. h2 counts about 240 bytes of overhead for each unread small frame,
 /// and closes the connection if the total exceeds half of this window. This size leaves space for a burst of 30,000
@@ -202,6 +207,10 @@ impl Services {
                 gateway.handle(request).await
             }
             (None, Some(gateway), Some(console)) if console::serves(&request) => {
+                if let Some(restriction) = api.restriction().filter(|it| !it.serves_data()) {
+                    let reason = restriction.reason().to_owned();
+                    return plain::with(StatusCode::SERVICE_UNAVAILABLE, plain::TEXT, reason);
+                }
                 let memory = Charge::new(api.memory());
                 // Web pages from other origins may not use the console, regardless of --cors.
                 return match console::handle(console, request, is_secure, memory).await {
@@ -269,6 +278,7 @@ pub(crate) async fn serve_all(
     account: &Arc<Account>,
     mut connections: mpsc::UnboundedReceiver<Connection>,
     stopped: watch::Receiver<bool>,
+    phase: watch::Receiver<Phase>,
 ) {
     let mut stop = stopped.clone();
     loop {
@@ -279,6 +289,7 @@ pub(crate) async fn serve_all(
         let Some(connection) = connection else { break };
         let services = Arc::clone(&services);
         let stopped = stopped.clone();
+        let phase = phase.clone();
         match Consumer::admit(account, connection.protocol.client_kind(), connection.from) {
             Some(memory) => {
                 tasks::spawn("connection", async move {
@@ -286,7 +297,7 @@ pub(crate) async fn serve_all(
                     tokio::select! {
                         biased;
                         () = memory.evicted() => {}
-                        () = Sliced::first(serve(services, connection, &memory, stopped)) => {}
+                        () = Sliced::first(serve(services, connection, &memory, stopped, phase)) => {}
                     }
                 });
             }
@@ -346,11 +357,53 @@ pub(crate) async fn sends_in_time(socket: &mut Socket) -> bool {
     matches!(silent::wait(begun).await, Some(Ok(true)))
 }
 
+/// Waits while the member starts. Returns the gate for a new connection to `port`; `None` if it is unrestricted.
+async fn admit(port: Port, phase: &mut watch::Receiver<Phase>) -> Option<Arc<Gate>> {
+    if port == Port::Metrics {
+        return None;
+    }
+    if *phase.borrow() != Phase::Ready {
+        // The delay ends early if the member becomes ready.
+        drop(
+            tokio::time::timeout(RESTRICTED_DELAY, phase.wait_for(|now| *now == Phase::Ready))
+                .await,
+        );
+    }
+    loop {
+        match &*phase.borrow_and_update() {
+            Phase::Ready => return None,
+            Phase::Restricted(restriction) => {
+                return Some(Arc::new(Gate::new(restriction.clone())));
+            }
+            Phase::Starting => {}
+        }
+        if phase.changed().await.is_err() {
+            // The process is exiting.
+            return std::future::pending().await;
+        }
+    }
+}
+
+/// Completes when a connection should take no more requests.
+async fn until_closing(
+    gate: Option<Arc<Gate>>,
+    mut phase: watch::Receiver<Phase>,
+    stopped: &mut watch::Receiver<bool>,
+) {
+    let Some(gate) = gate else { return until_stopped(stopped).await };
+    tokio::select! {
+        () = until_stopped(stopped) => {}
+        () = gate.dismissed() => {}
+        _ = phase.changed() => {}
+    }
+}
+
 async fn serve(
     services: Arc<Services>,
     connection: Connection,
     memory: &Consumer,
     mut stopped: watch::Receiver<bool>,
+    mut phase: watch::Receiver<Phase>,
 ) {
     let Connection { arrival, protocol, from, user } = connection;
     let Ok(mut socket) = arrival.attach() else { return };
@@ -376,8 +429,14 @@ async fn serve(
         return;
     }
     let transport = Transport::of(&socket);
+    let gate = tokio::select! {
+        biased;
+        gate = admit(port, &mut phase) => gate,
+        () = until_stopped(&mut stopped) => return,
+    };
     let builder = for_connection(&services.builder);
-    let api = Arc::new(services.api.for_connection(from.ip(), memory));
+    let api = Arc::new(services.api.for_connection(from.ip(), memory, gate.clone()));
+    let closing = pin!(until_closing(gate, phase, &mut stopped));
     let service = service_fn(move |mut request: Request<Incoming>| {
         if let Some(user) = &user {
             request.extensions_mut().insert(user.clone());
@@ -392,21 +451,35 @@ async fn serve(
     });
     let stream = CorkedStream::new(socket);
     stream.report_to(memory.clone());
+    serve_http(builder, port, stream, service, closing).await;
+}
+
+/// Serves the versions of HTTP that `port` accepts.
+async fn serve_http<S>(
+    builder: auto::Builder<CallExecutor>,
+    port: Port,
+    stream: CorkedStream<Socket>,
+    service: S,
+    closing: impl Future<Output = ()>,
+) where
+    S: Service<Request<Incoming>, Response = Response<Body>, Error = Infallible>,
+    S::Future: Send + 'static,
+{
     let io = TokioIo::new(stream.clone());
     let ended = match port {
         // WebSockets need upgrades from HTTP/1, which hyper supports only if both HTTP/1 and HTTP/2 are enabled.
         Port::Clients | Port::Http | Port::DynamoDb => {
             let connection = builder.serve_connection_with_upgrades(io, service);
-            serve_until_stopped(&stream, Box::pin(connection), stopped).await
+            serve_until(&stream, Box::pin(connection), closing).await
         }
         Port::Grpc => {
             let builder = builder.http2_only();
             let connection = Box::pin(builder.serve_connection(io, service));
-            serve_until_stopped(&stream, connection, stopped).await
+            serve_until(&stream, connection, closing).await
         }
         Port::Metrics | Port::ZooKeeperAdmin => {
             let connection = Box::pin(builder.serve_connection(io, service));
-            serve_until_stopped(&stream, connection, stopped).await
+            serve_until(&stream, connection, closing).await
         }
     };
     // An upgraded connection (WebSocket) continues to use the stream.
@@ -416,17 +489,17 @@ async fn serve(
     }
 }
 
-/// Serves `connection`, which writes to `stream`. Once the member stops, only requests in progress are completed.
+/// Serves `connection`, which writes to `stream`. After `closing`, only requests in progress are completed.
 ///
 /// The connection is boxed, because otherwise each future that takes it by value would reserve space for it.
-async fn serve_until_stopped<C: GracefulConnection>(
+async fn serve_until<C: GracefulConnection>(
     stream: &CorkedStream<Socket>,
     mut connection: Pin<Box<C>>,
-    mut stopped: watch::Receiver<bool>,
+    closing: impl Future<Output = ()>,
 ) -> Result<(), C::Error> {
     tokio::select! {
         ended = poll_fn(|context| stream.poll_with(connection.as_mut(), context)) => ended,
-        () = until_stopped(&mut stopped) => {
+        () = closing => {
             connection.as_mut().graceful_shutdown();
             poll_fn(|context| stream.poll_with(connection.as_mut(), context)).await
         }

@@ -20,7 +20,7 @@ use quorate_base::memory::Account;
 use quorate_base::metrics::Metrics;
 use quorate_base::tls::{Tls, TlsError};
 use quorate_dynamodb_server::service::DynamoDbService;
-use quorate_member::{AuditLog, AuditLogError, Member, WorkerThread};
+use quorate_member::{AuditLog, AuditLogError, Member, Worker, WorkerThread};
 use quorate_raft::{Problem, TcpConnector, Timeouts};
 use quorate_redis_server::service::{RedisPort, RedisService};
 use quorate_redis_server::{ClientRegistry, disconnect_when_out_of_service};
@@ -34,6 +34,7 @@ use tokio::sync::{oneshot, watch};
 use crate::api::etcd::METHODS;
 use crate::api::http::Port;
 use crate::api::http::console::timeline;
+use crate::api::phase::Phase;
 use crate::bootstrap::import::DataImport;
 use crate::bootstrap::open::DiskFiles;
 use crate::bootstrap::{
@@ -47,6 +48,7 @@ use crate::net::peers::{self, MemberCell};
 use crate::net::starting;
 
 mod auth;
+mod clients;
 mod exit;
 mod notify;
 mod options;
@@ -54,6 +56,7 @@ mod repair;
 pub mod signals;
 
 pub use auth::AuthSetupError;
+use clients::ClientPorts;
 pub use exit::ExitReason;
 use options::{initial_membership, member_options, node_options};
 use repair::Repair;
@@ -194,7 +197,7 @@ impl Server {
             peers::serve(listeners.peers, tls_acceptor.as_ref(), service, peers, &cell);
         };
         let prepared = tokio::select! {
-            prepared = boot.prepare(serve) => prepared,
+            prepared = notify::while_preparing(boot.prepare(serve), owner.is_some()) => prepared,
             signal = Signals::first_of(&mut signals) => return Ok(ExitReason::Signal(signal)),
         };
         let prepared = match prepared {
@@ -208,11 +211,12 @@ impl Server {
 
         let stop = watch::Sender::new(false);
         let (ready, published) = oneshot::channel();
-        let threads = WorkerThreads { config: &config, member: &member, metrics: &metrics };
+        let phase = &watch::Sender::new(Phase::Starting);
+        let threads = WorkerThreads { config: &config, member: &member, metrics: &metrics, phase };
         let dispatcher = threads.start(tls_acceptor, worker_threads, &stop.subscribe(), ready)?;
         accept_metrics(&dispatcher, listeners.metrics, starting);
         let http_port = if listeners.http.is_empty() { Port::Clients } else { Port::Grpc };
-        let client_listeners = [
+        let listeners = vec![
             (Protocol::Http(http_port), listeners.clients),
             (Protocol::Http(Port::Http), listeners.http),
             (Protocol::Redis(RedisPort::Commands), listeners.redis),
@@ -221,11 +225,10 @@ impl Server {
             (Protocol::Http(Port::ZooKeeperAdmin), listeners.zookeeper_admin),
             (Protocol::Http(Port::DynamoDb), listeners.dynamodb),
         ];
+        let ports = ClientPorts { member: &member, dispatcher, listeners, phase, is_new };
         let mut signals = signals.map_or_else(Signals::new, Ok).map_err(ServerError::Runtime)?;
         let reason = tokio::select! {
-            () = accept_clients(&member, &dispatcher, client_listeners, published) => {
-                ExitReason::Code(ExitCode::FAILURE)
-            }
+            reason = ports.serve(published) => reason,
             reason = Box::pin(repair.until_removed(&member)) => reason,
             other = member.cluster.wait_lost_cluster(), if is_new => data_lost(&member, other),
             () = repair.until_replaceable(member.node()) => ExitReason::Restart,
@@ -322,34 +325,6 @@ fn accept_metrics(
     }
 }
 
-/// Accepts clients once the cluster knows this member's client URLs. Returns only after a failure.
-async fn accept_clients(
-    member: &Member,
-    dispatcher: &Arc<Dispatcher>,
-    listeners: [(Protocol, Vec<Listener>); 7],
-    published: oneshot::Receiver<()>,
-) {
-    if published.await.is_ok() {
-        // Opens all ports before it serves the first client, so that a ready member is reachable on each of them.
-        let mut all = listeners.iter().flat_map(|(_, listeners)| listeners);
-        if let Err(error) = all.try_for_each(Listener::listen) {
-            return tracing::error!(%error, "the member cannot serve its clients and exits");
-        }
-        tracing::info!("ready to serve client requests");
-        for (protocol, listeners) in listeners {
-            if let Some(clients) = protocol.other_clients() {
-                listeners.iter().filter_map(Listener::address).for_each(|address| {
-                    tracing::info!(%address, "serving {clients}");
-                });
-            }
-            dispatcher.accept(listeners, protocol);
-        }
-        notify::report(member.node()).await;
-        std::future::pending().await
-    }
-    tracing::error!("the task that publishes the client URLs has failed; exiting");
-}
-
 /// Waits for an error that the member cannot recover from.
 async fn failure(failed: &mut watch::Receiver<Option<String>>) -> String {
     match failed.wait_for(Option::is_some).await {
@@ -367,6 +342,7 @@ struct WorkerThreads<'a> {
     config: &'a Config,
     member: &'a Arc<Member>,
     metrics: &'a Arc<Metrics>,
+    phase: &'a watch::Sender<Phase>,
 }
 
 impl WorkerThreads<'_> {
@@ -410,6 +386,7 @@ impl WorkerThreads<'_> {
             let member = Arc::clone(self.member);
             let account = Arc::clone(&account);
             let stopped = stopped.clone();
+            let phase = self.phase.subscribe();
             let ready = ready.take();
             let registry = Arc::clone(&registry);
             tasks::spawn_thread(format!("worker-{number}"), move || {
@@ -419,22 +396,16 @@ impl WorkerThreads<'_> {
                     if let Some(ready) = ready {
                         let health = disconnect_when_out_of_service(Arc::clone(&member), registry);
                         tasks::spawn("redis-health", health);
-                        tasks::spawn("publish", async move {
-                            member.cluster.publish(&worker).await;
-                            member.cluster.wait_joined().await;
-                            quorate_raft::wait_first_level(member.node()).await;
-                            member.cluster.publish_memory(&worker).await;
-                            member.maintenance.compare_at_start().await;
-                            let health = &member.node().health;
-                            health.wait_for(|it| it.problem() < Some(Problem::NoLeader)).await;
-                            ZooKeeperService::of(&member).publish_config(&worker).await;
-                            // Fails only if the server is stopping already.
-                            ready.send(()).ok();
-                            member.access.report_empty_passwords().await;
-                            member.cluster.keep_memory_published(&worker).await;
-                        });
+                        tasks::spawn("publish", publish(member, worker, ready));
                     }
-                    connection::serve_all(Arc::new(services), &account, connections, stopped).await;
+                    connection::serve_all(
+                        Arc::new(services),
+                        &account,
+                        connections,
+                        stopped,
+                        phase,
+                    )
+                    .await;
                 });
             });
         }
@@ -451,6 +422,21 @@ impl WorkerThreads<'_> {
         requests.is_enabled.store(!dynamodb.listen_urls.is_empty(), Relaxed);
         requests.bytes_max.store(dynamodb.memory_bytes_max, Relaxed);
     }
+}
+
+/// Publishes the member to its cluster, and sends `ready` once it can serve clients.
+async fn publish(member: Arc<Member>, worker: Arc<Worker>, ready: oneshot::Sender<()>) {
+    member.cluster.publish(&worker).await;
+    member.cluster.wait_joined().await;
+    quorate_raft::wait_first_level(member.node()).await;
+    member.cluster.publish_memory(&worker).await;
+    member.maintenance.compare_at_start().await;
+    member.node().health.wait_for(|it| it.problem() < Some(Problem::NoLeader)).await;
+    ZooKeeperService::of(&member).publish_config(&worker).await;
+    // Fails only if the server is stopping already.
+    ready.send(()).ok();
+    member.access.report_empty_passwords().await;
+    member.cluster.keep_memory_published(&worker).await;
 }
 
 /// Starts the threads for TLS handshakes, one for every two workers. `None` if no port uses TLS.

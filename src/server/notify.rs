@@ -1,4 +1,4 @@
-//! Notifies systemd that the member is ready (`Type=notify`), and of its health.
+//! Notifies systemd that the member is ready (`Type=notify`), what it waits for until then, and of its health.
 //!
 //! systemd passes the path of a datagram socket in `NOTIFY_SOCKET`. Without that variable, nothing is sent.
 
@@ -7,18 +7,34 @@ use std::ffi::OsStr;
 use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
+use std::time::Duration;
 
 use quorate_raft::{Node, Problem};
 
-/// Reports that the member serves clients, and from then on its health, which `systemctl status` shows.
+/// A shorter wait is part of an ordinary start, and is not reported.
+const WAIT_MIN: Duration = Duration::from_secs(2);
+
+/// Sets the line that `systemctl status` shows.
+pub(super) fn status(text: &str) {
+    notify(&format!("STATUS={text}"));
+}
+
+/// Runs `prepare`, and reports what it waits for if it takes long.
+pub(super) async fn while_preparing<T>(prepare: impl Future<Output = T>, has_data: bool) -> T {
+    let mut prepare = Box::pin(prepare);
+    if let Ok(prepared) = tokio::time::timeout(WAIT_MIN, &mut prepare).await {
+        return prepared;
+    }
+    status(if has_data {
+        "checking the data, and asking the other members about it"
+    } else {
+        "not in a cluster yet: waiting for other members, a restore or `quoratectl member init`; the log says which"
+    });
+    prepare.await
+}
+
+/// Reports that the member serves clients, and from then on its health.
 pub(super) async fn report(node: &Node) {
-    let Some(socket) = env::var_os("NOTIFY_SOCKET").filter(|name| !name.is_empty()) else { return };
-    // As in etcd, a failure is only logged.
-    let notify = |message: &str| {
-        if let Err(error) = send(&socket, message.as_bytes()) {
-            tracing::error!(%error, "failed to notify systemd for readiness");
-        }
-    };
     let mut changes = node.health.watch();
     let mut is_ready = false;
     let mut shown = None;
@@ -29,15 +45,22 @@ pub(super) async fn report(node: &Node) {
             is_ready = true;
             notify("READY=1");
         }
-        if std::mem::replace(&mut shown, health.problem()) != shown {
-            notify(&format!(
-                "STATUS={}",
-                shown.map(|problem| problem.to_string()).unwrap_or_default()
-            ));
+        // The first status is sent even if it is empty, because it replaces that of the start.
+        let problem = health.problem();
+        if shown.replace(problem) != Some(problem) {
+            status(&problem.map(|problem| problem.to_string()).unwrap_or_default());
         }
         if changes.changed().await.is_err() {
             return;
         }
+    }
+}
+
+fn notify(message: &str) {
+    let Some(socket) = env::var_os("NOTIFY_SOCKET").filter(|name| !name.is_empty()) else { return };
+    // As in etcd, a failure is only logged.
+    if let Err(error) = send(&socket, message.as_bytes()) {
+        tracing::error!(%error, "failed to notify systemd for readiness");
     }
 }
 

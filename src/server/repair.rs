@@ -15,6 +15,7 @@ use quorate_raft::{Node, SelfRepair, TcpConnector};
 use quorate_state::level;
 
 use super::exit::ExitReason;
+use super::notify;
 use super::signals::Signals;
 use crate::bootstrap::import::restore;
 use crate::bootstrap::{BootError, InitialMembership, OpenError};
@@ -99,6 +100,9 @@ impl<'c> Repair<'c> {
             _ if !self.is_on() => return false,
             (BootError::Files(error), _) if error.is_damage() => {
                 tracing::error!(%error, "the data is damaged; self-repair replaces this member");
+                notify::status(
+                    "the data is damaged; self-repair waits for a majority of the other members",
+                );
                 self.cluster.wait_for_majority().await;
                 return true;
             }

@@ -56,6 +56,7 @@ impl Client {
             request_bytes_max: 2 * 1024 * 1024,
             response_bytes_max: i32::MAX as usize,
             waits_for_leader: true,
+            follows_other_cluster: true,
             observer: None,
         };
         Builder { endpoints: names, tls: None, settings }
@@ -128,9 +129,18 @@ impl Builder {
     /// Sets whether requests wait for a member that is in contact with a majority. By default, they do.
     ///
     /// Tools that inspect a broken cluster turn this off. The client then behaves like etcd's client: it uses the first
-    /// member that accepts a connection, and retries after fewer kinds of errors.
+    /// member that responds, and retries after fewer kinds of errors.
     pub fn wait_for_leader(mut self, waits: bool) -> Self {
         self.settings.waits_for_leader = waits;
+        self
+    }
+
+    /// Sets whether the client moves to another cluster at its endpoints, such as a restored one, once no member of its
+    /// own responds. By default, it does. Its own cluster is the first one that it has used.
+    ///
+    /// Otherwise requests fail with an [`Error::Timeout`] that names both clusters, until the own cluster returns.
+    pub fn follow_other_cluster(mut self, follows: bool) -> Self {
+        self.settings.follows_other_cluster = follows;
         self
     }
 

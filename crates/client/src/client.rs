@@ -125,8 +125,8 @@ impl Client {
         self.current.get().await
     }
 
-    /// Opens a separate session with the endpoint at index `number`, modulo the number of endpoints. The caller must
-    /// set a deadline.
+    /// Opens a separate session with the endpoint at index `number`, modulo the number of endpoints, whatever its
+    /// cluster. The caller must set a deadline.
     pub async fn session_at(&self, number: usize) -> Result<Session, Error> {
         let connector = &self.current.connector;
         connector.connect_to(number % connector.targets.len()).await

@@ -5,6 +5,7 @@
 mod builder;
 mod client;
 mod clock;
+mod cluster_id;
 pub mod coordination;
 mod error;
 mod history;
@@ -27,6 +28,7 @@ pub use bytes::Bytes;
 
 pub use crate::builder::Builder;
 pub use crate::client::Client;
+pub use crate::cluster_id::ClusterId;
 pub use crate::coordination::{Election, Guard, LeaseSession, Lock};
 pub use crate::error::{Error, Failure};
 pub use crate::history::Change;

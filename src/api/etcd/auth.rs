@@ -29,6 +29,9 @@ const UNAUTHENTICATED_BYTES_MAX: usize = 64 * 1024;
 /// The timeout for receiving a request without a valid login. As in etcd, there is no time limit for other requests.
 const UNAUTHENTICATED_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// The check of a token that takes longer than this is waiting for a leader.
+const LOCAL_CHECK_TIMEOUT: Duration = Duration::from_millis(50);
+
 /// The maximum size of a client's requests.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct RequestLimit {
@@ -60,7 +63,15 @@ impl Api {
             let client = api.current_client().await.unwrap_or(api.client.clone());
             return Ok(Api { client, ..api });
         }
-        let api = Api { client: api.current_client().await?, ..api };
+        let client = match &self.gate {
+            None => api.current_client().await?,
+            // A token that this member cannot verify may be newer than its state, and valid on the others.
+            Some(gate) => {
+                let client = tokio::time::timeout(LOCAL_CHECK_TIMEOUT, api.current_client()).await;
+                client.ok().and_then(Result::ok).ok_or_else(|| gate.refuse(call, method))?
+            }
+        };
+        let api = Api { client, ..api };
         api.check_permission(method).await?;
         Ok(api)
     }

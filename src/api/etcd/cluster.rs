@@ -1,6 +1,7 @@
 //! The Cluster service: membership.
 
 use bytes::Bytes;
+use http::{HeaderMap, HeaderValue};
 use quorate_base::config::Url;
 use quorate_grpc::{self as grpc, Code, Status};
 use quorate_member::Error;
@@ -18,11 +19,23 @@ use quorate_proto::quorate::peer::{AddMember, ChangeRefusal, ChangeReply, MoveMe
 use quorate_state::level::V0_4;
 
 use super::Api;
+use crate::api::phase::Restriction;
 
 impl Api {
     /// As in etcd: headers of this service have no revision.
     fn cluster_header(&self) -> Option<ResponseHeader> {
         Some(self.member.reads.header(0))
+    }
+
+    /// Adds the metadata by which clients tell clusters apart to a response of MemberList. Errors have it, too, so that
+    /// a client can check the cluster before it sends its password. `/metrics` shows the same ids without a login.
+    pub(super) fn identify_cluster(&self, metadata: &mut HeaderMap) {
+        let incarnation = self.member.node().peers().version().cluster_version().incarnation;
+        metadata.insert("quorate-cluster-id", self.member.identity().cluster_id.0.into());
+        metadata.insert("quorate-incarnation", incarnation.into());
+        if matches!(self.restriction(), Some(Restriction::KeptOut(_))) {
+            metadata.insert("quorate-kept-out", HeaderValue::from_static("true"));
+        }
     }
 
     /// Lists the members according to this member's applied state. A linearizable request first waits until all

@@ -89,6 +89,9 @@ impl Api {
         if leader.is_none() {
             errors.push(Error::NoLeader.to_string());
         }
+        if let Some(restriction) = self.restriction().filter(|it| !it.serves_data()) {
+            errors.push(format!("{}: {}", self.member.options().name, restriction.reason()));
+        }
         let health = node.health.status();
         let faults = [Problem::Damaged, Problem::Stalled, Problem::CutOff]
             .into_iter()

@@ -4,7 +4,7 @@
 //! encodes the response. Handlers keep no state between calls. Unknown methods result in grpc-go's `Unimplemented`.
 //!
 //! - `serve`: the steps that all calls share. `request_id`: writes that are safe to repeat. `long_lived`:
-//!   credentials that change during a call.
+//!   credentials that change during a call. `restricted`: calls to a member that cannot become ready.
 //! - `kv`, `watch`, `lease`, `auth`, `cluster`, `maintenance` with `downgrade`: the services of the same names.
 //! - `coordination/`: locks and elections. `operate/`: Quorate's own services.
 //! - `reflection`: gRPC reflection.
@@ -21,6 +21,8 @@ use quorate_grpc::{Credentials, Deadlines};
 use quorate_member::{Client, Member, Worker};
 use quorate_state::level::Level;
 
+use crate::api::phase::Restriction;
+
 mod auth;
 mod cluster;
 mod coordination;
@@ -35,10 +37,12 @@ mod methods;
 mod operate;
 mod reflection;
 mod request_id;
+mod restricted;
 mod serve;
 mod watch;
 
 pub use methods::METHODS;
+pub(crate) use restricted::Gate;
 
 /// The allowance for gRPC framing above `--max-request-bytes`, as in etcd.
 const GRPC_OVERHEAD_BYTES: usize = 512 * 1024;
@@ -54,6 +58,8 @@ pub struct Api {
     message_bytes_max: usize,
     /// The memory account of the connection, to which its calls are charged.
     memory: Consumer,
+    /// `None` if the member was ready when the connection was opened.
+    gate: Option<Arc<Gate>>,
 }
 
 impl Api {
@@ -64,13 +70,32 @@ impl Api {
         let credentials = Credentials::default();
         let deadlines = Arc::default();
         let memory = Consumer::unlimited();
-        Api { member, client, credentials, metrics, deadlines, message_bytes_max, memory }
+        Api {
+            member,
+            client,
+            credentials,
+            metrics,
+            deadlines,
+            message_bytes_max,
+            memory,
+            gate: None,
+        }
     }
 
     /// A copy of the API for a connection from `address`, which charges its calls to `memory`.
-    pub(crate) fn for_connection(&self, address: IpAddr, memory: &Consumer) -> Api {
+    pub(crate) fn for_connection(
+        &self,
+        address: IpAddr,
+        memory: &Consumer,
+        gate: Option<Arc<Gate>>,
+    ) -> Api {
         let client = self.client.with_address(Some(address));
-        Api { client, memory: memory.clone(), ..self.clone() }
+        Api { client, memory: memory.clone(), gate, ..self.clone() }
+    }
+
+    /// Why the connection serves only some calls; `None` if it serves all.
+    pub(crate) fn restriction(&self) -> Option<&Restriction> {
+        self.gate.as_deref().map(Gate::restriction)
     }
 
     /// The connection that the API belongs to.

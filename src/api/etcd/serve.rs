@@ -44,6 +44,9 @@ impl Api {
             Ok(call) => call,
             Err(rejection) => return std::future::ready(rejection.response()).left_future(),
         };
+        if let Some(gate) = &self.gate {
+            gate.recognize(&head.headers);
+        }
         let uri = head.uri;
         // Return an async block, because an `async fn` would store its arguments twice.
         async move { self.serve(&call, uri.path(), body).await }.right_future()
@@ -55,11 +58,15 @@ impl Api {
         self.metrics.started(number);
         let started_at = clock::now();
         let is_unary = method.is_some_and(Method::is_unary);
+        let is_member_list = method == Some(Method::MemberList);
         let method = method.ok_or_else(|| methods::unimplemented(path));
         let mut memory = Charge::holding(&self.memory, CALL_BYTES);
         let handled = {
             let handled = pin!(async {
                 let method = method?;
+                if let Some(gate) = &self.gate {
+                    gate.check_method(call, method)?;
+                }
                 let memory = &mut memory;
                 let is_authenticated = call.credentials.are_given() && method.is_long_lived();
                 if self.member.access.is_auth_enabled() || is_authenticated {
@@ -80,7 +87,7 @@ impl Api {
             self.metrics.took(number, handled.is_ok(), took);
             self.warn_if_slow(path, took);
         }
-        match handled {
+        let mut response = match handled {
             Ok(Reply::Unary(message)) => {
                 self.metrics.handled(number, Code::Ok as usize);
                 self.metrics.message_sent(number);
@@ -101,7 +108,11 @@ impl Api {
                 }
                 call.error_response(&status)
             }
+        };
+        if is_member_list {
+            self.identify_cluster(response.headers_mut());
         }
+        response
     }
 
     /// Logs a slow call with etcd's message, which operators search for.
@@ -216,6 +227,9 @@ impl Api {
         // A canceled write could overwrite what its client has written since. A canceled read does no harm.
         if !is_stream && !matches!(method, Method::Range) {
             end_if_canceled().await;
+        }
+        if let Some(gate) = &self.gate {
+            gate.check_request(call, method, message.clone())?;
         }
         // Check the permission again. A client can take arbitrarily long to send its request, and permissions may have
         // changed in the meantime.

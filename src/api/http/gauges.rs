@@ -14,10 +14,26 @@ use quorate_zookeeper_server::service::ZooKeeperService;
 /// All metrics in Prometheus's text format.
 pub(super) fn render(member: &Arc<Member>, metrics: &Metrics) -> String {
     let mut text = metrics.render(&read(member, metrics));
+    text += &cluster_info(member);
     RedisService::of(member).render_metrics(&mut text);
     ZooKeeperService::of(member).render_metrics(&mut text);
     DynamoDbService::of(member).render_metrics(&mut text);
     text
+}
+
+/// The metric `quorate_cluster_info`. It is omitted until the member knows its incarnation, so that a joining member
+/// does not count as a second cluster.
+fn cluster_info(member: &Member) -> String {
+    let id = member.identity().cluster_id.0;
+    let incarnation = member.node().peers().version().cluster_version().incarnation;
+    if incarnation == 0 {
+        return String::new();
+    }
+    format!(
+        "# HELP quorate_cluster_info The cluster that this member belongs to.\n\
+         # TYPE quorate_cluster_info gauge\n\
+         quorate_cluster_info{{cluster_id=\"{id:x}\",incarnation=\"{incarnation:x}\"}} 1\n"
+    )
 }
 
 /// Reads the current values of the gauges. A leader that has lost its majority is not reported as leader, because an

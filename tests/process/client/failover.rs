@@ -5,6 +5,7 @@ use std::time::Duration;
 use quorate_client::{Client, Error};
 use rustix::process::Signal;
 use support::cluster::Cluster;
+use support::ports::free_port;
 use support::server::{Server, program_under_test};
 
 use super::proxy::{Mode, Proxy};
@@ -41,21 +42,25 @@ async fn requests_and_watches_leave_a_member_that_hangs() {
 #[tokio::test]
 async fn requests_and_watches_leave_a_member_without_a_majority() {
     for program in programs() {
-        // Two clusters at the same revision stand for the two sides of a partition.
         let mut minority = Cluster::start(&program, 2);
-        let majority = Server::start_alone(&program);
-        let proxy = Proxy::start(majority.endpoint(), 0).await;
+        let proxy = Proxy::start(minority.members[1].endpoint(), 0).await;
         proxy.set(Mode::Closed);
         let endpoints = [minority.members[0].endpoint().to_owned(), proxy.endpoint.clone()];
         let (client, watcher) = (connect(&endpoints).await, connect(&endpoints).await);
         let mut watch = watcher.watch("k").await.unwrap();
+        // A member that continues alone, at a peer port that the other does not know, stands for the other side of a
+        // partition. It keeps the cluster's ids.
         minority.members[1].kill().await;
+        let mut forced = minority.members[1].launched().clone();
+        forced.extra.push("--force-new-cluster".to_owned());
+        forced.extra.push(format!("--listen-peer-urls=http://127.0.0.1:{}", free_port()));
+        let mut majority = Server::launch(forced);
+        majority.until_ready().await;
         proxy.set(Mode::Pass);
 
         let revision = connect(&endpoints).await.put("k", "v").await.unwrap();
         assert_eq!(client.get("k").await.unwrap().unwrap().mod_revision, revision);
-        // The watch has moved, too, and can tell that this is another cluster.
-        assert!(matches!(soon(watch.next()).await, Err(Error::HistoryChanged)));
+        assert_eq!(soon(watch.next()).await.unwrap().revision, revision);
 
         // With no other endpoint to fail over to, the client does not even send the write.
         let alone = builder(&endpoints[..1]).timeout(Duration::from_millis(500)).build().unwrap();

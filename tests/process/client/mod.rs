@@ -9,5 +9,6 @@ mod proxy;
 mod recovery;
 mod setup;
 mod testing;
+mod two_clusters;
 mod view;
 mod watch;

@@ -13,4 +13,5 @@ mod replicas;
 mod self_repair;
 mod snapshot;
 mod starting;
+mod survivor;
 mod tls;

@@ -10,8 +10,11 @@ use quorate_proto::etcdserverpb::RangeRequest;
 use quorate_proto::mvccpb::KeyValue;
 use rustix::process::Signal;
 use support::client::{channel, get, kv, put};
-use support::cluster::Cluster;
+use support::cluster::{Cluster, status};
+use support::ctl::try_ctl;
+use support::ports::free_port;
 use support::server::{MemberAddresses, Server, program_under_test};
+use support::wait::until_true;
 
 use crate::cluster::members::{add, join};
 
@@ -53,6 +56,9 @@ async fn member_of_another_incarnation_is_refused() {
     write(&cluster.members[0], 0..300).await;
     let kept = keys(&cluster.members[2], false).await;
     let [one, other, third] = &mut cluster.members[..] else { panic!("three members") };
+    let endpoints = [third.endpoint(), one.endpoint()].join(",");
+    let client = quorate_client::Client::builder([&endpoints]).timeout(TIMEOUT);
+    let client = client.connect().await.expect("the cluster runs");
     third.signal(Signal::STOP);
     for lost in [&mut *one, &mut *other] {
         lost.kill().await;
@@ -69,11 +75,27 @@ async fn member_of_another_incarnation_is_refused() {
         assert!(output.contains("another incarnation of this cluster"), "{output}");
     }
     write(other, 50..100).await;
-    assert!(keys(third, true).await == kept, "its data is as it was");
+    // The member serves its status, but not its data. Clients of the old cluster move on.
+    let is_kept_out = async || {
+        let errors = status(third.endpoint()).await.unwrap_or_default().errors;
+        errors.iter().any(|error| error.contains("kept out"))
+    };
+    until_true("its status has the reason", is_kept_out).await;
+    let read = "--command-timeout=2s get k --consistency=s";
+    assert!(try_ctl(third.endpoint(), read).unwrap_err().contains("kept out"));
+    let health = try_ctl(&endpoints, "--command-timeout=2s endpoint health").unwrap_err();
+    assert!(health.contains("belong to 2 clusters"), "{health}");
+    client.get("k").await.expect("the client follows");
     assert_eq!((count(one).await, count(other).await), (100, 100));
-    assert!(third.ended().is_none(), "its data can be read");
-    // Apply the remedy that the log line suggests.
+    // Its data can be read while the others cannot reach it.
     third.kill().await;
+    let mut apart = third.launched().clone();
+    apart.extra.push(format!("--listen-peer-urls=http://127.0.0.1:{}", free_port()));
+    let mut apart = Server::launch(apart);
+    apart.until_line("has had no leader since it started", TIMEOUT).await;
+    assert!(keys(&apart, true).await == kept, "its data is as it was");
+    apart.kill().await;
+    // Apply the remedy that the log line suggests.
     fs::remove_dir_all(&third.launched().data_dir).expect("remove the data");
     third.restart();
     third.until_ready().await;

@@ -346,9 +346,11 @@ fn systemd_is_notified_when_the_member_is_ready() {
     let mut launch = Launch::alone(&program_under_test(), &folder.path().join("data"), &[]);
     launch.environment.push(("NOTIFY_SOCKET".into(), path.into()));
     let _server = Server::launch(launch);
-    let mut output = [0; 16];
-    let length = socket.recv(&mut output).unwrap();
-    assert_eq!(&output[..length], b"READY=1");
+    let mut output = [0; 7];
+    // A slow start reports its status first.
+    while &output != b"READY=1" {
+        socket.recv(&mut output).unwrap();
+    }
 }
 
 /// Checks only the contents of the package; `tests/machines/runbook.sh` tests its installation. Any program with

@@ -1,18 +1,21 @@
 //! Creates sessions: connects to all endpoints concurrently, chooses the first usable member, and logs in there.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use parking_lot::Mutex;
-use quorate_proto::etcdserverpb::AuthenticateRequest;
 use quorate_proto::etcdserverpb::auth_client::AuthClient;
+use quorate_proto::etcdserverpb::{AuthenticateRequest, AuthenticateResponse};
 use tokio::time::{sleep, timeout};
 use tonic::metadata::MetadataValue;
-use tonic::transport::{Channel, Endpoint};
+use tonic::transport::Channel;
 use tonic::{Code, Status};
 
 use crate::clock::now;
+use crate::cluster_id::ClusterId;
 use crate::error::{Error, Failure, root_cause};
+use crate::transport::affinity::{Affinity, Answer, Route};
 use crate::transport::dial::{Address, Dialer, TlsMode};
 use crate::transport::session::Session;
 use crate::transport::settings::{Credentials, Notice, Settings};
@@ -51,9 +54,11 @@ pub(crate) fn backoff(elapsed: Duration) -> Duration {
 /// Which member a new session may use.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Choice {
-    /// The first member that accepts a connection.
+    /// The first member that accepts a connection, in any cluster.
+    Any,
+    /// The first member of the client's cluster that responds.
     Reachable,
-    /// The first member that passes a health probe.
+    /// The first member of the client's cluster that passes a health probe.
     Healthy,
 }
 
@@ -61,6 +66,7 @@ pub(crate) enum Choice {
 pub(crate) struct Connector {
     pub(crate) targets: Vec<Target>,
     pub(crate) settings: Settings,
+    affinity: Arc<Affinity>,
     /// The first failure to connect since the last success. It outlasts calls, so that each does not restart the backoff.
     failing_since: Mutex<Option<Instant>>,
 }
@@ -70,7 +76,6 @@ pub(crate) struct Target {
     /// The endpoint as it was given.
     pub(crate) name: String,
     pub(crate) dialer: Dialer,
-    endpoint: Endpoint,
     /// The latest failure, and its time.
     failure: Mutex<Option<(Instant, Failure)>>,
 }
@@ -88,6 +93,7 @@ impl Connector {
         // As in etcd's client, invalid TLS settings are an error even if no endpoint uses TLS.
         let mut config = tls.map(Reloading::new).transpose()?;
         let mut targets = Vec::with_capacity(names.len());
+        let mut routes = Vec::with_capacity(names.len());
         for name in names {
             let mut address = Address::parse(name)?;
             if let Some(server_name) = tls.and_then(|tls| tls.server_name.as_ref()) {
@@ -109,14 +115,11 @@ impl Connector {
                 .keep_alive_timeout(settings.keepalive_timeout)
                 .initial_stream_window_size(STREAM_WINDOW_BYTES)
                 .initial_connection_window_size(CONNECTION_WINDOW_BYTES);
-            targets.push(Target {
-                name: name.clone(),
-                dialer,
-                endpoint,
-                failure: Mutex::new(None),
-            });
+            routes.push(Route { name: name.clone(), dialer: dialer.clone(), endpoint });
+            targets.push(Target { name: name.clone(), dialer, failure: Mutex::new(None) });
         }
-        Ok(Self { targets, settings, failing_since: Mutex::default() })
+        let affinity = Affinity::new(routes, settings.clone());
+        Ok(Self { targets, settings, affinity, failing_since: Mutex::default() })
     }
 
     /// Connects to an endpoint, and logs in. The endpoint `avoided` is used only as a fallback. Connecting has no
@@ -135,7 +138,7 @@ impl Connector {
         loop {
             let (index, channel) = self.connect_first(avoided, choice).await;
             let begun = now();
-            let login = self.authenticated(index, channel, login_timeout).await;
+            let login = self.authenticated(index, channel, choice, login_timeout).await;
             let pause = backoff(started.elapsed());
             left = left.saturating_sub(begun.elapsed() + pause);
             if left.is_zero() || !matches!(&login, Err(error) if self.is_login_temporary(error)) {
@@ -150,8 +153,8 @@ impl Connector {
 
     /// Connects to one endpoint, whatever the health of its member, and logs in.
     pub(crate) async fn connect_to(&self, index: usize) -> Result<Session, Error> {
-        let channel = self.connect(index, Choice::Reachable).await;
-        self.authenticated(index, channel, self.settings.connect_timeout).await
+        let channel = self.connect(index, Choice::Any).await;
+        self.authenticated(index, channel, Choice::Any, self.settings.connect_timeout).await
     }
 
     /// Whether a login that failed is tried again.
@@ -210,20 +213,36 @@ impl Connector {
     }
 
     async fn attempt(&self, index: usize, choice: Choice) -> Option<Channel> {
-        let target = &self.targets[index];
-        match Box::pin(target.endpoint.connect_with_connector(target.dialer.clone())).await {
-            Ok(channel) if choice == Choice::Reachable => Some(channel),
-            Ok(channel) => {
-                let session = Session::new(channel, index, None);
-                self.is_healthy(&session).await.then_some(session.channel)
-            }
-            Err(error) => {
-                let reason = root_cause(&error);
-                self.notify(index, &reason);
-                self.record(index, reason, true);
-                None
-            }
+        let connected = match choice {
+            Choice::Any => self.affinity.connect(index).await,
+            Choice::Reachable | Choice::Healthy => self.affinity.connect_guarded(index).await,
+        };
+        let channel =
+            connected.map_err(|error| self.reject(index, root_cause(&error), true)).ok()?;
+        if choice == Choice::Any {
+            return Some(channel);
         }
+        // The question runs beside the probe, and so adds no round trip.
+        let answer = self.affinity.ask_detached(index, channel.clone());
+        let session = Session::new(channel.clone(), index, None);
+        if choice == Choice::Healthy && !self.is_healthy(&session).await {
+            return None;
+        }
+        let mut answer = answer.await;
+        if answer == Answer::Silent && choice == Choice::Healthy {
+            // The probe has waited longer, for example until the member had started.
+            let again = Box::pin(self.affinity.ask(index, channel.clone()));
+            answer = timeout(self.settings.timeout, again).await.unwrap_or(Answer::Silent);
+        }
+        let admitted = Box::pin(self.affinity.admit(index, answer)).await;
+        admitted.map_err(|reason| self.reject(index, reason, false)).ok()?;
+        Some(channel)
+    }
+
+    /// Reports and records why an endpoint is not used.
+    fn reject(&self, index: usize, reason: String, is_transport: bool) {
+        self.notify(index, &reason);
+        self.record(index, reason, is_transport);
     }
 
     /// Backs off faster if either side has refused a certificate, which rarely changes within seconds.
@@ -253,6 +272,7 @@ impl Connector {
         &self,
         index: usize,
         channel: Channel,
+        choice: Choice,
         login_timeout: Duration,
     ) -> Result<Session, Error> {
         let token = match &self.settings.credentials {
@@ -262,7 +282,18 @@ impl Connector {
                 let begun = now();
                 let login = Box::pin(authenticate(channel.clone(), user, password));
                 let login = timeout(login_timeout, login).await;
-                login.map_err(|_| Error::Timeout(self.failures_since(begun)))??
+                let login = login.map_err(|_| Error::Timeout(self.failures_since(begun)))?;
+                let login = login.inspect_err(|error| self.record_no_leader(index, error));
+                let login = login.map_err(Error::Login)?;
+                let cluster = login.as_ref().and_then(|login| ClusterId::from_header(login.header));
+                if let Some(cluster) = cluster.filter(|_| choice != Choice::Any)
+                    && let Err(reason) =
+                        Box::pin(self.affinity.admit(index, Answer::Member(cluster))).await
+                {
+                    self.reject(index, reason, false);
+                    return Err(Error::Timeout(self.failures_since(begun)));
+                }
+                login.map(|login| login.token)
             }
         };
         let token = token.map(MetadataValue::try_from).transpose();
@@ -270,12 +301,19 @@ impl Connector {
         Ok(Session::new(channel, index, token))
     }
 
-    /// Reports a failed call to the observer callback. If the connection failed, also records the failure for the
-    /// endpoint.
+    /// Reports a failed call to the observer callback. If the connection failed or the member has no leader, also
+    /// records the failure for the endpoint.
     pub(crate) fn record_call(&self, index: usize, error: &Status) {
         self.notify(index, &error.to_string());
         if status::is_transport(error) {
             self.record(index, root_cause(error), true);
+        }
+        self.record_no_leader(index, error);
+    }
+
+    fn record_no_leader(&self, index: usize, error: &Status) {
+        if status::is_no_leader(error) {
+            self.record(index, error.message().to_owned(), false);
         }
     }
 
@@ -283,8 +321,7 @@ impl Connector {
     pub(crate) fn record_probe(&self, index: usize, error: &Status) {
         let is_transport = status::is_transport(error);
         let reason = if is_transport { root_cause(error) } else { error.message().to_owned() };
-        self.notify(index, &reason);
-        self.record(index, reason, is_transport);
+        self.reject(index, reason, is_transport);
     }
 
     /// The latest failure of each endpoint that has failed since `time`.
@@ -310,12 +347,12 @@ async fn authenticate(
     channel: Channel,
     user: &str,
     password: &str,
-) -> Result<Option<String>, Error> {
+) -> Result<Option<AuthenticateResponse>, Status> {
     let request = AuthenticateRequest { name: user.to_owned(), password: password.to_owned() };
     match AuthClient::new(channel).authenticate(request).await {
-        Ok(response) => Ok(Some(response.into_inner().token)),
+        Ok(response) => Ok(Some(response.into_inner())),
         // As in etcd, credentials are accepted while authentication is disabled.
         Err(status) if status.message() == "etcdserver: authentication is not enabled" => Ok(None),
-        Err(status) => Err(Error::Login(status)),
+        Err(status) => Err(status),
     }
 }

@@ -41,8 +41,16 @@ impl Current {
 
     /// The current session, or a new one. The caller sets the deadline.
     pub(crate) async fn get(self: &Arc<Self>) -> Result<Session, Error> {
-        let waits = self.connector.settings.waits_for_leader;
-        self.get_or_connect(if waits { Choice::Healthy } else { Choice::Reachable }).await
+        let settings = &self.connector.settings;
+        let choice = if settings.waits_for_leader {
+            Choice::Healthy
+        } else if self.has_alternatives() || !settings.follows_other_cluster {
+            Choice::Reachable
+        } else {
+            // A tool that inspects one endpoint wants whichever member is there.
+            Choice::Any
+        };
+        self.get_or_connect(choice).await
     }
 
     /// The current session, if there is one.

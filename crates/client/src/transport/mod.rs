@@ -4,10 +4,12 @@
 //! - [`tls`]: trusted CAs and the client certificate
 //! - [`dial`]: TCP, unix and TLS sockets to one endpoint
 //! - [`session`]: an authenticated connection to one member, and its health
+//! - [`affinity`]: keeps the client with one cluster
 //! - [`connector`]: chooses a member and logs in
 //! - [`current`]: the session that all calls share, and its replacement
 //! - [`status`]: what a gRPC status says about a request
 
+pub(crate) mod affinity;
 pub(crate) mod connector;
 pub(crate) mod current;
 pub(crate) mod dial;

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::cluster_id::ClusterId;
 use crate::error::{Error, Failure};
 
 /// Something that a client handles by itself, but that is worth a log line.
@@ -25,6 +26,24 @@ pub enum Notice<'a> {
     },
     /// A request of a candidate, an observer or a view has failed for a temporary reason, and will be repeated.
     Retrying(&'a Error),
+    /// An endpoint belongs to another cluster than the client's. It is not used while the client's cluster responds.
+    OtherCluster {
+        /// The endpoint as it was given.
+        endpoint: &'a str,
+        /// The client's cluster.
+        own: ClusterId,
+        /// The endpoint's cluster.
+        other: ClusterId,
+    },
+    /// The client's cluster is gone, as after a restore, and the client has moved to another one.
+    ClusterChanged {
+        /// The endpoint at which it has found the new cluster.
+        endpoint: &'a str,
+        /// The cluster that it has used so far.
+        old: ClusterId,
+        /// The cluster that it uses from now on.
+        new: ClusterId,
+    },
 }
 
 /// How a client proves its identity, unless it does so with a certificate.
@@ -49,6 +68,7 @@ pub(crate) struct Settings {
     pub(crate) request_bytes_max: usize,
     pub(crate) response_bytes_max: usize,
     pub(crate) waits_for_leader: bool,
+    pub(crate) follows_other_cluster: bool,
     pub(crate) observer: Option<Observer>,
 }
 

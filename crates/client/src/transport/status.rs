@@ -4,6 +4,9 @@ use std::error::Error;
 
 use tonic::{Code, ConnectError, Status, TimeoutExpired};
 
+/// The error of a member without a leader. Quorate may append a colon and the cause.
+const NO_LEADER: &str = "etcdserver: no leader";
+
 const NO_ROOM_FOR_ID: &str = "too many request ids";
 
 /// Errors that are always returned before a write is executed. They are recognized by their text, because their status
@@ -49,7 +52,7 @@ pub(crate) fn is_unsent(status: &Status) -> bool {
 
 /// Whether the member refused the request because it has no leader.
 pub(crate) fn is_no_leader(status: &Status) -> bool {
-    status.message() == "etcdserver: no leader"
+    status.message().starts_with(NO_LEADER)
 }
 
 /// Whether the member refused the request because it is busy.

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use futures_util::future::{BoxFuture, join_all};
 use prost::Message;
 use quorate_client::raw::{Repeat, Session};
-use quorate_client::{Builder, Notice};
+use quorate_client::{Builder, Failure, Notice};
 use quorate_proto::etcdserverpb::StatusResponse;
 use tokio::time::{sleep, timeout};
 use tonic::{Request, Response, Status};
@@ -19,7 +19,7 @@ use super::credentials::{Credentials, credentials, needs_prompt};
 use super::warnings::Warnings;
 use crate::client::metrics::{self, MetricsPage};
 use crate::client::{quorum, tls};
-use crate::error::Error;
+use crate::error::{Error, NO_LEADER};
 use crate::flags::GlobalFlags;
 use crate::hints;
 
@@ -94,6 +94,11 @@ impl Client {
             Notice::WatchDelayed(failures) => observed.explain_delay(failures),
             Notice::Waiting { blocker } => observed.say(&format!("Waiting for {blocker}")),
             Notice::Retrying(error) => warn_of_retry(&observed, error),
+            Notice::OtherCluster { endpoint, own, other } => observed.warn(&format!(
+                "{endpoint} belongs to cluster {other}, but this command uses cluster {own}"
+            )),
+            Notice::ClusterChanged { old, new, .. } => observed
+                .warn(&format!("cluster {old} no longer responds; continuing with cluster {new}")),
             _ => {}
         });
         let command_timeout = flags.command_timeout;
@@ -193,7 +198,7 @@ impl Client {
             return error;
         }
         if error.is_late() {
-            self.explain_timeout().await;
+            self.explain_timeout(&failures).await;
         }
         match error {
             Error::Rpc(status) if status.message() == hints::NO_SPACE => {
@@ -207,7 +212,16 @@ impl Client {
     }
 
     /// After a timeout, asks the members for likely causes, such as a lost majority, and prints them as warnings.
-    async fn explain_timeout(&self) {
+    async fn explain_timeout(&self, failures: &[Failure]) {
+        let explained = failures.iter().filter(|failure| names_cause(failure));
+        explained.clone().for_each(|failure| self.warnings.warn(&failure.to_string()));
+        // A member knows its cause better than its metrics show. Only the advice about passwords would be missing.
+        if explained.count() == self.endpoints().count() {
+            if self.has_password() {
+                self.warnings.warn(quorum::PASSWORDS_NEED_MAJORITY);
+            }
+            return;
+        }
         let pages = self.metrics().await;
         let mut sessions = Vec::new();
         // Skip connecting if a login is required: a login needs a majority, so it would time out again.
@@ -263,6 +277,11 @@ impl Client {
         }
         Ok(())
     }
+}
+
+/// Whether the member has said why it has no leader.
+fn names_cause(failure: &Failure) -> bool {
+    failure.reason.strip_prefix(NO_LEADER).is_some_and(|cause| !cause.is_empty())
 }
 
 fn warn_of_retry(warnings: &Warnings, error: &quorate_client::Error) {

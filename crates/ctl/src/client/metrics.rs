@@ -5,6 +5,7 @@ use std::io;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use quorate_client::ClusterId;
 use quorate_client::raw::Dialer;
 use quorate_proto::etcdserverpb::{ResponseHeader, StatusResponse};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -15,8 +16,9 @@ use crate::error::NO_LEADER;
 /// The metric whose labels describe a member of Quorate.
 pub(crate) const INFO: &str = "quorate_member_info";
 
-/// The timeout for reading a member's page. Slower members are left out.
-pub(crate) const TIMEOUT: Duration = Duration::from_millis(500);
+/// The timeout for reading a member's page. Slower members are left out. One that has restarted without a majority
+/// delays each connection by 300 ms.
+pub(crate) const TIMEOUT: Duration = Duration::from_millis(800);
 
 /// Maximum size of an HTTP response in bytes; the rest is cut off.
 const PAGE_BYTES_MAX: u64 = 16 * 1024 * 1024;
@@ -69,6 +71,13 @@ impl MetricsPage {
         u64::from_str_radix(&id, 16).unwrap_or_default()
     }
 
+    /// The member's cluster; `None` with etcd, and before release 0.6.0.
+    pub(crate) fn cluster(&self) -> Option<ClusterId> {
+        let number =
+            |label| u64::from_str_radix(&self.label("quorate_cluster_info", label)?, 16).ok();
+        Some(ClusterId { id: number("cluster_id")?, incarnation: number("incarnation") })
+    }
+
     /// The member's name. For an etcd member, returns the member's ID instead.
     pub(crate) fn name(&self) -> String {
         self.label(INFO, "name").unwrap_or_else(|| format!("{:x}", self.id()))
@@ -110,7 +119,7 @@ impl MetricsPage {
         self.faults().chain(others).collect()
     }
 
-    /// The member's status, reconstructed from the page. The status lacks the cluster's id and the term. If the member
+    /// The member's status, reconstructed from the page. The status lacks the term. If the member
     /// is a follower, it also lacks the leader's id.
     pub(crate) fn status(&self) -> StatusResponse {
         let number = |name| self.sum(name).unwrap_or_default();
@@ -125,6 +134,7 @@ impl MetricsPage {
         let is_leader = self.is_set("etcd_server_is_leader");
         StatusResponse {
             header: Some(ResponseHeader {
+                cluster_id: self.cluster().map_or(0, |cluster| cluster.id),
                 member_id: self.id(),
                 revision: number("etcd_debugging_mvcc_current_revision") as i64,
                 ..ResponseHeader::default()

@@ -17,6 +17,7 @@ use quorate_proto::quorate::operate::{MemberOutlook, OutlookRequest};
 use tonic::Code;
 
 use crate::client::{Client, Repeat, metrics, now};
+use crate::commands::cluster::census::{self, Affiliation};
 use crate::commands::cluster::member;
 use crate::commands::{client_and_format, printer};
 use crate::error::Error;
@@ -48,7 +49,7 @@ enum EndpointVerb {
         #[arg(hide = true)]
         arguments: Vec<OsString>,
     },
-    /// Check whether each member serves a linearizable read
+    /// Check whether each member serves a linearizable read, and all belong to one cluster
     Health {
         /// Ignored, as in etcdctl
         #[arg(hide = true)]
@@ -86,6 +87,9 @@ pub(crate) async fn run(
         EndpointVerb::Status { .. } => {
             let (list, failure) = statuses(&clients).await;
             printer.print(&Output::EndpointStatus(&list))?;
+            if let Some(split) = find_split(&client, &clients, flags, metrics::TIMEOUT).await? {
+                eprintln!("Warning: {split}");
+            }
             if std::io::stderr().is_terminal() {
                 let answers = |endpoint: &String| {
                     let mut found = list.iter().filter(|found| found.endpoint == *endpoint);
@@ -99,9 +103,13 @@ pub(crate) async fn run(
         EndpointVerb::Health { .. } => {
             let list = healths(&clients).await;
             printer.print(&Output::EndpointHealth(&list))?;
-            match list.iter().all(|health| health.error.is_empty()) {
-                true => Ok(()),
-                false => Err(Error::General("unhealthy cluster".to_owned())),
+            let is_healthy = list.iter().all(|health| health.error.is_empty());
+            // Do not wait for a failed endpoint a second time.
+            let limit = if is_healthy { flags.command_timeout } else { metrics::TIMEOUT };
+            match find_split(&client, &clients, flags, limit).await? {
+                Some(split) => Err(Error::General(split)),
+                None if is_healthy => Ok(()),
+                None => Err(Error::General("unhealthy cluster".to_owned())),
             }
         }
         EndpointVerb::Hashkv { rev, .. } => {
@@ -110,6 +118,30 @@ pub(crate) async fn run(
             failure.map_or(Ok(()), Err)
         }
     }
+}
+
+/// Describes the clusters of the endpoints if there are several. Each of `clients` has `limit` to respond.
+async fn find_split(
+    client: &Client,
+    clients: &[(String, Client)],
+    flags: &GlobalFlags,
+    limit: Duration,
+) -> Result<Option<String>, Error> {
+    // `--cluster` has listed the members of only one of the given endpoints, so ask those, too.
+    let mut unlisted = Vec::new();
+    for endpoint in &flags.endpoints {
+        if !endpoint.trim().is_empty() && clients.iter().all(|(listed, _)| listed != endpoint) {
+            let endpoints = vec![endpoint.clone()];
+            unlisted.push(client.like(&GlobalFlags { endpoints, ..flags.clone() })?);
+        }
+    }
+    if clients.len() + unlisted.len() < 2 {
+        return Ok(None);
+    }
+    let listed = clients.iter().map(|(_, client)| Affiliation::read(client, limit));
+    let unlisted = unlisted.iter().map(|client| Affiliation::read(client, metrics::TIMEOUT));
+    let lines = census::describe_split(join_all(listed.chain(unlisted)).await);
+    Ok((!lines.is_empty()).then(|| lines.join("\n  ")))
 }
 
 /// On a terminal, prints how many member failures the cluster can tolerate. etcd does not provide this information.

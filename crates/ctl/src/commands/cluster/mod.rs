@@ -2,6 +2,7 @@
 //!
 //! - [`endpoint`]: status, health and checksum of each member
 //! - [`top`]: a live view of all members
+//! - `census`: whether endpoints belong to one cluster
 //! - [`debug`]: an archive of diagnostics
 //! - [`member`]: membership changes; `init`: the first start of a member that repairs itself
 //! - [`move_leader`]: leadership transfer
@@ -10,6 +11,7 @@
 //! - [`downgrade`]: prepares the cluster for an older release
 
 pub(crate) mod alarm;
+mod census;
 pub(crate) mod debug;
 pub(crate) mod downgrade;
 pub(crate) mod endpoint;

@@ -226,8 +226,10 @@ async fn next_response(
         let begun = now();
         let Ok(started) = timeout(LEADERLESS_MAX, watcher.start()).await else {
             // Look twice, because the members may just have been restarted.
-            let is_leaderless =
-                client.failures_since(begun).iter().any(|failure| failure.reason == NO_LEADER);
+            let is_leaderless = client
+                .failures_since(begun)
+                .iter()
+                .any(|failure| failure.reason.starts_with(NO_LEADER));
             if is_leaderless && was_leaderless && !args.resume {
                 return Err(End::Failed(quorate_client::Error::Rpc(Status::unavailable(
                     NO_LEADER,

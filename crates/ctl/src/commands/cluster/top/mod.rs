@@ -18,13 +18,14 @@ use std::io::{IsTerminal, Write};
 use std::time::Duration;
 
 use clap::Args;
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 use quorate_proto::etcdserverpb::Member;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
 use self::reading::{Answer, Reading};
 use self::screen::{ClusterState, Row};
 use crate::client::Client;
+use crate::commands::cluster::census::{self, Affiliation};
 use crate::commands::cluster::member;
 use crate::commands::reader_and_format;
 use crate::error::{Error, NO_LEADER};
@@ -112,6 +113,8 @@ struct Top<'a> {
     /// unreachable from this machine.
     endpoints: BTreeMap<u64, String>,
     members: BTreeMap<u64, Watched>,
+    /// A client for each endpoint on the command line. Those of another cluster are not among the members.
+    given: Vec<(String, Client)>,
     /// The peer URLs of the members that have never started, and so have no client URL.
     unstarted: Vec<String>,
 }
@@ -132,6 +135,7 @@ impl<'a> Top<'a> {
             flags,
             endpoints: BTreeMap::new(),
             members: BTreeMap::new(),
+            given: Vec::new(),
             unstarted: Vec::new(),
         };
         let mut clients = Vec::new();
@@ -150,6 +154,8 @@ impl<'a> Top<'a> {
                 return Err(error);
             }
             top.assume_members(clients);
+        } else {
+            top.given = clients;
         }
         Ok(top)
     }
@@ -198,16 +204,28 @@ impl<'a> Top<'a> {
         Ok(())
     }
 
+    /// Describes the clusters if the members and the given endpoints belong to several.
+    async fn find_split(&self) -> Vec<String> {
+        let is_member = |endpoint: &str| self.members.values().any(|it| it.endpoint == endpoint);
+        let others = self.given.iter().filter(|(endpoint, _)| !is_member(endpoint));
+        let members = self.members.values().map(|watched| &watched.client);
+        let clients = members.chain(others.map(|(_, client)| client));
+        let answers = clients.map(|client| Affiliation::read(client, TIMEOUT));
+        census::describe_split(join_all(answers).await)
+    }
+
     async fn read_state(&mut self) -> ClusterState {
         // If the refresh fails, keep the members of the last update.
         let refreshed = timeout(TIMEOUT, self.refresh()).await.unwrap_or(Err(Error::Deadline));
         let failure = refreshed.err();
-        let readings = join_all(self.members.values().map(|it| reading::read(&it.client))).await;
+        let readings = join_all(self.members.values().map(|it| reading::read(&it.client)));
+        let (readings, split) = join(readings, self.find_split()).await;
         let applied = |reading: &Reading| {
             reading.answer.as_ref().map_or(0, |answer| answer.status.raft_index)
         };
         let newest = readings.iter().map(applied).max().unwrap_or_default();
         let mut state = ClusterState::default();
+        state.problems.extend(split);
         state.problems.extend(failure.map(|error| error.to_string()));
         let unstarted =
             self.unstarted.iter().map(|url| format!("the member at {url} has not joined yet"));

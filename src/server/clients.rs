@@ -1,0 +1,148 @@
+//! Opens the client ports, and determines the member's [`Phase`].
+//!
+//! etcd's ports also open for a member that cannot become ready, because operators inspect it through them. The ports of
+//! the other APIs stay closed until it is ready: many of their clients try another address only if they cannot connect.
+
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_member::Member;
+use quorate_proto::quorate::command::Command;
+use quorate_proto::quorate::command::command::Body;
+use quorate_raft::Problem;
+use tokio::sync::{oneshot, watch};
+use tokio::time::sleep;
+
+use super::exit::ExitReason;
+use super::notify;
+use crate::api::phase::{Phase, Restriction};
+use crate::net::accept::Dispatcher;
+use crate::net::listen::{Listener, Protocol};
+
+/// Clients wait at least this long for a starting member, even if the election timeout is short.
+const START_TIME: Duration = Duration::from_secs(2);
+
+/// The interval at which the phase is checked.
+const PHASE_POLL: Duration = Duration::from_millis(250);
+
+const CATCHING_UP: &str = "waiting for a leader, or catching up with it";
+
+/// The client ports of a member that has started raft.
+pub(super) struct ClientPorts<'a> {
+    pub(super) member: &'a Member,
+    pub(super) dispatcher: Arc<Dispatcher>,
+    /// The ports that accept no connections yet.
+    pub(super) listeners: Vec<(Protocol, Vec<Listener>)>,
+    pub(super) phase: &'a watch::Sender<Phase>,
+    /// Whether the data directory was empty at this start.
+    pub(super) is_new: bool,
+}
+
+impl ClientPorts<'_> {
+    /// Serves all clients once the cluster knows this member's client URLs. Returns when the member has to stop.
+    pub(super) async fn serve(mut self, published: oneshot::Receiver<()>) -> ExitReason {
+        let is_published = tokio::select! {
+            biased;
+            published = published => published.is_ok(),
+            never = self.explain_wait() => match never {},
+        };
+        if !is_published {
+            tracing::error!("the task that publishes the client URLs has failed; exiting");
+            return ExitReason::Code(ExitCode::FAILURE);
+        }
+        // Opens all ports before it serves the first client, so that a ready member is reachable on each of them.
+        let mut all = self.listeners.iter().flat_map(|(_, listeners)| listeners);
+        if let Err(error) = all.try_for_each(Listener::listen) {
+            tracing::error!(%error, "the member cannot serve its clients and exits");
+            return ExitReason::Code(ExitCode::FAILURE);
+        }
+        self.phase.send_replace(Phase::Ready);
+        tracing::info!("ready to serve client requests");
+        self.accept(|_| true);
+        let report = async {
+            notify::report(self.member.node()).await;
+            std::future::pending().await
+        };
+        tokio::select! {
+            reason = report => reason,
+            reason = self.until_kept_out() => reason,
+        }
+    }
+
+    /// Starts to accept connections on the ports whose protocol `is_served`.
+    fn accept(&mut self, is_served: fn(Protocol) -> bool) {
+        for (protocol, listeners) in self.listeners.extract_if(.., |port| is_served(port.0)) {
+            if let Some(clients) = protocol.other_clients() {
+                listeners.iter().filter_map(Listener::address).for_each(|address| {
+                    tracing::info!(%address, "serving {clients}");
+                });
+            }
+            self.dispatcher.accept(listeners, protocol);
+        }
+    }
+
+    /// Keeps the phase of a member that is not ready up to date, and reports each change.
+    async fn explain_wait(&mut self) -> std::convert::Infallible {
+        sleep(START_TIME).await;
+        notify::status(CATCHING_UP);
+        loop {
+            let phase = self.restriction().await.map_or(Phase::Starting, Phase::Restricted);
+            if phase != *self.phase.borrow() {
+                self.phase.send_replace(phase.clone());
+                if let Phase::Restricted(restriction) = phase {
+                    self.accept(|protocol| protocol.other_clients().is_none());
+                    let revision = self.member.reads.revision();
+                    tracing::warn!(revision, "{}", restriction.reason());
+                    notify::status(restriction.reason());
+                } else {
+                    notify::status(CATCHING_UP);
+                }
+            }
+            sleep(PHASE_POLL).await;
+        }
+    }
+
+    /// Why the member cannot become ready; `None` if its clients should wait.
+    async fn restriction(&self) -> Option<Restriction> {
+        if let Some(advice) = self.member.node().peers().exclusion() {
+            return Some(Restriction::KeptOut(advice.into()));
+        }
+        let node = self.member.node();
+        let health = node.health.status();
+        let is_alone = health.has(Problem::NoLeader) || health.has(Problem::CutOff);
+        // A sole voter only delays its own election.
+        let needs_others = node
+            .members()
+            .iter()
+            .any(|other| other.is_voter && other.id != self.member.identity().member_id.0);
+        if !(is_alone && needs_others && self.has_served_before().await) {
+            return None;
+        }
+        let is_auth_change =
+            |command: &Command| matches!(command.body, Some(Body::Auth(_))).then_some(());
+        Some(match node.log.find_unapplied(is_auth_change).await {
+            Some(changes) if changes.is_empty() => Restriction::NoMajority,
+            _ => Restriction::UnknownPermissions,
+        })
+    }
+
+    /// Whether an earlier process has caught up with the cluster. Otherwise the state may be any prefix of the history,
+    /// such as one from before authentication was enabled.
+    async fn has_served_before(&self) -> bool {
+        let id = self.member.identity().member_id.0;
+        !self.is_new && self.member.reads.state().await.members().contains_key(&id)
+    }
+
+    /// Restarts a ready member once it is kept out. That ends the connections and closes the ports of all APIs, whose
+    /// stale reads would otherwise return the data of the abandoned cluster.
+    async fn until_kept_out(&self) -> ExitReason {
+        while self.member.node().peers().exclusion().is_none() {
+            sleep(PHASE_POLL).await;
+        }
+        tracing::warn!(
+            "this member is kept out of its cluster; restarting to stop serving its data"
+        );
+        ExitReason::Restart
+    }
+}
