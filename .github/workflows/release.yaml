@@ -8,15 +8,23 @@ jobs:
   package:
     strategy:
       matrix:
-        # The programs need the glibc of the machine that builds them, or a newer one.
-        runner: [ubuntu-22.04, ubuntu-22.04-arm]
+        runner: [ubuntu-24.04, ubuntu-24.04-arm]
     runs-on: ${{ matrix.runner }}
+    # Ubuntu 22.04, because the programs need the glibc that they are built with, or a newer one.
+    container: buildpack-deps:jammy
     timeout-minutes: 60
     steps:
       - uses: actions/checkout@v5
         with: {persist-credentials: false}
       - name: Compare the tag with the version
         run: grep -Fx "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
+      - name: Prepare the container
+        run: |
+          apt-get update && apt-get install -y --no-install-recommends python3
+          curl --fail --silent --show-error https://sh.rustup.rs | sh -s -- -y --default-toolchain=none
+          echo "$HOME/.cargo/bin" >>"$GITHUB_PATH"
+          # The job runs as root, which does not own the clone.
+          git config --system --add safe.directory "$GITHUB_WORKSPACE"
       - run: rustup toolchain install && deploy/package.sh dist
       - name: Name the image after its architecture
         run: for image in dist/*-image.tar; do mv "$image" "${image%-image.tar}-$(dpkg --print-architecture)-image.tar"; done
