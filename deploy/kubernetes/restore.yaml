@@ -1,5 +1,5 @@
 # Restores a snapshot of backup.yaml into a new volume for quorate-0. docs/kubernetes.md has the steps before and after.
-# Replace SNAPSHOT with the name of the file, which the log of each backup job contains.
+# Replace TIME with the time of the snapshot, such as 2026-12-21T18:16:13Z for snapshot-20261221T181613Z.db.
 # Keep all members stopped for the longest TTL of your locks and elections, or an election can have two leaders.
 apiVersion: v1
 kind: PersistentVolumeClaim
@@ -28,16 +28,13 @@ spec:
       containers:
         - name: restore
           image: quorate:0.6.0
-          # The first two flags keep fencing tokens growing, and make watchers read their keys again. If the cluster has
-          # been restored since the snapshot, add the amount that was skipped then. The other flags are those of
-          # quorate-0 in quorate.yaml.
+          # The flags after --time are those of quorate-0 in quorate.yaml.
           command:
             - quoratectl
-            - snapshot
+            - backup
             - restore
-            - /backup/SNAPSHOT
-            - --bump-revision=1000000000
-            - --mark-compacted
+            - /backup
+            - --time=TIME
             - --name=quorate-0
             - --data-dir=/var/lib/quorate/data
             - --initial-advertise-peer-urls=https://quorate-0.quorate:2380

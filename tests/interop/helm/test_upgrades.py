@@ -25,6 +25,7 @@ class Upgrades(unittest.TestCase):
                     self.refuse_while_a_member_is_down_unless_overridden,
                     self.enlarge_volumes,
                     self.add_a_replica_and_verify_the_backup,
+                    self.refuse_leftovers_of_a_restore,
                     self.restore_with_a_late_member,
                     self.survive_a_lost_majority,
                     self.shrink_and_grow,
@@ -141,13 +142,22 @@ class Upgrades(unittest.TestCase):
         self.shell("kubectl create job verify --from=cronjob/quorate-verify")
         self.shell("kubectl wait --for=condition=complete --timeout=5m job/verify")
 
+    def refuse_leftovers_of_a_restore(self) -> None:
+        self.upgrade("restore.time=2026-12-26T14:05:07Z,restore.fromUrl=s3://acme/old")
+        for cleared, left in (("time", "fromUrl"), ("fromUrl", "time")):
+            with self.assertRaisesRegex(CommandError, f"restore.{left}=.* is left over"):
+                self.upgrade(f"restore.step=stop,restore.{cleared}=")
+
     def restore_with_a_late_member(self) -> None:
-        stopped = self.upgrade("restore.step=stop")
+        stopped = self.upgrade("restore.step=stop,restore.time=,restore.fromUrl=")
         self.follow("wait")
         self.follow("delete pvc")
-        self.assertEqual(self.shell("kubectl get pvc --output=name"), "persistentvolumeclaim/quorate-backup\n")
         restored = self.upgrade("restore.step=run")
         self.follow("wait")
+        self.shell("kubectl get pvc data-quorate-1 data-quorate-2")
+        self.follow("delete pvc")
+        claims = self.shell("kubectl get pvc --output=jsonpath={.items[*].metadata.name}")
+        self.assertEqual(claims, "data-quorate-0 quorate-backup")
         self.node.broken = {"quorate-0"}
         self.upgrade("restore.step=none")
         self.await_start("quorate-1", "quorate-2")

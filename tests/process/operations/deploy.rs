@@ -216,23 +216,23 @@ fn the_restore_job_creates_the_data_of_the_first_member() {
     let dir = folder.path().display();
     let endpoint = format!("--endpoints={}", server.endpoint());
     let mut save = Command::new(quoratectl());
-    output(save.args([&endpoint, "snapshot", "save", &format!("{dir}/SNAPSHOT")]));
+    let file = format!("{dir}/snapshot-20251221T181613Z.db");
+    output(save.args([&endpoint, "snapshot", "save", &file]));
     let member = text("kubernetes/quorate.yaml").replace("$(POD_NAME)", "quorate-0");
-    let job = text("kubernetes/restore.yaml");
+    let job = text("kubernetes/restore.yaml").replace("TIME", "2025-12-21T18:16:13Z");
     let command = list(&job, "command:");
     let flags: Vec<_> = command.iter().filter(|word| word.starts_with("--")).collect();
-    assert_eq!(flags.len(), 7);
-    for &flag in &flags[2..] {
+    assert_eq!(flags.len(), 6);
+    for &flag in &flags[1..] {
         assert!(list(&member, "args:").contains(flag), "{flag}");
     }
     let arguments = command[1..].iter().map(|word| {
-        word.replace("/backup/", &format!("{dir}/"))
-            .replace("/var/lib/quorate/", &format!("{dir}/"))
+        word.replace("/backup", &dir.to_string()).replace("/var/lib/quorate/", &format!("{dir}/"))
     });
     output(Command::new(quoratectl()).args(arguments));
     assert!(folder.path().join("data/restore/db").is_file());
     let plan = fs::read_to_string(folder.path().join("data/restore/restore.json")).unwrap();
-    assert!(plan.contains(r#""bump-revision": 1000000000"#), "{plan}");
+    assert!(plan.contains(r#""mark-compacted": true"#), "{plan}");
 }
 
 /// `--fresh` removes data directories, but never the directories of running members.

@@ -70,11 +70,45 @@
 {{- fail (printf "restore.fromPod must be one of %s-0 to %s-%d" $name $name (sub .Values.members 1)) -}}
 {{- end -}}
 {{- else if not $sources -}}
-{{- if and (eq $backup.mode "none") (not $backup.bucket.url) (not $backup.volume.existingClaim) -}}
+{{- if not (include "quorate.hasBackup" .) -}}
 {{- fail "restore.step needs a backup: set restore.fromUrl or restore.fromClaim" -}}
 {{- end -}}
 {{- if and $backup.encryptTo (not $restore.identitySecret) -}}
 {{- fail "restore.identitySecret is required, because backup.encryptTo is set" -}}
 {{- end -}}
 {{- end -}}
+
+{{- /* A leftover is harmless until the next restore begins, so ordinary upgrades only record it. */ -}}
+{{- if and (ne $restore.step "none") (not $restore.fromPod) -}}
+{{- $running := lookup "apps/v1" "StatefulSet" .Release.Namespace $name -}}
+{{- range $key, $value := dig "metadata" "annotations" "quorate/restore-leftovers" "{}" $running | fromJson -}}
+{{- if eq (toJson $value) (toJson (get $restore $key)) -}}
+{{- fail (printf "restore.%s=%v is left over from an earlier restore. Clear it for restore.step=stop; if this restore needs it, set it again for restore.step=run" $key $value) -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+{{- end }}
+
+{{/* Not empty if the release has a backup of its own. */}}
+{{- define "quorate.hasBackup" -}}
+{{- with .Values.backup -}}
+{{- if or (ne .mode "none") .bucket.url .volume.existingClaim }}true{{ end -}}
+{{- end -}}
+{{- end }}
+
+{{/* The values that select something other than the newest moment of the release's backup, as JSON; empty if none does. */}}
+{{- define "quorate.restoreSelection" -}}
+{{- $restore := .Values.restore -}}
+{{- $keys := list "time" -}}
+{{- if include "quorate.hasBackup" . -}}
+{{- $keys = concat $keys (list "fromUrl" "fromClaim") -}}
+{{- end -}}
+{{- if regexMatch "--(time|history|[a-z-]*revision)" (toJson $restore.extraArgs) -}}
+{{- $keys = append $keys "extraArgs" -}}
+{{- end -}}
+{{- $selection := dict -}}
+{{- range $key := $keys -}}
+{{- with get $restore $key }}{{ $_ := set $selection $key . }}{{ end -}}
+{{- end -}}
+{{- with $selection }}{{ toJson . }}{{ end -}}
 {{- end }}

@@ -14,6 +14,10 @@ kind: StatefulSet
 metadata:
   name: {{ $name }}
   {{- include "quorate.metadata" . | nindent 2 }}
+  {{- with and (eq .Values.restore.step "none") (include "quorate.restoreSelection" .) }}
+  annotations:
+    quorate/restore-leftovers: {{ quote . }}
+  {{- end }}
 spec:
   serviceName: {{ $name }}
   {{- if $isSurvivor }}
