@@ -12,6 +12,7 @@
 #   model       the model check of early commits, and its planted bugs
 #   faults      kills, power loss, replaced machines, elections of programs and failpoints, many rounds of each
 #   lifecycle   elections, configuration and backups keep working through an hour of the runbook's procedures
+#   runbook     there is one cluster throughout an hour of the runbook's chapters and of slips, on fresh seeds
 #   restore     1 GiB (QUORATE_RESTORE_MIB) from a bucket that fails a fifth of the requests and is away for two minutes
 #   strict      the limits on downtime and latency, one test at a time; needs an otherwise idle machine
 #   isolation   large commands of every API, and random programs of them, cost no other client its lock; needs an
@@ -82,6 +83,13 @@ step_lifecycle() {
         tests/lifecycle.sh tests/run.sh "${build[@]}" --nocapture lifecycle::
 }
 
+step_runbook() {
+    if tests/interop/etcd-oracle.sh "$tools/etcd"; then
+        export ETCD_SERVER=$tools/etcd/etcd ETCDUTL=$tools/etcd/etcdutl
+    fi
+    QUORATE_RUNBOOK_MINUTES=${QUORATE_RUNBOOK_MINUTES:-60} run --nocapture runbook::sequence::
+}
+
 step_restore() {
     need_debian curl curl
     need_conda minio minio-server=2025.01
@@ -147,8 +155,8 @@ if [ "${1:-}" = --inner ]; then
 fi
 steps=("$@")
 [ ${#steps[@]} -gt 0 ] ||
-    steps=(slow sim model faults lifecycle restore strict isolation fuzz sanitizers clients chart install machines
-        mutants releases platforms)
+    steps=(slow sim model faults lifecycle runbook restore strict isolation fuzz sanitizers clients chart install
+        machines mutants releases platforms)
 for step in "${steps[@]}"; do
     declare -F "step_$step" >/dev/null || { say "unknown step '$step'; see the header comment of this script"; exit 2; }
 done

@@ -4,13 +4,11 @@
 #   tests/machines/runbook.sh DIST [CHAPTER...]
 #
 #   DIST      the directory that deploy/package.sh has written
-#   CHAPTER   titles such as "Replace a machine"; all chapters without them. With the suffix " (TLS and users)", the
-#             chapter runs on a cluster that has both
+#   CHAPTER   titles such as "Replace a machine"; all chapters without them
 #
-# A block of code with machine names after `sh` is run on these machines, one after the other, and any other block on
-# the operator's machine. Comments that begin with `test:` name an event to simulate first, such as `m3 dies`. Before
-# each chapter the machines are new, the package is installed, and a cluster with 20 keys runs; afterwards the keys must
-# still be there, also after all machines were rebooted.
+# tests/process/operations/runbook/page.rs explains where blocks run, and the comments that begin with `test:`. Before
+# each chapter the machines are new, the package is installed, and a cluster with TLS, users and 20 keys runs; afterwards
+# the keys must still be there, also after all machines were rebooted.
 #
 # ETCD names a directory with `etcd`, `etcdctl` and `etcdutl` for the chapters that need them; without it Debian's
 # packages of etcd 3.4 are used. Needs root; see machines.sh.
@@ -28,26 +26,26 @@ finish() {
 }
 trap finish EXIT
 
-# The programs of the operator's machine: quoratectl, and an `scp` that needs no SSH server.
+# The programs of the operator's machine: quoratectl, age-keygen, and an `ssh` and `scp` that need no server.
+# shellcheck source=tests/tools.sh
+. "$here/../tools.sh"
+need_unpacked age-keygen age
 mkdir -p "$work/bin"
 dpkg-deb --fsys-tarfile "$dist"/quorate_*.deb | tar -x --to-stdout ./usr/bin/quoratectl >"$work/bin/quoratectl"
-cat >"$work/bin/scp" <<END
+cat >"$work/bin/ssh" <<END
+#!/usr/bin/env bash
+if [ "\$1" = -n ]; then exec </dev/null; shift; fi
+exec "$lab" on "m\${1##*.}" bash -c "\${*:2}"
+END
+cat >"$work/bin/scp" <<'END'
 #!/usr/bin/env bash
 set -euo pipefail
-[ "\$1" != -r ] || shift
-remote=\${!#}
-[[ \$remote = *:* ]] || remote=\$1
-host=\${remote%%:*} path=\${remote#*:}
-machine=m\${host##*[.m]}
-# The spare machine boots only for the chapters that use it.
-[[ " \$("$lab" list | xargs) " = *" \$machine "* ]] || exit 0
-if [ "\$remote" = "\$1" ]; then
-    "$lab" on "\$machine" tar -c -C "\${path%/*}" "\${path##*/}" | tar -x --no-same-owner -C "\$2"
-elif [ -d "\$1" ]; then
-    tar -c "\$1" | "$lab" on "\$machine" tar -x -C "\$path"
-else
-    for file in "\${@:1:\$#-1}"; do "$lab" copy "\$file" "\$machine:\$path"; done
-fi
+[ "$1" != -r ] || shift
+target=${!#}
+for file in "${@:1:$#-1}"; do
+    tar -c -C "$(dirname "$file")" "${file##*/}" | ssh "${target%%:*}" \
+        "cd \$(mktemp -d) && tar -x --no-same-owner && cp -r * '${target#*:}' && rm -r \$PWD"
+done
 END
 chmod +x "$work"/bin/*
 
@@ -55,40 +53,38 @@ chmod +x "$work"/bin/*
 names() { "$lab" list | xargs; }
 titles() { sed -n 's/^## //p' "$page"; }
 chapter() { awk -v title="## $1" '/^## /{ inside = $0 == title } inside' "$page"; }
+# The text from a heading of any level to the next.
+section() { awk -v title="$1" '/^###? /{ inside = substr($0, length($1) + 2) == title } inside' "$page"; }
 
 # Simulates the event $1 of a `test:` comment.
 happened() {
     case $1 in
-        "only m1")
-            for machine in m2 m3; do "$lab" on $machine sh -c 'systemctl disable --now quorate; rm -rf /var/lib/quorate/data'; done
-            # The package creates the settings of a single member.
-            "$lab" on m1 bash -euo pipefail -c "systemctl stop quorate; rm -rf /var/lib/quorate/data /etc/default/quorate
-                /var/lib/dpkg/info/quorate.postinst configure; systemctl start quorate
-                $keys"
-            ;;
-        *" dies") "$lab" kill "${1% dies}" ;;
+        "run "*) section "${1#run }" | run ;;
+        *" dies" | *" may die") "$lab" kill "${1%% *}" ;;
+        *" boots") [[ " $(names) " = *" ${1%% *} "* ]] || "$lab" boot "${1%% *}" ;;
     esac
 }
 
-# Runs code on the operator's machine. Variables last until the end of the chapter.
+# Runs code on the operator's machine. Variables and functions last until the end of the chapter. These clusters have no
+# leases that a restore would have to wait for.
 operator() {
-    (cd "$work" && env PATH="$work/bin:$PATH" "$lab" here bash -euo pipefail -c "
-        [ ! -e variables ] || . ./variables
-        $1
-        declare -p \$(compgen -v | grep -E '^(ETCDCTL_.*|FILE|HOME|OLD|PASSWORD|REVISION)\$') >variables")
+    (cd "$work" && env PATH="$work/bin:$PATH" LONGEST_TTL=0 "$lab" here timeout 10m bash -aeuo pipefail -c "
+        [ ! -e shell ] || . ./shell
+        trap '{ export -p; declare -f; } >shell' EXIT
+        $1")
 }
 
 # Runs the blocks of the chapter on standard input.
 run() {
     local line code machines machine
     while IFS= read -r line; do
-        if [[ $line =~ ^'<!-- test: '(.*)' -->'$ ]]; then happened "${BASH_REMATCH[1]}"; fi
+        if [[ $line =~ ^'<!-- test: '(.*)' -->'$ ]]; then happened "${BASH_REMATCH[1]}" </dev/null; fi
         [[ $line = '```sh'* ]] || continue
         machines=${line#'```sh'} code=
         while IFS= read -r line && [ "$line" != '```' ]; do code+=$line$'\n'; done
         if [ -z "$machines" ]; then operator "$code" </dev/null; fi
         for machine in $machines; do
-            [[ " $(names) " != *" $machine "* ]] || "$lab" on "$machine" bash -euo pipefail -c "$code" </dev/null
+            "$lab" on "$machine" bash -euo pipefail -c "$code" </dev/null
         done
     done
 }
@@ -113,31 +109,47 @@ check='for n in $(seq 300); do
 done
 quoratectl get --prefix check/; exit 1'
 
-secured=' (TLS and users)'
+# Creates the cluster that the chapter with the title $1 and the text $2 begins with.
+prepare() {
+    case $2 in
+        *'<!-- test: only m1 -->'*)
+            "$lab" on m1 bash -euo pipefail -c "systemctl enable --now quorate; $keys"
+            return
+            ;;
+        *'<!-- test: etcd -->'*)
+            section 'Set up three members' | sed '/^ETCD_CORS=/d; s/quorate/etcd/g; s/etcdctl --/quoratectl --/' | run
+            ;;
+        *'<!-- test: no TLS -->'*) section 'Set up three members' | run ;;
+        *)
+            section 'Set up three members with TLS' | run
+            [ "$1" = 'Users and roles' ] || section 'Users and roles' | run
+            ;;
+    esac
+    operator "$keys"
+    if [[ $2 =~ '<!-- test: after '([^>]*)' -->' ]]; then section "${BASH_REMATCH[1]}" | run; fi
+}
 
 try() {
-    local title=${1%"$secured"} text set_up
-    text=$(chapter "$title")
+    local text count=3
+    text=$(chapter "$1")
     [ -n "$text" ] || { echo "$page has no such chapter"; return 1; }
     "$lab" reset
-    if [[ $text = *'```sh m4'* ]]; then "$lab" up 4; else "$lab" up 3; fi
-    rm -rf "$work"/{variables,certs,backup,*.env,*.db}
+    # The spare machine boots only for the chapters that use it.
+    [[ $text != *10.0.0.4* ]] || count=4
+    "$lab" up $count
+    rm -rf "${work:?}"/{shell,certs,backup,backup.key,*.db}
     ln -sfn "$dist" "$work/dist"
-    chapter Install | run
-    [ "$title" != Install ] || return 0
-    set_up=$(chapter 'Set up three members')
-    [ "$title" = "$1" ] || set_up=$(chapter 'Set up three members with TLS' && chapter 'Users and roles')
-    case $text in
-        *'<!-- test: no cluster -->'*) set_up= ;;
-        *'<!-- test: etcd -->'*) install_etcd; set_up=${set_up//quorate/etcd} set_up=${set_up//etcdctl --/quoratectl --} ;;
-        *'<!-- test: needs etcd -->'*) install_etcd ;;
-    esac
-    if [ -n "$set_up" ]; then
-        run <<<"$set_up"
+    section Install | sed "s/in 1 2 3;/in $(seq -s ' ' $count);/" | run
+    section 'Prepare your shell' | run
+    [[ $1 != Install && $1 != 'Prepare your shell' ]] || return 0
+    [[ $text != *' etcd -->'* ]] || install_etcd
+    if [[ $text = *'<!-- test: no cluster -->'* ]]; then
+        run <<<"$text"
         operator "$keys"
+    else
+        prepare "$1" "$text"
+        run <<<"$text"
     fi
-    [ "$title" = 'Set up three members' ] || run <<<"$text"
-    [ -n "$set_up" ] || operator "$keys"
     operator "$check"
     for machine in $(names); do "$lab" reboot "$machine"; done
     operator "$check"
@@ -145,7 +157,7 @@ try() {
 
 if [ $# -eq 0 ]; then
     mapfile -t all < <(titles)
-    set -- "${all[@]}" "Back up, and restore$secured"
+    set -- "${all[@]}"
 fi
 failed=0 passed=0
 for title in "$@"; do

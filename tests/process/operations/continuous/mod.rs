@@ -52,7 +52,8 @@ const SHORT_LOG: [&str; 2] = ["--snapshot-count=100", "--snapshot-catchup-entrie
 /// A key pair for these tests, from `age-keygen`. The private key is in the file `key`. Fixtures are encrypted with it.
 pub(crate) const ENCRYPT: &str =
     "--encrypt-to=age19uxlekrlfeuzjarkpsgvhsd86scvj6f35lcrhm8lnnv6fe3vca4q2d9qd6";
-const SECRET: &str = "AGE-SECRET-KEY-1HCY9SA24NA5KMKM00MEUCNVY5QUELHA52AS9TAX46VMTMZDNNZ4Q2ZK303";
+pub(crate) const SECRET: &str =
+    "AGE-SECRET-KEY-1HCY9SA24NA5KMKM00MEUCNVY5QUELHA52AS9TAX46VMTMZDNNZ4Q2ZK303";
 const OTHER_SECRET: &str =
     "AGE-SECRET-KEY-1R6HPPDPYHG6WNPQEKFMUL6W9AFDHKUQFQQCAJYDQXKAJMM3K4M3QP79DY2";
 

@@ -1,0 +1,20 @@
+//! The chapters of `docs/operations.md` work as written, under the restrictions of the systemd units.
+//! `tests/machines/runbook.sh` runs them on Debian machines with systemd.
+//!
+//! - [`chapters`]: each chapter on new machines
+//! - [`sequence`]: the chapters in random order on the same machines. `docs/testing.md` lists its variables
+//! - [`steps`]: the procedures and slips of that sequence. A new one is a function and a row of `STEPS`
+//! - [`operator`]: follows a chapter, and knows which members and keys there should be
+//! - [`check`]: what must hold after each chapter and each slip
+//! - [`page`]: the blocks of the runbook, and its comments for tests
+//! - [`lab`]: the simulated machines
+//!
+//! Without `ETCD_SERVER` and `ETCDUTL`, the chapters that need etcd's programs are skipped.
+
+mod chapters;
+mod check;
+mod lab;
+mod operator;
+mod page;
+mod sequence;
+mod steps;
