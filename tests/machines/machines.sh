@@ -35,10 +35,16 @@ build_base() {
     touch "$lab/base.ready"
 }
 
+# The process id of a machine's systemd-nspawn. Fails if it has exited, even if another process has its id by now.
+container_of() {
+    local pid
+    pid=$(cat "$lab/$1/pid" 2>/dev/null) && grep -qszxF -- "--directory=$lab/$1/tree" "/proc/$pid/cmdline" && echo "$pid"
+}
+
 # The process id that a machine's init has on this host.
 init_of() {
     local outer
-    outer=$(cat "$lab/$1/pid" 2>/dev/null) && pgrep -P "$outer" | head -n 1
+    outer=$(container_of "$1") && pgrep -P "$outer" | head -n 1
 }
 
 # The control groups of a machine, one in each hierarchy that systemd uses.
@@ -101,7 +107,7 @@ copy() {
 # Stops a machine and waits until it is down: `off` shuts it down, `now` kills it.
 halt() {
     local machine=$1 outer init
-    outer=$(cat "$lab/$machine/pid" 2>/dev/null) || return 0
+    outer=$(container_of "$machine") || return 0
     init=$(init_of "$machine" || true)
     [ "$2" = now ] || on "$machine" systemctl poweroff --no-wall >/dev/null 2>&1 || true
     for _ in $(seq 900); do
