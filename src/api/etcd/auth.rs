@@ -143,7 +143,14 @@ impl Api {
     /// Authenticate: returns a token for a valid password.
     pub(super) async fn authenticate(&self, message: Bytes) -> Result<Bytes, Status> {
         let AuthenticateRequest { name, password } = grpc::decode(message)?;
-        let token = self.member.access.authenticate(&self.client, &name, &password).await?;
+        let access = &self.member.access;
+        let token = match &self.gate {
+            None => access.authenticate(&self.client, &name, &password).await?,
+            Some(gate) => {
+                let login = access.authenticate_locally(&self.client, &name, &password).await;
+                login.map_err(|error| gate.refuse_login(&error))?
+            }
+        };
         let header = Some(self.member.reads.latest_header());
         Ok(grpc::encode(&AuthenticateResponse { header, token }))
     }

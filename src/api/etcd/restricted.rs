@@ -71,9 +71,11 @@ impl Gate {
     /// errors would not make the client move on.
     pub(super) fn check_method(&self, call: &Call, method: Method) -> Result<(), Status> {
         let is_served = match method {
-            Method::Status | Method::MemberList | Method::Reflection | Method::ReflectionAlpha => {
-                true
-            }
+            Method::Status
+            | Method::MemberList
+            | Method::Authenticate
+            | Method::Reflection
+            | Method::ReflectionAlpha => true,
             Method::Range
             | Method::RangeStream
             | Method::Txn
@@ -106,13 +108,31 @@ impl Gate {
         if is_local { Ok(()) } else { Err(self.refuse(call, method)) }
     }
 
-    /// The error for a call that another member must serve.
-    pub(super) fn refuse(&self, call: &Call, method: Method) -> Status {
-        let library = self.library.get().copied().unwrap_or(Library::Other);
-        if library != Library::Other {
+    fn library(&self) -> Library {
+        self.library.get().copied().unwrap_or(Library::Other)
+    }
+
+    /// Closes the connection if its client would otherwise stay with this member.
+    fn dismiss(&self) {
+        if self.library() != Library::Other {
             self.dismissal.notify_one();
         }
-        if library == Library::EtcdGo {
+    }
+
+    /// The error for a failed login. The user or the password may be newer than this member's state, so the client
+    /// must try the others.
+    pub(super) fn refuse_login(&self, error: &Error) -> Status {
+        self.dismiss();
+        let reason = self.restriction.reason();
+        let text =
+            format!("{}: {reason}. Its own data refuses the login: {error}", Error::NoLeader);
+        Status::new(Code::Unavailable, text)
+    }
+
+    /// The error for a call that another member must serve.
+    pub(super) fn refuse(&self, call: &Call, method: Method) -> Status {
+        self.dismiss();
+        if self.library() == Library::EtcdGo {
             // Streams must not get etcd's exact "no leader" either, because it would end the client's watches.
             let is_always_repeated = !method.is_unary()
                 || matches!(method, Method::Range | Method::MemberList | Method::Authenticate);

@@ -157,9 +157,14 @@ async fn survivor_checks_permissions() {
     for line in ["get k --consistency=s", "snapshot save @copy"] {
         run("root", line).unwrap();
         assert!(run("ann", line).unwrap_err().contains("permission denied"));
+        // A password takes precedence over the certificate.
+        run("ann", &format!("--user=root:r {line}")).unwrap();
+        let refusal = run("root", &format!("--user=ann:a {line}")).unwrap_err();
+        assert!(refusal.contains("permission denied"), "{refusal}");
     }
-    let login = run("ann", "--user=root:r --command-timeout=2s endpoint status").unwrap_err();
-    assert!(login.contains(REASON) && login.contains("client certificates work"), "{login}");
+    run("ann", "--user=root:r endpoint status").unwrap();
+    let login = run("ann", "--user=root:x --command-timeout=3s endpoint status").unwrap_err();
+    assert!(login.contains(REASON) && login.contains("invalid user ID or password"), "{login}");
 }
 
 /// After a crash, the last entries of the log are not known to be committed.

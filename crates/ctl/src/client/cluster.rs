@@ -215,11 +215,8 @@ impl Client {
     async fn explain_timeout(&self, failures: &[Failure]) {
         let explained = failures.iter().filter(|failure| names_cause(failure));
         explained.clone().for_each(|failure| self.warnings.warn(&failure.to_string()));
-        // A member knows its cause better than its metrics show. Only the advice about passwords would be missing.
+        // A member knows its cause better than its metrics show.
         if explained.count() == self.endpoints().count() {
-            if self.has_password() {
-                self.warnings.warn(quorum::PASSWORDS_NEED_MAJORITY);
-            }
             return;
         }
         let pages = self.metrics().await;

@@ -12,10 +12,6 @@ use crate::client::Session;
 use crate::client::metrics::{CUT_OFF, MetricsPage, STALLED, TIMEOUT, is_full_disk};
 use crate::error::NO_LEADER;
 
-/// Explains a login that has timed out.
-pub(super) const PASSWORDS_NEED_MAJORITY: &str =
-    "passwords can only be checked with a majority; client certificates work without one";
-
 /// What one member reports.
 struct Report {
     name: String,
@@ -72,7 +68,9 @@ pub(super) async fn warnings(
     }
     let mut warnings = reasons(&reports, voters);
     if has_password && !reports.is_empty() && !reports.iter().any(Report::has_leader) {
-        warnings.push(PASSWORDS_NEED_MAJORITY.to_owned());
+        let text =
+            "passwords can only be checked with a majority; client certificates work without one";
+        warnings.push(text.to_owned());
     }
     warnings
 }

@@ -144,6 +144,21 @@ impl AccessControl {
         name: &str,
         password: &str,
     ) -> Result<String, Error> {
+        self.reads.barrier(client.worker()).await?;
+        self.authenticate_locally(client, name, password).await
+    }
+
+    /// Issues a token by this member's state, which may be stale. If the password has changed since, members that know
+    /// the change reject the token, like any other that was issued before it.
+    ///
+    /// # Errors
+    /// See [`AccessControl::authenticate`].
+    pub async fn authenticate_locally(
+        &self,
+        client: &Client,
+        name: &str,
+        password: &str,
+    ) -> Result<String, Error> {
         let user = self.check_password(client, name, password).await?;
         match &self.authenticator.kind {
             TokenKind::Simple => {
@@ -167,12 +182,13 @@ impl AccessControl {
         name: &str,
         password: &str,
     ) -> Result<Caller, Error> {
+        self.reads.barrier(client.worker()).await?;
         let user = self.check_password(client, name, password).await?;
         let credential = Credential::Password(user.fingerprint);
         Ok(Caller::User { name: name.into(), credential })
     }
 
-    /// Checks a password.
+    /// Checks a password against this member's state.
     ///
     /// An empty password is always rejected, even if it matches the user's hash. Release 0.2.0 or etcd may have stored
     /// such a hash.
@@ -182,7 +198,6 @@ impl AccessControl {
         name: &str,
         password: &str,
     ) -> Result<VerifiedUser, Error> {
-        self.reads.barrier(client.worker()).await?;
         loop {
             let (hash, auth_revision) = {
                 let state = self.reads.state().await;
