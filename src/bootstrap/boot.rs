@@ -349,8 +349,8 @@ impl<P: MemberFiles> Boot<P> {
                 log_at = clock::now() + limits::JOIN_LOG_INTERVAL;
                 tracing::warn!(
                     "a restore has failed or is incomplete, so this member forms no empty cluster. Repeat `quoratectl \
-                     backup restore` or `snapshot restore`, or stop the member and put its old data back. To start \
-                     without data, run `quoratectl member init --data-dir=DIR`"
+                     backup restore` or `snapshot restore`, or stop the member and put its old data directory in place \
+                     of this one. To start without data, run `quoratectl member init --data-dir=DIR`"
                 );
             }
             tokio::time::sleep(limits::JOIN_RETRY).await;

@@ -15,9 +15,9 @@ use quorate_raft::types::MemberNode;
 #[derive(Debug, thiserror::Error)]
 #[error(
     "the data in {path} has never had another member, but --initial-cluster lists {listed}: this member would serve a \
-     second cluster. Nothing was changed. To join the others, move its data directory aside. If the data is a restored \
-     backup, then restore it again, with the same --initial-cluster. To keep this cluster of one, list only this \
-     member until `quoratectl member add` has added another"
+     second cluster. Nothing was changed. To keep this cluster of one and its writes, list only this member until \
+     `quoratectl member add` has added another. To join the others instead, move its data directory aside. If a restore \
+     has just left out --initial-cluster, repeat it with that list"
 )]
 pub struct SecondCluster {
     path: PathBuf,

@@ -17,6 +17,7 @@ use support::client::{channel, get, kv, put, save};
 use support::program::{output, quoratectl};
 use support::server::{Launch, MemberAddresses, Server, program_under_test};
 use support::skip::oracle;
+use support::wait::until_true;
 use tempfile::TempDir;
 
 use super::members::add;
@@ -193,6 +194,38 @@ async fn late_member_imports_its_own_copy_and_is_kept_out_of_the_next_restore() 
     assert_serve(&mut members, &["saved"]).await;
     let returned = machines.start(2);
     returned.until_line("this member is kept out", TIMEOUT).await;
+    assert_serve(&mut members, &["saved"]).await;
+}
+
+/// Regression: a member was kept out only by calls under the ids that it knew. Otherwise it served the abandoned data,
+/// and kept its clients.
+#[tokio::test]
+#[ignore = "slow"]
+async fn member_and_replica_with_other_ids_are_kept_out() {
+    let machines = Machines::new(&program_under_test()).await;
+    let mut members =
+        [0, 1, 2].map(|at| machines.start_with(at, 0..3, &["--initial-cluster-token=old"]));
+    assert_serve(&mut members, &[]).await;
+    let own = MemberAddresses::free("d");
+    ctl(&members[0], &format!("member add d --replica --peer-urls={}", own.peer_url));
+    let all = [&machines.all[..], std::slice::from_ref(&own)].concat();
+    let mut replica = Server::spawn(&machines.program, &own, &all, &[EXISTING]);
+    replica.until_ready().await;
+    let [first, second, forgotten] = members;
+    drop([first, second]);
+
+    machines.restore(0..2);
+    let mut members = [0, 1].map(|at| machines.start(at));
+    assert_serve(&mut members, &["saved"]).await;
+    for left_over in [forgotten, replica] {
+        left_over.until_line("kept out", TIMEOUT).await;
+        until_true("it refuses stale reads", async || {
+            let read = RangeRequest { serializable: true, ..get("a") };
+            let result = kv(channel(left_over.endpoint(), TIMEOUT)).range(read).await;
+            result.is_err_and(|status| status.message().contains("kept out"))
+        })
+        .await;
+    }
     assert_serve(&mut members, &["saved"]).await;
 }
 

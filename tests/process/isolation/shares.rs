@@ -1,12 +1,13 @@
 //! Small members stay within their memory, and a cache takes its share of it without any setting but its policy.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures_util::future::join_all;
 use quorate_proto::etcdserverpb::LeaseGrantRequest;
 use quorate_proto::etcdserverpb::lease_client::LeaseClient;
 use quorate_proto::v3electionpb::CampaignRequest;
 use quorate_proto::v3electionpb::election_client::ElectionClient;
+use quorate_tasks::clock;
 use rustix::process::Signal;
 use support::client::{channel, kv, metric, put};
 use support::purge::write_until_purged;
@@ -109,7 +110,7 @@ mod long {
         let Some(cluster) = cluster else { return };
         let set = async |bytes: usize| {
             let mut redis = Redis::to(&cluster.members[0]).await;
-            let started_at = Instant::now();
+            let started_at = clock::now();
             let reply = redis.call_bytes(&[b"set", b"key", &vec![0; bytes]]).await;
             (reply.is_ok_and(|reply| reply == "+OK"), started_at.elapsed())
         };

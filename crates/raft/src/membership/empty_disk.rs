@@ -158,6 +158,8 @@ struct Survey<'a> {
     others: &'a [u64],
     /// The base snapshot that each known member last reported.
     bases: BTreeMap<u64, Option<BaseSnapshot>>,
+    /// Whether each member has last reported a failed restore. That still counts while it is stopped to repeat it.
+    failed_restores: BTreeMap<u64, bool>,
     /// When a member was last added to `bases`; initially the start of the survey.
     since: Instant,
     logged_at: Option<Instant>,
@@ -170,6 +172,7 @@ impl<'a> Survey<'a> {
             own,
             others,
             bases: BTreeMap::new(),
+            failed_restores: BTreeMap::new(),
             since: clock::now(),
             logged_at: None,
             needs_majority: true,
@@ -183,6 +186,9 @@ impl<'a> Survey<'a> {
         now: Instant,
     ) {
         for (other, answer) in self.others.iter().zip(answers) {
+            if let Ok((_, plan)) = answer {
+                self.failed_restores.insert(*other, plan.awaits_restore);
+            }
             let reported = answer.as_ref().map(|(_, plan)| plan.base).ok();
             let Some(base) = reported.or_else(|| callers.get(other).copied()) else { continue };
             // Each member that appears restarts the wait for the others.
@@ -215,6 +221,7 @@ impl<'a> Survey<'a> {
         Round {
             answers,
             own: self.own,
+            awaits_restore: self.own.is_none() && self.failed_restores.values().any(|it| *it),
             has_base,
             waits_for_silent,
             needs_majority,
@@ -249,14 +256,11 @@ struct Round<'a> {
     is_chosen: bool,
     needs_base: bool,
     other_cluster: OtherCluster,
+    /// Whether this member has no data, and a restore has failed on another one.
+    awaits_restore: bool,
 }
 
 impl Round<'_> {
-    /// Whether this member has no data, and a restore has failed on another one.
-    fn awaits_restore(&self) -> bool {
-        self.own.is_none() && self.answers.iter().flatten().any(|(_, plan)| plan.awaits_restore)
-    }
-
     /// Whether this member imports its own data under the id of `newest`: as the owner, or because it has a copy and
     /// the owner has decided. With `--force-new-cluster` it does not wait for the owner, which may lack a majority.
     fn imports(&self, newest: BaseSnapshot) -> bool {
@@ -304,7 +308,7 @@ impl Round<'_> {
             return new_if(suffices(blank + 1), newest);
         }
         // This member may only follow such an owner.
-        if self.needs_base || self.awaits_restore() {
+        if self.needs_base || self.awaits_restore {
             return Finding::Undecided;
         }
         // Another member has already decided to start without data.
@@ -367,9 +371,10 @@ impl Round<'_> {
                 silent,
                 with_data,
                 error,
-                "the cluster starts with existing data, and waits for all members, or for a majority that has such data"
+                "the cluster starts with existing data, and waits for all members, or for a majority that has such data. \
+                 Start the missing members. If one still runs with older data, stop it and move its data directory aside"
             );
-        } else if self.awaits_restore() {
+        } else if self.awaits_restore {
             tracing::warn!(
                 "this member has no data, and waits because a restore has failed or is incomplete on another member; \
                  see the log of that member"
@@ -611,6 +616,23 @@ mod tests {
         for owner in [BaseSnapshot { id: 9, ..own }, BaseSnapshot { id: 77, ..OLD }] {
             assert_eq!(finding(owner), Finding::Undecided);
             assert_eq!(finding(owner.selected()), Finding::New(Some(owner.selected())));
+        }
+    }
+
+    /// Regression: empty members formed a cluster while the third was stopped to repeat its restore.
+    #[test]
+    fn failed_restore_counts_while_its_member_is_silent() {
+        let mut survey = Survey::new(None, &[2, 3]);
+        let reply =
+            |awaits_restore| Ok((Blank, BootstrapPlan { awaits_restore, ..Default::default() }));
+        for (answer, expected) in [
+            (reply(true), Finding::Undecided),
+            (Err(Status::unavailable("")), Finding::Undecided),
+            (reply(false), Finding::New(None)),
+        ] {
+            let answers = [answer, reply(false)];
+            survey.record(&answers, &BTreeMap::new(), clock::now());
+            assert_eq!(survey.round(&answers.map(Result::ok), false).finding(), expected);
         }
     }
 

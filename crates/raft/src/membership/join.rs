@@ -135,7 +135,9 @@ pub(super) fn others<'a>(name: &str, listed: &'a BTreeMap<String, Vec<String>>) 
 /// Why no member reports the current membership.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
 pub(super) enum NoMembership {
-    #[error("no member responds at the listed peer URLs")]
+    #[error(
+        "no member responds at the listed peer URLs. Start one that has data, or see in its log why it does not start"
+    )]
     Unreachable,
     #[error(
         "the members at the listed peer URLs have no leader. Start the members that are down; during a restore, start \

@@ -67,7 +67,7 @@ pub(super) async fn ignore_other_clusters(
                     continue;
                 }
                 found = OtherCluster::Serving;
-                format!("it serves another cluster, and must be stopped first ({})", status.message())
+                format!("it serves another cluster: stop it and move its data directory aside ({})", status.message())
             }
             // The cluster of this member's id is still running.
             _ if is_serving => continue,

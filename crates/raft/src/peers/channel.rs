@@ -15,6 +15,7 @@ use tonic::codegen::Service;
 use tonic::{Code, Status};
 
 use super::connection::{PeerConnection, TransportError};
+use super::formation::{ForeignVoters, Formation};
 use super::link::{Link, Outcome};
 use super::removed_members::RemovedMembers;
 use super::version::PeerVersion;
@@ -72,6 +73,7 @@ pub struct PeerChannel {
     pub(super) metrics: Arc<PeerMetrics>,
     pub(super) removed_members: Arc<RemovedMembers>,
     pub(super) version: Arc<PeerVersion>,
+    pub(super) foreign_voters: Arc<ForeignVoters>,
 }
 
 impl PeerChannel {
@@ -100,6 +102,7 @@ impl Service<Request<tonic::body::Body>> for PeerChannel {
         let url = self.url;
         let removed_members = Arc::clone(&self.removed_members);
         let version = Arc::clone(&self.version);
+        let foreign_voters = Arc::clone(&self.foreign_voters);
         Box::pin(async move {
             let in_time = match limit {
                 Some(TimeLimit(limit)) => tokio::time::timeout(limit, call).await.ok(),
@@ -114,6 +117,11 @@ impl Service<Request<tonic::body::Body>> for PeerChannel {
             let response = result.inspect_err(|_| link.record(url, Outcome::Failed))?;
             removed_members.check_response(response.headers(), &version);
             if let Some(outcome) = outcome_of(&response) {
+                // Earlier releases do not name their formation, so their refusals change nothing.
+                let other = Formation::of_refusal(response.headers());
+                if other.is_some() || matches!(outcome, Outcome::Answered) {
+                    foreign_voters.record(link.member, other);
+                }
                 link.record(url, outcome);
             }
             Ok(response.map(|body| MeteredBody::new(body, received)))

@@ -6,7 +6,13 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use http::HeaderMap;
 use parking_lot::RwLock;
+use tonic::Status;
+
+/// Metadata keys of a refusal: the formation of its sender.
+const CLUSTER_ID: &str = "quorate-other-cluster";
+const INCARNATION: &str = "quorate-other-incarnation";
 
 /// What to do with a member of the wrong formation.
 const REMEDY: &str = "move its data directory aside, and start it with today's --initial-cluster. Keep that directory, \
@@ -28,21 +34,32 @@ impl fmt::Display for Formation {
 
 impl Formation {
     /// Why the member `me` refuses `caller`, which belongs to `other`. Both log this text, so it takes neither's side.
-    pub(super) fn refusal(self, me: u64, caller: u64, other: Formation) -> String {
+    pub(super) fn refusal(self, me: u64, caller: u64, other: Formation) -> Status {
         let problem = if self.cluster_id == other.cluster_id {
             "a member belongs to another incarnation of this cluster"
         } else {
             // etcd's text.
             "etcdserver: cluster ID mismatch"
         };
-        format!(
+        let mut status = Status::failed_precondition(format!(
             "{problem}: member {caller:x} is in {other}, and member {me:x} in {self}. They exchange no data. Choose a \
              side, usually the majority. Stop each member of the other side, {REMEDY}"
-        )
+        ));
+        status.metadata_mut().insert(CLUSTER_ID, self.cluster_id.into());
+        status.metadata_mut().insert(INCARNATION, self.incarnation.into());
+        status
+    }
+
+    /// The formation that has sent a response, if that is a [`Formation::refusal`].
+    pub(super) fn of_refusal(headers: &HeaderMap) -> Option<Formation> {
+        let number = |key: &str| headers.get(key)?.to_str().ok()?.parse().ok();
+        Some(Formation { cluster_id: number(CLUSTER_ID)?, incarnation: number(INCARNATION)? })
     }
 }
 
-/// This member's voters, each with the other formation from which it has last called, if any.
+/// This member's voters, each with the other formation that has last called under its id or responded at its URLs.
+///
+/// Calls alone would not do. A restore gives other ids to members that were added later, and calls no read replica.
 #[derive(Debug, Default)]
 pub(super) struct ForeignVoters(RwLock<BTreeMap<u64, Option<Formation>>>);
 
@@ -52,8 +69,10 @@ impl ForeignVoters {
         *voters = ids.map(|id| (id, voters.get(&id).copied().flatten())).collect();
     }
 
-    /// Records a call of `member`. `other` is its formation, unless that is this member's.
+    /// Records a call or a response of `member`. `other` is its formation, unless that is this member's.
     pub(super) fn record(&self, member: u64, other: Option<Formation>) {
+        // A process without an incarnation has not formed a cluster, so it keeps no member out.
+        let other = other.filter(|other| other.incarnation != 0);
         let has_changed = self.0.read().get(&member).is_some_and(|known| *known != other);
         if has_changed {
             self.0.write().entry(member).and_modify(|known| *known = other);

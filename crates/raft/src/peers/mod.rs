@@ -85,7 +85,7 @@ pub struct Peers {
     cluster_id: u64,
     member_id: u64,
     version: Arc<PeerVersion>,
-    foreign_voters: ForeignVoters,
+    foreign_voters: Arc<ForeignVoters>,
     removed_members: Arc<RemovedMembers>,
     health: HealthExchange,
     distances: Distances,
@@ -115,7 +115,7 @@ impl Peers {
             cluster_id,
             member_id,
             version: Arc::new(PeerVersion::new(supported)),
-            foreign_voters: ForeignVoters::default(),
+            foreign_voters: Arc::default(),
             removed_members: Arc::new(RemovedMembers::new(member_id)),
             health: HealthExchange::default(),
             distances: Distances::default(),
@@ -175,7 +175,7 @@ impl Peers {
         Formation { cluster_id: self.cluster_id, incarnation }
     }
 
-    /// Why this member is kept out of its cluster, and what to do. `None` unless most of its voters have called it from
+    /// Why this member is kept out of its cluster, and what to do. `None` unless most of its voters belong to
     /// another formation of the cluster.
     pub fn exclusion(&self) -> Option<String> {
         self.foreign_voters.exclusion(self.formation())
@@ -373,6 +373,7 @@ impl Peers {
             metrics: self.metrics_of(link.member),
             removed_members: Arc::clone(&self.removed_members),
             version: Arc::clone(&self.version),
+            foreign_voters: Arc::clone(&self.foreign_voters),
         })
     }
 
@@ -457,20 +458,23 @@ impl Peers {
             Some(incarnation_in(metadata))
         };
         let other = incarnation.map(|incarnation| Formation { cluster_id, incarnation });
-        // A caller without an incarnation has not formed a cluster, so it keeps no member out.
-        self.foreign_voters.record(from, other.filter(|other| other.incarnation != 0));
+        self.foreign_voters.record(from, other);
         let Some(other) = other else { return Ok(()) };
         let refusal = self.formation().refusal(self.member_id, from, other);
         if is_same_cluster {
-            self.version.log_refusal(from, &refusal);
+            self.version.log_refusal(from, refusal.message());
         } else {
             // These callers share one rate limit, because there may be any number of them.
-            self.log_problem(self.member_id, "this member was called by another cluster", &refusal);
+            self.log_problem(
+                self.member_id,
+                "this member was called by another cluster",
+                refusal.message(),
+            );
         }
         if let Some(exclusion) = self.exclusion() {
             self.version.log_refusal(self.member_id, &exclusion);
         }
-        Err(tonic::Status::failed_precondition(refusal))
+        Err(refusal)
     }
 }
 

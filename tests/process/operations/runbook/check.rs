@@ -27,15 +27,20 @@ const POLL: Duration = Duration::from_millis(250);
 /// Parts of the messages that tell the operator what to do. `docs/troubleshooting.md` explains each.
 pub(super) const ADVICE: &[&str] = &[
     "a restore has failed or is incomplete",
+    "already been bootstrapped",
     "already running with other data",
     "has had no leader since it started",
     "has never had another member",
+    "members are reachable",
     "move its data directory aside",
+    "move the old data of all others aside",
+    "no member responds at the listed peer URLs",
     "no other member of --initial-cluster is running",
     "older than the cluster",
     "permanently removed from the cluster",
     "serves another cluster",
     "still has the data of another incarnation",
+    "the other members have no majority",
     "this member has no data",
 ];
 
