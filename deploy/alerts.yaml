@@ -243,6 +243,12 @@ groups:
         annotations:
           summary: "etcd's history has filled its share of the memory, so puts and Txns are refused."
           action: "Compact it, and set or shorten --auto-compaction-retention. See 'Look after a cluster' in docs/operations.md."
+      - alert: QuorateRetentionLosesHistory
+        expr: sum by (job, namespace) (increase(quorate_retention_evictions_total{job="quorate"}[2h])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "A retention rule has reached its size limit, so keys have lost history before the end of its period."
+          action: "The log of the leader names the keys. Raise --max-bytes, or give them a rule of their own. See 'Retention' in docs/quoratectl.md."
       - alert: QuorateRedisMemoryNearLimit
         expr: >-
           quorate_redis_keys_bytes{job="quorate"} / quorate_redis_maxmemory_bytes{job="quorate"} > 0.9

@@ -93,6 +93,7 @@ fn request_error_code(error: &RequestError) -> Code {
         | RequestError::RequestTooLarge => Code::InvalidArgument,
         RequestError::Compacted
         | RequestError::Purged
+        | RequestError::Evicted
         | RequestError::FutureRev
         | RequestError::LeaseTtlTooLarge
         | RequestError::TimeUnknown => Code::OutOfRange,

@@ -6,6 +6,7 @@ use std::io;
 use quorate_proto::etcdserverpb::request_op::Request;
 use quorate_proto::etcdserverpb::{DeleteRangeRequest, LeaseRevokeRequest, PutRequest, RequestOp};
 use quorate_proto::quorate::command::command::Body;
+use quorate_proto::quorate::command::retention_change::Change;
 use quorate_proto::quorate::command::{Command, LeaseRenew};
 use quorate_storage::StorageError;
 
@@ -15,7 +16,7 @@ use crate::error::RequestError;
 use crate::kv::count::NewPair;
 use crate::kv::write::{Changes, PendingWrites, WriteTxn};
 use crate::kv::{bulk, check, rollback, txn};
-use crate::level::{Level, V0_2, V0_3, V0_4, V0_5};
+use crate::level::{Level, V0_2, V0_3, V0_4, V0_5, V0_6};
 use crate::response::{OpResult, Response};
 use crate::{KeyRange, State};
 
@@ -123,7 +124,11 @@ pub fn properties(command: &Body) -> CommandProperties {
         Body::RateLimit(_) => since(V0_4),
         Body::Import(import) => {
             let adds_data = import.keys.iter().any(|key| !key.delete);
-            CommandProperties { level: V0_5, adds_data, changes_data: true }
+            let level = if import.guards.is_empty() { V0_5 } else { V0_6 };
+            CommandProperties { level, adds_data, changes_data: true }
+        }
+        Body::Retention(it) if matches!(it.change, Some(Change::Evict(_))) => {
+            CommandProperties { changes_data: true, ..since(V0_6) }
         }
         Body::QueueCall(_) | Body::Retention(_) => {
             CommandProperties { changes_data: true, ..since(V0_5) }
@@ -186,7 +191,7 @@ pub(crate) fn cost<'c>(kv: &mut KvEstimate<'_, 'c>, command: &'c Body) -> u64 {
         Body::DeleteRange(request) => kv.delete_range(request),
         Body::Txn(request) => kv.txn(request),
         Body::Rollback(request) => kv.rollback(request),
-        Body::Import(request) => bulk::size(request) / rollback::KEY_OVERHEAD_BYTES,
+        Body::Import(request) => kv.import(request),
         Body::LeaseRevoke(request) => state.lease_cost(request.id),
         Body::LeaseExpire(lease) => state.lease_cost(lease.id),
         Body::Redis(commands) => state.redis_commands_cost(commands),

@@ -122,6 +122,13 @@ pub enum RequestError {
         "the state at that revision is incomplete: the history of a key in the range was purged"
     )]
     Purged,
+    /// The size of a retention rule has ended the history of a key in the range. The text ends like that of
+    /// [`RequestError::Compacted`], by which clients recognize lost history.
+    #[error(
+        "the size limit of a retention rule has ended the history of a key in the range before its period: required \
+         revision has been compacted"
+    )]
+    Evicted,
     /// A rule without a period, or a rule or a purge with too long a key.
     #[error("retention needs a period of at least 1 s, and a key or prefix of at most 512 bytes")]
     RetentionInvalid,

@@ -58,7 +58,11 @@ pub const LEVELS: &[(&str, &str)] = &[
          rollbacks; request ids",
     ),
     ("0.5.0", "retention of history; imports in one revision; owners of queue entries"),
-    ("0.6.0", "a share for etcd's history; calibrated steps; tombstones in Redis's collections"),
+    (
+        "0.6.0",
+        "a share for etcd's history; calibrated steps; tombstones in Redis's collections; guards of imports; \
+         eviction of retained history by key",
+    ),
 ];
 
 /// The latest feature level, which this release supports.

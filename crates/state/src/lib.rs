@@ -103,7 +103,7 @@ pub use response::{
     Applied, DeleteRangeResult, LeaseExpireResult, LeaseInfo, OpResult, PutResult, RangeResult,
     Repeated, Response, RollbackResult, TxnOpResult, TxnResult,
 };
-pub use retention::{RETENTION_BUCKET, Trim, TrimPlan};
+pub use retention::{RETENTION_BUCKET, RETENTION_BYTES_DEFAULT, Trim, plan_eviction, plan_trim};
 pub use revision::{Position, Revision};
 pub use snapshot::export::{Export, RecordSizes, SizesStep};
 pub use snapshot::import::{Import, ImportError, ImportOptions};

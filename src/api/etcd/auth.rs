@@ -110,7 +110,7 @@ impl Api {
         let Some(method) = Method::find(head.uri.path()) else { return Ok(self.request_limit()) };
         let limit = |api: &Api| match method {
             // The gateway allows four times the limit, but an import in JSON is at most a third larger than its size.
-            Method::Import => {
+            Method::Import | Method::GuardedImport => {
                 RequestLimit { bytes_max: bulk::BYTES_MAX as usize / 3, needs_login: false }
             }
             _ => api.request_limit(),

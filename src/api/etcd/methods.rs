@@ -7,6 +7,7 @@ use bytes::Bytes;
 use quorate_base::memory::Charge;
 use quorate_base::metrics::{Kind, MethodName, MethodNumber};
 use quorate_grpc::{Call, Code, ResponseQueue, Status};
+use quorate_state::level::{V0_5, V0_6};
 
 use super::Api;
 
@@ -73,6 +74,7 @@ methods! {
     ListRetention Unary Root "quorate.operate.Retention" "List" ["retention/list"],
     Purge Unary Root "quorate.operate.Retention" "Purge" ["retention/purge"],
     Import Unary User "quorate.operate.Bulk" "Import" ["bulk/import"],
+    GuardedImport Unary User "quorate.operate.GuardedBulk" "Import" ["bulk/guarded-import"],
     Features Unary Public "quorate.operate.Operate" "Features" [],
     MemberReplace Unary Root "quorate.operate.Operate" "Replace" [],
     AddReplica Unary Root "quorate.operate.Operate" "AddReplica" [],
@@ -235,7 +237,8 @@ impl Api {
             Method::RevisionAt => Box::pin(self.revision_at(message)).await,
             Method::Rollback => Box::pin(self.rollback(message, memory)).await,
             retention!() => Box::pin(self.retention(method, message, memory)).await,
-            Method::Import => Box::pin(self.import(message, memory)).await,
+            Method::Import => Box::pin(self.import(V0_5, message, memory)).await,
+            Method::GuardedImport => Box::pin(self.import(V0_6, message, memory)).await,
             Method::Features => self.features(message),
             Method::Outlook => self.fault_tolerance(message),
             Method::AddReplica => Box::pin(self.add_replica(message)).await,

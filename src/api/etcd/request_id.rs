@@ -27,7 +27,7 @@ impl Api {
             Method::Txn => b"Txn",
             Method::LeaseGrant => b"LeaseGrant",
             Method::LeaseRevoke => b"LeaseRevoke",
-            Method::Import => b"Import",
+            Method::Import | Method::GuardedImport => b"Import",
             _ => return self.handle_unary(method, message, memory).await,
         };
         if !(1..=ID_BYTES_MAX).contains(&id.len()) {

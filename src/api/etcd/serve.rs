@@ -252,7 +252,9 @@ impl Api {
     fn request_bytes_max(&self, method: Method) -> usize {
         let method_bytes_max = match method {
             Method::CallTables => limits::DYNAMODB_REQUEST_BYTES_MAX + GRPC_OVERHEAD_BYTES,
-            Method::Import => bulk::BYTES_MAX as usize + GRPC_OVERHEAD_BYTES,
+            Method::Import | Method::GuardedImport => {
+                bulk::BYTES_MAX as usize + GRPC_OVERHEAD_BYTES
+            }
             _ => 0,
         };
         self.message_bytes_max.max(method_bytes_max)

@@ -82,6 +82,8 @@ pub struct Metrics {
     peers: PeerFamilies,
     /// TLS certificates.
     pub certificates: Certificates,
+    /// How often this member, as the leader, has removed retained history before the end of its period.
+    pub retention_evictions: AtomicU64,
     /// The audit log.
     pub audit: Arc<AuditCounts>,
     /// The memory of all clients.
@@ -173,6 +175,7 @@ impl Metrics {
             peers,
             registry,
             certificates: Certificates::default(),
+            retention_evictions: AtomicU64::new(0),
             audit: Arc::default(),
             client_memory: Arc::default(),
         }
@@ -262,6 +265,9 @@ impl Metrics {
         self.render_own(&mut text);
         self.certificates.render(&mut text);
         self.audit.render(&mut text);
+        let help = "Times that the size limit of a retention rule has removed history early.";
+        Family::counter("quorate_retention_evictions_total", help)
+            .single(&mut text, self.retention_evictions.load(Relaxed));
         self.client_memory.render(&mut text);
         writes::render(&gauges.writes, &mut text);
         if let Some(description) = self.description.get() {

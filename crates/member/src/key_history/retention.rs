@@ -1,17 +1,19 @@
 //! Retention for clients, and the leader's task that keeps the retained history within its limits.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use quorate_base::limits;
 use quorate_base::memory::Charge;
 use quorate_proto::quorate::command::RetentionChange;
 use quorate_proto::quorate::command::command::Body;
-use quorate_proto::quorate::command::retention_change::{self, Change, Purge};
+use quorate_proto::quorate::command::retention_change::{self, Change, Evict, Purge};
 use quorate_proto::quorate::operate::{
     ListChangesRequest, Moment, PurgeRequest, RetentionRule, RetentionStatus,
 };
-use quorate_state::{Access, KeyRange, RequestError, Trim, TrimPlan};
+use quorate_state::level::V0_6;
+use quorate_state::{Access, KeyRange, RequestError, Trim, plan_eviction, plan_trim};
 use quorate_tasks::clock;
 
 use crate::{Client, Error, KeyHistory, run_blocking};
@@ -22,6 +24,12 @@ const CHECKS_PER_PERIOD: u64 = 100;
 /// The bounds of the interval between these checks, in seconds.
 const CHECK_SECONDS_MIN: u64 = 1;
 const CHECK_SECONDS_MAX: u64 = 600;
+
+/// The last of these rounds takes history from all keys of a rule. One round nearly always suffices.
+const EVICTION_ROUNDS: usize = 8;
+
+/// The maximum number of evicted ranges that a log line names.
+const RANGES_LOGGED: usize = 5;
 
 impl KeyHistory {
     /// Proposes a change of retention.
@@ -43,7 +51,12 @@ impl KeyHistory {
         client: &Client,
     ) -> Result<Vec<RetentionStatus>, Error> {
         self.reads.barrier(client.worker()).await?;
-        Ok(self.plan_trims().await?.into_iter().map(|trim| trim.status).collect())
+        let rules = self.reads.state().await.retention_rules().to_vec();
+        let mut list = Vec::new();
+        for rule in rules {
+            list.push(self.plan_trim(rule).await?.status);
+        }
+        Ok(list)
     }
 
     /// Purges the history of a range before its last change, and returns the revision of that change.
@@ -102,35 +115,103 @@ impl KeyHistory {
                 continue;
             }
             // A failure needs no retry of its own: a new leader checks at once, and this one after the interval.
-            if let Err(error) = self.trim(&client).await {
-                tracing::warn!(%error, "cannot trim the retained history");
+            for rule in &current.1 {
+                if let Err(error) = self.trim(&client, rule).await {
+                    tracing::warn!(%error, "cannot trim the retained history");
+                    break;
+                }
             }
             (checked, checked_at) = (current, clock::now());
         }
     }
 
-    async fn trim(self: &Arc<Self>, client: &Client) -> Result<(), Error> {
-        for Trim { oldest, status } in self.plan_trims().await? {
-            if oldest.is_some() {
-                let trim = retention_change::Trim { rule: status.rule, oldest };
-                self.change_retention(client, Change::Trim(trim)).await?;
+    /// Enforces the size of `rule`, and then its period.
+    async fn trim(self: &Arc<Self>, client: &Client, rule: &RetentionRule) -> Result<(), Error> {
+        let mut trim = self.plan_trim(rule.clone()).await?;
+        if self.reads.state().await.cluster_version().level >= V0_6 {
+            let compacted = self.reads.revisions().compact;
+            for round in 1..=EVICTION_ROUNDS {
+                if !trim.is_early {
+                    break;
+                }
+                self.evict(client, rule, round == EVICTION_ROUNDS).await?;
+                trim = self.plan_trim(rule.clone()).await?;
+                // New history must not use up the rounds. Its compaction causes another check.
+                if trim.is_early && self.reads.revisions().compact != compacted {
+                    return Ok(());
+                }
             }
+        }
+        if let oldest @ Some(_) = trim.oldest {
+            let change = retention_change::Trim { rule: Some(rule.clone()), oldest };
+            self.change_retention(client, Change::Trim(change)).await?;
+        }
+        if trim.is_early {
+            self.report_loss(rule, "all");
         }
         Ok(())
     }
 
-    /// Scans the history of each rule on a blocking thread.
-    async fn plan_trims(self: &Arc<Self>) -> Result<Vec<Trim>, Error> {
-        // Let nothing expire by this member's clock alone.
-        let time_of_day = &self.node.clocks.time_of_day;
-        let unix_ms = if time_of_day.is_agreed() { time_of_day.unix_ms() } else { 0 };
-        let rules = self.reads.state().await.retention_rules().to_vec();
+    /// Takes history from the keys that use the most space; see [`plan_eviction`].
+    async fn evict(
+        self: &Arc<Self>,
+        client: &Client,
+        rule: &RetentionRule,
+        is_last: bool,
+    ) -> Result<(), Error> {
         let history = Arc::clone(self);
-        let plan = move |rule: RetentionRule| {
-            let mut plan = TrimPlan::new(rule);
-            while !plan.step(&history.reads.blocking_state()) {}
-            plan.finish(&history.reads.blocking_state(), unix_ms)
+        let planned = rule.clone();
+        let plan = move || {
+            let lock = || history.reads.blocking_state();
+            Ok::<_, Error>(plan_eviction(&lock, &planned, history.agreed_time_ms(), is_last))
         };
-        run_blocking(move || Ok::<_, Error>(rules.into_iter().map(plan).collect())).await
+        let ranges = run_blocking(plan).await?;
+        if ranges.is_empty() {
+            return Ok(());
+        }
+        let keys = names_of(&ranges);
+        let evict = Evict { rule: Some(rule.clone()), ranges };
+        self.change_retention(client, Change::Evict(evict)).await?;
+        self.report_loss(rule, &keys);
+        Ok(())
     }
+
+    fn report_loss(&self, rule: &RetentionRule, keys: &str) {
+        self.node.peers().metrics().retention_evictions.fetch_add(1, Ordering::Relaxed);
+        tracing::warn!(
+            prefix = %rule.prefix.escape_ascii(),
+            max_bytes = rule.bytes_max,
+            keys,
+            "a retention rule has reached its size limit, so keys have lost history before the end of its period; \
+             raise --max-bytes, or give those keys a rule of their own"
+        );
+    }
+
+    /// Scans the history of `rule` on a blocking thread.
+    async fn plan_trim(self: &Arc<Self>, rule: RetentionRule) -> Result<Trim, Error> {
+        let history = Arc::clone(self);
+        let plan = move || {
+            let lock = || history.reads.blocking_state();
+            Ok::<_, Error>(plan_trim(&lock, rule, history.agreed_time_ms()))
+        };
+        run_blocking(plan).await
+    }
+
+    /// The time of day, or 0 unless the members agree on it: nothing may expire by this member's clock alone.
+    fn agreed_time_ms(&self) -> u64 {
+        let time_of_day = &self.node.clocks.time_of_day;
+        if time_of_day.is_agreed() { time_of_day.unix_ms() } else { 0 }
+    }
+}
+
+/// The first keys and prefixes of `ranges`, for the log.
+fn names_of(ranges: &[Purge]) -> String {
+    let name = |range: &Purge| {
+        format!("{}{}", range.key.escape_ascii(), if range.range_end.is_empty() { "" } else { "*" })
+    };
+    let mut names = Vec::from_iter(ranges.iter().take(RANGES_LOGGED).map(name));
+    if ranges.len() > RANGES_LOGGED {
+        names.push(format!("and {} more", ranges.len() - RANGES_LOGGED));
+    }
+    names.join(", ")
 }

@@ -153,9 +153,9 @@ pub mod command {
         /// From level 4 on.
         #[prost(message, tag = "33")]
         Retention(super::RetentionChange),
-        /// From level 4 on.
+        /// From level 4 on; with guards, from level 5 on.
         #[prost(message, tag = "34")]
-        Import(super::super::operate::ImportRequest),
+        Import(super::super::operate::GuardedImportRequest),
     }
 }
 /// Restores the keys of a range to what they were at an earlier revision. See crates/state/src/kv/rollback.rs.
@@ -238,9 +238,9 @@ pub mod queue_call {
     }
 }
 /// Changes which history outlives compactions. See crates/state/src/retention.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RetentionChange {
-    #[prost(oneof = "retention_change::Change", tags = "1, 2, 3, 4")]
+    #[prost(oneof = "retention_change::Change", tags = "1, 2, 3, 4, 5")]
     pub change: ::core::option::Option<retention_change::Change>,
 }
 /// Nested message and enum types in `RetentionChange`.
@@ -263,7 +263,16 @@ pub mod retention_change {
         #[prost(message, optional, tag = "3")]
         pub oldest: ::core::option::Option<super::super::operate::Moment>,
     }
-    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    /// Removes history that exceeds the size of a rule, unless the rule has changed since the leader planned that.
+    #[derive(Clone, PartialEq, ::prost::Message)]
+    pub struct Evict {
+        #[prost(message, optional, tag = "1")]
+        pub rule: ::core::option::Option<super::super::operate::RetentionRule>,
+        /// Only the keys to which the rule applies are affected.
+        #[prost(message, repeated, tag = "2")]
+        pub ranges: ::prost::alloc::vec::Vec<Purge>,
+    }
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
     pub enum Change {
         #[prost(message, tag = "1")]
         Set(super::super::operate::RetentionRule),
@@ -274,6 +283,9 @@ pub mod retention_change {
         Trim(Trim),
         #[prost(message, tag = "4")]
         Purge(Purge),
+        /// From level 5 on.
+        #[prost(message, tag = "5")]
+        Evict(Evict),
     }
 }
 /// What the state keeps of retention.
@@ -302,6 +314,12 @@ pub mod stored_retention {
         /// The states before this one are purged.
         #[prost(message, optional, tag = "3")]
         pub purged: ::core::option::Option<super::super::operate::Moment>,
+        /// From level 5 on: whether the size of the rule, and not a user, has caused the last purge.
+        #[prost(bool, tag = "4")]
+        pub is_evicted: bool,
+        /// From level 5 on, if `oldest` has no time: the current state when the rule was set.
+        #[prost(message, optional, tag = "5")]
+        pub first_timed: ::core::option::Option<super::super::operate::Moment>,
     }
 }
 /// Commands of a Redis client, in order. See apis/redis/model.

@@ -585,6 +585,16 @@ static QUORATE_OPERATE_RANGEATREQUEST: Message = Message { name: "quorate.operat
 static QUORATE_OPERATE_IMPORTREQUEST: Message = Message { name: "quorate.operate.ImportRequest", fields: &[
     Field { number: 1, name: "keys", json_name: "keys", kind: Kind::Message(&QUORATE_OPERATE_IMPORTEDKEY), is_repeated: true, oneof: "" },
 ] };
+static QUORATE_OPERATE_GUARDEDIMPORTREQUEST: Message = Message { name: "quorate.operate.GuardedImportRequest", fields: &[
+    Field { number: 1, name: "keys", json_name: "keys", kind: Kind::Message(&QUORATE_OPERATE_IMPORTEDKEY), is_repeated: true, oneof: "" },
+    Field { number: 2, name: "guards", json_name: "guards", kind: Kind::Message(&QUORATE_OPERATE_IMPORTGUARD), is_repeated: true, oneof: "" },
+] };
+static QUORATE_OPERATE_IMPORTGUARD: Message = Message { name: "quorate.operate.ImportGuard", fields: &[
+    Field { number: 1, name: "key", json_name: "key", kind: Kind::Bytes, is_repeated: false, oneof: "" },
+    Field { number: 2, name: "range_end", json_name: "rangeEnd", kind: Kind::Bytes, is_repeated: false, oneof: "" },
+    Field { number: 3, name: "revision", json_name: "revision", kind: Kind::Int64, is_repeated: false, oneof: "" },
+    Field { number: 4, name: "count", json_name: "count", kind: Kind::Int64, is_repeated: false, oneof: "" },
+] };
 static QUORATE_OPERATE_IMPORTEDKEY: Message = Message { name: "quorate.operate.ImportedKey", fields: &[
     Field { number: 1, name: "key", json_name: "key", kind: Kind::Bytes, is_repeated: false, oneof: "" },
     Field { number: 2, name: "value", json_name: "value", kind: Kind::Bytes, is_repeated: false, oneof: "" },
@@ -770,6 +780,7 @@ pub static METHODS: &[Method] = &[
     Method { path: "/quorate.operate.Retention/RevisionAt", request: &QUORATE_OPERATE_RANGEATREQUEST, answer: &QUORATE_OPERATE_REVISIONATRESPONSE, takes_stream: false, answers_stream: false },
     Method { path: "/quorate.operate.Retention/RollbackUnpurged", request: &QUORATE_OPERATE_ROLLBACKREQUEST, answer: &QUORATE_OPERATE_ROLLBACKRESPONSE, takes_stream: false, answers_stream: false },
     Method { path: "/quorate.operate.Bulk/Import", request: &QUORATE_OPERATE_IMPORTREQUEST, answer: &QUORATE_OPERATE_IMPORTRESPONSE, takes_stream: false, answers_stream: false },
+    Method { path: "/quorate.operate.GuardedBulk/Import", request: &QUORATE_OPERATE_GUARDEDIMPORTREQUEST, answer: &QUORATE_OPERATE_IMPORTRESPONSE, takes_stream: false, answers_stream: false },
 ];
 impl Described for crate::etcdserverpb::AlarmRequest { const TABLE: Option<&'static Message> = Some(&ETCDSERVERPB_ALARMREQUEST); }
 impl Described for crate::etcdserverpb::AuthDisableRequest { const TABLE: Option<&'static Message> = Some(&ETCDSERVERPB_AUTHDISABLEREQUEST); }
@@ -819,6 +830,7 @@ impl Described for crate::quorate::operate::DeleteAccessKeyRequest { const TABLE
 impl Described for crate::quorate::operate::DeleteRetentionRequest { const TABLE: Option<&'static Message> = Some(&QUORATE_OPERATE_DELETERETENTIONREQUEST); }
 impl Described for crate::quorate::operate::FeaturesRequest { const TABLE: Option<&'static Message> = Some(&QUORATE_OPERATE_FEATURESREQUEST); }
 impl Described for crate::quorate::operate::FlagsRequest { const TABLE: Option<&'static Message> = Some(&QUORATE_OPERATE_FLAGSREQUEST); }
+impl Described for crate::quorate::operate::GuardedImportRequest { const TABLE: Option<&'static Message> = Some(&QUORATE_OPERATE_GUARDEDIMPORTREQUEST); }
 impl Described for crate::quorate::operate::ImportRequest { const TABLE: Option<&'static Message> = Some(&QUORATE_OPERATE_IMPORTREQUEST); }
 impl Described for crate::quorate::operate::ListAccessKeysRequest { const TABLE: Option<&'static Message> = Some(&QUORATE_OPERATE_LISTACCESSKEYSREQUEST); }
 impl Described for crate::quorate::operate::ListChangesRequest { const TABLE: Option<&'static Message> = Some(&QUORATE_OPERATE_LISTCHANGESREQUEST); }

@@ -14,7 +14,9 @@ use quorate_proto::etcdserverpb::{
     Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest,
 };
 use quorate_proto::quorate::command::Rollback;
+use quorate_proto::quorate::operate::GuardedImportRequest;
 
+use crate::kv::bulk;
 use crate::kv::key_range::KeyRange;
 use crate::kv::range::Query;
 use crate::kv::rollback::KEY_OVERHEAD_BYTES;
@@ -223,6 +225,14 @@ impl<'s, 'c> KvEstimate<'s, 'c> {
         let scanned = self.keys_with_history(KeyRange::new(&request.key, &request.range_end));
         let changed = request.bytes_max / KEY_OVERHEAD_BYTES;
         1 + scanned / SCANNED_PER_KEY + changed * (1 + 2 * KEYS_PER_PAIR)
+    }
+
+    pub(crate) fn import(&self, request: &GuardedImportRequest) -> u64 {
+        let ranges = request.guards.iter().filter(|guard| !guard.range_end.is_empty());
+        let scanned: u64 = ranges
+            .map(|guard| self.state.index.entries_max(bulk::range_of(guard)).unsigned_abs())
+            .sum();
+        bulk::size(request) / KEY_OVERHEAD_BYTES + scanned / SCANNED_PER_KEY
     }
 
     fn operation(&mut self, operation: &'c RequestOp) -> u64 {

@@ -119,7 +119,7 @@ impl RollbackPlan {
             return Err(RequestError::RollbackRevision);
         }
         match state.horizon(KeyRange::new(&request.key, &request.range_end)).check(revision) {
-            Err(RequestError::Purged) if request.skips_purged => {}
+            Err(RequestError::Purged | RequestError::Evicted) if request.skips_purged => {}
             checked => checked?,
         }
         Ok(RollbackPlan {

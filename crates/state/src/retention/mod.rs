@@ -8,9 +8,11 @@
 //! only rises, and only through the log. So all members can read the same history, however far they are with deleting.
 //!
 //! - `table`: the rules and spans. `trim`: finds the history that exceeds a rule's period or size.
+//! - `evict`: chooses the keys that lose history if the size is exceeded.
 //!
 //! **Invariant:** from the oldest retained revision of a key on, all its versions without a lease exist.
 
+mod evict;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -23,10 +25,13 @@ use quorate_proto::quorate::command::retention_change::Change;
 use quorate_proto::quorate::operate::{Moment, RetentionRule};
 
 use crate::kv::write::PendingWrites;
+use crate::level::V0_6;
 use crate::{KeyRange, Pin, RequestError, Response, State, schema};
+pub use evict::plan_eviction;
 use table::Horizon;
+pub use table::RETENTION_BYTES_DEFAULT;
 pub(crate) use table::Retention;
-pub use trim::{Trim, TrimPlan};
+pub use trim::{Trim, plan_trim};
 
 /// The bucket of a backup that has the result of [`State::export_retention`]. etcd and earlier releases ignore it.
 pub const RETENTION_BUCKET: &str = "quorate_retention";
@@ -76,7 +81,15 @@ impl State {
         let compact_revision = self.compact_revision();
         let mut changed = Retention::clone(&self.retention);
         match &change.change {
-            Some(Change::Set(rule)) => changed.set(rule, self.oldest_moment())?,
+            Some(Change::Set(rule)) => {
+                let oldest = self.oldest_moment();
+                // Revisions from etcd have no stamps. Without this moment, no time would select the current state once
+                // it has been overwritten.
+                let now = Moment { revision: self.revision, time_unix_ms: self.time_of_day_ms };
+                let lacks_time = oldest.time_unix_ms == 0 && self.level() >= V0_6;
+                changed.set(rule, oldest, lacks_time.then_some(now))?;
+            }
+            Some(Change::Evict(evict)) => changed.evict(evict),
             Some(Change::Delete(prefix)) => changed.delete(prefix)?,
             Some(Change::Trim(trim)) => changed.trim(trim),
             Some(Change::Purge(purge)) => changed.purge(purge)?,

@@ -1,13 +1,13 @@
 //! The rules of retention, and how far the history of each key reaches back.
 //!
-//! The keyspace is divided into spans, at the bounds of every rule and every purged range. The keys before the first
+//! The keyspace is divided into spans, at the bounds of every rule and every purged or evicted range. The keys before the first
 //! span are not retained. A span keeps its oldest revision when another rule takes it over, so nested rules can come
 //! and go without promising history that was never kept.
 
 use bytes::Bytes;
 use prost::Message;
 use quorate_proto::quorate::command::StoredRetention;
-use quorate_proto::quorate::command::retention_change::{Purge, Trim};
+use quorate_proto::quorate::command::retention_change::{Evict, Purge, Trim};
 use quorate_proto::quorate::command::stored_retention::Span;
 use quorate_proto::quorate::operate::{Moment, RetentionRule};
 use quorate_storage::{Backend, StorageError};
@@ -18,9 +18,10 @@ use crate::{KeyRange, RequestError};
 /// These limits bound the size of the table, which is stored as one value. The texts of the refusals state them.
 const RULES_MAX: usize = 256;
 const SPANS_MAX: usize = 4 * RULES_MAX;
-const KEY_BYTES_MAX: usize = 512;
+pub(super) const KEY_BYTES_MAX: usize = 512;
 
-const BYTES_MAX_DEFAULT: u64 = 64 << 20;
+/// The size of a rule that names none.
+pub const RETENTION_BYTES_DEFAULT: u64 = 64 << 20;
 
 /// The rules and spans.
 #[derive(Debug, Clone, Default)]
@@ -33,6 +34,8 @@ pub(crate) struct Horizon {
     pub(crate) oldest: i64,
     /// The states of some keys before this revision are purged; 0 if there are none.
     purged: i64,
+    /// The same, for only those purges that the size of a rule has caused.
+    evicted: i64,
 }
 
 impl Horizon {
@@ -40,6 +43,9 @@ impl Horizon {
     pub(crate) fn check(self, revision: i64) -> Result<(), RequestError> {
         if revision < self.oldest {
             return Err(RequestError::Compacted);
+        }
+        if revision < self.evicted {
+            return Err(RequestError::Evicted);
         }
         if revision < self.purged { Err(RequestError::Purged) } else { Ok(()) }
     }
@@ -65,6 +71,18 @@ fn oldest(span: &Span, main: i64) -> i64 {
 
 fn purged(span: &Span) -> i64 {
     span.purged.unwrap_or_default().revision
+}
+
+fn evicted(span: &Span) -> Option<Moment> {
+    span.purged.filter(|_| span.is_evicted)
+}
+
+/// Purges the states of `span` before `oldest`, and records the cause if that removes any.
+fn purge_span(span: &mut Span, oldest: Option<Moment>, is_evicted: bool) {
+    if span.purged.map(|it| it.revision) < oldest.map(|it| it.revision) {
+        span.purged = oldest;
+        span.is_evicted = is_evicted;
+    }
 }
 
 fn advance(moment: &mut Option<Moment>, to: Option<Moment>) {
@@ -151,10 +169,24 @@ impl Retention {
         self.0.spans.iter().map(|span| oldest(span, main)).min().unwrap_or(main)
     }
 
-    /// The oldest state that is retained for all keys to which `rule` applies.
+    fn spans_of_rule(&self, rule: &RetentionRule) -> impl Iterator<Item = &Span> {
+        self.0.spans.iter().filter(|span| self.applies(rule, &span.start))
+    }
+
+    /// The oldest state that is retained for all keys to which `rule` applies, unless a user has purged them.
     pub(super) fn oldest_of_rule(&self, rule: &RetentionRule) -> Moment {
-        let spans = self.0.spans.iter().filter(|span| self.applies(rule, &span.start));
-        spans.filter_map(|span| span.oldest).max_by_key(|it| it.revision).unwrap_or_default()
+        let moments = self.spans_of_rule(rule).flat_map(|span| [span.oldest, evicted(span)]);
+        moments.flatten().max_by_key(|it| it.revision).unwrap_or_default()
+    }
+
+    /// The moments up to which the size of `rule` has removed the history of some keys.
+    pub(super) fn evictions(&self, rule: &RetentionRule) -> impl Iterator<Item = Moment> {
+        self.spans_of_rule(rule).filter_map(evicted)
+    }
+
+    /// How many more ranges can be evicted. Each may add two spans, and half of all spans are left to users.
+    pub(super) fn room_for_evictions(&self) -> usize {
+        (SPANS_MAX / 2).saturating_sub(self.0.spans.len()) / 2
     }
 
     /// The revision before which the states of `key` are purged; 0 if none are.
@@ -165,15 +197,20 @@ impl Retention {
     pub(super) fn horizon(&self, range: KeyRange<'_>, compact_revision: i64) -> Horizon {
         let oldest =
             |span: Option<&Span>| span.map_or(compact_revision, |it| oldest(it, compact_revision));
+        let evictions = self.spans_of(range).flatten().filter_map(evicted);
         Horizon {
+            evicted: evictions.map(|it| it.revision).max().unwrap_or(0),
             oldest: self.spans_of(range).map(oldest).max().unwrap_or(compact_revision),
             purged: self.spans_of(range).flatten().map(purged).max().unwrap_or(0),
         }
     }
 
-    /// The moments at which the history of some keys of `range` starts.
+    /// The moments at which the history of some keys of `range` starts, or begins to have times.
     pub(super) fn moments(&self, range: KeyRange<'_>) -> impl Iterator<Item = Moment> {
-        self.spans_of(range).flatten().flat_map(|span| [span.oldest, span.purged]).flatten()
+        self.spans_of(range)
+            .flatten()
+            .flat_map(|span| [span.oldest, span.purged, span.first_timed])
+            .flatten()
     }
 
     /// Makes a span start at `key`, and returns its position.
@@ -197,17 +234,26 @@ impl Retention {
         &mut self.0.spans[first..end]
     }
 
-    /// Adds or replaces a rule. The history of keys that had no rule starts at `oldest`.
-    pub(super) fn set(&mut self, rule: &RetentionRule, oldest: Moment) -> Result<(), RequestError> {
+    /// Adds or replaces a rule. The history of keys that had no rule starts at `oldest`. If that has no time,
+    /// `first_timed` is a later moment that has one.
+    pub(super) fn set(
+        &mut self,
+        rule: &RetentionRule,
+        oldest: Moment,
+        first_timed: Option<Moment>,
+    ) -> Result<(), RequestError> {
         if rule.keep_seconds == 0 || rule.prefix.len() > KEY_BYTES_MAX {
             return Err(RequestError::RetentionInvalid);
         }
         for span in self.split(KeyRange::new(&rule.prefix, &prefix_end(&rule.prefix))) {
-            span.oldest.get_or_insert(oldest);
+            if span.oldest.is_none() {
+                span.oldest = Some(oldest);
+                span.first_timed = first_timed;
+            }
         }
         // Copy the prefix, which shares the memory of its log entry.
         let prefix = Bytes::copy_from_slice(&rule.prefix);
-        let bytes_max = if rule.bytes_max == 0 { BYTES_MAX_DEFAULT } else { rule.bytes_max };
+        let bytes_max = if rule.bytes_max == 0 { RETENTION_BYTES_DEFAULT } else { rule.bytes_max };
         let rules = &mut self.0.rules;
         rules.retain(|other| other.prefix != prefix);
         let at = rules.partition_point(|other| other.prefix < prefix);
@@ -239,21 +285,35 @@ impl Retention {
             return Err(RequestError::RetentionInvalid);
         }
         for span in self.split(KeyRange::new(&purge.key, &purge.range_end)) {
-            advance(&mut span.purged, purge.oldest);
+            purge_span(span, purge.oldest, false);
         }
         Ok(())
+    }
+
+    pub(super) fn evict(&mut self, evict: &Evict) {
+        let rules = self.0.rules.clone();
+        for range in &evict.ranges {
+            for span in self.split(KeyRange::new(&range.key, &range.range_end)) {
+                if rule_of(&rules, &span.start) == evict.rule.as_ref() {
+                    purge_span(span, range.oldest, true);
+                }
+            }
+        }
     }
 
     /// Forgets the purges of history that is gone anyway, and merges equal spans. Fails if the table is too large.
     pub(super) fn simplify(&mut self, compact_revision: i64) -> Result<(), RequestError> {
         let StoredRetention { rules, spans, .. } = &mut self.0;
-        let mut previous = (None, None, None);
+        let mut previous = (Span::default(), None);
         spans.retain_mut(|span| {
             if purged(span) <= oldest(span, compact_revision) {
                 span.purged = None;
+                span.is_evicted = false;
             }
-            let current = (span.oldest, span.purged, rule_of(rules, &span.start));
-            std::mem::replace(&mut previous, current) != current
+            span.first_timed
+                .take_if(|it| span.oldest.is_none_or(|from| from.revision > it.revision));
+            let current = (Span { start: Bytes::new(), ..*span }, rule_of(rules, &span.start));
+            std::mem::replace(&mut previous, current.clone()) != current
         });
         let is_full = rules.len() > RULES_MAX || spans.len() > SPANS_MAX;
         if is_full { Err(RequestError::RetentionFull) } else { Ok(()) }

@@ -59,13 +59,20 @@ fn bounds(prefix: &'static str) -> (Bytes, Bytes) {
 /// The trims that the leader would propose at `unix_ms`.
 fn trims(state: &Store, unix_ms: u64) -> Vec<Command> {
     let trim = |rule: &RetentionRule| {
-        let mut plan = TrimPlan::new(rule.clone());
-        while !plan.step(state) {}
-        let Trim { oldest, status } = plan.finish(state, unix_ms);
+        let Trim { oldest, status, .. } = plan_trim(&|| state, rule.clone(), unix_ms);
         assert!(status.bytes <= rule.bytes_max);
         change(Change::Trim(retention_change::Trim { rule: status.rule, oldest }))
     };
     state.retention_rules().iter().map(trim).collect()
+}
+
+/// The evictions that the leader would propose at `unix_ms`.
+fn evictions(state: &Store, unix_ms: u64) -> Vec<Command> {
+    let evict = |rule: &RetentionRule| {
+        let ranges = plan_eviction(&|| state, rule, unix_ms, false);
+        change(Change::Evict(retention_change::Evict { rule: Some(rule.clone()), ranges }))
+    };
+    state.retention_rules().iter().map(evict).collect()
 }
 
 fn read(state: &Store, prefix: &'static str, revision: i64) -> Result<Bytes, RequestError> {
@@ -168,6 +175,51 @@ fn oldest_versions_go_by_age_and_by_size() {
     }
 }
 
+/// Regression: one busy key ended the history of all others, and the error did not say why.
+#[test]
+fn size_limit_takes_history_from_the_keys_that_use_the_space() {
+    let busy_keys: [fn(u32) -> String; 3] = [
+        |_| "a/list".to_owned(),
+        |number| format!("a/{}", ["cache", "d", "x"][number as usize % 3]),
+        |number| format!("a/jobs/{:05}", number / 2),
+    ];
+    for busy_key in busy_keys {
+        let mut state = State::latest();
+        state.run_at(1000, &[set("a/", 60, 50_000), put("a/db", "good"), put("a/db", "bad")]);
+        let rule = state.retention_rules()[0].clone();
+        for round in 0..40_u32 {
+            let write = |number| put(&busy_key(100 * round + number), &"x".repeat(400));
+            state.run_at(2000, &Vec::from_iter((0..100).map(write)));
+            state.request_compaction(state.revision());
+            while plan_trim(&|| &state, rule.clone(), 2000).is_early {
+                state.run_at(2000, &evictions(&state, 2000));
+            }
+        }
+        state = state.reopened();
+        state.finish_compaction(1000);
+        assert_eq!(changes(&state, "a/db"), ["3:bad:", "2:good:"]);
+        assert_eq!(read(&state, "a/", 2), Err(RequestError::Evicted));
+        state.run(rollback("a/db", 2, state.revision(), false)).outcome.unwrap();
+
+        // After the period, the loss is no longer early.
+        state.run_at(99_000, &trims(&state, 99_000));
+        assert_eq!(state.retention.evictions(&rule).count(), 0);
+    }
+}
+
+/// Regression: after a move from etcd, no time selected the state in which the rule was set.
+#[test]
+fn state_without_a_stamp_is_found_from_the_time_of_its_rule() {
+    let mut state = State::latest();
+    state.run_at(0, &[put("a/x", "old"), put("a/x", "good")]);
+    state.run_at(5000, &[set("a/", 60, 0)]);
+    state.run_at(7000, &[put("a/x", "bad")]);
+    state.request_compaction(4);
+    state.finish_compaction(9);
+    let found = [4000, 6000, 8000].map(|ms| state.retained_revision_at(KeyRange::Key(b"a/x"), ms));
+    assert_eq!(found, [Err(RequestError::TimeUnknown), Ok(3), Ok(4)]);
+}
+
 #[test]
 fn trim_is_ignored_if_the_rule_has_changed() {
     let mut state = compacted(set("a/", 1, 0));
@@ -226,7 +278,7 @@ fn random_commands(rng: &mut fastrand::Rng, state: &Store, unix_ms: u64) -> Vec<
     let prefix = rng.choice(PREFIXES).unwrap();
     let revision = (state.revision() - rng.i64(0..6)).max(1);
     let value = unix_ms.to_string().repeat(rng.choice([1, 1, 200]).unwrap());
-    vec![match rng.u8(..40) {
+    vec![match rng.u8(..43) {
         0..12 => put(key, &value),
         12..20 => Body::Put(PutRequest { key: key.into(), lease: 1, ..Default::default() }).into(),
         20..28 => delete(key),
@@ -234,6 +286,7 @@ fn random_commands(rng: &mut fastrand::Rng, state: &Store, unix_ms: u64) -> Vec<
         32..35 => set(prefix, rng.u64(1..100), rng.u64(..9000)),
         35 => change(Change::Delete(prefix.into())),
         36 => purge(key, revision),
+        37..40 => return evictions(state, unix_ms),
         _ => return trims(state, unix_ms),
     }]
 }

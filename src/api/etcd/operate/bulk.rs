@@ -1,4 +1,4 @@
-//! The Bulk service: imports that are too large for a Txn.
+//! The services Bulk and GuardedBulk: imports that are too large for a Txn.
 
 use bytes::Bytes;
 use prost::encoding::{DecodeContext, decode_key, skip_field};
@@ -6,15 +6,17 @@ use quorate_base::memory::Charge;
 use quorate_grpc::{self as grpc, Code, Status};
 use quorate_member::Error;
 use quorate_proto::quorate::command::command::Body;
-use quorate_proto::quorate::operate::{ImportRequest, ImportResponse, ImportedKey};
-use quorate_state::level::V0_5;
+use quorate_proto::quorate::operate::{GuardedImportRequest, ImportResponse, ImportedKey};
+use quorate_state::level::Level;
 use quorate_state::{Access, KeyRange, RequestError, bulk};
 
 use crate::api::etcd::Api;
 
 impl Api {
+    /// Serves both services. `level` is the feature level that has introduced the called one.
     pub(crate) async fn import(
         &self,
+        level: Level,
         message: Bytes,
         memory: &mut Charge,
     ) -> Result<Bytes, Status> {
@@ -25,7 +27,7 @@ impl Api {
             return Err(Error::NoMemory.into());
         }
         let request = grpc::offload(message.len(), move || decode(message, pair_bytes_max)).await?;
-        if self.level() < V0_5 {
+        if self.level() < level {
             return Err(Error::NotCapable.into());
         }
         let Some(first) = request.keys.first() else {
@@ -55,8 +57,8 @@ fn count_keys(mut rest: &[u8]) -> Result<usize, Status> {
     Ok(fields)
 }
 
-fn decode(message: Bytes, pair_bytes_max: usize) -> Result<ImportRequest, Status> {
-    let request: ImportRequest = grpc::decode(message)?;
+fn decode(message: Bytes, pair_bytes_max: usize) -> Result<GuardedImportRequest, Status> {
+    let request: GuardedImportRequest = grpc::decode(message)?;
     bulk::check(&request)?;
     if request.keys.iter().any(|it| it.key.len() + it.value.len() > pair_bytes_max) {
         return Err(RequestError::RequestTooLarge.into());
@@ -75,7 +77,9 @@ mod tests {
         let empty_keys = b"\x0a\0".repeat(1 << 20);
         assert!(count_keys(&empty_keys).unwrap_err().message.contains("import is too large"));
         let key = ImportedKey { key: "key".into(), value: "value".into(), ..Default::default() };
-        let message = Bytes::from(ImportRequest { keys: vec![key] }.encode_to_vec());
+        let message = Bytes::from(
+            GuardedImportRequest { keys: vec![key], guards: Vec::new() }.encode_to_vec(),
+        );
         assert!(decode(message.clone(), 8).is_ok() && decode(message, 7).is_err());
     }
 }
