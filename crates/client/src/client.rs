@@ -16,6 +16,7 @@ use tokio::time::{Sleep, sleep, timeout};
 use tonic::{Request, Response, Status};
 
 use crate::clock::now;
+use crate::cluster_id::ClusterId;
 use crate::error::{Error, Failure, root_cause};
 use crate::transport::connector::{Connector, RETRY_PAUSE, backoff};
 use crate::transport::current::Current;
@@ -130,6 +131,11 @@ impl Client {
     pub async fn session_at(&self, number: usize) -> Result<Session, Error> {
         let connector = &self.current.connector;
         connector.connect_to(number % connector.targets.len()).await
+    }
+
+    /// The cluster that this client uses; `None` until a member has named it. This sends no request.
+    pub fn cluster(&self) -> Option<ClusterId> {
+        self.current.connector.affinity.own()
     }
 
     /// The endpoints, in the order in which they were given.

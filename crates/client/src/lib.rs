@@ -16,6 +16,7 @@ mod pages;
 mod position;
 mod range;
 pub mod raw;
+pub mod rollout;
 #[cfg(all(unix, feature = "testing"))]
 pub mod testing;
 mod transport;

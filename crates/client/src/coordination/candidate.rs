@@ -55,6 +55,12 @@ pub fn prefix_of(name: &[u8]) -> Bytes {
     [name, b"/"].concat().into()
 }
 
+/// The lease that a key with `lease` has after [`Guard::linger`](super::Guard::linger), and the reverse. Tools recognize
+/// a lock by the lease in its key.
+pub fn lingering_lease(lease: i64) -> i64 {
+    lease ^ (1 << 62)
+}
+
 /// A request for the oldest key in a queue.
 pub fn first_of(prefix: &Bytes) -> RangeRequest {
     RangeRequest {

@@ -257,6 +257,15 @@ impl Guard {
         self.queue.proclaim(&self.term.ticket, Bytes::copy_from_slice(value.as_ref())).await
     }
 
+    /// Keeps the key at the head of the queue for at least `time` from now, even after [`Guard::release`] and the end of
+    /// this process. That lets a short job run once, although its machines start it at slightly different times.
+    ///
+    /// Call it once, when the work is done: the key moves to a lease that is not renewed. Returns false if the key no longer
+    /// exists.
+    pub async fn linger(&self, time: Duration) -> Result<bool, Error> {
+        self.queue.linger(&self.term.ticket, time).await
+    }
+
     /// Confirms that the work has stopped, so that the successor starts at once. Call this even after a loss, since the
     /// successor may still be waiting. If the release fails, the successor waits for the deadline.
     pub async fn release(self) -> Result<(), Error> {

@@ -25,7 +25,7 @@ pub mod lease;
 mod observer;
 mod queue;
 mod session;
-mod task;
+pub(crate) mod task;
 
 pub use self::election::{Election, Guard, Lock};
 pub use self::expiry::Loss;

@@ -15,7 +15,7 @@ use quorate_proto::etcdserverpb::{
 };
 use quorate_proto::mvccpb::KeyValue;
 
-use super::candidate::{first_of, prefix_of};
+use super::candidate::{first_of, lingering_lease, prefix_of};
 use super::lease;
 use crate::client::{Client, Repeat};
 use crate::error::Error;
@@ -146,6 +146,16 @@ impl Queue {
     pub(super) async fn proclaim(&self, ticket: &Ticket, value: Bytes) -> Result<bool, Error> {
         let request = txn(ticket.fence(), [put(&ticket.key, value, ticket.lease)], []);
         Ok(self.send(Repeat::Never, &request).await?.succeeded)
+    }
+
+    /// Moves the candidate's key to a new lease with this `ttl`. Returns false if the key no longer exists.
+    pub(super) async fn linger(&self, ticket: &Ticket, ttl: Duration) -> Result<bool, Error> {
+        let lease = lingering_lease(ticket.lease);
+        lease::grant_as(&self.client, lease, lease::seconds(ttl)).await?;
+        let key = ticket.key.clone();
+        let put = PutRequest { key, lease, ignore_value: true, ..PutRequest::default() };
+        let request = txn(ticket.fence(), [Request::RequestPut(put)], []);
+        Ok(self.send(Repeat::Safe, &request).await?.succeeded)
     }
 
     /// Returns the current revision if the key is the only one in the queue. This needs no log entry.

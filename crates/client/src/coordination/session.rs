@@ -55,6 +55,11 @@ impl LeaseSession {
         self.expiry.lost().await
     }
 
+    /// Whether [`LeaseSession::lost`] would complete at once.
+    pub(crate) fn is_lost(&self) -> bool {
+        self.expiry.loss().is_some()
+    }
+
     /// Revokes the lease, which deletes its keys. If the revocation fails, the lease expires after its TTL instead.
     pub async fn revoke(self) -> Result<(), Error> {
         self.task.finish().await

@@ -1,4 +1,4 @@
-//! The background task of a guard or a lease session. The task cleans up when that guard or session is released or
+//! The background task of a guard, a lease session or a reporter. The task cleans up when its owner is released or
 //! dropped.
 
 use futures_util::FutureExt;
@@ -9,11 +9,11 @@ use tokio::task::JoinHandle;
 use crate::error::Error;
 
 /// Completes when the task should clean up and end.
-pub(super) type Stop = Shared<oneshot::Receiver<()>>;
+pub(crate) type Stop = Shared<oneshot::Receiver<()>>;
 
 /// A running task. Dropping it stops the task without waiting.
 #[derive(Debug)]
-pub(super) struct Task {
+pub(crate) struct Task {
     stop: oneshot::Sender<()>,
     handle: JoinHandle<Result<(), Error>>,
 }
@@ -21,7 +21,7 @@ pub(super) struct Task {
 impl Task {
     /// Runs `work` on the current runtime.
     #[expect(clippy::disallowed_methods, reason = "a library runs on its caller's runtime")]
-    pub(super) fn spawn<F>(work: impl FnOnce(Stop) -> F) -> Self
+    pub(crate) fn spawn<F>(work: impl FnOnce(Stop) -> F) -> Self
     where
         F: Future<Output = Result<(), Error>> + Send + 'static,
     {
@@ -31,7 +31,7 @@ impl Task {
     }
 
     /// Stops the task, and returns its result.
-    pub(super) async fn finish(self) -> Result<(), Error> {
+    pub(crate) async fn finish(self) -> Result<(), Error> {
         drop(self.stop);
         match self.handle.await.map_err(|error| error.try_into_panic()) {
             Ok(result) => result,

@@ -190,7 +190,7 @@ impl Affinity {
         self.report_others();
     }
 
-    fn own(&self) -> Option<ClusterId> {
+    pub(crate) fn own(&self) -> Option<ClusterId> {
         self.state.lock().own
     }
 

@@ -66,7 +66,7 @@ pub(crate) enum Choice {
 pub(crate) struct Connector {
     pub(crate) targets: Vec<Target>,
     pub(crate) settings: Settings,
-    affinity: Arc<Affinity>,
+    pub(crate) affinity: Arc<Affinity>,
     /// The first failure to connect since the last success. It outlasts calls, so that each does not restart the backoff.
     failing_since: Mutex<Option<Instant>>,
 }

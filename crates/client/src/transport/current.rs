@@ -88,16 +88,13 @@ impl Current {
 
     /// Probes the member of `session` whenever it has been silent for `interval`. Completes only when the member has
     /// failed a probe and the client has connected to a healthy member. This keeps callers from abandoning a request
-    /// that is merely slow.
+    /// that is merely slow. It also helps with a single endpoint, which may be a load balancer.
     pub(crate) async fn replaced(
         self: Arc<Self>,
         session: Session,
         interval: Duration,
         probe_timeout: Duration,
     ) {
-        if !(self.connector.settings.waits_for_leader || self.has_alternatives()) {
-            return std::future::pending().await;
-        }
         loop {
             sleep(interval).await;
             if session.silence() >= interval
@@ -114,6 +111,9 @@ impl Current {
     pub(crate) async fn unhealthy(self: Arc<Self>, session: Session, probe_timeout: Duration) {
         let interval = self.connector.settings.probe_timeout * IDLE_PROBE_TIMEOUTS;
         if !self.connector.settings.waits_for_leader {
+            if !self.has_alternatives() {
+                return std::future::pending().await;
+            }
             return self.replaced(session, interval, probe_timeout).await;
         }
         sleep(interval).await;

@@ -26,6 +26,8 @@ pub enum Notice<'a> {
     },
     /// A request of a candidate, an observer or a view has failed for a temporary reason, and will be repeated.
     Retrying(&'a Error),
+    /// A [`Reporter`](crate::rollout::Reporter) cannot store its report, and will try again.
+    ReportFailed(&'a Error),
     /// An endpoint belongs to another cluster than the client's. It is not used while the client's cluster responds.
     OtherCluster {
         /// The endpoint as it was given.

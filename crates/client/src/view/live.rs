@@ -21,6 +21,7 @@ use crate::key_value::{bytes, from_json};
 use crate::pages::Pages;
 use crate::position::fingerprint;
 use crate::range::prefix_range;
+use crate::rollout::{Reporter, reporter};
 use crate::transport::connector::RETRY_PAUSE;
 use crate::transport::settings::Notice;
 use crate::view::snapshot::{Decoded, Snapshot};
@@ -37,6 +38,7 @@ const RELOAD_PAUSE: Duration = Duration::from_secs(1);
 /// [stale](View::stale_for).
 #[derive(Debug)]
 pub struct View<T> {
+    client: Client,
     state: Receiver<State<T>>,
     stale_since: Receiver<Option<Instant>>,
 }
@@ -106,7 +108,7 @@ impl Client {
                 never = source.run(watch, &sender) => match never {},
             }
         });
-        Ok(View { state, stale_since })
+        Ok(View { client: self.clone(), state, stale_since })
     }
 }
 
@@ -157,9 +159,33 @@ impl<T> View<T> {
     }
 }
 
+impl<T: Send + Sync + 'static> View<T> {
+    /// Reports each snapshot under `name`, for `quoratectl rollout` and `--wait`, until the result is dropped. A snapshot
+    /// with [errors](Snapshot::errors) counts as rejected, and any other as applied.
+    ///
+    /// If the program checks or applies its settings in a later step, let it use a [`Reporter`] directly. See there for
+    /// the errors.
+    pub fn report(&self, name: &str) -> Result<Reporter, Error> {
+        let mut state = self.state.clone();
+        state.mark_changed();
+        Reporter::fed_by(&self.client, &self.current().prefix, name, |record| async move {
+            while state.changed().await.is_ok() {
+                let State { snapshot, refusal } = &*state.borrow_and_update();
+                let undecodable = || snapshot.errors().next().map(ToString::to_string);
+                let error = refusal.as_ref().map(Error::to_string).or_else(undecodable);
+                reporter::update(&record, snapshot.version(), error);
+            }
+        })
+    }
+}
+
 impl<T> Clone for View<T> {
     fn clone(&self) -> Self {
-        Self { state: self.state.clone(), stale_since: self.stale_since.clone() }
+        Self {
+            client: self.client.clone(),
+            state: self.state.clone(),
+            stale_since: self.stale_since.clone(),
+        }
     }
 }
 
@@ -189,6 +215,7 @@ impl<T> Source<T> {
         self.fingerprints.clear();
         for kv in listing.kvs {
             self.fingerprints.insert(kv.key.to_vec(), fingerprint(kv.mod_revision, &kv.value));
+            snapshot.changed_at = snapshot.changed_at.max(kv.mod_revision);
             snapshot.set(&kv.key, Some((self.decode)(&kv.value)));
         }
         Ok((Arc::new(snapshot), watch))
@@ -222,6 +249,7 @@ impl<T> Source<T> {
                 // Copy-on-write: the snapshot is cloned only if a reader still holds it.
                 let snapshot = Arc::make_mut(&mut state.snapshot);
                 snapshot.revision = watch.revision();
+                snapshot.changed_at = watch.revision();
                 for (key, value) in decoded {
                     snapshot.set(&key, value);
                 }

@@ -5,6 +5,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use crate::rollout::Version;
+
 /// The content of a [`View`](crate::View) at one revision. It never contains only a part of a transaction.
 ///
 /// The *name* of a key is what follows the prefix.
@@ -12,6 +14,8 @@ use bytes::Bytes;
 pub struct Snapshot<T> {
     pub(crate) prefix: Bytes,
     pub(crate) revision: i64,
+    /// See [`Version::revision`].
+    pub(crate) changed_at: i64,
     values: BTreeMap<String, Arc<T>>,
     errors: BTreeMap<Bytes, DecodeError>,
 }
@@ -32,12 +36,17 @@ pub(crate) type Decoded<T> = Option<Result<T, String>>;
 
 impl<T> Snapshot<T> {
     pub(crate) fn new(prefix: Bytes, revision: i64) -> Self {
-        Self { prefix, revision, values: BTreeMap::new(), errors: BTreeMap::new() }
+        Self { prefix, revision, changed_at: 0, values: BTreeMap::new(), errors: BTreeMap::new() }
     }
 
     /// The revision at which the keys had these values.
     pub fn revision(&self) -> i64 {
         self.revision
+    }
+
+    /// Identifies these settings to a [`Reporter`](crate::rollout::Reporter).
+    pub fn version(&self) -> Version {
+        Version { revision: self.changed_at, keys: (self.values.len() + self.errors.len()) as u64 }
     }
 
     /// The value with this name; `None` if the key does not exist, or is among the [errors](Snapshot::errors).
@@ -93,6 +102,7 @@ impl<T> Clone for Snapshot<T> {
         Self {
             prefix: self.prefix.clone(),
             revision: self.revision,
+            changed_at: self.changed_at,
             values: self.values.clone(),
             errors: self.errors.clone(),
         }

@@ -1,0 +1,131 @@
+//! Reads reports, and compares them with the settings.
+
+use std::collections::HashSet;
+
+use bytes::Bytes;
+use quorate_proto::etcdserverpb::RangeRequest;
+
+use super::record::{Keys, ROOT, Record, Version};
+use crate::client::Client;
+use crate::error::Error;
+use crate::key_value::{KeyValue, bytes};
+use crate::pages::Pages;
+use crate::range::prefix_range;
+use crate::txn::{Compare, Op};
+
+/// The stored report of one reporter.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Report {
+    /// The prefix of its settings.
+    pub prefix: Bytes,
+    /// Its name.
+    pub name: String,
+    /// Whether its lease still exists.
+    pub is_alive: bool,
+    /// `None` if the record is malformed, or describes the history from before a restore.
+    pub record: Option<Record>,
+}
+
+/// Whether the settings have arrived at a reporter.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Status {
+    /// It has applied them.
+    Current,
+    /// It has neither applied nor rejected them yet.
+    Behind,
+    /// It has rejected them; see [`Record::error`].
+    Rejected,
+    /// It has stopped, or cannot reach the cluster.
+    Gone,
+}
+
+impl Report {
+    /// Whether the reporter has applied all changes up to `revision`. If that revision did not change its prefix, only
+    /// `current` can show so: the result of [`Client::version`] at that revision or later.
+    pub fn status(&self, revision: i64, current: Option<Version>) -> Status {
+        if !self.is_alive {
+            return Status::Gone;
+        }
+        let Some(Record { revision: applied, seen, error }) = &self.record else {
+            return Status::Behind;
+        };
+        // If no key is newer than what the reporter has seen, only deletions can be missing.
+        let is_latest =
+            current.is_some_and(|it| it.revision <= seen.revision && it.keys == seen.keys);
+        if seen.revision < revision && !is_latest {
+            return Status::Behind;
+        }
+        let has_rejected_later_change = (revision..seen.revision).contains(applied);
+        if error.is_none() || has_rejected_later_change {
+            Status::Current
+        } else {
+            Status::Rejected
+        }
+    }
+}
+
+impl Client {
+    /// Reads the reports for `prefix` and for all longer prefixes that begin with it.
+    pub async fn reports(&self, prefix: impl AsRef<[u8]>) -> Result<Vec<Report>, Error> {
+        let kvs = self.get_prefix([ROOT, prefix.as_ref()].concat()).await?.kvs;
+        let leased: HashSet<&[u8]> =
+            kvs.iter().filter(|kv| kv.lease != 0).map(|kv| &kv.key[..]).collect();
+        let report = |kv: &KeyValue| {
+            let (prefix, name) = Keys::split_record(&kv.key)?;
+            Some(Report {
+                prefix: bytes(prefix),
+                name: name.to_owned(),
+                is_alive: leased.contains(&Keys::of(prefix, name).alive[..]),
+                // Within one history, a record is newer than the revision that it describes.
+                record: Record::decode(&kv.value, self.cluster())
+                    .filter(|it| it.seen.revision < kv.mod_revision),
+            })
+        };
+        Ok(kvs.iter().filter_map(report).collect())
+    }
+
+    /// Reads the current version of the keys that begin with `prefix`, without their values.
+    pub async fn version(&self, prefix: impl AsRef<[u8]>) -> Result<Version, Error> {
+        let (key, range_end) = prefix_range(prefix.as_ref());
+        let request = RangeRequest { key, range_end, keys_only: true, ..RangeRequest::default() };
+        let mut pages = Pages::new(self, request);
+        let mut version = Version::default();
+        while let Some(page) = pages.next().await? {
+            version.keys += page.len() as u64;
+            version.revision =
+                page.iter().map(|kv| kv.mod_revision).fold(version.revision, i64::max);
+        }
+        Ok(version)
+    }
+
+    /// Deletes the record of a reporter that is gone. Returns false, and deletes nothing, if it is alive.
+    pub async fn forget(&self, report: &Report) -> Result<bool, Error> {
+        let keys = Keys::of(&report.prefix, &report.name);
+        let txn =
+            self.txn().when(Compare::lease(keys.alive).equals(0)).then(Op::delete(keys.record));
+        Ok(txn.commit().await?.succeeded)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn status_follows_from_the_revision_or_from_the_current_version() {
+        let status = |applied, seen, error: Option<&str>, wanted, keys| {
+            let seen = Version { revision: seen, keys: 3 };
+            let record = Some(Record { revision: applied, seen, error: error.map(str::to_owned) });
+            let report = Report { prefix: "/".into(), name: "a".into(), is_alive: true, record };
+            report.status(wanted, Some(Version { revision: 7, keys }))
+        };
+        assert_eq!(status(7, 7, None, 9, 3), Status::Current);
+        assert_eq!(status(7, 7, None, 9, 2), Status::Behind, "a key was deleted");
+        assert_eq!(status(5, 5, None, 5, 3), Status::Current, "later changes do not count");
+        assert_eq!(status(5, 7, Some("bad"), 5, 3), Status::Current);
+        assert_eq!(status(5, 7, Some("bad"), 7, 3), Status::Rejected);
+        assert_eq!(status(7, 7, Some("bad"), 7, 3), Status::Rejected);
+        assert_eq!(status(5, 6, Some("bad"), 7, 3), Status::Behind, "the error is outdated");
+    }
+}
