@@ -44,6 +44,9 @@ follow_guides() {
     sed '/^To undo: /q' "$2/guide-configuration.md" | blocks - 1 99 >guide.sh
     run_guide 'service: color green, database db1:5432'
     expect output 'Applied 2 changes as revision 5'
+    sed -n '/^## See a change arrive/,/^## Keep/p' "$2/guide-configuration.md" | blocks - 1 99 >guide.sh
+    run_guide 'Forgot 1 reporter'
+    expect output 'web5: rejected' 'Applied by 5 reporters' 'web5: gone'
     blocks "$2/guide-leader-election.md" 1 1 >worker.sh
     { blocks "$2/guide-leader-election.md" 2 2 && echo 'kill %1'; } >guide.sh
     run_guide '[bc] leads with token'

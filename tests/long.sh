@@ -100,7 +100,7 @@ step_restore() {
 step_strict() {
     export QUORATE_STRICT=1
     run --test-threads=1 --success-output=immediate durability::crash:: cluster::replacement:: \
-        election::random_faults:: etcd::lease::busy::
+        election::random_faults:: etcd::lease::busy:: rollout::many_reporters
     tests/releases.sh --last rolling_upgrade_can_be_reverted
 }
 

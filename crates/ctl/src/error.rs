@@ -13,6 +13,9 @@ pub(crate) const NO_LEADER: &str = "etcdserver: no leader";
 /// The exit code if a lock did not become free within `--wait`: `EX_CANTCREAT` of sysexits.h.
 const EXIT_HELD: u8 = 73;
 
+/// The exit code if a change is stored, but has not arrived everywhere: `EX_CONFIG` of sysexits.h.
+const EXIT_NOT_APPLIED: u8 = 78;
+
 /// The failure of a command. `Display` is the text after `Error: ` on standard error.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
@@ -65,6 +68,14 @@ pub(crate) enum Error {
         /// What the user can do about it.
         hint: String,
     },
+    /// Settings are stored, but not all reporters have applied them.
+    #[error("{text}")]
+    NotApplied {
+        /// What is stored, and how many lack it.
+        text: String,
+        /// Those reporters, and what the user can do.
+        hint: String,
+    },
     /// The user interrupted a long-running command, or the server ended its watch.
     #[error("{0}")]
     Interrupted(String),
@@ -99,6 +110,7 @@ impl Error {
             Self::InvalidInput(_) => 3,
             Self::BadFeature(_) => 4,
             Self::Interrupted(_) => 5,
+            Self::NotApplied { .. } => EXIT_NOT_APPLIED,
             Self::Program { code, .. } => *code,
             // A broken pipe kills etcdctl with SIGPIPE, which shells report as this exit code.
             Self::Io(error) if error.kind() == io::ErrorKind::BrokenPipe => 141,
@@ -111,7 +123,9 @@ impl Error {
     pub(crate) fn hint(&self) -> Option<String> {
         match self {
             Self::Usage { hint, .. } => hint.clone(),
-            Self::DiskFull { hint, .. } | Self::Hinted { hint, .. } => Some(hint.clone()),
+            Self::DiskFull { hint, .. }
+            | Self::Hinted { hint, .. }
+            | Self::NotApplied { hint, .. } => Some(hint.clone()),
             Self::Rpc(status) => hints::for_server_error(status.message()).map(str::to_owned),
             Self::Connection(error) => error.hint(),
             Self::General(text) => hints::for_server_error(text).map(str::to_owned),

@@ -11,6 +11,7 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
 
+use crate::duration;
 use crate::error::Error;
 use crate::{go, hints};
 
@@ -31,16 +32,16 @@ pub(crate) struct GlobalFlags {
     #[arg(long, global = true)]
     pub(crate) debug: bool,
     /// Timeout for connecting to a member
-    #[arg(long, global = true, default_value = "2s", value_parser = go::parse_duration)]
+    #[arg(long, global = true, default_value = "2s", value_parser = duration::parse_with_unit)]
     pub(crate) dial_timeout: Duration,
     /// Timeout for a command, after connecting
-    #[arg(long, global = true, default_value = "5s", value_parser = go::parse_duration)]
+    #[arg(long, global = true, default_value = "5s", value_parser = duration::parse_with_unit)]
     pub(crate) command_timeout: Duration,
     /// Interval of keepalive pings on idle connections
-    #[arg(long, global = true, default_value = "2s", value_parser = go::parse_duration)]
+    #[arg(long, global = true, default_value = "2s", value_parser = duration::parse_with_unit)]
     pub(crate) keepalive_time: Duration,
     /// Close a connection whose ping is not answered within this time
-    #[arg(long, global = true, default_value = "6s", value_parser = go::parse_duration)]
+    #[arg(long, global = true, default_value = "6s", value_parser = duration::parse_with_unit)]
     pub(crate) keepalive_timeout: Duration,
     /// Maximum size of a request in bytes; 0 is 2 MiB
     #[arg(long, global = true, default_value = "0", value_parser = parse_int)]

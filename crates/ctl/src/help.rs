@@ -21,7 +21,7 @@ const END: &str = "
 Important flags:
   --endpoints=HOST:PORT,...              members to connect to (127.0.0.1:2379)
   --user=NAME                            log in; asks for the password
-  --tls-dir=DIR                          connect with TLS; or --cacert, --cert and --key
+  --tls-dir=DIR                          TLS; or --cacert, --cert and --key
   -w json                                output: simple, json, fields or table
 
 quoratectl help             what each command does

@@ -8,9 +8,9 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 
 /// All commands by topic, in the order in which new users need them.
 pub(crate) const TOPICS: [(&str, &[&str]); 8] = [
-    ("Keys", &["get", "put", "del", "txn", "watch", "ls", "tree", "edit"]),
-    ("History", &["history", "diff", "rollback", "retention", "compaction"]),
-    ("Files", &["export", "import", "sync"]),
+    ("Keys", &["get", "put", "del", "txn", "watch", "ls", "tree", "edit", "copy"]),
+    ("History", &["history", "diff", "undo", "rollback", "retention", "compaction"]),
+    ("Files", &["export", "import", "sync", "rollout"]),
     ("Coordination", &["lock", "locks", "elect", "lease"]),
     ("Cluster", &["endpoint", "top", "member", "move-leader", "alarm", "defrag", "downgrade"]),
     ("Access", &["auth", "user", "role", "cert", "dynamodb"]),
@@ -23,13 +23,14 @@ pub(crate) const TOPICS: [(&str, &[&str]); 8] = [
 
 /// Commands of other tools (redis-cli, consul, kubectl, git, zkCli, etcd's v2 API), each with its equivalent in
 /// `quoratectl`.
-const OTHER_TOOLS: [(&str, &str); 43] = [
+const OTHER_TOOLS: [(&str, &str); 42] = [
     ("add", "put"),
     ("apply", "import"),
     ("blame", "history"),
     ("cat", "get"),
     ("cluster-health", "endpoint health --cluster"),
     ("count", "get --prefix '' --count-only -w fields"),
+    ("cp", "copy"),
     ("create", "put"),
     ("delete", "del"),
     ("dump", "export"),
@@ -54,7 +55,6 @@ const OTHER_TOOLS: [(&str, &str); 43] = [
     ("revert", "rollback"),
     ("rm", "del"),
     ("roles", "role list"),
-    ("rollout", "rollback"),
     ("save", "snapshot save"),
     ("scan", "ls"),
     ("sessions", "zookeeper sessions"),
@@ -63,7 +63,6 @@ const OTHER_TOOLS: [(&str, &str); 43] = [
     ("stats", "top"),
     ("status", "endpoint status"),
     ("subscribe", "watch"),
-    ("undo", "rollback"),
     ("update", "put"),
     ("users", "user list"),
     ("watches", "zookeeper watches"),
@@ -184,7 +183,7 @@ mod tests {
             (&["gte", "a"][..], "quoratectl get"),
             (&["status"], "quoratectl endpoint status"),
             (&["rm", "a"], "quoratectl del"),
-            (&["undo"], "quoratectl rollback"),
+            (&["revert"], "quoratectl rollback"),
             (&["SET", "a", "b"], "quoratectl put"),
             (&["get", "a", "--prefx"], "--prefix"),
         ] {

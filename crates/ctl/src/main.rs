@@ -14,12 +14,14 @@
 //! - [`hints`]: suggestions that are printed below an error
 //! - [`terminal`]: prompts, colours, progress, signals and child processes
 //! - [`go`]: strings, numbers, durations and sizes in Go's formats
+//! - [`duration`]: durations in flags
 //! - [`calendar`]: timestamps as text
 //! - [`local`]: files that commands write
 
 mod calendar;
 mod client;
 mod commands;
+mod duration;
 mod error;
 mod flags;
 #[cfg(test)]
@@ -45,7 +47,7 @@ use crate::commands::cluster::{alarm, debug, downgrade, endpoint, member, move_l
 use crate::commands::coordination::{elect, lease, lock, locks, supervisor};
 use crate::commands::data::{backup, migrate, mirror, snapshot};
 use crate::commands::keys::history::{self, retention, rollback};
-use crate::commands::keys::{browse, diff, edit, follow, kv, sync, transfer, txn, watch};
+use crate::commands::keys::{browse, diff, edit, follow, kv, rollout, sync, transfer, txn, watch};
 use crate::commands::performance::{bench, check};
 use crate::commands::{completion, dynamodb, zookeeper};
 use crate::error::Error;
@@ -94,8 +96,18 @@ enum Verb {
     #[command(long_about = history::list::HELP)]
     History(history::list::HistoryArgs),
     /// Restore the keys with a prefix to an earlier revision or time
-    #[command(long_about = rollback::HELP)]
+    // Commands can be abbreviated. The alias keeps the meaning that an abbreviation had before `rollout` existed.
+    #[command(long_about = rollback::HELP, alias = "roll")]
     Rollback(rollback::RollbackArgs),
+    /// Take back the changes of one revision
+    #[command(long_about = transfer::undo::HELP)]
+    Undo(transfer::undo::UndoArgs),
+    /// Copy the keys with one prefix to another, after showing what changes
+    #[command(long_about = transfer::copy::HELP)]
+    Copy(transfer::copy::CopyArgs),
+    /// List which machines have applied the settings with a prefix
+    #[command(long_about = rollout::HELP)]
+    Rollout(rollout::RolloutArgs),
     /// Keep the history of a prefix through compactions
     #[command(subcommand, long_about = retention::HELP)]
     Retention(retention::RetentionCommand),
@@ -147,7 +159,7 @@ enum Verb {
     #[command(subcommand_required = true, arg_required_else_help = true)]
     Auth(auth::AuthArgs),
     /// Manage users
-    #[command(subcommand_required = true, arg_required_else_help = true)]
+    #[command(subcommand_required = true, arg_required_else_help = true, alias = "u")]
     User(user::UserArgs),
     /// Manage roles and their permissions
     #[command(subcommand_required = true, arg_required_else_help = true)]
@@ -337,6 +349,9 @@ fn run_verb<'a>(
         Verb::History(args) => Box::pin(history::list::run(args, flags, out)),
         Verb::Retention(command) => Box::pin(retention::run(command, flags, out)),
         Verb::Rollback(args) => Box::pin(rollback::run(args, flags, out)),
+        Verb::Undo(args) => Box::pin(transfer::undo::run(args, flags, out)),
+        Verb::Copy(args) => Box::pin(transfer::copy::run(args, flags, out)),
+        Verb::Rollout(args) => Box::pin(rollout::run(args, flags, out)),
         Verb::Export(args) => Box::pin(transfer::export(args, flags, out)),
         Verb::Import(args) => Box::pin(transfer::import(args, flags, out)),
         Verb::Sync(args) => Box::pin(sync::run(args, flags, out)),

@@ -7,7 +7,7 @@ mod failover;
 mod keys;
 mod proxy;
 mod recovery;
-mod setup;
+pub(crate) mod setup;
 mod testing;
 mod two_clusters;
 mod view;

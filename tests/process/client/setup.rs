@@ -15,7 +15,7 @@ use support::skip::oracle;
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Quorate, and etcd if it is available.
-pub(super) fn programs() -> impl Iterator<Item = PathBuf> {
+pub(crate) fn programs() -> impl Iterator<Item = PathBuf> {
     let all = [program_under_test()].into_iter().chain(oracle("ETCD_SERVER").map(PathBuf::from));
     all.inspect(|program| eprintln!("against {}", program.display()))
 }
@@ -30,7 +30,7 @@ pub(super) fn builder(endpoints: impl IntoIterator<Item = impl AsRef<str>>) -> B
     Client::builder(endpoints).timeout(PATIENCE).probe_timeout(Duration::from_millis(200))
 }
 
-pub(super) async fn connect(endpoints: impl IntoIterator<Item = impl AsRef<str>>) -> Client {
+pub(crate) async fn connect(endpoints: impl IntoIterator<Item = impl AsRef<str>>) -> Client {
     builder(endpoints).connect().await.unwrap()
 }
 

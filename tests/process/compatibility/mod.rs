@@ -1,5 +1,6 @@
 //! Compatibility with the data, messages and interfaces of earlier releases.
 
+mod import_files;
 mod interface;
 mod platforms;
 mod releases;

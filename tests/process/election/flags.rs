@@ -1,9 +1,13 @@
-//! `--wait`, `--health-command`, `--stop-signal` and `--stop-timeout`.
+//! `--wait`, `--hold`, `--health-command`, `--stop-signal` and `--stop-timeout`.
 
 use std::fs;
 use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
 
+use quorate_tasks::clock;
 use rustix::process::Signal;
+use support::program::quoratectl;
 use support::wait::block_until;
 
 use super::contest::{Candidate, Contest, LONG_TTL, POLITE, STUBBORN};
@@ -89,4 +93,39 @@ fn stop_timeout_ends_a_program_that_ignores_sigterm() {
     assert!(code == Some(255) && error.contains("--stop-timeout"), "{error}");
     assert!(!contest.is_running());
     assert_eq!(contest.leases(), [""; 0]);
+}
+
+/// Regression: a short cron job ran on every machine, because each had finished before the next began.
+#[test]
+fn hold_keeps_the_lock_after_the_program_has_exited() {
+    let (_server, contest) = Contest::alone();
+    let run = |line: &str| Candidate::spawn(contest.command(&[]).args(line.split(' '))).exit().0;
+    assert_eq!([(); 3].map(|()| run("lock --wait=0 --hold=1h job -- true")), [0, 73, 73].map(Some));
+    assert!(contest.ctl(&["locks"]).contains("held"));
+
+    let begun = clock::now();
+    assert_eq!(run("lock --hold=2 --ttl=5m other -- false"), Some(1));
+    assert_eq!(run("lock --wait=1d other -- true"), Some(0));
+    assert!(begun.elapsed() >= Duration::from_secs(2));
+}
+
+#[test]
+fn unhealthy_program_has_its_own_stop_timeout() {
+    let (_server, contest) = Contest::alone();
+    let check = ["--health-command=test ! -e sick", "--health-interval=10ms"];
+    let flags = [check, ["--stop-timeout=1h", "--health-stop-timeout=100ms"]].concat();
+    let mut holder = elect(&contest, &flags, STUBBORN);
+    contest.term(0);
+    fs::write(contest.folder.path().join("sick"), "").unwrap();
+    assert_eq!(holder.exit().0, Some(75));
+}
+
+/// Regression: a script's background job ignores SIGQUIT, and passed that on to the program.
+#[test]
+fn stop_signal_reaches_a_program_that_a_script_has_started() {
+    let (server, _contest) = Contest::alone();
+    let script = r#""$0" lock --stop-signal=QUIT job -- sh -c 'trap "exit 7" QUIT; kill -QUIT $$' & wait $!"#;
+    let mut shell = Command::new("sh");
+    shell.args(["-c", script]).arg(quoratectl()).env("QUORATECTL_ENDPOINTS", server.endpoint());
+    assert_eq!(shell.status().unwrap().code(), Some(7));
 }

@@ -257,6 +257,7 @@ impl Operator {
         let role = format!("role{}", self.next_number());
         self.ctl(&format!("role add {role}"));
         self.ctl(&format!("role grant-permission {role} readwrite / --prefix"));
+        self.ctl(&format!("role grant-permission {role} readwrite quorate-reports: --prefix"));
         self.ctl(&format!("user grant-role {user} {role}"));
         role
     }

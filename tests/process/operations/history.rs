@@ -449,7 +449,7 @@ fn etcd_is_reported_to_lack_the_history() {
 fn configuration_guide_rolls_back_its_bad_change() {
     let guide = support::repository().join("docs/guide-configuration.md");
     let guide = fs::read_to_string(guide).unwrap();
-    let (guide, _) = guide.split_once("## Keep the settings in version control").unwrap();
+    let (guide, _) = guide.split_once("## See a change arrive").unwrap();
     let blocks = guide.split("```sh\n").skip(1).map(|rest| rest.split_once("```").unwrap().0);
     let lines = blocks.flat_map(str::lines).filter(|line| !line.contains("SERVICE"));
     let server = Server::start_alone(&program_under_test());

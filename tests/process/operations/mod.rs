@@ -14,6 +14,8 @@ mod migrate;
 mod operator;
 mod pages;
 mod process;
+mod rollout;
 mod runbook;
 mod sync;
 mod takeover;
+mod transfer;

@@ -318,3 +318,56 @@ fn only_deleted_keys_or_the_flag_empty_a_directory() {
     assert_eq!(sync("/typo", "compacted", &[]), (1, true));
     assert_eq!(sync("/app", "compacted", &[]), (0, false));
 }
+
+/// Regression: a candidate that rejoined an empty cluster, or a compaction there, made `sync` delete all settings.
+#[tokio::test]
+async fn leased_keys_and_compactions_are_no_sign_of_restored_settings() {
+    let mut server = Server::start_alone(&program_under_test());
+    let at = server.endpoint().to_owned();
+    let put_leased = |key: &str| {
+        let granted = ctl(&at, "lease grant 600");
+        ctl(&at, &format!("put {key} x --lease={}", granted.split(' ').nth(1).unwrap()));
+    };
+    let folder = tempfile::tempdir().unwrap();
+    let [running, stopped, registry] = ["a", "b", "c"].map(|name| folder.path().join(name));
+    put_leased("/app/leader");
+    assert_eq!(once(&at, "/app", &registry, &[]).0, 0);
+    ctl(&at, "put /app/a 1");
+    assert_eq!(once(&at, "/app", &stopped, &[]).0, 0);
+    let follower = Follower::with(&at, &running, &["--latest"], "true");
+    assert_eq!(follower.next(), "3 a:1 leader:x");
+
+    server.kill().await;
+    fs::remove_dir_all(&server.launched().data_dir).unwrap();
+    server.restart();
+    server.until_ready().await;
+    ["/app/leader", "/app/other", "/x"].into_iter().for_each(put_leased);
+    follower.until_warning("has only keys with a lease");
+    ctl(&at, "compaction 4");
+    drop(follower);
+    for directory in [&running, &stopped] {
+        assert!(once(&at, "/app", directory, &[]).1.contains("--allow-empty"));
+        assert!(directory.join("a").exists());
+    }
+    assert_eq!(once(&at, "/app", &registry, &[]).0, 0, "it never had settings");
+    ctl(&at, "put /app/a 2");
+    assert_eq!(Follower::start(&at, &running).next(), "5 a:2 leader:x other:x");
+}
+
+/// Regression: every later revision had the edited file, and nothing was printed.
+#[test]
+#[ignore = "slow"]
+fn edited_file_is_repaired_periodically_and_before_a_revision() {
+    let server = Server::start_alone(&program_under_test());
+    let folder = tempfile::tempdir().unwrap();
+    let directory = folder.path().join("config");
+    ctl(server.endpoint(), "put /app/a 1");
+    let follower = Follower::with(server.endpoint(), &directory, &[], "true");
+    assert_eq!(follower.next(), "2 a:1");
+    fs::write(directory.join("a"), "local").unwrap();
+    follower.until_warning("changed by hand");
+    assert_eq!(follower.next(), "2 a:1");
+    fs::write(directory.join("a"), "local").unwrap();
+    ctl(server.endpoint(), "put /app/b 2");
+    assert_eq!(follower.next(), "3 a:1 b:2");
+}

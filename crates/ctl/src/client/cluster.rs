@@ -6,7 +6,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use futures_util::future::{BoxFuture, join_all};
+use futures_util::future::{BoxFuture, TryFutureExt, join_all};
 use prost::Message;
 use quorate_client::raw::{Repeat, Session};
 use quorate_client::{Builder, Failure, Notice};
@@ -94,6 +94,9 @@ impl Client {
             Notice::WatchDelayed(failures) => observed.explain_delay(failures),
             Notice::Waiting { blocker } => observed.say(&format!("Waiting for {blocker}")),
             Notice::Retrying(error) => warn_of_retry(&observed, error),
+            Notice::ReportFailed(error) => observed.warn(&format!(
+                "cannot store the report below quorate-reports:, retrying: {error}"
+            )),
             Notice::OtherCluster { endpoint, own, other } => observed.warn(&format!(
                 "{endpoint} belongs to cluster {other}, but this command uses cluster {own}"
             )),
@@ -126,7 +129,10 @@ impl Client {
         Q: Message + Clone,
         F: Future<Output = Result<Response<R>, Status>>,
     {
-        self.explained(self.library.call(repeat, message, send)).await
+        self.explained(
+            self.library.call(repeat, message, send).inspect_err(|it| self.warn_if_unknown(it)),
+        )
+        .await
     }
 
     /// Like [`Client::call`], for a `Put`, `DeleteRange`, `Txn`, `LeaseGrant` or `LeaseRevoke`. The write carries a
@@ -140,7 +146,17 @@ impl Client {
         Q: Message + Clone,
         F: Future<Output = Result<Response<R>, Status>>,
     {
-        self.explained(self.library.call_once(message, send)).await
+        self.explained(
+            self.library.call_once(message, send).inspect_err(|it| self.warn_if_unknown(it)),
+        )
+        .await
+    }
+
+    /// Says so if a failed write may have been applied, because etcdctl's error texts do not.
+    fn warn_if_unknown(&self, error: &quorate_client::Error) {
+        if error.is_outcome_unknown() && error.is_temporary() {
+            self.warnings.warn_of_unknown_outcome();
+        }
     }
 
     /// Repeats `operation`, with a warning, for as long as it fails for a temporary reason.

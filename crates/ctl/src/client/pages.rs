@@ -31,7 +31,7 @@ pub(crate) async fn read_keys(
 pub(crate) async fn read_first(
     client: &Client,
     keys: &[Bytes],
-    request: fn(&Bytes) -> RangeRequest,
+    request: impl Fn(&Bytes) -> RangeRequest,
 ) -> Result<Vec<Option<KeyValue>>, Error> {
     let limit = client.response_bytes_max();
     let mut found = Vec::with_capacity(keys.len());

@@ -28,6 +28,8 @@ pub(super) struct Warnings {
     has_certificate: bool,
     /// Whether failed calls print their likely reason. A refused client certificate is always reported.
     explains: AtomicBool,
+    /// Whether a member has accepted a write, so that TLS cannot be why a connection was closed.
+    has_connected: AtomicBool,
     /// The recent lines, and when each last applied.
     printed: Arc<Mutex<BTreeMap<String, Instant>>>,
 }
@@ -38,7 +40,7 @@ impl Warnings {
     pub(super) fn new(has_certificate: bool, parent: Option<&Warnings>) -> Self {
         let explains = AtomicBool::new(parent.is_none_or(Warnings::explains));
         let printed = parent.map(|parent| Arc::clone(&parent.printed)).unwrap_or_default();
-        Self { has_certificate, explains, printed }
+        Self { has_certificate, explains, has_connected: AtomicBool::new(false), printed }
     }
 
     pub(super) fn explains(&self) -> bool {
@@ -52,6 +54,14 @@ impl Warnings {
     /// Prints a warning, unless it is a repetition.
     pub(super) fn warn(&self, text: &str) {
         self.say(&format!("Warning: {text}"));
+    }
+
+    /// Warns that a write was sent, but has no response.
+    pub(super) fn warn_of_unknown_outcome(&self) {
+        if self.explains() {
+            self.has_connected.store(true, Ordering::Relaxed);
+            self.warn("the outcome is unknown: the request was sent, and may have taken effect");
+        }
     }
 
     /// Prints a line, unless it is a repetition.
@@ -77,6 +87,10 @@ impl Warnings {
     pub(super) fn explain(&self, failures: &[Failure], is_late: bool) {
         for failure in failures.iter().filter(|failure| failure.is_transport) {
             let Failure { endpoint, reason, uses_tls, .. } = failure;
+            if self.has_connected.load(Ordering::Relaxed) && tls::is_closed(reason) {
+                self.warn(&format!("{endpoint} closed the connection"));
+                continue;
+            }
             let closed = match self.has_certificate {
                 true => Some(CLOSED),
                 false => self.explains().then_some(CLOSED_WITHOUT_CERTIFICATE),

@@ -292,7 +292,7 @@ impl Line {
                 0,
             ) => Source::Roles,
             ("lease revoke" | "lease timetolive" | "lease keep-alive", 0) => Source::Leases,
-            ("sync" | "history" | "rollback", 0) => Source::Keys,
+            ("sync" | "history" | "rollback" | "rollout", 0) | ("copy", 0 | 1) => Source::Keys,
             ("import" | "sync", _) => Source::Files,
             ("zookeeper ls" | "zookeeper get" | "zookeeper stat", 0) => Source::Znodes,
             (

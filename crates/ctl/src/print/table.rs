@@ -72,7 +72,8 @@ pub(super) fn render(output: &Output<'_>) -> Option<String> {
 pub(crate) fn aligned(columns: &[&str], rows: &[Vec<String>], left: &[usize]) -> Vec<String> {
     let width = |column: usize| {
         let cells = rows.iter().map(|row| row[column].chars().count());
-        cells.fold(columns[column].len(), usize::max)
+        // `format!` panics at a greater width.
+        cells.fold(columns[column].len(), usize::max).min(u16::MAX.into())
     };
     let widths: Vec<usize> = (0..columns.len()).map(width).collect();
     let line = |cells: &[String]| {

@@ -3,6 +3,8 @@
 use std::path::PathBuf;
 use std::{fs, io, slice};
 
+use quorate_client::rollout::Status;
+
 use super::{Access, BACKUP_DIR, Goal, Service, ensure};
 use crate::lifecycle::process::{Kind, Process};
 use crate::lifecycle::store::{PREFIX, Settings};
@@ -13,18 +15,24 @@ const RELOAD: &str = r#"cd "$QUORATE_SYNC_DIRECTORY" && cmp color workers || ech
 pub(super) struct SyncedFiles {
     process: Process,
     directory: PathBuf,
+    /// The name in its reports; `None` with a release that has none.
+    reporter: Option<String>,
 }
 
 impl SyncedFiles {
     /// With `is_volume`, it uses the flags for production, unless `quoratectl` is of a release without them.
     pub(super) fn start(access: &Access, directory: &str, is_volume: bool) -> SyncedFiles {
         let flags = "--layout=volume --latest --check=true --exec-timeout=1m";
-        let help = access.ctl(&format!("sync {flags} --help")).output().unwrap();
-        let flags = if is_volume && help.status.success() { flags } else { "" };
-        let mut command = access.ctl(&format!("sync {PREFIX} {directory} {flags} -- sh -c"));
+        let knows =
+            |flags| access.ctl(&format!("sync {flags} --help")).output().unwrap().status.success();
+        let flags = if is_volume && knows(flags) { flags } else { "" };
+        let reporter = knows("--report").then(|| directory.to_owned());
+        let report = reporter.as_ref().map(|name| format!("--report={name}")).unwrap_or_default();
+        let mut command =
+            access.ctl(&format!("sync {PREFIX} {directory} {flags} {report} -- sh -c"));
         command.arg(RELOAD);
         let process = access.start(format!("sync {flags}").trim(), Kind::Daemon, command);
-        SyncedFiles { process, directory: access.home.join(directory) }
+        SyncedFiles { process, directory: access.home.join(directory), reporter }
     }
 
     fn read(&self) -> io::Result<Settings> {
@@ -51,7 +59,16 @@ impl Service for SyncedFiles {
 
     fn check_progress(&mut self, goal: &Goal) -> Result<(), String> {
         let files = self.read().map_err(|error| error.to_string())?;
-        ensure(files == goal.settings, format!("it has {files:?} instead of {:?}", goal.settings))
+        ensure(files == goal.settings, format!("it has {files:?} instead of {:?}", goal.settings))?;
+        let Some(name) = &self.reporter else { return Ok(()) };
+        let reports = goal.store.call(async |client| client.reports(PREFIX).await)?;
+        let report =
+            reports.iter().find(|report| report.name == *name).ok_or("it has no report")?;
+        let version = goal.store.call(async |client| client.version(PREFIX).await)?;
+        // A report from another history could claim a later revision.
+        let is_exact = report.record.as_ref().is_some_and(|record| record.seen == version);
+        let is_current = report.status(i64::MAX, Some(version)) == Status::Current;
+        ensure(is_exact && is_current, format!("it reports {report:?} at {version:?}"))
     }
 }
 

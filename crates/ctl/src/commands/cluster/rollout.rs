@@ -12,9 +12,9 @@ use tokio::time::{sleep, timeout};
 
 use crate::client::metrics::{MetricsPage, read_page};
 use crate::client::{now, tls};
+use crate::duration;
 use crate::error::Error;
 use crate::flags::GlobalFlags;
-use crate::go;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -31,7 +31,7 @@ pub(super) struct RolloutArgs {
     #[arg(long, value_name = "URLS", value_delimiter = ',')]
     stop: Vec<String>,
     /// Wait until the same members have been ready for this long, so that a rollout in progress is noticed
-    #[arg(long, value_name = "DURATION", default_value = "0s", value_parser = go::parse_duration)]
+    #[arg(long, value_name = "DURATION", default_value = "0s", value_parser = duration::parse)]
     stable_for: Duration,
     /// Add this text to a refusal, such as how to override the check
     #[arg(long, value_name = "TEXT")]

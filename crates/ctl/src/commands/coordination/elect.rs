@@ -21,8 +21,9 @@ use crate::client::range::prefix_end;
 use crate::commands::coordination::job::{Daemons, HolderArgs, Job};
 use crate::commands::coordination::supervisor;
 use crate::commands::{client_and_format, printer};
+use crate::duration;
 use crate::error::Error;
-use crate::flags::{GlobalFlags, parse_int};
+use crate::flags::GlobalFlags;
 use crate::print::{Output, Printer};
 use crate::terminal::signals::Signals;
 
@@ -51,8 +52,8 @@ pub(crate) struct ElectArgs {
     /// Observe the leaders instead of campaigning
     #[arg(short = 'l', long, conflicts_with = "wait")]
     listen: bool,
-    /// Seconds until a leader that has failed is replaced [default: 10 with a program, otherwise 60]
-    #[arg(long, value_parser = parse_int)]
+    /// Time until a leader that has failed is replaced [default: 10s with a program, otherwise 60s]
+    #[arg(long, value_name = "DURATION", value_parser = duration::parse_seconds)]
     ttl: Option<i64>,
     #[command(flatten)]
     holder: HolderArgs,
@@ -124,6 +125,7 @@ pub(crate) async fn elect(
                 ttl_seconds,
                 words,
                 held: "leadership",
+                hold: Duration::ZERO,
                 daemons,
                 args: &args.holder,
             };

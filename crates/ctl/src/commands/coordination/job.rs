@@ -6,8 +6,8 @@ use std::time::Duration;
 use clap::Args;
 use nix::sys::signal::Signal;
 
+use crate::duration;
 use crate::error::Error;
-use crate::go;
 
 /// A program to run while a lock or a leadership is held.
 pub(super) struct Job<'a> {
@@ -21,6 +21,8 @@ pub(super) struct Job<'a> {
     pub(super) words: &'a [OsString],
     /// What is held, as a noun for messages: `lock` or `leadership`.
     pub(super) held: &'static str,
+    /// The lock stays taken for at least this long, however soon the program exits.
+    pub(super) hold: Duration,
     /// What happens to daemons that the program starts.
     pub(super) daemons: Daemons,
     /// The limit of the wait, the health check, and how the program is stopped.
@@ -45,7 +47,7 @@ pub(crate) struct HolderArgs {
     #[arg(long, value_name = "DURATION", value_parser = parse_limit)]
     pub(crate) wait: Option<Duration>,
     /// Stop the program with this signal to its main process, instead of SIGTERM to all its processes
-    #[arg(long, value_name = "SIGNAL", value_parser = parse_signal)]
+    #[arg(long, value_name = "SIGNAL", value_parser = parse_signal, hide_short_help = true)]
     pub(super) stop_signal: Option<Signal>,
     /// Kill a program that has not exited this long after it was told to stop
     #[arg(long, value_name = "DURATION", value_parser = parse_limit)]
@@ -53,17 +55,20 @@ pub(crate) struct HolderArgs {
     /// Check the running program with this shell command; if it keeps failing, hand over and exit with 75
     #[arg(long, value_name = "COMMAND")]
     pub(super) health_command: Option<OsString>,
+    /// Kill an unhealthy program after this time, instead of after --stop-timeout
+    #[arg(long, value_name = "DURATION", value_parser = parse_limit, hide_short_help = true)]
+    pub(super) health_stop_timeout: Option<Duration>,
     /// Pause before each health check
-    #[arg(long, value_name = "DURATION", default_value = "2s", value_parser = parse_interval)]
+    #[arg(long, value_name = "DURATION", default_value = "2s", value_parser = parse_interval, hide_short_help = true)]
     pub(super) health_interval: Duration,
     /// A health check that takes longer is killed, and has failed
-    #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = parse_interval)]
+    #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = parse_interval, hide_short_help = true)]
     pub(super) health_timeout: Duration,
     /// Hand over after this many failed health checks in a row
-    #[arg(long, value_name = "COUNT", default_value = "3", value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(long, value_name = "COUNT", default_value = "3", value_parser = clap::value_parser!(u32).range(1..), hide_short_help = true)]
     pub(super) health_failures: u32,
     /// Ignore failed health checks for this long after the start, or until one succeeds
-    #[arg(long, value_name = "DURATION", default_value = "0s", value_parser = parse_limit)]
+    #[arg(long, value_name = "DURATION", default_value = "0s", value_parser = parse_limit, hide_short_help = true)]
     pub(super) health_start_period: Duration,
 }
 
@@ -82,15 +87,15 @@ impl HolderArgs {
     }
 }
 
-fn parse_limit(text: &str) -> Result<Duration, String> {
+pub(super) fn parse_limit(text: &str) -> Result<Duration, String> {
     match text.starts_with('-') {
         true => Err("must not be negative".to_owned()),
-        false => go::parse_duration(text),
+        false => duration::parse(text),
     }
 }
 
 fn parse_interval(text: &str) -> Result<Duration, String> {
-    match go::parse_duration(text)? {
+    match duration::parse(text)? {
         Duration::ZERO => Err("must be positive".to_owned()),
         interval => Ok(interval),
     }

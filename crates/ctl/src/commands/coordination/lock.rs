@@ -11,12 +11,13 @@ use quorate_client::coordination::candidate::{Candidate, TTL_SECONDS_DEFAULT};
 
 use crate::calendar;
 use crate::client::Client;
-use crate::commands::coordination::job::{Daemons, HolderArgs, Job};
+use crate::commands::coordination::job::{Daemons, HolderArgs, Job, parse_limit};
 use crate::commands::coordination::locks;
 use crate::commands::coordination::supervisor;
 use crate::commands::{client_and_format, printer};
+use crate::duration;
 use crate::error::Error;
-use crate::flags::{GlobalFlags, parse_int};
+use crate::flags::GlobalFlags;
 use crate::print::{Output, Printer};
 use crate::terminal::signals::Signals;
 
@@ -32,14 +33,19 @@ QUORATE_FENCING_TOKEN in the program's environment is the create revision of the
 each holder. Let the resource that the lock protects refuse smaller ones. ETCD_LOCK_KEY and ETCD_LOCK_REV are set as by \
 etcdctl.
 
-With --wait, the exit code is 73 if the time runs out.";
+With --wait, the exit code is 73 if the time runs out. To run a cron job on only one of several machines:
+
+  quoratectl lock --wait=0 --hold=1m report -- ./report.sh";
 
 /// Flags and arguments of `lock`.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct LockArgs {
-    /// Seconds until the lock is released if its holder fails
-    #[arg(long, default_value = "10", value_parser = parse_int)]
+    /// Time until the lock is released if its holder fails
+    #[arg(long, default_value = "10", value_name = "DURATION", value_parser = duration::parse_seconds)]
     ttl: i64,
+    /// Keep the lock taken for at least this long after COMMAND has started, such as 1m
+    #[arg(long, value_name = "DURATION", value_parser = parse_limit)]
+    hold: Option<Duration>,
     /// Store your name, this machine and the time in the lock, for `locks`
     #[arg(long)]
     owner: bool,
@@ -61,6 +67,9 @@ pub(crate) async fn lock(
         return Err(Error::BadArgs(text.to_owned()));
     };
     args.holder.check(words)?;
+    if args.hold.is_some() && words.is_empty() {
+        return Err(Error::BadArgs("--hold needs a program to run".to_owned()));
+    }
     let (client, format) = client_and_format(flags)?;
     let ttl = if args.ttl > 0 { args.ttl } else { TTL_SECONDS_DEFAULT };
     // Leave the value empty, as etcdctl does, unless --owner is set.
@@ -73,6 +82,7 @@ pub(crate) async fn lock(
             ttl_seconds: ttl,
             words,
             held: "lock",
+            hold: args.hold.unwrap_or_default(),
             daemons,
             args: &args.holder,
         };

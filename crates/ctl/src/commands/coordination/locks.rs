@@ -11,7 +11,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::time::{Duration, SystemTime};
 
 use clap::Args;
-use quorate_client::coordination::candidate::{first_of, prefix_of};
+use quorate_client::coordination::candidate::{first_of, lingering_lease, prefix_of};
 use quorate_client::coordination::lease;
 use quorate_proto::mvccpb::KeyValue;
 use serde_json::{Value, json};
@@ -149,8 +149,8 @@ fn has_lease_suffix(key: &[u8]) -> bool {
 
 /// The name of the queue that a key belongs to; `None` if the key does not have the form of a queue's key.
 fn queue_of(key: &KeyValue) -> Option<&[u8]> {
-    let suffix = format!("/{:x}", key.lease);
-    (key.lease != 0).then(|| key.key.strip_suffix(suffix.as_bytes())).flatten()
+    let without = |lease: i64| key.key.strip_suffix(format!("/{lease:x}").as_bytes());
+    without(key.lease).or_else(|| without(lingering_lease(key.lease))).filter(|_| key.lease != 0)
 }
 
 fn rows(name: &[u8], queue: &[Waiter], now: SystemTime) -> Vec<Vec<String>> {

@@ -100,33 +100,18 @@ pub(crate) async fn run(
     };
     let (client, format) = client_and_format(flags)?;
     let is_json = format.is_json()?;
-    let (key, range_end) = key_range(prefix, None, true, false);
-    let keys = RangeRequest { key, range_end, keys_only: true, ..RangeRequest::default() };
-    let at = |revision| RangeRequest { revision, ..keys.clone() };
-    // Read both sides from one source, or keys with a lease would seem to differ.
-    let source = Source::find(&client, &at(if new == 0 { old } else { old.min(new) })).await?;
-    let mut after = Side::new(source.pages(&client, at(new)));
-    // Read the first page of the new side now. If no second revision was given, this read fixes it at the current
-    // revision.
-    after.peek().await?;
-    let mut before = Side::new(source.pages(&client, at(old)));
+    let mut comparison = Comparison::start(&client, prefix, old, new).await?;
     let mut list = Vec::new();
-    while let Some(mut difference) = next(&mut before, &mut after).await? {
-        if !args.keys_only {
-            fetch(&client, source, &mut difference.old, old).await?;
-            fetch(&client, source, &mut difference.new, after.pages.revision()).await?;
-        }
+    while let Some(difference) = comparison.next(args.keys_only).await? {
         if is_json {
             list.push(describe(&difference));
-        } else if args.keys_only {
-            writeln!(out, "{} {}", difference.kind(), readable(difference.key()))?;
         } else {
-            show(&difference, out)?;
+            show_all(&[difference], args.keys_only, out)?;
         }
     }
     if is_json {
         let from = old;
-        let to = after.pages.revision();
+        let to = comparison.after.pages.revision();
         writeln!(out, "{}", json!({ "from": from, "to": to, "differences": list }))?;
     }
     Ok(())
@@ -137,6 +122,46 @@ fn revision(text: &OsString) -> Result<i64, Error> {
     match revision {
         1.. => Ok(revision),
         _ => Err(Error::BadArgs(format!("{revision} is not a revision; the first one is 1"))),
+    }
+}
+
+/// The differences of a prefix between two revisions.
+pub(super) struct Comparison<'a> {
+    client: &'a Client,
+    source: Source,
+    before: Side<'a>,
+    after: Side<'a>,
+}
+
+impl<'a> Comparison<'a> {
+    /// Starts to compare the revisions `old` and `new`. The latter is 0 for the current one.
+    pub(super) async fn start(
+        client: &'a Client,
+        prefix: &OsString,
+        old: i64,
+        new: i64,
+    ) -> Result<Self, Error> {
+        let (key, range_end) = key_range(prefix, None, true, false);
+        let keys = RangeRequest { key, range_end, keys_only: true, ..RangeRequest::default() };
+        let at = |revision| RangeRequest { revision, ..keys.clone() };
+        // Read both sides from one source, or keys with a lease would seem to differ.
+        let source = Source::find(client, &at(if new == 0 { old } else { old.min(new) })).await?;
+        let mut after = Side::new(source.pages(client, at(new)));
+        // Read the first page of the new side now. If no second revision was given, this read fixes it at the current
+        // revision.
+        after.peek().await?;
+        Ok(Self { client, source, before: Side::new(source.pages(client, at(old))), after })
+    }
+
+    /// The next key that differs.
+    pub(super) async fn next(&mut self, keys_only: bool) -> Result<Option<Difference>, Error> {
+        let Self { client, source, before, after } = self;
+        let Some(mut difference) = next(before, after).await? else { return Ok(None) };
+        if !keys_only {
+            fetch(client, *source, &mut difference.old, before.pages.revision()).await?;
+            fetch(client, *source, &mut difference.new, after.pages.revision()).await?;
+        }
+        Ok(Some(difference))
     }
 }
 
@@ -221,6 +246,18 @@ pub(crate) fn describe(difference: &Difference) -> Value {
         "kind": difference.kind(),
         "old": difference.old.as_ref().filter(|_| !difference.is_old_compacted()).map(side),
         "new": difference.new.as_ref().map(side),
+    })
+}
+
+/// Writes the differences, or only their kinds and keys.
+pub(crate) fn show_all(
+    differences: &[Difference],
+    keys_only: bool,
+    out: &mut dyn Write,
+) -> Result<(), Error> {
+    differences.iter().try_for_each(|difference| match keys_only {
+        true => Ok(writeln!(out, "{} {}", difference.kind(), readable(difference.key()))?),
+        false => show(difference, out),
     })
 }
 

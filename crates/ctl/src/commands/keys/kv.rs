@@ -21,6 +21,7 @@ use crate::client::{Client, Repeat};
 use crate::commands::keys::history::{Time, revision_at};
 use crate::commands::keys::past::Source;
 use crate::commands::keys::path::warn_of_deleted_siblings;
+use crate::commands::keys::rollout::{WaitArgs, offer_undo};
 use crate::commands::{client_and_format, printer, reader_and_format};
 use crate::error::Error;
 use crate::flags::{GlobalFlags, parse_int};
@@ -102,6 +103,8 @@ pub(crate) struct PutArgs {
     /// Keep the current lease
     #[arg(long)]
     ignore_lease: bool,
+    #[command(flatten)]
+    wait: WaitArgs,
     /// A key and its value
     #[arg(value_name = "KEY VALUE")]
     arguments: Vec<OsString>,
@@ -177,6 +180,7 @@ pub(crate) async fn put(
     out: &mut dyn Write,
 ) -> Result<(), Error> {
     let request = put_request(args, &mut std::io::stdin().lock())?;
+    args.wait.check_value(&request.value)?;
     let (client, format) = client_and_format(flags)?;
     let limit = client.response_bytes_max();
     let response = client
@@ -184,7 +188,12 @@ pub(crate) async fn put(
             KvClient::new(session.channel).max_decoding_message_size(limit).put(request).await
         })
         .await?;
-    printer(format, flags, out).print(&Output::Put(&response))
+    printer(format, flags, out).print(&Output::Put(&response))?;
+    out.flush()?;
+    let revision = response.header.unwrap_or_default().revision;
+    let keys = [request.key];
+    let waited = args.wait.for_keys(&client, keys.clone(), Some(revision)).await;
+    waited.map_err(|error| offer_undo(error, revision, &keys))
 }
 
 /// Runs `del`.
@@ -459,6 +468,7 @@ mod tests {
     fn missing_value_is_read_from_standard_input() {
         let args = PutArgs {
             lease: "1f".to_owned(),
+            wait: WaitArgs::default(),
             prev_kv: false,
             ignore_value: false,
             ignore_lease: false,

@@ -9,8 +9,9 @@
 //! - [`diff`]: the command `diff`
 //! - [`history`]: `history`, `rollback`, `retention` and the flag `--at`
 //! - [`past`]: reads earlier revisions, also from the retained history
-//! - [`transfer`]: `export` and `import`
+//! - [`transfer`]: `export`, `import`, `copy` and `undo`
 //! - [`sync`]: the command `sync`
+//! - [`rollout`]: the command `rollout`, and the flag `--wait`
 //! - [`path`]: keys as paths
 
 pub(crate) mod browse;
@@ -21,6 +22,7 @@ pub(crate) mod history;
 pub(crate) mod kv;
 mod past;
 mod path;
+pub(crate) mod rollout;
 pub(crate) mod sync;
 pub(crate) mod transfer;
 pub(crate) mod txn;

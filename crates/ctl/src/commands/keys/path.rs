@@ -1,5 +1,6 @@
 //! Keys as paths: the keys below `/app`, and the siblings that the same prefix matches, such as `/app-staging/db`.
 
+use bytes::Bytes;
 use quorate_proto::etcdserverpb::{DeleteRangeRequest, RangeRequest};
 
 use crate::client::Client;
@@ -12,6 +13,24 @@ use crate::terminal::paint::{counted, readable};
 pub(super) fn directory_prefix(path: &[u8]) -> Vec<u8> {
     let ends_with_name = path.last().is_some_and(|last| !last.is_ascii_punctuation());
     [path, if ends_with_name { b"/" } else { b"" }].concat()
+}
+
+/// The longest prefix of all `keys`.
+pub(super) fn common_prefix(keys: &[Bytes]) -> &[u8] {
+    let (Some(first), Some(last)) = (keys.iter().min(), keys.iter().max()) else { return &[] };
+    &first[..first.iter().zip(last).take_while(|(one, other)| one == other).count()]
+}
+
+/// Quotes `bytes` as one word for a POSIX shell, without control characters.
+pub(super) fn shell_word(bytes: &[u8]) -> String {
+    let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"/_-.:".contains(byte);
+    match str::from_utf8(bytes) {
+        Ok(text) if !text.is_empty() && bytes.iter().all(is_plain) => text.to_owned(),
+        Ok(text) if !text.contains(char::is_control) => {
+            format!("'{}'", text.replace('\'', r"'\''"))
+        }
+        _ => format!("$'{}'", bytes.escape_ascii()),
+    }
 }
 
 /// Counts the keys that begin with a prefix, but are neither that key nor below it.
@@ -65,9 +84,14 @@ impl<'a> Siblings<'a> {
 
     /// Prints a warning if there are siblings.
     pub(super) fn warn(&self) {
+        self.warn_with("");
+    }
+
+    /// Like [`Siblings::warn`], and appends `advice`.
+    pub(super) fn warn_with(&self, advice: &str) {
         let Some(first) = &self.first else { return };
         eprintln!(
-            "Warning: the prefix {} also matches {} outside {}, such as {}. End it with / to leave such keys out.",
+            "Warning: the prefix {} also matches {} outside {}, such as {}. End it with / to leave such keys out.{advice}",
             readable(self.prefix),
             counted(self.total, "key"),
             readable(&self.directory),

@@ -21,6 +21,7 @@ use tokio::time::{sleep_until, timeout};
 use crate::client::range::{key_range, range};
 use crate::client::{Client, Repeat, Session, now};
 use crate::commands::client_and_format;
+use crate::duration;
 use crate::error::Error;
 use crate::flags::GlobalFlags;
 use crate::go;
@@ -51,7 +52,7 @@ enum CheckVerb {
         #[arg(long, default_value = "/etcdctl-check-perf/")]
         prefix: String,
         /// Duration of the check
-        #[arg(long, default_value = "60s", value_parser = go::parse_duration)]
+        #[arg(long, default_value = "60s", value_parser = duration::parse)]
         duration: Duration,
         #[command(flatten)]
         after: After,

@@ -28,9 +28,9 @@ use crate::client::Client;
 use crate::commands::cluster::census::{self, Affiliation};
 use crate::commands::cluster::member;
 use crate::commands::reader_and_format;
+use crate::duration;
 use crate::error::{Error, NO_LEADER};
 use crate::flags::{GlobalFlags, parse_uint};
-use crate::go;
 use crate::terminal::Keys;
 use crate::terminal::signals::Signals;
 
@@ -52,7 +52,7 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 #[derive(Args, Clone, Debug)]
 pub(crate) struct TopArgs {
     /// Time between two updates
-    #[arg(long, default_value = "1s", value_parser = go::parse_duration)]
+    #[arg(long, default_value = "1s", value_parser = duration::parse)]
     interval: Duration,
     /// Exit after this many updates; 0 is unlimited
     #[arg(long, value_parser = parse_uint)]

@@ -94,6 +94,10 @@ pub(super) async fn run(client: &Client, job: Job<'_>) -> Result<(), Error> {
     processes::adopt_orphans().map_err(failed)?;
     let signals = Forwarded::block()?;
     let mut guard = acquire(client, &job, &signals).await?;
+    let held_until = uptime() + job.hold;
+    if let Some(stop_signal) = job.args.stop_signal {
+        signals::reset_on_exec(stop_signal);
+    }
     let Ending { outcome, health_failure } = match supervise(&job, &mut guard, &signals).await {
         Ok(ending) => ending,
         Err(error) => {
@@ -103,6 +107,9 @@ pub(super) async fn run(client: &Client, job: Job<'_>) -> Result<(), Error> {
         }
     };
     let loss = guard.loss();
+    if loss.is_none() && !matches!(outcome, Some(Outcome::NotStarted(_))) {
+        hold_until(held_until, &guard, &signals).await;
+    }
     if let (Err(error), None) = (guard.release().await, loss) {
         eprintln!(
             "Warning: the {} is held until its lease expires: {}",
@@ -135,6 +142,24 @@ pub(super) async fn run(client: &Client, job: Job<'_>) -> Result<(), Error> {
     };
     let text = format!("lost the {} and stopped the program: {reason}", job.held);
     Err(Error::Program { text, code: EXIT_LOST })
+}
+
+/// Keeps the lock taken until the [`uptime`] `end`. Usually returns at once, because a lease does the waiting.
+async fn hold_until(end: Duration, guard: &Guard, signals: &Forwarded) {
+    let left = || end.saturating_sub(uptime());
+    if left().is_zero() {
+        return;
+    }
+    if let Err(error) = guard.linger(left()).await {
+        eprintln!(
+            "Warning: waiting for the end of --hold, because no lease was granted for it: {error}"
+        );
+        tokio::select! {
+            () = sleep(left()) => {}
+            _ = guard.lost() => {}
+            _ = signals.interrupted() => {}
+        }
+    }
 }
 
 /// Waits for the lock until SIGINT or SIGTERM arrives, or `--wait` has passed.
@@ -186,7 +211,7 @@ async fn supervise(job: &Job<'_>, guard: &mut Guard, signals: &Forwarded) -> io:
             error = &mut health, if is_checked => {
                 (is_stopping, health_failure) = (true, Some(error));
                 // An unhealthy program may never react, so there is always a timeout.
-                let timeout = job.args.stop_timeout.or(Some(guard.ttl()));
+                let timeout = job.args.health_stop_timeout.or(job.args.stop_timeout).or(Some(guard.ttl()));
                 let policy = StopPolicy { timeout, ..job.stop_policy() };
                 watchdog.channel.source.send(Message::Policy(policy), None).ok();
                 Message::Signal(SIGTERM as i32)

@@ -69,6 +69,16 @@ impl Forwarded {
     }
 }
 
+/// Gives `stop_signal` its default action in the program. A script's background job inherits SIGQUIT as ignored, and a
+/// shell cannot trap a signal that it has inherited so. `exec` resets only signals that have a handler.
+pub(super) fn reset_on_exec(stop_signal: Signal) {
+    let number = stop_signal as i32;
+    if quorate_os::is_signal_ignored(number) {
+        // This fails only for signals such as SIGSEGV, which stop no program in an orderly way.
+        tokio::signal::unix::signal(number.into()).ok();
+    }
+}
+
 /// Whether this process has a controlling terminal.
 pub(super) fn has_terminal() -> bool {
     File::open("/dev/tty").is_ok()

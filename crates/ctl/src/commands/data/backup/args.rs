@@ -10,6 +10,7 @@ use clap::{ArgGroup, ArgMatches, Args, Command, FromArgMatches, ValueEnum};
 use super::age::Recipient;
 use super::labels::Id;
 use super::listing::parse_lag;
+use crate::duration;
 use crate::error::Error;
 use crate::go;
 
@@ -17,7 +18,7 @@ use crate::go;
 pub(super) const UPLOAD_INTERVAL_MAX: Duration = Duration::from_mins(1);
 
 fn parse_upload_interval(text: &str) -> Result<Duration, String> {
-    let interval = go::parse_duration(text)?;
+    let interval = duration::parse(text)?;
     let is_valid = (Duration::from_millis(100)..=UPLOAD_INTERVAL_MAX).contains(&interval);
     if is_valid { Ok(interval) } else { Err("expected 100ms to 1m".to_owned()) }
 }
@@ -33,7 +34,7 @@ pub(super) struct RunArgs {
     #[arg(long)]
     pub(super) dir: PathBuf,
     /// Interval between snapshots, or between the bases of --continuous
-    #[arg(long, default_value = "1h", value_parser = go::parse_duration)]
+    #[arg(long, default_value = "1h", value_parser = duration::parse)]
     pub(super) every: Duration,
     /// Number of this cluster's snapshots to keep
     #[arg(long, default_value = "48", conflicts_with = "continuous")]
@@ -48,13 +49,13 @@ pub(super) struct RunArgs {
     #[arg(long)]
     pub(super) mode: Option<Mode>,
     /// How far back the moments of --continuous can be restored
-    #[arg(long, default_value = "48h", value_parser = go::parse_duration, requires = "kind")]
+    #[arg(long, default_value = "48h", value_parser = duration::parse_with_unit, requires = "kind")]
     pub(super) retain: Duration,
     /// Interval between uploads of the log, which is about what a disaster loses
     #[arg(long, default_value = "1s", value_parser = parse_upload_interval, requires = "kind")]
     pub(super) upload_interval: Duration,
     /// Interval between checks that the current base and its log are still in the backup
-    #[arg(long, default_value = "1m", value_parser = go::parse_duration, requires = "kind")]
+    #[arg(long, default_value = "1m", value_parser = duration::parse, requires = "kind")]
     pub(super) check_interval: Duration,
     /// How long a bucket may take to list a new object, before the object counts as lost
     #[arg(long, default_value = "30s", value_name = "DURATION", value_parser = parse_lag)]

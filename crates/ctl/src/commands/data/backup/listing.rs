@@ -17,7 +17,7 @@ use object_store::{ListResult, ObjectMeta};
 use parking_lot::Mutex;
 
 use crate::client::now;
-use crate::go;
+use crate::duration;
 
 /// The number of names in a full page of S3.
 const PAGE_NAMES: usize = 1000;
@@ -26,7 +26,7 @@ const PAGE_NAMES: usize = 1000;
 const LAG_MAX: Duration = Duration::from_mins(15);
 
 pub(super) fn parse_lag(text: &str) -> Result<Duration, String> {
-    let lag = go::parse_duration(text)?;
+    let lag = duration::parse(text)?;
     if lag <= LAG_MAX { Ok(lag) } else { Err("expected at most 15m".to_owned()) }
 }
 

@@ -23,8 +23,8 @@ use crate::commands::data::snapshot::members::Members;
 use crate::commands::data::snapshot::restore::{self, RestoreOptions, Source, hex};
 use crate::commands::data::snapshot::{SUM_BYTES, Status, read_status};
 use crate::commands::keys::history::Time;
+use crate::duration;
 use crate::error::{Error, at};
-use crate::go;
 use crate::local::{Part, check_space, create_private};
 use crate::terminal::progress::byte_bar;
 
@@ -70,7 +70,7 @@ pub(super) struct MomentArgs {
 }
 
 fn parse_patience(text: &str) -> Result<Duration, String> {
-    Some(go::parse_duration(text)?)
+    Some(duration::parse(text)?)
         .filter(|it| *it <= PATIENCE_MAX)
         .ok_or_else(|| "expected at most 15m".to_owned())
 }

@@ -15,8 +15,8 @@ use super::restore::{MomentArgs, Purpose, fetch_snapshot};
 use super::store::{Store, blocking};
 use super::{metrics, plan, replay};
 use crate::commands::keys::history::Time;
+use crate::duration;
 use crate::error::Error;
-use crate::go;
 use crate::local::{self, scratch_dir};
 use crate::terminal::paint::counted;
 use crate::terminal::progress::StatusLine;
@@ -31,10 +31,10 @@ pub(super) struct VerifyArgs {
     #[arg(long)]
     all: bool,
     /// Fail if the newest moment is older than this
-    #[arg(long, value_name = "DURATION", value_parser = go::parse_duration, conflicts_with_all = ["time", "revision"])]
+    #[arg(long, value_name = "DURATION", value_parser = duration::parse, conflicts_with_all = ["time", "revision"])]
     max_age: Option<Duration>,
     /// The same, unless --max-age, --time or --revision is set. An older snapshot causes only a warning
-    #[arg(long, value_name = "DURATION", value_parser = go::parse_duration)]
+    #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
     default_max_age: Option<Duration>,
     /// Write the result to quorate_backup_verify.prom in this directory, for Prometheus
     #[arg(long, value_name = "DIR")]

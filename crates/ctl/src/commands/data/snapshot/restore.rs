@@ -130,12 +130,23 @@ pub(super) fn restore(args: &RestoreArgs, out: &mut dyn Write) -> Result<(), Err
         }
         return Err(Error::BadArgs("snapshot restore requires exactly one argument".to_owned()));
     };
-    let (file, options) = (PathBuf::from(path), &args.options);
+    let file = PathBuf::from(path);
+    let options = &args.options;
+    // As above, a wrong command line leaves no mark in a directory that it has not named.
+    if options.data_dir.is_empty() {
+        crate::local::check(path)?;
+    }
     create(options, |dir| {
         crate::local::check(path)?;
         let sha256 = copy(&file, dir, options.skip_hash_check)?;
         Ok(Source { sha256, bump_revision: options.bump_revision, ..Source::default() })
     })?;
+    if options.bump_revision == 0 {
+        eprintln!(
+            "Warning: revisions after the snapshot will be used again, and so will the fencing tokens of locks. \
+             --bump-revision=1000000000 --mark-compacted avoids that"
+        );
+    }
     writeln!(out, "Restored {} to {}", path.display(), options.data_dir().display())?;
     Ok(options.write_next_step(out)?)
 }

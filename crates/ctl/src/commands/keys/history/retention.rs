@@ -1,7 +1,7 @@
 //! `retention`: rules for history that outlives compaction.
 
 use std::ffi::OsString;
-use std::io::Write;
+use std::io::{self, IsTerminal, Write};
 use std::os::unix::ffi::OsStrExt;
 
 use base64::Engine as _;
@@ -11,7 +11,7 @@ use quorate_proto::quorate::operate::retention_client::RetentionClient;
 use quorate_proto::quorate::operate::{
     DeleteRetentionRequest, ListRetentionRequest, PurgeRequest, RetentionRule, RetentionStatus,
 };
-use quorate_state::RequestError;
+use quorate_state::{RETENTION_BYTES_DEFAULT, RequestError};
 use serde_json::{Value, json};
 
 use super::time::{Time, age_ms};
@@ -57,9 +57,12 @@ pub(crate) enum RetentionCommand {
         /// How long to keep a version after it was overwritten or deleted, such as 30d or 12h
         #[arg(long, value_name = "DURATION", value_parser = parse_period)]
         keep: u64,
-        /// Drop the oldest versions beyond this size, such as 500MB; for a new rule, 64MiB by default
+        /// Beyond this size, such as 500MB, the keys that use the most lose history; for a new rule, 64MiB by default
         #[arg(long, value_name = "SIZE", value_parser = parse_size)]
         max_bytes: Option<u64>,
+        /// Do not ask before history is given up
+        #[arg(long, short = 'y')]
+        yes: bool,
     },
     /// List the rules, and how far back each reaches
     List,
@@ -68,6 +71,9 @@ pub(crate) enum RetentionCommand {
         /// The prefix of the rule
         #[arg(value_name = "PREFIX")]
         prefix: OsString,
+        /// Do not ask before history is given up
+        #[arg(long, short = 'y')]
+        yes: bool,
     },
     /// Remove all past versions of a key, such as a leaked secret
     Purge(PurgeArgs),
@@ -151,9 +157,10 @@ async fn execute(command: &RetentionCommand, client: &Client) -> Result<(String,
             ));
         }
         RetentionCommand::List => {}
-        RetentionCommand::Set { prefix, keep, max_bytes } => {
+        RetentionCommand::Set { prefix, keep, max_bytes, yes } => {
             let bytes_max = max_bytes.or(rule_of(prefix).map(|rule| rule.bytes_max)).unwrap_or(0);
             let rule = RetentionRule { prefix: bytes_of(prefix), keep_seconds: *keep, bytes_max };
+            confirm_loss(covering(&rules, &rule.prefix).next(), Some(&rule), *yes)?;
             let call = |session: Session, request| async move {
                 RetentionClient::new(session.channel).set(request).await
             };
@@ -161,7 +168,8 @@ async fn execute(command: &RetentionCommand, client: &Client) -> Result<(String,
             rules = list(client).await?;
             rules.retain(|it| it.rule.as_ref().is_some_and(|it| it.prefix == rule.prefix));
         }
-        RetentionCommand::Delete { prefix } => {
+        RetentionCommand::Delete { prefix, yes } => {
+            confirm_loss(rule_of(prefix), covering(&rules, prefix.as_bytes()).nth(1), *yes)?;
             let call = |session: Session, request| async move {
                 RetentionClient::new(session.channel).delete(request).await
             };
@@ -185,6 +193,41 @@ async fn execute(command: &RetentionCommand, client: &Client) -> Result<(String,
     }
     let (lines, values): (Vec<_>, Vec<_>) = rules.into_iter().map(describe).unzip();
     Ok((lines.join("\n"), values.into()))
+}
+
+/// The rules whose prefixes include `prefix`, from the longest.
+fn covering<'r>(
+    rules: &'r [RetentionStatus],
+    prefix: &[u8],
+) -> impl Iterator<Item = &'r RetentionRule> {
+    rules.iter().rev().flat_map(|it| &it.rule).filter(move |rule| prefix.starts_with(&rule.prefix))
+}
+
+/// Warns if keys keep less history under the `new` rule than under the `old` one. At a terminal, also asks.
+fn confirm_loss(
+    old: Option<&RetentionRule>,
+    new: Option<&RetentionRule>,
+    yes: bool,
+) -> Result<(), Error> {
+    let Some(old) = old else { return Ok(()) };
+    let size = |rule: &RetentionRule| match rule.bytes_max {
+        0 => RETENTION_BYTES_DEFAULT,
+        bytes => bytes,
+    };
+    if new.is_some_and(|new| new.keep_seconds >= old.keep_seconds && size(new) >= size(old)) {
+        return Ok(());
+    }
+    let limits = |rule: &RetentionRule| {
+        let period = in_units(rule.keep_seconds, &PERIOD_UNITS);
+        format!("{period} and {}", in_units(size(rule), &SIZE_UNITS))
+    };
+    eprintln!(
+        "Warning: this shortens the history from {} to {}. What exceeds that is lost for good.",
+        limits(old),
+        new.map_or("the last compaction".to_owned(), limits)
+    );
+    // Scripts have never needed --yes for this.
+    if yes || !io::stdin().is_terminal() { Ok(()) } else { confirm_changes() }
 }
 
 async fn list(client: &Client) -> Result<Vec<RetentionStatus>, Error> {

@@ -26,7 +26,8 @@ use crate::client::{Client, Repeat, Session};
 use crate::commands::client_and_format;
 use crate::commands::keys::diff::{self, Difference};
 use crate::commands::keys::past::{is_refusal, note_if_compacted};
-use crate::commands::keys::path::Siblings;
+use crate::commands::keys::path::{Siblings, shell_word};
+use crate::commands::keys::rollout::WaitArgs;
 use crate::error::Error;
 use crate::flags::GlobalFlags;
 use crate::terminal::confirm_changes;
@@ -38,7 +39,8 @@ Restores the keys that begin with PREFIX to an earlier revision, after showing w
 
 The rollback is one new revision, so it is atomic and can be undone. If another client changes a key with the prefix \
 meanwhile, nothing is applied. Keys that have a lease, or had one then, are left alone. A rollback of more than 32 MiB \
-is refused. End PREFIX with /, because /app also matches /app2/x.
+is refused. End PREFIX with /, because /app also matches /app2/x, or select one key with --exact. `undo` takes back one \
+revision and keeps later ones.
 
 --to names the last good state: a revision from `history`, a time, or a duration before now. A time without a zone is \
 UTC.
@@ -53,14 +55,22 @@ pub(crate) struct RollbackArgs {
     /// The state to restore: a revision, or a time such as '2026-12-26 14:05' (UTC) or 10m
     #[arg(long, value_name = "REVISION|TIME", value_parser = Target::parse)]
     to: Target,
+    /// Restore only the key PREFIX itself
+    #[arg(long)]
+    exact: bool,
+    /// Show the names of the keys that change, but no values
+    #[arg(long)]
+    keys_only: bool,
+    #[command(flatten)]
+    wait: WaitArgs,
     /// Only show what would change
     #[arg(long)]
     dry_run: bool,
     /// Apply the changes without asking
     #[arg(long, short = 'y')]
     yes: bool,
-    /// Leave keys alone whose earlier state was purged, instead of failing
-    #[arg(long)]
+    /// Leave keys alone whose earlier state was purged or exceeded the size of its retention rule, instead of failing
+    #[arg(long, hide_short_help = true)]
     skip_purged: bool,
     /// Only keys that begin with this; '' for all
     #[arg(value_name = "PREFIX")]
@@ -97,26 +107,29 @@ pub(crate) async fn run(
     if is_json && !args.yes && !args.dry_run {
         return Err(Error::BadArgs("-w json needs --yes or --dry-run".to_owned()));
     }
+    let (key, range_end) = key_range(&args.prefix, None, !args.exact, false);
     let revision = match args.to {
         Target::Revision(revision) => revision,
-        Target::Time(time) => {
-            let (key, range_end) = key_range(&args.prefix, None, true, false);
-            revision_at(&client, (&key, &range_end), time).await?
-        }
+        Target::Time(time) => revision_at(&client, (&key, &range_end), time).await?,
     };
-    let rollback = Rollback { prefix: &args.prefix, revision, skips_purged: args.skip_purged };
+    let rollback = Rollback {
+        prefix: &args.prefix,
+        is_exact: args.exact,
+        revision,
+        skips_purged: args.skip_purged,
+    };
     let plan = rollback.send(&client, None).await?;
-    let (key, _) = key_range(&args.prefix, None, true, false);
-    note_if_compacted(&client, key, revision).await?;
+    note_if_compacted(&client, key.clone(), revision).await?;
     if !is_json {
         if let Target::Time(time) = args.to {
             writeln!(out, "At {time}, the store was at revision {revision}")?;
         }
-        rollback.show(&plan, out)?;
+        rollback.show(&plan, args.keys_only, out)?;
         out.flush()?;
     }
-    let keys = plan.changes.iter().filter_map(|event| event.kv.as_ref()).map(|kv| &kv.key[..]);
-    Siblings::of(args.prefix.as_bytes()).count(keys).warn();
+    let keys = plan.changes.iter().filter_map(|event| event.kv.as_ref()).map(|kv| &kv.key);
+    let mut siblings = Siblings::of(args.prefix.as_bytes());
+    siblings.count(keys.clone().map(|key| &key[..])).warn_with(" For only that key, add --exact.");
     let mut written = None;
     if !args.dry_run && !plan.changes.is_empty() {
         if !args.yes {
@@ -130,13 +143,19 @@ pub(crate) async fn run(
         });
     }
     if is_json {
-        writeln!(out, "{}", harmless_json(&rollback.describe(&plan, written)))?;
+        writeln!(out, "{}", harmless_json(&rollback.describe(&plan, written, args.keys_only)))?;
     } else if let Some(written) = written {
         writeln!(out, "Applied {} as revision {written}", counted(plan.changes.len(), "change"))?;
         let undo = Rollback { revision: written - 1, ..rollback };
         writeln!(out, "To undo: {}", undo.command_line())?;
     }
-    Ok(())
+    out.flush()?;
+    match written {
+        _ if args.dry_run => Ok(()),
+        Some(_) => args.wait.for_keys(&client, keys.cloned(), written).await,
+        None if args.exact => args.wait.for_keys(&client, [key], None).await,
+        None => args.wait.for_prefix(&client, args.prefix.as_bytes()).await,
+    }
 }
 
 /// Whether `error` is a member's refusal, and not a timeout or a lost connection.
@@ -164,6 +183,8 @@ async fn last_change(client: &Client, change: &Event) -> Result<i64, Error> {
 /// A prefix, and the revision to restore.
 struct Rollback<'a> {
     prefix: &'a OsString,
+    /// Whether `prefix` is one key.
+    is_exact: bool,
     revision: i64,
     skips_purged: bool,
 }
@@ -176,7 +197,7 @@ impl Rollback<'_> {
         client: &Client,
         seen_revision: Option<i64>,
     ) -> Result<RollbackResponse, Error> {
-        let (key, range_end) = key_range(self.prefix, None, true, false);
+        let (key, range_end) = key_range(self.prefix, None, !self.is_exact, false);
         let request = RollbackRequest {
             key,
             range_end,
@@ -237,6 +258,12 @@ impl Rollback<'_> {
                 message.to_owned(),
                 "Nothing was changed: a rollback is never split. Roll back longer prefixes one by one.".to_owned(),
             ),
+            _ if is_refusal(&error, RequestError::Evicted) => (
+                format!("{message}; nothing was changed"),
+                "The leader's log names the keys that have lost history, and --skip-purged leaves them alone. \
+                 `quoratectl retention set` with --max-bytes keeps more."
+                    .to_owned(),
+            ),
             Code::OutOfRange if message.ends_with("has been compacted") => (
                 format!("revision {revision} is compacted; nothing was changed"),
                 "Choose a later revision, or restore a backup elsewhere and copy the keys with `export` and `import`. \
@@ -271,11 +298,14 @@ impl Rollback<'_> {
     }
 
     /// Writes every difference, the keys that are left alone, and a summary.
-    fn show(&self, plan: &RollbackResponse, out: &mut dyn Write) -> Result<(), Error> {
+    fn show(
+        &self,
+        plan: &RollbackResponse,
+        keys_only: bool,
+        out: &mut dyn Write,
+    ) -> Result<(), Error> {
         let differences: Vec<_> = plan.changes.iter().map(Difference::of_event).collect();
-        for difference in &differences {
-            diff::show(difference, out)?;
-        }
+        diff::show_all(&differences, keys_only, out)?;
         for key in &plan.leased_keys {
             writeln!(out, "Left alone because of a lease: {}", readable(key))?;
         }
@@ -293,8 +323,18 @@ impl Rollback<'_> {
     }
 
     /// Describes the rollback as JSON. `written` is the new revision, if there is one.
-    fn describe(&self, plan: &RollbackResponse, written: Option<i64>) -> Value {
-        let differences = plan.changes.iter().map(|it| diff::describe(&Difference::of_event(it)));
+    fn describe(&self, plan: &RollbackResponse, written: Option<i64>, keys_only: bool) -> Value {
+        let differences = plan.changes.iter().map(|event| {
+            let mut difference = Difference::of_event(event);
+            if keys_only {
+                difference
+                    .old
+                    .iter_mut()
+                    .chain(&mut difference.new)
+                    .for_each(|kv| kv.value.clear());
+            }
+            diff::describe(&difference)
+        });
         let leased = plan.leased_keys.iter();
         let leased =
             leased.map(|key| json!({ "key": STANDARD.encode(key), "name": readable(key) }));
@@ -311,23 +351,13 @@ impl Rollback<'_> {
     fn command_line(&self) -> String {
         let prefix = self.prefix.as_bytes();
         let (word, revision) = (shell_word(prefix), self.revision);
-        let flag = if self.skips_purged { " --skip-purged" } else { "" };
+        let flags = [(" --exact", self.is_exact), (" --skip-purged", self.skips_purged)];
+        let flag: String =
+            flags.iter().filter(|(_, is_set)| *is_set).map(|(flag, _)| *flag).collect();
         if prefix.starts_with(b"-") {
             return format!("quoratectl rollback --to={revision}{flag} -- {word}");
         }
         format!("quoratectl rollback {word} --to={revision}{flag}")
-    }
-}
-
-/// Quotes `bytes` as one word for a POSIX shell, without control characters.
-fn shell_word(bytes: &[u8]) -> String {
-    let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"/_-.:".contains(byte);
-    match str::from_utf8(bytes) {
-        Ok(text) if !text.is_empty() && bytes.iter().all(is_plain) => text.to_owned(),
-        Ok(text) if !text.contains(char::is_control) => {
-            format!("'{}'", text.replace('\'', r"'\''"))
-        }
-        _ => format!("$'{}'", bytes.escape_ascii()),
     }
 }
 
@@ -359,6 +389,7 @@ mod tests {
         ] {
             let rollback = Rollback {
                 prefix: &OsString::from_vec(prefix.to_vec()),
+                is_exact: false,
                 revision: 3,
                 skips_purged: false,
             };
@@ -368,7 +399,8 @@ mod tests {
 
     #[test]
     fn only_refusals_claim_that_nothing_was_changed() {
-        let rollback = Rollback { prefix: &"/app/".into(), revision: 3, skips_purged: false };
+        let rollback =
+            Rollback { prefix: &"/app/".into(), is_exact: false, revision: 3, skips_purged: false };
         for (status, is_outcome_unknown, expected) in [
             (Status::aborted("changed"), true, "meanwhile; nothing was changed"),
             (Status::failed_precondition("etcdserver: not capable"), false, "on all members"),

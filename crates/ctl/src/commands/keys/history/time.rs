@@ -8,7 +8,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use time::{Date, Month};
 
-use crate::{calendar, go};
+use crate::{calendar, duration};
 
 /// Examples of valid times, for error messages.
 pub(super) const EXAMPLES: &str =
@@ -112,29 +112,8 @@ fn number(text: &str, digits: usize, max: i64) -> Option<i64> {
 
 /// Parses a duration such as `1h30m`, `-1.5d` or `10 minutes ago`.
 pub(super) fn age_ms(text: &str) -> Option<u64> {
-    let mut rest = text.strip_suffix("ago").or_else(|| text.strip_prefix('-')).unwrap_or(text);
-    let mut age = Duration::ZERO;
-    loop {
-        let is_number = |c: char| c.is_ascii_digit() || c == '.';
-        let (count, tail) = rest.split_at(rest.find(|c| !is_number(c))?);
-        let (unit, tail) = tail.split_at(tail.find(is_number).unwrap_or(tail.len()));
-        let unit_ms = match unit.trim() {
-            "ms" => 1,
-            "s" | "sec" | "second" | "seconds" => 1000,
-            "m" | "min" | "minute" | "minutes" => 60_000,
-            "h" | "hour" | "hours" => 3_600_000,
-            "d" | "day" | "days" => 86_400_000,
-            "w" | "week" | "weeks" => 604_800_000,
-            _ => return None,
-        };
-        // Go has no unit for days, so parse the number as seconds, and then scale it to the unit.
-        let part = go::parse_duration(&format!("{count}s")).ok()?.checked_mul(unit_ms)? / 1000;
-        age = age.checked_add(part)?;
-        if tail.is_empty() {
-            return u64::try_from(age.as_millis()).ok();
-        }
-        rest = tail;
-    }
+    let age = text.strip_suffix("ago").or_else(|| text.strip_prefix('-')).unwrap_or(text);
+    u64::try_from(duration::sum_of_parts(age)?.as_millis()).ok()
 }
 
 #[cfg(test)]

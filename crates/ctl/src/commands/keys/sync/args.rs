@@ -8,28 +8,36 @@ use clap::Args;
 
 use super::command::Runner;
 use super::directory::Layout;
-use crate::go;
+use crate::duration;
+
+const SERVICE_EXEC_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Flags and arguments of `sync`.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct SyncArgs {
+    /// Use the settings for a service: --layout=volume --latest --exec-timeout=1m
+    #[arg(long)]
+    service: bool,
+    /// Tell `rollout` and --wait what was applied or rejected, under the host name or --report=NAME
+    #[arg(long, value_name = "NAME", num_args = 0..=1, require_equals = true, conflicts_with = "once")]
+    report: Option<Option<String>>,
     /// Write the current revision, run the command, and exit
     #[arg(long)]
     pub(super) once: bool,
     /// Skip outdated revisions and unchanged contents, and retry a failed check or command
-    #[arg(long)]
-    pub(super) latest: bool,
+    #[arg(long, hide_short_help = true)]
+    latest: bool,
     /// A shell command that must accept the new files in $QUORATE_SYNC_DIRECTORY before the switch
     #[arg(long, value_name = "COMMAND")]
     pub(super) check: Option<OsString>,
     /// Kill the check or the command after this time, such as 30s; by default there is no limit
-    #[arg(long, value_name = "DURATION", value_parser = go::parse_duration)]
+    #[arg(long, value_name = "DURATION", value_parser = duration::parse, hide_short_help = true)]
     exec_timeout: Option<Duration>,
-    /// Whether DIRECTORY is a symbolic link (link) or a real directory (volume)
-    #[arg(long, value_enum, default_value = "link")]
-    pub(super) layout: Layout,
-    /// Let an empty state of another cluster or prefix delete the existing files
-    #[arg(long)]
+    /// Whether DIRECTORY is a symbolic link (link, the default) or a real directory (volume)
+    #[arg(long, value_enum, hide_short_help = true)]
+    layout: Option<Layout>,
+    /// Let another cluster or prefix without settings delete the existing files
+    #[arg(long, hide_short_help = true)]
     pub(super) allow_empty: bool,
     /// Permissions of the files in octal, such as 0600; by default 0644 less the umask
     #[arg(long, value_parser = parse_mode)]
@@ -46,9 +54,25 @@ pub(crate) struct SyncArgs {
 }
 
 impl SyncArgs {
+    pub(super) fn is_latest(&self) -> bool {
+        self.latest || self.service
+    }
+
+    pub(super) fn layout(&self) -> Layout {
+        self.layout.unwrap_or(if self.service { Layout::Volume } else { Layout::Link })
+    }
+
+    /// The name under which to report; `None` without `--report`.
+    pub(super) fn reporter_name(&self) -> Option<String> {
+        let host_name = || rustix::system::uname().nodename().to_string_lossy().into_owned();
+        self.report.clone().map(|name| name.unwrap_or_else(host_name))
+    }
+
     pub(super) fn runner(&self) -> Runner {
-        let timeout = self.exec_timeout.filter(|timeout| !timeout.is_zero());
-        Runner { timeout, has_groups: timeout.is_some() || self.check.is_some() }
+        let timeout = self.exec_timeout.or(self.service.then_some(SERVICE_EXEC_TIMEOUT));
+        let timeout = timeout.filter(|timeout| !timeout.is_zero());
+        let has_groups = timeout.is_some() || self.check.is_some();
+        Runner { timeout, has_groups, keeps_output: self.report.is_some() }
     }
 }
 

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use std::{fs, io};
 
 use super::files::Files;
-use super::generation::{self, Generation, Label, Origin};
+use super::generation::{self, Differences, Generation, Label, Origin};
 use super::link::Link;
 use super::{disk, volume};
 use crate::client::now;
@@ -91,6 +91,11 @@ impl Directory {
         self.current.is_some()
     }
 
+    /// The revision that this process has last switched to.
+    pub(super) fn revision(&self) -> Option<i64> {
+        Some(Label::of(&self.current.as_ref()?.path)?.revision)
+    }
+
     /// The label and the paths of the files that readers see, whichever process wrote them; `None` without files.
     pub(super) fn published(&self) -> io::Result<Option<(Label, BTreeSet<String>)>> {
         let Some(target) = self.link.target()? else { return Ok(None) };
@@ -154,6 +159,35 @@ impl Directory {
             generation,
         }));
         Ok(())
+    }
+
+    /// Restores the published `files` if other programs have changed them. Added files are only reported, because the
+    /// command or the service may need them.
+    pub(super) fn repair(&mut self, files: &Files) -> io::Result<Differences> {
+        let Some(current) = &self.current else { return Ok(Differences::default()) };
+        self.link.reopen_if_deleted()?;
+        let Differences { changed: mut paths, mut added } = current.differences(files);
+        let is_linked = self.link.target()?.as_ref() == Some(&current.path);
+        let unreachable = files.iter().filter(|(path, _)| !(is_linked && self.link.leads_to(path)));
+        paths.extend(unreachable.map(|(path, _)| path.clone()));
+        if paths.is_empty() {
+            added.extend(self.link.foreign_paths());
+            return Ok(Differences { changed: paths, added });
+        }
+        let mut next = self.build(files, Origin::Current(&current.path, &paths))?;
+        next.rename(&Label::of(&current.path).unwrap_or_default().to_string())?;
+        self.link.switch(&next.path, &paths)?;
+        // The other generations may have hard links to a changed file, so none is used again.
+        self.spares.drain(..).try_for_each(|spare| generation::delete(&spare.path))?;
+        self.retired.iter_mut().for_each(|retired| retired.generation = None);
+        let path = self.current.replace(next).expect("there was one").path;
+        self.retired.push_back(Retired { until: now() + GRACE, path, generation: None });
+        Ok(Differences { changed: paths, added: self.link.foreign_paths() })
+    }
+
+    /// The hidden directory of the generations.
+    pub(super) fn store(&self) -> &Path {
+        &self.link.store
     }
 
     fn build(&self, files: &Files, origin: Origin<'_>) -> io::Result<Generation> {

@@ -3,9 +3,11 @@
 //! This module accepts only paths that stay inside the directory. The files depend only on the keys that exist, not on
 //! the order in which they were written, so all machines have the same files.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use quorate_proto::mvccpb::KeyValue;
 
 /// The longest file name on Linux.
 const NAME_BYTES_MAX: usize = 255;
@@ -23,6 +25,7 @@ pub(super) type Change = (Bytes, Option<Bytes>);
 pub(super) type Skipped = Vec<(Bytes, &'static str)>;
 
 /// The files of a prefix, by their relative paths.
+#[derive(Clone)]
 pub(super) struct Files {
     prefix: Vec<u8>,
     /// The value for each path. If the keys `a` and `a/b` both exist, this map has both, although `a` has to be a
@@ -53,6 +56,27 @@ impl Files {
     /// Records that the directory has these files.
     pub(super) fn mark_published(&mut self) {
         self.published.clear();
+    }
+
+    /// The files as they were at [`Files::mark_published`].
+    pub(super) fn as_published(&self) -> Cow<'_, Files> {
+        if self.published.is_empty() {
+            return Cow::Borrowed(self);
+        }
+        let unchanged = self.iter().filter(|(path, _)| !self.published.contains_key(*path));
+        let earlier = self.published.iter().filter_map(|(path, old)| Some((path, old.as_ref()?)));
+        let values = unchanged.chain(earlier).map(|(path, value)| (path.clone(), value.clone()));
+        Cow::Owned(Files { values: values.collect(), ..Files::new(&self.prefix, self.reserved) })
+    }
+
+    /// The path and the content of each file.
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&String, &Bytes)> {
+        self.values.iter().filter(|(path, _)| self.get(path).is_some())
+    }
+
+    /// Whether `key` has a valid path.
+    pub(super) fn accepts(&self, key: &[u8]) -> bool {
+        self.path_of(key).is_ok()
     }
 
     /// The number of keys with valid paths.
@@ -117,15 +141,22 @@ impl Files {
         )
     }
 
-    /// Whether [`Files::replace`] with these keys would change nothing.
-    pub(super) fn equals(&self, keys: &BTreeMap<Bytes, Bytes>) -> bool {
-        let valid = keys.iter().filter_map(|(key, value)| Some((self.path_of(key).ok()?, value)));
+    /// Whether [`Files::replace`] with these sorted keys would change nothing.
+    pub(super) fn equals<'k>(&self, keys: impl Iterator<Item = (&'k Bytes, &'k Bytes)>) -> bool {
+        let valid = keys.filter_map(|(key, value)| Some((self.path_of(key).ok()?, value)));
         valid.eq(self.values.iter().map(|(path, value)| (path.as_str(), value)))
     }
 
-    /// Whether the file of `key` is one of `paths`.
-    pub(super) fn is_among(&self, key: &[u8], paths: &BTreeSet<String>) -> bool {
-        self.path_of(key).is_ok_and(|path| paths.contains(path))
+    /// Whether the files at `paths` were written from `keys`: one of them is a setting, or all are there.
+    pub(super) fn stem_from<'k>(
+        &self,
+        keys: impl Iterator<Item = &'k KeyValue>,
+        paths: &BTreeSet<String>,
+    ) -> bool {
+        let is_among =
+            |kv: &&KeyValue| self.path_of(&kv.key).is_ok_and(|path| paths.contains(path));
+        let found = Vec::from_iter(keys.filter(is_among));
+        found.len() == paths.len() || found.iter().any(|kv| kv.lease == 0)
     }
 
     fn path_of<'a>(&self, key: &'a [u8]) -> Result<&'a str, &'static str> {

@@ -54,6 +54,15 @@ pub(super) enum Origin<'a> {
     Unknown(Option<&'a Path>),
 }
 
+/// What other programs have done to a tree.
+#[derive(Default)]
+pub(super) struct Differences {
+    /// The files that are missing, or have other contents or wider permissions.
+    pub(super) changed: BTreeSet<String>,
+    /// The paths without a key.
+    pub(super) added: BTreeSet<String>,
+}
+
 /// A tree of files.
 pub(super) struct Generation {
     pub(super) path: PathBuf,
@@ -97,6 +106,21 @@ impl Generation {
             let found = fs::symlink_metadata(self.path.join(path)).and_then(|it| it.modified());
             found.is_ok_and(|found| found == *time)
         })
+    }
+
+    /// Compares the tree with `files`.
+    pub(super) fn differences(&self, files: &Files) -> Differences {
+        // If a directory cannot be listed, all files count as missing.
+        let mut added = disk::leaves(&self.path, &[]).unwrap_or_default();
+        let mut changed = BTreeSet::new();
+        // A command may have narrowed the permissions of a secret, so a repair must not widen them.
+        let is_allowed = |mode: u32| mode & 0o400 != 0 && mode & 0o066 & !self.mode == 0;
+        for (path, content) in files.iter() {
+            if !added.remove(path) || !is_equal(&self.path.join(path), content, is_allowed) {
+                changed.insert(path.clone());
+            }
+        }
+        Differences { changed, added }
     }
 
     /// Gives the generation a name that was never used before. A reader that resolved the link earlier then gets errors
@@ -172,7 +196,7 @@ impl Generation {
             }
             Origin::Unknown(earlier) => earlier
                 .map(|earlier| earlier.join(path))
-                .filter(|file| self.is_equal(file, content)),
+                .filter(|file| is_equal(file, content, |mode| mode == self.mode)),
         };
         // If the original is gone, or the file system has no hard links, write a copy.
         if original.is_some_and(|original| fs::hard_link(original, &target).is_ok()) {
@@ -187,15 +211,6 @@ impl Generation {
         write().map_err(at(&target))?;
         self.unflushed.insert(target);
         Ok(())
-    }
-
-    fn is_equal(&self, file: &Path, content: &[u8]) -> bool {
-        let is_similar = fs::symlink_metadata(file).is_ok_and(|metadata| {
-            metadata.is_file()
-                && metadata.mode() & 0o7777 == self.mode
-                && metadata.len() == content.len() as u64
-        });
-        is_similar && fs::read(file).is_ok_and(|found| found == content)
     }
 
     fn touch_parent(&mut self, path: &Path) {
@@ -215,6 +230,16 @@ impl Generation {
         }
         disk::flush(&self.path, &paths)
     }
+}
+
+/// Whether `file` has `content`, and permissions that are allowed.
+fn is_equal(file: &Path, content: &[u8], is_allowed: impl Fn(u32) -> bool) -> bool {
+    let is_similar = fs::symlink_metadata(file).is_ok_and(|metadata| {
+        metadata.is_file()
+            && is_allowed(metadata.mode() & 0o7777)
+            && metadata.len() == content.len() as u64
+    });
+    is_similar && fs::read(file).is_ok_and(|found| found == content)
 }
 
 /// Deletes the generation at `path`. For readers that use this path, all files disappear at once.

@@ -98,6 +98,24 @@ impl Link {
         Ok(Self { path, store, volume: Some(volume), _lock: lock })
     }
 
+    /// Creates and locks the hidden directory again if it is gone.
+    pub(super) fn reopen_if_deleted(&mut self) -> io::Result<()> {
+        if is_directory(&self.store) {
+            return Ok(());
+        }
+        *self = match &self.volume {
+            Some(volume) => {
+                // Without the hidden directory, the links that are left would count as another program's files.
+                if volume.root.exists() {
+                    create_directory(&self.store, 0o755)?;
+                }
+                Self::open_volume(&volume.root, volume.mode)?
+            }
+            None => Self::open(&self.path)?,
+        };
+        Ok(())
+    }
+
     /// Atomically replaces the link by a volume with the same files.
     fn convert(self, mode: u32) -> io::Result<()> {
         let Some(original) = self.target()? else { return Ok(()) };
@@ -146,6 +164,19 @@ impl Link {
             Occupant::Link(generation) => Some(generation),
             _ => None,
         })
+    }
+
+    /// Whether a reader of `path` gets the file of the generation that the link points to.
+    pub(super) fn leads_to(&self, path: &str) -> bool {
+        self.volume.as_ref().is_none_or(|volume| volume.has_link(path))
+    }
+
+    /// The paths in a volume that `sync` has not created.
+    pub(super) fn foreign_paths(&self) -> BTreeSet<String> {
+        let Some(volume) = &self.volume else { return BTreeSet::new() };
+        let mut paths = disk::leaves(&volume.root, RESERVED).unwrap_or_default();
+        paths.retain(|path| !volume.has_link(path));
+        paths
     }
 
     /// Points the link to `generation`, atomically and durably. Only the `changed` paths may differ in it.

@@ -4,6 +4,9 @@
 //! - [`syncer`]: the steps of an update
 //! - [`source`]: the revisions of the prefix
 //! - [`files`]: maps keys to files
+//! - [`inventory`]: the leases and the version of those keys
+//! - [`provenance`]: where the published files come from
+//! - [`audit`]: repairs files that were changed by hand
 //! - [`directory`]: switches from one revision to the next
 //! - [`generation`]: the files of one revision
 //! - [`link`]: the link to the current generation
@@ -12,12 +15,15 @@
 //! - [`command`]: runs the check and the command
 
 mod args;
+mod audit;
 mod command;
 mod directory;
 mod disk;
 mod files;
 mod generation;
+mod inventory;
 mod link;
+mod provenance;
 mod source;
 mod syncer;
 #[cfg(test)]
@@ -27,12 +33,14 @@ mod volume;
 use std::io::Write;
 use std::os::unix::ffi::OsStrExt;
 
+use quorate_client::rollout::Reporter;
 use rustix::fs::Mode;
 use rustix::process::umask;
 
 pub(crate) use self::args::SyncArgs;
 use self::directory::Directory;
 use self::files::Files;
+use self::provenance::Provenance;
 use self::source::Source;
 use self::syncer::{Progress, Syncer};
 use crate::commands::client_and_format;
@@ -47,13 +55,13 @@ Writes each key below PREFIX as a file in DIRECTORY, and follows the changes.
 
 DIRECTORY must be new or empty. It becomes a symbolic link that switches atomically from one revision to the next. \
 With --layout=volume it is a real directory, which can be watched with inotify or be a mount point. \
-Keys that cannot be files in it are skipped with a warning.
+Keys that cannot be files in it are skipped with a warning. Files that are changed by hand are repaired.
 
 COMMAND runs at the start and after each revision, with QUORATE_SYNC_REVISION and QUORATE_SYNC_DIRECTORY in its \
 environment. The next revision waits until it exits. If it fails, sync continues, or retries with --latest. The \
 check has the same variables, with the directory of the new files.
 
-  quoratectl sync /app/ /etc/app/config --latest --layout=volume --exec-timeout=1m -- systemctl reload app";
+  quoratectl sync /app/ /etc/app/config --service --report -- systemctl reload app";
 
 #[allow(clippy::useless_conversion, reason = "a mode has 16 bits on macOS")]
 fn default_mode() -> u32 {
@@ -74,11 +82,15 @@ pub(crate) async fn run(
     let is_json = format.is_json()?;
     let prefix = directory_prefix(args.prefix.as_bytes());
     let mode = args.mode.unwrap_or_else(default_mode);
+    let directory = Directory::open(&args.directory, args.layout(), mode)?;
+    let reporter = args.reporter_name().map(|name| Reporter::new(&client, &prefix, &name));
     let mut syncer = Syncer {
         args,
-        source: Source::new(&client, &prefix, args.latest),
-        files: Files::new(&prefix, args.layout.reserved()),
-        directory: Directory::open(&args.directory, args.layout, mode)?,
+        source: Source::new(&client, &prefix, args.is_latest()),
+        files: Files::new(&prefix, args.layout().reserved()),
+        provenance: Provenance::read(directory.store()),
+        directory,
+        reporter: reporter.transpose()?,
         progress: Progress::default(),
         is_json,
         out,
@@ -94,9 +106,11 @@ pub(crate) async fn run(
             result = Box::pin(syncer.once()) => result,
         };
     }
-    tokio::select! {
+    let result = tokio::select! {
         biased;
         () = signals.next() => Ok(()),
         result = Box::pin(syncer.follow()) => result,
-    }
+    };
+    syncer.close(result.as_ref().err()).await;
+    result
 }

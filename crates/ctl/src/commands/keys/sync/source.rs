@@ -14,6 +14,7 @@ use bytes::Bytes;
 use quorate_client::raw::{Leader, Watcher, prefix_range};
 use quorate_proto::etcdserverpb::kv_client::KvClient;
 use quorate_proto::etcdserverpb::{RangeRequest, WatchCreateRequest, WatchResponse};
+use quorate_proto::mvccpb::KeyValue;
 use quorate_proto::mvccpb::event::EventType;
 use tokio::time::{sleep, timeout, timeout_at};
 use tonic::Code;
@@ -41,10 +42,10 @@ pub(super) struct Update {
 
 /// The keys of an update.
 pub(super) enum Keys {
-    /// All keys that exist.
-    All(BTreeMap<Bytes, Bytes>),
+    /// All keys that exist, and the incarnation of their cluster if it has one.
+    All { keys: BTreeMap<Bytes, KeyValue>, incarnation: Option<u64> },
     /// The keys that were written or deleted since the previous update.
-    Changed(BTreeMap<Bytes, Option<Bytes>>),
+    Changed(BTreeMap<Bytes, Option<KeyValue>>),
 }
 
 /// Reads and watches a prefix.
@@ -56,6 +57,7 @@ pub(super) struct Source<'a> {
     revision: i64,
     /// The last read of all keys. The watch may repeat the events up to its revision.
     loaded: Label,
+    loaded_incarnation: Option<u64>,
     pending: VecDeque<Update>,
     watcher: Option<Watcher>,
     is_latest: bool,
@@ -71,6 +73,7 @@ impl<'a> Source<'a> {
             range_end,
             revision: 0,
             loaded: Label::default(),
+            loaded_incarnation: None,
             pending: VecDeque::new(),
             watcher: None,
             is_latest,
@@ -81,14 +84,15 @@ impl<'a> Source<'a> {
     /// Reads all keys at the current revision.
     pub(super) async fn current(&self) -> Result<Update, Error> {
         let (revision, keys) = self.read(0).await?;
-        Ok(Update { label: Label { revision, ..self.head().await? }, keys: Keys::All(keys) })
+        let keys = Keys::All { keys, incarnation: self.incarnation() };
+        Ok(Update { label: Label { revision, ..self.head().await? }, keys })
     }
 
     /// Reads all keys at `revision`; `None` if the cluster does not have that revision.
     pub(super) async fn past(
         &self,
         revision: i64,
-    ) -> Result<Option<BTreeMap<Bytes, Bytes>>, Error> {
+    ) -> Result<Option<BTreeMap<Bytes, KeyValue>>, Error> {
         match self.read(revision).await {
             Err(error) if is_revision_missing(&error) => Ok(None),
             result => Ok(Some(result?.1)),
@@ -100,7 +104,7 @@ impl<'a> Source<'a> {
     pub(super) async fn next(
         &mut self,
         files: &Files,
-        deadline: Option<Instant>,
+        deadline: Instant,
     ) -> Result<Option<Update>, Error> {
         loop {
             if let Some(update) = self.pending.pop_front() {
@@ -108,15 +112,12 @@ impl<'a> Source<'a> {
             }
             if self.watcher.is_none() {
                 self.try_connect(files).await?;
-                if self.watcher.is_none() && deadline.is_some_and(|deadline| deadline <= now()) {
+                if self.watcher.is_none() && deadline <= now() {
                     return Ok(None);
                 }
                 continue;
             }
-            let received = match deadline {
-                Some(deadline) => timeout_at(deadline.into(), self.receive()).await,
-                None => Ok(self.receive().await),
-            };
+            let received = timeout_at(deadline.into(), self.receive()).await;
             let Ok(mut is_intact) = received else { return Ok(None) };
             if self.is_latest && !self.pending.is_empty() {
                 is_intact = timeout(CATCH_UP_TIMEOUT, self.catch_up()).await.unwrap_or(false);
@@ -172,7 +173,7 @@ impl<'a> Source<'a> {
             }
             if let Some(Update { label, keys: Keys::Changed(changes) }) = self.pending.back_mut() {
                 label.revision = self.revision;
-                changes.insert(kv.key, is_put.then_some(kv.value));
+                changes.insert(kv.key.clone(), is_put.then_some(kv));
             }
         }
     }
@@ -201,11 +202,16 @@ impl<'a> Source<'a> {
     async fn connect(&mut self, files: &Files) -> Result<(), Error> {
         if self.revision > 0 && !self.is_latest {
             let watcher = self.watch(self.revision + 1).await?;
-            if let Some(keys) = self.past(self.revision).await?.filter(|keys| files.equals(keys)) {
-                // A restored cluster can have the same history under another id.
+            let past = self.past(self.revision).await?;
+            if let Some(keys) =
+                past.filter(|keys| files.equals(keys.values().map(|kv| (&kv.key, &kv.value))))
+            {
+                // A restored cluster can have the same history under other ids.
                 let label = Label { revision: self.revision, ..self.head().await? };
-                if label.source != self.loaded.source {
-                    self.pending.push_back(Update { label, keys: Keys::All(keys) });
+                let incarnation = self.incarnation();
+                if label.source != self.loaded.source || incarnation != self.loaded_incarnation {
+                    self.pending.push_back(Update { label, keys: Keys::All { keys, incarnation } });
+                    self.loaded_incarnation = incarnation;
                 }
                 (self.loaded, self.watcher) = (label, Some(watcher));
                 return Ok(());
@@ -214,6 +220,9 @@ impl<'a> Source<'a> {
         let watcher = self.watch(0).await?;
         let update = self.current().await?;
         (self.loaded, self.revision) = (update.label, update.label.revision);
+        if let Keys::All { incarnation, .. } = update.keys {
+            self.loaded_incarnation = incarnation;
+        }
         self.pending.push_back(update);
         self.watcher = Some(watcher);
         Ok(())
@@ -230,6 +239,11 @@ impl<'a> Source<'a> {
             self.client.call(Repeat::Safe, &request, call).await?.header.unwrap_or_default();
         let source = crc32c::crc32c(&[&header.cluster_id.to_be_bytes(), &self.key[..]].concat());
         Ok(Label { revision: header.revision, source: Some(source) })
+    }
+
+    /// The id that changes when the cluster is formed again. etcd has none.
+    fn incarnation(&self) -> Option<u64> {
+        self.client.cluster()?.incarnation
     }
 
     async fn watch(&self, start_revision: i64) -> Result<Watcher, Error> {
@@ -253,13 +267,13 @@ impl<'a> Source<'a> {
     }
 
     /// Reads the keys at `revision`, or at the current revision if it is 0. Also returns the revision that was read.
-    async fn read(&self, revision: i64) -> Result<(i64, BTreeMap<Bytes, Bytes>), Error> {
+    async fn read(&self, revision: i64) -> Result<(i64, BTreeMap<Bytes, KeyValue>), Error> {
         let (key, range_end) = (self.key.clone(), self.range_end.clone());
         let request = RangeRequest { key, range_end, revision, ..RangeRequest::default() };
         let mut pages = Pages::new(self.client, request);
         let mut keys = BTreeMap::new();
         while let Some(page) = pages.next().await? {
-            keys.extend(page.into_iter().map(|kv| (kv.key, kv.value)));
+            keys.extend(page.into_iter().map(|kv| (kv.key.clone(), kv)));
         }
         Ok((pages.revision(), keys))
     }

@@ -1,4 +1,5 @@
-//! Takes each update through its steps: the guard against an empty state, the check, the switch, and the command.
+//! Takes each update through its steps: the guard against an empty state, the check, the switch, the command, and the
+//! report.
 
 use std::ffi::OsString;
 use std::io::Write;
@@ -6,13 +7,18 @@ use std::path::Path;
 use std::pin::pin;
 use std::time::{Duration, Instant};
 
+use quorate_client::rollout::{Reporter, Version};
 use serde_json::json;
 use tokio::time::{sleep_until, timeout};
 
 use super::args::SyncArgs;
+use super::audit::Audit;
+use super::command::Failure;
 use super::directory::Directory;
 use super::files::Files;
 use super::generation::{self, Label};
+use super::inventory::Inventory;
+use super::provenance::Provenance;
 use super::source::{Keys, Source, Update};
 use crate::client::now;
 use crate::error::Error;
@@ -25,14 +31,17 @@ const COMMAND_PATIENCE: Duration = Duration::from_secs(10);
 const RETRY_PAUSE_MIN: Duration = Duration::from_secs(1);
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(30);
 
+/// An exit waits this long for the last report.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
+
 /// Why the directory stays at its revision.
 enum Refusal {
-    /// The prefix is empty, and the cluster's history does not show that the files' keys were deleted.
+    /// The prefix has no settings, and the cluster's history does not show that the files' keys were deleted.
     Empty(Error),
-    /// The prefix is empty, and that history could not be read.
+    /// The prefix has no settings, and that history could not be read.
     Unavailable(Error),
     /// The check failed.
-    Check(Error),
+    Check(Failure),
 }
 
 /// How far the directory and the command have followed the updates.
@@ -46,6 +55,15 @@ pub(super) struct Progress {
     is_forced: bool,
     /// The revision for which the command has yet to run.
     unannounced: Option<i64>,
+    inventory: Inventory,
+    /// Why the directory lacks the last update.
+    refusal: Option<Failure>,
+    /// Why the last run of the command has failed.
+    command_failure: Option<Failure>,
+    /// A key that the last update has written, but that has no file.
+    skipped: Option<Failure>,
+    /// The last report, without the output of a command.
+    reported: Option<(Version, Option<String>)>,
 }
 
 /// A running `sync`.
@@ -55,6 +73,8 @@ pub(super) struct Syncer<'a> {
     pub(super) files: Files,
     pub(super) directory: Directory,
     pub(super) progress: Progress,
+    pub(super) provenance: Provenance,
+    pub(super) reporter: Option<Reporter>,
     pub(super) is_json: bool,
     pub(super) out: &'a mut dyn Write,
 }
@@ -65,40 +85,37 @@ impl Syncer<'_> {
         let update = self.source.current().await?;
         self.apply(update);
         match self.publish().await? {
-            Err(Refusal::Empty(error) | Refusal::Unavailable(error) | Refusal::Check(error)) => {
-                Err(error)
-            }
+            Err(Refusal::Empty(error) | Refusal::Unavailable(error)) => Err(error),
+            Err(Refusal::Check(failure)) => Err(failure.error),
             Ok(()) => {
-                self.run(&self.args.command, self.progress.label.revision, self.directory.path())
+                let revision = self.progress.label.revision;
+                self.run(&self.args.command, revision, self.directory.path())
                     .await
+                    .map_err(|it| it.error)
             }
         }
     }
 
     /// Publishes one update after another. Returns only on an error.
     pub(super) async fn follow(&mut self) -> Result<(), Error> {
-        let (mut retry_at, mut pause) = (None, RETRY_PAUSE_MIN);
+        let mut audit = Audit::new();
+        let mut retry_at: Option<Instant> = None;
+        let mut pause = RETRY_PAUSE_MIN;
         loop {
-            if let Some(update) = self.next(retry_at).await? {
+            let wake_at = retry_at.into_iter().fold(audit.due_at(), Instant::min);
+            let update = self.next(wake_at).await?;
+            // The audit comes first, because the next revision shares the unchanged files.
+            let needs_reload = audit.run(&mut self.directory, &self.files)?;
+            if needs_reload {
+                self.progress.unannounced = self.directory.revision();
+            }
+            if let Some(update) = update {
                 self.apply(update);
                 pause = RETRY_PAUSE_MIN;
+            } else if !needs_reload && retry_at.is_none_or(|time| now() < time) {
+                continue;
             }
-            let is_first = !self.directory.has_published();
-            let mut needs_retry = false;
-            if let Err(refusal) = self.publish().await? {
-                let error;
-                (error, needs_retry) = match refusal {
-                    Refusal::Empty(error) => (error, false),
-                    Refusal::Unavailable(error) => (error, true),
-                    Refusal::Check(error) => (error, self.args.latest),
-                };
-                eprintln!("Warning: keeping the files: {error}");
-            }
-            self.announce().await;
-            if is_first {
-                self.directory.add_spare(&self.files)?;
-            }
-            retry_at = (needs_retry || self.progress.unannounced.is_some()).then(|| now() + pause);
+            retry_at = self.advance().await?.then(|| now() + pause);
             pause = RETRY_PAUSE_MAX.min(pause * 2);
             // Yield to the runtime. During a backlog this loop might otherwise never suspend, and would starve signal
             // handling and the connection.
@@ -106,10 +123,64 @@ impl Syncer<'_> {
         }
     }
 
-    /// Waits until there is an update or it is time to retry, and the directory can accept a revision. Meanwhile,
+    /// Takes the last update through the steps that it still lacks. Returns whether one of them should be retried.
+    async fn advance(&mut self) -> Result<bool, Error> {
+        let is_first = !self.directory.has_published();
+        let (refusal, needs_retry) = match self.publish().await? {
+            Ok(()) => (None, false),
+            Err(Refusal::Empty(error)) => (Some(error.into()), false),
+            Err(Refusal::Unavailable(error)) => (Some(error.into()), true),
+            Err(Refusal::Check(failure)) => (Some(failure), self.args.is_latest()),
+        };
+        if let Some(Failure { error, .. }) = &refusal {
+            eprintln!("Warning: keeping the files: {error}");
+        }
+        self.progress.refusal = refusal;
+        self.announce().await;
+        self.report();
+        if is_first {
+            self.directory.add_spare(&self.files)?;
+        }
+        Ok(needs_retry || self.progress.unannounced.is_some())
+    }
+
+    /// Hands the outcome of the last update to the reporter, which writes it in the background.
+    fn report(&mut self) {
+        let Some(reporter) = &self.reporter else { return };
+        let Progress { inventory, refusal, command_failure, skipped, reported, .. } =
+            &mut self.progress;
+        let version = inventory.version();
+        let failure = refusal.as_ref().or(command_failure.as_ref()).or(skipped.as_ref());
+        // Ignore the output here. It may have a time or a temporary path, so each retry would add a revision.
+        let outcome = (version, failure.map(|failure| failure.error.to_string()));
+        if reported.replace(outcome) == *reported {
+            return;
+        }
+        match failure {
+            None => reporter.applied(version),
+            Some(Failure { error, output }) if output.is_empty() => {
+                reporter.rejected(version, error)
+            }
+            Some(Failure { error, output }) => {
+                reporter.rejected(version, format!("{error}: {output}"))
+            }
+        }
+    }
+
+    /// Reports that `sync` exits, and why if `error` is the cause.
+    pub(super) async fn close(self, error: Option<&Error>) {
+        let Some(reporter) = self.reporter else { return };
+        if let Some(error) = error {
+            reporter.rejected(self.progress.inventory.version(), error);
+        }
+        // Otherwise the lease expires.
+        timeout(CLOSE_TIMEOUT, reporter.close()).await.ok();
+    }
+
+    /// Waits until there is an update or it is `wake_at`, and the directory can accept a revision. Meanwhile,
     /// expires the generations whose grace period is over.
-    async fn next(&mut self, retry_at: Option<Instant>) -> Result<Option<Update>, Error> {
-        let mut update = Box::pin(self.source.next(&self.files, retry_at));
+    async fn next(&mut self, wake_at: Instant) -> Result<Option<Update>, Error> {
+        let mut update = Box::pin(self.source.next(&self.files, wake_at));
         while let Some(expiry) = self.directory.next_expiry() {
             tokio::select! {
                 biased;
@@ -124,13 +195,22 @@ impl Syncer<'_> {
         let is_watched = matches!(update.keys, Keys::Changed(_));
         self.progress.label = update.label;
         self.progress.is_continuous &= is_watched;
-        self.progress.is_forced = is_watched && !self.args.latest;
+        self.progress.is_forced = is_watched && !self.args.is_latest();
+        self.progress.inventory.apply(&update);
         let skipped = match update.keys {
-            Keys::All(keys) => self.files.replace(keys),
-            Keys::Changed(changes) => self.files.apply(changes),
+            Keys::All { keys, .. } => {
+                self.files.replace(keys.into_iter().map(|(key, kv)| (key, kv.value)).collect())
+            }
+            Keys::Changed(changes) => {
+                self.files.apply(changes.into_iter().map(|(key, kv)| (key, kv.map(|kv| kv.value))))
+            }
         };
+        self.progress.skipped = None;
         for (key, reason) in skipped {
-            eprintln!("Warning: skipping the key {}: {reason}", readable(&key));
+            let text = format!("skipping the key {}: {reason}", readable(&key));
+            eprintln!("Warning: {text}");
+            // Older keys do not count, or one of them would fail the waits for all later changes.
+            self.progress.skipped = is_watched.then(|| Error::General(text).into());
         }
     }
 
@@ -150,6 +230,12 @@ impl Syncer<'_> {
             }
             self.directory.switch(staged, &mut self.files)?;
         }
+        let provenance = Provenance {
+            incarnation: self.progress.inventory.incarnation,
+            lacks_settings: !self.has_settings(),
+            is_orphaned: false,
+        };
+        self.provenance.set(provenance, self.directory.store())?;
         self.progress.is_continuous = true;
         if std::mem::take(&mut self.progress.is_forced) || is_new {
             self.progress.unannounced = Some(revision);
@@ -164,13 +250,21 @@ impl Syncer<'_> {
         Ok(Ok(()))
     }
 
-    /// Refuses to replace files by an empty state, unless that state follows from theirs.
-    async fn guard_files(&self) -> Result<Option<Refusal>, Error> {
-        if self.files.len() > 0 || self.progress.is_continuous || self.args.allow_empty {
+    fn has_settings(&self) -> bool {
+        self.progress.inventory.settings().any(|key| self.files.accepts(key))
+    }
+
+    /// Refuses to replace files by a state without settings, unless that state follows from theirs.
+    async fn guard_files(&mut self) -> Result<Option<Refusal>, Error> {
+        let Provenance { incarnation, lacks_settings, is_orphaned } = self.provenance;
+        let has_content = if lacks_settings { self.files.len() > 0 } else { self.has_settings() };
+        if has_content || self.progress.is_continuous || self.args.allow_empty {
             return Ok(None);
         }
         let Some((label, paths)) = self.directory.published()? else { return Ok(None) };
         let is_same_source = label.source == self.progress.label.source;
+        let incarnations = incarnation.zip(self.progress.inventory.incarnation);
+        let is_formed_again = incarnations.is_some_and(|(old, new)| old != new);
         let reason = if label.source.is_some() && !is_same_source {
             "the files come from another cluster or prefix"
         } else if label.revision > self.progress.label.revision {
@@ -178,16 +272,21 @@ impl Syncer<'_> {
         } else {
             // A cluster that has lost its data can have its former id, so look for the files in its history.
             match self.source.past(label.revision).await {
-                Ok(Some(keys)) if keys.keys().any(|key| self.files.is_among(key, &paths)) => {
+                Ok(Some(keys)) if !is_orphaned && self.files.stem_from(keys.values(), &paths) => {
                     return Ok(None);
                 }
-                Ok(None) if is_same_source => return Ok(None),
+                Ok(None) if is_same_source && !is_orphaned && !is_formed_again => return Ok(None),
                 Ok(_) => "the cluster's history does not have the files",
                 Err(error) => return Ok(Some(Refusal::Unavailable(error))),
             }
         };
+        if is_same_source {
+            self.provenance
+                .set(Provenance { is_orphaned: true, ..self.provenance }, self.directory.store())?;
+        }
+        let state = if self.files.len() == 0 { "is empty" } else { "has only keys with a lease" };
         Ok(Some(Refusal::Empty(Error::General(format!(
-            "the prefix {} is empty, and {reason}. Check the prefix and the endpoints, or pass --allow-empty to \
+            "the prefix {} {state}, and {reason}. Check the prefix and the endpoints, or pass --allow-empty to \
              delete {} in {}",
             self.args.prefix.display(),
             counted(paths.len(), "file"),
@@ -195,26 +294,30 @@ impl Syncer<'_> {
         )))))
     }
 
-    async fn check(&self, revision: i64, staged: &Path) -> Result<(), Error> {
+    async fn check(&self, revision: i64, staged: &Path) -> Result<(), Failure> {
         let Some(check) = &self.args.check else { return Ok(()) };
         let words = ["/bin/sh".into(), "-c".into(), check.clone()];
-        self.run(&words, revision, staged).await.map_err(|error| Error::Program {
-            text: format!("the check failed at revision {revision}: {error}"),
-            code: error.exit_code(),
-        })
+        self.run(&words, revision, staged).await.map_err(|failure| failure.of("check", revision))
     }
 
     /// Runs the command if it is due. With `--latest`, it stays due until it succeeds.
     async fn announce(&mut self) {
         let Some(revision) = self.progress.unannounced.take() else { return };
-        if let Err(error) = self.run(&self.args.command, revision, self.directory.path()).await {
-            let sequel = if self.args.latest { "; it will be retried" } else { "" };
-            eprintln!("Warning: the command failed at revision {revision}: {error}{sequel}");
-            self.progress.unannounced = self.args.latest.then_some(revision);
+        let result = self.run(&self.args.command, revision, self.directory.path()).await;
+        self.progress.command_failure = result.err().map(|failure| failure.of("command", revision));
+        if let Some(Failure { error, .. }) = &self.progress.command_failure {
+            let sequel = if self.args.is_latest() { "; it will be retried" } else { "" };
+            eprintln!("Warning: {error}{sequel}");
+            self.progress.unannounced = self.args.is_latest().then_some(revision);
         }
     }
 
-    async fn run(&self, words: &[OsString], revision: i64, directory: &Path) -> Result<(), Error> {
+    async fn run(
+        &self,
+        words: &[OsString],
+        revision: i64,
+        directory: &Path,
+    ) -> Result<(), Failure> {
         let mut command = pin!(self.args.runner().run(words, revision, directory));
         if let Ok(result) = timeout(COMMAND_PATIENCE, &mut command).await {
             return result;

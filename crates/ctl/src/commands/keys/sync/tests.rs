@@ -349,3 +349,53 @@ fn volume_writes_neither_outside_itself_nor_to_its_own_names() {
     assert_eq!(listing(outside.path()), "a=mine");
     assert!(Directory::open(&path, Layout::Volume, 0o644).is_err(), "it is locked");
 }
+
+/// Regression: a file that was changed by hand stayed in all later revisions.
+#[test]
+fn outside_changes_are_repaired_in_both_layouts() {
+    let changes: [fn(&Path) -> std::io::Result<()>; 7] = [
+        |root| fs::remove_dir_all(root.parent().unwrap()),
+        |root| fs::write(root.join("a"), "9"),
+        |root| fs::remove_file(root.join("a")),
+        |root| {
+            fs::write(root.join("new"), "9")
+                .and_then(|()| fs::rename(root.join("new"), root.join("a")))
+        },
+        |root| fs::set_permissions(root.join("a"), Permissions::from_mode(0o666)),
+        |root| fs::remove_dir_all(root.join("d")),
+        |root| fs::remove_file(root.join("..data")).or_else(|_| fs::remove_file(root)),
+    ];
+    for layout in [Layout::Link, Layout::Volume] {
+        for change in changes {
+            let parent = tempfile::tempdir().unwrap();
+            let root = parent.path().join("app");
+            let mut subject = Subject::with_layout(&root, layout, 0o644);
+            subject.write(&[("a", "1"), ("d/b", "2")]);
+            subject.directory.add_spare(&subject.files).unwrap();
+            let mut expected = contents(&root);
+            // A refused revision must not get in through the repair.
+            subject.files.apply([("c".into(), Some("refused".into()))]);
+            change(&root).unwrap();
+            let mut repair = || subject.directory.repair(&subject.files.as_published()).unwrap();
+            assert!(!repair().changed.is_empty());
+            assert!(repair().changed.is_empty());
+            assert_eq!(contents(&root), expected);
+            subject.write(&[("c", "3")]);
+            expected.insert("c".to_owned(), "3".to_owned());
+            assert_eq!(contents(&root), expected);
+        }
+    }
+}
+
+#[test]
+fn added_files_and_narrowed_permissions_stay() {
+    let parent = tempfile::tempdir().unwrap();
+    let root = parent.path().join("app");
+    let mut subject = Subject::open(&root, 0o644);
+    subject.write(&[("key", "secret")]);
+    fs::set_permissions(root.join("key"), Permissions::from_mode(0o600)).unwrap();
+    fs::write(root.join("rendered"), "").unwrap();
+    let found = subject.directory.repair(&subject.files).unwrap();
+    assert!(found.changed.is_empty() && found.added.contains("rendered"));
+    assert_eq!(contents(&root).len(), 2);
+}

@@ -99,7 +99,7 @@ impl Volume {
         self.root.join(STORE).join("link")
     }
 
-    fn has_link(&self, path: &str) -> bool {
+    pub(super) fn has_link(&self, path: &str) -> bool {
         fs::read_link(self.root.join(path)).is_ok_and(|target| target == target_of(path))
     }
 
@@ -115,7 +115,11 @@ impl Volume {
         let (scratch, link) = (self.scratch(), self.root.join(path));
         // A crash may have left either of these.
         fs::remove_file(&scratch).ok();
-        fs::remove_dir(&link).ok();
+        if fs::remove_dir(&link).is_err() && is_directory(&link) {
+            // The directory has another program's files, which must neither be lost nor block the key.
+            let aside = link.with_file_name(format!("..displaced-{:08x}", fastrand::u32(..)));
+            fs::rename(&link, aside).map_err(at(&link))?;
+        }
         symlink(target_of(path), &scratch).map_err(at(&scratch))?;
         fs::rename(&scratch, &link).map_err(at(&link))
     }

@@ -1,4 +1,7 @@
 //! The writes of an import. Each is one revision, and succeeds only if its keys have not changed since the comparison.
+//!
+//! The first also guards the keys that the import leaves as they are. Only `GuardedBulk` can do that completely: a Txn
+//! has too few conditions, and one on a range sees leased keys but no deletions.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,9 +13,13 @@ use quorate_proto::etcdserverpb::request_op::Request;
 use quorate_proto::etcdserverpb::{Compare, DeleteRangeRequest, PutRequest, RequestOp, TxnRequest};
 use quorate_proto::mvccpb::KeyValue;
 use quorate_proto::quorate::operate::bulk_client::BulkClient;
-use quorate_proto::quorate::operate::{ImportRequest, ImportedKey};
+use quorate_proto::quorate::operate::guarded_bulk_client::GuardedBulkClient;
+use quorate_proto::quorate::operate::{
+    GuardedImportRequest, ImportGuard, ImportRequest, ImportResponse, ImportedKey,
+};
 use quorate_state::{ROLLBACK_BYTES_MAX, bulk};
 
+use super::plan::Plan;
 use crate::client::{Client, Repeat, Session};
 use crate::commands::keys::diff::Difference;
 use crate::commands::keys::past::is_unsupported;
@@ -28,6 +35,9 @@ const TXN_BYTES_MAX: u64 = 1024 * 1024;
 
 /// The largest response that gRPC clients accept by default.
 const WATCH_BYTES_MAX: u64 = 4 << 20;
+
+/// The largest request that etcd accepts by default. `make-mirror` sends each revision as one.
+const MIRROR_BYTES_MAX: u64 = 3 << 19;
 
 /// About what a pair takes besides its key and value.
 const PAIR_OVERHEAD_BYTES: u64 = 32;
@@ -48,39 +58,115 @@ pub(super) fn with_room_for(wanted: &BTreeMap<Bytes, Bytes>, flags: &GlobalFlags
     }
 }
 
+/// The call that writes a batch.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Call {
+    Txn,
+    Bulk,
+    GuardedBulk,
+}
+
 /// The changes of an import, and how they are sent.
 pub(super) struct Batches {
     /// The puts, then the deletions.
     keys: Vec<ImportedKey>,
-    /// Whether to use `Bulk/Import` instead of transactions.
+    /// Whether a batch may exceed the limits of a transaction.
     is_bulk: bool,
+    call: Call,
+    /// As many guards as fit into the first batch.
+    guards: Vec<ImportGuard>,
+    /// Whether a success proves that the store has reached the goal.
+    pub(super) is_atomic: bool,
+}
+
+/// Why not all batches were written.
+pub(super) enum Failure {
+    /// Another client has changed a key, and nothing was written.
+    Outdated,
+    /// Any other cause. What was applied has been printed.
+    Other(Error),
+}
+
+/// The error for a key that has changed since the comparison.
+pub(super) fn conflict() -> Error {
+    Error::General("another client changed a key meanwhile".to_owned())
+}
+
+/// Whether all members have the call that has returned `probed` for an empty import.
+fn is_available(probed: Result<ImportResponse, Error>) -> Result<bool, Error> {
+    match probed {
+        Err(error) if is_unsupported(&error) => Ok(false),
+        probed => Ok(probed?.succeeded),
+    }
+}
+
+async fn send_bulk(
+    session: Session,
+    request: tonic::Request<ImportRequest>,
+) -> tonic::Result<tonic::Response<ImportResponse>> {
+    BulkClient::new(session.channel).import(request).await
+}
+
+async fn send_guarded(
+    session: Session,
+    request: tonic::Request<GuardedImportRequest>,
+) -> tonic::Result<tonic::Response<ImportResponse>> {
+    GuardedBulkClient::new(session.channel).import(request).await
 }
 
 impl Batches {
-    /// Uses one transaction if that suffices, and otherwise `Bulk/Import` if the cluster has it and `splits` is false.
-    pub(super) async fn new(
-        client: &Client,
-        changes: &[Difference],
-        splits: bool,
-    ) -> Result<Batches, Error> {
+    /// Uses one transaction if that suffices, and otherwise the best call that the cluster has. With `splits`, batches
+    /// keep the size of a transaction.
+    pub(super) async fn new(client: &Client, plan: &Plan, splits: bool) -> Result<Batches, Error> {
         let key = |change: &Difference| ImportedKey {
             key: Bytes::copy_from_slice(change.key()),
             value: change.new.as_ref().map(|new| new.value.clone()).unwrap_or_default(),
             delete: change.new.is_none(),
             mod_revision: change.old.as_ref().map_or(0, |old| old.mod_revision),
         };
-        let mut batches = Batches { keys: changes.iter().map(key).collect(), is_bulk: false };
-        if !splits && batches.iter().count() > 1 {
-            let call = |session: Session, request| async move {
-                BulkClient::new(session.channel).import(request).await
-            };
-            batches.is_bulk = match client.call(Repeat::Safe, &ImportRequest::default(), call).await
-            {
-                Err(error) if is_unsupported(&error) => false,
-                probed => probed?.succeeded,
-            };
+        let mut batches = Batches::of(plan.changes.iter().map(key).collect());
+        batches.add_guards(plan);
+        if batches.is_atomic || batches.keys.is_empty() {
+            return Ok(batches);
         }
+        let needs_bulk = !splits && batches.count() > 1;
+        if is_available(client.call(Repeat::Safe, &Default::default(), send_guarded).await)? {
+            batches.call = Call::GuardedBulk;
+        } else if needs_bulk
+            && is_available(client.call(Repeat::Safe, &Default::default(), send_bulk).await)?
+        {
+            batches.call = Call::Bulk;
+        }
+        batches.is_bulk = needs_bulk && batches.call != Call::Txn;
+        batches.add_guards(plan);
         Ok(batches)
+    }
+
+    fn of(keys: Vec<ImportedKey>) -> Batches {
+        Batches { keys, is_bulk: false, call: Call::Txn, guards: Vec::new(), is_atomic: false }
+    }
+
+    /// Takes as many guards of `plan` as the first batch has room for.
+    fn add_guards(&mut self, plan: &Plan) {
+        let first = self.iter().next().unwrap_or_default();
+        let (wanted, count_max, bytes_max): (Vec<_>, _, _) = match self.call {
+            Call::GuardedBulk => (plan.guards().collect(), usize::MAX, bulk::BYTES_MAX),
+            Call::Bulk => (plan.guards().collect(), 0, 0),
+            Call::Txn => (plan.txn_guards().collect(), TXN_KEYS_MAX - first.len(), TXN_BYTES_MAX),
+        };
+        let mut bytes: u64 = first.iter().map(bulk::key_size).sum();
+        let fits = |guard: &&ImportGuard| {
+            bytes += bulk::guard_size(guard);
+            bytes <= bytes_max
+        };
+        self.guards = wanted.iter().take(count_max).take_while(fits).cloned().collect();
+        let is_exact = self.call == Call::GuardedBulk || plan.pruned.is_none();
+        self.is_atomic = self.count() == 1 && self.guards.len() == wanted.len() && is_exact;
+    }
+
+    /// The number of revisions that the changes take.
+    pub(super) fn count(&self) -> usize {
+        self.iter().count()
     }
 
     fn iter(&self) -> impl Iterator<Item = &[ImportedKey]> {
@@ -106,6 +192,12 @@ impl Batches {
         let deleted = |it: &Difference| it.key().len() as u64 + PAIR_OVERHEAD_BYTES;
         let events: u64 =
             changes.iter().map(|it| it.new.as_ref().map_or_else(|| deleted(it), size)).sum();
+        if self.is_bulk && events > MIRROR_BYTES_MAX {
+            eprintln!(
+                "Warning: this import exceeds 1.5 MiB in one revision, which stops mirrors such as `etcdctl \
+                 make-mirror`. --split avoids that"
+            );
+        }
         if self.is_bulk && events > WATCH_BYTES_MAX {
             eprintln!(
                 "Warning: this import ends the watches of clients that accept only 4 MiB. --split avoids that"
@@ -122,7 +214,7 @@ impl Batches {
             false if splits => "of --split",
             false => "not all members run Quorate 0.5.0 or later",
         };
-        let count = self.iter().count();
+        let count = self.count();
         if count > 1 {
             eprintln!(
                 "Warning: this import takes {count} revisions, because {reason}. Clients see the steps in between"
@@ -130,33 +222,40 @@ impl Batches {
         }
     }
 
-    /// Applies all changes. An error says which of them were applied.
-    pub(super) async fn apply(&self, client: &Client) -> Result<(), Error> {
+    /// Applies all changes, and returns the last revision.
+    pub(super) async fn apply(&self, client: &Client) -> Result<i64, Failure> {
         let mut applied = 0;
+        let mut revision = 0;
         for batch in self.iter() {
+            let guards = if applied == 0 { &self.guards[..] } else { &[] };
             let mut uncertain = 0;
             let written = async {
-                let written = self.write(client, batch).await;
+                let written = self.write(client, batch, guards).await;
                 if written.as_ref().is_err_and(quorate_client::Error::is_outcome_unknown) {
                     uncertain = batch.len();
                 }
                 written
             };
             let error = match client.explained(written).await {
-                Ok(true) => {
+                Ok(ImportResponse { succeeded: true, header }) => {
                     applied += batch.len();
+                    revision = header.unwrap_or_default().revision;
                     continue;
                 }
-                Ok(false) => Error::General("another client changed a key meanwhile".to_owned()),
+                Ok(_) if applied == 0 => return Err(Failure::Outdated),
+                Ok(_) => conflict(),
                 Err(error) => error,
             };
-            eprintln!(
-                "{}Run the command again to see the current difference.",
-                self.report(applied, uncertain)
-            );
-            return Err(error);
+            self.print_failure(applied, uncertain);
+            return Err(Failure::Other(error));
         }
-        Ok(())
+        Ok(revision)
+    }
+
+    /// Prints [`Batches::report`], and what to do.
+    pub(super) fn print_failure(&self, applied: usize, uncertain: usize) {
+        let report = self.report(applied, uncertain);
+        eprintln!("{report}Run the command again to see the current difference.");
     }
 
     /// Describes an import that has failed after `applied` changes, with an unknown outcome for the next `uncertain`.
@@ -179,30 +278,42 @@ impl Batches {
         &self,
         client: &quorate_client::Client,
         keys: &[ImportedKey],
-    ) -> Result<bool, quorate_client::Error> {
-        if !self.is_bulk {
+        guards: &[ImportGuard],
+    ) -> Result<ImportResponse, quorate_client::Error> {
+        if self.call == Call::Txn {
             let call = |session: Session, request| async move {
                 KvClient::new(session.channel).txn(request).await
             };
-            return Ok(client.call_once(&transaction(keys), call).await?.succeeded);
+            let response = client.call_once(&transaction(keys, guards), call).await?;
+            return Ok(ImportResponse { header: response.header, succeeded: response.succeeded });
         }
-        let mut request = ImportRequest { keys: keys.to_vec() };
-        request.keys.sort_by(|one, other| one.key.cmp(&other.key));
-        let call = |session: Session, request| async move {
-            BulkClient::new(session.channel).import(request).await
-        };
-        Ok(client.call_once(&request, call).await?.succeeded)
+        let mut keys = keys.to_vec();
+        keys.sort_by(|one, other| one.key.cmp(&other.key));
+        if self.call == Call::Bulk {
+            return client.call_once(&ImportRequest { keys }, send_bulk).await;
+        }
+        client
+            .call_once(&GuardedImportRequest { keys, guards: guards.to_vec() }, send_guarded)
+            .await
     }
 }
 
-fn transaction(keys: &[ImportedKey]) -> TxnRequest {
-    let compare = |it: &ImportedKey| Compare {
-        result: CompareResult::Equal.into(),
+fn transaction(keys: &[ImportedKey], guards: &[ImportGuard]) -> TxnRequest {
+    let compare = |key: &Bytes, result: CompareResult, mod_revision| Compare {
+        result: result.into(),
         target: CompareTarget::Mod.into(),
-        key: it.key.clone(),
-        target_union: Some(TargetUnion::ModRevision(it.mod_revision)),
+        key: key.clone(),
+        target_union: Some(TargetUnion::ModRevision(mod_revision)),
         ..Compare::default()
     };
+    let written = keys.iter().map(|it| compare(&it.key, CompareResult::Equal, it.mod_revision));
+    let guarded = guards.iter().map(|it| match it.range_end.is_empty() {
+        true => compare(&it.key, CompareResult::Equal, it.revision),
+        false => Compare {
+            range_end: it.range_end.clone(),
+            ..compare(&it.key, CompareResult::Less, it.revision + 1)
+        },
+    });
     let operation = |ImportedKey { key, value, delete, mod_revision }| {
         let request = match delete {
             true => Request::RequestDeleteRange(DeleteRangeRequest { key, ..Default::default() }),
@@ -216,7 +327,7 @@ fn transaction(keys: &[ImportedKey]) -> TxnRequest {
         RequestOp { request: Some(request) }
     };
     TxnRequest {
-        compare: keys.iter().map(compare).collect(),
+        compare: written.chain(guarded).collect(),
         success: keys.iter().cloned().map(operation).collect(),
         failure: Vec::new(),
     }
@@ -233,7 +344,7 @@ mod tests {
             value: value.clone(),
             ..Default::default()
         };
-        Batches { keys: (0..count).map(key).collect(), is_bulk }
+        Batches { is_bulk, ..Batches::of((0..count).map(key).collect()) }
     }
 
     #[test]

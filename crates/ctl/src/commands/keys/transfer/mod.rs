@@ -4,11 +4,16 @@
 //! - [`parse`]: the files that `import` reads
 //! - [`plan`]: what an import changes
 //! - [`batches`]: the writes that apply these changes
+//! - [`apply`]: the steps from the confirmation to the wait for reporters
+//! - [`copy`] and [`undo`]: the commands that apply other changes in the same way
 
+mod apply;
 mod batches;
+pub(crate) mod copy;
 mod document;
 mod parse;
 mod plan;
+pub(crate) mod undo;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
@@ -21,18 +26,17 @@ use bytes::Bytes;
 use clap::Args;
 use quorate_proto::etcdserverpb::RangeRequest;
 
-use self::batches::Batches;
-use self::parse::{Entries, FileFormat};
-use self::plan::Plan;
+use self::apply::ApplyArgs;
+use self::parse::{FileFormat, Problem, profiles};
+use self::plan::Goal;
 use crate::client::range::key_range;
 use crate::commands::client_and_format;
 use crate::commands::keys::history::{Time, revision_at};
 use crate::commands::keys::past::Source;
-use crate::commands::keys::path::{Siblings, directory_prefix};
+use crate::commands::keys::path::{Siblings, directory_prefix, shell_word};
 use crate::error::Error;
 use crate::flags::GlobalFlags;
 use crate::print::Format;
-use crate::terminal::confirm_changes;
 use crate::terminal::paint::{counted, readable};
 
 /// Long help of `export`.
@@ -53,7 +57,7 @@ list are numbered from 0. null yields no key.
 FILE may be - for standard input, or a directory, whose .yaml, .yml and .json files are read recursively; with \
 --format=toml, properties or env, its files of that format are read instead. Keys that are not in the files are kept, \
 unless --prune names a prefix. Nothing outside --prefix is deleted. An import of up to 32 MiB is one revision. If \
-another client changes one of the keys meanwhile, nothing of that revision is applied.
+another client changes a key of the files or of --prune meanwhile, nothing of that revision is applied.
 
   quoratectl import config.yaml --prefix=/app/
   quoratectl export /app/ > app.yaml
@@ -68,6 +72,9 @@ pub(crate) struct ExportArgs {
     /// Read the store as it was at this time, such as '2026-12-26 14:05' (UTC) or 10m
     #[arg(long, value_name = "TIME", value_parser = Time::parse, conflicts_with = "rev")]
     at: Option<Time>,
+    /// Write the keys without PREFIX, for an import with --prefix
+    #[arg(long)]
+    strip_prefix: bool,
     /// Only keys that begin with this; '' for all
     #[arg(value_name = "PREFIX")]
     prefix: OsString,
@@ -85,15 +92,11 @@ pub(crate) struct ImportArgs {
     /// Delete keys that begin with this and are not in the files, but none outside --prefix
     #[arg(long, value_name = "PREFIX")]
     prune: Option<OsString>,
-    /// Write revisions of up to 100 changes and 1 MiB, instead of one
-    #[arg(long)]
-    split: bool,
-    /// Only show what would change
-    #[arg(long)]
-    dry_run: bool,
-    /// Apply the changes without asking
-    #[arg(long, short = 'y')]
-    yes: bool,
+    /// Merge the documents and files that Spring would use with these profiles
+    #[arg(long, value_name = "NAME", value_delimiter = ',')]
+    profile: Vec<String>,
+    #[command(flatten)]
+    apply: ApplyArgs,
     /// Files, directories, or - for standard input
     #[arg(value_name = "FILE", required = true)]
     files: Vec<PathBuf>,
@@ -114,7 +117,12 @@ pub(crate) async fn export(
             return Err(Error::BadFeature(text.to_owned()));
         }
     };
-    let (key, range_end) = key_range(&args.prefix, None, true, false);
+    // `import --prefix` adds a missing slash, so remove it with the prefix.
+    let stripped =
+        if args.strip_prefix { directory_prefix(args.prefix.as_bytes()) } else { Vec::new() };
+    let prefix =
+        if args.strip_prefix { &OsString::from_vec(stripped.clone()) } else { &args.prefix };
+    let (key, range_end) = key_range(prefix, None, true, false);
     let revision = match args.at {
         Some(time) => revision_at(&client, (&key, &range_end), time).await?,
         None => args.rev,
@@ -130,7 +138,11 @@ pub(crate) async fn export(
     while let Some(page) = pages.next().await? {
         siblings.count(page.iter().map(|kv| &kv.key[..]));
         for kv in &page {
-            if kv.lease == 0 { writer.write(&kv.key, &kv.value)? } else { leased += 1 }
+            if kv.lease == 0 {
+                writer.write(strip(&kv.key, &stripped)?, &kv.value)?
+            } else {
+                leased += 1
+            }
         }
     }
     writer.finish()?;
@@ -140,6 +152,18 @@ pub(crate) async fn export(
         eprintln!("Left out {} with a lease.", counted(leased, "key"));
     }
     Ok(())
+}
+
+/// The rest of `key` after `prefix`. Fails if `import --prefix` would not give the same key again.
+fn strip<'k>(key: &'k [u8], prefix: &[u8]) -> Result<&'k [u8], Error> {
+    let name = &key[prefix.len()..];
+    if name.is_empty() || (prefix.ends_with(b"/") && name.starts_with(b"/")) {
+        return Err(Error::General(format!(
+            "--strip-prefix leaves no valid name for the key {}",
+            readable(key)
+        )));
+    }
+    Ok(name)
 }
 
 /// Runs `import`.
@@ -156,29 +180,31 @@ pub(crate) async fn import(
     if let Some(prefix) = &prune {
         check_prune(&wanted, prefix.as_bytes())?;
     }
-    let (client, format) = client_and_format(&batches::with_room_for(&wanted, flags))?;
-    if format != Format::Simple {
-        return Err(Error::BadFeature("import prints only the format simple".to_owned()));
+    warn_of_doubled_prefix(&wanted, prefix);
+    let client = apply::connect("import", &batches::with_room_for(&wanted, flags))?;
+    let goal = Goal { keys: wanted, prune: prune.map(|prune| prune.into_vec().into()) };
+    let plan = goal.plan(&client).await?;
+    plan.show(args.apply.keys_only, out)?;
+    if let Some(prefix) = &goal.prune {
+        Siblings::of(prefix).count(plan.deleted_keys()).warn();
+        list_ends.retain(|key| !key.starts_with(prefix));
     }
-    let plan = Plan::new(&client, &wanted, prune.as_ref()).await?;
-    plan.show(out)?;
-    out.flush()?;
-    if let Some(prefix) = &prune {
-        Siblings::of(prefix.as_bytes()).count(plan.deleted_keys()).warn();
+    plan::warn_of_removed_items(&client, &goal.keys, &list_ends).await?;
+    args.apply.apply(&client, &plan, Some(&goal), out).await
+}
+
+/// Warns if all keys of the files had `prefix` already, as those of an export have.
+fn warn_of_doubled_prefix(wanted: &BTreeMap<Bytes, Bytes>, prefix: &[u8]) {
+    let prefix = directory_prefix(prefix);
+    let doubled = [&prefix, prefix.strip_prefix(b"/").unwrap_or(&prefix)].concat();
+    if doubled != prefix && !wanted.is_empty() && wanted.keys().all(|key| key.starts_with(&doubled))
+    {
+        eprintln!(
+            "Warning: the keys of the files have the prefix already, so they go below {}. Leave out --prefix, or use \
+             `export --strip-prefix`",
+            readable(&doubled)
+        );
     }
-    list_ends.retain(|key| prune.as_ref().is_none_or(|prune| !key.starts_with(prune.as_bytes())));
-    plan::warn_of_removed_items(&client, &wanted, &list_ends).await?;
-    let batches = Batches::new(&client, &plan.changes, args.split).await?;
-    batches.warn(&plan.changes, args.split);
-    if args.dry_run || plan.changes.is_empty() {
-        return Ok(());
-    }
-    if !args.yes {
-        confirm_changes()?;
-    }
-    batches.apply(&client).await?;
-    writeln!(out, "Applied {}", counted(plan.changes.len(), "change"))?;
-    Ok(())
 }
 
 /// The prefix of the keys that both begin with `prune` and are below `prefix`.
@@ -207,15 +233,17 @@ fn check_prune(wanted: &BTreeMap<Bytes, Bytes>, prefix: &[u8]) -> Result<(), Err
     if wanted.keys().any(|key| key.starts_with(prefix)) {
         return Ok(());
     }
+    let word = shell_word(prefix);
+    let separator = if prefix.starts_with(b"-") { "-- " } else { "" };
     let prefix = readable(prefix);
     Err(Error::General(format!(
         "no key in the files begins with {prefix:?}, so --prune would delete all that do; nothing was changed. To \
-         delete them, use `quoratectl del --prefix {prefix:?}`"
+         delete them, use `quoratectl del --prefix {separator}{word}`"
     )))
 }
 
 /// Reads the keys of all files. It is an error if two files contain the same key. Also collects
-/// [`Entries::list_ends`].
+/// the key after the last item of each list.
 fn read_all(
     args: &ImportArgs,
     list_ends: &mut Vec<Bytes>,
@@ -224,12 +252,15 @@ fn read_all(
     for path in &args.files {
         files.extend(files_of(path, args.format)?);
     }
+    if !args.profile.is_empty() {
+        return read_profiles(&files, args, list_ends);
+    }
     let mut all = BTreeMap::new();
     for file in &files {
-        let entries = read(file, args)?;
+        let entries = read(file, args, parse::parse)?;
         if files.len() > 1 && is_spring_profile(file) {
             eprintln!(
-                "Warning: {}: this Spring profile is merged with the other files",
+                "Warning: {}: this Spring profile is merged with the other files; select one with --profile",
                 file.display()
             );
         }
@@ -253,6 +284,20 @@ fn read_all(
     Ok(all.into_iter().map(|(key, (_, entry))| (key, entry.value)).collect())
 }
 
+/// Like [`read_all`], for `--profile`: later documents override earlier ones.
+fn read_profiles(
+    files: &[PathBuf],
+    args: &ImportArgs,
+    list_ends: &mut Vec<Bytes>,
+) -> Result<BTreeMap<Bytes, Bytes>, Error> {
+    let read = |file: &PathBuf| Ok((file.clone(), read(file, args, parse::parse_documents)?));
+    let files = files.iter().map(read).collect::<Result<_, Error>>()?;
+    let merged = profiles::merge(files, &args.profile).map_err(Error::General)?;
+    merged.warnings.iter().for_each(|warning| eprintln!("Warning: {warning}"));
+    list_ends.extend(merged.list_ends.into_values());
+    Ok(merged.properties.into_values().flatten().collect())
+}
+
 /// Whether the file is named like `application-prod.yml`, and is next to an `application.yml`.
 fn is_spring_profile(file: &Path) -> bool {
     let defaults =
@@ -268,13 +313,24 @@ fn files_of(path: &Path, format: Option<FileFormat>) -> Result<Vec<PathBuf>, Err
     }
     let mut files = Vec::new();
     search(path, &mut BTreeSet::new(), &mut files)?;
+    files.sort();
+    for (other, flag) in [(FileFormat::Toml, "toml"), (FileFormat::Properties, "properties")] {
+        let skipped =
+            Vec::from_iter(files.iter().filter(|file| format.is_none() && other.selects(file)));
+        if let Some(first) = skipped.first() {
+            eprintln!(
+                "Warning: leaving out {}, such as {}. Name them, or import them with --format={flag}",
+                counted(skipped.len(), &format!(".{flag} file")),
+                first.display()
+            );
+        }
+    }
     let format = format.unwrap_or(FileFormat::Yaml);
     files.retain(|file| format.selects(file));
     if files.is_empty() {
         let kinds = format.extensions().join(" or ");
         return Err(Error::General(format!("{}: no {kinds} files", path.display())));
     }
-    files.sort();
     Ok(files)
 }
 
@@ -301,7 +357,11 @@ fn search(
     Ok(())
 }
 
-fn read(path: &Path, args: &ImportArgs) -> Result<Entries, Error> {
+fn read<T>(
+    path: &Path,
+    args: &ImportArgs,
+    parse: impl Fn(&str, &Path, Option<FileFormat>, &[u8]) -> Result<T, Problem>,
+) -> Result<T, Error> {
     let bytes = if path == Path::new("-") {
         let mut bytes = Vec::new();
         io::stdin().read_to_end(&mut bytes).map(|_| bytes)
@@ -314,7 +374,7 @@ fn read(path: &Path, args: &ImportArgs) -> Result<Entries, Error> {
         .and_then(|bytes| parse::decode(&bytes, path, args.format))
         .map_err(|error| failed(&error))?;
     let prefix = args.prefix.as_deref().unwrap_or_default().as_bytes();
-    parse::parse(&text, path, args.format, prefix).map_err(|problem| failed(&problem))
+    parse(&text, path, args.format, prefix).map_err(|problem| failed(&problem))
 }
 
 #[cfg(test)]
@@ -327,12 +387,11 @@ mod tests {
         let keys = |format| -> Result<Vec<Bytes>, String> {
             let files = vec![directory.path().to_owned()];
             let args = ImportArgs {
-                split: false,
+                profile: Vec::new(),
                 prefix: None,
                 format,
                 prune: None,
-                dry_run: false,
-                yes: false,
+                apply: ApplyArgs::default(),
                 files,
             };
             Ok(read_all(&args, &mut Vec::new())

@@ -6,8 +6,8 @@ use clap::{Args, Subcommand};
 
 use super::keys::KeyArgs;
 use super::{kubernetes, lease, watch};
+use crate::duration;
 use crate::flags::{parse_int, parse_positive};
-use crate::go;
 
 /// The kinds of requests.
 #[derive(Clone, Debug, Subcommand)]
@@ -62,7 +62,7 @@ pub(super) struct LoadArgs {
     #[arg(long, default_value = "10000", value_parser = parse_positive)]
     pub(super) total: usize,
     /// Run for this time instead of a number of requests
-    #[arg(long, value_parser = go::parse_duration)]
+    #[arg(long, value_parser = duration::parse)]
     pub(super) duration: Option<Duration>,
     /// Digits of the number in a key
     #[arg(long, default_value = "8", value_parser = parse_positive)]

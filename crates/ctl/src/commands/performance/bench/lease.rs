@@ -22,6 +22,7 @@ use tonic::{Status, Streaming};
 use super::connect::connect;
 use super::report::{Errors, Latencies};
 use crate::client::{Client, Session, now};
+use crate::duration;
 use crate::error::Error;
 use crate::flags::{GlobalFlags, parse_int, parse_positive};
 use crate::print::Format;
@@ -37,7 +38,7 @@ pub(super) struct LeaseLoadArgs {
     #[arg(long, default_value = "10000", value_parser = parse_int)]
     keep_alives: i64,
     /// Time to live of a lease in seconds
-    #[arg(long, default_value = "60", value_parser = parse_int)]
+    #[arg(long, default_value = "60", value_parser = duration::parse_seconds)]
     ttl: i64,
     /// Number of clients, each with one request in flight
     #[arg(long, default_value = "1", value_parser = parse_positive)]

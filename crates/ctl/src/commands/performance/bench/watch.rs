@@ -24,9 +24,9 @@ use super::connect::connect;
 use super::keys::KeyArgs;
 use super::report::{Errors, Latencies};
 use crate::client::{Client, Session, now};
+use crate::duration;
 use crate::error::Error;
 use crate::flags::{GlobalFlags, parse_int, parse_positive};
-use crate::go;
 use crate::print::Format;
 use crate::terminal::paint::counted;
 
@@ -70,7 +70,7 @@ pub(super) struct WatchLoadArgs {
     #[arg(long)]
     prev_kv: bool,
     /// How long to wait for events after the last put
-    #[arg(long, default_value = "10s", value_parser = go::parse_duration)]
+    #[arg(long, default_value = "10s", value_parser = duration::parse)]
     drain: Duration,
     #[command(flatten)]
     keys: KeyArgs,

@@ -5,7 +5,7 @@
 
 use super::entries::{Entries, Problem};
 
-/// Adds all variables.
+/// Adds all variables. The last definition of a name wins.
 pub(super) fn parse(text: &str, entries: &mut Entries) -> Result<(), Problem> {
     let mut rest = text;
     let mut line = 1;
@@ -23,7 +23,7 @@ pub(super) fn parse(text: &str, entries: &mut Entries) -> Result<(), Problem> {
                     entries.warn(line, format!("{pattern} in the value of {name} is not expanded"));
                 }
             }
-            entries.add(line, name, value.into())?;
+            entries.replace(line, name, value.into())?;
             next = after;
         }
         line += rest[..rest.len() - next.len()].matches('\n').count();

@@ -51,10 +51,14 @@ pub(crate) struct Entries {
     pub(crate) keys: BTreeMap<Bytes, Entry>,
     /// For each list, the key that one more item would have.
     pub(crate) list_ends: Vec<Bytes>,
+    /// The keys whose value is null.
+    pub(super) nulls: Vec<Bytes>,
+    /// Whether a name is defined twice.
+    pub(super) has_overrides: bool,
     /// Warnings about content that is skipped, or that may not be what the author meant.
     warnings: Vec<Problem>,
-    /// For each kind of value that yields no key, the warning about the first one and the number of the others.
-    skipped: BTreeMap<&'static str, (Problem, usize)>,
+    /// For each kind of frequent warning, the first one and the number of the others.
+    frequent: BTreeMap<&'static str, (Problem, usize)>,
     prefix: Vec<u8>,
     bytes_left: usize,
 }
@@ -64,11 +68,18 @@ impl Entries {
         Self {
             keys: BTreeMap::new(),
             list_ends: Vec::new(),
+            nulls: Vec::new(),
+            has_overrides: false,
             warnings: Vec::new(),
-            skipped: BTreeMap::new(),
+            frequent: BTreeMap::new(),
             prefix: directory_prefix(prefix),
             bytes_left: file_bytes + GROWTH_BYTES_MAX,
         }
+    }
+
+    /// Empty entries for the next document of the same file, which shares its limit.
+    pub(super) fn sequel(&self) -> Self {
+        Self { bytes_left: self.bytes_left, ..Self::new(&self.prefix, 0) }
     }
 
     pub(super) fn has_prefix(&self) -> bool {
@@ -77,11 +88,11 @@ impl Entries {
 
     /// All warnings, each with its line.
     pub(crate) fn warnings(&self) -> impl Iterator<Item = String> {
-        let skipped = self.skipped.values().map(|(first, others)| match others {
+        let frequent = self.frequent.values().map(|(first, others)| match others {
             0 => first.to_string(),
             _ => format!("{first} (and {others} more like it)"),
         });
-        self.warnings.iter().map(Problem::to_string).chain(skipped)
+        self.warnings.iter().map(Problem::to_string).chain(frequent)
     }
 
     fn key(&self, name: &str) -> Bytes {
@@ -112,6 +123,7 @@ impl Entries {
     pub(super) fn replace(&mut self, line: usize, name: &str, value: Bytes) -> Result<(), Problem> {
         let key = self.key(name);
         if let Some(earlier) = self.keys.remove(&key) {
+            self.has_overrides = true;
             self.warn(
                 line,
                 format!("{} overrides its value on line {}", readable(&key), earlier.line),
@@ -123,10 +135,31 @@ impl Entries {
     /// Notes that `name` yields no key, because its value is `kind`. Helm's values have hundreds of these, so each kind
     /// causes only one warning.
     pub(super) fn skip(&mut self, line: usize, name: &str, kind: &'static str) {
-        self.skipped.entry(kind).and_modify(|(_, others)| *others += 1).or_insert_with(|| {
-            let name = readable(name.as_bytes());
-            (Problem::new(line, format!("{name} is {kind}, so it has no keys")), 0)
+        self.warn_once(line, kind, || {
+            format!("{} is {kind}, so it has no keys", readable(name.as_bytes()))
         });
+    }
+
+    /// Notes that the value of `name` is null.
+    pub(super) fn add_null(&mut self, line: usize, name: &str) {
+        self.nulls.push(self.key(name));
+        self.skip(line, name, "null");
+    }
+
+    /// Adds a warning, or only counts it if there is one of this `kind`.
+    pub(super) fn warn_once(
+        &mut self,
+        line: usize,
+        kind: &'static str,
+        reason: impl FnOnce() -> String,
+    ) {
+        let entry = self.frequent.entry(kind).and_modify(|(_, others)| *others += 1);
+        entry.or_insert_with(|| (Problem::new(line, reason()), 0));
+    }
+
+    /// The part of one of these keys after the prefix.
+    pub(super) fn name_of<'k>(&self, key: &'k [u8]) -> &'k str {
+        str::from_utf8(&key[self.prefix.len()..]).expect("names are text")
     }
 
     /// Counts `bytes` towards [`GROWTH_BYTES_MAX`].

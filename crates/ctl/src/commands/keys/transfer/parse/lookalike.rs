@@ -1,7 +1,9 @@
 //! Tells apart the formats with lines of `name=value`, when neither `--format` nor the file's name does.
 //!
-//! Text is read as `.env` unless a line suggests another format in which it has another meaning. Then it is refused,
-//! because a wrong guess would store wrong values. Names in upper case and `export` suggest `.env`.
+//! Text is read as `.env`, with a warning if a line has another meaning in a format that it resembles. Only Java's
+//! escapes are refused, because they have no use in a `.env` file. Names in upper case and `export` suggest `.env`.
+
+use std::path::Path;
 
 use super::entries::{Entries, Problem};
 use super::format::{FileFormat, parse_as};
@@ -16,15 +18,62 @@ const INI: &str = "this looks like a comment of an INI file, which is not suppor
 
 /// Parses text that begins with `name=`.
 pub(super) fn parse_assignments(text: &str, prefix: &[u8]) -> Result<Entries, Problem> {
+    check_profiles(text)?;
+    match parse_as(FileFormat::Env, text, prefix) {
+        Ok(env) => report(doubts(text, prefix, &env), env),
+        Err(problem) => parse_other(text, prefix, problem),
+    }
+}
+
+/// Parses such text as `.env`, although `path` names another format. `None` if the content supports that name.
+pub(super) fn parse_misnamed(text: &str, path: &Path, prefix: &[u8]) -> Option<Entries> {
+    check_profiles(text).ok()?;
+    let env = parse_as(FileFormat::Env, text, prefix).ok().filter(|env| !env.has_overrides)?;
+    let doubts = doubts(text, prefix, &env);
+    let supports_name = match FileFormat::of_path(path) {
+        // The file has failed as TOML. If it has arrays or tables, that was a mistake in it.
+        Ok(Some(FileFormat::Toml)) => {
+            env.keys.values().any(|it| matches!(it.value[..], [b'[' | b'{', ..]))
+        }
+        Ok(Some(FileFormat::Properties)) => !doubts.is_empty(),
+        Ok(_) => false,
+        Err(_) => doubts.iter().any(|doubt| doubt.reason == INI),
+    };
+    report(doubts, env).ok().filter(|_| !supports_name)
+}
+
+fn check_profiles(text: &str) -> Result<(), Problem> {
     if text.lines().any(spring::is_separator) {
         for (number, line) in (1..).zip(text.lines()) {
             spring::check_property(number, line.split_once('=').unwrap_or_default().0.trim())?;
         }
     }
-    let env = match parse_as(FileFormat::Env, text, prefix) {
-        Ok(env) => env,
-        Err(problem) => return parse_other(text, prefix, problem),
-    };
+    Ok(())
+}
+
+/// A line that has another meaning in another format.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Doubt {
+    line: usize,
+    reason: &'static str,
+    /// Whether the line shows that the file is no `.env` file.
+    is_evidence: bool,
+}
+
+/// Adds `doubts` to `env` as warnings, or refuses it.
+fn report(mut doubts: Vec<Doubt>, mut env: Entries) -> Result<Entries, Problem> {
+    doubts.sort();
+    for Doubt { line, reason, is_evidence } in doubts {
+        if is_evidence {
+            return Err(Problem::new(line, reason));
+        }
+        env.warn_once(line, reason, || format!("{reason}. It is read as .env"));
+    }
+    Ok(env)
+}
+
+/// The doubts about `env`, which was read from `text`.
+fn doubts(text: &str, prefix: &[u8], env: &Entries) -> Vec<Doubt> {
     let toml = parse_as(FileFormat::Toml, text, prefix).ok();
     let lines: Vec<&str> = text.lines().collect();
     let assignment = |line: usize| Assignment::of(lines[line - 1]);
@@ -38,12 +87,9 @@ pub(super) fn parse_assignments(text: &str, prefix: &[u8]) -> Result<Entries, Pr
             }
             _ => line.doubt(has_dotted_names),
         };
-        Some((entry.line, doubt?))
+        Some(Doubt { line: entry.line, reason: doubt?, is_evidence: line.has_java_escape() })
     });
-    match doubts.min() {
-        Some((line, reason)) => Err(Problem::new(line, reason)),
-        None => Ok(env),
-    }
+    doubts.collect()
 }
 
 /// Parses text as TOML after the most likely format has failed with `problem`. If that fails too, names the format that
@@ -124,6 +170,18 @@ impl<'t> Assignment<'t> {
         self.is_spaced && !self.is_dotted()
     }
 
+    /// Whether the value has one of Java's escapes or continuations, outside of quotes. Other backslashes are probably
+    /// paths of Windows.
+    fn has_java_escape(&self) -> bool {
+        let value = self.value;
+        let is_code = |rest: &str| rest.bytes().take_while(u8::is_ascii_hexdigit).count() >= 4;
+        let has_escape = [r"\:", r"\=", r"\#", r"\!"].iter().any(|mark| value.contains(mark))
+            || value.split(r"\u").skip(1).any(is_code)
+            || value.strip_suffix('\\').is_some_and(|rest| rest.ends_with([' ', ',']));
+        // In JSON, `\u` is part of the value.
+        has_escape && !value.trim_start().starts_with(['"', '\'', '[', '{'])
+    }
+
     /// Why the line may belong to a `.properties` or INI file, and have another value there.
     fn doubt(&self, has_dotted_names: bool) -> Option<&'static str> {
         let value = self.value;
@@ -132,12 +190,7 @@ impl<'t> Assignment<'t> {
             return (has_dotted_names && !self.is_upper_case()).then_some(PROPERTIES);
         }
         if self.is_upper_case() && !has_dotted_names {
-            // Only Java's escapes and continuations count here; other backslashes are probably paths of Windows.
-            let is_code = |rest: &str| rest.bytes().take_while(u8::is_ascii_hexdigit).count() >= 4;
-            let is_java = has(&[r"\:", r"\=", r"\#", r"\!"])
-                || value.split(r"\u").skip(1).any(is_code)
-                || value.strip_suffix('\\').is_some_and(|rest| rest.ends_with([' ', ',']));
-            return is_java.then_some(PROPERTIES);
+            return self.has_java_escape().then_some(PROPERTIES);
         }
         if has(&["\\", " #", "\t#"]) {
             return Some(PROPERTIES);

@@ -9,7 +9,7 @@
 //! - [`consul`]: the output of `consul kv export`
 //! - [`dotenv`]: `.env` files
 //! - [`properties`]: Java's `.properties` files
-//! - [`spring`]: Spring's profile documents
+//! - [`spring`]: Spring's profile documents, which [`profiles`] merges
 //! - [`entries`]: the result
 
 mod consul;
@@ -18,6 +18,7 @@ mod entries;
 mod format;
 mod json;
 mod lookalike;
+pub(super) mod profiles;
 mod properties;
 mod spring;
 #[cfg(test)]
@@ -31,8 +32,8 @@ use std::path::Path;
 
 use quorate_etcd_files::text;
 
-pub(super) use self::entries::Entries;
-use self::entries::Problem;
+use self::entries::Entries;
+pub(super) use self::entries::Problem;
 pub(super) use self::format::FileFormat;
 use self::format::parse_as;
 use self::tree::Node;
@@ -56,7 +57,84 @@ pub(super) fn parse(
     format: Option<FileFormat>,
     prefix: &[u8],
 ) -> Result<Entries, Problem> {
-    // Normalize line ends, and remove the byte-order marks that concatenated files have in the middle.
+    let text = normalize(text)?;
+    if let Some(format) = format {
+        return parse_as(format, &text, prefix);
+    }
+    let named = FileFormat::of_path(path);
+    let is_in_doubt = !matches!(named, Ok(None))
+        && ![FileFormat::Yaml, FileFormat::Env].iter().any(|format| format.selects(path));
+    match named.and_then(|named| parse_detected(&text, named, prefix)) {
+        Err(problem) if is_in_doubt => {
+            let Some(mut entries) = parse_by_content(&text, path, prefix) else {
+                return Err(problem);
+            };
+            let warning = "read as YAML, JSON or .env; check the values, and add --format";
+            entries.warn(1, format!("{warning}. The format of its name gives: {problem}"));
+            Ok(entries)
+        }
+        parsed => parsed,
+    }
+}
+
+/// Like [`parse`], but keeps the documents of a YAML or `.properties` file apart.
+pub(super) fn parse_documents(
+    text: &str,
+    path: &Path,
+    format: Option<FileFormat>,
+    prefix: &[u8],
+) -> Result<Vec<Entries>, Problem> {
+    let text = normalize(text)?;
+    let by_content = || {
+        let has_separator = text.lines().any(spring::is_separator);
+        match first_assignment(&text) {
+            Some(_) => has_separator.then_some(FileFormat::Properties),
+            None => text.contains("\n---").then_some(FileFormat::Yaml),
+        }
+    };
+    match format.or_else(|| FileFormat::of_path(path).ok()?.or_else(by_content)) {
+        Some(FileFormat::Properties) => properties::parse_documents(&text, prefix),
+        Some(FileFormat::Yaml) => {
+            let mut documents: Vec<Entries> = Vec::new();
+            for document in yaml::parse_all(&text)? {
+                let entries = documents
+                    .last()
+                    .map_or_else(|| Entries::new(prefix, text.len()), Entries::sequel);
+                documents.push(convert(&[document], entries)?);
+            }
+            Ok(documents)
+        }
+        _ => Ok(vec![parse(&text, path, format, prefix)?]),
+    }
+}
+
+/// Reads a file that does not have the format of its name, such as a flat `prod.tfvars`. Release 0.4.0 knew only the
+/// extensions of YAML, JSON and `.env`, and scripts rely on its results.
+fn parse_by_content(text: &str, path: &Path, prefix: &[u8]) -> Option<Entries> {
+    match first_assignment(text) {
+        Some((_, line)) if !(is_yaml_key(line) && yaml::parse(text).is_ok()) => {
+            lookalike::parse_misnamed(text, path, prefix)
+        }
+        // This name has no effect, except that it rules out TOML.
+        _ => parse_detected(text, Some(FileFormat::Json), prefix).ok(),
+    }
+}
+
+/// The first line that is neither empty nor a comment, with its number, if it has the form `name=`.
+fn first_assignment(text: &str) -> Option<(usize, &str)> {
+    let mut lines = (1..).zip(text.lines().map(str::trim));
+    let first = lines.find(|(_, line)| !line.is_empty() && !line.starts_with('#'));
+    first.filter(|(_, line)| dotenv::split_assignment(line).is_some())
+}
+
+/// Whether an assignment may be YAML: `export` writes the key `a=b` as `a=b: value`.
+fn is_yaml_key(line: &str) -> bool {
+    let word = line.split(' ').next().unwrap_or_default();
+    word.ends_with(':') && !word.contains(['"', '\'', '\\'])
+}
+
+/// Normalizes line ends, and removes the byte-order marks that concatenated files have in the middle.
+fn normalize(text: &str) -> Result<String, Problem> {
     let text = text.replace("\r\n", "\n").replace('\r', "\n").replace("\n\u{feff}", "\n");
     // Refuse a NUL, which the YAML parser would take for the end of the file.
     if let Some((before, _)) = text.split_once('\0') {
@@ -64,10 +142,7 @@ pub(super) fn parse(
             "found a NUL character; save the file as UTF-8, or as UTF-16 with a byte-order mark";
         return Err(Problem::new(before.split('\n').count(), reason));
     }
-    match format {
-        Some(format) => parse_as(format, &text, prefix),
-        None => parse_detected(&text, FileFormat::of_path(path)?, prefix),
-    }
+    Ok(text)
 }
 
 /// Detects the format. For YAML, JSON and `.env`, the file's name only breaks ties, because it can be misleading:
@@ -104,10 +179,8 @@ fn parse_detected(
             Err(problem) => parse_other(problem),
         };
     }
-    let mut lines = (1..).zip(text.lines().map(str::trim));
-    let (number, first) =
-        lines.find(|(_, line)| !line.is_empty() && !line.starts_with('#')).unwrap_or((1, ""));
-    if named == Some(FileFormat::Yaml) || dotenv::split_assignment(first).is_none() {
+    let Some((number, first)) = first_assignment(text).filter(|_| named != Some(FileFormat::Yaml))
+    else {
         return match yaml::parse(text) {
             Ok(documents) if documents.iter().all(Node::is_mapping) => {
                 let mut entries = convert(documents)?;
@@ -119,13 +192,11 @@ fn parse_detected(
             _ if named == Some(FileFormat::Env) => parse_as(FileFormat::Env, text, prefix),
             result => result.and_then(convert).or_else(parse_other),
         };
-    }
+    };
     if named == Some(FileFormat::Env) {
         return parse_as(FileFormat::Env, text, prefix);
     }
-    // What looks like an assignment may still be YAML: `export` writes the key `a=b` as `a=b: value`.
-    let is_key = |word: &str| word.ends_with(':') && !word.contains(['"', '\'', '\\']);
-    if first.split(' ').next().is_some_and(is_key)
+    if is_yaml_key(first)
         && let Ok(documents) = yaml::parse(text)
     {
         let mut entries = convert(documents)?;

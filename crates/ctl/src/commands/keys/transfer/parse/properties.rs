@@ -21,10 +21,33 @@ pub(super) fn decode_latin1(bytes: &[u8]) -> Option<String> {
 /// Adds all properties. The last definition of a name wins.
 pub(super) fn parse(text: &str, entries: &mut Entries) -> Result<(), Problem> {
     let has_documents = text.trim().lines().skip(1).any(spring::is_separator);
+    parse_lines(1, text.lines(), has_documents, entries)
+}
+
+/// Parses each of Spring's documents separately.
+pub(super) fn parse_documents(text: &str, prefix: &[u8]) -> Result<Vec<Entries>, Problem> {
+    let lines = Vec::from_iter(text.lines());
+    let mut start = 1;
+    let parse = |document: &[&str]| {
+        let mut entries = Entries::new(prefix, text.len());
+        parse_lines(start, document.iter().copied(), false, &mut entries)?;
+        start += document.len() + 1;
+        Ok(entries)
+    };
+    lines.split(|line| spring::is_separator(line)).map(parse).collect()
+}
+
+/// Adds the properties of `lines`, the first of which has the number `start`.
+fn parse_lines<'t>(
+    start: usize,
+    lines: impl Iterator<Item = &'t str>,
+    has_documents: bool,
+    entries: &mut Entries,
+) -> Result<(), Problem> {
     let mut joined = String::new();
     let mut first_line = 1;
     // The additional line ends a continuation at the end of the file.
-    for (number, line) in (1..).zip(text.lines().chain([""])) {
+    for (number, line) in (start..).zip(lines.chain([""])) {
         let line = line.trim_start_matches([' ', '\t', '\x0c']);
         if joined.is_empty() {
             if line.starts_with(['#', '!']) {

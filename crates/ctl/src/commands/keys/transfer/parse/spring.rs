@@ -5,11 +5,10 @@ use super::entries::Problem;
 use super::tree::{Node, Value};
 
 /// The properties that make a document conditional, in [`canonical`] form. Spring Boot used the last one before 2.4.
-const CONDITIONS: [&str; 3] = [
-    "spring.config.activate.onprofile",
-    "spring.config.activate.oncloudplatform",
-    "spring.profiles",
-];
+const CONDITIONS: [&str; 3] = [ON_PROFILE, ON_PLATFORM, PROFILES];
+pub(super) const ON_PROFILE: &str = "spring.config.activate.onprofile";
+pub(super) const ON_PLATFORM: &str = "spring.config.activate.oncloudplatform";
+pub(super) const PROFILES: &str = "spring.profiles";
 
 /// Whether the line separates two documents of a `.properties` file.
 pub(super) fn is_separator(line: &str) -> bool {
@@ -42,8 +41,8 @@ pub(super) fn check_property(line: usize, name: &str) -> Result<(), Problem> {
     if !CONDITIONS.contains(&canonical(name).as_str()) {
         return Ok(());
     }
-    let reason = "this document is a Spring profile, and would be merged with the others; move it to a file of its \
-                  own, and import that with another --prefix";
+    let reason = "this document is a Spring profile, and would be merged with the others; select profiles with \
+                  --profile=NAME, or none with --profile=default";
     Err(Problem::new(line, reason))
 }
 

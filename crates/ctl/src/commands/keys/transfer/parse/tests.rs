@@ -188,7 +188,7 @@ fn env_files_are_read_like_dotenv() {
         ("A='1\n2'\nB", "line 3: expected NAME=value"),
         ("A=1\nB=\"x\nC=2", "line 2: the value of B has no closing quote"),
         ("A=\"x\nB=\"y\"", "line 1: the value of A continues after its closing quote"),
-        ("A=1\n\nA=2", "line 3: duplicate key A, first defined on line 1"),
+        ("A=1\n\nA=2", "A=2 | warning: line 3: A overrides its value on line 1"),
     ]);
     let value =
         |text| parse(text, Path::new(".env"), None, b"").unwrap().keys[&b"A"[..]].value.clone();
@@ -348,23 +348,18 @@ fn assignments_without_a_doubt_need_no_format() {
 #[test]
 fn lookalikes_are_refused_by_name() {
     for (text, path, expected) in [
-        ("password=abc #1", "-", "--format=properties"),
-        ("pin=123 #1", "a.conf", "--format=properties"),
         ("a=1\nurl=https\\://a", "-", "--format=properties"),
         ("URL=jdbc\\:h2", "-", "--format=properties"),
         ("OPTS=-Da=1 \\\n  -Db=2", "-", "--format=properties"),
-        ("a.b=x\nc=\"y\"", "-", "--format=properties"),
         ("! top\na=b", "-", "--format=properties"),
         ("a=b\nc: d", "-", "--format=properties"),
-        ("hosts = [\"a\"]", "-", "--format=toml"),
-        ("a.b = \"x\"", "-", "--format=toml"),
-        ("a = \"\"\"\nx\"\"\"", "-", "--format=toml"),
-        ("a = b ; note", "-", "INI"),
+        ("a = b ; note", "a.ini", "INI"),
         ("[db]\nhost = a", "-", "INI"),
         ("[db]\nhost: a", "a.cfg", "INI"),
         ("; top\na = b", "-", "INI"),
-        ("a = b", "PHP.INI-production", "INI"),
-        ("a = null", "prod.tfvars", "HCL"),
+        ("[a]\nb = 1", "PHP.INI-production", "INI"),
+        ("a {\n}", "main.tf", "HCL"),
+        ("a = [1]\nb = c", "a.toml", "invalid TOML"),
         ("<a>\n</a>", "-", "XML"),
         ("<a>b: c</a>", "-", "XML"),
         ("a: 1\n---\na: 2\nspring.config:\n  activate: {onProfile: x}", "-", "Spring"),
@@ -379,6 +374,87 @@ fn lookalikes_are_refused_by_name() {
         ("---\nspring.profiles: x", "spring.profiles=x"),
         ("a: 1\n---\nspring: {profiles: {active: x}}", "a=1 | spring/profiles/active=x"),
     ]);
+}
+
+/// Regression: release 0.5.0 refused these.
+#[test]
+fn lookalikes_keep_the_keys_of_release_0_4_with_a_warning() {
+    for (text, path, keys) in [
+        ("db_host=db1 # primary", "-", "db_host=db1"),
+        ("hosts=[\"a\",\"b\"]", "-", "hosts=[\"a\",\"b\"]"),
+        ("a.b = \"x\"", "a.conf", "a.b=x"),
+        ("dir=C:\\data", "-", "dir=C:\\data"),
+        ("run=a ; b", "-", "run=a ; b"),
+        ("region = \"eu\"\nsize = 3", "prod.tfvars", "region=eu | size=3"),
+        ("a = b", "a.ini", "a=b"),
+        ("a: 1", "keys.toml", "a=1"),
+        ("A=1", "app.yaml.local", "A=1"),
+    ] {
+        let outcome = outcome_of(text, path, None, "");
+        let (found, warning) = outcome.split_once(" | warning: ").expect(&outcome);
+        assert!(found == keys && warning.contains("--format"), "{outcome}");
+    }
+}
+
+#[test]
+fn nested_names_with_slashes_keep_their_keys_with_a_warning() {
+    let outcome = outcome_of("routes: {/: home, /api: a, /api/v2: b}", "-", None, "");
+    assert!(outcome.starts_with("routes/=home | routes/api=a | routes/api/v2=b | warning: "));
+    assert!(outcome.contains("as one value") && outcome.contains("2 more"), "{outcome}");
+}
+
+/// The keys of `files` with the comma-separated profiles `names`, followed by the warnings.
+fn with_profiles(files: &[(&str, &str)], names: &str) -> String {
+    let parse = |(path, text): &(&str, &str)| {
+        (path.into(), parse_documents(text, Path::new(path), None, b"").unwrap())
+    };
+    let names = Vec::from_iter(names.split(',').map(str::to_owned));
+    match profiles::merge(files.iter().map(parse).collect(), &names) {
+        Ok(merged) => {
+            let pairs = merged.properties.values().flatten();
+            let pairs = pairs.map(|(key, value)| format!("{}={}", readable(key), readable(value)));
+            Vec::from_iter(pairs.chain(merged.warnings)).join(" | ")
+        }
+        Err(error) => error,
+    }
+}
+
+#[test]
+fn profiles_override_properties_and_replace_lists() {
+    let yaml =
+        "db: {max-size: 1}\nhosts: [a, b]\n---\nspring.profiles: [prod]\ndb.maxSize: 2\nhosts: [c]";
+    let properties = "h[0]=a\nh[1]=b\n#---\nspring.config.activate.on-profile=prod\nh=c,d";
+    for (file, profile, expected) in [
+        (("-", yaml), "default", "db/max-size=1 | hosts/0=a | hosts/1=b"),
+        (("-", yaml), "prod", "db/max-size=2 | hosts/0=c"),
+        (("a.properties", properties), "prod", "h=c,d"),
+        (("a.yml", "a: 1"), "typo", "a=1 | no document or file is for the profile typo"),
+    ] {
+        assert_eq!(with_profiles(&[file], profile), expected);
+    }
+    let files = [
+        ("a-eu.yml", "x: eu"),
+        ("a-us.yml", "x: us"),
+        ("a.yml", "x: 0\nspring.profiles.group.all: us,eu"),
+    ];
+    assert!(with_profiles(&files, "eu,us").ends_with("x=us"));
+    assert!(with_profiles(&files, "all").ends_with("x=eu"));
+    assert!(with_profiles(&files, "eu").contains("x=eu | a-us.yml: left out"));
+}
+
+#[test]
+fn profile_expressions_are_evaluated() {
+    for (expression, expected) in [
+        ("a & b", "x=1"),
+        ("a & !(b | c)", "x=0"),
+        ("c, !d & (a) & b", "x=1"),
+        ("a & b | c", "-: invalid profile expression"),
+        ("(a", "-: invalid profile expression"),
+    ] {
+        let text = format!("x: 0\n---\nspring.config.activate.on-profile: '{expression}'\nx: 1");
+        let outcome = with_profiles(&[("-", &text)], "a,b");
+        assert!(outcome.starts_with(expected), "{expression}: {outcome}");
+    }
 }
 
 #[test]

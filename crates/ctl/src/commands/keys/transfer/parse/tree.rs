@@ -101,7 +101,19 @@ fn add_fields(
         if field.name.is_empty() {
             return Err(Problem::new(field.line, "the key is empty"));
         }
-        add(&join(path, &field.name), field.line, &field.node.value, depth, entries)?;
+        let key = join(path, &field.name);
+        // Below a name such as `/app/`, the author is spelling out keys.
+        let is_nested = !path.is_empty() && !path.ends_with('/');
+        if is_nested && (field.name.contains('/') || matches!(&*field.name, "." | "..")) {
+            entries.warn_once(field.line, "path", || {
+                let [name, key] = [&*field.name, &key].map(|it| readable(it.as_bytes()));
+                format!(
+                    "the name {name} becomes part of the path {key}, so readers get another name, and `sync` may \
+                     skip it; to keep it, store the file as one value with `put KEY < FILE`"
+                )
+            });
+        }
+        add(&key, field.line, &field.node.value, depth, entries)?;
     }
     Ok(())
 }
@@ -130,7 +142,7 @@ fn add(
     let key = || readable(path.as_bytes());
     match value {
         Value::Text(text) | Value::Literal(text) => return entries.add(line, path, text.clone()),
-        Value::Null => entries.skip(line, path, "null"),
+        Value::Null => entries.add_null(line, path),
         Value::List(items) if items.is_empty() => {
             entries.skip(line, path, "an empty list");
             entries.end_list(line, &join(path, "0"))?;

@@ -16,6 +16,13 @@ const ALIASED_NODES_MAX: usize = 1_000_000;
 
 /// Parses all documents, except for empty ones. Refuses Spring profiles among them.
 pub(super) fn parse(text: &str) -> Result<Vec<Node>, Problem> {
+    let documents = parse_all(text)?;
+    spring::check_documents(&documents)?;
+    Ok(documents)
+}
+
+/// Parses all documents, except for empty ones.
+pub(super) fn parse_all(text: &str) -> Result<Vec<Node>, Problem> {
     let mut reader = Reader {
         parser: Parser::new_from_str(text),
         line: 1,
@@ -27,7 +34,7 @@ pub(super) fn parse(text: &str) -> Result<Vec<Node>, Problem> {
     let mut documents = Vec::new();
     loop {
         match reader.next()? {
-            Event::StreamEnd => return spring::check_documents(&documents).map(|()| documents),
+            Event::StreamEnd => return Ok(documents),
             Event::StreamStart | Event::DocumentStart(_) | Event::DocumentEnd | Event::Nothing => {}
             Event::Scalar(text, ScalarStyle::Plain, ..) if text.is_empty() => {}
             event => documents.push(reader.node(event, 0)?),

@@ -5,8 +5,8 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 
 use super::super::keys::KeyArgs;
+use crate::duration;
 use crate::flags::{parse_positive, parse_uint};
-use crate::go;
 
 /// Flags of `bench kubernetes`.
 #[derive(Args, Clone, Debug)]
@@ -24,7 +24,7 @@ pub(crate) struct KubernetesArgs {
     #[arg(long, default_value = "500", value_parser = parse_uint)]
     pub(super) lease_rate: u64,
     /// How long to update objects after they are created
-    #[arg(long, default_value = "30s", value_parser = go::parse_duration)]
+    #[arg(long, default_value = "30s", value_parser = duration::parse)]
     pub(super) duration: Duration,
     /// Number of API servers; each watches all objects, with previous values
     #[arg(long, default_value = "3", value_parser = parse_uint)]
@@ -39,16 +39,16 @@ pub(crate) struct KubernetesArgs {
     #[arg(long, value_enum, default_value = "text")]
     pub(super) values: Values,
     /// Time between lists of all pods; 0 disables them
-    #[arg(long, default_value = "10s", value_parser = go::parse_duration)]
+    #[arg(long, default_value = "10s", value_parser = duration::parse)]
     pub(super) list_interval: Duration,
     /// Pods per page of a list
     #[arg(long, default_value = "500", value_parser = parse_positive)]
     pub(super) page_size: usize,
     /// Time between compactions, which delete the older history of ALL keys; 0 disables them
-    #[arg(long, default_value = "0s", value_parser = go::parse_duration)]
+    #[arg(long, default_value = "0s", value_parser = duration::parse)]
     pub(super) compact_interval: Duration,
     /// How long to wait for events after the last write
-    #[arg(long, default_value = "30s", value_parser = go::parse_duration)]
+    #[arg(long, default_value = "30s", value_parser = duration::parse)]
     pub(super) drain: Duration,
     /// Seed of keys and values (default: random, see the report)
     #[arg(long, value_parser = parse_uint)]

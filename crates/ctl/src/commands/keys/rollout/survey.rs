@@ -1,0 +1,150 @@
+//! The reporters that follow some keys, each with its status.
+
+use std::collections::BTreeMap;
+use std::sync::Once;
+
+use bytes::Bytes;
+use quorate_client::raw::prefix_range;
+use quorate_client::rollout::{Report, Status};
+use quorate_client::{Client, Error};
+use quorate_proto::etcdserverpb::RangeRequest;
+use tonic::Code;
+
+use crate::commands::keys::path::common_prefix;
+use crate::terminal::paint::readable;
+
+/// The keys whose reporters are of interest.
+pub(super) enum Scope {
+    Prefix(Bytes),
+    /// In ascending order.
+    Keys(Vec<Bytes>),
+}
+
+impl Scope {
+    /// The longest prefix of all keys.
+    pub(super) fn prefix(&self) -> &[u8] {
+        match self {
+            Scope::Prefix(prefix) => prefix,
+            Scope::Keys(keys) => common_prefix(keys),
+        }
+    }
+
+    /// Whether a reporter that follows `followed` sees one of the keys.
+    fn overlaps(&self, followed: &[u8]) -> bool {
+        match self {
+            Scope::Prefix(prefix) => prefix.starts_with(followed) || followed.starts_with(prefix),
+            Scope::Keys(keys) => {
+                let next = keys.get(keys.partition_point(|key| key < followed));
+                next.is_some_and(|key| key.starts_with(followed))
+            }
+        }
+    }
+
+    /// The current revision of the store.
+    pub(super) async fn revision(&self, client: &Client) -> Option<i64> {
+        let key = match self {
+            Scope::Prefix(prefix) => prefix_range(prefix).0,
+            Scope::Keys(keys) => keys.first()?.clone(),
+        };
+        let request = RangeRequest { key, count_only: true, ..RangeRequest::default() };
+        Some(client.range(&request).await.ok()?.header?.revision)
+    }
+
+    /// Reads the reports. A reporter may follow a shorter prefix, so this uses the shortest that the user may read.
+    pub(super) async fn reports(&self, client: &Client) -> Result<Vec<Report>, Error> {
+        let prefix = self.prefix();
+        let mut read = client.reports("").await;
+        for end in 1..=prefix.len() {
+            let is_boundary = end == prefix.len() || prefix[end - 1].is_ascii_punctuation();
+            if is_boundary && read.as_ref().is_err_and(is_denied) {
+                read = client.reports(&prefix[..end]).await;
+                if read.is_ok() {
+                    warn_of_hidden(&prefix[..end]);
+                }
+            }
+        }
+        Ok(read?.into_iter().filter(|report| self.overlaps(&report.prefix)).collect())
+    }
+}
+
+fn warn_of_hidden(visible: &[u8]) {
+    static WARNING: Once = Once::new();
+    WARNING.call_once(|| {
+        eprintln!(
+            "Warning: reporters of a prefix shorter than {} are left out, because you may not read all of \
+             quorate-reports:",
+            readable(visible)
+        );
+    });
+}
+
+pub(super) fn is_denied(error: &Error) -> bool {
+    error.status().is_some_and(|status| status.code() == Code::PermissionDenied)
+}
+
+/// One reporter.
+pub(super) struct Row {
+    pub(super) report: Report,
+    pub(super) status: Status,
+}
+
+impl Row {
+    /// The last error as one line, without control characters; empty if there is none.
+    pub(super) fn error(&self) -> String {
+        let error = self.report.record.as_ref().and_then(|record| record.error.as_ref());
+        error.map(|error| readable(error.as_bytes())).unwrap_or_default()
+    }
+}
+
+pub(super) fn name_of(status: Status) -> &'static str {
+    match status {
+        Status::Current => "current",
+        Status::Behind => "behind",
+        Status::Rejected => "rejected",
+        Status::Gone => "gone",
+    }
+}
+
+/// The reporters of a [`Scope`].
+#[derive(Default)]
+pub(super) struct Survey {
+    pub(super) rows: Vec<Row>,
+}
+
+impl Survey {
+    /// Finds out who has applied the changes up to `revision`, or without one the current settings.
+    pub(super) async fn take(
+        client: &Client,
+        scope: &Scope,
+        revision: Option<i64>,
+    ) -> Result<Survey, Error> {
+        let mut versions = BTreeMap::new();
+        let mut rows = Vec::new();
+        for report in scope.reports(client).await? {
+            let status = |current| report.status(revision.unwrap_or(i64::MAX), current);
+            if status(None) == Status::Behind && !versions.contains_key(&report.prefix) {
+                let version = match client.version(&report.prefix).await {
+                    // The writer of one key need not be permitted to read its neighbours.
+                    Err(error) if is_denied(&error) && revision.is_some() => None,
+                    version => Some(version?),
+                };
+                versions.insert(report.prefix.clone(), version);
+            }
+            let status = status(versions.get(&report.prefix).copied().flatten());
+            rows.push(Row { report, status });
+        }
+        Ok(Survey { rows })
+    }
+
+    pub(super) fn count(&self, status: Status) -> usize {
+        self.rows.iter().filter(|row| row.status == status).count()
+    }
+
+    /// For example `4 current, 1 rejected`.
+    pub(super) fn summary(&self) -> String {
+        let others = [Status::Behind, Status::Rejected, Status::Gone];
+        let others = others.into_iter().filter(|status| self.count(*status) > 0);
+        let part = |status| format!("{} {}", self.count(status), name_of(status));
+        Vec::from_iter([Status::Current].into_iter().chain(others).map(part)).join(", ")
+    }
+}

@@ -1,0 +1,139 @@
+//! What `import`, `copy` and `undo` do with their plan: confirm it, write it, and wait for the reporters.
+
+use std::io::Write;
+
+use clap::Args;
+
+use super::batches::{Batches, Failure, conflict};
+use super::plan::{Goal, Plan, is_compacted};
+use crate::client::Client;
+use crate::commands::client_and_format;
+use crate::commands::keys::rollout::{WaitArgs, offer_undo};
+use crate::error::Error;
+use crate::flags::GlobalFlags;
+use crate::print::Format;
+use crate::terminal::confirm_changes;
+use crate::terminal::paint::{counted, readable};
+
+/// After leased keys have failed a Txn's condition on the pruned range this often, the condition is left out.
+const RANGE_ATTEMPTS_MAX: usize = 5;
+
+/// The flags that these commands share.
+#[derive(Args, Clone, Debug, Default)]
+pub(super) struct ApplyArgs {
+    /// Only show what would change
+    #[arg(long)]
+    dry_run: bool,
+    /// Show the names of the keys that change, but no values
+    #[arg(long)]
+    pub(super) keys_only: bool,
+    /// Apply the changes without asking
+    #[arg(long, short = 'y')]
+    yes: bool,
+    #[command(flatten)]
+    wait: WaitArgs,
+    /// Write revisions of up to 100 changes and 1 MiB, instead of one
+    #[arg(long, hide_short_help = true)]
+    split: bool,
+}
+
+/// Creates the client of `command`.
+pub(super) fn connect(command: &str, flags: &GlobalFlags) -> Result<Client, Error> {
+    match client_and_format(flags)? {
+        (client, Format::Simple) => Ok(client),
+        _ => Err(Error::BadFeature(format!("{command} prints only the format simple"))),
+    }
+}
+
+impl ApplyArgs {
+    /// Applies a `plan` that has been shown. `goal` is its origin, unless the plan concerns only the keys that it writes.
+    pub(super) async fn apply(
+        &self,
+        client: &Client,
+        plan: &Plan,
+        goal: Option<&Goal>,
+        out: &mut dyn Write,
+    ) -> Result<(), Error> {
+        let batches = Batches::new(client, plan, self.split).await?;
+        batches.warn(&plan.changes, self.split);
+        if self.dry_run {
+            return Ok(());
+        }
+        let changed = plan.changed_keys();
+        let keys = changed.iter().chain(plan.unchanged.iter().map(|kv| &kv.key)).cloned();
+        if changed.is_empty() {
+            return self.wait.for_keys(client, keys, None).await;
+        }
+        if !self.yes {
+            confirm_changes()?;
+        }
+        let unguarded = goal.filter(|_| !batches.is_atomic);
+        let written = match unguarded {
+            Some(goal) => Box::pin(self.write_unless_outdated(client, plan, goal)).await,
+            None => batches.apply(client).await,
+        };
+        let revision = written.map_err(|failure| match failure {
+            Failure::Outdated => {
+                batches.print_failure(0, 0);
+                conflict()
+            }
+            Failure::Other(error) => error,
+        })?;
+        writeln!(out, "Applied {}", counted(changed.len(), "change"))?;
+        out.flush()?;
+        if let Some(goal) = unguarded {
+            verify(client, goal, revision).await?;
+        }
+        match self.wait.for_keys(client, keys, Some(revision)).await {
+            Err(error) if batches.count() == 1 => Err(offer_undo(error, revision, &changed)),
+            waited => waited,
+        }
+    }
+
+    /// Writes a plan that the cluster cannot guard completely. Compares once more just before, which covers the time
+    /// in which the user has read the plan.
+    async fn write_unless_outdated(
+        &self,
+        client: &Client,
+        shown: &Plan,
+        goal: &Goal,
+    ) -> Result<i64, Failure> {
+        for attempt in 0..=RANGE_ATTEMPTS_MAX {
+            let mut plan = goal.plan(client).await.map_err(Failure::Other)?;
+            if !plan.existing().eq(shown.existing()) {
+                break;
+            }
+            if attempt == RANGE_ATTEMPTS_MAX {
+                plan.pruned = None;
+            }
+            let batches = Batches::new(client, &plan, self.split).await.map_err(Failure::Other)?;
+            match batches.apply(client).await {
+                // The next comparison shows whether only a leased key has changed.
+                Err(Failure::Outdated) => {}
+                written => return written,
+            }
+        }
+        Err(Failure::Outdated)
+    }
+}
+
+/// Fails unless the store has reached `goal` with the last write, at `revision`.
+async fn verify(client: &Client, goal: &Goal, revision: i64) -> Result<(), Error> {
+    let rest = match goal.plan_at(client, revision).await {
+        Err(error) if is_compacted(&error) => goal.plan(client).await,
+        rest => rest,
+    };
+    let reason = match rest {
+        Ok(rest) if rest.changes.is_empty() => return Ok(()),
+        Ok(Plan { changes, .. }) => format!(
+            "another client changed {} meanwhile, such as {}",
+            counted(changes.len(), "key"),
+            readable(changes[0].key())
+        ),
+        Err(error) => format!("the result cannot be checked: {error}"),
+    };
+    Err(Error::Hinted {
+        text: format!("all changes were applied, but {reason}"),
+        hint: "Run the command again to see the current difference.".to_owned(),
+    })
+}

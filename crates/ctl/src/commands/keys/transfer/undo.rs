@@ -1,0 +1,123 @@
+//! `undo`: takes back the changes of one revision, and keeps those of all others.
+
+use std::ffi::OsString;
+use std::io::Write;
+
+use clap::{Args, value_parser};
+use quorate_proto::mvccpb::KeyValue;
+use tonic::Code;
+
+use super::apply::{ApplyArgs, connect};
+use super::batches::with_room_for;
+use super::plan::Plan;
+use crate::client::Client;
+use crate::client::pages::read_keys;
+use crate::client::with_password;
+use crate::commands::keys::diff::{Comparison, Difference};
+use crate::error::Error;
+use crate::flags::GlobalFlags;
+use crate::terminal::paint::{counted, readable};
+
+/// Long help of `undo`.
+pub(crate) const HELP: &str = "\
+Gives the keys that REVISION has changed their previous state, after showing what changes and asking for confirmation.
+
+Later changes of other keys stay. If one of its keys has changed since, nothing is applied. Keys with a lease are left \
+alone. `history` lists the revisions. After a compaction, --prefix must be within a rule of `retention`.
+
+  quoratectl undo 42
+  quoratectl undo 42 --prefix=/app/ --wait";
+
+/// Flags and arguments of `undo`.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct UndoArgs {
+    /// Only keys that begin with this; you must be permitted to read all of them
+    #[arg(long, value_name = "PREFIX")]
+    prefix: Option<OsString>,
+    #[command(flatten)]
+    apply: ApplyArgs,
+    /// The revision to take back
+    #[arg(value_name = "REVISION", value_parser = value_parser!(i64).range(2..))]
+    revision: i64,
+}
+
+/// Runs `undo`.
+pub(crate) async fn run(
+    args: &UndoArgs,
+    flags: &GlobalFlags,
+    out: &mut dyn Write,
+) -> Result<(), Error> {
+    let flags = &with_password(flags)?;
+    let client = connect("undo", flags)?;
+    let plan = reverse(args, &client).await.map_err(explain)?;
+    check_unchanged(&client, &plan, args.revision).await?;
+    plan.show(args.apply.keys_only, out)?;
+    let restored = plan.changes.iter().flat_map(|change| &change.new);
+    let restored = restored.map(|kv| (kv.key.clone(), kv.value.clone())).collect();
+    let client = connect("undo", &with_room_for(&restored, flags))?;
+    args.apply.apply(&client, &plan, None, out).await
+}
+
+/// The changes that lead from the revision to the one before it.
+async fn reverse(args: &UndoArgs, client: &Client) -> Result<Plan, Error> {
+    let prefix = args.prefix.clone().unwrap_or_default();
+    let revision = args.revision;
+    let mut comparison = Comparison::start(client, &prefix, revision, revision - 1).await?;
+    let mut plan = Plan::default();
+    while let Some(change) = comparison.next(false).await? {
+        if is_leased(&change) {
+            eprintln!("Left alone because of a lease: {}", readable(change.key()));
+        } else {
+            plan.changes.push(change);
+        }
+    }
+    if plan.changes.is_empty() {
+        let place = if prefix.is_empty() { "" } else { " with this prefix" };
+        return Err(Error::General(format!("revision {revision} has no change to undo{place}")));
+    }
+    Ok(plan)
+}
+
+fn is_leased(Difference { old, new }: &Difference) -> bool {
+    // The retained history lacks leased versions, so a key that has existed before seems to be new.
+    let replaces_hidden = new.is_none() && old.as_ref().is_some_and(|kv| kv.version > 1);
+    replaces_hidden || old.iter().chain(new).any(|kv| kv.lease != 0)
+}
+
+/// Fails unless the keys of `plan` are still as `revision` has left them.
+async fn check_unchanged(client: &Client, plan: &Plan, revision: i64) -> Result<(), Error> {
+    let current = read_keys(client, &plan.changed_keys()).await?;
+    let mod_revision = |kv: &Option<KeyValue>| kv.as_ref().map(|kv| kv.mod_revision);
+    let pairs = plan.changes.iter().zip(&current);
+    let changed =
+        Vec::from_iter(pairs.filter(|(then, now)| mod_revision(&then.old) != mod_revision(now)));
+    let Some((first, _)) = changed.first() else { return Ok(()) };
+    Err(Error::Hinted {
+        text: format!(
+            "{} changed again after revision {revision}, such as {}; nothing was changed",
+            counted(changed.len(), "key"),
+            readable(first.key())
+        ),
+        hint: format!(
+            "`quoratectl history KEY` shows the later changes, and `quoratectl rollback --exact KEY --to={}` \
+             discards them, too.",
+            revision - 1
+        ),
+    })
+}
+
+/// Adds a hint if a narrower range may be readable.
+fn explain(error: Error) -> Error {
+    let Error::Rpc(status) = &error else { return error };
+    let hint = match status.code() {
+        Code::PermissionDenied => "Name a --prefix that you may read.",
+        Code::OutOfRange if !status.message().ends_with("is a future revision") => {
+            "Name a longer --prefix, so that all its keys have that history. `quoratectl retention list` shows the rules."
+        }
+        _ => return error,
+    };
+    Error::Hinted {
+        text: format!("{}; nothing was changed", status.message()),
+        hint: hint.to_owned(),
+    }
+}

@@ -1,0 +1,110 @@
+//! `import`, `copy` and `undo` among other writers, and with a history that retention has cut.
+
+use std::fs;
+use std::process::Stdio;
+
+use support::ctl::{command, ctl, try_ctl};
+use support::server::{Server, program_under_test};
+use support::wait::block_until;
+
+use crate::client::setup::programs;
+
+fn values(at: &str, prefix: &str) -> String {
+    Vec::from_iter(ctl(at, &format!("get --prefix {prefix} --print-value-only")).lines()).join(" ")
+}
+
+/// Starts two imports at once, each of which changes other keys. Regression: both succeeded, and left a mixture.
+fn race_imports(at: &str, keys: usize, rounds: usize) {
+    let folder = tempfile::tempdir().unwrap();
+    let file = |name: &str, changed: usize| {
+        let line = |number| {
+            format!("/app/k{number:03}: {}\n", if number == changed { name } else { "old" })
+        };
+        let text = format!("{}/app/only-{name}: x\n", String::from_iter((0..keys).map(line)));
+        fs::write(folder.path().join(name), &text).unwrap();
+        text
+    };
+    let texts = [file("one", 0), file("other", keys - 1)];
+    fs::write(folder.path().join("base"), file("base", keys).replace("/app/only-base: x\n", ""))
+        .unwrap();
+    let import = |name| {
+        let mut import = command(at);
+        import.args(["import", "--yes", "--prune=/app/", name]).current_dir(folder.path());
+        import.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap()
+    };
+    for round in 0..rounds {
+        assert!(import("base").wait().unwrap().success());
+        let succeeded = ["one", "other"].map(import).map(|mut it| it.wait().unwrap().success());
+        let stored = ctl(at, "export /app/");
+        let winner = texts.iter().position(|text| *text == stored);
+        assert!(winner.is_some_and(|at| succeeded[at]), "round {round}: {succeeded:?}\n{stored}");
+    }
+}
+
+#[test]
+fn simultaneous_imports_leave_one_of_the_files() {
+    for program in programs() {
+        race_imports(Server::start_alone(&program).endpoint(), 150, 5);
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn simultaneous_imports_leave_one_of_the_files_in_200_rounds() {
+    race_imports(Server::start_alone(&program_under_test()).endpoint(), 200, 200);
+}
+
+#[test]
+fn copy_is_one_revision_that_undo_takes_back() {
+    for program in programs() {
+        let server = Server::start_alone(&program);
+        let at = server.endpoint();
+        for pair in ["/test/a secret", "/test/b 2", "/prod/a 0", "/prod/c 3"] {
+            ctl(at, &format!("put {pair}"));
+        }
+        assert_eq!(
+            ctl(at, "copy /test /prod --prune --keys-only --yes"),
+            "changed /prod/a\ncreated /prod/b\ndeleted /prod/c\n1 to create, 1 to change, 1 to delete, 0 unchanged\n\
+             Applied 3 changes\n"
+        );
+        assert_eq!(ctl(at, "export /prod --strip-prefix"), ctl(at, "export /test/ --strip-prefix"));
+        ctl(at, "put /prod/d later");
+        ctl(at, "undo 6 --yes");
+        for (line, reason) in [
+            ("undo 6 --yes", "3 keys changed again"),
+            ("undo 7 --prefix=/test/ --yes", "no change to undo"),
+            ("copy /typo /prod --prune --yes", "no key to copy"),
+            ("copy /prod/x /prod --prune --yes", "neither prefix"),
+        ] {
+            let error = try_ctl(at, line).unwrap_err();
+            assert!(error.contains(reason), "{line}: {error}");
+        }
+        assert_eq!(values(at, "/prod/"), "0 3 later");
+    }
+}
+
+/// Regression: one busy key silently ended the history of all others, and one key could not be rolled back alone.
+#[test]
+fn one_setting_is_restored_after_another_has_filled_the_retained_history() {
+    let server = Server::start_alone(&program_under_test());
+    let at = server.endpoint();
+    ctl(at, "retention set /app/ --keep=30d --max-bytes=50kB");
+    for pair in ["port good", "port_admin 1", "port bad", "port_admin 2"] {
+        ctl(at, &format!("put /app/{pair}"));
+    }
+    for _ in 0..5 {
+        ctl(at, &format!("put /app/list {}", "x".repeat(20_000)));
+    }
+    ctl(at, "compaction 10");
+    let warning = block_until("the loss is logged", || server.line("has reached its size limit"));
+    assert!(warning.contains("/app/list"), "{warning}");
+    let error = try_ctl(at, "rollback /app/ --to=3 --yes").unwrap_err();
+    assert!(error.contains("size limit") && error.contains("--skip-purged"), "{error}");
+    assert!(ctl(at, "rollback --exact /app/port --to=3 --yes").ends_with("--to=10 --exact\n"));
+    assert_eq!(values(at, "/app/port"), "good 2");
+    ctl(at, "undo 5 --prefix=/app/port --yes");
+    assert_eq!(values(at, "/app/port"), "good 1");
+    assert!(
+        try_ctl(at, "retention set /app/port --keep=1d").unwrap().contains("shortens the history")
+    );
+}
