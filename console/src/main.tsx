@@ -15,6 +15,7 @@ import { LoginView } from "./views/login";
 import { Navigation } from "./views/navigation";
 import { OverviewPage } from "./views/overview";
 import { RedisPage } from "./views/redis";
+import { RolloutPage } from "./views/rollout";
 import { UsersPage } from "./views/users";
 import { ZooKeeperPage } from "./views/zookeeper";
 
@@ -24,6 +25,7 @@ const PAGES = new Map<string, () => ComponentChildren>([
   ["zookeeper", ZooKeeperPage],
   ["dynamodb", DynamoDbPage],
   ["leases", CoordinationPage],
+  ["rollouts", RolloutPage],
   ["users", UsersPage],
 ]);
 

@@ -70,6 +70,14 @@ test("transactions are bounded in keys and in bytes", async (context) => {
   );
 });
 
+test("an import guards the keys that it leaves unchanged", async (context) => {
+  const requests = serve(context, () => ({ succeeded: true })) as { compare?: []; guards?: [] }[];
+  const plan = { ...planOf(1), kept: planOf(300).puts.slice(1) };
+  await apply(plan, ignore, running);
+  await apply({ ...plan, isGuarded: true }, ignore, running);
+  assert.deepEqual([requests[0]?.compare?.length, requests[1]?.guards?.length], [100, 299]);
+});
+
 test("an import that ends early reports what was written", async (context) => {
   const plan = planOf(201);
   const written = "Written: 100 keys, from k1000 to k1099";

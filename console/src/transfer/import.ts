@@ -1,7 +1,7 @@
 /** Imports: the difference between a file and the store, and the transactions that apply it. */
 import type { Grant } from "../access";
 import { ApiError, changes, messageOf, pair, post, type RawPair } from "../api";
-import { abbreviated, type Bytes, toBase64 } from "../bytes";
+import { abbreviated, type Bytes, EMPTY, toBase64 } from "../bytes";
 import { plural } from "../format";
 import { isBefore } from "../tree";
 
@@ -29,6 +29,10 @@ export interface Plan {
   unchanged: number;
   /** Whether the keys are written with `bulk/import` instead of transactions. */
   isBulk?: boolean;
+  /** The unchanged keys, which must stay so until the first write. */
+  kept?: Put[];
+  /** Whether that write uses `bulk/guarded-import`, because a transaction has too few conditions. */
+  isGuarded?: boolean;
 }
 
 /** Splits `puts` into requests. A put that exceeds the size limit gets one of its own. */
@@ -52,10 +56,10 @@ function* batches(puts: Put[], isBulk = false): Generator<Put[]> {
 /** The number of revisions that an import takes. */
 export const revisionCount = ({ puts, isBulk }: Plan): number => [...batches(puts, isBulk)].length;
 
-/** Whether all members support `bulk/import`. */
-async function supportsBulk(): Promise<boolean> {
+/** Whether all members support the import at `path`. */
+async function supports(path: string): Promise<boolean> {
   try {
-    await post("v3/bulk/import", {});
+    await post(path, {});
     return true;
   } catch (error) {
     if (/not capable|Not Found/.test(messageOf(error))) {
@@ -86,6 +90,7 @@ export async function compare(
   wanted.sort((one, other) => (one.key < other.key ? -1 : 1));
   checkAccess(wanted, grants, "READ");
   const plan: Plan = { puts: [], created: 0, unchanged: 0 };
+  const kept: Put[] = [];
   for (const batch of batches(wanted)) {
     type Raw = { responses?: { response_range?: { kvs?: RawPair[] } }[] };
     const success = batch.map(({ key }) => ({ request_range: { key: toBase64(key) } }));
@@ -95,6 +100,7 @@ export async function compare(
       const old = responses[at]?.response_range?.kvs?.map(pair)[0];
       if (old?.value === put.value) {
         plan.unchanged += 1;
+        kept.push({ key: put.key, value: EMPTY, seen: old.modRevision });
       } else {
         plan.created += old ? 0 : 1;
         plan.puts.push({ ...put, seen: old?.modRevision ?? 0 });
@@ -103,7 +109,9 @@ export async function compare(
     progress(plan.unchanged + plan.puts.length);
   }
   checkAccess(plan.puts, grants, "WRITE");
-  return { ...plan, isBulk: revisionCount(plan) > 1 && (await supportsBulk()) };
+  const isBulk = revisionCount(plan) > 1 && (await supports("v3/bulk/import"));
+  const needsGuards = kept.length > 0 && [...batches([...plan.puts, ...kept])].length > 1;
+  return { ...plan, kept, isBulk, isGuarded: needsGuards && (await supports("v3/bulk/guarded-import")) };
 }
 
 /** How far an import got. The puts of the plan are first those that are written, then the uncertain ones. */
@@ -115,18 +123,22 @@ export interface Outcome {
   reason?: string;
 }
 
-/** Writes `batch` unless one of its keys has changed since the comparison. Keys keep their leases. */
-async function write(batch: Put[], isBulk = false): Promise<boolean> {
-  if (isBulk) {
+/** Writes `batch` unless one of its keys, or of as many `kept` ones as fit, has changed. Keys keep their leases. */
+async function write(batch: Put[], kept: Put[], { isBulk, isGuarded }: Plan): Promise<boolean> {
+  const [compared = []] = batches([...batch, ...kept], isBulk || isGuarded);
+  if (isBulk || isGuarded) {
     const keys = batch.map(({ key, value, seen }) => ({
       key: toBase64(key),
       value: toBase64(value),
       mod_revision: String(seen),
     }));
-    return (await post<{ succeeded?: boolean }>("v3/bulk/import", { keys }, TIMEOUT_MS)).succeeded ?? false;
+    const guard = ({ key, seen }: Put) => ({ key: toBase64(key), revision: String(seen), count: "1" });
+    const guards = isGuarded ? compared.slice(batch.length).map(guard) : undefined;
+    const path = isGuarded ? "v3/bulk/guarded-import" : "v3/bulk/import";
+    return (await post<{ succeeded?: boolean }>(path, { keys, guards }, TIMEOUT_MS)).succeeded ?? false;
   }
   const request = {
-    compare: batch.map(({ key, seen }) => ({
+    compare: compared.map(({ key, seen }) => ({
       key: toBase64(key),
       target: "MOD",
       result: "EQUAL",
@@ -152,7 +164,7 @@ export async function apply(
         return { written, uncertain: 0, reason: "it was stopped" };
       }
       try {
-        if (!(await write(batch, plan.isBulk))) {
+        if (!(await write(batch, written === 0 ? (plan.kept ?? []) : [], plan))) {
           return { written, uncertain: 0, reason: "another client has changed a key since the review" };
         }
       } catch (error) {

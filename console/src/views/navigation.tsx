@@ -8,6 +8,7 @@ import { logOut } from "./login";
 const ICONS: Record<string, string> = {
   "": "M1.5 8.5h3l2-5.5 3 10 2-4.5h3",
   leases: "M3.5 7.5h9v6h-9zM5.5 7.5v-2.5a2.5 2.5 0 0 1 5 0v2.5",
+  rollouts: "M2 4.5l1.5 1.5 2.5-3M8.5 4.5h5.5M2 11.5l1.5 1.5 2.5-3M8.5 11.5h5.5",
   users: "M8 2.5a2.5 2.5 0 1 0 .01 0M3 13.5a5 4 0 0 1 10 0",
 };
 
@@ -47,6 +48,7 @@ export function Navigation({ current }: { current: string }) {
         ))}
         <p class="group">Cluster</p>
         <Link view="leases" name="Locks and leases" current={current} />
+        <Link view="rollouts" name="Rollouts" current={current} />
         <Link view="users" name="Users and roles" current={current} />
       </nav>
       <div class="session">

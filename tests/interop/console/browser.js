@@ -8,6 +8,7 @@ import { chromium } from "playwright-core";
 import { base64, call, endpoints, put } from "./clients.js";
 import { addUsers, fill, HOSTILE, SCRIPT } from "./data.js";
 import { allPages, overview, pageLooks } from "./pages.js";
+import { rollouts } from "./rollouts.js";
 import { BROWSER, button, checkLooks, close, goTo, link, logIn, open, row, search } from "./support.js";
 import { longNames, transfer, transferPermissions } from "./transfer.js";
 
@@ -301,7 +302,7 @@ async function failures(browser) {
 const browser = await chromium.launch(BROWSER);
 try {
   const parts = [fill, overview, looks, keyboard, keys, keyHistory, rollback, rollbackLimits, transfer, longNames];
-  for (const part of [...parts, users, transferPermissions, allPages, pageLooks, failures]) {
+  for (const part of [...parts, rollouts, users, transferPermissions, allPages, pageLooks, failures]) {
     const begun = Date.now();
     await part(browser);
     console.log(`console: ${part.name}: ok, ${Math.round((Date.now() - begun) / 1000)} s`);
