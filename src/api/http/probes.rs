@@ -73,10 +73,6 @@ impl Check {
                 absent(Problem::Damaged)?;
                 absent(Problem::Stalled)?;
                 absent(Problem::CutOff)?;
-                // Respond at once, before the prober gives up. The health status may lag behind a new leader.
-                if !member.node().has_leader() {
-                    absent(Problem::NoLeader)?;
-                }
                 member.reads.barrier(worker).await.map_err(|error| error.to_string())
             }
             Check::NonLearner if member.node().leadership().is_restricted_learner() => {

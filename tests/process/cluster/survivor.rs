@@ -86,7 +86,7 @@ async fn survivor_serves_what_needs_no_majority() {
     assert!(code == 503 && text.contains(REASON), "{text}");
     let health = try_ctl(&endpoint, "--command-timeout=2s endpoint health").unwrap_err();
     assert!(health.contains(REASON), "{health}");
-    assert!(http_get(&endpoint, "/readyz").await.contains("the member has no leader"));
+    assert!(http_get(&endpoint, "/health").await.contains("NO LEADER"));
     assert_go_client_moves_on(&endpoint).await;
     for port in &ports {
         let refusal = TcpStream::connect(port).await.unwrap_err();
