@@ -12,7 +12,6 @@ use rustix::process::Signal;
 use support::client::{channel, get, kv, put};
 use support::cluster::{Cluster, status};
 use support::ctl::try_ctl;
-use support::ports::free_port;
 use support::server::{MemberAddresses, Server, program_under_test};
 use support::wait::until_true;
 
@@ -87,14 +86,17 @@ async fn member_of_another_incarnation_is_refused() {
     assert!(health.contains("belong to 2 clusters"), "{health}");
     client.get("k").await.expect("the client follows");
     assert_eq!((count(one).await, count(other).await), (100, 100));
-    // Its data can be read while the others cannot reach it.
-    third.kill().await;
-    let mut apart = third.launched().clone();
-    apart.extra.push(format!("--listen-peer-urls=http://127.0.0.1:{}", free_port()));
-    let mut apart = Server::launch(apart);
+    // Its data can be read while it has no contact with the others.
+    for member in [&mut *third, &mut *one, &mut *other] {
+        member.kill().await;
+    }
+    let mut apart = Server::launch(third.launched().clone());
     apart.until_line("has had no leader since it started", TIMEOUT).await;
     assert!(keys(&apart, true).await == kept, "its data is as it was");
     apart.kill().await;
+    one.restart();
+    other.restart();
+    one.until_ready().await;
     // Apply the remedy that the log line suggests.
     fs::remove_dir_all(&third.launched().data_dir).expect("remove the data");
     third.restart();

@@ -142,7 +142,9 @@ async fn damaged_and_missing_objects_are_errors() {
             let error = operator.error("restore URL --data-dir=data");
             let name = path.file_name().unwrap().to_str().unwrap();
             assert!(error.contains(&format!("{name} is truncated or altered")), "{error}");
-            assert_eq!(fs::read_dir(operator.path("data")).unwrap().count(), 0);
+            // Only the empty directory remains that keeps the member from forming a new cluster.
+            assert_eq!(fs::read_dir(operator.path("data")).unwrap().count(), 1);
+            assert_eq!(fs::read_dir(operator.path("data/restore.part")).unwrap().count(), 0);
         }
         fs::write(path, good).unwrap();
     }
