@@ -1,5 +1,8 @@
 //! Accepts connections, and assigns client connections to the worker threads round-robin. Connections with TLS pass
 //! through [`super::handshake`] first.
+//!
+//! Connections leave a sixteenth of the process's file descriptors for its files: from 256 to 1,024, but at most a
+//! quarter.
 
 use std::io::Write;
 use std::net::SocketAddr;

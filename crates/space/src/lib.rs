@@ -21,6 +21,12 @@
 //!
 //! A reservation covers only what a command contains. What it really stores is limited by its entry's [`EntryRoom`].
 //!
+//! That room is a third of the space above the reserve. It is at most half as much while other entries are in flight,
+//! or for a command that is usually cheap.
+//!
+//! The reserve is 16 MiB, plus 1/64 of the state or, if that is more, the space to rewrite one value file (at most
+//! 128 MiB). Each key with a lease adds 1.5 times its length, and 96 bytes.
+//!
 //! **Invariant:** every write checks for free space first. A write that fails despite the check is never retried.
 
 mod file_system;

@@ -2,6 +2,10 @@
 //!
 //! Every count is a function of the log. It never depends on caches, compression or the layout of memory, so a member
 //! that has restarted or installed a snapshot refuses the same commands as one that has run all along.
+//!
+//! etcd's history may take what etcd's data leaves of their share, and at least one headroom (see `shares`). New keys
+//! of locks may exceed that by two headrooms. Their updates, and small keys of other leases, may exceed it by at most
+//! one.
 
 pub use quorate_proto::quorate::command::Limits;
 

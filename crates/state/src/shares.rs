@@ -5,6 +5,9 @@
 //! evict.
 //!
 //! etcd's history counts with etcd's data, so it too may take whatever is not used otherwise.
+//!
+//! A headroom is 1/32 of the memory for data, at most 64 MiB, and no share is smaller than that. Locks may exceed a
+//! share by half a headroom. The manual calls this reserve the allowance for locks.
 
 use crate::limits::share_bytes;
 use crate::{Api, Limits, State, level};

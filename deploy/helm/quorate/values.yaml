@@ -41,7 +41,7 @@ storage:
   className: ""
 
 # All keys are in memory. A member sizes its caches by the memory limit, or else by the memory of the node.
-# The limits of Redis, ZooKeeper and DynamoDB data do not follow it: lower them as docs/limits.md describes.
+# That memory also limits the data of all APIs; docs/limits.md shows what fits.
 resources:
   requests: {cpu: 250m, memory: 512Mi}
 

@@ -1,5 +1,19 @@
 //! Tracks the memory of each consumer (client connection). Decides which connections are admitted, which responses
 //! wait, and which consumers are evicted.
+//!
+//! The limit is a third of the member's memory by default. It shrinks to two thirds of what the data leaves, but not
+//! below 16 MiB. These rules follow from it, here and in `account`:
+//!
+//! - Large responses wait once they take half of the limit, or of the free memory. A snapshot, a copy for a backup or a
+//!   hash waits like a response of 8 MiB, or for a large store of up to a ninth of the limit.
+//! - A response above a third of the limit counts as a third, so only one is built at a time. One that needs more than
+//!   8 MiB and three fifths of the unused memory is refused.
+//! - While responses wait, a consumer is evicted if, for two seconds in a row, it reads less than 1 MiB and less than a
+//!   sixteenth of its unsent responses per second.
+//! - A connection is refused once idle connections take two thirds of the limit, unless those of its API take less than
+//!   an eighth.
+//! - Redis, ZooKeeper, DynamoDB and the metrics port each get half of the descriptors, and together five eighths. One
+//!   that has less than an eighth is admitted regardless.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

@@ -1,4 +1,14 @@
 //! The memory that the process has left. It limits the shares of the APIs, the writes in flight, and the clients.
+//!
+//! The sizes follow from the memory limit:
+//!
+//! - Data may take 13/16 of it, less 64 MiB, but at least 7/16. So a member with 256 MiB holds 144 MiB of data.
+//! - The *reserve*, which large writes must leave free, is an eighth, at most 512 MiB. A small member keeps 3/16, up to
+//!   48 MiB.
+//! - The room for data shrinks, by up to half, if the measured memory would come within a *margin* of the reserve. The
+//!   margin is 16 MiB or half the reserve, whichever is less.
+//! - Small writes may use the reserve. A lock must leave 1/32 of the limit, at most 128 MiB, and other small writes
+//!   twice that.
 
 use std::fs;
 use std::sync::Arc;

@@ -8,6 +8,12 @@
 //!
 //! A write that may fit later waits in `memory_queue`. One that cannot is refused with [`Error::NoMemory`].
 //!
+//! A write waits for at most 7/8 of the request timeout. The waiting writes may take 96 MiB or a quarter of the
+//! member's memory, whichever is less, and so may those in the proposer's queue.
+//!
+//! The pairs that a write returns are not reserved, but limited when it is applied: to a quarter of the memory above
+//! the reserve, or 4 MiB if that is more. The writes of one entry together get 6 MiB more, and each at least 8 KiB.
+//!
 //! **Invariant:** a small write, such as for a lock or a renewal, never waits. It may use most of the reserve instead.
 
 use std::time::Duration;

@@ -6,6 +6,10 @@
 //! twice as long as intended, and the follower gets a snapshot. A snapshot of a large state takes minutes, so with such
 //! a state the leader retains more entries for lagging members. On a nearly full disk, checkpoints are frequent, and no
 //! more log is retained than necessary.
+//!
+//! For a lagging member, the leader retains up to an eighth of the state's size. While the member receives a snapshot,
+//! that rises to a quarter, or to 4 GiB if that is more. These fractions never take more than a quarter of the disk
+//! space that is available to the log.
 
 use std::sync::Arc;
 use std::time::Duration;
