@@ -20,7 +20,6 @@
 //! by the tombstones of all keys with a lease.
 //!
 //! A reservation covers only what a command contains. What it really stores is limited by its entry's [`EntryRoom`].
-//!
 //! That room is a third of the space above the reserve. It is at most half as much while other entries are in flight,
 //! or for a command that is usually cheap.
 //!

@@ -6,7 +6,7 @@
 //!
 //! A Txn that writes may read all keys eight times, and a million pairs or KiB more for each second of the time limit.
 //! One that does not fit is refused after at most 10 ms of compares. Its other compares count as if they all ran and
-//! selected the more expensive branch. The cheaper branches must together fit the limit, too.
+//! selected the more expensive branch. The cheaper branches must together fit the limit, too; see `Forecast` in `txn`.
 //!
 //! **Invariant:** a key that was deleted at or before the compact revision counts for nothing, because members remove
 //! such keys at different times.
