@@ -68,9 +68,10 @@ happened() {
 # Runs code on the operator's machine. Variables and functions last until the end of the chapter. These clusters have no
 # leases that a restore would have to wait for.
 operator() {
-    (cd "$work" && env PATH="$work/bin:$PATH" LONGEST_TTL=0 "$lab" here timeout 10m bash -aeuo pipefail -c "
+    (cd "$work" && env PATH="$work/bin:$PATH" LONGEST_TTL=0 "$lab" here timeout 10m bash -euo pipefail -c "
         [ ! -e shell ] || . ./shell
         trap '{ export -p; declare -f; } >shell' EXIT
+        set -a
         $1")
 }
 
