@@ -11,7 +11,8 @@ use quorate_proto::etcdserverpb::request_op::Request as Operation;
 use quorate_proto::etcdserverpb::watch_request::RequestUnion;
 use quorate_proto::etcdserverpb::{self as pb, PutRequest, RangeRequest, RequestOp, TxnRequest};
 use quorate_proto::quorate::operate::{
-    CallTablesRequest, ImportRequest, ImportedKey, ListChangesRequest, RollbackRequest,
+    CallTablesRequest, GuardedImportRequest, ImportGuard, ImportRequest, ImportedKey,
+    ListChangesRequest, RollbackRequest,
 };
 use quorate_proto::reflection::ServerReflectionRequest;
 use quorate_proto::reflection::server_reflection_request::MessageRequest;
@@ -90,6 +91,14 @@ fn import(count: usize, value: &Bytes) -> ImportRequest {
     ImportRequest { keys: (0..count).map(key).collect() }
 }
 
+/// An import with `count` guards. Each visits all small keys, and holds because they have a lease.
+fn guarded_import(count: usize, revision: i64) -> GuardedImportRequest {
+    let (key, range_end) = ("/load/small/".into(), "/load/small0".into());
+    let guard = ImportGuard { key, range_end, revision, count: 0 };
+    let keys = vec![ImportedKey { key: format!("/guarded/{count}").into(), ..Default::default() }];
+    GuardedImportRequest { keys, guards: vec![guard; count] }
+}
+
 fn kv_cases(revision: i64) -> Vec<Case> {
     let all = RangeRequest { range_end: "/load0".into(), ..get("/load/") };
     let (sort_order, sort_target) = (SortOrder::Descend.into(), SortTarget::Value.into());
@@ -131,6 +140,8 @@ fn kv_cases(revision: i64) -> Vec<Case> {
         Case::new("Retention/Range", &RangeRequest { sort_order, sort_target, ..all.clone() }),
         Case::new("Import of many keys", &import(120_000, &Bytes::new())),
         Case::new("Import of large values", &import(21, &large())),
+        Case::new("GuardedBulk/Import", &guarded_import(SCANS_MAX, revision)),
+        Case::new("GuardedBulk/Import that scans too often", &guarded_import(10_000, revision)),
         Case::new("Rollback", &rollback),
         Case::new("Range", &RangeRequest { sort_order, sort_target, ..all.clone() }),
         Case::new("RangeStream", &all),
