@@ -88,6 +88,7 @@ fn request_error_code(error: &RequestError) -> Code {
         | RequestError::RollbackRevision
         | RequestError::RollbackTooLarge
         | RequestError::ImportOrder
+        | RequestError::ImportRanges
         | RequestError::ImportTooLarge
         | RequestError::RetentionInvalid
         | RequestError::RequestTooLarge => Code::InvalidArgument,

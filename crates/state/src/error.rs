@@ -112,6 +112,9 @@ pub enum RequestError {
     /// The keys of an import are out of order, or one occurs twice.
     #[error("the keys of an import must be in ascending order")]
     ImportOrder,
+    /// Several guards of an import are ranges.
+    #[error("only one guard of an import may be a range")]
+    ImportRanges,
     /// The import is larger than [`BYTES_MAX`](crate::bulk::BYTES_MAX).
     #[error(
         "the import is too large: its keys and values, plus 256 bytes for each key, exceed 32 MiB"

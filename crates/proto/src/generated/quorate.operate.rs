@@ -206,7 +206,7 @@ pub struct ImportRequest {
 pub struct GuardedImportRequest {
     #[prost(message, repeated, tag = "1")]
     pub keys: ::prost::alloc::vec::Vec<ImportedKey>,
-    /// Each counts towards the 32 MiB with its key, its range end and 256 bytes.
+    /// At most one may be a range. Each counts towards the 32 MiB with its key, its range end and 256 bytes.
     #[prost(message, repeated, tag = "2")]
     pub guards: ::prost::alloc::vec::Vec<ImportGuard>,
 }

@@ -37,7 +37,7 @@ pub fn size(request: &GuardedImportRequest) -> u64 {
     request.keys.iter().map(key_size).chain(request.guards.iter().map(guard_size)).sum()
 }
 
-/// Checks the order of the keys, and the size.
+/// Checks the order of the keys, the guards, and the size.
 pub fn check(request: &GuardedImportRequest) -> Result<(), RequestError> {
     if !request.keys.is_sorted_by(|one, next| one.key < next.key) {
         return Err(RequestError::ImportOrder);
@@ -46,6 +46,10 @@ pub fn check(request: &GuardedImportRequest) -> Result<(), RequestError> {
         || request.guards.iter().any(|guard| guard.key.is_empty())
     {
         return Err(RequestError::EmptyKey);
+    }
+    // Each range is a scan, which costs far more than the guard's size suggests.
+    if request.guards.iter().filter(|guard| !guard.range_end.is_empty()).count() > 1 {
+        return Err(RequestError::ImportRanges);
     }
     if size(request) > BYTES_MAX { Err(RequestError::ImportTooLarge) } else { Ok(()) }
 }
@@ -178,6 +182,18 @@ mod tests {
             assert_eq!(applied.outcome, Ok(Response::succeeded(succeeds)), "{meanwhile:?}");
             assert_eq!(applied.events.len(), usize::from(succeeds));
         }
+    }
+
+    #[test]
+    fn only_one_guard_may_be_a_range() {
+        let key = ImportGuard { key: "a".into(), ..Default::default() };
+        let range = ImportGuard { range_end: "z".into(), ..key.clone() };
+        let run = |guards| {
+            let import = Body::Import(GuardedImportRequest { keys: Vec::new(), guards });
+            State::latest().run(Command::from(import)).outcome
+        };
+        assert_eq!(run(vec![range.clone(), key.clone(), key]), Ok(Response::succeeded(true)));
+        assert_eq!(run(vec![range; 2]), Err(RequestError::ImportRanges));
     }
 
     #[test]

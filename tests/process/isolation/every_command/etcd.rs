@@ -93,8 +93,12 @@ fn import(count: usize, value: &Bytes) -> ImportRequest {
 
 /// An import with `count` guards. Each visits all small keys, and holds because they have a lease.
 fn guarded_import(count: usize, revision: i64) -> GuardedImportRequest {
-    let (key, range_end) = ("/load/small/".into(), "/load/small0".into());
-    let guard = ImportGuard { key, range_end, revision, count: 0 };
+    let guard = ImportGuard {
+        key: "/load/small/".into(),
+        range_end: "/load/small0".into(),
+        revision,
+        count: 0,
+    };
     let keys = vec![ImportedKey { key: format!("/guarded/{count}").into(), ..Default::default() }];
     GuardedImportRequest { keys, guards: vec![guard; count] }
 }
@@ -140,7 +144,7 @@ fn kv_cases(revision: i64) -> Vec<Case> {
         Case::new("Retention/Range", &RangeRequest { sort_order, sort_target, ..all.clone() }),
         Case::new("Import of many keys", &import(120_000, &Bytes::new())),
         Case::new("Import of large values", &import(21, &large())),
-        Case::new("GuardedBulk/Import", &guarded_import(SCANS_MAX, revision)),
+        Case::new("GuardedBulk/Import", &guarded_import(1, revision)),
         Case::new("GuardedBulk/Import that scans too often", &guarded_import(10_000, revision)),
         Case::new("Rollback", &rollback),
         Case::new("Range", &RangeRequest { sort_order, sort_target, ..all.clone() }),
