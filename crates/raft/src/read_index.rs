@@ -52,7 +52,7 @@ impl UnconfirmedIndex {
         let committed = state.local_committed()?;
         let leads = vote.committed && vote.leader_id.node_id == member;
         let own_term = committed.committed_leader_id().term == vote.leader_id.term;
-        let membership = state.membership_state.effective().membership().clone();
+        let membership = state.membership_state.effective().membership();
         let [voters] = membership.get_joint_config().as_slice() else { return None };
         let voters = voters.clone();
         (leads && own_term && voters.contains(&member)).then_some(UnconfirmedIndex {

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures_util::{Stream, StreamExt, stream};
 use quorate_tasks::clock;
-use tokio::time::Instant;
+use tokio::time::{Sleep, sleep};
 
 /// The maximum delay of a response. Far below the timeouts of calls between members.
 const DELAY_MAX: Duration = Duration::from_millis(50);
@@ -23,8 +23,12 @@ pub(crate) fn defer<S: Stream>(
     responses: S,
     may_defer: impl FnMut(&S::Item) -> bool,
 ) -> impl Stream<Item = S::Item> {
-    let deferring =
-        Deferring { responses: Box::pin(responses.fuse()), may_defer, ready: VecDeque::new() };
+    let deferring = Deferring {
+        responses: Box::pin(responses.fuse()),
+        may_defer,
+        ready: VecDeque::new(),
+        timer: Box::pin(sleep(DELAY_MAX)),
+    };
     stream::unfold(deferring, |mut deferring| async move {
         if deferring.ready.is_empty() {
             deferring.gather().await;
@@ -37,20 +41,28 @@ struct Deferring<S: Stream, F> {
     responses: Pin<Box<stream::Fuse<S>>>,
     may_defer: F,
     ready: VecDeque<S::Item>,
+    /// One timer serves all responses. Postponing it is free, whereas a new short timer costs two system calls.
+    timer: Pin<Box<Sleep>>,
 }
 
 impl<S: Stream, F: FnMut(&S::Item) -> bool> Deferring<S, F> {
     /// Collects the responses that are sent together. If the stream has ended, collects nothing.
     async fn gather(&mut self) {
         let mut next = self.responses.next().await;
-        let deadline = Instant::from(clock::now() + DELAY_MAX);
         while let Some(response) = next {
             let may_defer = (self.may_defer)(&response);
             self.ready.push_back(response);
             if !may_defer || self.ready.len() == DEFERRED_MAX {
                 return;
             }
-            next = tokio::time::timeout_at(deadline, self.responses.next()).await.ok().flatten();
+            if self.ready.len() == 1 {
+                self.timer.as_mut().reset((clock::now() + DELAY_MAX).into());
+            }
+            next = tokio::select! {
+                biased;
+                next = self.responses.next() => next,
+                () = &mut self.timer => None,
+            };
         }
     }
 }
