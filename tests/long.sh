@@ -58,7 +58,7 @@ step_gate() {
     # The lifecycle test shares the CPU with the others here, so its services get longer to recover.
     QUORATE_SIM_SEEDS=$(fresh_seeds 200) QUORATE_RECOVERY_SECONDS=90 \
         tests/lifecycle.sh tests/run.sh "${build[@]}" --test-threads=$(($(nproc) + 2)) \
-        sim:: ::failpoints:: durability::power_loss:: lifecycle::
+        sim:: ::failpoints:: durability::power_loss:: durability::first_start:: lifecycle::
     tests/releases.sh --last rolling_upgrade
 }
 

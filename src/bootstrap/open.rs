@@ -5,6 +5,7 @@ use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::thread;
 
 use quorate_base::config::{ClusterState, Config};
 use quorate_base::data_dir::{DataDir, DataDirError};
@@ -211,7 +212,8 @@ impl bootstrap::MemberFiles for DiskFiles<'_> {
         if data_import.staging().is_some() {
             // Create the log before the takeover, so that etcd's files stay in place if the disk is full.
             let observer = Arc::new(LogObserver { metrics: Arc::clone(&self.metrics) });
-            drop(open_log(self.config, &self.data_dir, identity, observer)?);
+            let account = disk_account(&self.data_dir)?;
+            drop(open_log(self.config, &self.data_dir, identity, observer, &account)?);
         }
         Ok(data_import.finish(&mut self.data_dir)?)
     }
@@ -267,13 +269,22 @@ impl bootstrap::MemberFiles for DiskFiles<'_> {
     fn open(self, identity: Identity) -> Result<OpenedFiles, OpenError> {
         let DiskFiles { config, mut data_dir, metrics, data_import: _ } = self;
         let observer = Arc::new(LogObserver { metrics });
-        let (log, account) = open_log(config, &data_dir, identity, observer)?;
+        let account = disk_account(&data_dir)?;
         let path = data_dir.current_state_dir();
         let failed = |source| OpenError::state(path.clone(), source);
-        let volume = Some(Arc::clone(&account.state));
-        let storage =
-            SledOptions { cache_bytes: limits::STORAGE_CACHE_BYTES, volume, ..Default::default() };
-        let backend = SledBackend::open(&path, storage).map_err(failed)?;
+        let open_storage = || open_storage(&path, &account);
+        let is_new = path.read_dir().is_ok_and(|mut entries| entries.next().is_none());
+        let (log, backend) = thread::scope(|scope| {
+            // Create a new storage beside the log, so that their flushes overlap. An existing one stays untouched
+            // until the log has proved usable.
+            let creating = is_new.then(|| scope.spawn(open_storage));
+            let log = open_log(config, &data_dir, identity, observer, &account)?;
+            let backend = match creating {
+                Some(creating) => creating.join().expect("a panic ends the process"),
+                None => open_storage(),
+            };
+            Ok::<_, OpenError>((log, backend.map_err(failed)?))
+        })?;
         let damaged = backend.damaged_at_open().to_vec();
         let state = State::open(Arc::new(backend), state_options(config)).map_err(failed)?;
         check_no_damage(&state, &damaged)?;
@@ -294,26 +305,37 @@ impl bootstrap::MemberFiles for DiskFiles<'_> {
     }
 }
 
-/// Opens the log, and sets up the disk space accounting that the log shares with the state.
+/// Sets up the disk space accounting that the log shares with the state.
+fn disk_account(data_dir: &DataDir) -> Result<DiskAccount, OpenError> {
+    let path = data_dir.state_dir();
+    DiskAccount::open(&path, &data_dir.wal_dir()).map_err(|error| {
+        let source = StorageError::new("measure the free disk space", error);
+        OpenError::StateUnavailable { path, source }
+    })
+}
+
+fn open_storage(path: &Path, account: &DiskAccount) -> Result<SledBackend, StorageError> {
+    let volume = Some(Arc::clone(&account.state));
+    let options =
+        SledOptions { cache_bytes: limits::STORAGE_CACHE_BYTES, volume, ..Default::default() };
+    SledBackend::open(path, options)
+}
+
 fn open_log(
     config: &Config,
     data_dir: &DataDir,
     identity: Identity,
     observer: Arc<dyn wal::WalObserver>,
-) -> Result<(LogStore, DiskAccount), OpenError> {
+    account: &DiskAccount,
+) -> Result<LogStore, OpenError> {
     let identity =
         wal::Identity { cluster_id: identity.cluster_id.0, member_id: identity.member_id.0 };
     let mut options = wal::Options::at(&data_dir.wal_dir(), identity)?;
     options.segment_bytes = config.wal_segment_bytes;
     options.format = data_dir.cluster_version().log_format();
     options.observer = observer;
-    let path = data_dir.state_dir();
-    let account = DiskAccount::open(&path, &data_dir.wal_dir()).map_err(|error| {
-        let source = StorageError::new("measure the free disk space", error);
-        OpenError::StateUnavailable { path, source }
-    })?;
     options.account = Some(account.clone());
-    Ok((LogStore::open(options)?, account))
+    Ok(LogStore::open(options)?)
 }
 
 /// Compares the members in `log` and `state` with the settings.

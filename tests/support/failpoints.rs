@@ -122,7 +122,7 @@ pub const FAILPOINTS: &[Failpoint] = &[
     at("cut_after_flush", Scenario::TornLog, 0),
     // The data directory.
     at("mkdir_before_flush", Scenario::First, 3),
-    at("mkdir_after_flush", Scenario::First, 3),
+    at("mkdir_after_flush", Scenario::First, 0),
     at("state_before_pointer", Scenario::First, 0),
     at("state_after_pointer", Scenario::First, 0),
     at("claim_before_identity", Scenario::First, 0),

@@ -21,20 +21,24 @@
 //! before any data of a new level is written. `IDENTITY` and `CURRENT` are replaced atomically (write a temporary file,
 //! fsync it, rename it, fsync the directory), so that a crash leaves either the old or the new file.
 //!
+//! Until `IDENTITY` exists, each start creates the subdirectories and `CURRENT` again. So they are synced only once, all
+//! together, before it is written.
+//!
 //! This module does not read the log or the state. It only provides their paths.
 
 mod error;
+mod files;
 mod self_repair;
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
-use std::io::{self, Read, Write};
+use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 pub use error::DataDirError;
 use error::at;
-use rustix::fs::FlockOperation;
+use files::{create_synced, create_unsynced, lock, replace_file, sync};
 pub use self_repair::set_aside;
 
 use quorate_state::level::{self, ClusterVersion, Level, UnsupportedLevel};
@@ -45,7 +49,6 @@ use crate::identity::Identity;
 /// 0; see [`quorate_state::level`].
 pub const FORMAT: u32 = 2;
 
-const LOCK: &str = "LOCK";
 const IDENTITY: &str = "IDENTITY";
 const DISCOVERED: &str = "DISCOVERED";
 const REPLAYING: &str = "REPLAYING";
@@ -109,17 +112,17 @@ impl DataDir {
     /// mode 0700.
     pub fn open(data_dir: &Path, wal_dir: Option<&Path>) -> Result<Self, DataDirError> {
         let member = data_dir.join("member");
-        create_private(data_dir)?;
+        create_synced(data_dir)?;
         // Refuse a directory that has etcd's subdirectory `snap`. etcd's database must be missing from it, or the data
         // would already have been imported (see `bootstrap/import`). If IDENTITY exists, ignore `snap`: it then only
         // shows that an etcd was started here by mistake.
         if member.join("snap").exists() && !member.join(IDENTITY).exists() {
             return Err(DataDirError::EtcdData(data_dir.to_owned()));
         }
-        create_private(&member)?;
+        create_unsynced(&member)?;
         let mut locks = vec![lock(&member)?];
         if let Some(home) = wal_dir {
-            create_private(home)?;
+            create_synced(home)?;
             locks.push(lock(home)?);
         }
         let wal_home = wal_dir.map(Path::to_owned);
@@ -132,8 +135,12 @@ impl DataDir {
         let mut dir =
             Self { member, wal_home, identity, cluster_version, current: 0, replaced, locks };
         dir.check_log()?;
-        create_private(&dir.wal_dir())?;
-        dir.current = open_state(&dir.state_dir(), identity.is_some())?;
+        create_unsynced(&dir.wal_dir())?;
+        create_unsynced(&dir.state_dir())?;
+        dir.current = match identity {
+            Some(_) => read_current(&dir.state_dir())?,
+            None => reset_state(&dir.state_dir())?,
+        };
         remove_all_but(&dir.state_dir(), Some(&state_name(dir.current)))?;
         Ok(dir)
     }
@@ -157,6 +164,7 @@ impl DataDir {
         if let Some(found) = self.identity {
             return check_owner(&self.member.join(IDENTITY), found, expected);
         }
+        self.sync_layout()?;
         // Claim the log's directory first. If a crash happens before the data directory is claimed too, only the same
         // member can complete the claim.
         if let Some(home) = &self.wal_home {
@@ -179,6 +187,14 @@ impl DataDir {
         self.identity = Some(expected);
         self.cluster_version = cluster_version;
         Ok(())
+    }
+
+    /// Makes everything durable that [`DataDir::open`] has created, in this process or in one that was killed.
+    fn sync_layout(&self) -> Result<(), DataDirError> {
+        let mut paths = vec![self.member.clone(), self.state_dir(), self.state_dir().join(CURRENT)];
+        paths.extend(self.member.parent().map(PathBuf::from));
+        paths.extend(self.wal_home.clone());
+        quorate_os::sync_together(&paths, sync)
     }
 
     /// Records a new cluster version, so that older releases refuse the directory. Call it before writing any file that
@@ -253,8 +269,8 @@ impl DataDir {
         // From here on, dropping `staging` must keep the directory, because CURRENT may name it even if a later step
         // fails. If CURRENT does not name the directory, the next start removes it.
         staging.is_adopted = true;
-        sync_dir(&staging.path)?;
-        sync_dir(&self.state_dir())?;
+        sync(&staging.path)?;
+        sync(&self.state_dir())?;
         // If a crash happens before CURRENT is replaced below, the next start removes the directory.
         let name = state_name(staging.generation);
         fail::fail_point!("flip_before_pointer");
@@ -299,8 +315,8 @@ impl DataDir {
 /// needs the list again, and a second discovery may not find the other members.
 pub fn save_discovered(data_dir: &Path, cluster: &str) -> Result<(), DataDirError> {
     let member = data_dir.join("member");
-    create_private(data_dir)?;
-    create_private(&member)?;
+    create_synced(data_dir)?;
+    create_synced(&member)?;
     replace_file(&member, DISCOVERED, cluster)
 }
 
@@ -451,36 +467,36 @@ fn field<'a>(line: Option<&'a str>, key: &str) -> Option<&'a str> {
     line?.strip_prefix(key)
 }
 
-/// Prepares the state directory, and returns the generation of the current state.
-fn open_state(state: &Path, claimed: bool) -> Result<u64, DataDirError> {
-    create_private(state)?;
+/// The generation of the current state.
+fn read_current(state: &Path) -> Result<u64, DataDirError> {
     let path = state.join(CURRENT);
     let damaged = |reason| DataDirError::Damaged { path: path.clone(), reason };
-    match fs::read_to_string(&path) {
-        // Use CURRENT only if there is an identity. Otherwise the state is left over from an interrupted restore.
-        Ok(text) if claimed => {
-            let name = text.strip_suffix('\n').unwrap_or_default();
-            let generation = field(Some(name), STATE_PREFIX)
-                .and_then(|n| n.parse().ok())
-                .ok_or_else(|| damaged("it does not name a state directory"))?;
-            if !state.join(name).is_dir() {
-                return Err(damaged("the state directory it names is missing"));
-            }
-            Ok(generation)
+    let text = match fs::read_to_string(&path) {
+        Err(e) if e.kind() == io::ErrorKind::NotFound => {
+            return Err(damaged("the file is missing"));
         }
-        Err(e) if e.kind() == io::ErrorKind::NotFound && claimed => {
-            Err(damaged("the file is missing"))
-        }
-        Err(source) if source.kind() != io::ErrorKind::NotFound => Err(at(&path)(source)),
-        Ok(_) | Err(_) => {
-            remove_all_but(state, None)?;
-            create_private(&state.join("state-1"))?;
-            fail::fail_point!("state_before_pointer");
-            replace_file(state, CURRENT, "state-1\n")?;
-            fail::fail_point!("state_after_pointer");
-            Ok(1)
-        }
+        read => read.map_err(at(&path))?,
+    };
+    let name = text.strip_suffix('\n').unwrap_or_default();
+    let generation = field(Some(name), STATE_PREFIX)
+        .and_then(|n| n.parse().ok())
+        .ok_or_else(|| damaged("it does not name a state directory"))?;
+    if !state.join(name).is_dir() {
+        return Err(damaged("the state directory it names is missing"));
     }
+    Ok(generation)
+}
+
+/// Gives a directory without an owner an empty state, and returns its generation. Any state that it has is left over
+/// from an interrupted restore.
+fn reset_state(state: &Path) -> Result<u64, DataDirError> {
+    remove_all_but(state, None)?;
+    create_unsynced(&state.join("state-1"))?;
+    let current = state.join(CURRENT);
+    fail::fail_point!("state_before_pointer");
+    fs::write(&current, "state-1\n").map_err(at(&current))?;
+    fail::fail_point!("state_after_pointer");
+    Ok(1)
 }
 
 fn remove_all_but(state: &Path, keep: Option<&str>) -> Result<(), DataDirError> {
@@ -524,74 +540,6 @@ fn state_name(generation: u64) -> String {
 
 fn is_empty(dir: &Path) -> Result<bool, DataDirError> {
     Ok(fs::read_dir(dir).map_err(at(dir))?.next().is_none())
-}
-
-/// Locks a directory. The kernel releases the lock when the process exits, even after a crash.
-fn lock(dir: &Path) -> Result<File, DataDirError> {
-    let path = dir.join(LOCK);
-    let mut options = OpenOptions::new();
-    let mut file = options
-        .read(true)
-        .write(true)
-        .create(true)
-        .truncate(false)
-        .open(&path)
-        .map_err(at(&path))?;
-    match rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive) {
-        Ok(()) => {}
-        Err(rustix::io::Errno::WOULDBLOCK) => {
-            let mut pid = String::new();
-            file.read_to_string(&mut pid).map_err(at(&path))?;
-            let pid = pid.trim();
-            let pid = if pid.is_empty() { "unknown" } else { pid }.to_owned();
-            return Err(DataDirError::Locked { path, pid });
-        }
-        Err(errno) => return Err(at(&path)(errno.into())),
-    }
-    // The pid is only for the error message above, so do not fail if the disk is full.
-    let pid = format!("{}\n", std::process::id());
-    file.write_all(pid.as_bytes()).and_then(|()| file.set_len(pid.len() as u64)).ok();
-    Ok(file)
-}
-
-/// Creates a directory and its parents with mode 0700. Existing directories are unchanged. The new entries are fsynced
-/// before this returns, or else a power failure could remove the log's directory and the log with it.
-fn create_private(path: &Path) -> Result<(), DataDirError> {
-    if path.is_dir() {
-        // Fail early if the user may not read the directory.
-        return fs::read_dir(path).map(drop).map_err(at(path));
-    }
-    let parent = match path.parent() {
-        Some(parent) if !parent.as_os_str().is_empty() => parent,
-        _ => Path::new("."),
-    };
-    if !parent.exists() {
-        create_private(parent)?;
-    }
-    DirBuilder::new().mode(0o700).create(path).map_err(at(path))?;
-    fail::fail_point!("mkdir_before_flush");
-    sync_dir(parent)?;
-    fail::fail_point!("mkdir_after_flush");
-    Ok(())
-}
-
-/// Replaces `dir/name` atomically: after a crash or power failure it has the old or the new text.
-fn replace_file(dir: &Path, name: &str, text: &str) -> Result<(), DataDirError> {
-    let temporary = dir.join(format!("{name}.tmp"));
-    let mut file = File::create(&temporary).map_err(at(&temporary))?;
-    fail::fail_point!("replace_after_create");
-    file.write_all(text.as_bytes()).map_err(at(&temporary))?;
-    file.sync_all().map_err(at(&temporary))?;
-    let target = dir.join(name);
-    fail::fail_point!("replace_before_name");
-    fs::rename(&temporary, &target).map_err(at(&target))?;
-    fail::fail_point!("replace_after_name");
-    sync_dir(dir)
-}
-
-/// Makes the names in a directory durable.
-fn sync_dir(dir: &Path) -> Result<(), DataDirError> {
-    File::open(dir).and_then(|d| d.sync_all()).map_err(at(dir))
 }
 
 #[cfg(test)]

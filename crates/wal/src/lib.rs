@@ -364,7 +364,9 @@ impl Wal {
         let names = options.disk.list().map_err(|error| WalError::io("list", &dir, error))?;
         // Sync the directory first: a killed process may have left renames that are not durable. If a power loss undid
         // such a rename, data written to the file would be found under the file's old name.
-        options.disk.sync_dir().map_err(|error| WalError::io("flush", &dir, error))?;
+        if !names.is_empty() {
+            options.disk.sync_dir().map_err(|error| WalError::io("flush", &dir, error))?;
+        }
         fail::fail_point!("log_after_names");
         let recovered = recovery::recover(options, &names, &mut visit)?;
         let pool = SegmentPool::open(options, &names)?;

@@ -4,6 +4,7 @@ mod bad_disks;
 pub(crate) mod broken_environment;
 mod crash;
 mod failpoints;
+mod first_start;
 mod forged;
 mod power_loss;
 mod restored_disks;

@@ -81,6 +81,18 @@ impl SimulatedDisk {
         self.disk.assert_complete(&self.root, records.last());
     }
 
+    /// The disk just before each sync of the program's last run returned. Call it before [`SimulatedDisk::ended`].
+    pub fn before_each_sync(&self) -> Vec<Disk> {
+        let records = journal::parse(&fs::read(&self.journal).expect("the program has run"));
+        let mut disk = self.disk.clone();
+        let mut moments = Vec::new();
+        for stretch in records.chunk_by(|_, next| !matches!(next, journal::Record::Synced { .. })) {
+            disk.replay(stretch, &|_| false);
+            moments.push(disk.clone());
+        }
+        moments
+    }
+
     /// Draws one possible state of the disk, assuming that the power was lost at the moment when the program exited.
     pub fn draw(&self, loss: Loss, rng: &mut Rng) -> Image {
         self.disk.cut(loss, rng)

@@ -10,7 +10,8 @@ use std::{fs, io};
 
 use quorate_tasks::clock;
 
-use super::{DataDir, DataDirError, IDENTITY, at, create_private, lock, sync_dir};
+use super::files::{create_synced, lock, sync};
+use super::{DataDir, DataDirError, IDENTITY, at};
 
 /// An empty file that `quoratectl member init` creates.
 const INIT: &str = "INIT";
@@ -25,7 +26,7 @@ impl DataDir {
     pub fn forbid_forming(&self) -> Result<(), DataDirError> {
         let path = self.member.join(INIT);
         match fs::remove_file(&path) {
-            Ok(()) => sync_dir(&self.member),
+            Ok(()) => sync(&self.member),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
             Err(error) => Err(at(&path)(error)),
         }
@@ -50,12 +51,12 @@ pub fn set_aside(data_dir: &Path, wal_dir: Option<&Path>) -> Result<PathBuf, Dat
 /// Durably moves those of `entries` that exist in `dir` to its new subdirectory `name`.
 fn move_into(dir: &Path, name: &str, entries: &[&str]) -> Result<PathBuf, DataDirError> {
     let target = dir.join(name);
-    create_private(&target)?;
+    create_synced(&target)?;
     for entry in entries.iter().filter(|entry| dir.join(entry).exists()) {
         let path = dir.join(entry);
         fs::rename(&path, target.join(entry)).map_err(at(&path))?;
-        sync_dir(&target)?;
-        sync_dir(dir)?;
+        sync(&target)?;
+        sync(dir)?;
     }
     Ok(target)
 }

@@ -23,8 +23,8 @@
 use std::fs::{self, File};
 use std::io::{self, Read as _, Write as _};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::thread;
+
+use quorate_os::{sync_path, sync_together};
 
 use super::layout::{MANIFEST, METADATA, SETTINGS, SLABS_DIR};
 use crate::StorageError;
@@ -38,9 +38,6 @@ const SETTINGS_BYTES: usize = 60;
 /// The overhead of a frame: the length with its checksum before the payload, and the frame's checksum after it.
 const FRAME_HEAD_BYTES: usize = 8;
 const FRAME_SUM_BYTES: usize = 4;
-
-/// How many files are synced at the same time when the store is opened.
-const SYNC_THREADS_MAX: usize = 16;
 
 /// Maximum number of attempts to read the metadata while sled merges its files.
 const READS_MAX: usize = 10;
@@ -365,37 +362,15 @@ pub(super) fn sync_files(database_dir: &Path, segments_dir: &Path) -> io::Result
         for entry in entries {
             files.push(entry?.path());
         }
-        directories.push(directory);
+        directories.push(directory.to_owned());
     }
-    sync_together(&files)?;
-    for directory in directories {
-        File::open(directory)?.sync_all()?;
-    }
+    // Even an empty database has about eighty files. One after the other, they would take a minute on a slow disk.
+    sync_together(&files, sync_file)?;
+    sync_together(&directories, sync_path)?;
     match sync_file(&database_dir.join(SETTINGS)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         synced => synced,
     }
-}
-
-/// Syncs `files` on several threads. Even an empty sled database has about eighty files. Syncing them one after the
-/// other took a minute on a slow disk.
-fn sync_together(files: &[PathBuf]) -> io::Result<()> {
-    let next = AtomicUsize::new(0);
-    let work = || {
-        while let Some(path) = files.get(next.fetch_add(1, Ordering::Relaxed)) {
-            sync_file(path)?;
-        }
-        Ok(())
-    };
-    thread::scope(|scope| {
-        // This thread syncs files, too, so it does not matter if some of the other threads cannot be started.
-        let helpers = 1..files.len().min(SYNC_THREADS_MAX);
-        let helpers: Vec<_> =
-            helpers.map_while(|_| thread::Builder::new().spawn_scoped(scope, work).ok()).collect();
-        let synced = work();
-        let results = helpers.into_iter().map(|helper| helper.join().expect("`work` cannot panic"));
-        results.chain([synced]).collect()
-    })
 }
 
 /// Syncs a file and drops it from the page cache.
@@ -418,14 +393,11 @@ fn sync_file(path: &Path) -> io::Result<()> {
 
 /// Makes the names of files in `dir` and `database_dir` durable; sled does not sync all of them.
 pub(super) fn sync_names(dir: &Path, database_dir: &Path) -> io::Result<()> {
-    File::open(database_dir.join(SETTINGS))?.sync_all()?;
-    File::open(database_dir.join(METADATA))?.sync_all()?;
-    File::open(database_dir)?.sync_all()?;
-    File::open(dir)?.sync_all()?;
-    match dir.parent() {
-        Some(parent) if !parent.as_os_str().is_empty() => File::open(parent)?.sync_all(),
-        _ => Ok(()),
-    }
+    let mut paths = vec![database_dir.join(SETTINGS), database_dir.join(METADATA)];
+    paths.extend([database_dir, dir].map(PathBuf::from));
+    paths.extend(dir.parent().filter(|parent| !parent.as_os_str().is_empty()).map(PathBuf::from));
+    // Their order does not matter, because nothing relies on them until the manifest is written.
+    sync_together(&paths, sync_path)
 }
 
 pub(super) fn invalid_data(what: String) -> io::Error {

@@ -1,0 +1,89 @@
+//! The file operations of the data directory: locking, creating and replacing.
+
+use std::fs::{self, DirBuilder, File, OpenOptions};
+use std::io::{Read, Write};
+use std::os::unix::fs::DirBuilderExt;
+use std::path::Path;
+
+use rustix::fs::FlockOperation;
+
+use super::error::{DataDirError, at};
+
+const LOCK: &str = "LOCK";
+
+/// Locks a directory. The kernel releases the lock when the process exits, even after a crash.
+pub(super) fn lock(dir: &Path) -> Result<File, DataDirError> {
+    let path = dir.join(LOCK);
+    let mut options = OpenOptions::new();
+    let mut file = options
+        .read(true)
+        .write(true)
+        .create(true)
+        .truncate(false)
+        .open(&path)
+        .map_err(at(&path))?;
+    match rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive) {
+        Ok(()) => {}
+        Err(rustix::io::Errno::WOULDBLOCK) => {
+            let mut pid = String::new();
+            file.read_to_string(&mut pid).map_err(at(&path))?;
+            let pid = pid.trim();
+            let pid = if pid.is_empty() { "unknown" } else { pid }.to_owned();
+            return Err(DataDirError::Locked { path, pid });
+        }
+        Err(errno) => return Err(at(&path)(errno.into())),
+    }
+    // The pid is only for the error message above, so do not fail if the disk is full.
+    let pid = format!("{}\n", std::process::id());
+    file.write_all(pid.as_bytes()).and_then(|()| file.set_len(pid.len() as u64)).ok();
+    Ok(file)
+}
+
+/// Creates a directory with mode 0700, unless it exists. It is durable only once its parent is synced.
+pub(super) fn create_unsynced(path: &Path) -> Result<(), DataDirError> {
+    if path.is_dir() {
+        // Fail early if the user may not read the directory.
+        return fs::read_dir(path).map(drop).map_err(at(path));
+    }
+    DirBuilder::new().mode(0o700).create(path).map_err(at(path))?;
+    fail::fail_point!("mkdir_before_flush");
+    Ok(())
+}
+
+/// Like [`create_unsynced`], but also creates missing parents, and makes each new directory durable.
+pub(super) fn create_synced(path: &Path) -> Result<(), DataDirError> {
+    let parent = match path.parent() {
+        Some(parent) if !parent.as_os_str().is_empty() => parent,
+        _ => Path::new("."),
+    };
+    if !parent.exists() {
+        create_synced(parent)?;
+    }
+    let is_new = !path.is_dir();
+    create_unsynced(path)?;
+    // Leave the parent of an existing directory alone, because the user may not be allowed to open it.
+    if is_new {
+        sync(parent)?;
+        fail::fail_point!("mkdir_after_flush");
+    }
+    Ok(())
+}
+
+/// Replaces `dir/name` atomically: after a crash or power failure it has the old or the new text.
+pub(super) fn replace_file(dir: &Path, name: &str, text: &str) -> Result<(), DataDirError> {
+    let temporary = dir.join(format!("{name}.tmp"));
+    let mut file = File::create(&temporary).map_err(at(&temporary))?;
+    fail::fail_point!("replace_after_create");
+    file.write_all(text.as_bytes()).map_err(at(&temporary))?;
+    file.sync_all().map_err(at(&temporary))?;
+    let target = dir.join(name);
+    fail::fail_point!("replace_before_name");
+    fs::rename(&temporary, &target).map_err(at(&target))?;
+    fail::fail_point!("replace_after_name");
+    sync(dir)
+}
+
+/// Makes the content of a file, or the names in a directory, durable.
+pub(super) fn sync(path: &Path) -> Result<(), DataDirError> {
+    quorate_os::sync_path(path).map_err(at(path))
+}
