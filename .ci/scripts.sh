@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Lints the shell, Python, Go, JavaScript and TypeScript files that were added to git since release 0.3.0, including
-# tests, and type-checks the new Python and TypeScript files outside tests. Older files are exempt, even if they have
-# been moved. console/check.sh covers the sources and tests of the console.
+# Lints the shell, Python, Go, Java, JavaScript and TypeScript files that were added to git since release 0.3.0,
+# including tests, and type-checks the new Python and TypeScript files outside tests. Older files are exempt, even if
+# they have been moved. console/check.sh covers the sources and tests of the console.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 # shellcheck source=tests/tools.sh
@@ -19,6 +19,7 @@ language() {
         *.sh | *.bash) echo shell ;;
         *.py | *.pyi) echo python ;;
         *.go) echo go ;;
+        *.java) echo java ;;
         console/src/* | console/test/* | console/dist/*) ;;
         *.js | *.jsx | *.mjs | *.cjs) echo javascript ;;
         *.ts | *.tsx | *.mts | *.cts) echo typescript ;;
@@ -81,6 +82,13 @@ if select_new go && need need_debian go golang-go; then
             if [ -f "$(go env GOMOD)" ]; then go vet .; else go vet ./*.go; fi
         )
     done
+fi
+
+if select_new java && need need_debian javac default-jdk-headless && need need_debian mvn maven; then
+    mvn -q -B -f tests/interop/oracle/pom.xml org.apache.maven.plugins:maven-dependency-plugin:3.8.1:build-classpath \
+        -Dmdep.outputFile="$PWD/target/java/classpath"
+    # The excluded warnings are about ZooKeeper's own files.
+    javac -Xlint:all,-classfile,-path -Werror -cp "$(cat target/java/classpath)" -d target/java "${files[@]}"
 fi
 
 # Applies Biome's recommended rules to copies of $files in the directory $1, because Biome rejects a tree with a nested

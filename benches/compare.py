@@ -421,8 +421,8 @@ def apis(bench: Bench) -> None:
     options = bench.options
     rows = list(other_apis.measure(options))
     caption = bench.caption(
-        f"One server with {options.keys} entries of {options.value_bytes} bytes; {options.clients} clients, "
-        f"medians of {options.pairs} pairs of {options.requests} requests")
+        f"One server with {options.keys} entries of {options.value_bytes} bytes; "
+        f"medians of {options.pairs} pairs of at least {options.seconds:g} s")
     table.publish("apis", caption, table.markdown(other_apis.COLUMNS, rows), {"rows": rows}, options)
 
 
@@ -463,9 +463,9 @@ def parse():
                              help=f"(default {default})")
         sub.set_defaults(work=work)
 
-    cell = {"pairs": 3, "seconds": 2.0, "conns": 0, "keys": 10_000, "value_bytes": 256, "warmup": 0.5, "settle": 0.5}
+    cell = {"pairs": 3, "seconds": 5.0, "conns": 0, "keys": 10_000, "value_bytes": 256, "warmup": 0.5, "settle": 0.5}
     mode(run, members=1, workloads=WORKLOADS, clients=CLIENTS, **cell)
-    mode(rates, members=3, rates=[100, 500, 2000, 4000], clients=64, **cell)
+    mode(rates, members=3, rates=[100, 500, 2000], clients=64, **cell)
     mode(kubernetes, members=1, pairs=3, seconds=30, pods=175_000, values="text", pod_rate=1000,
          lease_rate=500, compact_every=10, join_mib=0)
     mode(restart, keys=1_000_000, value_bytes=100, rounds=3, rest=5.0)
@@ -476,7 +476,7 @@ def parse():
     mode(idle, seconds=10.0, rest=5.0)
     mode(coordination, pairs=3)
     mode(operate, keys=1_000_000, value_bytes=256, rest=5.0, etcdutl="etcdutl")
-    mode(apis, keys=1_000_000, value_bytes=100, clients=64, requests=50_000, pairs=3, settle=1.0, rest=3.0,
+    mode(apis, keys=200_000, value_bytes=100, clients=64, seconds=5.0, pairs=3, warmup=2.0, settle=0.5,
          redis="", zookeeper="")
     modes.add_parser("picture", help="Draws the chart in docs/benchmarks.md from the tables there.")
     return parser.parse_args()

@@ -302,9 +302,9 @@ def parse() -> Namespace:
             sub.add_argument("--" + option.replace("_", "-"), type=kind, default=default, help=f"(default {text})")
         sub.set_defaults(work=work)
 
-    mode(latency, rounds=3, seconds=2.0, warmup=0.3, rtt_ms=30.0, flush_ms=2.0, rates=[0, 200, 1000],
+    mode(latency, rounds=3, seconds=5.0, warmup=0.3, rtt_ms=30.0, flush_ms=2.0, rates=[0, 200, 1000],
          workloads=CHOICES["workloads"], through=CHOICES["through"])
-    mode(failover, rounds=5, seconds=4.0, rate=100, parallel=1, rtt_ms=0.0, flush_ms=0.0, signals=CHOICES["signals"])
+    mode(failover, rounds=5, seconds=5.0, rate=100, parallel=1, rtt_ms=0.0, flush_ms=0.0, signals=CHOICES["signals"])
     mode(slow_leader, rounds=1, seconds=30.0, rate=50, parallel=1, flush_ms=[100.0])
     mode(slow_disks, rounds=1, seconds=25.0, rate=4, parallel=12, flush_ms=[100.0, 400.0, 900.0, 1300.0],
          slow=[1, 2, 3], timeout=120.0)

@@ -9,14 +9,17 @@ import subprocess
 import time
 from argparse import Namespace
 from collections.abc import Iterator
-from contextlib import ExitStack
-from dataclasses import dataclass, field
+from contextlib import AbstractContextManager, ExitStack, nullcontext
+from dataclasses import dataclass
+from functools import partial
 from itertools import islice
 
+from . import table
+from .generators import Generator, Loop, Result, redis_benchmark, zookeeper_client
 from .protocols import Api, DynamoDb, Redis, ZooKeeper
 from .server import Cluster, free_ports
 
-COLUMNS = ["server", "write, CPU µs", "read, CPU µs", "RSS after loading, MiB"]
+COLUMNS = ["request, clients", "op/s", "CPU µs/op", "p50 ms", "p99 ms", "RSS MiB"]
 TIMEOUT_SECONDS = 60
 # The number of requests that each connection has in flight while the entries are created.
 FILL_DEPTH = 32
@@ -24,12 +27,10 @@ FILL_DEPTH = 32
 
 @dataclass
 class Server:
-    """A server under test, and its CPU time per request in each run."""
+    """A server under test."""
 
     process: Cluster
     port: int
-    writes: list[float] = field(default_factory=list)
-    reads: list[float] = field(default_factory=list)
 
 
 @dataclass
@@ -101,49 +102,67 @@ def _ask(port: int, request: bytes) -> bytes:
         return b""
 
 
-def measure(options: Namespace) -> Iterator[list[object]]:
-    """Yields a row of the table for each API and server."""
-    yield from _measure(options, Redis(), RedisServer(options.redis) if options.redis else None)
-    yield from _measure(options, ZooKeeper(), ZooKeeperServer(options.zookeeper) if options.zookeeper else None)
-    yield from _measure(options, DynamoDb(), None)
+def measure(options: Namespace) -> Iterator[list[str]]:
+    """Yields the rows of the table. Redis and ZooKeeper are measured only if the options name their programs."""
+    loads = [(True, 1), (True, options.clients), (False, options.clients)]
+    if options.redis:
+        yield from _measure(options, Redis(), RedisServer(options.redis), redis_benchmark(options), loads)
+    if options.zookeeper:
+        yield from _measure(options, ZooKeeper(), ZooKeeperServer(options.zookeeper), zookeeper_client(options), loads)
+    yield from _measure(options, DynamoDb(), None, nullcontext(partial(_run_dynamodb, options)), loads[1:])
 
 
-def _measure(options: Namespace, api: Api, original: Original | None) -> Iterator[list[object]]:
+def _measure(options: Namespace, api: Api, original: Original | None, generator: AbstractContextManager[Generator],
+             loads: list[tuple[bool, int]]) -> Iterator[list[str]]:
+    """Yields a row for each of `loads`, which says whether to write, and with how many clients."""
     with ExitStack() as stack:
         servers = [Server(stack.enter_context(original), original.clients[0])] if original else []
         [port] = free_ports(1)
         flags = [f"--quorate-{api.NAME.lower()}-urls={api.SCHEME}://127.0.0.1:{port}", *options.flag]
         servers.insert(0, Server(stack.enter_context(Cluster("Quorate", options.quorate, 1, flags)), port))
-        yield from _compare(options, api, servers)
+        generate = stack.enter_context(generator)
+        for server in servers:
+            _send(server.port, api, iter(api.setup()), 1, 1)
+            creations = (api.create(number, _value(options)) for number in range(options.keys))
+            _send(server.port, api, creations, options.clients, FILL_DEPTH)
+        for writes, clients in loads:
+            label = f"{api.NAME} {'write' if writes else 'read'}, {clients}"
+            yield [label, *_compare(options, servers, generate, writes, clients)]
 
 
-def _compare(options: Namespace, api: Api, servers: list[Server]) -> Iterator[list[object]]:
-    def value() -> bytes:
-        return random.randbytes(options.value_bytes // 2).hex().encode()
-
-    def numbers() -> Iterator[int]:
-        return (random.randrange(options.keys) for _ in range(options.requests))
-
-    def cpu_us(server: Server, requests: Iterator[bytes]) -> float:
-        before = server.process.cpu_seconds()
-        _send(server.port, api, requests, options.clients, 1)
-        time.sleep(options.settle)
-        return float(server.process.cpu_seconds() - before) * 1e6 / options.requests
-
-    memory = []
+def _compare(options: Namespace, servers: list[Server], generate: Generator, writes: bool, clients: int) -> list[str]:
+    """Runs one load on the servers in turn, and formats the medians."""
+    runs: dict[int, list[list[float | None]]] = {server.port: [] for server in servers}
     for server in servers:
-        _send(server.port, api, iter(api.setup()), 1, 1)
-        creations = (api.create(number, value()) for number in range(options.keys))
-        _send(server.port, api, creations, options.clients, FILL_DEPTH)
-        time.sleep(options.rest)
-        memory.append(server.process.rss_mib())
+        generate(Loop(server.port, writes, clients), options.warmup)
     for pair in range(options.pairs):
         for server in servers if pair % 2 == 0 else reversed(servers):
-            server.writes.append(cpu_us(server, (api.update(number, value()) for number in numbers())))
-            server.reads.append(cpu_us(server, map(api.read, numbers())))
-    for server, rss_mib in zip(servers, memory):
-        label = f"{api.NAME} API of Quorate" if server is servers[0] else api.NAME
-        yield [label, statistics.median(server.writes), statistics.median(server.reads), rss_mib]
+            before = server.process.cpu_seconds()
+            result = generate(Loop(server.port, writes, clients), options.seconds)
+            time.sleep(options.settle)
+            cpu_us = (server.process.cpu_seconds() - before) * 1e6 / result.requests
+            runs[server.port].append([result.per_second, cpu_us, result.p50_ms, result.p99_ms, server.process.rss_mib()])
+    medians = [[None if None in column else statistics.median(column) for column in zip(*rows)] for rows in runs.values()]
+    return list(map(table.pair if len(servers) > 1 else table.cell, *medians))
+
+
+def _value(options: Namespace) -> bytes:
+    return random.randbytes(options.value_bytes // 2).hex().encode()
+
+
+def _run_dynamodb(options: Namespace, loop: Loop, seconds: float) -> Result:
+    api = DynamoDb()
+    result = Result(requests=0)
+    deadline = time.monotonic() + seconds
+
+    def requests() -> Iterator[bytes]:
+        while time.monotonic() < deadline:
+            result.requests += 1
+            number = random.randrange(options.keys)
+            yield api.create(number, _value(options)) if loop.writes else api.read(number)
+
+    _send(loop.port, api, requests(), loop.clients, 1)
+    return result
 
 
 def _send(port: int, api: Api, requests: Iterator[bytes], clients: int, depth: int) -> None:

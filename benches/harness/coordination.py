@@ -11,8 +11,7 @@ WATCHERS, STREAMS, WATCH_CONNS = 10_000, 100, 20
 # Half of the puts match a watched key; each of those has 100 watchers.
 WATCHED_KEYS, WRITTEN_KEYS, PUTS, PUTS_A_SECOND = 100, 200, 5_000, 500
 # LEASES leases stay alive during the later measurements.
-LEASES, KEEP_ALIVES, KEEP_ALIVES_A_SECOND = 100_000, 200_000, 20_000
-SHORT_LEASES = 20_000
+LEASES, KEEP_ALIVES, KEEP_ALIVES_A_SECOND = 200_000, 200_000, 20_000
 COMMAND_SECONDS = 120
 # Time for the deferred work after a measurement, which counts towards the server's CPU time.
 SETTLE_SECONDS = 1.0
@@ -38,15 +37,10 @@ def contests(bench, cluster):
     a_grant = cpu.micros(LEASES)
     yield "grant, 64 clients", _rate(report, "grants"), a_grant, *_latencies(report["grants"])
 
-    cpu = _Cpu(cluster)
-    report = lease("--leases", str(SHORT_LEASES), "--keep-alives", "0", "--clients", "64")
-    yield ("grant and revoke, 64 clients", _rate(report, "revokes"), cpu.micros(SHORT_LEASES),
-           *_latencies(report["revokes"]))
-
     for name, clients, leases, keep_alives, rate in [
-            ("keep-alive, 64 leases on 64 streams", 64, 64, KEEP_ALIVES, 0),
-            ("keep-alive, 20 000/s, 50 000 leases on 400 streams, 150 000 in all", 400,
-             LEASES // 2, KEEP_ALIVES, KEEP_ALIVES_A_SECOND)]:
+            ("keep-alive, 64 leases on 64 streams", 64, 64, 6 * KEEP_ALIVES, 0),
+            ("keep-alive, 20 000/s, 50 000 leases on 400 streams, 250 000 in all", 400,
+             LEASES // 4, KEEP_ALIVES, KEEP_ALIVES_A_SECOND)]:
         cpu = _Cpu(cluster)
         report = lease("--leases", str(leases), "--keep-alives", str(keep_alives), "--keep",
                        "--rate", str(rate), "--clients", str(clients))

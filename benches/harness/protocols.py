@@ -1,4 +1,4 @@
-"""The requests of the Redis, ZooKeeper and DynamoDB protocols that the load in `apis` sends, and their framing."""
+"""The requests of the Redis, ZooKeeper and DynamoDB protocols that `apis` sends itself, and their framing."""
 
 import json
 import re
@@ -22,18 +22,12 @@ class Api(Protocol):
     def create(self, number: int, value: bytes) -> bytes:
         """Writes a new entry."""
 
-    def update(self, number: int, value: bytes) -> bytes:
-        """Overwrites an entry."""
-
-    def read(self, number: int) -> bytes:
-        """Reads an entry."""
-
     def response_end(self, data: bytes, start: int) -> int | None:
         """Where the response at `start` ends, or None if it is incomplete. Raises RuntimeError if it is an error."""
 
 
 class Redis:
-    """SET and GET."""
+    """SET, with the keys that redis-benchmark uses."""
 
     NAME, SCHEME = "Redis", "redis"
 
@@ -44,22 +38,15 @@ class Redis:
         return []
 
     def create(self, number: int, value: bytes) -> bytes:
-        return b"*3\r\n$3\r\nSET\r\n$8\r\n%08d\r\n$%d\r\n%b\r\n" % (number, len(value), value)
-
-    update = create
-
-    def read(self, number: int) -> bytes:
-        return b"*2\r\n$3\r\nGET\r\n$8\r\n%08d\r\n" % number
+        return b"*3\r\n$3\r\nSET\r\n$16\r\nkey:%012d\r\n$%d\r\n%b\r\n" % (number, len(value), value)
 
     def response_end(self, data: bytes, start: int) -> int | None:
         end = data.find(b"\r\n", start) + 2
         if end < 2:
             return None
-        if data.startswith((b"-", b"$-1"), start):
+        if data.startswith(b"-", start):
             raise RuntimeError(f"a Redis command got {data[start:end]!r}")
-        if data.startswith(b"$", start):
-            end += int(data[start + 1:end]) + 2
-        return end if end <= len(data) else None
+        return end
 
 
 def _sized(data: bytes) -> bytes:
@@ -67,13 +54,12 @@ def _sized(data: bytes) -> bytes:
 
 
 class ZooKeeper:
-    """create, setData and getData, on children of the root."""
+    """Creates children of the root."""
 
     NAME, SCHEME = "ZooKeeper", "zookeeper"
-    CREATE, GET_DATA, SET_DATA = 1, 4, 5
+    CREATE = 1
     XID = 1
     SESSION_TIMEOUT_MS = 30_000
-    ANY_VERSION = struct.pack(">i", -1)
     PERSISTENT = struct.pack(">i", 0)
     # One entry, which gives all five permissions to everyone.
     OPEN_ACL = struct.pack(">ii", 1, 31) + _sized(b"world") + _sized(b"anyone")
@@ -84,17 +70,9 @@ class ZooKeeper:
     def setup(self) -> list[bytes]:
         return []
 
-    def _request(self, operation: int, number: int, rest: bytes) -> bytes:
-        return _sized(struct.pack(">ii", self.XID, operation) + _sized(b"/%08d" % number) + rest)
-
     def create(self, number: int, value: bytes) -> bytes:
-        return self._request(self.CREATE, number, _sized(value) + self.OPEN_ACL + self.PERSISTENT)
-
-    def update(self, number: int, value: bytes) -> bytes:
-        return self._request(self.SET_DATA, number, _sized(value) + self.ANY_VERSION)
-
-    def read(self, number: int) -> bytes:
-        return self._request(self.GET_DATA, number, b"\0")
+        header = struct.pack(">ii", self.XID, self.CREATE)
+        return _sized(header + _sized(b"/%08d" % number) + _sized(value) + self.OPEN_ACL + self.PERSISTENT)
 
     def response_end(self, data: bytes, start: int) -> int | None:
         header = struct.Struct(">iiqi")
@@ -130,8 +108,6 @@ class DynamoDb:
     def create(self, number: int, value: bytes) -> bytes:
         body = b'{"TableName":"bench","Item":{"id":{"S":"%08d"},"value":{"S":"%b"}}}' % (number, value)
         return self._request(b"PutItem", body)
-
-    update = create
 
     def read(self, number: int) -> bytes:
         body = b'{"TableName":"bench","ConsistentRead":true,"Key":{"id":{"S":"%08d"}}}' % number
