@@ -121,7 +121,7 @@ pub enum ServerError {
 }
 
 impl Server {
-    /// Binds the ports and locks the data directory. Starts no thread yet.
+    /// Binds the ports and locks the data directory. Leaves no thread running.
     ///
     /// # Errors
     /// A port is in use, or the data directory is locked, of a newer format, or belongs to another member.

@@ -38,7 +38,7 @@ use std::sync::Arc;
 
 pub use error::DataDirError;
 use error::at;
-use files::{create_synced, create_unsynced, lock, replace_file, sync};
+use files::{create_synced, create_unsynced, lock, replace_file, sync, writable_ancestors};
 pub use self_repair::set_aside;
 
 use quorate_state::level::{self, ClusterVersion, Level, UnsupportedLevel};
@@ -137,10 +137,13 @@ impl DataDir {
         dir.check_log()?;
         create_unsynced(&dir.wal_dir())?;
         create_unsynced(&dir.state_dir())?;
-        dir.current = match identity {
-            Some(_) => read_current(&dir.state_dir())?,
-            None => reset_state(&dir.state_dir())?,
-        };
+        if identity.is_none() {
+            dir.current = reset_state(&dir.state_dir())?;
+            return Ok(dir);
+        }
+        dir.current = read_current(&dir.state_dir())?;
+        // A killed process may have replaced IDENTITY or CURRENT without making that durable.
+        dir.sync_layout()?;
         remove_all_but(&dir.state_dir(), Some(&state_name(dir.current)))?;
         Ok(dir)
     }
@@ -189,11 +192,13 @@ impl DataDir {
         Ok(())
     }
 
-    /// Makes everything durable that [`DataDir::open`] has created, in this process or in one that was killed.
+    /// Makes the subdirectories, `CURRENT` and the paths to them durable, whichever process has created them.
     fn sync_layout(&self) -> Result<(), DataDirError> {
-        let mut paths = vec![self.member.clone(), self.state_dir(), self.state_dir().join(CURRENT)];
-        paths.extend(self.member.parent().map(PathBuf::from));
-        paths.extend(self.wal_home.clone());
+        let mut paths = vec![self.state_dir(), self.state_dir().join(CURRENT)];
+        for home in std::iter::once(&self.member).chain(&self.wal_home) {
+            paths.push(home.clone());
+            paths.extend(writable_ancestors(home).map_err(at(home))?);
+        }
         quorate_os::sync_together(&paths, sync)
     }
 
@@ -316,7 +321,8 @@ impl DataDir {
 pub fn save_discovered(data_dir: &Path, cluster: &str) -> Result<(), DataDirError> {
     let member = data_dir.join("member");
     create_synced(data_dir)?;
-    create_synced(&member)?;
+    create_unsynced(&member)?;
+    sync(data_dir)?;
     replace_file(&member, DISCOVERED, cluster)
 }
 

@@ -1,11 +1,11 @@
 //! The file operations of the data directory: locking, creating and replacing.
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
-use std::io::{Read, Write};
-use std::os::unix::fs::DirBuilderExt;
-use std::path::Path;
+use std::io::{self, Read, Write};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt};
+use std::path::{Path, PathBuf};
 
-use rustix::fs::FlockOperation;
+use rustix::fs::{Access, FlockOperation, access};
 
 use super::error::{DataDirError, at};
 
@@ -67,6 +67,18 @@ pub(super) fn create_synced(path: &Path) -> Result<(), DataDirError> {
         fail::fail_point!("mkdir_after_flush");
     }
     Ok(())
+}
+
+/// The directories above `dir`, on the same file system, in which this user may have created a part of its path.
+pub(super) fn writable_ancestors(dir: &Path) -> io::Result<Vec<PathBuf>> {
+    let dir = dir.canonicalize()?;
+    let device = dir.metadata()?.dev();
+    let is_on_device = |path: &&Path| path.metadata().is_ok_and(|found| found.dev() == device);
+    // A directory that cannot be opened, for example in a sandbox, cannot be synced either.
+    let is_writable =
+        |path: &&Path| access(*path, Access::WRITE_OK).is_ok() && File::open(path).is_ok();
+    let ancestors = dir.ancestors().skip(1).take_while(is_on_device);
+    Ok(ancestors.filter(is_writable).map(PathBuf::from).collect())
 }
 
 /// Replaces `dir/name` atomically: after a crash or power failure it has the old or the new text.
