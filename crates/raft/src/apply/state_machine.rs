@@ -157,7 +157,8 @@ impl StateMachine {
                 match limits::estimated(plan, ApplyPlan::Inline) {
                     // The entry is cheap and needs no disk, so apply it on the raft thread.
                     ApplyPlan::Inline if !has_slow_markers => {
-                        let reads = EntryReads::Preloaded(records);
+                        let reads =
+                            limits::estimated(EntryReads::Preloaded(records), EntryReads::Direct);
                         return apply_commands(&self.replica, state, &entry, reads, &report);
                     }
                     // Preload only once: a read may have failed, or clients may keep evicting values.
