@@ -10,6 +10,7 @@ use futures_util::future::join_all;
 use quorate_proto::etcdserverpb::AlarmRequest;
 use quorate_tasks::clock;
 use support::client::{assert_same_data, channel, maintenance};
+use support::redis::Redis;
 use support::server::with_memory;
 
 use super::bystander::{self, Bystander};
@@ -53,6 +54,8 @@ async fn run(failpoints: &str, duration: Duration) {
         return;
     };
     let first = Addresses::of(&cluster.members[0]).await;
+    // `maxmemory` has no allowance for locks, and sparse bitmaps reach it with little memory. Leave only the share.
+    assert_eq!(Redis::to(&cluster.members[0]).await.call("config set maxmemory 0").await, "+OK");
     // Without estimates, long entries delay everything, so a lease may be lost.
     let bystander = match failpoints {
         "" => Some(Bystander::start(first.clone()).await),
