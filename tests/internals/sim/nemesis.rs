@@ -178,17 +178,30 @@ impl<'w> Nemesis<'w> {
             host.pause(false);
             host.heal_disk();
         }
-        // Upgrade all remaining members, including those that are running. A member with an older release may still be
-        // running even though it has received the new feature level.
-        for host in self.hosts.iter().filter(|host| host.installed() < level::LATEST) {
-            host.allow_error(TOO_OLD);
-            host.stop().await;
-            host.install_release(level::LATEST);
-        }
+        self.upgrade_below(level::LATEST).await;
         join_all(self.hosts.iter().map(|host| host.start())).await;
         while self.hosts.iter().any(|host| host.is_starting()) {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
+    }
+
+    /// Stops and upgrades the members that do not support `required`. Such a member does not always exit by itself: if
+    /// it was down when the level rose, the others only refuse its calls.
+    async fn upgrade_below(&self, required: Level) {
+        for host in self.hosts.iter().filter(|host| host.installed() < required) {
+            host.allow_error(TOO_OLD);
+            host.pause(false);
+            host.stop().await;
+            host.install_release(level::LATEST);
+        }
+    }
+
+    /// The highest feature level that is in effect on a running member.
+    fn level_in_effect(&self) -> Level {
+        let level_of = |host: &Arc<Host>| {
+            host.with(|member, _| member.node().peers().version().cluster_version().level)
+        };
+        self.hosts.iter().filter_map(level_of).max().unwrap_or(Level(0))
     }
 
     fn kinds(&self) -> Vec<Fault> {
@@ -466,7 +479,9 @@ impl<'w> Nemesis<'w> {
             if !self.hosts[victim].is_starting() {
                 break;
             }
+            // The new member waits for a majority of the old ones, so the operator brings all of them back.
             self.apply_remedies(now()).await;
+            self.upgrade_below(self.level_in_effect()).await;
             for other in (0..self.hosts.len()).filter(|other| *other != victim) {
                 self.start(other).await;
             }
