@@ -83,7 +83,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> CorkedStream<S> {
     }
 
     /// Makes every further flush write to the stream. Needed once the stream is used outside of
-    /// [`CorkedStream::poll_with`].
+    /// [`CorkedStream::poll_with`]. The next user must begin with a flush, because the buffer may not be empty.
     pub(crate) fn uncork(&self) {
         self.0.lock().is_uncorked = true;
     }

@@ -118,6 +118,26 @@ async fn members_can_use_self_signed_certificates() {
     kv(channel(servers[0].endpoint(), config, TIMEOUT)).put(put("k", "v")).await.unwrap();
 }
 
+/// Regression: the response stayed in a buffer if the worker had not yet seen that the new socket was writable. That
+/// depends on timing, so the test opens many connections.
+#[tokio::test]
+async fn websocket_handshake_is_answered_over_tls() {
+    let authority = with_certificates();
+    let servers = start(&[addresses("a")], &authority.flags(KUBEADM));
+    let mut config = authority.client(Some("client"));
+    config.alpn_protocols = vec![b"http/1.1".to_vec()];
+    let request = "GET /v3/watch HTTP/1.1\r\nhost: localhost\r\nconnection: Upgrade\r\nupgrade: websocket\r\n\
+        sec-websocket-version: 13\r\nsec-websocket-key: dGhlIHNhbXBsZSBub25jZQ==\r\n\r\n";
+    for _ in 0..50 {
+        let mut socket = connect(servers[0].endpoint(), config.clone()).await.unwrap();
+        socket.write_all(request.as_bytes()).await.unwrap();
+        let mut status = [0; 12];
+        let read = tokio::time::timeout(TIMEOUT, socket.read_exact(&mut status)).await;
+        read.expect("the handshake is answered").unwrap();
+        assert_eq!(&status, b"HTTP/1.1 101");
+    }
+}
+
 /// As in etcd, an `http` and an `https` URL may share a port.
 #[tokio::test]
 async fn one_port_serves_http_and_https() {

@@ -132,6 +132,10 @@ async fn serve(
 ) {
     let Ok(upgraded) = upgraded.await else { return };
     let (mut reader, mut writer) = tokio::io::split(TokioIo::new(upgraded));
+    // The response to the handshake may still be buffered, and the client sends nothing until it has received it.
+    if writer.flush().await.is_err() {
+        return;
+    }
     let (responses, mut queue) = mpsc::channel(QUEUED_MAX);
     let pongs = responses.clone();
     let (head, body) = call.into_parts();
