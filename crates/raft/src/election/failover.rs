@@ -39,11 +39,12 @@ impl Elections {
             self.view.contact.wait_broken().await;
             let Some(vote) = self.engine.replica.log.saved_vote() else { continue };
             for _ in 0..ATTEMPTS {
+                // Wait before testing the disk, because that flush would delay the vote for an earlier candidate.
+                let turn = self.position(self.engine.member_id, vote) as u32;
+                tokio::time::sleep(self.engine.options.heartbeat_interval / 4 * turn).await;
                 if !self.may_succeed(vote) || !self.prepare(vote).await {
                     break;
                 }
-                let turn = self.position(self.engine.member_id, vote) as u32;
-                tokio::time::sleep(self.engine.options.heartbeat_interval / 4 * turn).await;
                 // Check again after each wait, because another member may have campaigned meanwhile.
                 if self.may_succeed(vote)
                     && self.majority_suspects(vote).await

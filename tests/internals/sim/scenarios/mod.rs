@@ -748,7 +748,7 @@ fn suspended_leader_answers_for_no_lease(seed: u64) -> Vec<String> {
 type Scenario = fn(u64) -> Vec<String>;
 
 /// All scenarios.
-pub(crate) const SCENARIOS: [(&str, Scenario); 98] = [
+pub(crate) const SCENARIOS: [(&str, Scenario); 99] = [
     ("disk_of_the_leader_hangs", disk_of_the_leader_hangs),
     ("watcher_does_not_read", watcher_does_not_read),
     ("snapshot_comes_below_a_watcher", snapshot_comes_below_a_watcher),
@@ -888,6 +888,10 @@ pub(crate) const SCENARIOS: [(&str, Scenario); 98] = [
     ("near_member_succeeds", succession::near_member_succeeds),
     ("preferred_member_succeeds", succession::preferred_member_succeeds),
     ("slow_candidate_deposes_no_leader", succession::slow_candidate_deposes_no_leader),
+    (
+        "slow_voter_flushes_only_for_the_election",
+        succession::slow_voter_flushes_only_for_the_election,
+    ),
     (
         "everything_expires_at_the_longest_distance",
         expiry::everything_expires_at_the_longest_distance,

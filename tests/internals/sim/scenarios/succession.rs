@@ -104,6 +104,20 @@ pub(crate) fn slow_candidate_deposes_no_leader(seed: u64) -> Vec<String> {
     })
 }
 
+/// Regression: a voter tested its disk before its turn to campaign, and its vote had to wait for that flush.
+pub(crate) fn slow_voter_flushes_only_for_the_election(seed: u64) -> Vec<String> {
+    run_scenario_in(Plan::without_faults(seed), async |cluster| {
+        let leader = cluster.settled_leader().await;
+        let others: Vec<usize> = cluster.others(leader).collect();
+        let (voter, candidate) = (others[0], others[1]);
+        let flush = 400 * MS;
+        cluster.hosts[voter].set_flush_time(flush);
+        cluster.hosts[leader].crash(Crash::Kill).await;
+        sleep(flush * 3 / 2).await;
+        cluster.check(cluster.hosts[candidate].leads(), BEST, "no leader after one slow flush");
+    })
+}
+
 /// A leader that stops passes over the preferred member, because that would take seconds to flush its last entry.
 pub(crate) fn lagging_member_is_passed_over(seed: u64) -> Vec<String> {
     run_scenario_in(
