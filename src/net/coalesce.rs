@@ -14,6 +14,7 @@
 //! or the task is registered to be woken when the socket is writable.
 
 use std::cell::RefCell;
+use std::future::poll_fn;
 use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::sync::Arc;
@@ -86,6 +87,15 @@ impl<S: AsyncRead + AsyncWrite + Unpin> CorkedStream<S> {
     /// [`CorkedStream::poll_with`]. The next user must begin with a flush, because the buffer may not be empty.
     pub(crate) fn uncork(&self) {
         self.0.lock().is_uncorked = true;
+    }
+
+    /// Sends the rest of the buffer, unless a clone is still in use. A socket wakes only one writer, so the user of
+    /// that clone must flush instead.
+    pub(crate) async fn finish(self) -> io::Result<()> {
+        if Arc::strong_count(&self.0) > 1 {
+            return Ok(());
+        }
+        poll_fn(|context| self.0.lock().poll_send(context)).await
     }
 
     /// Polls `connection`, which writes to this stream, then sends what it has written.
@@ -238,10 +248,9 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for CorkedStream<S> {
 
 #[cfg(test)]
 mod tests {
-    use std::future::poll_fn;
     use std::task::Waker;
 
-    use tokio::io::AsyncWriteExt;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     use super::*;
 
@@ -388,6 +397,18 @@ mod tests {
             }
         })
         .await;
+    }
+
+    /// Regression: the last response was lost if its connection ended without a shutdown.
+    #[tokio::test]
+    async fn last_user_sends_the_rest() {
+        let (mut client, server) = tokio::io::duplex(1);
+        let mut corked = CorkedStream::new(server);
+        corked.write_all(b"response").await.unwrap();
+        corked.clone().finish().await.unwrap();
+        let mut received = Vec::new();
+        tokio::try_join!(corked.finish(), client.read_to_end(&mut received)).unwrap();
+        assert_eq!(received, b"response");
     }
 
     #[tokio::test]

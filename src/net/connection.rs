@@ -486,7 +486,10 @@ async fn serve_http<S>(
     stream.uncork();
     if let Err(error) = ended {
         tracing::debug!(error, "a client's connection ended");
+        return;
     }
+    // hyper skips the shutdown after a request for an upgrade, even a refused one. If this fails, the client is gone.
+    drop(stream.finish().await);
 }
 
 /// Serves `connection`, which writes to `stream`. After `closing`, only requests in progress are completed.
