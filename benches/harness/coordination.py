@@ -39,7 +39,7 @@ def contests(bench, cluster):
 
     for name, clients, leases, keep_alives, rate in [
             ("keep-alive, 64 leases on 64 streams", 64, 64, 6 * KEEP_ALIVES, 0),
-            ("keep-alive, 20 000/s, 50 000 leases on 400 streams, 250 000 in all", 400,
+            ("keep-alive, 20 000/s, for 50 000 of 250 000 leases, on 400 streams", 400,
              LEASES // 4, KEEP_ALIVES, KEEP_ALIVES_A_SECOND)]:
         cpu = _Cpu(cluster)
         report = lease("--leases", str(leases), "--keep-alives", str(keep_alives), "--keep",
