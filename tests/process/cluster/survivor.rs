@@ -101,6 +101,26 @@ async fn survivor_serves_what_needs_no_majority() {
     assert_eq!(revision(&written.header), 3, "the refused writes had no effect");
 }
 
+/// Regression: a member that stopped did not save which of its last entries were committed.
+#[tokio::test]
+#[ignore = "slow"]
+async fn survivor_serves_the_last_write_before_its_stop() {
+    let mut cluster = Cluster::start(&program_under_test(), 3);
+    // A leader would flush its log anyway, while it hands over.
+    let follower = (cluster.leader().await + 1) % 3;
+    let endpoint = cluster.endpoints().remove(follower);
+    ctl(&endpoint, "put k v");
+    let mut stopped = cluster.members.remove(follower);
+    stopped.signal(Signal::TERM);
+    stopped.until_exit(TIMEOUT).await;
+    for other in &mut cluster.members {
+        other.kill().await;
+    }
+    let _survivor = start_without_majority(stopped.launched().clone()).await;
+    let read = kv(channel(&endpoint, TIMEOUT)).range(stale("k")).await.unwrap();
+    assert_eq!(read.into_inner().count, 1);
+}
+
 /// etcd's Go client repeats a write only after one text, and ends its watches after another.
 async fn assert_go_client_moves_on(endpoint: &str) {
     fn from_go<M>(message: M) -> Request<M> {

@@ -139,7 +139,7 @@ impl Engine {
             .is_some_and(|acknowledged| self.replica.identifies_incarnation(acknowledged.index))
     }
 
-    /// Stops openraft and waits until its last write is on disk, unless the disk is full.
+    /// Stops openraft and waits until its last write is on disk, unless the disk is full or hangs.
     pub(super) async fn stop(&self) {
         self.is_stopping.store(true, Ordering::Relaxed);
         // First make the log stop waiting for disk space, because openraft may be blocked on writing its vote.
@@ -148,6 +148,9 @@ impl Engine {
         if let Err(error) = self.raft.shutdown().await {
             tracing::warn!(%error, "raft did not shut down cleanly");
         }
+        // Save the committed position, so that a restart without a majority serves everything that was applied. If
+        // this fails, the next leader supplies the position.
+        drop(tokio::time::timeout(self.election_timeout(), self.replica.log.flush()).await);
     }
 
     /// Reports a failure of openraft. The storage failed or an invariant is broken, so the process must not continue.

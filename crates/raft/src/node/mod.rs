@@ -213,7 +213,7 @@ impl Node {
         }
     }
 
-    /// Stops the node and waits until its last write is on disk, unless the disk is full.
+    /// Stops the node and waits until its last write is on disk, unless the disk is full or hangs.
     pub async fn stop(&self) {
         self.engine.stop().await;
     }
