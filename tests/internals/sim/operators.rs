@@ -159,6 +159,11 @@ impl<'w> Operators<'w> {
         self.hosts.iter().find(is_there).expect("members have the URLs of machines")
     }
 
+    /// The host of the member `id`, or `None` if that member has never run.
+    fn host_of(&self, id: u64) -> Option<&'w Arc<Host>> {
+        self.hosts.iter().find(|host| host.id() == Some(id))
+    }
+
     /// If `host` has lost its machine and is neither up nor starting, gives it a new machine and starts a member there,
     /// which joins the cluster.
     fn start_new_machine(&self, host: &Arc<Host>) {
@@ -260,10 +265,10 @@ impl<'w> Operators<'w> {
                 return Some(format!("{} starts", host.name()));
             }
             if self.is_removed(host) {
-                // This member was removed. If all members in its own member list have been removed as well, no running
-                // member can tell it about its removal. So stop and retire it here.
+                // A removed member learns of its removal from a member that it knows. If each of those was removed as
+                // well or has never run, the operator must stop it.
                 let known = host.with(|member, _| member.cluster.members()).unwrap_or_default();
-                if !known.iter().any(|it| ids.contains(&it.id)) {
+                if !known.iter().any(|it| ids.contains(&it.id) && self.host_of(it.id).is_some()) {
                     host.crash(Crash::Kill).await;
                     host.retire();
                 }
@@ -280,8 +285,7 @@ impl<'w> Operators<'w> {
             }
         }
         for member in &listed {
-            let lives = |host: &&Arc<Host>| host.id() == Some(member.id);
-            match self.hosts.iter().find(lives) {
+            match self.host_of(member.id) {
                 Some(host) if host.is_lost() => {
                     return Some(format!("{} is a member, and does not start", host.name()));
                 }

@@ -109,7 +109,8 @@ pub(crate) fn slow_voter_flushes_only_for_the_election(seed: u64) -> Vec<String>
     run_scenario_in(Plan::without_faults(seed), async |cluster| {
         let leader = cluster.settled_leader().await;
         let others: Vec<usize> = cluster.others(leader).collect();
-        let (voter, candidate) = (others[0], others[1]);
+        let voter = others[0];
+        let candidate = others[1];
         let flush = 400 * MS;
         cluster.hosts[voter].set_flush_time(flush);
         cluster.hosts[leader].crash(Crash::Kill).await;
