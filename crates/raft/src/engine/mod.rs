@@ -145,12 +145,18 @@ impl Engine {
         // First make the log stop waiting for disk space, because openraft may be blocked on writing its vote.
         self.replica.log.begin_close();
         self.replica.disk.account.state.close();
-        if let Err(error) = self.raft.shutdown().await {
-            tracing::warn!(%error, "raft did not shut down cleanly");
+        let shut_down = async {
+            if let Err(error) = self.raft.shutdown().await {
+                tracing::warn!(%error, "raft did not shut down cleanly");
+            }
+            // Save the committed position, so that a restart without a majority serves everything that was applied.
+            // If this fails, the next leader supplies the position.
+            drop(self.replica.log.flush().await);
+        };
+        // Both steps may wait for a flush. Giving up is as safe as a crash, because acknowledged writes are durable.
+        if tokio::time::timeout(2 * self.election_timeout(), shut_down).await.is_err() {
+            tracing::warn!("stopping before the last flush has completed; check the disk");
         }
-        // Save the committed position, so that a restart without a majority serves everything that was applied. If
-        // this fails, the next leader supplies the position.
-        drop(tokio::time::timeout(self.election_timeout(), self.replica.log.flush()).await);
     }
 
     /// Reports a failure of openraft. The storage failed or an invariant is broken, so the process must not continue.

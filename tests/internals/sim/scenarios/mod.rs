@@ -748,7 +748,7 @@ fn suspended_leader_answers_for_no_lease(seed: u64) -> Vec<String> {
 type Scenario = fn(u64) -> Vec<String>;
 
 /// All scenarios.
-pub(crate) const SCENARIOS: [(&str, Scenario); 99] = [
+pub(crate) const SCENARIOS: [(&str, Scenario); 100] = [
     ("disk_of_the_leader_hangs", disk_of_the_leader_hangs),
     ("watcher_does_not_read", watcher_does_not_read),
     ("snapshot_comes_below_a_watcher", snapshot_comes_below_a_watcher),
@@ -885,6 +885,7 @@ pub(crate) const SCENARIOS: [(&str, Scenario); 99] = [
         connections::no_handover_to_a_member_without_connections,
     ),
     ("lagging_member_is_passed_over", succession::lagging_member_is_passed_over),
+    ("leader_with_a_hung_disk_stops", succession::leader_with_a_hung_disk_stops),
     ("near_member_succeeds", succession::near_member_succeeds),
     ("preferred_member_succeeds", succession::preferred_member_succeeds),
     ("slow_candidate_deposes_no_leader", succession::slow_candidate_deposes_no_leader),

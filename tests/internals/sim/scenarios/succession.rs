@@ -136,3 +136,15 @@ pub(crate) fn lagging_member_is_passed_over(seed: u64) -> Vec<String> {
         },
     )
 }
+
+/// Regression: a leader whose disk hung did not stop, because it waited to flush its vote for the successor.
+pub(crate) fn leader_with_a_hung_disk_stops(seed: u64) -> Vec<String> {
+    run_scenario_in(Plan::without_faults(seed), async |cluster| {
+        let leader = cluster.settled_leader().await;
+        cluster.settle().await;
+        // Longer than `Host::stop` allows a stop to take.
+        cluster.hosts[leader].stall(30 * SECOND);
+        cluster.hosts[leader].stop().await;
+        cluster.check_put((leader + 1) % 3, 250 * MS, BEST).await;
+    })
+}
