@@ -63,6 +63,7 @@ pub const LEVELS: &[(&str, &str)] = &[
         "a share for etcd's history; calibrated steps; tombstones in Redis's collections; guards of imports; \
          eviction of retained history by key",
     ),
+    ("0.7.0", "watches start from retained history"),
 ];
 
 /// The latest feature level, which this release supports.
@@ -86,6 +87,10 @@ pub const V0_5: Level = Level(4);
 /// The feature level of release 0.6.0. Wherever `apply` computes or stores something differently from release 0.5.0, it
 /// checks this level.
 pub const V0_6: Level = Level(5);
+
+/// The feature level of release 0.7.0. Wherever `apply` computes or stores something differently from release 0.6.0, it
+/// checks this level.
+pub const V0_7: Level = Level(6);
 
 /// The release that introduced `level`; empty if this release does not know the level.
 pub fn release_of(level: Level) -> &'static str {
