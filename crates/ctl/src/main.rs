@@ -5,8 +5,17 @@
 //! etcdctl lacks, such as `backup`, `migrate`, `top` and `ls`.
 //!
 //! This file parses the command line and runs one of [`commands`]. The command turns its flags into a request,
-//! [`client`] sends it to a member, and [`mod@print`] writes the response in the requested format. The other modules
-//! support these three:
+//! [`client`] sends it to a member, and [`mod@print`] writes the response in the requested format.
+//!
+//! Five commands are programs of their own, which share helpers with the others:
+//!
+//! - [`backup`]: backups on a schedule or continuously, in a directory or a bucket
+//! - [`migrate`]: copies a running etcd, Quorate, Redis or ZooKeeper; also `make-mirror`
+//! - [`import`]: `import`, `export`, `copy` and `undo`
+//! - [`sync`]: keeps files equal to the keys with a prefix
+//! - [`supervisor`]: runs the program of `lock` and `elect`, and stops it in time
+//!
+//! The remaining modules support all commands:
 //!
 //! - [`flags`]: global flags, environment variables, and etcdctl's flag syntax
 //! - [`help`]: the overview of all commands
@@ -18,6 +27,7 @@
 //! - [`calendar`]: timestamps as text
 //! - [`local`]: files that commands write
 
+mod backup;
 mod calendar;
 mod client;
 mod commands;
@@ -30,8 +40,13 @@ mod fuzz;
 mod go;
 mod help;
 mod hints;
+mod import;
 mod local;
+mod migrate;
 mod print;
+#[cfg_attr(not(target_os = "linux"), path = "supervisor/unsupported.rs")]
+mod supervisor;
+mod sync;
 mod terminal;
 
 use std::ffi::OsString;
@@ -44,14 +59,15 @@ use futures_util::future::LocalBoxFuture;
 use crate::client::discovery;
 use crate::commands::access::{auth, cert, role, user};
 use crate::commands::cluster::{alarm, debug, downgrade, endpoint, member, move_leader, top};
-use crate::commands::coordination::{elect, lease, lock, locks, supervisor};
-use crate::commands::data::{backup, migrate, mirror, snapshot};
+use crate::commands::coordination::{elect, lease, lock, locks};
+use crate::commands::data::snapshot;
 use crate::commands::keys::history::{self, retention, rollback};
-use crate::commands::keys::{browse, diff, edit, follow, kv, rollout, sync, transfer, txn, watch};
+use crate::commands::keys::{browse, diff, edit, follow, kv, rollout, txn, watch};
 use crate::commands::performance::{bench, check};
 use crate::commands::{completion, dynamodb, zookeeper};
 use crate::error::Error;
 use crate::flags::GlobalFlags;
+use crate::migrate::mirror;
 use crate::terminal::paint;
 
 #[global_allocator]
@@ -99,12 +115,12 @@ enum Verb {
     // Commands can be abbreviated. The alias keeps the meaning that an abbreviation had before `rollout` existed.
     #[command(long_about = rollback::HELP, alias = "roll")]
     Rollback(rollback::RollbackArgs),
-    /// Take back the changes of one revision
-    #[command(long_about = transfer::undo::HELP)]
-    Undo(transfer::undo::UndoArgs),
+    /// Revert the changes of one revision
+    #[command(long_about = import::undo::HELP)]
+    Undo(import::undo::UndoArgs),
     /// Copy the keys with one prefix to another, after showing what changes
-    #[command(long_about = transfer::copy::HELP)]
-    Copy(transfer::copy::CopyArgs),
+    #[command(long_about = import::copy::HELP)]
+    Copy(import::copy::CopyArgs),
     /// List which machines have applied the settings with a prefix
     #[command(long_about = rollout::HELP)]
     Rollout(rollout::RolloutArgs),
@@ -112,11 +128,11 @@ enum Verb {
     #[command(subcommand, long_about = retention::HELP)]
     Retention(retention::RetentionCommand),
     /// Write the keys with a prefix as YAML or JSON
-    #[command(long_about = transfer::EXPORT_HELP)]
-    Export(transfer::ExportArgs),
+    #[command(long_about = import::EXPORT_HELP)]
+    Export(import::ExportArgs),
     /// Apply YAML, JSON, TOML and other files, after showing what changes
-    #[command(long_about = transfer::IMPORT_HELP)]
-    Import(transfer::ImportArgs),
+    #[command(long_about = import::IMPORT_HELP)]
+    Import(import::ImportArgs),
     /// Keep files equal to the keys with a prefix
     #[command(long_about = sync::HELP)]
     Sync(sync::SyncArgs),
@@ -349,11 +365,11 @@ fn run_verb<'a>(
         Verb::History(args) => Box::pin(history::list::run(args, flags, out)),
         Verb::Retention(command) => Box::pin(retention::run(command, flags, out)),
         Verb::Rollback(args) => Box::pin(rollback::run(args, flags, out)),
-        Verb::Undo(args) => Box::pin(transfer::undo::run(args, flags, out)),
-        Verb::Copy(args) => Box::pin(transfer::copy::run(args, flags, out)),
+        Verb::Undo(args) => Box::pin(import::undo::run(args, flags, out)),
+        Verb::Copy(args) => Box::pin(import::copy::run(args, flags, out)),
         Verb::Rollout(args) => Box::pin(rollout::run(args, flags, out)),
-        Verb::Export(args) => Box::pin(transfer::export(args, flags, out)),
-        Verb::Import(args) => Box::pin(transfer::import(args, flags, out)),
+        Verb::Export(args) => Box::pin(import::export(args, flags, out)),
+        Verb::Import(args) => Box::pin(import::import(args, flags, out)),
         Verb::Sync(args) => Box::pin(sync::run(args, flags, out)),
         Verb::Watch(args) => Box::pin(watch::watch(args, flags, out)),
         Verb::Lease(args) => Box::pin(lease::run(args, flags, out)),

@@ -31,7 +31,7 @@ from kubelet import (
     until,
 )
 
-# The key pair of the tests in crates/ctl/src/commands/data/backup/age.rs.
+# The key pair of the tests in crates/ctl/src/backup/age.rs.
 AGE_PUBLIC = "age19uxlekrlfeuzjarkpsgvhsd86scvj6f35lcrhm8lnnv6fe3vca4q2d9qd6"
 AGE_SECRET = "AGE-SECRET-KEY-1HCY9SA24NA5KMKM00MEUCNVY5QUELHA52AS9TAX46VMTMZDNNZ4Q2ZK303"
 

@@ -1,10 +1,10 @@
-//! The commands, by topic. Each defines its flags, sends requests and prints the result. Only `main.rs` imports them.
+//! The commands, by topic. Each defines its flags, sends requests and prints the result.
 //!
 //! - [`keys`]: reading, writing and watching keys
 //! - [`coordination`]: leases, locks and elections
 //! - [`cluster`]: members and their state
 //! - [`access`]: users, roles and certificates
-//! - [`data`]: snapshots, backups and copies between clusters
+//! - [`data`]: snapshots and data directories
 //! - [`performance`]: benchmarks and checks
 //! - [`dynamodb`]: access keys and tables of the DynamoDB API
 //! - [`zookeeper`]: znodes, sessions and watches of the ZooKeeper API
@@ -30,7 +30,7 @@ use crate::flags::GlobalFlags;
 use crate::print::{Format, Printer};
 
 /// Creates the client and parses the output format. If both fail, the error is the one that etcdctl would report first.
-fn client_and_format(flags: &GlobalFlags) -> Result<(Client, Format), Error> {
+pub(crate) fn client_and_format(flags: &GlobalFlags) -> Result<(Client, Format), Error> {
     reader_and_format(flags, false)
 }
 

@@ -19,7 +19,7 @@ use quorate_proto::etcdserverpb::{
 use quorate_proto::quorate::operate::operate_client::OperateClient;
 use quorate_proto::quorate::operate::{AddReplicaRequest, ReplaceRequest};
 
-use super::rollout::{self, RolloutArgs};
+use super::upgrade_check::{self, UpgradeCheckArgs};
 use crate::client::{Client, Repeat};
 use crate::commands::keys::kv::is_serializable;
 use crate::commands::{client_and_format, printer, reader_and_format};
@@ -87,7 +87,7 @@ enum MemberVerb {
         arguments: Vec<String>,
     },
     /// Check that restarting the members one by one would keep the majority
-    CheckRollout(RolloutArgs),
+    CheckRollout(UpgradeCheckArgs),
     /// Replace a member with a new one, and wait until the new one is a voter
     Replace {
         /// URLs at which other members reach the new one, separated by commas
@@ -133,7 +133,7 @@ pub(crate) async fn run(
             let new = NewMember { peer_urls, name: name.clone() };
             return replace(id, new, !no_wait, flags, out).await;
         }
-        MemberVerb::CheckRollout(args) => return rollout::run(args, flags, out).await,
+        MemberVerb::CheckRollout(args) => return upgrade_check::run(args, flags, out).await,
         MemberVerb::Add { peer_urls, learner, replica, arguments } => {
             let [name] = &arguments[..] else {
                 let text = if arguments.is_empty() {

@@ -6,7 +6,7 @@
 //! - [`debug`]: an archive of diagnostics
 //! - [`member`]: membership changes; `init`: the first start of a member that repairs itself
 //! - [`move_leader`]: leadership transfer
-//! - `rollout`: whether a rolling restart would keep the majority
+//! - `upgrade_check`: whether a rolling restart would keep the majority
 //! - [`alarm`]: lists and disarms alarms
 //! - [`downgrade`]: prepares the cluster for an older release
 
@@ -18,5 +18,5 @@ pub(crate) mod endpoint;
 mod init;
 pub(crate) mod member;
 pub(crate) mod move_leader;
-mod rollout;
 pub(crate) mod top;
+mod upgrade_check;

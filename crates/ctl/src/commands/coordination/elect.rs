@@ -19,12 +19,12 @@ use tokio::time::sleep;
 use crate::client::Client;
 use crate::client::range::prefix_end;
 use crate::commands::coordination::job::{Daemons, HolderArgs, Job};
-use crate::commands::coordination::supervisor;
 use crate::commands::{client_and_format, printer};
 use crate::duration;
 use crate::error::Error;
 use crate::flags::GlobalFlags;
 use crate::print::{Output, Printer};
+use crate::supervisor;
 use crate::terminal::signals::Signals;
 
 /// Long help of `elect`.

@@ -10,23 +10,23 @@ use crate::duration;
 use crate::error::Error;
 
 /// A program to run while a lock or a leadership is held.
-pub(super) struct Job<'a> {
+pub(crate) struct Job<'a> {
     /// The name of the lock or the election.
-    pub(super) name: &'a OsStr,
+    pub(crate) name: &'a OsStr,
     /// The value of the key.
-    pub(super) value: &'a [u8],
+    pub(crate) value: &'a [u8],
     /// The TTL of the lease; positive.
-    pub(super) ttl_seconds: i64,
+    pub(crate) ttl_seconds: i64,
     /// The program and its arguments; not empty.
-    pub(super) words: &'a [OsString],
+    pub(crate) words: &'a [OsString],
     /// What is held, as a noun for messages: `lock` or `leadership`.
-    pub(super) held: &'static str,
+    pub(crate) held: &'static str,
     /// The lock stays taken for at least this long, however soon the program exits.
-    pub(super) hold: Duration,
+    pub(crate) hold: Duration,
     /// What happens to daemons that the program starts.
-    pub(super) daemons: Daemons,
+    pub(crate) daemons: Daemons,
     /// The limit of the wait, the health check, and how the program is stopped.
-    pub(super) args: &'a HolderArgs,
+    pub(crate) args: &'a HolderArgs,
 }
 
 /// What happens to daemons (processes in sessions of their own) when the program exits by itself. Daemons are always
@@ -48,28 +48,28 @@ pub(crate) struct HolderArgs {
     pub(crate) wait: Option<Duration>,
     /// Stop the program with this signal to its main process, instead of SIGTERM to all its processes
     #[arg(long, value_name = "SIGNAL", value_parser = parse_signal, hide_short_help = true)]
-    pub(super) stop_signal: Option<Signal>,
+    pub(crate) stop_signal: Option<Signal>,
     /// Kill a program that has not exited this long after it was told to stop
     #[arg(long, value_name = "DURATION", value_parser = parse_limit)]
-    pub(super) stop_timeout: Option<Duration>,
+    pub(crate) stop_timeout: Option<Duration>,
     /// Check the running program with this shell command; if it keeps failing, hand over and exit with 75
     #[arg(long, value_name = "COMMAND")]
-    pub(super) health_command: Option<OsString>,
+    pub(crate) health_command: Option<OsString>,
     /// Kill an unhealthy program after this time, instead of after --stop-timeout
     #[arg(long, value_name = "DURATION", value_parser = parse_limit, hide_short_help = true)]
-    pub(super) health_stop_timeout: Option<Duration>,
+    pub(crate) health_stop_timeout: Option<Duration>,
     /// Pause before each health check
     #[arg(long, value_name = "DURATION", default_value = "2s", value_parser = parse_interval, hide_short_help = true)]
-    pub(super) health_interval: Duration,
+    pub(crate) health_interval: Duration,
     /// A health check that takes longer is killed, and has failed
     #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = parse_interval, hide_short_help = true)]
-    pub(super) health_timeout: Duration,
+    pub(crate) health_timeout: Duration,
     /// Hand over after this many failed health checks in a row
     #[arg(long, value_name = "COUNT", default_value = "3", value_parser = clap::value_parser!(u32).range(1..), hide_short_help = true)]
-    pub(super) health_failures: u32,
+    pub(crate) health_failures: u32,
     /// Ignore failed health checks for this long after the start, or until one succeeds
     #[arg(long, value_name = "DURATION", default_value = "0s", value_parser = parse_limit, hide_short_help = true)]
-    pub(super) health_start_period: Duration,
+    pub(crate) health_start_period: Duration,
 }
 
 impl HolderArgs {

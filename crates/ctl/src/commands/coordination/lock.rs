@@ -13,12 +13,12 @@ use crate::calendar;
 use crate::client::Client;
 use crate::commands::coordination::job::{Daemons, HolderArgs, Job, parse_limit};
 use crate::commands::coordination::locks;
-use crate::commands::coordination::supervisor;
 use crate::commands::{client_and_format, printer};
 use crate::duration;
 use crate::error::Error;
 use crate::flags::GlobalFlags;
 use crate::print::{Output, Printer};
+use crate::supervisor;
 use crate::terminal::signals::Signals;
 
 /// Long help of `lock`.

@@ -5,13 +5,10 @@
 //! - [`locks`]: lists holders and waiters
 //! - [`elect`]: campaigns in an election, or observes it
 //! - [`job`]: the flags and the program of `lock` and `elect`
-//! - [`supervisor`]: runs the program of `lock` and `elect`, and stops it in time
 
 pub(crate) mod elect;
 #[cfg_attr(not(target_os = "linux"), expect(dead_code, reason = "there is no supervisor"))]
-mod job;
+pub(crate) mod job;
 pub(crate) mod lease;
 pub(crate) mod lock;
 pub(crate) mod locks;
-#[cfg_attr(not(target_os = "linux"), path = "supervisor/unsupported.rs")]
-pub(crate) mod supervisor;

@@ -126,7 +126,7 @@ fn revision(text: &OsString) -> Result<i64, Error> {
 }
 
 /// The differences of a prefix between two revisions.
-pub(super) struct Comparison<'a> {
+pub(crate) struct Comparison<'a> {
     client: &'a Client,
     source: Source,
     before: Side<'a>,
@@ -135,7 +135,7 @@ pub(super) struct Comparison<'a> {
 
 impl<'a> Comparison<'a> {
     /// Starts to compare the revisions `old` and `new`. The latter is 0 for the current one.
-    pub(super) async fn start(
+    pub(crate) async fn start(
         client: &'a Client,
         prefix: &OsString,
         old: i64,
@@ -154,7 +154,7 @@ impl<'a> Comparison<'a> {
     }
 
     /// The next key that differs.
-    pub(super) async fn next(&mut self, keys_only: bool) -> Result<Option<Difference>, Error> {
+    pub(crate) async fn next(&mut self, keys_only: bool) -> Result<Option<Difference>, Error> {
         let Self { client, source, before, after } = self;
         let Some(mut difference) = next(before, after).await? else { return Ok(None) };
         if !keys_only {

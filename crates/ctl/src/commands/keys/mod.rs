@@ -9,8 +9,6 @@
 //! - [`diff`]: the command `diff`
 //! - [`history`]: `history`, `rollback`, `retention` and the flag `--at`
 //! - [`past`]: reads earlier revisions, also from the retained history
-//! - [`transfer`]: `export`, `import`, `copy` and `undo`
-//! - [`sync`]: the command `sync`
 //! - [`rollout`]: the command `rollout`, and the flag `--wait`
 //! - [`path`]: keys as paths
 
@@ -20,10 +18,8 @@ pub(crate) mod edit;
 pub(crate) mod follow;
 pub(crate) mod history;
 pub(crate) mod kv;
-mod past;
-mod path;
+pub(crate) mod past;
+pub(crate) mod path;
 pub(crate) mod rollout;
-pub(crate) mod sync;
-pub(crate) mod transfer;
 pub(crate) mod txn;
 pub(crate) mod watch;

@@ -10,7 +10,7 @@ use crate::terminal::paint::{counted, readable};
 
 /// The prefix of the keys below `path`: `/app` becomes `/app/`, so that it does not match `/apple`. A path that ends
 /// with any kind of separator, such as `app:` or `APP_`, is returned unchanged.
-pub(super) fn directory_prefix(path: &[u8]) -> Vec<u8> {
+pub(crate) fn directory_prefix(path: &[u8]) -> Vec<u8> {
     let ends_with_name = path.last().is_some_and(|last| !last.is_ascii_punctuation());
     [path, if ends_with_name { b"/" } else { b"" }].concat()
 }
@@ -22,7 +22,7 @@ pub(super) fn common_prefix(keys: &[Bytes]) -> &[u8] {
 }
 
 /// Quotes `bytes` as one word for a POSIX shell, without control characters.
-pub(super) fn shell_word(bytes: &[u8]) -> String {
+pub(crate) fn shell_word(bytes: &[u8]) -> String {
     let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"/_-.:".contains(byte);
     match str::from_utf8(bytes) {
         Ok(text) if !text.is_empty() && bytes.iter().all(is_plain) => text.to_owned(),
@@ -34,7 +34,7 @@ pub(super) fn shell_word(bytes: &[u8]) -> String {
 }
 
 /// Counts the keys that begin with a prefix, but are neither that key nor below it.
-pub(super) struct Siblings<'a> {
+pub(crate) struct Siblings<'a> {
     prefix: &'a [u8],
     directory: Vec<u8>,
     first: Option<Vec<u8>>,
@@ -42,12 +42,12 @@ pub(super) struct Siblings<'a> {
 }
 
 impl<'a> Siblings<'a> {
-    pub(super) fn of(prefix: &'a [u8]) -> Self {
+    pub(crate) fn of(prefix: &'a [u8]) -> Self {
         Self { prefix, directory: directory_prefix(prefix), first: None, total: 0 }
     }
 
     /// Counts the siblings among `keys`, which all begin with the prefix.
-    pub(super) fn count<'k>(&mut self, keys: impl Iterator<Item = &'k [u8]>) -> &Self {
+    pub(crate) fn count<'k>(&mut self, keys: impl Iterator<Item = &'k [u8]>) -> &Self {
         for key in keys.filter(|key| *key != self.prefix && !key.starts_with(&self.directory)) {
             self.first.get_or_insert_with(|| key.to_vec());
             self.total += 1;
@@ -83,12 +83,12 @@ impl<'a> Siblings<'a> {
     }
 
     /// Prints a warning if there are siblings.
-    pub(super) fn warn(&self) {
+    pub(crate) fn warn(&self) {
         self.warn_with("");
     }
 
     /// Like [`Siblings::warn`], and appends `advice`.
-    pub(super) fn warn_with(&self, advice: &str) {
+    pub(crate) fn warn_with(&self, advice: &str) {
         let Some(first) = &self.first else { return };
         eprintln!(
             "Warning: the prefix {} also matches {} outside {}, such as {}. End it with / to leave such keys out.{advice}",

@@ -11,7 +11,7 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 
 use super::entries::{Entries, Problem, duplicate};
-use crate::commands::keys::transfer::document::BASE64;
+use crate::import::document::BASE64;
 use crate::terminal::paint::readable;
 
 /// Deeper documents are refused, which bounds all recursion.

@@ -145,7 +145,7 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
-    use crate::commands::keys::transfer::parse::parse;
+    use crate::import::parse::parse;
 
     fn parsed(text: &str) -> Vec<(Bytes, Bytes)> {
         let entries = parse(text, Path::new("-"), None, b"").unwrap();

@@ -14,6 +14,7 @@
 //! - [`redis`]: copies Redis servers
 //! - [`redis_files`]: loads RDB files
 //! - [`fields`]: the times to live of the fields of Redis hashes
+//! - [`mirror`]: the command `make-mirror`
 //! - [`pieces`]: the large values of RDB files as commands
 //! - [`resp`]: a pipelining Redis connection
 //! - [`shards`]: finds the masters of a Redis Cluster
@@ -25,6 +26,7 @@ mod args;
 mod copy;
 mod fields;
 mod leases;
+pub(crate) mod mirror;
 mod pieces;
 mod redis;
 mod redis_files;

@@ -1,6 +1,6 @@
 //! Notices files that were changed by hand: before each revision, and periodically.
 //!
-//! An audit reads all files. In a large directory, audits are therefore spaced by their own duration.
+//! A check reads all files. In a large directory, checks are therefore spaced by their own duration.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -12,33 +12,33 @@ use super::generation::Differences;
 use crate::client::now;
 use crate::terminal::paint::readable;
 
-/// The time between periodic audits: at least the interval, and at least that many times the duration of the last one.
+/// The time between periodic checks: at least the interval, and at least that many times the duration of the last one.
 const INTERVAL: Duration = Duration::from_secs(5);
 const IDLE_DURATIONS: u32 = 100;
 
-/// With more files than this, a revision skips the audit unless that many times the last one's duration has passed.
+/// With more files than this, a revision skips the check unless that many times the last one's duration has passed.
 const ALWAYS_FILES_MAX: usize = 200;
 const BUSY_DURATIONS: u32 = 20;
 
 /// The maximum number of paths in a warning.
 const PATHS_SHOWN: usize = 5;
 
-/// What the last audit has taken and found.
-pub(super) struct Audit {
+/// What the last check has taken and found.
+pub(super) struct DriftCheck {
     ended_at: Instant,
     took: Duration,
-    /// Whether it has asked for the command to run. The next audit follows at once, and finds what that has changed.
+    /// Whether it has asked for the command to run. The next check follows at once, and finds what that has changed.
     needs_reload: bool,
     foreign: BTreeSet<String>,
 }
 
-impl Audit {
-    pub(super) fn new() -> Audit {
+impl DriftCheck {
+    pub(super) fn new() -> DriftCheck {
         let took = Duration::ZERO;
-        Audit { ended_at: now(), took, needs_reload: false, foreign: BTreeSet::new() }
+        DriftCheck { ended_at: now(), took, needs_reload: false, foreign: BTreeSet::new() }
     }
 
-    /// The time of the next periodic audit.
+    /// The time of the next periodic check.
     pub(super) fn due_at(&self) -> Instant {
         if self.needs_reload {
             return self.ended_at;
@@ -67,9 +67,9 @@ impl Audit {
         }
         // If the command itself changes the files, running it after each repair would never end.
         let needs_reload = !repaired.is_empty() && !self.needs_reload;
-        // The flushes of a repair say nothing about the next audit.
+        // The flushes of a repair say nothing about the next check.
         let took = if repaired.is_empty() { begun.elapsed() } else { Duration::ZERO };
-        *self = Audit { ended_at: now(), took, needs_reload, foreign };
+        *self = DriftCheck { ended_at: now(), took, needs_reload, foreign };
         Ok(needs_reload)
     }
 }

@@ -6,7 +6,7 @@
 //! - [`files`]: maps keys to files
 //! - [`inventory`]: the leases and the version of those keys
 //! - [`provenance`]: where the published files come from
-//! - [`audit`]: repairs files that were changed by hand
+//! - [`drift`]: repairs files that were changed by hand
 //! - [`directory`]: switches from one revision to the next
 //! - [`generation`]: the files of one revision
 //! - [`link`]: the link to the current generation
@@ -15,10 +15,10 @@
 //! - [`command`]: runs the check and the command
 
 mod args;
-mod audit;
 mod command;
 mod directory;
 mod disk;
+mod drift;
 mod files;
 mod generation;
 mod inventory;

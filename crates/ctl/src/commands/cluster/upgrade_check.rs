@@ -23,7 +23,7 @@ const CHANGES_MAX: usize = 8;
 
 /// The flags of `member check-rollout`.
 #[derive(Args, Clone, Debug)]
-pub(super) struct RolloutArgs {
+pub(super) struct UpgradeCheckArgs {
     /// Metrics or client URLs of all voters, in the order of their restarts; each must be ready before the next stops
     #[arg(long, value_name = "URLS", value_delimiter = ',', required_unless_present = "stop")]
     restart: Vec<String>,
@@ -60,7 +60,7 @@ struct Member {
 
 /// Runs `member check-rollout`.
 pub(super) async fn run(
-    args: &RolloutArgs,
+    args: &UpgradeCheckArgs,
     flags: &GlobalFlags,
     out: &mut dyn Write,
 ) -> Result<(), Error> {
@@ -75,7 +75,7 @@ pub(super) async fn run(
 
 /// Returns the members of `--restart`, followed by those of `--stop`.
 async fn observe_until_stable(
-    args: &RolloutArgs,
+    args: &UpgradeCheckArgs,
     flags: &GlobalFlags,
 ) -> Result<Vec<Member>, Error> {
     let urls = || args.restart.iter().chain(&args.stop);

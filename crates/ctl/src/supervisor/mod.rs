@@ -46,8 +46,8 @@ use self::channel::{Channel, Deadlines, Message, Outcome, StopPolicy, helper, up
 use self::readable::Readable;
 use self::signals::Forwarded;
 use self::watchdog::POLL_INTERVAL;
-use super::job::{Daemons, Job};
 use crate::client::Client;
+use crate::commands::coordination::job::{Daemons, Job};
 use crate::error::Error;
 use crate::terminal::program;
 
@@ -88,7 +88,7 @@ pub(crate) fn run_helper() -> Option<ExitCode> {
 
 /// Waits for the lock, runs the job, and releases the lock. `client` must not have been used yet; see
 /// [`Forwarded::block`].
-pub(super) async fn run(client: &Client, job: Job<'_>) -> Result<(), Error> {
+pub(crate) async fn run(client: &Client, job: Job<'_>) -> Result<(), Error> {
     let failed =
         |error: io::Error| Error::General(format!("cannot supervise the program: {error}"));
     processes::adopt_orphans().map_err(failed)?;

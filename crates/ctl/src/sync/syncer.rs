@@ -12,9 +12,9 @@ use serde_json::json;
 use tokio::time::{sleep_until, timeout};
 
 use super::args::SyncArgs;
-use super::audit::Audit;
 use super::command::Failure;
 use super::directory::Directory;
+use super::drift::DriftCheck;
 use super::files::Files;
 use super::generation::{self, Label};
 use super::inventory::Inventory;
@@ -98,14 +98,14 @@ impl Syncer<'_> {
 
     /// Publishes one update after another. Returns only on an error.
     pub(super) async fn follow(&mut self) -> Result<(), Error> {
-        let mut audit = Audit::new();
+        let mut drift_check = DriftCheck::new();
         let mut retry_at: Option<Instant> = None;
         let mut pause = RETRY_PAUSE_MIN;
         loop {
-            let wake_at = retry_at.into_iter().fold(audit.due_at(), Instant::min);
+            let wake_at = retry_at.into_iter().fold(drift_check.due_at(), Instant::min);
             let update = self.next(wake_at).await?;
-            // The audit comes first, because the next revision shares the unchanged files.
-            let needs_reload = audit.run(&mut self.directory, &self.files)?;
+            // The check comes first, because the next revision shares the unchanged files.
+            let needs_reload = drift_check.run(&mut self.directory, &self.files)?;
             if needs_reload {
                 self.progress.unannounced = self.directory.revision();
             }

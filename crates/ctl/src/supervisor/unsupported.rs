@@ -2,8 +2,8 @@
 
 use std::process::ExitCode;
 
-use super::job::Job;
 use crate::client::Client;
+use crate::commands::coordination::job::Job;
 use crate::error::Error;
 
 /// There are no helper processes.
@@ -12,7 +12,7 @@ pub(crate) fn run_helper() -> Option<ExitCode> {
 }
 
 /// Refuses the job without contacting the cluster.
-pub(super) async fn run(_client: &Client, job: Job<'_>) -> Result<(), Error> {
+pub(crate) async fn run(_client: &Client, job: Job<'_>) -> Result<(), Error> {
     Err(Error::BadArgs(format!(
         "running a program needs Linux: on this system, its processes could outlive the {}",
         job.held
