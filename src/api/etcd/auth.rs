@@ -19,7 +19,7 @@ use quorate_proto::quorate::command::auth_change::Change;
 use quorate_state::{Access, Auth, AuthError, Caller, bulk};
 use quorate_tasks::clock;
 
-use super::methods::{AuthLevel, Method};
+use super::methods::{AuthLevel, Method, RequestSize};
 use super::{Api, encode};
 
 /// The maximum size of a request from a client without a valid login. Only RPCs that require a login can have larger
@@ -54,7 +54,7 @@ impl Api {
     /// Authenticates the client of `call` and checks that it can call `method`. Returns the API for that client.
     pub(super) async fn authenticated(&self, call: &Call, method: Method) -> Result<Api, Status> {
         let api = Api { credentials: call.credentials.clone(), ..self.clone() };
-        if method.auth_level() == AuthLevel::Public {
+        if method.rules().auth_level == AuthLevel::Public {
             return Ok(api);
         }
         if method.is_bidi() {
@@ -108,12 +108,12 @@ impl Api {
     /// Returns the size limit for the call's messages.
     pub(super) async fn admit(&self, head: &Parts) -> Result<RequestLimit, Status> {
         let Some(method) = Method::find(head.uri.path()) else { return Ok(self.request_limit()) };
-        let limit = |api: &Api| match method {
+        let limit = |api: &Api| match method.rules().size {
             // The gateway allows four times the limit, but an import in JSON is at most a third larger than its size.
-            Method::Import | Method::GuardedImport => {
+            RequestSize::Import => {
                 RequestLimit { bytes_max: bulk::BYTES_MAX as usize / 3, needs_login: false }
             }
-            _ => api.request_limit(),
+            RequestSize::Usual | RequestSize::Tables => api.request_limit(),
         };
         if !self.member.access.is_auth_enabled() {
             return Ok(limit(self));
@@ -124,7 +124,7 @@ impl Api {
 
     /// Checks the permissions that do not depend on the request.
     pub(super) async fn check_permission(&self, method: Method) -> Result<(), Status> {
-        let access = match method.auth_level() {
+        let access = match method.rules().auth_level {
             AuthLevel::Public | AuthLevel::PerRequest => return Ok(()),
             AuthLevel::User => Access::Any,
             AuthLevel::Root => Access::Root,

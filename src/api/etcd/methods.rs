@@ -1,5 +1,5 @@
-//! The table of RPCs, and the handler of each. Names, kinds, metrics, required permissions and the paths of the JSON
-//! gateway are derived from the table.
+//! The table of RPCs, and the handler of each. What the server has to know about an RPC before it calls the handler is
+//! a column of the table, so a new RPC gets no default by omission.
 //!
 //! To add an RPC, add a row to the table, and a branch to `Api::handle_unary` or `Api::handle_stream`.
 
@@ -13,7 +13,10 @@ use super::Api;
 
 macro_rules! methods {
     (
-        $($method:ident $kind:ident $auth_level:ident $service:literal $name:literal [$($path:literal),*],)*
+        $(
+            $method:ident $kind:ident $auth_level:ident $request_id:ident $size:ident $restricted:ident
+            $on_learner:literal $service:literal $name:literal [$($path:literal),*],
+        )*
     ) => {
         /// An RPC.
         #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -28,7 +31,15 @@ macro_rules! methods {
 
         const ALL: &[Method] = &[$(Method::$method,)*];
 
-        const AUTH_LEVELS: &[AuthLevel] = &[$(AuthLevel::$auth_level,)*];
+        const RULES: &[Rules] = &[$(
+            Rules {
+                auth_level: AuthLevel::$auth_level,
+                request_id: RequestId::$request_id,
+                size: RequestSize::$size,
+                restricted: Restricted::$restricted,
+                is_served_by_learner: $on_learner,
+            },
+        )*];
 
         /// The paths in the JSON gateway, without `/v3/`.
         pub(super) const GATEWAY_PATHS: &[&[&str]] = &[$(&[$($path),*],)*];
@@ -38,85 +49,131 @@ macro_rules! methods {
 // Sorted by call frequency, because a lookup is a linear search. The gateway paths are those of etcd 3.7. Three lease
 // RPCs also have the paths of two earlier etcd releases.
 methods! {
-    Range Unary PerRequest "etcdserverpb.KV" "Range" ["kv/range"],
-    Put Unary PerRequest "etcdserverpb.KV" "Put" ["kv/put"],
-    Txn Unary PerRequest "etcdserverpb.KV" "Txn" ["kv/txn"],
-    DeleteRange Unary PerRequest "etcdserverpb.KV" "DeleteRange" ["kv/deleterange"],
-    Compact Unary Root "etcdserverpb.KV" "Compact" ["kv/compaction"],
-    RangeStream ServerStream PerRequest "etcdserverpb.KV" "RangeStream" [],
-    Watch BidiStream PerRequest "etcdserverpb.Watch" "Watch" ["watch"],
-    LeaseGrant Unary User "etcdserverpb.Lease" "LeaseGrant" ["lease/grant"],
-    LeaseRevoke Unary User "etcdserverpb.Lease" "LeaseRevoke" ["lease/revoke", "kv/lease/revoke"],
-    LeaseKeepAlive BidiStream PerRequest "etcdserverpb.Lease" "LeaseKeepAlive" ["lease/keepalive"],
-    LeaseTimeToLive Unary User "etcdserverpb.Lease" "LeaseTimeToLive" ["lease/timetolive", "kv/lease/timetolive"],
-    LeaseLeases Unary PerRequest "etcdserverpb.Lease" "LeaseLeases" ["lease/leases", "kv/lease/leases"],
-    Status Unary User "etcdserverpb.Maintenance" "Status" ["maintenance/status"],
-    Hash Unary Root "etcdserverpb.Maintenance" "Hash" ["maintenance/hash"],
-    HashKv Unary Root "etcdserverpb.Maintenance" "HashKV" ["maintenance/hashkv"],
-    Alarm Unary PerRequest "etcdserverpb.Maintenance" "Alarm" ["maintenance/alarm"],
-    Defragment Unary Root "etcdserverpb.Maintenance" "Defragment" ["maintenance/defragment"],
-    Snapshot ServerStream Root "etcdserverpb.Maintenance" "Snapshot" ["maintenance/snapshot"],
-    MoveLeader Unary Root "etcdserverpb.Maintenance" "MoveLeader" ["maintenance/transfer-leadership"],
-    Downgrade Unary Root "etcdserverpb.Maintenance" "Downgrade" ["maintenance/downgrade"],
-    MemberList Unary User "etcdserverpb.Cluster" "MemberList" ["cluster/member/list"],
-    MemberAdd Unary Root "etcdserverpb.Cluster" "MemberAdd" ["cluster/member/add"],
-    MemberRemove Unary Root "etcdserverpb.Cluster" "MemberRemove" ["cluster/member/remove"],
-    MemberUpdate Unary Root "etcdserverpb.Cluster" "MemberUpdate" ["cluster/member/update"],
-    MemberPromote Unary Root "etcdserverpb.Cluster" "MemberPromote" ["cluster/member/promote"],
-    ListChanges Unary PerRequest "quorate.operate.History" "List" ["history/list"],
-    RevisionAt Unary User "quorate.operate.History" "RevisionAt" ["history/revision-at"],
-    Rollback Unary PerRequest "quorate.operate.History" "Rollback" ["history/rollback"],
-    RetainedRange Unary PerRequest "quorate.operate.Retention" "Range" ["retention/range"],
-    RetainedRevisionAt Unary PerRequest "quorate.operate.Retention" "RevisionAt" ["retention/revision-at"],
-    RollbackUnpurged Unary PerRequest "quorate.operate.Retention" "RollbackUnpurged" ["retention/rollback-unpurged"],
-    SetRetention Unary Root "quorate.operate.Retention" "Set" ["retention/set"],
-    DeleteRetention Unary Root "quorate.operate.Retention" "Delete" ["retention/delete"],
-    ListRetention Unary Root "quorate.operate.Retention" "List" ["retention/list"],
-    Purge Unary Root "quorate.operate.Retention" "Purge" ["retention/purge"],
-    Import Unary User "quorate.operate.Bulk" "Import" ["bulk/import"],
-    GuardedImport Unary User "quorate.operate.GuardedBulk" "Import" ["bulk/guarded-import"],
-    Features Unary Public "quorate.operate.Operate" "Features" [],
-    MemberReplace Unary Root "quorate.operate.Operate" "Replace" [],
-    AddReplica Unary Root "quorate.operate.Operate" "AddReplica" [],
-    Outlook Unary User "quorate.operate.Operate" "Outlook" [],
-    Flags Unary Root "quorate.operate.Operate" "Flags" [],
-    SetRateLimit Unary Root "quorate.operate.Operate" "SetRateLimit" [],
-    ListRateLimits Unary Root "quorate.operate.Operate" "ListRateLimits" [],
-    CreateAccessKey Unary Root "quorate.operate.Operate" "CreateAccessKey" [],
-    ListAccessKeys Unary Root "quorate.operate.Operate" "ListAccessKeys" [],
-    DeleteAccessKey Unary Root "quorate.operate.Operate" "DeleteAccessKey" [],
-    CallTables Unary PerRequest "quorate.operate.Operate" "CallTables" [],
-    ReadLog Unary Root "quorate.operate.Operate" "ReadLog" [],
-    ReadState ServerStream Root "quorate.operate.Operate" "ReadState" [],
-    Authenticate Unary Public "etcdserverpb.Auth" "Authenticate" ["auth/authenticate"],
-    AuthStatus Unary PerRequest "etcdserverpb.Auth" "AuthStatus" ["auth/status"],
-    AuthEnable Unary PerRequest "etcdserverpb.Auth" "AuthEnable" ["auth/enable"],
-    AuthDisable Unary PerRequest "etcdserverpb.Auth" "AuthDisable" ["auth/disable"],
-    UserAdd Unary PerRequest "etcdserverpb.Auth" "UserAdd" ["auth/user/add"],
-    UserGet Unary PerRequest "etcdserverpb.Auth" "UserGet" ["auth/user/get"],
-    UserList Unary PerRequest "etcdserverpb.Auth" "UserList" ["auth/user/list"],
-    UserDelete Unary PerRequest "etcdserverpb.Auth" "UserDelete" ["auth/user/delete"],
-    UserChangePassword Unary PerRequest "etcdserverpb.Auth" "UserChangePassword" ["auth/user/changepw"],
-    UserGrantRole Unary PerRequest "etcdserverpb.Auth" "UserGrantRole" ["auth/user/grant"],
-    UserRevokeRole Unary PerRequest "etcdserverpb.Auth" "UserRevokeRole" ["auth/user/revoke"],
-    RoleAdd Unary PerRequest "etcdserverpb.Auth" "RoleAdd" ["auth/role/add"],
-    RoleGet Unary PerRequest "etcdserverpb.Auth" "RoleGet" ["auth/role/get"],
-    RoleList Unary PerRequest "etcdserverpb.Auth" "RoleList" ["auth/role/list"],
-    RoleDelete Unary PerRequest "etcdserverpb.Auth" "RoleDelete" ["auth/role/delete"],
-    RoleGrantPermission Unary PerRequest "etcdserverpb.Auth" "RoleGrantPermission" ["auth/role/grant"],
-    RoleRevokePermission Unary PerRequest "etcdserverpb.Auth" "RoleRevokePermission" ["auth/role/revoke"],
-    Lock Unary PerRequest "v3lockpb.Lock" "Lock" ["lock/lock"],
-    Unlock Unary PerRequest "v3lockpb.Lock" "Unlock" ["lock/unlock"],
-    Campaign Unary PerRequest "v3electionpb.Election" "Campaign" ["election/campaign"],
-    Proclaim Unary PerRequest "v3electionpb.Election" "Proclaim" ["election/proclaim"],
-    Leader Unary PerRequest "v3electionpb.Election" "Leader" ["election/leader"],
-    Observe ServerStream PerRequest "v3electionpb.Election" "Observe" ["election/observe"],
-    Resign Unary PerRequest "v3electionpb.Election" "Resign" ["election/resign"],
-    HealthCheck Unary Public "grpc.health.v1.Health" "Check" [],
-    HealthList Unary Public "grpc.health.v1.Health" "List" [],
-    HealthWatch ServerStream Public "grpc.health.v1.Health" "Watch" [],
-    Reflection BidiStream Public "grpc.reflection.v1.ServerReflection" "ServerReflectionInfo" [],
-    ReflectionAlpha BidiStream Public "grpc.reflection.v1alpha.ServerReflection" "ServerReflectionInfo" [],
+    // method            kind         permission request id  size   restricted learner service, name and gateway paths
+    Range                Unary        PerRequest Ignored     Usual  WithData   true    "etcdserverpb.KV" "Range" ["kv/range"],
+    Put                  Unary        PerRequest Put         Usual  Never      false   "etcdserverpb.KV" "Put" ["kv/put"],
+    Txn                  Unary        PerRequest Txn         Usual  WithData   false   "etcdserverpb.KV" "Txn" ["kv/txn"],
+    DeleteRange          Unary        PerRequest DeleteRange Usual  Never      false   "etcdserverpb.KV" "DeleteRange" ["kv/deleterange"],
+    Compact              Unary        Root       Ignored     Usual  Never      false   "etcdserverpb.KV" "Compact" ["kv/compaction"],
+    RangeStream          ServerStream PerRequest Ignored     Usual  WithData   false   "etcdserverpb.KV" "RangeStream" [],
+    Watch                BidiStream   PerRequest Ignored     Usual  Never      false   "etcdserverpb.Watch" "Watch" ["watch"],
+    LeaseGrant           Unary        User       LeaseGrant  Usual  Never      false   "etcdserverpb.Lease" "LeaseGrant" ["lease/grant"],
+    LeaseRevoke          Unary        User       LeaseRevoke Usual  Never      false   "etcdserverpb.Lease" "LeaseRevoke" ["lease/revoke", "kv/lease/revoke"],
+    LeaseKeepAlive       BidiStream   PerRequest Ignored     Usual  Never      false   "etcdserverpb.Lease" "LeaseKeepAlive" ["lease/keepalive"],
+    LeaseTimeToLive      Unary        User       Ignored     Usual  Never      false   "etcdserverpb.Lease" "LeaseTimeToLive" ["lease/timetolive", "kv/lease/timetolive"],
+    LeaseLeases          Unary        PerRequest Ignored     Usual  Never      false   "etcdserverpb.Lease" "LeaseLeases" ["lease/leases", "kv/lease/leases"],
+    Status               Unary        User       Ignored     Usual  Always     true    "etcdserverpb.Maintenance" "Status" ["maintenance/status"],
+    Hash                 Unary        Root       Ignored     Usual  WithData   false   "etcdserverpb.Maintenance" "Hash" ["maintenance/hash"],
+    HashKv               Unary        Root       Ignored     Usual  WithData   false   "etcdserverpb.Maintenance" "HashKV" ["maintenance/hashkv"],
+    Alarm                Unary        PerRequest Ignored     Usual  Never      false   "etcdserverpb.Maintenance" "Alarm" ["maintenance/alarm"],
+    Defragment           Unary        Root       Ignored     Usual  WithData   false   "etcdserverpb.Maintenance" "Defragment" ["maintenance/defragment"],
+    Snapshot             ServerStream Root       Ignored     Usual  WithData   true    "etcdserverpb.Maintenance" "Snapshot" ["maintenance/snapshot"],
+    MoveLeader           Unary        Root       Ignored     Usual  Never      false   "etcdserverpb.Maintenance" "MoveLeader" ["maintenance/transfer-leadership"],
+    Downgrade            Unary        Root       Ignored     Usual  Never      false   "etcdserverpb.Maintenance" "Downgrade" ["maintenance/downgrade"],
+    MemberList           Unary        User       Ignored     Usual  Always     false   "etcdserverpb.Cluster" "MemberList" ["cluster/member/list"],
+    MemberAdd            Unary        Root       Ignored     Usual  Never      false   "etcdserverpb.Cluster" "MemberAdd" ["cluster/member/add"],
+    MemberRemove         Unary        Root       Ignored     Usual  Never      false   "etcdserverpb.Cluster" "MemberRemove" ["cluster/member/remove"],
+    MemberUpdate         Unary        Root       Ignored     Usual  Never      false   "etcdserverpb.Cluster" "MemberUpdate" ["cluster/member/update"],
+    MemberPromote        Unary        Root       Ignored     Usual  Never      false   "etcdserverpb.Cluster" "MemberPromote" ["cluster/member/promote"],
+    ListChanges          Unary        PerRequest Ignored     Usual  Never      false   "quorate.operate.History" "List" ["history/list"],
+    RevisionAt           Unary        User       Ignored     Usual  Never      false   "quorate.operate.History" "RevisionAt" ["history/revision-at"],
+    Rollback             Unary        PerRequest Ignored     Usual  Never      false   "quorate.operate.History" "Rollback" ["history/rollback"],
+    RetainedRange        Unary        PerRequest Ignored     Usual  Never      false   "quorate.operate.Retention" "Range" ["retention/range"],
+    RetainedRevisionAt   Unary        PerRequest Ignored     Usual  Never      false   "quorate.operate.Retention" "RevisionAt" ["retention/revision-at"],
+    RollbackUnpurged     Unary        PerRequest Ignored     Usual  Never      false   "quorate.operate.Retention" "RollbackUnpurged" ["retention/rollback-unpurged"],
+    SetRetention         Unary        Root       Ignored     Usual  Never      false   "quorate.operate.Retention" "Set" ["retention/set"],
+    DeleteRetention      Unary        Root       Ignored     Usual  Never      false   "quorate.operate.Retention" "Delete" ["retention/delete"],
+    ListRetention        Unary        Root       Ignored     Usual  Never      false   "quorate.operate.Retention" "List" ["retention/list"],
+    Purge                Unary        Root       Ignored     Usual  Never      false   "quorate.operate.Retention" "Purge" ["retention/purge"],
+    Import               Unary        User       Import      Import Never      false   "quorate.operate.Bulk" "Import" ["bulk/import"],
+    GuardedImport        Unary        User       Import      Import Never      false   "quorate.operate.GuardedBulk" "Import" ["bulk/guarded-import"],
+    Features             Unary        Public     Ignored     Usual  Never      false   "quorate.operate.Operate" "Features" [],
+    MemberReplace        Unary        Root       Ignored     Usual  Never      false   "quorate.operate.Operate" "Replace" [],
+    AddReplica           Unary        Root       Ignored     Usual  Never      false   "quorate.operate.Operate" "AddReplica" [],
+    Outlook              Unary        User       Ignored     Usual  WithData   false   "quorate.operate.Operate" "Outlook" [],
+    Flags                Unary        Root       Ignored     Usual  WithData   true    "quorate.operate.Operate" "Flags" [],
+    SetRateLimit         Unary        Root       Ignored     Usual  Never      false   "quorate.operate.Operate" "SetRateLimit" [],
+    ListRateLimits       Unary        Root       Ignored     Usual  Never      false   "quorate.operate.Operate" "ListRateLimits" [],
+    CreateAccessKey      Unary        Root       Ignored     Usual  Never      false   "quorate.operate.Operate" "CreateAccessKey" [],
+    ListAccessKeys       Unary        Root       Ignored     Usual  Never      false   "quorate.operate.Operate" "ListAccessKeys" [],
+    DeleteAccessKey      Unary        Root       Ignored     Usual  Never      false   "quorate.operate.Operate" "DeleteAccessKey" [],
+    CallTables           Unary        PerRequest Ignored     Tables Never      false   "quorate.operate.Operate" "CallTables" [],
+    ReadLog              Unary        Root       Ignored     Usual  Never      false   "quorate.operate.Operate" "ReadLog" [],
+    ReadState            ServerStream Root       Ignored     Usual  Never      false   "quorate.operate.Operate" "ReadState" [],
+    Authenticate         Unary        Public     Ignored     Usual  Always     false   "etcdserverpb.Auth" "Authenticate" ["auth/authenticate"],
+    AuthStatus           Unary        PerRequest Ignored     Usual  Never      false   "etcdserverpb.Auth" "AuthStatus" ["auth/status"],
+    AuthEnable           Unary        PerRequest Ignored     Usual  Never      false   "etcdserverpb.Auth" "AuthEnable" ["auth/enable"],
+    AuthDisable          Unary        PerRequest Ignored     Usual  Never      false   "etcdserverpb.Auth" "AuthDisable" ["auth/disable"],
+    UserAdd              Unary        PerRequest Ignored     Usual  Never      false   "etcdserverpb.Auth" "UserAdd" ["auth/user/add"],
+    UserGet              Unary        PerRequest Ignored     Usual  Never      false   "etcdserverpb.Auth" "UserGet" ["auth/user/get"],
+    UserList             Unary        PerRequest Ignored     Usual  Never      false   "etcdserverpb.Auth" "UserList" ["auth/user/list"],
+    UserDelete           Unary        PerRequest Ignored     Usual  Never      false   "etcdserverpb.Auth" "UserDelete" ["auth/user/delete"],
+    UserChangePassword   Unary        PerRequest Ignored     Usual  Never      false   "etcdserverpb.Auth" "UserChangePassword" ["auth/user/changepw"],
+    UserGrantRole        Unary        PerRequest Ignored     Usual  Never      false   "etcdserverpb.Auth" "UserGrantRole" ["auth/user/grant"],
+    UserRevokeRole       Unary        PerRequest Ignored     Usual  Never      false   "etcdserverpb.Auth" "UserRevokeRole" ["auth/user/revoke"],
+    RoleAdd              Unary        PerRequest Ignored     Usual  Never      false   "etcdserverpb.Auth" "RoleAdd" ["auth/role/add"],
+    RoleGet              Unary        PerRequest Ignored     Usual  Never      false   "etcdserverpb.Auth" "RoleGet" ["auth/role/get"],
+    RoleList             Unary        PerRequest Ignored     Usual  Never      false   "etcdserverpb.Auth" "RoleList" ["auth/role/list"],
+    RoleDelete           Unary        PerRequest Ignored     Usual  Never      false   "etcdserverpb.Auth" "RoleDelete" ["auth/role/delete"],
+    RoleGrantPermission  Unary        PerRequest Ignored     Usual  Never      false   "etcdserverpb.Auth" "RoleGrantPermission" ["auth/role/grant"],
+    RoleRevokePermission Unary        PerRequest Ignored     Usual  Never      false   "etcdserverpb.Auth" "RoleRevokePermission" ["auth/role/revoke"],
+    Lock                 Unary        PerRequest Ignored     Usual  Never      false   "v3lockpb.Lock" "Lock" ["lock/lock"],
+    Unlock               Unary        PerRequest Ignored     Usual  Never      false   "v3lockpb.Lock" "Unlock" ["lock/unlock"],
+    Campaign             Unary        PerRequest Ignored     Usual  Never      false   "v3electionpb.Election" "Campaign" ["election/campaign"],
+    Proclaim             Unary        PerRequest Ignored     Usual  Never      false   "v3electionpb.Election" "Proclaim" ["election/proclaim"],
+    Leader               Unary        PerRequest Ignored     Usual  Never      false   "v3electionpb.Election" "Leader" ["election/leader"],
+    Observe              ServerStream PerRequest Ignored     Usual  Never      false   "v3electionpb.Election" "Observe" ["election/observe"],
+    Resign               Unary        PerRequest Ignored     Usual  Never      false   "v3electionpb.Election" "Resign" ["election/resign"],
+    HealthCheck          Unary        Public     Ignored     Usual  Never      false   "grpc.health.v1.Health" "Check" [],
+    HealthList           Unary        Public     Ignored     Usual  Never      false   "grpc.health.v1.Health" "List" [],
+    HealthWatch          ServerStream Public     Ignored     Usual  Never      false   "grpc.health.v1.Health" "Watch" [],
+    Reflection           BidiStream   Public     Ignored     Usual  Always     true    "grpc.reflection.v1.ServerReflection" "ServerReflectionInfo" [],
+    ReflectionAlpha      BidiStream   Public     Ignored     Usual  Always     true    "grpc.reflection.v1alpha.ServerReflection" "ServerReflectionInfo" [],
+}
+
+/// How the calls of a method are admitted.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Rules {
+    pub(super) auth_level: AuthLevel,
+    pub(super) request_id: RequestId,
+    pub(super) size: RequestSize,
+    pub(super) restricted: Restricted,
+    /// Whether a learner serves the method, unless the request is linearizable. As in etcd, it serves only a few,
+    /// because its state can be far behind.
+    pub(super) is_served_by_learner: bool,
+}
+
+/// The kind of write that a request id makes idempotent. An id only matches an earlier write of the same kind.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum RequestId {
+    /// The method ignores the id, so a client can add one to every call.
+    Ignored,
+    Put,
+    DeleteRange,
+    Txn,
+    LeaseGrant,
+    LeaseRevoke,
+    Import,
+}
+
+/// The limit on the size of a request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum RequestSize {
+    /// `--max-request-bytes`.
+    Usual,
+    /// At least that of a request on the DynamoDB port.
+    Tables,
+    /// At least that of an import.
+    Import,
+}
+
+/// Whether a member that cannot become ready serves a method, unless the request is linearizable.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Restricted {
+    Never,
+    /// Only if clients may read the member's data.
+    WithData,
+    Always,
 }
 
 /// The permission that a method requires if authentication is enabled.
@@ -150,8 +207,8 @@ impl Method {
         METHODS[self as usize].kind
     }
 
-    pub(super) fn auth_level(self) -> AuthLevel {
-        AUTH_LEVELS[self as usize]
+    pub(super) fn rules(self) -> Rules {
+        RULES[self as usize]
     }
 
     /// Whether the client sends a stream of requests, each of which is authorized separately.

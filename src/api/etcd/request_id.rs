@@ -5,14 +5,13 @@ use quorate_base::memory::Charge;
 use quorate_grpc::{Code, Status};
 
 use super::Api;
-use super::methods::Method;
+use super::methods::{Method, RequestId};
 
 /// The maximum length of a request id.
 const ID_BYTES_MAX: usize = 128;
 
 impl Api {
-    /// Handles a unary call with a request id. Only the write methods below use the id. All other methods ignore
-    /// it, so a client can add an id to every call.
+    /// Handles a unary call with a request id.
     pub(super) async fn handle_once(
         &self,
         id: &[u8],
@@ -21,14 +20,14 @@ impl Api {
         memory: &mut Charge,
     ) -> Result<Bytes, Status> {
         // These names are part of a hash that is stored in the log, so they must not change between releases.
-        let name: &[u8] = match method {
-            Method::Put => b"Put",
-            Method::DeleteRange => b"DeleteRange",
-            Method::Txn => b"Txn",
-            Method::LeaseGrant => b"LeaseGrant",
-            Method::LeaseRevoke => b"LeaseRevoke",
-            Method::Import | Method::GuardedImport => b"Import",
-            _ => return self.handle_unary(method, message, memory).await,
+        let name: &[u8] = match method.rules().request_id {
+            RequestId::Ignored => return self.handle_unary(method, message, memory).await,
+            RequestId::Put => b"Put",
+            RequestId::DeleteRange => b"DeleteRange",
+            RequestId::Txn => b"Txn",
+            RequestId::LeaseGrant => b"LeaseGrant",
+            RequestId::LeaseRevoke => b"LeaseRevoke",
+            RequestId::Import => b"Import",
         };
         if !(1..=ID_BYTES_MAX).contains(&id.len()) {
             let text = format!("quorate-request-id must have 1 to {ID_BYTES_MAX} bytes");

@@ -13,7 +13,7 @@ use quorate_proto::etcdserverpb::{MemberListRequest, RangeRequest, TxnRequest};
 use quorate_state::txn;
 use tokio::sync::Notify;
 
-use super::methods::Method;
+use super::methods::{Method, Restricted};
 use crate::api::phase::Restriction;
 
 /// etcd's Go client spreads its calls over all connected endpoints. It repeats an unavailable write only if the text is
@@ -70,22 +70,10 @@ impl Gate {
     /// Refuses a method that the member cannot serve. This precedes authentication, which may need a leader, and whose
     /// errors would not make the client move on.
     pub(super) fn check_method(&self, call: &Call, method: Method) -> Result<(), Status> {
-        let is_served = match method {
-            Method::Status
-            | Method::MemberList
-            | Method::Authenticate
-            | Method::Reflection
-            | Method::ReflectionAlpha => true,
-            Method::Range
-            | Method::RangeStream
-            | Method::Txn
-            | Method::Snapshot
-            | Method::Hash
-            | Method::HashKv
-            | Method::Defragment
-            | Method::Outlook
-            | Method::Flags => self.restriction.serves_data(),
-            _ => false,
+        let is_served = match method.rules().restricted {
+            Restricted::Never => false,
+            Restricted::WithData => self.restriction.serves_data(),
+            Restricted::Always => true,
         };
         if is_served && !call.needs_leader { Ok(()) } else { Err(self.refuse(call, method)) }
     }
@@ -97,15 +85,7 @@ impl Gate {
         method: Method,
         message: Bytes,
     ) -> Result<(), Status> {
-        let is_local = match method {
-            Method::Range | Method::RangeStream => {
-                grpc::decode::<RangeRequest>(message)?.serializable
-            }
-            Method::Txn => txn::is_serializable(&grpc::decode::<TxnRequest>(message)?),
-            Method::MemberList => !grpc::decode::<MemberListRequest>(message)?.linearizable,
-            _ => true,
-        };
-        if is_local { Ok(()) } else { Err(self.refuse(call, method)) }
+        if is_linearizable(method, message)? { Err(self.refuse(call, method)) } else { Ok(()) }
     }
 
     fn library(&self) -> Library {
@@ -148,4 +128,14 @@ impl Gate {
             format!("{}: {}", Error::NoLeader, self.restriction.reason()),
         )
     }
+}
+
+/// Whether a request of a method that can read a member's own state asks for the cluster's instead.
+pub(super) fn is_linearizable(method: Method, message: Bytes) -> Result<bool, Status> {
+    Ok(match method {
+        Method::Range | Method::RangeStream => !grpc::decode::<RangeRequest>(message)?.serializable,
+        Method::Txn => !txn::is_serializable(&grpc::decode::<TxnRequest>(message)?),
+        Method::MemberList => grpc::decode::<MemberListRequest>(message)?.linearizable,
+        _ => false,
+    })
 }

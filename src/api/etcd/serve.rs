@@ -17,11 +17,11 @@ use quorate_grpc::{
     ResponseSender, Status, StreamLimits,
 };
 use quorate_member::Error;
-use quorate_proto::etcdserverpb::RangeRequest;
 use quorate_state::bulk;
 use quorate_tasks::clock;
 
-use super::methods::{self, Method};
+use super::methods::{self, Method, RequestSize};
+use super::restricted::is_linearizable;
 use super::{Api, GRPC_OVERHEAD_BYTES};
 
 /// The handler of a stream pauses once its queued responses reach this size.
@@ -154,20 +154,13 @@ impl Api {
         MethodMetrics { metrics: Arc::clone(&self.metrics), method: method.number() }
     }
 
-    /// As in etcd, a learner serves only a few methods, because its state can be far behind.
+    /// Refuses what a learner does not serve.
     fn check_learner(&self, method: Method, message: &Bytes) -> Result<(), Status> {
         if !self.member.node().leadership().is_restricted_learner() {
             return Ok(());
         }
-        let is_served = match method {
-            Method::Status
-            | Method::Flags
-            | Method::Snapshot
-            | Method::Reflection
-            | Method::ReflectionAlpha => true,
-            Method::Range => grpc::decode::<RangeRequest>(message.clone())?.serializable,
-            _ => false,
-        };
+        let is_served =
+            method.rules().is_served_by_learner && !is_linearizable(method, message.clone())?;
         if is_served { Ok(()) } else { Err(Error::NotSupportedForLearner.into()) }
     }
 
@@ -247,15 +240,12 @@ impl Api {
         Ok(Reply::Unary(response))
     }
 
-    /// The maximum size of a request message. `CallTables` also accepts requests as large as those on the DynamoDB
-    /// port, and `Import` has a limit of its own.
+    /// The maximum size of a request message.
     fn request_bytes_max(&self, method: Method) -> usize {
-        let method_bytes_max = match method {
-            Method::CallTables => limits::DYNAMODB_REQUEST_BYTES_MAX + GRPC_OVERHEAD_BYTES,
-            Method::Import | Method::GuardedImport => {
-                bulk::BYTES_MAX as usize + GRPC_OVERHEAD_BYTES
-            }
-            _ => 0,
+        let method_bytes_max = match method.rules().size {
+            RequestSize::Usual => 0,
+            RequestSize::Tables => limits::DYNAMODB_REQUEST_BYTES_MAX + GRPC_OVERHEAD_BYTES,
+            RequestSize::Import => bulk::BYTES_MAX as usize + GRPC_OVERHEAD_BYTES,
         };
         self.message_bytes_max.max(method_bytes_max)
     }

@@ -114,7 +114,7 @@ fn calls_remain() {
     }
     let table = repository().join("src/api/etcd/methods.rs");
     for line in fs::read_to_string(table).expect("the table of RPCs").lines() {
-        // `Put Unary PerRequest "etcdserverpb.KV" "Put" ["kv/put"],`
+        // `Put Unary … "etcdserverpb.KV" "Put" ["kv/put"],`
         if let [_, service, " ", name, " [", paths @ ..] = &line.split('"').collect::<Vec<_>>()[..]
         {
             found.extend(
