@@ -10,7 +10,7 @@ use super::response::Response;
 use super::schema;
 use super::{RequestError, State};
 use crate::kv::write::PendingWrites;
-use crate::level::{ClusterVersion, Level, V0_3, V0_6};
+use crate::level::{ClusterVersion, Level, V0_3, V0_6, V0_7};
 use quorate_proto::quorate::command::{Cluster, HoldLevel, PublishMember, RaiseLevel};
 
 impl State {
@@ -58,6 +58,9 @@ impl State {
             self.models.set_level(after.level);
             if after.level >= V0_3 {
                 self.leases.adopt_keys();
+            }
+            if after.level >= V0_7 {
+                self.serve_retained_watches(pending);
             }
             self.store_cluster(pending);
         }

@@ -103,7 +103,10 @@ pub use response::{
     Applied, DeleteRangeResult, LeaseExpireResult, LeaseInfo, OpResult, PutResult, RangeResult,
     Repeated, Response, RollbackResult, TxnOpResult, TxnResult,
 };
-pub use retention::{RETENTION_BUCKET, RETENTION_BYTES_DEFAULT, Trim, plan_eviction, plan_trim};
+pub use retention::{
+    RETENTION_BUCKET, RETENTION_BYTES_DEFAULT, Replay, Replayed, TOMBSTONE_BYTES, Trim,
+    plan_eviction, plan_forgetting, plan_trim,
+};
 pub use revision::{Position, Revision};
 pub use snapshot::export::{Export, RecordSizes, SizesStep};
 pub use snapshot::import::{Import, ImportError, ImportOptions};

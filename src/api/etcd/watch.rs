@@ -244,14 +244,20 @@ impl WatchHandler {
     fn create(&self, request: WatchCreateRequest) {
         let filters = |filter: FilterType| request.filters.contains(&i32::from(filter));
         let keys = Keys::new(&request.key, &request.range_end);
-        let wanted = watch::WatchRequest::new(keys, request.start_revision)
+        let reads = &self.api.member.reads;
+        let now = reads.revisions();
+        let start = request.start_revision;
+        let is_compacted = (1..=now.compact).contains(&start);
+        let may_replay =
+            is_compacted && keys.as_ref().is_some_and(|it| reads.may_replay(it, start));
+        let wanted = watch::WatchRequest::new(keys, start)
+            .with_replay(may_replay)
             .with_id(request.watch_id)
             .without(filters(FilterType::Noput), filters(FilterType::Nodelete))
             .with_prev_kv(request.prev_kv)
             .with_progress(request.progress_notify)
             .with_fragments(request.fragment);
-        let now = self.api.member.reads.revisions();
-        let header = Some(self.api.member.reads.header(now.current));
+        let header = Some(reads.header(now.current));
         let response = WatchResponse { header, created: true, ..Default::default() };
         // Respond right away. Any events of the new watcher are sent after this response.
         self.respond(match self.stream.create(wanted, now) {

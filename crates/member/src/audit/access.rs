@@ -132,7 +132,9 @@ pub(super) fn of_retention(change: &retention_change::Change) -> Option<Record> 
             fields.text("key", &purge.key).text("range-end", &purge.range_end);
             ("Purge", "purged the history of keys")
         }
-        retention_change::Change::Trim(_) | retention_change::Change::Evict(_) => return None,
+        retention_change::Change::Trim(_)
+        | retention_change::Change::Evict(_)
+        | retention_change::Change::Forget(_) => return None,
     };
     Some(record(Api::Etcd, operation, message, fields))
 }

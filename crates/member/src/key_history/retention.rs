@@ -12,8 +12,11 @@ use quorate_proto::quorate::command::retention_change::{self, Change, Evict, Pur
 use quorate_proto::quorate::operate::{
     ListChangesRequest, Moment, PurgeRequest, RetentionRule, RetentionStatus,
 };
-use quorate_state::level::V0_6;
-use quorate_state::{Access, KeyRange, RequestError, Trim, plan_eviction, plan_trim};
+use quorate_state::level::{V0_6, V0_7};
+use quorate_state::{
+    Access, KeyRange, RequestError, TOMBSTONE_BYTES, Trim, plan_eviction, plan_forgetting,
+    plan_trim,
+};
 use quorate_tasks::clock;
 
 use crate::{Client, Error, KeyHistory, run_blocking};
@@ -116,13 +119,56 @@ impl KeyHistory {
             }
             // A failure needs no retry of its own: a new leader checks at once, and this one after the interval.
             for rule in &current.1 {
-                if let Err(error) = self.trim(&client, rule).await {
+                if let Err(error) = self.enforce(&client, rule).await {
                     tracing::warn!(%error, "cannot trim the retained history");
                     break;
                 }
             }
             (checked, checked_at) = (current, clock::now());
         }
+    }
+
+    async fn enforce(self: &Arc<Self>, client: &Client, rule: &RetentionRule) -> Result<(), Error> {
+        self.trim(client, rule).await?;
+        if self.reads.state().await.cluster_version().level >= V0_7 {
+            self.forget_tombstones(client, rule).await?;
+        }
+        Ok(())
+    }
+
+    /// Bounds the tombstones that `rule` keeps for watches; see [`plan_forgetting`].
+    async fn forget_tombstones(
+        self: &Arc<Self>,
+        client: &Client,
+        rule: &RetentionRule,
+    ) -> Result<(), Error> {
+        let compacted = self.reads.revisions().compact;
+        for round in 1..=EVICTION_ROUNDS {
+            let history = Arc::clone(self);
+            let planned = rule.clone();
+            let plan = move || {
+                let lock = || history.reads.blocking_state();
+                let is_last = round == EVICTION_ROUNDS;
+                Ok::<_, Error>(plan_forgetting(&lock, &planned, TOMBSTONE_BYTES, is_last))
+            };
+            let ranges = run_blocking(plan).await?;
+            if ranges.is_empty() {
+                break;
+            }
+            let keys = names_of(&ranges);
+            let forget = Evict { rule: Some(rule.clone()), ranges };
+            self.change_retention(client, Change::Forget(forget)).await?;
+            tracing::info!(
+                prefix = %rule.prefix.escape_ascii(),
+                keys,
+                "forgot old deletions; watches of these keys from before them cannot resume"
+            );
+            // New tombstones must not use up the rounds. Their compaction causes another check.
+            if self.reads.revisions().compact != compacted {
+                break;
+            }
+        }
+        Ok(())
     }
 
     /// Enforces the size of `rule`, and then its period.

@@ -2,7 +2,7 @@
 
 use quorate_base::limits;
 
-use crate::watch::{Revisions, Totals, WatchStream};
+use crate::watch::{Keys, Revisions, Totals, WatchStream};
 use crate::{Reads, Worker};
 
 impl Reads {
@@ -18,6 +18,12 @@ impl Reads {
             |known| Revisions { current: lock.revision(), compact: known.compact_revision },
             |state| Revisions { current: state.revision(), compact: state.compact_revision() },
         )
+    }
+
+    /// Whether retention may have kept the events of `keys` from the compacted revision `start` on. Never waits.
+    pub fn may_replay(&self, keys: &Keys, start: i64) -> bool {
+        // If the state is busy, the replay itself decides.
+        self.node.state.summarize(|_| true, |state| state.may_replay(keys.range(), start))
     }
 
     /// Watch statistics, for the metrics.

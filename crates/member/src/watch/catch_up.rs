@@ -9,18 +9,20 @@
 use std::sync::Arc;
 
 use quorate_base::limits;
-use quorate_state::Event;
+use quorate_state::{Event, KeyRange, Replayed};
 use quorate_storage::StorageError;
 use quorate_tasks as tasks;
+use tokio::sync::mpsc;
 
 use super::event::{Batch, SharedEvent};
 use super::feed::Recent;
 use super::group::{Keys, WatcherGroup};
-use super::hub::{Hub, Inner, WatcherRef};
+use super::hub::{Hub, Inner};
 use super::request::WatchOptions;
+use super::watcher::{Source, WatcherRef};
 
 /// The maximum number of watchers that catch up together.
-const WATCH_CHUNK_WATCHERS_MAX: usize = 512;
+pub(super) const WATCH_CHUNK_WATCHERS_MAX: usize = 512;
 
 /// Up to this many watchers, comparing their keys one by one is faster than building an index.
 const LINEAR_SEARCH_MAX: usize = 8;
@@ -41,6 +43,18 @@ pub trait HistorySource: Send + Sync + 'static {
         from: i64,
         known: Option<KnownEvents>,
         interest: &dyn Fn(&Event) -> Interest,
+    ) -> Result<HistoryRead, StorageError>;
+
+    /// Like [`HistorySource::read`], but reads only the events of `range`, from the retained history. `from` must not
+    /// be above the compact revision, at which the events end.
+    ///
+    /// # Errors
+    /// The storage failed, and the member cannot continue.
+    fn replay(
+        &self,
+        range: KeyRange<'_>,
+        from: i64,
+        with_prev: bool,
     ) -> Result<HistoryRead, StorageError>;
 }
 
@@ -82,10 +96,21 @@ pub enum HistoryRead {
     Compacted {
         /// The compact revision: the lowest one from which a new watcher can start.
         revision: i64,
-        /// The lowest revision that can still be read. After a compaction, it stays below `revision` until the member
+        /// No revision below this one can be read. After a compaction, it stays below `revision` until the member
         /// begins to delete the compacted history.
         oldest: i64,
     },
+}
+
+impl HistoryRead {
+    /// The result of a replay that has started at the compact revision `compact`.
+    pub(crate) fn of_replay(replayed: Replayed, compact: i64) -> HistoryRead {
+        match replayed {
+            Replayed::Events { events, next } => HistoryRead::Chunk { events, next, compact },
+            Replayed::Incomplete { oldest } => HistoryRead::Compacted { revision: compact, oldest },
+            Replayed::TooLarge => HistoryRead::TooLarge,
+        }
+    }
 }
 
 /// A read for a group of watchers.
@@ -134,46 +159,79 @@ impl ReadPlan {
     }
 }
 
+/// Runs one read at a time on a blocking thread.
+struct Reader<T> {
+    is_busy: bool,
+    sender: mpsc::Sender<T>,
+    results: mpsc::Receiver<T>,
+}
+
+impl<T: Send + 'static> Reader<T> {
+    fn new() -> Self {
+        let (sender, results) = mpsc::channel(1);
+        Reader { is_busy: false, sender, results }
+    }
+
+    fn start(&mut self, read: impl FnOnce() -> T + Send + 'static) {
+        self.is_busy = true;
+        let sender = self.sender.clone();
+        tasks::spawn("watch-read", async move {
+            if let Ok(result) = tasks::spawn_blocking(read).await {
+                // The receiver exists as long as the hub's loop.
+                sender.send(result).await.ok();
+            }
+        });
+    }
+
+    /// Waits for the result of the current read. Cancel-safe.
+    async fn result(&mut self) -> T {
+        let result = self.results.recv().await.expect("the reader has a sender");
+        self.is_busy = false;
+        result
+    }
+}
+
 impl Hub {
     /// Serves unsynced watchers from the window and from `source`. Only returns if the storage fails.
     pub async fn catch_up(self: Arc<Self>, source: Arc<dyn HistorySource>) {
-        let (results, mut read) = tokio::sync::mpsc::channel(1);
-        let mut is_reading = false;
+        let mut reader = Reader::new();
+        // A replay scans a whole range, so it must not hold up the watchers that are only a little behind.
+        let mut replayer = Reader::new();
         let mut highest_first = false;
         loop {
             while self.with(Inner::catch_up_recent) {
                 // Yield, so that the streams can send their queued events before they get more.
                 tokio::task::yield_now().await;
             }
-            if !is_reading && let Some(plan) = self.with(|inner| inner.plan_read(highest_first)) {
-                is_reading = true;
+            if !reader.is_busy
+                && let Some(plan) = self.with(|inner| inner.plan_read(highest_first))
+            {
                 highest_first = !highest_first;
                 let source = Arc::clone(&source);
-                let results = results.clone();
-                tasks::spawn("watch-read", async move {
-                    let done = tasks::spawn_blocking(move || {
-                        let read = plan.read(&*source);
-                        (plan, read)
-                    });
-                    if let Ok(done) = done.await {
-                        // The receiver exists as long as this loop.
-                        results.send(done).await.ok();
-                    }
+                reader.start(move || {
+                    let read = plan.read(&*source);
+                    (plan, read)
                 });
             }
-            tokio::select! {
+            if !replayer.is_busy
+                && let Some(plan) = self.with(Inner::plan_replay)
+            {
+                let source = Arc::clone(&source);
+                replayer.start(move || plan.read(&*source));
+            }
+            let taken = tokio::select! {
                 biased;
-                Some((plan, read)) = read.recv() => {
-                    is_reading = false;
-                    match read {
-                        Ok(read) => self.with(|inner| inner.take_read(&plan, read)),
-                        Err(error) => {
-                            tracing::error!(%error, "cannot read past events for watchers");
-                            return;
-                        }
-                    }
+                (plan, read) = reader.result() => {
+                    read.map(|read| self.with(|inner| inner.take_read(&plan, read)))
                 }
-                () = self.work.notified() => {}
+                reads = replayer.result() => {
+                    reads.map(|reads| self.with(|inner| inner.take_replays(reads)))
+                }
+                () = self.work.notified() => Ok(()),
+            };
+            if let Err(error) = taken {
+                tracing::error!(%error, "cannot read past events for watchers");
+                return;
             }
         }
     }
@@ -188,7 +246,7 @@ impl Inner {
         let mut from = i64::MAX;
         for &slot in &registry.unsynced {
             let watcher = registry.watcher(slot);
-            let is_here = watcher.next >= first && !watcher.needs_storage;
+            let is_here = watcher.next >= first && watcher.source == Source::Window;
             if is_here && registry.has_room(slot) && registry.can_catch_up(slot) {
                 from = from.min(watcher.next);
                 slots.push(slot);
@@ -218,7 +276,11 @@ impl Inner {
         let registry = &self.registry;
         let needs = |slot: &&u32| {
             let watcher = registry.watcher(**slot);
-            let is_gone = watcher.next < first || watcher.needs_storage;
+            let is_gone = match watcher.source {
+                Source::Window => watcher.next < first,
+                Source::Storage => true,
+                Source::Retained => false,
+            };
             is_gone && registry.has_room(**slot) && registry.can_catch_up(**slot)
         };
         let slots = || registry.unsynced.iter().filter(needs);
@@ -243,14 +305,7 @@ impl Inner {
 
     pub(super) fn take_read(&mut self, plan: &ReadPlan, read: HistoryRead) {
         let registry = &mut self.registry;
-        let slots: Vec<u32> = plan
-            .watchers
-            .iter()
-            .filter(|watcher| {
-                registry.exists(**watcher) && registry.unsynced.contains(&watcher.slot)
-            })
-            .map(|watcher| watcher.slot)
-            .collect();
+        let slots = registry.still_unsynced(&plan.watchers);
         match read {
             HistoryRead::TooLarge => {
                 for slot in slots {
@@ -264,31 +319,32 @@ impl Inner {
                     }
                 }
             }
-            HistoryRead::Compacted { revision, oldest } => {
+            HistoryRead::Compacted { oldest, .. } => {
                 let first = self.feed.first();
                 let is_behind = |slot: &u32| registry.watcher(*slot).next < oldest;
                 let (recent, lost): (Vec<u32>, Vec<u32>) = slots
                     .into_iter()
                     .filter(is_behind)
                     .partition(|slot| registry.watcher(*slot).next >= first);
-                lost.into_iter().for_each(|slot| registry.cancel_compacted(slot, revision, false));
+                lost.into_iter()
+                    .for_each(|slot| registry.watcher_mut(slot).source = Source::Retained);
                 self.deliver_without_prev(&recent, oldest);
             }
             HistoryRead::Chunk { events, next, compact } => {
                 assert!(next > plan.from, "a chunk must advance its watchers");
-                // Cancel new watchers that start below the compact revision. They were accepted only because this
-                // member had not yet applied the compaction when they were created.
-                let (refused, slots): (Vec<u32>, Vec<u32>) = slots
+                // New watchers that start below the compact revision need the retained history. They have come here only
+                // because this member had not yet applied the compaction when they were created.
+                let (late, slots): (Vec<u32>, Vec<u32>) = slots
                     .into_iter()
                     .partition(|slot| registry.watcher(*slot).starts_below(compact));
-                refused
-                    .into_iter()
-                    .for_each(|slot| registry.cancel_compacted(slot, compact, false));
+                late.into_iter()
+                    .for_each(|slot| registry.watcher_mut(slot).source = Source::Retained);
                 for slot in &slots {
                     let watcher = registry.watcher_mut(*slot);
-                    (watcher.needs_storage, watcher.splits) = (false, 0);
+                    watcher.source = Source::Window;
+                    watcher.splits = 0;
                 }
-                self.distribute_read(&[Batch::new(events)], &slots, next);
+                self.distribute_read(&[Batch::new(events)], &slots, next, compact);
             }
         }
         self.registry.send_progress();
@@ -300,9 +356,9 @@ impl Inner {
         let nexts = slots.iter().map(|slot| self.registry.watcher(*slot).next);
         let Some(from) = nexts.min() else { return };
         let end = self.registry.next.min(oldest).max(from);
-        // If the window has dropped these events in the meantime, the next read cancels the watchers.
+        // If the window has dropped these events in the meantime, the next read finds that out.
         if let Some(recent) = self.feed.recent(from, end, limits::WATCH_CHUNK_BYTES_MAX) {
-            self.distribute_read(&recent.batches, slots, recent.next);
+            self.distribute_read(&recent.batches, slots, recent.next, oldest);
         }
     }
 
@@ -312,7 +368,7 @@ impl Inner {
         for (slot, events) in self.find(batches, slots, end) {
             let watcher = self.registry.watcher(slot);
             if events.iter().any(|event| watcher.passes(event) && watcher.lacks_prev(event)) {
-                self.registry.watcher_mut(slot).needs_storage = true;
+                self.registry.watcher_mut(slot).source = Source::Storage;
             } else {
                 self.advance(slot, events, end);
             }
@@ -321,10 +377,21 @@ impl Inner {
     }
 
     /// Like [`Inner::distribute`], but also delivers events that lack a previous pair. For use when the storage cannot
-    /// supply the missing pairs either.
-    fn distribute_read(&mut self, batches: &[Arc<Batch>], slots: &[u32], end: i64) {
+    /// supply the missing pairs either. The events up to revision `compact` may have lost theirs to a compaction.
+    pub(super) fn distribute_read(
+        &mut self,
+        batches: &[Arc<Batch>],
+        slots: &[u32],
+        end: i64,
+        compact: i64,
+    ) {
         for (slot, events) in self.find(batches, slots, end) {
-            self.advance(slot, events, end);
+            let watcher = self.registry.watcher_mut(slot);
+            if events.iter().any(|it| watcher.has_lost_prev(it, compact)) {
+                watcher.source = Source::Retained;
+            } else {
+                self.advance(slot, events, end);
+            }
         }
     }
 

@@ -8,7 +8,7 @@ use quorate_state::KeyRange;
 use super::interval::IntervalTree;
 
 /// The keys of a watcher.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Keys {
     /// A single key.
     One(Box<[u8]>),

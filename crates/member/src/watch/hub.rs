@@ -14,10 +14,11 @@ use quorate_base::limits;
 use tokio::sync::Notify;
 
 use super::delivery::Delivery;
-use super::event::{Batch, Events, PastEvents, SharedEvent};
+use super::event::{Batch, Events, SharedEvent};
 use super::feed::{Counters, Feed, FeedUpdate};
-use super::group::{Keys, WatcherGroup};
-use super::request::{CreateError, Created, Revisions, WatchOptions, WatchRequest};
+use super::group::WatcherGroup;
+use super::request::{CreateError, Created, Revisions, WatchRequest};
+use super::watcher::{Source, StreamSlot, Watcher, WatcherRef};
 
 /// The maximum number of watch ids per stream that stay reserved after a compaction has canceled their watchers.
 const WATCH_ENDED_IDS_MAX: usize = 4096;
@@ -28,17 +29,6 @@ pub struct Hub {
     pub(super) inner: Mutex<Inner>,
     /// Notified when a watcher may be able to catch up.
     pub(super) work: Notify,
-}
-
-/// Index of a stream in its hub. Indexes are reused.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct StreamSlot(u32);
-
-/// Identifies a watcher. The generation distinguishes it from earlier watchers in the same slot.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct WatcherRef {
-    pub(super) slot: u32,
-    pub(super) generation: u64,
 }
 
 /// The data behind the lock of a [`Hub`].
@@ -70,64 +60,6 @@ pub(super) struct Registry {
     pub(super) counters: Arc<Counters>,
     /// Whether [`Hub::work`] must be notified.
     pub(super) has_work: bool,
-}
-
-/// One watcher.
-#[derive(Debug)]
-pub(super) struct Watcher {
-    pub(super) id: i64,
-    pub(super) stream: StreamSlot,
-    /// Distinguishes this watcher from earlier ones in its slot.
-    pub(super) generation: u64,
-    pub(super) keys: Keys,
-    /// Events after this revision include previous pairs. This is the compact revision at the watcher's creation, or
-    /// `i64::MAX` if the watcher did not request previous pairs. As in etcd, a pair that was replaced at or below that
-    /// revision is omitted.
-    pub(super) prev_after: i64,
-    /// The start revision of the request; 0 means the next revision.
-    pub(super) start: i64,
-    /// The watcher has received all events below this revision. A synced watcher has also received all events below the
-    /// hub's `next`.
-    pub(super) next: i64,
-    /// The store's next revision when the watcher was created. The watcher starts to catch up only once the hub has
-    /// received all events below this revision. That way, the watcher gets its past events together, as it does in
-    /// etcd.
-    next_at_creation: i64,
-    pub(super) is_synced: bool,
-    /// Compaction canceled the watcher. The cancellation is in the queue, and nothing follows it.
-    pub(super) is_canceled: bool,
-    /// The window lacks a previous pair that the watcher needs.
-    pub(super) needs_storage: bool,
-    /// How often in a row a read for this watcher and others was too large. Each time halves the size of its group.
-    pub(super) splits: u8,
-    pub(super) options: WatchOptions,
-    /// Whether the watcher received no event since the last tick.
-    pub(super) is_quiet: bool,
-    /// Past events that are collected for the next delivery.
-    pub(super) past_events: Option<Box<PastEvents>>,
-}
-
-impl Watcher {
-    /// Whether the watcher is still at its start revision, and that revision is below `revision`. Applies only to
-    /// watchers whose start revision was in the past when they were created.
-    pub(super) fn starts_below(&self, revision: i64) -> bool {
-        self.next == self.start && self.start < self.next_at_creation.min(revision)
-    }
-
-    /// Whether the watcher's filters let `event` pass. Does not check the key.
-    pub(super) fn passes(&self, event: &SharedEvent) -> bool {
-        self.options.passes(event.event().kind)
-    }
-
-    /// A reference to this watcher, which is in `slot`.
-    pub(super) fn at(&self, slot: u32) -> WatcherRef {
-        WatcherRef { slot, generation: self.generation }
-    }
-
-    /// Whether `event` needs a previous pair that is not in memory.
-    pub(super) fn lacks_prev(&self, event: &SharedEvent) -> bool {
-        event.event().revision.main > self.prev_after && !event.has_prev()
-    }
 }
 
 /// A watch stream.
@@ -320,6 +252,9 @@ impl Inner {
         }
         let start = request.start_revision;
         let next = if start == 0 { now.current + 1 } else { start };
+        // At the compact revision itself, only the previous pairs are gone.
+        let is_compacted = next < now.compact || next == now.compact && request.options.prev_kv;
+        let needs_replay = is_compacted && request.may_replay;
         let registry = &mut self.registry;
         registry.last_generation += 1;
         registry.counters.watchers.fetch_add(1, Relaxed);
@@ -334,7 +269,8 @@ impl Inner {
             next_at_creation: now.current + 1,
             is_synced: true,
             is_canceled: false,
-            needs_storage: false,
+            source: if needs_replay { Source::Retained } else { Source::Window },
+            has_replayed: false,
             splits: 0,
             options: request.options,
             is_quiet: true,
@@ -348,7 +284,7 @@ impl Inner {
         registry.stream_mut(at).watcher_bytes += watcher.keys.watcher_bytes();
         registry.watchers[slot as usize] = Some(watcher);
         registry.stream_mut(at).ids.insert(id, slot);
-        if next < now.compact {
+        if next < now.compact && !needs_replay {
             registry.cancel_compacted(slot, now.compact, false);
             registry.withdraw_progress(at, next);
         } else if next < registry.next.max(now.current + 1) {
@@ -465,6 +401,12 @@ impl Registry {
         watcher.is_some_and(|watcher| watcher.generation == of.generation)
     }
 
+    /// The slots of those `watchers` that still exist and are unsynced.
+    pub(super) fn still_unsynced(&self, watchers: &[WatcherRef]) -> Vec<u32> {
+        let slots = watchers.iter().filter(|it| self.exists(**it)).map(|it| it.slot);
+        slots.filter(|slot| self.unsynced.contains(slot)).collect()
+    }
+
     pub(super) fn watcher(&self, slot: u32) -> &Watcher {
         self.watchers[slot as usize].as_ref().expect("an indexed watcher has a slot")
     }
@@ -519,7 +461,7 @@ impl Registry {
     /// Makes a watcher unsynced because it could not receive `event`. The watcher catches up starting at that event.
     fn fall_behind_at_event(&mut self, slot: u32, event: &SharedEvent) {
         let lacks_prev = self.watcher(slot).lacks_prev(event);
-        self.watcher_mut(slot).needs_storage = lacks_prev;
+        self.watcher_mut(slot).source = if lacks_prev { Source::Storage } else { Source::Window };
         self.fall_behind(slot, event.event().revision.main);
     }
 
@@ -540,7 +482,7 @@ impl Registry {
         if self.watcher(slot).next >= self.next && self.remove_unsynced(slot) {
             let watcher = self.watcher_mut(slot);
             watcher.is_synced = true;
-            watcher.needs_storage = false;
+            watcher.source = Source::Window;
         }
     }
 

@@ -18,7 +18,8 @@
 //! - Its worker thread fell so far behind that updates were skipped.
 //! - A snapshot replaced the state.
 //!
-//! Unsynced watchers catch up together, in bounded chunks, and become synced again.
+//! Unsynced watchers catch up together, in bounded chunks, and become synced again. Compacted events come from the
+//! retained history, if it has all of them.
 //!
 //! **Invariants:**
 //! - From its start revision on, a watcher receives every event in its range exactly once, in the order of revisions,
@@ -33,8 +34,10 @@
 //! | `event` | a change, shared by all its watchers |
 //! | `feed` | publishing, and the window of recent events |
 //! | `group`, `interval` | finding the watchers of a key |
+//! | `watcher` | one watcher |
 //! | `hub` | the watchers of one worker thread |
 //! | `catch_up` | unsynced watchers |
+//! | `replay` | unsynced watchers whose next revision is compacted |
 //! | `stream` | a client's watch stream |
 //! | `request`, `delivery` | what goes into a stream, and what comes out |
 //! | `queue` | the delivery queue of a stream |
@@ -49,8 +52,10 @@ mod hub;
 mod interval;
 mod progress;
 mod queue;
+mod replay;
 mod request;
 mod stream;
+mod watcher;
 
 #[cfg(test)]
 mod tests;

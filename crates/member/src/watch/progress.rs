@@ -4,7 +4,8 @@
 //! stream's queue.
 
 use super::delivery::Delivery;
-use super::hub::{Registry, StreamSlot, Watcher};
+use super::hub::Registry;
+use super::watcher::{StreamSlot, Watcher};
 
 /// The watch id of progress notifications for a whole stream, as in etcd.
 const WHOLE_STREAM: i64 = -1;

@@ -13,7 +13,8 @@ use std::task::Waker;
 
 use super::delivery::Delivery;
 use super::event::{Events, SharedEvent};
-use super::hub::{QueuedDelivery, Registry, StreamSlot, WatcherRef};
+use super::hub::{QueuedDelivery, Registry};
+use super::watcher::{StreamSlot, WatcherRef};
 
 /// The maximum number of past revisions in a watch response, as in etcd. Further revisions follow in the next response.
 const WATCH_RESPONSE_REVISIONS_MAX: usize = 1000;

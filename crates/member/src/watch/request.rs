@@ -14,6 +14,7 @@ pub struct WatchRequest {
     /// The first revision to deliver; 0 means the revision after the current revision.
     pub start_revision: i64,
     pub(super) options: WatchOptions,
+    pub(super) may_replay: bool,
 }
 
 /// Options of a watch request.
@@ -38,7 +39,20 @@ impl WatchOptions {
 impl WatchRequest {
     /// Watches `keys` from `start_revision` on.
     pub fn new(keys: Option<Keys>, start_revision: i64) -> Self {
-        WatchRequest { id: 0, keys, start_revision, options: WatchOptions::default() }
+        WatchRequest {
+            id: 0,
+            keys,
+            start_revision,
+            options: WatchOptions::default(),
+            may_replay: false,
+        }
+    }
+
+    /// Looks for the first events in the retained history, if the start revision is compacted.
+    #[must_use]
+    pub fn with_replay(mut self, may_replay: bool) -> Self {
+        self.may_replay = may_replay;
+        self
     }
 
     /// Requests a specific id.

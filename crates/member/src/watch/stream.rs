@@ -9,8 +9,9 @@ use quorate_base::memory::Charge;
 
 use super::delivery::Delivery;
 use super::group::Keys;
-use super::hub::{Hub, StreamSlot};
+use super::hub::Hub;
 use super::request::{CreateError, Created, Revisions, WatchRequest};
+use super::watcher::StreamSlot;
 
 /// A stream of deliveries to any number of watchers. Dropping the stream cancels all its watchers.
 ///

@@ -2,6 +2,7 @@
 
 mod compaction;
 mod random;
+mod replay;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -14,8 +15,8 @@ use quorate_proto::etcdserverpb::{CompactionRequest, DeleteRangeRequest, PutRequ
 use quorate_proto::quorate::command::Command;
 use quorate_proto::quorate::command::command::Body;
 use quorate_state::{
-    ApplyOptions, CommittedEntry, CompactStep, Event, History, HistoryLimits, Options, Position,
-    State,
+    ApplyOptions, CommittedEntry, CompactStep, Event, History, HistoryLimits, KeyRange, Options,
+    Position, Replay, State,
 };
 use quorate_storage::StorageError;
 use quorate_storage::memory::Memory;
@@ -63,6 +64,20 @@ impl HistorySource for Member {
         walk.find_prev(&state, events.iter_mut().filter(is_wanted));
         walk.read_prev(&**state.backend(), &mut events, step.bytes_max)?;
         Ok(HistoryRead::Chunk { events, next: walk.next(), compact: state.compact_revision() })
+    }
+
+    fn replay(
+        &self,
+        range: KeyRange<'_>,
+        from: i64,
+        with_prev: bool,
+    ) -> Result<HistoryRead, StorageError> {
+        let state = self.state.lock();
+        let step = HistoryLimits { events_max: 3, bytes_max: 1000 };
+        let mut replay = Replay::new(&state, range, from, with_prev, step);
+        while !replay.step(&state) {}
+        let replayed = replay.finish(&**state.backend(), usize::MAX)?;
+        Ok(HistoryRead::of_replay(replayed, state.compact_revision()))
     }
 }
 
@@ -150,6 +165,11 @@ impl Member {
         let mut highest_first = false;
         loop {
             while self.hub.with(hub::Inner::catch_up_recent) {}
+            if let Some(plan) = self.hub.with(hub::Inner::plan_replay) {
+                let reads = plan.read(self).unwrap();
+                self.hub.with(|inner| inner.take_replays(reads));
+                continue;
+            }
             let Some(plan) = self.hub.with(|inner| inner.plan_read(highest_first)) else { return };
             highest_first = !highest_first;
             let read = plan.read(self).unwrap();
@@ -569,6 +589,6 @@ fn entry_without_events_causes_no_gap_and_no_duplicate() {
 
 #[test]
 fn idle_watcher_is_small() {
-    assert!(size_of::<hub::Watcher>() <= 160);
+    assert!(size_of::<watcher::Watcher>() <= 160);
     const { assert!(limits::WATCH_QUEUE_BYTES_MAX >= limits::WATCH_CHUNK_BYTES_MAX) };
 }

@@ -240,7 +240,7 @@ pub mod queue_call {
 /// Changes which history outlives compactions. See crates/state/src/retention.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RetentionChange {
-    #[prost(oneof = "retention_change::Change", tags = "1, 2, 3, 4, 5")]
+    #[prost(oneof = "retention_change::Change", tags = "1, 2, 3, 4, 5, 6")]
     pub change: ::core::option::Option<retention_change::Change>,
 }
 /// Nested message and enum types in `RetentionChange`.
@@ -286,6 +286,9 @@ pub mod retention_change {
         /// From level 5 on.
         #[prost(message, tag = "5")]
         Evict(Evict),
+        /// From level 6 on: removes the tombstones that are kept only for watches, instead of history.
+        #[prost(message, tag = "6")]
+        Forget(Evict),
     }
 }
 /// What the state keeps of retention.
@@ -320,6 +323,12 @@ pub mod stored_retention {
         /// From level 5 on, if `oldest` has no time: the current state when the rule was set.
         #[prost(message, optional, tag = "5")]
         pub first_timed: ::core::option::Option<super::super::operate::Moment>,
+        /// From level 6 on, if a rule applies: no watch can start from the retained history before this revision.
+        #[prost(int64, tag = "6")]
+        pub watch_from: i64,
+        /// Set together with `watch_from`, and at least as high: compactions leave the tombstones from this revision on.
+        #[prost(int64, tag = "7")]
+        pub tombstones_from: i64,
     }
 }
 /// Commands of a Redis client, in order. See apis/redis/model.

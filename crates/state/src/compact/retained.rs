@@ -142,8 +142,10 @@ impl RetainedRecords {
 
     fn is_kept_by_rule(&self, entry: &Entry, revision: Revision) -> bool {
         let main = self.compact_revision;
-        let oldest = self.retention.as_ref().map_or(main, |it| it.oldest_kept(entry.key(), main));
-        oldest < main && entry.position(revision).is_some_and(|at| entry.survives(at, main, oldest))
+        let Some(retention) = &self.retention else { return false };
+        let kept = retention.kept(entry.key(), main);
+        kept.lowest() < main
+            && entry.position(revision).is_some_and(|at| entry.is_kept(at, main, kept))
     }
 
     /// Whether `newest`, the latest version of a key at `kept_revision`, is retained. As in etcd, a tombstone is

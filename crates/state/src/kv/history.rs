@@ -21,7 +21,7 @@ use crate::schema::{self, damaged};
 use quorate_storage::{Backend, StorageError};
 
 /// The memory of an event on its way to a client, besides its pairs.
-const EVENT_BYTES: usize = 2 * size_of::<Event>();
+pub(crate) const EVENT_BYTES: usize = 2 * size_of::<Event>();
 
 /// An iterator over the events of a range of revisions.
 #[derive(Debug)]
@@ -200,7 +200,8 @@ impl History {
     }
 }
 
-fn read_event(revision: Revision, value: &[u8]) -> Option<Event> {
+/// The event of the record at `revision`, without its previous pair; `None` if the record is malformed.
+pub(crate) fn read_event(revision: Revision, value: &[u8]) -> Option<Event> {
     let (kind, kv) = record::split(value)?;
     let pair = Pair::decode(kv)?;
     let kv = Bytes::copy_from_slice(kv);

@@ -21,6 +21,14 @@ impl KeyScan {
         KeyScan { next: Some(key.to_vec()), range_end: range_end.to_vec() }
     }
 
+    /// A scan of `range`, which must not be empty.
+    pub(crate) fn of(range: KeyRange<'_>) -> KeyScan {
+        match range {
+            KeyRange::Key(key) => KeyScan::new(key, b""),
+            KeyRange::Span { start, end } => KeyScan::new(start, end.unwrap_or(b"\0")),
+        }
+    }
+
     pub(crate) fn is_done(&self) -> bool {
         self.next.is_none()
     }

@@ -51,6 +51,22 @@ impl KeyVersion {
     }
 }
 
+/// What retention keeps of a key, beyond the compact revision.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Kept {
+    /// The oldest revision at which the key can be read.
+    pub(crate) oldest: i64,
+    /// Tombstones are kept from this revision on, even if the writes before them are not.
+    pub(crate) tombstones_from: i64,
+}
+
+impl Kept {
+    /// Nothing is kept that a compaction at this revision would remove.
+    pub(crate) fn lowest(self) -> i64 {
+        self.oldest.min(self.tombstones_from)
+    }
+}
+
 /// A key and its versions. From oldest to newest, the versions are in the fields `older`, `last` and `tail`. `tail`
 /// holds a version only if the key is deleted; that version is the tombstone.
 #[derive(Debug, Default)]
@@ -103,6 +119,13 @@ impl Entry {
         self.older().iter().copied().chain([self.last]).chain(self.tombstone())
     }
 
+    /// The versions from revision `main` on, oldest first, each with its position in [`Entry::versions`].
+    pub(crate) fn versions_from(&self, main: i64) -> impl Iterator<Item = (usize, KeyVersion)> {
+        let first = self.older().partition_point(|version| version.main < main);
+        let versions = (first..).map_while(|at| Some((at, self.version(at)?)));
+        versions.skip_while(move |(_, version)| version.main < main)
+    }
+
     fn older(&self) -> &[KeyVersion] {
         self.older.as_ref().map_or(&[], |older| &older.versions)
     }
@@ -142,6 +165,25 @@ impl Entry {
         };
         write.is_some_and(|at| {
             self.version(at).is_some_and(|it| it.is_permanent()) && outlasts(at, oldest)
+        })
+    }
+
+    /// Whether a compaction at revision `main` leaves the version at position `at`: it [survives](Entry::survives), or
+    /// is a tombstone that watches need.
+    pub(crate) fn is_kept(&self, at: usize, main: i64, kept: Kept) -> bool {
+        // A compaction at `tombstones_from` may have removed a tombstone that its own revision has overwritten.
+        let outlasts = || self.version(at + 1).is_none_or(|next| next.main > kept.tombstones_from);
+        let is_needed =
+            |it: KeyVersion| !it.is_live() && it.main >= kept.tombstones_from && outlasts();
+        self.version(at).is_some_and(is_needed) || self.survives(at, main, kept.oldest)
+    }
+
+    /// Whether the write that the version at position `at` has replaced is retained. The version after a retained write
+    /// always survives, so nothing was removed between the two.
+    pub(crate) fn keeps_predecessor(&self, at: usize, main: i64, oldest: i64) -> bool {
+        at.checked_sub(1).is_some_and(|before| {
+            self.version(before).is_some_and(|it| it.is_permanent())
+                && self.survives(before, main, oldest)
         })
     }
 
@@ -228,7 +270,7 @@ impl Entry {
     }
 
     /// Whether a compaction could remove versions.
-    pub(super) fn has_garbage(&self) -> bool {
+    pub(crate) fn has_garbage(&self) -> bool {
         self.older.is_some() || !self.latest().is_live()
     }
 
@@ -283,27 +325,27 @@ impl Entry {
         Compacted::Removed
     }
 
-    /// Removes all versions that do not [survive](Entry::survives), oldest first, and passes each to `dropped`.
+    /// Removes all versions that are not [kept](Entry::is_kept), oldest first, and passes each to `dropped`.
     pub(super) fn compact_retained(
         &mut self,
         main: i64,
-        oldest: i64,
+        kept: Kept,
         mut dropped: impl FnMut(&KeyVersion),
     ) -> Compacted {
-        if self.versions().enumerate().all(|(at, _)| self.survives(at, main, oldest)) {
+        if self.versions().enumerate().all(|(at, _)| self.is_kept(at, main, kept)) {
             return Compacted::Done;
         }
-        let mut kept = Entry::new(&self.key);
+        let mut left = Entry::new(&self.key);
         for (at, version) in self.versions().enumerate() {
-            if self.survives(at, main, oldest) { kept.push(version) } else { dropped(&version) }
+            if self.is_kept(at, main, kept) { left.push(version) } else { dropped(&version) }
         }
-        if kept.last.main == 0 {
+        if left.last.main == 0 {
             return Compacted::Removed;
         }
         if let Some(kv) = self.take_cached() {
-            kept.cache(kv);
+            left.cache(kv);
         }
-        *self = kept;
+        *self = left;
         Compacted::Done
     }
 }

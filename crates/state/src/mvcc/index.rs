@@ -247,14 +247,14 @@ impl Index {
                 dropped(version);
             };
             let mut count = 0;
-            let oldest = retention.oldest_kept(entry.key(), main);
-            let mut compacted = entry.compact(oldest, budget, |version| {
+            let kept = retention.kept(entry.key(), main);
+            let mut compacted = entry.compact(kept.lowest(), budget, |version| {
                 count += 1;
                 dropped(version);
             });
-            if oldest < main && compacted == Compacted::Done {
+            if kept.lowest() < main && compacted == Compacted::Done {
                 count += entry.versions().count() / RETAINED_PER_REMOVAL;
-                compacted = entry.compact_retained(main, oldest, &mut dropped);
+                compacted = entry.compact_retained(main, kept, &mut dropped);
             }
             budget = budget.saturating_sub(count.max(1));
             match compacted {

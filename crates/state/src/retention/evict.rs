@@ -17,18 +17,18 @@ use crate::State;
 use crate::kv::key_scan::KeyScan;
 
 /// A group holds at least this fraction of the bytes, so there are at most this many.
-const GROUPS_MAX: usize = 64;
+pub(super) const GROUPS_MAX: usize = 64;
 
 /// A key or a prefix, as in a request, with the size of its history.
 #[derive(Debug)]
-struct Group {
-    key: Bytes,
-    range_end: Bytes,
-    bytes: u64,
+pub(super) struct Group {
+    pub(super) key: Bytes,
+    pub(super) range_end: Bytes,
+    pub(super) bytes: u64,
 }
 
 impl Group {
-    fn of_prefix(prefix: &[u8], bytes: u64) -> Group {
+    pub(super) fn of_prefix(prefix: &[u8], bytes: u64) -> Group {
         Group { key: Bytes::copy_from_slice(prefix), range_end: prefix_end(prefix).into(), bytes }
     }
 }
@@ -42,7 +42,7 @@ struct Subtree {
 
 /// Finds the groups in one pass over sorted keys, by walking their trie without building it.
 #[derive(Debug)]
-struct GroupFinder {
+pub(super) struct GroupFinder {
     bytes_min: u64,
     /// The latest key, cut off at the longest bound of a span.
     key: Vec<u8>,
@@ -52,11 +52,11 @@ struct GroupFinder {
 }
 
 impl GroupFinder {
-    fn new(bytes_min: u64) -> GroupFinder {
+    pub(super) fn new(bytes_min: u64) -> GroupFinder {
         GroupFinder { bytes_min, key: Vec::new(), path: Vec::new(), groups: Vec::new() }
     }
 
-    fn add(&mut self, key: &[u8], bytes: u64) {
+    pub(super) fn add(&mut self, key: &[u8], bytes: u64) {
         let key = &key[..key.len().min(KEY_BYTES_MAX)];
         if key != self.key {
             let shared = key.iter().zip(&self.key).take_while(|(one, other)| one == other).count();
@@ -88,7 +88,7 @@ impl GroupFinder {
         }
     }
 
-    fn finish(mut self) -> Vec<Group> {
+    pub(super) fn finish(mut self) -> Vec<Group> {
         self.leave_from(0);
         self.groups
     }

@@ -1,21 +1,26 @@
 //! Retention: history of chosen prefixes that outlives compactions, from feature level 4 on.
 //!
 //! Nothing is copied, and writes do no extra work. The versions stay in the index and in the storage, together with
-//! their stamps, because the deletion after a compaction spares them. etcd's API never sees them: it refuses revisions
-//! below the compact revision.
+//! their stamps, because the deletion after a compaction spares them. In etcd's API, only watches see them, from
+//! level 6 on. All other calls refuse revisions below the compact revision.
 //!
 //! The replicated state consists of the rules, and of the oldest retained revision for each span of keys. That revision
 //! only rises, and only through the log. So all members can read the same history, however far they are with deleting.
 //!
 //! - `table`: the rules and spans. `trim`: finds the history that exceeds a rule's period or size.
 //! - `evict`: chooses the keys that lose history if the size is exceeded.
+//! - `replay`: the events for a watch. `tombstones`: bounds what is kept to find the gaps among them.
 //!
 //! **Invariant:** from the oldest retained revision of a key on, all its versions without a lease exist.
 
 mod evict;
+mod replay;
+#[cfg(test)]
+mod replay_tests;
 mod table;
 #[cfg(test)]
 mod tests;
+mod tombstones;
 mod trim;
 
 use std::sync::Arc;
@@ -25,12 +30,14 @@ use quorate_proto::quorate::command::retention_change::Change;
 use quorate_proto::quorate::operate::{Moment, RetentionRule};
 
 use crate::kv::write::PendingWrites;
-use crate::level::V0_6;
+use crate::level::{V0_6, V0_7};
 use crate::{KeyRange, Pin, RequestError, Response, State, schema};
 pub use evict::plan_eviction;
+pub use replay::{Replay, Replayed};
 use table::Horizon;
 pub use table::RETENTION_BYTES_DEFAULT;
 pub(crate) use table::Retention;
+pub use tombstones::{TOMBSTONE_BYTES, plan_forgetting};
 pub use trim::{Trim, plan_trim};
 
 /// The bucket of a backup that has the result of [`State::export_retention`]. etcd and earlier releases ignore it.
@@ -90,22 +97,41 @@ impl State {
                 changed.set(rule, oldest, lacks_time.then_some(now))?;
             }
             Some(Change::Evict(evict)) => changed.evict(evict),
+            Some(Change::Forget(forget)) => changed.forget(forget, compact_revision),
             Some(Change::Delete(prefix)) => changed.delete(prefix)?,
             Some(Change::Trim(trim)) => changed.trim(trim),
             Some(Change::Purge(purge)) => changed.purge(purge)?,
             None => return Err(RequestError::RetentionInvalid),
+        }
+        if self.level() >= V0_7 {
+            changed.serve_watches(compact_revision);
         }
         changed.simplify(compact_revision)?;
         let retained_from = self.retention.oldest_of_all(compact_revision);
         if retained_from < compact_revision {
             self.compaction.repeat_from(retained_from, &mut pending.metadata);
         }
+        self.store_retention(changed, pending);
+        Ok(Response::Cluster)
+    }
+
+    /// Lets the existing rules serve watches, once the cluster has reached feature level 6. The history that is already
+    /// compacted lacks its tombstones, so no watch can start there.
+    pub(crate) fn serve_retained_watches(&mut self, pending: &mut PendingWrites) {
+        if self.retention_rules().is_empty() {
+            return;
+        }
+        let mut changed = Retention::clone(&self.retention);
+        changed.serve_watches(self.compact_revision());
+        self.store_retention(changed, pending);
+    }
+
+    fn store_retention(&mut self, changed: Retention, pending: &mut PendingWrites) {
         match changed.stored() {
             Some(stored) => pending.metadata.put(schema::RETENTION, stored),
             None => pending.metadata.remove(schema::RETENTION),
         }
         self.retention = Arc::new(changed);
-        Ok(Response::Cluster)
     }
 
     /// The oldest state that is not compacted.

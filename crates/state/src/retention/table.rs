@@ -12,6 +12,7 @@ use quorate_proto::quorate::command::stored_retention::Span;
 use quorate_proto::quorate::operate::{Moment, RetentionRule};
 use quorate_storage::{Backend, StorageError};
 
+use crate::mvcc::entry::Kept;
 use crate::schema::{self, damaged};
 use crate::{KeyRange, RequestError};
 
@@ -69,6 +70,17 @@ fn oldest(span: &Span, main: i64) -> i64 {
     span.oldest.map_or(main, |oldest| oldest.revision.min(main))
 }
 
+/// The revision from which `span` keeps all tombstones; `i64::MAX` if it serves no watches.
+fn tombstones_from(span: &Span) -> i64 {
+    if span.watch_from == 0 { i64::MAX } else { span.tombstones_from }
+}
+
+/// Makes watches of `span` start at `revision` or later.
+fn watch_from(span: &mut Span, revision: i64) {
+    span.watch_from = span.watch_from.max(revision).max(1);
+    span.tombstones_from = span.tombstones_from.max(span.watch_from);
+}
+
 fn purged(span: &Span) -> i64 {
     span.purged.unwrap_or_default().revision
 }
@@ -106,7 +118,11 @@ impl Retention {
     pub(crate) fn decode(encoded: &[u8]) -> Option<Retention> {
         let stored = StoredRetention::decode(encoded).ok()?;
         let is_sound = stored.spans.is_sorted_by(|one, next| one.start < next.start)
-            && stored.spans.iter().all(|span| oldest(span, 1) == 1);
+            && stored.spans.iter().all(|span| oldest(span, 1) == 1)
+            && stored
+                .spans
+                .iter()
+                .all(|span| (0..=span.tombstones_from).contains(&span.watch_from));
         is_sound.then_some(Retention(stored))
     }
 
@@ -130,7 +146,40 @@ impl Retention {
                     Some(Moment { revision: compact_revision, time_unix_ms: 0 }),
                 );
             }
+            self.refuse_watches_before(compact_revision);
         }
+    }
+
+    /// Whether watches can start from some of the history, which needs feature level 6.
+    pub(crate) fn serves_watches(&self) -> bool {
+        self.0.spans.iter().any(|span| span.watch_from > 0)
+    }
+
+    /// Lets watches start from `compact_revision` on, wherever a rule applies that does not serve watches yet.
+    pub(super) fn serve_watches(&mut self, compact_revision: i64) {
+        for span in self.0.spans.iter_mut().filter(|it| it.oldest.is_some() && it.watch_from == 0) {
+            watch_from(span, compact_revision);
+        }
+    }
+
+    /// Refuses all watches from before `revision`.
+    pub(crate) fn refuse_watches_before(&mut self, revision: i64) {
+        for span in self.0.spans.iter_mut().filter(|span| span.watch_from > 0) {
+            watch_from(span, revision);
+        }
+    }
+
+    /// The oldest revision from which `range` has all its tombstones; `i64::MAX` if a part of it serves no watches.
+    /// `created` is a revision after which the range has had no deletion.
+    pub(super) fn oldest_watch_start(&self, range: KeyRange<'_>, created: Option<i64>) -> i64 {
+        let undeleted_from = created.map_or(i64::MAX, |revision| revision + 1);
+        let oldest = |span: Option<&Span>| match span {
+            Some(span) if span.watch_from > 0 => {
+                span.tombstones_from.min(undeleted_from).max(span.watch_from)
+            }
+            _ => i64::MAX,
+        };
+        self.spans_of(range).map(oldest).max().unwrap_or(i64::MAX)
     }
 
     pub(super) fn rules(&self) -> &[RetentionRule] {
@@ -164,9 +213,16 @@ impl Retention {
         self.span_of(key).map_or(main, |span| oldest(span, main).max(purged(span)).min(main))
     }
 
-    /// A lower bound of [`Retention::oldest_kept`] for all keys.
+    /// What must survive of `key` in a compaction at `main`.
+    pub(crate) fn kept(&self, key: &[u8], main: i64) -> Kept {
+        let tombstones_from = self.span_of(key).map_or(i64::MAX, tombstones_from);
+        Kept { oldest: self.oldest_kept(key, main), tombstones_from }
+    }
+
+    /// A lower bound of [`Kept::lowest`] for all keys.
     pub(super) fn oldest_of_all(&self, main: i64) -> i64 {
-        self.0.spans.iter().map(|span| oldest(span, main)).min().unwrap_or(main)
+        let lowest = |span| oldest(span, main).min(tombstones_from(span));
+        self.0.spans.iter().map(lowest).min().unwrap_or(main)
     }
 
     fn spans_of_rule(&self, rule: &RetentionRule) -> impl Iterator<Item = &Span> {
@@ -187,6 +243,11 @@ impl Retention {
     /// How many more ranges can be evicted. Each may add two spans, and half of all spans are left to users.
     pub(super) fn room_for_evictions(&self) -> usize {
         (SPANS_MAX / 2).saturating_sub(self.0.spans.len()) / 2
+    }
+
+    /// How many more ranges can forget their tombstones. Their spans do not expire, so they leave room for evictions.
+    pub(super) fn room_for_forgetting(&self) -> usize {
+        (SPANS_MAX / 4).saturating_sub(self.0.spans.len()) / 2
     }
 
     /// The revision before which the states of `key` are purged; 0 if none are.
@@ -267,6 +328,8 @@ impl Retention {
         rules.remove(at.ok_or(RequestError::RetentionNotFound)?);
         for span in spans.iter_mut().filter(|span| rule_of(rules, &span.start).is_none()) {
             span.oldest = None;
+            span.watch_from = 0;
+            span.tombstones_from = 0;
         }
         Ok(())
     }
@@ -291,11 +354,24 @@ impl Retention {
     }
 
     pub(super) fn evict(&mut self, evict: &Evict) {
+        self.change_spans(evict, |span, oldest| purge_span(span, oldest, true));
+    }
+
+    /// Gives up the tombstones that only watches need.
+    pub(super) fn forget(&mut self, forget: &Evict, compact_revision: i64) {
+        self.change_spans(forget, |span, oldest| {
+            let oldest = oldest.unwrap_or_default().revision.min(compact_revision);
+            span.tombstones_from = span.tombstones_from.max(oldest);
+        });
+    }
+
+    /// Calls `change` for the spans in the ranges of `evict` to which its rule applies.
+    fn change_spans(&mut self, evict: &Evict, change: impl Fn(&mut Span, Option<Moment>)) {
         let rules = self.0.rules.clone();
         for range in &evict.ranges {
             for span in self.split(KeyRange::new(&range.key, &range.range_end)) {
                 if rule_of(&rules, &span.start) == evict.rule.as_ref() {
-                    purge_span(span, range.oldest, true);
+                    change(span, range.oldest);
                 }
             }
         }

@@ -17,15 +17,15 @@ use crate::{
 
 type Store = State;
 
-fn change(change: Change) -> Command {
+pub(super) fn change(change: Change) -> Command {
     own(Body::Retention(RetentionChange { change: Some(change) }))
 }
 
-fn set(prefix: &'static str, keep_seconds: u64, bytes_max: u64) -> Command {
+pub(super) fn set(prefix: &'static str, keep_seconds: u64, bytes_max: u64) -> Command {
     change(Change::Set(RetentionRule { prefix: prefix.into(), keep_seconds, bytes_max }))
 }
 
-fn purge(key: &'static str, revision: i64) -> Command {
+pub(super) fn purge(key: &'static str, revision: i64) -> Command {
     let oldest = Some(Moment { revision, time_unix_ms: 0 });
     change(Change::Purge(retention_change::Purge {
         key: key.into(),
@@ -57,7 +57,7 @@ fn bounds(prefix: &'static str) -> (Bytes, Bytes) {
 }
 
 /// The trims that the leader would propose at `unix_ms`.
-fn trims(state: &Store, unix_ms: u64) -> Vec<Command> {
+pub(super) fn trims(state: &Store, unix_ms: u64) -> Vec<Command> {
     let trim = |rule: &RetentionRule| {
         let Trim { oldest, status, .. } = plan_trim(&|| state, rule.clone(), unix_ms);
         assert!(status.bytes <= rule.bytes_max);
@@ -67,7 +67,7 @@ fn trims(state: &Store, unix_ms: u64) -> Vec<Command> {
 }
 
 /// The evictions that the leader would propose at `unix_ms`.
-fn evictions(state: &Store, unix_ms: u64) -> Vec<Command> {
+pub(super) fn evictions(state: &Store, unix_ms: u64) -> Vec<Command> {
     let evict = |rule: &RetentionRule| {
         let ranges = plan_eviction(&|| state, rule, unix_ms, false);
         change(Change::Evict(retention_change::Evict { rule: Some(rule.clone()), ranges }))
@@ -99,7 +99,7 @@ fn hash(state: &Store) -> u32 {
 }
 
 /// The state after a backup, and a restore that skips revisions. The file claims to be compacted at `compacted`.
-fn restored(state: &Store, compacted: i64) -> Store {
+pub(super) fn restored(state: &Store, compacted: i64) -> Store {
     let backend = Arc::new(Memory::new());
     let mut import = Import::new(&*backend);
     state.export_retention().into_iter().for_each(|(_, rules)| import.retention(&rules).unwrap());
@@ -171,7 +171,8 @@ fn oldest_versions_go_by_age_and_by_size() {
         assert_eq!(state.stored("r").len(), 4);
         state.run_at(99_000, &trims(&state, 99_000));
         state.finish_compaction(2);
-        assert_eq!((state.stored("r").len(), read(&state, "a/", 6)), (1, Ok(Bytes::new())));
+        assert_eq!(read(&state, "a/", 6), Ok(Bytes::new()));
+        assert_eq!(state.stored("r").len(), 2, "the other key, and the tombstone for watches");
     }
 }
 
@@ -244,7 +245,7 @@ fn purged_versions_are_neither_shown_nor_restored_nor_stored() {
     assert_eq!(state.compact_step(9).unwrap(), CompactStep::Pinned);
     drop(reader);
     state.finish_compaction(9);
-    assert_eq!(state.stored("r").len(), 3);
+    assert_eq!(state.stored("r").len(), 4, "of the purged key, only the tombstone is left");
 }
 
 /// A purge reaches up to the last listed change, so the list must have the end of each retained version.

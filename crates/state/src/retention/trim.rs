@@ -15,7 +15,7 @@ use crate::kv::key_scan::KeyScan;
 use crate::mvcc::entry::Entry;
 
 /// What a version takes besides its pair: its place in the index, and its stamp.
-const VERSION_OVERHEAD_BYTES: u64 = 64;
+pub(super) const VERSION_OVERHEAD_BYTES: u64 = 64;
 
 /// The result of [`plan_trim`].
 #[derive(Debug)]
@@ -83,9 +83,9 @@ pub(super) struct Newest {
     bytes_max: u64,
     /// The size of the versions that each revision has overwritten or deleted.
     by_end: BTreeMap<i64, u64>,
-    bytes: u64,
+    pub(super) bytes: u64,
     /// The versions that have ended up to this revision are given up; 0 for none.
-    trimmed: i64,
+    pub(super) trimmed: i64,
 }
 
 impl Newest {

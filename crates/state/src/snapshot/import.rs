@@ -14,7 +14,7 @@ use crate::compact::COMPACT_REVISION_NONE;
 use crate::kv::event::EventKind;
 use crate::lease::LEASE_TTL_SECONDS_MAX;
 use crate::lease::{self, expiry_ms};
-use crate::level::{self, Level, UnsupportedLevel, V0_2, V0_4, V0_5};
+use crate::level::{self, Level, UnsupportedLevel, V0_2, V0_4, V0_5, V0_7};
 use crate::mvcc::record::{Pair, Record};
 use crate::records::Layout;
 use crate::response::LeaseInfo;
@@ -152,7 +152,8 @@ impl<'a> Import<'a> {
         })?;
         let compacted = backend.get(schema::COMPACT)?;
         let compacted = compacted.map(|value| schema::decode_compact(&value)).transpose()?;
-        Ok(import.finish(ImportOptions { compacted, ..options })?.0)
+        import.retention = Retention::read(backend)?;
+        Ok(import.store(ImportOptions { compacted, ..options })?.0)
     }
 
     /// Imports a pair of etcd's bucket `key`. The pairs must come in order. Import them last, because the other
@@ -263,7 +264,7 @@ impl<'a> Import<'a> {
     pub fn retention(&mut self, encoded: &[u8]) -> Result<(), ImportError> {
         let malformed = || ImportError::Malformed("the retention rules are malformed".into());
         self.retention = Retention::decode(encoded).ok_or_else(malformed)?;
-        self.level = self.level.max(V0_5);
+        self.level = self.level.max(if self.retention.serves_watches() { V0_7 } else { V0_5 });
         Ok(())
     }
 
@@ -291,12 +292,15 @@ impl<'a> Import<'a> {
     /// # Errors
     /// If `options` contradict the records, or the storage fails.
     pub fn finish(mut self, options: ImportOptions) -> Result<(i64, u64), ImportError> {
+        let requested = options.compacted.map_or(COMPACT_REVISION_NONE, |(requested, _)| requested);
+        self.retention.finish_import(requested);
+        self.store(options)
+    }
+
+    /// The part of [`Import::finish`] that does not depend on where the records come from.
+    fn store(mut self, options: ImportOptions) -> Result<(i64, u64), ImportError> {
         let (requested, finished) =
             options.compacted.unwrap_or((COMPACT_REVISION_NONE, COMPACT_REVISION_NONE));
-        self.retention.finish_import(requested);
-        if let Some(stored) = self.retention.stored() {
-            self.batch.put(schema::RETENTION, stored);
-        }
         let last = self.newest.max(requested);
         let revision = last.checked_add(options.bump_revision).filter(|it| *it < i64::MAX / 2);
         let revision = revision.ok_or_else(|| {
@@ -305,6 +309,13 @@ impl<'a> Import<'a> {
             ))
         })?;
         let requested = if options.mark_compacted { revision } else { requested };
+        if options.mark_compacted {
+            // The retained history stays readable. But a watcher may have seen writes that the backup lacks.
+            self.retention.refuse_watches_before(revision);
+        }
+        if let Some(stored) = self.retention.stored() {
+            self.batch.put(schema::RETENTION, stored);
+        }
         if finished > requested || finished < COMPACT_REVISION_NONE {
             let text = format!(
                 "history was compacted up to {finished}, but only {requested} was requested"

@@ -29,7 +29,7 @@ pub(crate) const HELP: &str = "\
 Keeps the past versions and deletions of a prefix through compactions, with their times and authors.
 
 `history`, `diff`, `rollback`, `export` and `get --at` then reach back that far. Keys with a lease are left out. \
-These commands need the role root.
+A watch within the prefix outlives compactions, unless it has missed an event that is not kept. These commands need the role root.
 
   quoratectl retention set /app/ --keep=30d
   quoratectl retention list
