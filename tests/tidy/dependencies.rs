@@ -64,6 +64,9 @@ fn tests_reuse_the_dependencies_of_the_programs() {
                 "tree",
                 "--locked",
                 "--offline",
+                // Without it, the tree merges the builds of a package for macros and for programs, and shows the
+                // dependencies of only one of them.
+                "--target=host-tuple",
                 "--prefix=none",
                 "--format={p} {f}",
                 "-e",
