@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
 # Runs the commands of docs/guide-grpc.md against a member, and gives the .proto files to protoc's other generators.
 #
-#   tests/interop/grpc.sh DIR [PROTO]      DIR has the program quorate; PROTO is the absolute path of installed .proto files
+#   tests/interop/grpc.sh DIR [PROTO]      DIR has both programs; PROTO is the absolute path of installed .proto files
 set -euo pipefail
 
-programs=$(cd "${1:?the directory of the program quorate}" && pwd)
+programs=$(cd "${1:?the directory of the programs}" && pwd)
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 repository=$PWD
 # shellcheck source=tests/tools.sh
@@ -27,6 +27,7 @@ scratch=$(mktemp -d)
 trap 'stop_members; rm -rf "$scratch"' EXIT
 start_members "$programs/quorate" "$scratch" 1 --bcrypt-cost=4
 address=${endpoints#http://}
+export PATH=$programs:$PATH QUORATECTL_ENDPOINTS=$endpoints
 cd "$scratch"
 ln -s "${2:-$repository/proto}" proto
 
@@ -45,7 +46,7 @@ follow() {
 }
 
 follow grpcurl Endpoints quorate.operate.Operate '// Creates or replaces one key.' '"value": "Ymx1ZQ=="' \
-    '"succeeded": true' '"events"' DeadlineExceeded '"value":"Z3JlZW4="' "b'green'"
+    '"succeeded": true' '"events"' DeadlineExceeded '"value":"Z3JlZW4="' "b'green'" /services/
 [ -s stubs/quorate/operatepb/operate.pb.go ] || fail 'there are no stubs for Go'
 
 # The guide documents each service that is listed, and grpcurl resolves all their types.
