@@ -173,12 +173,15 @@ fn tombstones_are_bounded_at_the_expense_of_the_busy_prefix() {
     for round in 1..=100 {
         let keys = (0..100).map(|number| format!("s/web/{:x}", 100 * round + number));
         state.run_at(1, &Vec::from_iter(keys.flat_map(|key| [put_leased(&key), delete(&key)])));
+        // Each of these prefixes has too few tombstones for a group, but together they have enough.
+        let keys = (0..3).map(|number| format!("s/rare{}/{round}", (3 * round + number) % 20));
+        state.run_at(1, &Vec::from_iter(keys.flat_map(|key| [put_leased(&key), delete(&key)])));
         compact_all(&mut state);
         state.run_at(1, &forgettings(&state, BYTES_KEPT));
     }
     state.finish_compaction(100);
-    assert!(state.stored("r").len() < 300, "{} records", state.stored("r").len());
-    assert!(state.retention.room_for_forgetting() > 120, "the busy prefix has one span");
+    assert!(state.stored("r").len() < 400, "{} records", state.stored("r").len());
+    assert!(state.retention.room_for_forgetting() > 100, "a prefix keeps its span");
     assert_eq!(revisions(&state, "s/db/*", 6, true), Some(vec![]));
     assert_eq!(revisions(&state, "s/db/*", 4, false), None);
     assert_eq!(revisions(&state, "s/web/0", 6, true), Some(vec![]));

@@ -6,6 +6,7 @@
 //! Like an [eviction](super::evict), this affects only the groups of keys that hold most of them. So the addresses of
 //! one service can come and go forever, while a watch of another service stays valid.
 
+use std::cmp::Reverse;
 use std::convert::Infallible;
 use std::ops::Deref;
 
@@ -64,7 +65,7 @@ fn widen(group: Group, rule: &RetentionRule) -> Group {
 /// Finds ranges whose old tombstones `rule` should forget, and spares the newest `bytes_kept` of all. Returns none if
 /// the rule has at most twice that size. Calls `lock` for each step.
 ///
-/// If many tombstones are outside the groups, the caller has to plan again. With `is_last`, all keys of the rule form
+/// The result may free too little, and the caller then has to plan again. With `is_last`, all keys of the rule form
 /// one group, which always suffices.
 pub fn plan_forgetting<S: Deref<Target = State>>(
     lock: &impl Fn() -> S,
@@ -89,22 +90,32 @@ pub fn plan_forgetting<S: Deref<Target = State>>(
             }
         });
     };
+    let old_bytes = total - newest.bytes;
     let groups_max = lock().retention.room_for_forgetting().min(GROUPS_MAX) as u64;
-    let groups = if is_last || groups_max == 0 {
+    let mut groups = if is_last || groups_max == 0 {
         vec![all]
     } else {
-        let mut finder = GroupFinder::new((total - newest.bytes).div_ceil(groups_max));
+        let mut finder = GroupFinder::new(old_bytes.div_ceil(groups_max));
         visit_old(&all, &mut |key, tombstone| finder.add(key, tombstone.bytes));
-        let mut groups = Vec::from_iter(finder.finish().into_iter().map(|it| widen(it, rule)));
-        groups.dedup_by(|one, other| one.key == other.key && one.range_end == other.range_end);
-        groups
+        Vec::from_iter(finder.finish().into_iter().map(|group| widen(group, rule)))
     };
-    // Forget no further than the group's own last tombstone. A watch of the whole group has seen that event.
-    let forget = |group: Group| {
-        let mut last = None;
-        visit_old(&group, &mut |_, tombstone| last = last.max(Some(tombstone.end)));
-        let oldest = Some(Moment { revision: last? + 1, time_unix_ms: 0 });
-        Some(Purge { key: group.key, range_end: group.range_end, oldest })
-    };
-    groups.into_iter().filter_map(forget).collect()
+    // Begin with the narrowest groups. A wide one includes quiet keys, so it is taken only if they do not suffice.
+    groups.sort_by_key(|group| (Reverse(group.key.len()), group.key.clone()));
+    groups.dedup_by(|one, other| one.key == other.key && one.range_end == other.range_end);
+    let mut ranges = Vec::new();
+    let mut freed = 0;
+    for group in groups {
+        // Forget no further than the group's own last tombstone. A watch of the whole group has seen that event.
+        let mut last = 0;
+        visit_old(&group, &mut |_, tombstone| {
+            last = last.max(tombstone.end);
+            freed += tombstone.bytes;
+        });
+        let oldest = Some(Moment { revision: last + 1, time_unix_ms: 0 });
+        ranges.push(Purge { key: group.key, range_end: group.range_end, oldest });
+        if freed >= old_bytes / 2 {
+            break;
+        }
+    }
+    ranges
 }
