@@ -8,7 +8,7 @@
 //! | key | value |
 //! |---|---|
 //! | `quorate-reports:PREFIX#NAME/alive` | empty, with the reporter's lease |
-//! | `quorate-reports:PREFIX#NAME/record` | a [`Record`] as JSON, which remains until it is deleted |
+//! | `quorate-reports:PREFIX#NAME/record` | a [`Record`] as JSON, which remains until the reporter leaves or is forgotten |
 
 mod record;
 mod report;

@@ -30,17 +30,28 @@ pub struct Record {
     pub seen: Version,
     /// Why it has rejected that version. This is another machine's text, so escape it before you display it.
     pub error: Option<String>,
+    /// Whether it will try the rejected version again shortly, so that the rejection is not final.
+    pub is_retrying: bool,
 }
 
 impl Record {
+    /// The record of a reporter that has seen nothing. No version has a negative revision, not even that of an empty
+    /// prefix.
+    pub(super) fn blank() -> Record {
+        Record { seen: Version { revision: -1, keys: 0 }, ..Record::default() }
+    }
+
     pub(super) fn encode(&self, cluster: Option<ClusterId>) -> String {
-        let record = json!({
+        let mut record = json!({
             "revision": self.revision,
             "seen_revision": self.seen.revision,
             "seen_keys": self.seen.keys,
             "error": self.error.as_deref().map(shortened),
             "incarnation": incarnation(cluster),
         });
+        if self.is_retrying {
+            record["retrying"] = true.into();
+        }
         record.to_string()
     }
 
@@ -62,7 +73,8 @@ impl Record {
             Value::Null => None,
             error => Some(shortened(error.as_str()?).to_owned()),
         };
-        Some(Record { revision: value["revision"].as_i64()?, seen, error })
+        let is_retrying = error.is_some() && value["retrying"] == true;
+        Some(Record { revision: value["revision"].as_i64()?, seen, error, is_retrying })
     }
 }
 
@@ -104,7 +116,8 @@ mod tests {
         let keys = Keys::of(b"/a#b/", "web@1");
         assert_eq!(keys.alive, "quorate-reports:/a#b/#web@1/alive");
         assert_eq!(Keys::split_record(&keys.record), Some((&b"/a#b/"[..], "web@1")));
-        let record = Record { revision: 3, seen: Version { revision: 4, keys: 2 }, error: None };
+        let record =
+            Record { revision: 3, seen: Version { revision: 4, keys: 2 }, ..Record::blank() };
         let stored = br#"{"revision": 3, "seen_revision": 4, "seen_keys": 2}"#;
         assert_eq!(Record::decode(stored, None), Some(record.clone()));
         let long = Record { error: Some("€".repeat(1000)), ..record }.encode(None);

@@ -47,7 +47,7 @@ impl Report {
         if !self.is_alive {
             return Status::Gone;
         }
-        let Some(Record { revision: applied, seen, error }) = &self.record else {
+        let Some(Record { revision: applied, seen, error, .. }) = &self.record else {
             return Status::Behind;
         };
         // If no key is newer than what the reporter has seen, only deletions can be missing.
@@ -69,6 +69,26 @@ impl Client {
     /// Reads the reports for `prefix` and for all longer prefixes that begin with it.
     pub async fn reports(&self, prefix: impl AsRef<[u8]>) -> Result<Vec<Report>, Error> {
         let kvs = self.get_prefix([ROOT, prefix.as_ref()].concat()).await?.kvs;
+        Ok(self.decode_reports(&kvs))
+    }
+
+    /// Like [`Client::reports`], at an earlier revision. Fails if that was compacted.
+    pub async fn reports_at(
+        &self,
+        prefix: impl AsRef<[u8]>,
+        revision: i64,
+    ) -> Result<Vec<Report>, Error> {
+        let (key, range_end) = prefix_range(&[ROOT, prefix.as_ref()].concat());
+        let request = RangeRequest { key, range_end, revision, ..RangeRequest::default() };
+        let mut pages = Pages::new(self, request);
+        let mut kvs = Vec::new();
+        while let Some(page) = pages.next().await? {
+            kvs.extend(page.into_iter().map(KeyValue::from));
+        }
+        Ok(self.decode_reports(&kvs))
+    }
+
+    fn decode_reports(&self, kvs: &[KeyValue]) -> Vec<Report> {
         let leased: HashSet<&[u8]> =
             kvs.iter().filter(|kv| kv.lease != 0).map(|kv| &kv.key[..]).collect();
         let report = |kv: &KeyValue| {
@@ -82,7 +102,7 @@ impl Client {
                     .filter(|it| it.seen.revision < kv.mod_revision),
             })
         };
-        Ok(kvs.iter().filter_map(report).collect())
+        kvs.iter().filter_map(report).collect()
     }
 
     /// Reads the current version of the keys that begin with `prefix`, without their values.
@@ -116,7 +136,8 @@ mod tests {
     fn status_follows_from_the_revision_or_from_the_current_version() {
         let status = |applied, seen, error: Option<&str>, wanted, keys| {
             let seen = Version { revision: seen, keys: 3 };
-            let record = Some(Record { revision: applied, seen, error: error.map(str::to_owned) });
+            let error = error.map(str::to_owned);
+            let record = Some(Record { revision: applied, seen, error, is_retrying: false });
             let report = Report { prefix: "/".into(), name: "a".into(), is_alive: true, record };
             report.status(wanted, Some(Version { revision: 7, keys }))
         };

@@ -6,6 +6,8 @@
 use std::convert::Infallible;
 use std::fmt::Display;
 use std::future::pending;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use tokio::sync::watch::{Receiver, Sender};
@@ -18,6 +20,7 @@ use crate::coordination::{LeaseSession, lease};
 use crate::error::Error;
 use crate::transport::settings::Notice;
 use crate::txn::{Compare, Op, Txn};
+use crate::view::snapshot::Snapshot;
 
 /// A reporter that has died counts as gone after this time.
 const TTL: Duration = Duration::from_secs(10);
@@ -31,21 +34,42 @@ const WRITE_PAUSE: Duration = Duration::from_millis(100);
 
 const NAME_BYTES_MAX: usize = 255;
 
-/// Tells the cluster which version of its settings this program runs. It counts as gone once it is dropped.
+/// Tells the cluster which version of its settings this program runs. It counts as gone once it is dropped, unless it
+/// has [left](Reporter::leave).
 ///
-/// A background task does the writing, so no method waits for the cluster. The task retries after every failure, and
+/// A background task does the writing, so no report waits for the cluster. The task retries after every failure, and
 /// passes it to the client's observer as [`Notice::ReportFailed`]. It needs the permission to read and write the keys
 /// that begin with `quorate-reports:PREFIX#NAME`.
+///
+/// A report holds only for the cluster's current history. After a restore, the reporter is behind until its next
+/// report. A [`View`](crate::View) yields a new snapshot then.
 #[derive(Debug)]
 #[must_use = "dropping the reporter ends its reports"]
 pub struct Reporter {
-    record: Sender<Record>,
+    client: Client,
+    latest: Sender<Latest>,
+    is_leaving: Arc<AtomicBool>,
     task: Task,
 }
 
+/// The last report of the program.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Latest {
+    record: Record,
+    /// The incarnation whose revisions the record names; `None` if it was unknown.
+    incarnation: Option<u64>,
+}
+
+/// What the program has done with a version.
+pub(crate) enum Outcome {
+    Applied,
+    Retrying(String),
+    Rejected(String),
+}
+
 impl Reporter {
-    /// Starts to report as `name`. It is listed as behind until the first call of [`Reporter::applied`] or
-    /// [`Reporter::rejected`]. If a later reporter of `prefix` takes the name, this one continues as `NAME~SUFFIX`.
+    /// Starts to report as `name`. It is listed as behind until its first report. If a later reporter of `prefix` takes
+    /// the name, this one continues as `NAME~SUFFIX`.
     ///
     /// Fails if the name is empty, exceeds 255 bytes or contains `#`, `/` or a control character, or if the prefix
     /// would include the reports themselves.
@@ -58,18 +82,22 @@ impl Reporter {
         client: &Client,
         prefix: &[u8],
         name: &str,
-        feed: impl FnOnce(Sender<Record>) -> F,
+        feed: impl FnOnce(Sender<Latest>) -> F,
     ) -> Result<Self, Error> {
         check(prefix, name)?;
-        // No version has a negative revision, not even that of an empty prefix.
-        let seen = Version { revision: -1, keys: 0 };
-        let record = Sender::new(Record { seen, ..Record::default() });
-        let feed = feed(record.clone());
+        let latest = Sender::new(Latest { record: Record::blank(), incarnation: None });
+        let feed = feed(latest.clone());
+        let is_leaving = Arc::new(AtomicBool::new(false));
         let mut writer = Writer {
             client: client.clone(),
+            prefix: prefix.to_vec(),
+            name: name.to_owned(),
             keys: Keys::of(prefix, name),
-            spare_keys: Some(Keys::of(prefix, &format!("{name}~{:04x}", fastrand::u16(..)))),
-            record: record.subscribe(),
+            has_suffix: false,
+            latest: latest.subscribe(),
+            first_incarnation: None,
+            written_at: None,
+            is_leaving: Arc::clone(&is_leaving),
         };
         let task = Task::spawn(|stop| async move {
             let mut session = None;
@@ -81,31 +109,84 @@ impl Reporter {
             }
             writer.finish(session).await
         });
-        Ok(Self { record, task })
+        Ok(Self { client: client.clone(), latest, is_leaving, task })
+    }
+
+    /// Reports that the program now runs with `snapshot`, or why it cannot. Unlike a [`Version`], a snapshot knows its
+    /// history, so the report is right even if the cluster was restored while the program applied it.
+    pub fn report<T>(&self, snapshot: &Snapshot<T>, result: Result<(), impl Display>) {
+        let outcome = result
+            .map_or_else(|reason| Outcome::Rejected(reason.to_string()), |()| Outcome::Applied);
+        update(&self.latest, snapshot.version(), snapshot.incarnation, outcome);
     }
 
     /// Reports that the program now runs with `version`.
     pub fn applied(&self, version: Version) {
-        update(&self.record, version, None);
+        self.update(version, Outcome::Applied);
     }
 
     /// Reports that the program cannot use `version`. Only the first KiB of `reason` is stored.
     pub fn rejected(&self, version: Version, reason: impl Display) {
-        update(&self.record, version, Some(reason.to_string()));
+        self.update(version, Outcome::Rejected(reason.to_string()));
+    }
+
+    /// Like [`Reporter::rejected`], if the program will try again shortly. `--wait` then waits for the next report.
+    pub fn retrying(&self, version: Version, reason: impl Display) {
+        self.update(version, Outcome::Retrying(reason.to_string()));
+    }
+
+    fn update(&self, version: Version, outcome: Outcome) {
+        update(&self.latest, version, incarnation(&self.client), outcome);
     }
 
     /// Stores the last report, and waits until the reporter counts as gone.
     pub async fn close(self) -> Result<(), Error> {
         self.task.finish().await
     }
+
+    /// Deletes the report, so that nothing waits for this reporter any more. Call it when the program stops in order
+    /// and will not return under its name. If the last report is a rejection, this acts like [`Reporter::close`]: a
+    /// change that drives its programs away must not count as applied.
+    ///
+    /// After an error, the report may remain, and then counts as gone.
+    pub async fn leave(self) -> Result<(), Error> {
+        self.is_leaving.store(true, Ordering::SeqCst);
+        self.task.finish().await
+    }
 }
 
-/// Records that the version `seen` was applied, or rejected with `error`.
-pub(crate) fn update(record: &Sender<Record>, seen: Version, error: Option<String>) {
-    record.send_if_modified(|record| {
-        let revision = if error.is_none() { seen.revision } else { record.revision };
-        std::mem::replace(record, Record { revision, seen, error }) != *record
+/// Records the outcome of the version `seen`, which was read from `incarnation`.
+pub(crate) fn update(
+    latest: &Sender<Latest>,
+    seen: Version,
+    incarnation: Option<u64>,
+    outcome: Outcome,
+) {
+    let is_retrying = matches!(outcome, Outcome::Retrying(_));
+    let error = match outcome {
+        Outcome::Applied => None,
+        Outcome::Retrying(error) | Outcome::Rejected(error) => Some(error),
+    };
+    latest.send_if_modified(|latest| {
+        let revision = match error {
+            None => seen.revision,
+            // The revision that was applied belongs to another history.
+            Some(_) if differ(latest.incarnation, incarnation) => 0,
+            Some(_) => latest.record.revision,
+        };
+        let record = Record { revision, seen, error, is_retrying };
+        std::mem::replace(latest, Latest { record, incarnation }) != *latest
     });
+}
+
+/// The incarnation of the cluster that `client` uses.
+pub(crate) fn incarnation(client: &Client) -> Option<u64> {
+    client.cluster()?.incarnation
+}
+
+/// Whether two incarnations are known to differ.
+fn differ(one: Option<u64>, other: Option<u64>) -> bool {
+    one.zip(other).is_some_and(|(one, other)| one != other)
 }
 
 fn check(prefix: &[u8], name: &str) -> Result<(), Error> {
@@ -126,10 +207,17 @@ fn check(prefix: &[u8], name: &str) -> Result<(), Error> {
 
 struct Writer {
     client: Client,
+    prefix: Vec<u8>,
+    /// The name without a suffix.
+    name: String,
     keys: Keys,
-    /// The keys to use if another reporter takes the name; `None` once they are in use.
-    spare_keys: Option<Keys>,
-    record: Receiver<Record>,
+    has_suffix: bool,
+    latest: Receiver<Latest>,
+    /// Stands in for the incarnation of a report that was made before the client knew any.
+    first_incarnation: Option<u64>,
+    /// The revision of the last write of `keys` that is known to have succeeded.
+    written_at: Option<i64>,
+    is_leaving: Arc<AtomicBool>,
 }
 
 impl Writer {
@@ -152,10 +240,10 @@ impl Writer {
         };
         let lease = session.id();
         // The first write takes the name over, because the lease of a killed predecessor may still have it.
-        self.write(lease).commit().await?;
+        self.written_at = Some(self.write(lease).commit().await?.revision);
         loop {
             sleep(WRITE_PAUSE).await;
-            let mut changes = self.record.clone();
+            let mut changes = self.latest.clone();
             tokio::select! {
                 _ = changes.changed() => {}
                 () = self.until_altered(lease) => {}
@@ -169,39 +257,53 @@ impl Writer {
             if !result.succeeded {
                 return Ok(());
             }
+            self.written_at = Some(result.revision);
         }
+    }
+
+    /// The record as it should be stored. One from before a restore is withheld, because its revisions may name writes
+    /// that were lost.
+    fn value(&mut self) -> String {
+        let cluster = self.client.cluster();
+        let current = cluster.and_then(|cluster| cluster.incarnation);
+        self.first_incarnation = self.first_incarnation.or(current);
+        let latest = self.latest.borrow();
+        if differ(latest.incarnation.or(self.first_incarnation), current) {
+            return Record::blank().encode(cluster);
+        }
+        latest.record.encode(cluster)
     }
 
     /// The transaction that writes both keys.
     fn write(&mut self, lease: i64) -> Txn {
-        let value = self.record.borrow_and_update().encode(self.client.cluster());
-        // No process returns under a spare name, so its record must not remain.
-        let record_lease = if self.spare_keys.is_some() { 0 } else { lease };
+        self.latest.mark_unchanged();
+        let record = self.value();
         let alive = Op::put_with_lease(&self.keys.alive, "", lease);
-        self.client.txn().then(alive).then(Op::put_with_lease(
-            &self.keys.record,
-            value,
-            record_lease,
-        ))
+        self.client.txn().then(alive).then(Op::put(&self.keys.record, record))
     }
 
-    /// Moves to the spare keys after another lease has taken the name. Otherwise two reporters would overwrite each
-    /// other's rejections.
+    /// Moves to a name with a suffix after another lease has taken the present one. Otherwise two reporters would
+    /// overwrite each other's rejections.
     async fn give_way(&mut self, lease: i64) -> Result<(), Error> {
         // After a restore, the other lease is an earlier one of this reporter, and the present one is gone.
         lease::renew(&self.client, lease).await?.ok_or(Error::LeaseExpired)?;
-        if let Some(keys) = self.spare_keys.take() {
-            self.keys = keys;
-            let error = Error::Config(
-                "another reporter has the same name, so this one adds a suffix".to_owned(),
-            );
-            self.client.settings().notify(&Notice::ReportFailed(&error));
-        }
+        // The first suffix is fixed, so that two reporters use the same two records however often they restart. Later
+        // ones are random, or many reporters would displace each other one name at a time.
+        let name = match std::mem::replace(&mut self.has_suffix, true) {
+            false => format!("{}~2", self.name),
+            true => format!("{}~{:04x}", self.name, fastrand::u16(..)),
+        };
+        self.keys = Keys::of(&self.prefix, &name);
+        self.written_at = None;
+        let error = Error::Config(
+            "another reporter has the same name, so this one adds a suffix".to_owned(),
+        );
+        self.client.settings().notify(&Notice::ReportFailed(&error));
         Ok(())
     }
 
     /// Completes when the stored keys differ from what [`Writer::write`] would store.
-    async fn until_altered(&self, lease: i64) {
+    async fn until_altered(&mut self, lease: i64) {
         loop {
             sleep(CHECK_INTERVAL).await;
             let read =
@@ -209,19 +311,43 @@ impl Writer {
             // An outage ends the lease, if it lasts.
             let Ok(found) = read.commit().await else { continue };
             let [alive, record] = Vec::from_iter(found.kvs())[..] else { return };
-            if alive.lease != lease
-                || record.value != self.record.borrow().encode(self.client.cluster())
-            {
+            if alive.lease != lease || record.value != self.value() {
                 return;
             }
         }
     }
 
-    /// Stores the last record, unless another reporter has the name by now, and revokes the lease.
+    /// Stores or deletes the last record, unless another reporter has the name by now, and revokes the lease.
     async fn finish(mut self, session: Option<LeaseSession>) -> Result<(), Error> {
-        let Some(session) = session else { return Ok(()) };
-        let is_own = Compare::lease(&self.keys.alive).equals(session.id());
-        let written = self.write(session.id()).when(is_own).commit().await;
+        let lease = session.as_ref().map(LeaseSession::id);
+        let has_rejected = self.latest.borrow().record.error.is_some();
+        let written = match lease {
+            _ if self.is_leaving.load(Ordering::SeqCst) && !has_rejected => {
+                self.delete(lease).await
+            }
+            Some(lease) => {
+                let is_own = Compare::lease(&self.keys.alive).equals(lease);
+                self.write(lease).when(is_own).commit().await.map(drop)
+            }
+            None => Ok(()),
+        };
+        let Some(session) = session else { return written };
         written.and(session.revoke().await)
+    }
+
+    /// Deletes both keys at once, so that the reporter never counts as gone.
+    async fn delete(&self, lease: Option<i64>) -> Result<(), Error> {
+        let has_lease = lease.map(|lease| Compare::lease(&self.keys.alive).equals(lease));
+        // The lease may have expired during an outage. An unchanged record is still this reporter's.
+        let is_untouched =
+            self.written_at.map(|at| Compare::mod_revision(&self.keys.record).equals(at));
+        for is_own in [has_lease, is_untouched].into_iter().flatten() {
+            let txn = self.client.txn().when(is_own);
+            let txn = txn.then(Op::delete(&self.keys.alive)).then(Op::delete(&self.keys.record));
+            if txn.commit().await?.succeeded {
+                break;
+            }
+        }
+        Ok(())
     }
 }

@@ -21,7 +21,8 @@ use crate::key_value::{bytes, from_json};
 use crate::pages::Pages;
 use crate::position::fingerprint;
 use crate::range::prefix_range;
-use crate::rollout::{Reporter, reporter};
+use crate::rollout::Reporter;
+use crate::rollout::reporter::{self, Outcome};
 use crate::transport::connector::RETRY_PAUSE;
 use crate::transport::settings::Notice;
 use crate::view::snapshot::{Decoded, Snapshot};
@@ -59,6 +60,8 @@ struct Source<T> {
     decode: Decoder<T>,
     /// The [`fingerprint`] of each key in the snapshot.
     fingerprints: HashMap<Vec<u8>, u64>,
+    /// The incarnation of the snapshot.
+    incarnation: Option<u64>,
     stale_since: Sender<Option<Instant>>,
 }
 
@@ -93,6 +96,7 @@ impl Client {
             prefix: bytes(prefix),
             decode,
             fingerprints: HashMap::new(),
+            incarnation: None,
             stale_since: Sender::new(None),
         };
         let stale_since = source.stale_since.subscribe();
@@ -168,12 +172,13 @@ impl<T: Send + Sync + 'static> View<T> {
     pub fn report(&self, name: &str) -> Result<Reporter, Error> {
         let mut state = self.state.clone();
         state.mark_changed();
-        Reporter::fed_by(&self.client, &self.current().prefix, name, |record| async move {
+        Reporter::fed_by(&self.client, &self.current().prefix, name, |latest| async move {
             while state.changed().await.is_ok() {
                 let State { snapshot, refusal } = &*state.borrow_and_update();
                 let undecodable = || snapshot.errors().next().map(ToString::to_string);
                 let error = refusal.as_ref().map(Error::to_string).or_else(undecodable);
-                reporter::update(&record, snapshot.version(), error);
+                let outcome = error.map_or(Outcome::Applied, Outcome::Rejected);
+                reporter::update(&latest, snapshot.version(), snapshot.incarnation, outcome);
             }
         })
     }
@@ -209,9 +214,11 @@ impl<T> Source<T> {
     /// Reads the prefix, and watches it from the next revision.
     async fn load(&mut self) -> Result<(Arc<Snapshot<T>>, Watch), Error> {
         let listing = self.client.get_prefix(&self.prefix).await?;
+        self.incarnation = reporter::incarnation(&self.client);
         let next = listing.revision + 1;
         let watch = self.client.watch_prefix(&self.prefix).from_revision(next).start(true).await?;
         let mut snapshot = Snapshot::new(self.prefix.clone(), listing.revision);
+        snapshot.incarnation = self.incarnation;
         self.fingerprints.clear();
         for kv in listing.kvs {
             self.fingerprints.insert(kv.key.to_vec(), fingerprint(kv.mod_revision, &kv.value));
@@ -262,6 +269,10 @@ impl<T> Source<T> {
     async fn resume(&self, watch: &mut Watch) -> Result<(), Error> {
         self.set_stale(true);
         watch.resume().await?;
+        // Even if a restore has lost nothing, reporters need a snapshot of the new incarnation.
+        if reporter::incarnation(&self.client) != self.incarnation {
+            return Err(Error::HistoryChanged);
+        }
         let (key, range_end) = prefix_range(&self.prefix);
         let request =
             RangeRequest { key, range_end, revision: watch.revision(), ..Default::default() };

@@ -16,6 +16,8 @@ pub struct Snapshot<T> {
     pub(crate) revision: i64,
     /// See [`Version::revision`].
     pub(crate) changed_at: i64,
+    /// The incarnation of the cluster from which the keys were read.
+    pub(crate) incarnation: Option<u64>,
     values: BTreeMap<String, Arc<T>>,
     errors: BTreeMap<Bytes, DecodeError>,
 }
@@ -36,7 +38,14 @@ pub(crate) type Decoded<T> = Option<Result<T, String>>;
 
 impl<T> Snapshot<T> {
     pub(crate) fn new(prefix: Bytes, revision: i64) -> Self {
-        Self { prefix, revision, changed_at: 0, values: BTreeMap::new(), errors: BTreeMap::new() }
+        Self {
+            prefix,
+            revision,
+            changed_at: 0,
+            incarnation: None,
+            values: BTreeMap::new(),
+            errors: BTreeMap::new(),
+        }
     }
 
     /// The revision at which the keys had these values.
@@ -103,6 +112,7 @@ impl<T> Clone for Snapshot<T> {
             prefix: self.prefix.clone(),
             revision: self.revision,
             changed_at: self.changed_at,
+            incarnation: self.incarnation,
             values: self.values.clone(),
             errors: self.errors.clone(),
         }
