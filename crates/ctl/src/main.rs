@@ -94,7 +94,7 @@ enum Verb {
     #[command(long_about = kv::PUT_HELP)]
     Put(kv::PutArgs),
     /// Delete a key or a range of keys
-    Del(kv::DelArgs),
+    Del(kv::DelCommandArgs),
     /// Execute a transaction: conditions, and requests for both outcomes
     #[command(long_about = txn::HELP)]
     Txn(txn::TxnArgs),

@@ -411,7 +411,10 @@ async fn retained_history_can_be_purged_and_expires() {
 #[test]
 fn import_warns_of_list_items_that_it_keeps() {
     let server = Server::start_alone(&program_under_test());
-    assert_eq!(import(server.endpoint(), "{a: [1, 2], b: [{c: 1}], d: [1]}"), "");
+    assert_eq!(
+        import(server.endpoint(), "{a: [1, 2], b: [{c: 1}], d: [1]}"),
+        "Stored as revision 2\n"
+    );
     let warnings = import(server.endpoint(), "{a: [1], b: [], d: [1]}");
     assert!(warnings.contains("in 2 lists, such as /app/a/1"), "{warnings}");
 }

@@ -6,10 +6,13 @@ use std::time::Duration;
 use std::{env, fs};
 
 use quorate_client::Client;
+use quorate_client::rollout::{Reporter, Status};
 use quorate_tasks::clock;
-use support::ctl::{command_line, ctl, try_ctl};
+use rustix::process::{Pid, Signal, kill_process};
+use support::ctl::{command, command_line, ctl, try_ctl};
+use support::program::output;
 use support::server::{Server, program_under_test};
-use support::wait::block_until;
+use support::wait::{block_until, until};
 
 use crate::client::setup::{connect, programs};
 
@@ -20,6 +23,12 @@ impl Machine {
     fn start(at: &str, home: &Path, name: &str, flags: &[&str]) -> Machine {
         let mut sync = command_line(at, &format!("sync /app/ {name} --service --report={name}"));
         Machine(sync.args(flags).current_dir(home).stdout(Stdio::null()).spawn().unwrap())
+    }
+
+    /// Sends `signal`, and waits for an orderly exit.
+    fn stop(mut self, signal: Signal) {
+        kill_process(Pid::from_child(&self.0), signal).unwrap();
+        assert!(block_until("sync exits", || self.0.try_wait().unwrap()).success());
     }
 }
 
@@ -125,6 +134,11 @@ fn reports_need_their_own_permission_and_never_hold_up_a_reload() {
     as_root("role grant-permission app readwrite quorate-reports:/app/ --prefix");
     block_until("the report arrives", || try_ctl(at, "--user=app:a rollout /app/ --wait").ok());
     assert!(try_ctl(at, "--user=app:a put /app/a 2").unwrap_err().contains("permission denied"));
+
+    as_root("role grant-permission app read quorate-reports: --prefix");
+    as_root("put quorate-reports:/other/#old/record {}");
+    let error = try_ctl(at, "--user=app:a rollout /other/ --forget-gone").unwrap_err();
+    assert!(error.contains("permission to write the prefix quorate-reports:/other/"), "{error}");
 }
 
 /// Two services on one host have the same default name.
@@ -160,6 +174,270 @@ async fn view_reports_values_that_it_cannot_decode() {
     assert_eq!(view.current().get("port"), Some(&80));
     reporter.close().await.unwrap();
     assert!(ctl(at, "rollout /app/ -w json").contains(r#""status":"gone""#));
+}
+
+/// Fails while the prefix has the key `bad`.
+const REFUSE_BAD: &str = "--check=test ! -e $QUORATE_SYNC_DIRECTORY/bad";
+
+/// Regression: the reporter with the suffix vanished when it died, so waits succeeded without it.
+#[test]
+#[ignore = "slow"]
+fn reporter_with_a_suffix_is_gone_until_it_returns() {
+    let server = Server::start_alone(&program_under_test());
+    let at = server.endpoint();
+    let homes = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let first = Machine::start(at, homes[0].path(), "host", &[]);
+    until_listed(at, "1 current");
+    let _second = Machine::start(at, homes[1].path(), "host", &[]);
+    until_listed(at, "2 current");
+    drop(first);
+    assert!(not_applied(at, "put /app/a 1 --wait").contains("host~2: gone"));
+    let _first = Machine::start(at, homes[0].path(), "host", &[]);
+    until_listed(at, "2 current");
+}
+
+#[test]
+fn machine_leaves_only_with_the_flag_and_without_a_rejection() {
+    for program in programs() {
+        let server = Server::start_alone(&program);
+        let at = server.endpoint();
+        let home = tempfile::tempdir().unwrap();
+        let start = |name, flags: &[&str]| Machine::start(at, home.path(), name, flags);
+        let [terminated, interrupted] = ["a", "b"].map(|name| start(name, &["--leave"]));
+        let plain = start("plain", &[]);
+        let picky = start("picky", &["--leave", REFUSE_BAD]);
+        until_listed(at, "4 current");
+        terminated.stop(Signal::TERM);
+        interrupted.stop(Signal::INT);
+        assert!(try_ctl(at, "put /app/a 1 --wait").unwrap().contains("Applied by 2 reporters"));
+
+        ctl(at, "put /app/bad 1");
+        until_listed(at, "1 current, 1 rejected");
+        picky.stop(Signal::TERM);
+        plain.stop(Signal::TERM);
+        until_listed(at, "0 current, 2 gone");
+    }
+}
+
+/// Runs the two containers of the guide's pod that `quoratectl` provides.
+#[test]
+fn pod_of_the_guide_follows_a_change_and_leaves() {
+    let guide = support::repository().join("docs/guide-configuration.md");
+    let guide = fs::read_to_string(guide).unwrap();
+    let server = Server::start_alone(&program_under_test());
+    let at = server.endpoint();
+    let volume = tempfile::tempdir().unwrap();
+    let mut containers = guide.split("command: [quoratectl, ").skip(1).map(|rest| {
+        let words = rest.split_once(']').unwrap().0.replace(", ", " ");
+        command_line(at, &words.replace("/config", volume.path().to_str().unwrap()))
+    });
+    ctl(at, "put /app/a 1");
+    output(&mut containers.next().unwrap());
+    assert_eq!(fs::read(volume.path().join("a")).unwrap(), b"1");
+    let sidecar = Machine(containers.next().unwrap().stdout(Stdio::null()).spawn().unwrap());
+    until_listed(at, "1 current");
+    ctl(at, "put /app/a 2 --wait");
+    assert_eq!(fs::read(volume.path().join("a")).unwrap(), b"2");
+    sidecar.stop(Signal::TERM);
+    assert_eq!(ctl(at, "get quorate-reports: --prefix"), "");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn reporter_deletes_only_its_own_report_and_only_if_it_leaves() {
+    let server = Server::start_alone(&program_under_test());
+    let at = server.endpoint();
+    let client = connect([at]).await;
+    let view = client.view_text("/app/").await.unwrap();
+    let [dropped, leaving, expired, displaced] =
+        ["dropped", "leaving", "expired", "twin"].map(|name| view.report(name).unwrap());
+    until_listed(at, "4 current");
+    drop(dropped);
+    leaving.leave().await.unwrap();
+
+    let alive = client.get_prefix("quorate-reports:/app/#expired/alive").await.unwrap();
+    ctl(at, &format!("lease revoke {:x}", alive.kvs[0].lease));
+    expired.leave().await.unwrap();
+
+    let successor = Reporter::new(&client, "/app/", "twin").unwrap();
+    successor.rejected(view.current().version(), "no");
+    block_until("the name is taken", || {
+        ctl(at, "rollout /app/").contains("rejected").then_some(())
+    });
+    displaced.leave().await.unwrap();
+    until_listed(at, "0 current, 1 rejected, 1 gone");
+}
+
+/// Regression: a wait printed a line for each of 20,000 machines that were gone.
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn many_gone_reporters_are_counted_and_no_reason_to_undo() {
+    let server = Server::start_alone(&program_under_test());
+    let at = server.endpoint();
+    let client = connect([at]).await;
+    for number in 0..100 {
+        client.put(format!("quorate-reports:/app/#old{number}/record"), "{}").await.unwrap();
+    }
+    let _reporter = client.view_text("/app/").await.unwrap().report("web").unwrap();
+    until_listed(at, "1 current, 100 gone");
+    let error = not_applied(at, "put /app/a 1 --wait");
+    assert!(!error.contains("To undo") && error.contains("permission to write"), "{error}");
+    for text in [error, try_ctl(at, "put /app/a 2 --wait --ignore-gone").unwrap()] {
+        assert!(text.contains("and 80 more: gone") && text.lines().count() < 30, "{text}");
+    }
+    assert!(try_ctl(at, "rollout /app/ --forget-gone").unwrap().contains("Forgot 100 reporters"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn undo_is_suggested_only_for_the_change_that_is_rejected_first() {
+    let server = Server::start_alone(&program_under_test());
+    let at = server.endpoint();
+    let view = connect([at]).await.view::<u16>("/app/").await.unwrap();
+    let _reporter = view.report("web").unwrap();
+    until_listed(at, "1 current");
+    ctl(at, "put /app/port 80 --wait");
+    let first = not_applied(at, "put /app/port x --wait");
+    for line in ["put /app/port x --wait", "put /app/size 1 --wait", "del /app/size --wait"] {
+        let error = not_applied(at, line);
+        assert!(error.contains("before this change") && !error.contains("To undo"), "{error}");
+    }
+    let (_, undo) = first.trim().split_once("To undo: quoratectl ").unwrap();
+    ctl(at, &format!("{undo} --yes --wait"));
+    assert_eq!(view.current().get("port"), Some(&80));
+}
+
+/// Regression: the reporter of an unchanged service made the wait for another succeed.
+#[test]
+fn import_waits_for_the_keys_that_it_changes() {
+    let server = Server::start_alone(&program_under_test());
+    let at = server.endpoint();
+    let home = tempfile::tempdir().unwrap();
+    let _machine = Machine::start(at, home.path(), "web", &[]);
+    until_listed(at, "1 current");
+    let file = home.path().join("all.yaml");
+    let import = format!("import {} --yes --wait", file.display());
+    fs::write(&file, "{/app/a: 1, /other/a: 1}").unwrap();
+    let printed = try_ctl(at, &import).unwrap();
+    assert!(printed.contains("no reporter follows 1 key, such as /other/a"), "{printed}");
+    fs::write(&file, "{/app/a: 1, /other/a: 2}").unwrap();
+    assert!(not_applied(at, &import).contains("no reporter follows these keys"));
+}
+
+#[test]
+fn del_and_edit_wait() {
+    let server = Server::start_alone(&program_under_test());
+    let at = server.endpoint();
+    let home = tempfile::tempdir().unwrap();
+    for key in ["/app/a", "/app/b/1", "/app/c", "/app/needed", "/apple"] {
+        ctl(at, &format!("put {key} 1"));
+    }
+    let needs_key = "test -e $QUORATE_SYNC_DIRECTORY/needed";
+    let mut sync = command_line(at, "sync /app/ web --report=web -- sh -c");
+    sync.arg(needs_key).current_dir(home.path()).stdout(Stdio::null());
+    let _machine = Machine(sync.spawn().unwrap());
+    until_listed(at, "1 current");
+    let exists = |name: &str| home.path().join("web").join(name).exists();
+
+    assert!(try_ctl(at, "del /app/a --wait 30s").unwrap_err().contains("--wait=30s"));
+    // The range includes keys below /app/, but has only /apple.
+    assert!(not_applied(at, "del /app/x /b --range --wait").contains("no reporter"));
+    // The last two find nothing to delete.
+    for keys in
+        ["/app/a", "/app/b/ --prefix", "/app/c /app/d --range", "/app/a", "/app/x /b --range"]
+    {
+        let printed = try_ctl(at, &format!("del {keys} --wait")).unwrap();
+        assert!(printed.contains("Applied by 1 reporter"), "{keys}: {printed}");
+    }
+    assert_eq!(["a", "b", "c"].map(exists), [false; 3]);
+
+    let edit = |key: &str| {
+        let mut edit = command_line(at, &format!("edit {key} --wait"));
+        edit.env("VISUAL", "echo 2 >").output().unwrap().status.code()
+    };
+    assert_eq!(edit("/app/needed"), Some(0));
+    assert_eq!(fs::read(home.path().join("web/needed")).unwrap(), b"2");
+    assert_eq!(edit("/other"), Some(78));
+    assert_eq!(edit("/other"), Some(78), "an unchanged text is waited for, too");
+    assert!(not_applied(at, "del /app/ --prefix --wait").contains("To undo: quoratectl undo "));
+}
+
+/// Regression: the first failure ended the wait, although `sync` succeeded a second later.
+#[test]
+#[ignore = "slow"]
+fn wait_outlasts_a_check_and_a_command_that_fail_once() {
+    let server = Server::start_alone(&program_under_test());
+    let at = server.endpoint();
+    let home = tempfile::tempdir().unwrap();
+    let flags = ["--check=! rm check-fails", "--", "sh", "-c", "! rm command-fails"];
+    let _machine = Machine::start(at, home.path(), "web", &flags);
+    until_listed(at, "1 current");
+    for marker in ["check-fails", "command-fails"] {
+        fs::write(home.path().join(marker), "").unwrap();
+        ctl(at, &format!("put /app/a {marker} --wait"));
+        assert!(!home.path().join(marker).exists());
+    }
+}
+
+/// Saves a snapshot, runs `lose`, and restores the snapshot with higher revisions.
+async fn restore_after(server: &mut Server, lose: impl AsyncFnOnce()) {
+    let launch = server.launched().clone();
+    let folder = tempfile::tempdir().unwrap();
+    let backup = folder.path().join("backup.db");
+    output(command(server.endpoint()).args(["snapshot", "save"]).arg(&backup));
+    lose().await;
+    server.kill().await;
+    fs::remove_dir_all(&launch.data_dir).unwrap();
+    let (name, peer) = (&launch.addresses.name, &launch.addresses.peer_url);
+    let line = format!(
+        "snapshot restore --bump-revision=1000 --mark-compacted --name={name} --initial-cluster={name}={peer} \
+         --initial-advertise-peer-urls={peer} --data-dir"
+    );
+    output(command_line(server.endpoint(), &line).arg(&launch.data_dir).arg(&backup));
+    server.restart();
+    server.until_ready().await;
+}
+
+/// Regression: a reporter stored its old record in the restored cluster, where it counted as current.
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[ignore = "slow"]
+async fn reporters_are_behind_until_they_have_applied_restored_settings() {
+    let mut server = Server::start_alone(&program_under_test());
+    let at = &server.endpoint().to_owned();
+    let home = tempfile::tempdir().unwrap();
+    ctl(at, "put /app/a saved");
+    let client = connect([at.as_str()]).await;
+    let mut view = client.view_text("/app/").await.unwrap();
+    let mut running = None;
+    let gate = home.path().join("closed");
+    restore_after(&mut server, async || {
+        ctl(at, "put /app/a lost");
+        let command = ["--", "sh", "-c", "while [ -e closed ]; do sleep 0.05; done"];
+        let machine = Machine::start(at, home.path(), "sync", &command);
+        let lost = view.wait_for(|it| it.get("a").unwrap() == "lost").await.unwrap();
+        let program = Reporter::new(&client, "/app/", "program").unwrap();
+        program.applied(lost.version());
+        running = Some((machine, program, view.report("view").unwrap(), lost));
+        until_listed(at, "3 current");
+        fs::write(&gate, "").unwrap();
+    })
+    .await;
+    let (_machine, program, _view_reporter, lost) = running.unwrap();
+    until_listed(at, "1 current, 2 behind");
+
+    // The program finishes a reload that began before the restore.
+    program.report(&lost, Ok::<(), String>(()));
+    program.close().await.unwrap();
+    let mut report = client.reports("/app/").await.unwrap().remove(0);
+    report.is_alive = true;
+    let current = client.version("/app/").await.unwrap();
+    assert_eq!(report.status(i64::MAX, Some(current)), Status::Behind, "{report:?}");
+
+    fs::remove_file(gate).unwrap();
+    until_listed(at, "2 current, 1 gone");
+
+    // If a restore loses nothing, the reporters return to current without a change.
+    ctl(at, "rollout /app/ --forget-gone");
+    restore_after(&mut server, async || {}).await;
+    let is_confirmed = async || try_ctl(at, "rollout /app/ --wait").ok();
+    assert!(until("both have reported", is_confirmed).await.contains("Applied by 2 reporters"));
 }
 
 async fn revision(client: &Client) -> i64 {

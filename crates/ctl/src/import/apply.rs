@@ -8,7 +8,7 @@ use super::batches::{Batches, Failure, conflict};
 use super::plan::{Goal, Plan, is_compacted};
 use crate::client::Client;
 use crate::commands::client_and_format;
-use crate::commands::keys::rollout::{WaitArgs, offer_undo};
+use crate::commands::keys::rollout::WaitArgs;
 use crate::error::Error;
 use crate::flags::GlobalFlags;
 use crate::print::Format;
@@ -60,8 +60,8 @@ impl ApplyArgs {
             return Ok(());
         }
         let changed = plan.changed_keys();
-        let keys = changed.iter().chain(plan.unchanged.iter().map(|kv| &kv.key)).cloned();
         if changed.is_empty() {
+            let keys = plan.unchanged.iter().map(|kv| kv.key.clone());
             return self.wait.for_keys(client, keys, None).await;
         }
         if !self.yes {
@@ -81,12 +81,16 @@ impl ApplyArgs {
         })?;
         writeln!(out, "Applied {}", counted(changed.len(), "change"))?;
         out.flush()?;
+        match batches.count() {
+            1 => eprintln!("Stored as revision {revision}"),
+            count => eprintln!("Stored in {count} revisions, of which the last is {revision}"),
+        }
         if let Some(goal) = unguarded {
             verify(client, goal, revision).await?;
         }
-        match self.wait.for_keys(client, keys, Some(revision)).await {
-            Err(error) if batches.count() == 1 => Err(offer_undo(error, revision, &changed)),
-            waited => waited,
+        match batches.count() {
+            1 => self.wait.for_revision(client, changed, revision).await,
+            _ => self.wait.for_keys(client, changed, Some(revision)).await,
         }
     }
 

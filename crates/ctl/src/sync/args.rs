@@ -21,6 +21,9 @@ pub(crate) struct SyncArgs {
     /// Tell `rollout` and --wait what was applied or rejected, under the host name or --report=NAME
     #[arg(long, value_name = "NAME", num_args = 0..=1, require_equals = true, conflicts_with = "once")]
     report: Option<Option<String>>,
+    /// Remove the report on SIGTERM or SIGINT, unless it is a rejection; for machines that come and go
+    #[arg(long, requires = "report")]
+    pub(super) leave: bool,
     /// Write the current revision, run the command, and exit
     #[arg(long)]
     pub(super) once: bool,

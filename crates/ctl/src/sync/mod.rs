@@ -61,7 +61,10 @@ COMMAND runs at the start and after each revision, with QUORATE_SYNC_REVISION an
 environment. The next revision waits until it exits. If it fails, sync continues, or retries with --latest. The \
 check has the same variables, with the directory of the new files.
 
-  quoratectl sync /app/ /etc/app/config --service --report -- systemctl reload app";
+With --report, a revision counts as applied once its files are written and COMMAND has exited with 0. So let COMMAND \
+fail unless the service has accepted the files; a signal alone does not show that.
+
+  quoratectl sync /app/ /etc/app/config --service --report -- /usr/local/bin/reload-and-verify-app";
 
 #[allow(clippy::useless_conversion, reason = "a mode has 16 bits on macOS")]
 fn default_mode() -> u32 {

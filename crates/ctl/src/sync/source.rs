@@ -242,7 +242,7 @@ impl<'a> Source<'a> {
     }
 
     /// The id that changes when the cluster is formed again. etcd has none.
-    fn incarnation(&self) -> Option<u64> {
+    pub(super) fn incarnation(&self) -> Option<u64> {
         self.client.cluster()?.incarnation
     }
 

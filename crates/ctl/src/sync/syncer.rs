@@ -34,6 +34,12 @@ const RETRY_PAUSE_MAX: Duration = Duration::from_secs(30);
 /// An exit waits this long for the last report.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// With `--leave`, it waits long enough for an election, because a report that remains fails all later waits.
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A rejection is final, and so fails a wait, once this many attempts in a row have failed.
+const FAILURES_MAX: u32 = 3;
+
 /// Why the directory stays at its revision.
 enum Refusal {
     /// The prefix has no settings, and the cluster's history does not show that the files' keys were deleted.
@@ -62,8 +68,19 @@ pub(super) struct Progress {
     command_failure: Option<Failure>,
     /// A key that the last update has written, but that has no file.
     skipped: Option<Failure>,
-    /// The last report, without the output of a command.
-    reported: Option<(Version, Option<String>)>,
+    /// How many attempts in a row at the last update have failed and called for a retry.
+    failures: u32,
+    reported: Option<Reported>,
+}
+
+/// What tells one report from another. It lacks the output of a command, which may have a time or a temporary path, or
+/// each retry would add a revision.
+#[derive(PartialEq)]
+struct Reported {
+    version: Version,
+    incarnation: Option<u64>,
+    error: Option<String>,
+    is_retrying: bool,
 }
 
 /// A running `sync`.
@@ -116,7 +133,7 @@ impl Syncer<'_> {
                 continue;
             }
             retry_at = self.advance().await?.then(|| now() + pause);
-            pause = RETRY_PAUSE_MAX.min(pause * 2);
+            pause = retry_at.map_or(RETRY_PAUSE_MIN, |_| RETRY_PAUSE_MAX.min(pause * 2));
             // Yield to the runtime. During a backlog this loop might otherwise never suspend, and would starve signal
             // handling and the connection.
             tokio::task::yield_now().await;
@@ -137,33 +154,42 @@ impl Syncer<'_> {
         }
         self.progress.refusal = refusal;
         self.announce().await;
+        let needs_retry = needs_retry || self.progress.unannounced.is_some();
+        self.progress.failures =
+            if needs_retry { self.progress.failures.saturating_add(1) } else { 0 };
         self.report();
         if is_first {
             self.directory.add_spare(&self.files)?;
         }
-        Ok(needs_retry || self.progress.unannounced.is_some())
+        Ok(needs_retry)
     }
 
     /// Hands the outcome of the last update to the reporter, which writes it in the background.
     fn report(&mut self) {
         let Some(reporter) = &self.reporter else { return };
-        let Progress { inventory, refusal, command_failure, skipped, reported, .. } =
+        let Progress { inventory, refusal, command_failure, skipped, failures, reported, .. } =
             &mut self.progress;
-        let version = inventory.version();
-        let failure = refusal.as_ref().or(command_failure.as_ref()).or(skipped.as_ref());
-        // Ignore the output here. It may have a time or a temporary path, so each retry would add a revision.
-        let outcome = (version, failure.map(|failure| failure.error.to_string()));
-        if reported.replace(outcome) == *reported {
+        let incarnation = inventory.incarnation;
+        // The cluster was restored after this update was read. The next update replaces it.
+        if incarnation.zip(self.source.incarnation()).is_some_and(|(old, new)| old != new) {
             return;
         }
-        match failure {
-            None => reporter.applied(version),
-            Some(Failure { error, output }) if output.is_empty() => {
-                reporter.rejected(version, error)
-            }
-            Some(Failure { error, output }) => {
-                reporter.rejected(version, format!("{error}: {output}"))
-            }
+        let version = inventory.version();
+        let failure = refusal.as_ref().or(command_failure.as_ref()).or(skipped.as_ref());
+        let error = failure.map(|failure| failure.error.to_string());
+        let is_retrying = (1..FAILURES_MAX).contains(failures);
+        if reported.replace(Reported { version, incarnation, error, is_retrying }) == *reported {
+            return;
+        }
+        let reason = match failure {
+            None => return reporter.applied(version),
+            Some(Failure { error, output }) if output.is_empty() => error.to_string(),
+            Some(Failure { error, output }) => format!("{error}: {output}"),
+        };
+        if is_retrying {
+            reporter.retrying(version, reason);
+        } else {
+            reporter.rejected(version, reason);
         }
     }
 
@@ -173,8 +199,17 @@ impl Syncer<'_> {
         if let Some(error) = error {
             reporter.rejected(self.progress.inventory.version(), error);
         }
-        // Otherwise the lease expires.
-        timeout(CLOSE_TIMEOUT, reporter.close()).await.ok();
+        if error.is_some() || !self.args.leave {
+            // Otherwise the lease expires.
+            timeout(CLOSE_TIMEOUT, reporter.close()).await.ok();
+            return;
+        }
+        let error = match timeout(LEAVE_TIMEOUT, reporter.leave()).await {
+            Ok(Ok(())) => return,
+            Ok(Err(error)) => error.into(),
+            Err(_) => Error::Deadline,
+        };
+        eprintln!("Warning: the report may remain, and then counts as gone: {error}");
     }
 
     /// Waits until there is an update or it is `wake_at`, and the directory can accept a revision. Meanwhile,
@@ -194,6 +229,7 @@ impl Syncer<'_> {
     fn apply(&mut self, update: Update) {
         let is_watched = matches!(update.keys, Keys::Changed(_));
         self.progress.label = update.label;
+        self.progress.failures = 0;
         self.progress.is_continuous &= is_watched;
         self.progress.is_forced = is_watched && !self.args.is_latest();
         self.progress.inventory.apply(&update);

@@ -21,6 +21,7 @@ use tokio::process::Command;
 
 use crate::client::Client;
 use crate::client::range::range;
+use crate::commands::keys::rollout::WaitArgs;
 use crate::commands::{client_and_format, printer};
 use crate::error::Error;
 use crate::flags::GlobalFlags;
@@ -37,6 +38,8 @@ the last two cases your text is kept in a file. A missing key is created; an exi
 /// Arguments of `edit`.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct EditArgs {
+    #[command(flatten)]
+    wait: WaitArgs,
     /// Key to edit
     #[arg(value_name = "KEY")]
     arguments: Vec<OsString>,
@@ -77,12 +80,15 @@ pub(crate) async fn run(
     if text == value {
         fs::remove_file(&file)?;
         eprintln!("The text is unchanged; nothing was saved.");
-        return Ok(());
+        return args.wait.for_keys(&client, [request.key], None).await;
     }
     match save(&client, &request, old, text).await {
         Ok(Some(saved)) => {
             fs::remove_file(&file)?;
-            printer(format, flags, out).print(&Output::Put(&saved))
+            printer(format, flags, out).print(&Output::Put(&saved))?;
+            out.flush()?;
+            let revision = saved.header.unwrap_or_default().revision;
+            args.wait.for_revision(&client, [request.key], revision).await
         }
         Ok(None) => Err(Error::General(format!(
             "another client has changed {} meanwhile, so nothing was saved; your text is in {}",

@@ -21,7 +21,7 @@ use crate::client::{Client, Repeat};
 use crate::commands::keys::history::{Time, revision_at};
 use crate::commands::keys::past::Source;
 use crate::commands::keys::path::warn_of_deleted_siblings;
-use crate::commands::keys::rollout::{WaitArgs, offer_undo};
+use crate::commands::keys::rollout::WaitArgs;
 use crate::commands::{client_and_format, printer, reader_and_format};
 use crate::error::Error;
 use crate::flags::{GlobalFlags, parse_int};
@@ -110,7 +110,16 @@ pub(crate) struct PutArgs {
     arguments: Vec<OsString>,
 }
 
-/// Flags and arguments of `del`.
+/// Flags and arguments of the command `del`.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct DelCommandArgs {
+    #[command(flatten)]
+    del: DelArgs,
+    #[command(flatten)]
+    wait: WaitArgs,
+}
+
+/// Those that `del` also has in a transaction.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct DelArgs {
     /// Delete all keys that begin with KEY
@@ -191,18 +200,17 @@ pub(crate) async fn put(
     printer(format, flags, out).print(&Output::Put(&response))?;
     out.flush()?;
     let revision = response.header.unwrap_or_default().revision;
-    let keys = [request.key];
-    let waited = args.wait.for_keys(&client, keys.clone(), Some(revision)).await;
-    waited.map_err(|error| offer_undo(error, revision, &keys))
+    args.wait.for_revision(&client, [request.key], revision).await
 }
 
 /// Runs `del`.
 pub(crate) async fn del(
-    args: &DelArgs,
+    args: &DelCommandArgs,
     flags: &GlobalFlags,
     out: &mut dyn Write,
 ) -> Result<(), Error> {
-    let request = delete_request(args)?;
+    args.del.arguments.iter().try_for_each(|key| args.wait.check_value(key.as_bytes()))?;
+    let request = delete_request(&args.del)?;
     let (client, format) = client_and_format(flags)?;
     let limit = client.response_bytes_max();
     let response = client
@@ -216,7 +224,10 @@ pub(crate) async fn del(
     {
         warn_of_deleted_siblings(&client, &request, header.revision).await;
     }
-    printer(format, flags, out).print(&Output::Delete(&response))
+    printer(format, flags, out).print(&Output::Delete(&response))?;
+    out.flush()?;
+    let revision = response.header.filter(|_| response.deleted > 0).map(|header| header.revision);
+    args.wait.for_deletion(&client, &request, revision).await
 }
 
 /// Runs `compaction`.

@@ -18,6 +18,11 @@ pub(crate) fn directory_prefix(path: &[u8]) -> Vec<u8> {
 /// The longest prefix of all `keys`.
 pub(super) fn common_prefix(keys: &[Bytes]) -> &[u8] {
     let (Some(first), Some(last)) = (keys.iter().min(), keys.iter().max()) else { return &[] };
+    shared_prefix(first, last)
+}
+
+/// The longest prefix of both keys.
+pub(super) fn shared_prefix<'k>(first: &'k [u8], last: &[u8]) -> &'k [u8] {
     &first[..first.iter().zip(last).take_while(|(one, other)| one == other).count()]
 }
 

@@ -7,14 +7,17 @@ mod survey;
 mod wait;
 
 use std::ffi::OsString;
+use std::future::ready;
 use std::io::Write;
 use std::os::unix::ffi::OsStrExt;
 
 use clap::Args;
+use futures_util::{StreamExt, stream};
+use quorate_client::rollout::Status;
 use serde_json::{Value, json};
 
-use self::survey::{Row, Scope, Survey, name_of};
-pub(crate) use self::wait::{WaitArgs, offer_undo};
+use self::survey::{Row, Scope, Survey, is_denied, name_of};
+pub(crate) use self::wait::WaitArgs;
 use super::path::directory_prefix;
 use crate::client::Client;
 use crate::commands::client_and_format;
@@ -27,11 +30,16 @@ use crate::terminal::paint::{counted, harmless_json, readable};
 pub(crate) const HELP: &str = "\
 Lists the reporters that follow keys below PREFIX, such as `sync --report`, and whether they have applied the settings.
 
-A reporter is current, behind, has rejected the settings, or is gone. One that is gone stays in the list until it \
-returns or is forgotten. `import`, `put`, `copy`, `undo` and `rollback` wait for the reporters with --wait.
+A reporter is current, behind, has rejected the settings, or is gone. `sync` is current once it has written the files \
+and its command has exited with 0. One that is gone stays in the list until it returns or is forgotten; with \
+`sync --leave`, an orderly stop removes it. Forgetting needs the permission to write the prefix quorate-reports:PREFIX. \
+`import`, `put`, `del`, `edit`, `copy`, `undo` and `rollback` wait for the reporters with --wait.
 
   quoratectl rollout /app/
   quoratectl rollout /app/ --forget=web3";
+
+/// At most this many reporters are being forgotten at a time.
+const FORGETS_IN_FLIGHT_MAX: usize = 32;
 
 /// Flags and arguments of `rollout`.
 #[derive(Args, Clone, Debug)]
@@ -96,8 +104,21 @@ async fn forget(args: &RolloutArgs, client: &Client, scope: &Scope) -> Result<()
     }
     reports.retain(|it| !it.is_alive && (args.forget_gone || args.forget.contains(&it.name)));
     let mut forgotten = 0;
-    for report in &reports {
-        forgotten += usize::from(client.explained(client.forget(report)).await?);
+    let forget = |report| async move { (report, client.forget(report).await) };
+    let mut results = stream::iter(&reports).map(forget).buffer_unordered(FORGETS_IN_FLIGHT_MAX);
+    while let Some((report, result)) = results.next().await {
+        if let Err(error) = &result
+            && is_denied(error)
+        {
+            return Err(Error::Hinted {
+                text: Error::from(error.clone()).to_string(),
+                hint: format!(
+                    "Forgetting needs the permission to write the prefix quorate-reports:{}.",
+                    readable(&report.prefix)
+                ),
+            });
+        }
+        forgotten += usize::from(client.explained(ready(result)).await?);
     }
     eprintln!("Forgot {}", counted(forgotten, "reporter"));
     Ok(())
@@ -125,5 +146,6 @@ fn describe(row: &Row) -> Value {
         "status": name_of(row.status),
         "revision": revision(row),
         "error": row.report.record.as_ref().and_then(|record| record.error.as_ref()),
+        "retrying": row.status == Status::Rejected && row.is_pending(),
     })
 }

@@ -10,7 +10,8 @@ use quorate_client::{Client, Error};
 use quorate_proto::etcdserverpb::RangeRequest;
 use tonic::Code;
 
-use crate::commands::keys::path::common_prefix;
+use crate::client::range::prefix_end;
+use crate::commands::keys::path::{common_prefix, shared_prefix};
 use crate::terminal::paint::readable;
 
 /// The keys whose reporters are of interest.
@@ -18,14 +19,28 @@ pub(super) enum Scope {
     Prefix(Bytes),
     /// In ascending order.
     Keys(Vec<Bytes>),
+    /// From `key` up to `end`, which is `\0` for no end.
+    Range {
+        key: Bytes,
+        end: Bytes,
+    },
 }
 
 impl Scope {
+    pub(super) fn of_keys(keys: impl IntoIterator<Item = Bytes>) -> Scope {
+        let mut keys = Vec::from_iter(keys);
+        keys.sort_unstable();
+        Scope::Keys(keys)
+    }
+
     /// The longest prefix of all keys.
     pub(super) fn prefix(&self) -> &[u8] {
         match self {
             Scope::Prefix(prefix) => prefix,
             Scope::Keys(keys) => common_prefix(keys),
+            Scope::Range { key, end } if *end == prefix_end(key) => key,
+            Scope::Range { end, .. } if **end == *b"\0" => &[],
+            Scope::Range { key, end } => shared_prefix(key, end),
         }
     }
 
@@ -37,6 +52,10 @@ impl Scope {
                 let next = keys.get(keys.partition_point(|key| key < followed));
                 next.is_some_and(|key| key.starts_with(followed))
             }
+            Scope::Range { key, end } => {
+                let first = followed.max(&key[..]);
+                first.starts_with(followed) && (**end == *b"\0" || first < &end[..])
+            }
         }
     }
 
@@ -45,25 +64,47 @@ impl Scope {
         let key = match self {
             Scope::Prefix(prefix) => prefix_range(prefix).0,
             Scope::Keys(keys) => keys.first()?.clone(),
+            Scope::Range { key, .. } => key.clone(),
         };
         let request = RangeRequest { key, count_only: true, ..RangeRequest::default() };
         Some(client.range(&request).await.ok()?.header?.revision)
     }
 
-    /// Reads the reports. A reporter may follow a shorter prefix, so this uses the shortest that the user may read.
+    /// Reads the current reports.
     pub(super) async fn reports(&self, client: &Client) -> Result<Vec<Report>, Error> {
+        self.reports_at(client, None).await
+    }
+
+    /// Reads the reports at `revision`. A reporter may follow a shorter prefix, so this uses the shortest that the user
+    /// may read.
+    pub(super) async fn reports_at(
+        &self,
+        client: &Client,
+        revision: Option<i64>,
+    ) -> Result<Vec<Report>, Error> {
         let prefix = self.prefix();
-        let mut read = client.reports("").await;
+        let mut read = read_reports(client, b"", revision).await;
         for end in 1..=prefix.len() {
             let is_boundary = end == prefix.len() || prefix[end - 1].is_ascii_punctuation();
             if is_boundary && read.as_ref().is_err_and(is_denied) {
-                read = client.reports(&prefix[..end]).await;
+                read = read_reports(client, &prefix[..end], revision).await;
                 if read.is_ok() {
                     warn_of_hidden(&prefix[..end]);
                 }
             }
         }
         Ok(read?.into_iter().filter(|report| self.overlaps(&report.prefix)).collect())
+    }
+}
+
+async fn read_reports(
+    client: &Client,
+    prefix: &[u8],
+    revision: Option<i64>,
+) -> Result<Vec<Report>, Error> {
+    match revision {
+        Some(revision) => client.reports_at(prefix, revision).await,
+        None => client.reports(prefix).await,
     }
 }
 
@@ -89,6 +130,19 @@ pub(super) struct Row {
 }
 
 impl Row {
+    /// Whether its final outcome is still to come.
+    pub(super) fn is_pending(&self) -> bool {
+        let is_retrying = self.report.record.as_ref().is_some_and(|record| record.is_retrying);
+        self.status == Status::Behind || self.status == Status::Rejected && is_retrying
+    }
+
+    /// Whether it has rejected settings that include `revision`, even if it has exited since.
+    pub(super) fn has_rejected(&self, revision: i64) -> bool {
+        let record = self.report.record.as_ref();
+        let has_error = record.is_some_and(|it| it.error.is_some() && it.seen.revision >= revision);
+        self.status == Status::Rejected || self.status == Status::Gone && has_error
+    }
+
     /// The last error as one line, without control characters; empty if there is none.
     pub(super) fn error(&self) -> String {
         let error = self.report.record.as_ref().and_then(|record| record.error.as_ref());
@@ -146,5 +200,25 @@ impl Survey {
         let others = others.into_iter().filter(|status| self.count(*status) > 0);
         let part = |status| format!("{} {}", self.count(status), name_of(status));
         Vec::from_iter([Status::Current].into_iter().chain(others).map(part)).join(", ")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn range_overlaps_the_prefixes_that_have_one_of_its_keys() {
+        let range = |key: &'static str, end: &'static str| Scope::Range {
+            key: key.into(),
+            end: end.into(),
+        };
+        let followed = ["/", "/a/", "/b/", "/b/y/", "/c/", "/d/"];
+        let overlaps = |scope: Scope| followed.map(|prefix| scope.overlaps(prefix.as_bytes()));
+        assert_eq!(overlaps(range("/b/x", "/c/")), [true, false, true, true, false, false]);
+        assert_eq!(overlaps(range("/b/z", "\0")), [true, false, true, false, true, true]);
+        assert_eq!(range("/b/", "/b0").prefix(), b"/b/");
+        assert_eq!(range("/b/x", "/c/").prefix(), b"/");
+        assert_eq!(range("/b/x", "\0").prefix(), b"");
     }
 }

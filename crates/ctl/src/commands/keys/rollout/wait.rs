@@ -2,16 +2,19 @@
 //!
 //! It polls, because a watch would have to handle failovers, compactions and restores for a few seconds of use.
 
+use std::collections::HashSet;
 use std::time::Duration;
 
 use bytes::Bytes;
 use clap::Args;
-use quorate_client::rollout::Status;
+use quorate_client::rollout::{Report, Status};
+use quorate_proto::etcdserverpb::{DeleteRangeRequest, RangeRequest};
 use tokio::time::{sleep, timeout};
 
 use super::survey::{Row, Scope, Survey, is_denied, name_of};
+use crate::client::pages::Pages;
 use crate::client::{Client, now};
-use crate::commands::keys::path::{common_prefix, shell_word};
+use crate::commands::keys::path::shell_word;
 use crate::duration;
 use crate::error::Error;
 use crate::terminal::paint::{counted, readable};
@@ -23,6 +26,9 @@ const POLL_PAUSE: Duration = Duration::from_millis(100);
 /// Without a terminal, progress is printed at most this often.
 const PRINT_INTERVAL: Duration = Duration::from_secs(1);
 
+/// At most this many reporters with the same status are named. The others are counted.
+const NAMED_MAX: usize = 20;
+
 /// The flags of all commands that can wait for reporters.
 #[derive(Args, Clone, Debug, Default)]
 pub(crate) struct WaitArgs {
@@ -30,7 +36,7 @@ pub(crate) struct WaitArgs {
     #[arg(long, value_name = "DURATION", num_args = 0..=1, require_equals = true)]
     #[arg(default_missing_value = "1m", value_parser = duration::parse)]
     wait: Option<Duration>,
-    /// With --wait, only warn of reporters that are gone
+    /// With --wait, only warn of reporters that are gone, although they may still run with old settings
     #[arg(long, requires = "wait", hide_short_help = true)]
     ignore_gone: bool,
 }
@@ -40,7 +46,7 @@ impl WaitArgs {
         self.wait.is_some()
     }
 
-    /// Refuses `--wait 30s`, because `put` would store the duration as the value.
+    /// Refuses `--wait 30s`, because `put` would store the duration as the value, and `del` would take it for a key.
     pub(crate) fn check_value(&self, value: &[u8]) -> Result<(), Error> {
         let Some(text) = str::from_utf8(value).ok().filter(|_| self.is_set()) else {
             return Ok(());
@@ -62,32 +68,61 @@ impl WaitArgs {
         keys: impl IntoIterator<Item = Bytes>,
         revision: Option<i64>,
     ) -> Result<(), Error> {
+        self.wait(client, &Scope::of_keys(keys), revision, Undo::Omit).await
+    }
+
+    /// Like [`WaitArgs::for_keys`], if `revision` is the whole change. A rejection then comes with its `undo`.
+    pub(crate) async fn for_revision(
+        &self,
+        client: &Client,
+        keys: impl IntoIterator<Item = Bytes>,
+        revision: i64,
+    ) -> Result<(), Error> {
+        self.wait(client, &Scope::of_keys(keys), Some(revision), Undo::Offer).await
+    }
+
+    /// With `--wait`, waits for the reporters of the keys that `request` has deleted in `revision`, which is `None` if
+    /// it has found no key.
+    pub(crate) async fn for_deletion(
+        &self,
+        client: &Client,
+        request: &DeleteRangeRequest,
+        revision: Option<i64>,
+    ) -> Result<(), Error> {
         if !self.is_set() {
             return Ok(());
         }
-        let mut keys = Vec::from_iter(keys);
-        keys.sort_unstable();
-        self.wait(client, &Scope::Keys(keys), revision).await
+        let range = || Scope::Range { key: request.key.clone(), end: request.range_end.clone() };
+        let scope = match revision {
+            _ if request.range_end.is_empty() => Scope::of_keys([request.key.clone()]),
+            // A deletion needs no permission to read, so its keys may remain unknown.
+            Some(revision) => {
+                keys_at(client, request, revision - 1).await.map_or_else(|_| range(), Scope::Keys)
+            }
+            None => range(),
+        };
+        self.wait(client, &scope, revision, Undo::Offer).await
     }
 
     /// With `--wait`, waits until the reporters of `prefix` have its current settings.
     pub(crate) async fn for_prefix(&self, client: &Client, prefix: &[u8]) -> Result<(), Error> {
-        self.wait(client, &Scope::Prefix(Bytes::copy_from_slice(prefix)), None).await
+        self.wait(client, &Scope::Prefix(Bytes::copy_from_slice(prefix)), None, Undo::Omit).await
     }
 
     async fn wait(
         &self,
         client: &Client,
         scope: &Scope,
-        revision: Option<i64>,
+        written: Option<i64>,
+        undo: Undo,
     ) -> Result<(), Error> {
         let Some(limit) = self.wait else { return Ok(()) };
-        let stored = match revision {
+        let stored = match written {
             Some(revision) => format!("the change is stored as revision {revision}"),
             None => "the settings are stored".to_owned(),
         };
         // Fix the target now, or a slow reporter would never catch up with a busy prefix.
-        let revision = if revision.is_some() { revision } else { scope.revision(client).await };
+        let revision = if written.is_some() { written } else { scope.revision(client).await };
         let failure = |reason: String, hint: String| Error::NotApplied {
             text: format!("{stored}, but {reason}"),
             hint,
@@ -107,30 +142,107 @@ impl WaitArgs {
         let current = survey.count(Status::Current);
         let ignored = if self.ignore_gone { survey.count(Status::Gone) } else { 0 };
         if current > 0 && others.len() == ignored {
-            others.iter().for_each(|row| eprintln!("Warning: {}", describe(row)));
+            describe_all(&others).iter().for_each(|line| eprintln!("Warning: {line}"));
+            warn_of_unfollowed(scope, &survey);
             eprintln!("Applied by {}", counted(current, "reporter"));
             return Ok(());
         }
-        let mut lines = Vec::from_iter(others.iter().map(|row| format!("  {}", describe(row))));
+        let mut lines =
+            Vec::from_iter(describe_all(&others).iter().map(|line| format!("  {line}")));
         if let Some(gone) = others.iter().find(|row| row.status == Status::Gone) {
-            let prefix = shell_word(&gone.report.prefix);
-            lines.push(format!(
-                "To forget those that are gone: quoratectl rollout {prefix} --forget-gone"
-            ));
+            lines.push(how_to_forget(&gone.report.prefix));
+        }
+        if let (Some(revision), Undo::Offer) = (written, undo) {
+            lines.extend(Box::pin(how_to_undo(client, scope, &others, revision)).await);
         }
         let all = counted(survey.rows.len(), "reporter");
         Err(failure(format!("not applied by {} of {all}", others.len()), lines.join("\n")))
     }
 }
 
-/// Adds to the error of a wait how to take back `revision`, which has changed `keys`.
-pub(crate) fn offer_undo(mut error: Error, revision: i64, keys: &[Bytes]) -> Error {
-    if let Error::NotApplied { hint, .. } = &mut error {
-        // With the prefix, it also works after a compaction, and for a user who may read no other keys.
-        let prefix = shell_word(common_prefix(keys));
-        *hint += &format!("\nTo undo: quoratectl undo {revision} --prefix={prefix}");
+/// Whether a failed wait may suggest `undo`.
+#[derive(Clone, Copy)]
+enum Undo {
+    Offer,
+    Omit,
+}
+
+/// The keys in the range of `request` at `revision`, in ascending order.
+async fn keys_at(
+    client: &Client,
+    request: &DeleteRangeRequest,
+    revision: i64,
+) -> Result<Vec<Bytes>, Error> {
+    let DeleteRangeRequest { key, range_end, .. } = request.clone();
+    let request = RangeRequest { key, range_end, revision, keys_only: true, ..Default::default() };
+    let mut pages = Pages::new(client, request);
+    let mut keys = Vec::new();
+    while let Some(page) = pages.next().await? {
+        keys.extend(page.into_iter().map(|kv| kv.key));
     }
-    error
+    Ok(keys)
+}
+
+/// Warns of keys about which the reports say nothing.
+fn warn_of_unfollowed(scope: &Scope, survey: &Survey) {
+    let Scope::Keys(keys) = scope else { return };
+    let prefixes: HashSet<_> = survey.rows.iter().map(|row| &row.report.prefix).collect();
+    let is_followed = |key: &Bytes| prefixes.iter().any(|prefix| key.starts_with(prefix));
+    let unfollowed = Vec::from_iter(keys.iter().filter(|key| !is_followed(key)));
+    if let Some(first) = unfollowed.first() {
+        let count = counted(unfollowed.len(), "key");
+        eprintln!("Warning: no reporter follows {count}, such as {}", readable(first));
+    }
+}
+
+fn how_to_forget(prefix: &[u8]) -> String {
+    format!(
+        "To forget those that are gone: quoratectl rollout {} --forget-gone\n\
+         That needs the permission to write the prefix quorate-reports:{}. With `sync --leave`, a machine that stops \
+         in order removes its report.",
+        shell_word(prefix),
+        readable(prefix)
+    )
+}
+
+/// How to take back `revision`, if that would help: if one of `rows` rejects it, and had not rejected the settings
+/// before it.
+async fn how_to_undo(
+    client: &Client,
+    scope: &Scope,
+    rows: &[&Row],
+    revision: i64,
+) -> Option<String> {
+    let rejecting = Vec::from_iter(rows.iter().filter(|row| row.has_rejected(revision)));
+    if rejecting.is_empty() {
+        return None;
+    }
+    // Without the earlier reports, the change is the likeliest cause.
+    let earlier = scope.reports_at(client, Some(revision - 1)).await.unwrap_or_default();
+    let has_error = |report: &&Report| report.record.as_ref().is_some_and(|it| it.error.is_some());
+    let earlier: HashSet<_> =
+        earlier.iter().filter(has_error).map(|report| (&report.prefix, &report.name)).collect();
+    if rejecting.iter().all(|row| earlier.contains(&(&row.report.prefix, &row.report.name))) {
+        return Some(format!(
+            "The settings were rejected before this change, too. To find the cause: quoratectl history {} --prefix",
+            shell_word(&rejecting[0].report.prefix)
+        ));
+    }
+    // With the prefix, it also works after a compaction, and for a user who may read no other keys.
+    Some(format!("To undo: quoratectl undo {revision} --prefix={}", shell_word(scope.prefix())))
+}
+
+/// A line for each of the first reporters with each status, and one for the rest.
+fn describe_all(rows: &[&Row]) -> Vec<String> {
+    let mut lines = Vec::new();
+    for status in [Status::Rejected, Status::Behind, Status::Gone] {
+        let mut rows = rows.iter().filter(|row| row.status == status);
+        lines.extend(rows.by_ref().take(NAMED_MAX).map(|row| describe(row)));
+        if let rest @ 1.. = rows.count() {
+            lines.push(format!("and {rest} more: {}", name_of(status)));
+        }
+    }
+    lines
 }
 
 fn describe(row: &Row) -> String {
@@ -142,7 +254,7 @@ fn describe(row: &Row) -> String {
     }
 }
 
-/// Reads the reports until no reporter is behind, or `limit` has passed, and shows the progress.
+/// Reads the reports until no reporter is behind or retrying, or `limit` has passed, and shows the progress.
 async fn until_settled(
     client: &Client,
     scope: &Scope,
@@ -157,7 +269,7 @@ async fn until_settled(
         let mut pause = POLL_PAUSE;
         loop {
             match &latest {
-                Ok(survey) if survey.count(Status::Behind) > 0 => {
+                Ok(survey) if survey.rows.iter().any(Row::is_pending) => {
                     let progress = format!("Waiting: {}", survey.summary());
                     line.report(|| progress.clone());
                     if !line.is_shown() && progress != printed && now() >= print_at {
