@@ -83,6 +83,36 @@ fn copy_is_one_revision_that_undo_takes_back() {
     }
 }
 
+/// Regression: `undo` compared revisions, so it refused a key whose value was repeated or restored.
+#[test]
+fn undo_compares_values() {
+    for program in programs() {
+        let server = Server::start_alone(&program);
+        let at = server.endpoint();
+        for value in ["first", "second", "third", "third"] {
+            ctl(at, &format!("put /app/port {value}"));
+        }
+        let repeated = try_ctl(at, "undo 5 --yes").unwrap();
+        assert!(
+            repeated.contains("changed no value") && !repeated.contains("Applied"),
+            "{repeated}"
+        );
+        assert!(try_ctl(at, "undo 3 --yes").unwrap_err().contains("1 key changed again"));
+        assert!(try_ctl(at, "undo 4 --yes").unwrap().ends_with("Stored as revision 6\n"));
+        assert_eq!(values(at, "/app/"), "second");
+        ctl(at, "undo 3 --yes");
+        assert_eq!(values(at, "/app/"), "first");
+
+        let granted = ctl(at, "lease grant 600");
+        ctl(at, &format!("put /app/port first --lease={}", granted.split(' ').nth(1).unwrap()));
+        assert!(try_ctl(at, "undo 2 --yes").unwrap_err().contains("1 key changed again"));
+        ctl(at, "del /app/port");
+        ctl(at, "put /app/port first");
+        ctl(at, "undo 2 --yes");
+        assert_eq!(ctl(at, "get /app/port"), "");
+    }
+}
+
 /// Regression: one busy key silently ended the history of all others, and one key could not be rolled back alone.
 #[test]
 fn one_setting_is_restored_after_another_has_filled_the_retained_history() {

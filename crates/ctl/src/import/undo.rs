@@ -22,8 +22,8 @@ use crate::terminal::paint::{counted, readable};
 pub(crate) const HELP: &str = "\
 Gives the keys that REVISION has changed their previous state, after showing what changes and asking for confirmation.
 
-Later changes of other keys stay. If one of its keys has changed since, nothing is applied. Keys with a lease are left \
-alone. `history` lists the revisions. After a compaction, --prefix must be within a rule of `retention`.
+Later changes of other keys stay. If one of its keys has another value by now, nothing is applied. Keys with a \
+lease are left alone. `history` lists the revisions. After a compaction, --prefix must be within a rule of `retention`.
 
   quoratectl undo 42
   quoratectl undo 42 --prefix=/app/ --wait";
@@ -49,8 +49,9 @@ pub(crate) async fn run(
 ) -> Result<(), Error> {
     let flags = &with_password(flags)?;
     let client = connect("undo", flags)?;
-    let plan = reverse(args, &client).await.map_err(explain)?;
-    check_unchanged(&client, &plan, args.revision).await?;
+    let mut plan = reverse(args, &client).await.map_err(explain)?;
+    drop_repeated_values(&mut plan, args.revision);
+    rebase(&client, &mut plan, args.revision).await?;
     plan.show(args.apply.keys_only, out)?;
     let restored = plan.changes.iter().flat_map(|change| &change.new);
     let restored = restored.map(|kv| (kv.key.clone(), kv.value.clone())).collect();
@@ -84,14 +85,39 @@ fn is_leased(Difference { old, new }: &Difference) -> bool {
     replaces_hidden || old.iter().chain(new).any(|kv| kv.lease != 0)
 }
 
-/// Fails unless the keys of `plan` are still as `revision` has left them.
-async fn check_unchanged(client: &Client, plan: &Plan, revision: i64) -> Result<(), Error> {
+/// Whether both states lack the key, or have the same value and lease.
+fn is_same(one: Option<&KeyValue>, other: Option<&KeyValue>) -> bool {
+    one.map(|kv| (&kv.value, kv.lease)) == other.map(|kv| (&kv.value, kv.lease))
+}
+
+/// Leaves out the keys to which `revision` gave the value that they had. Warns if no other remains.
+fn drop_repeated_values(plan: &mut Plan, revision: i64) {
+    let repeated = plan.changes.extract_if(.., |it| is_same(it.old.as_ref(), it.new.as_ref()));
+    let repeated = Vec::from_iter(repeated.filter_map(|change| change.new));
+    let Some(first) = repeated.first().filter(|_| plan.changes.is_empty()) else { return };
+    eprintln!(
+        "Warning: revision {revision} changed no value, so there is nothing to undo. The previous write of {} is \
+         revision {}",
+        readable(&first.key),
+        first.mod_revision
+    );
+    // `--wait` still waits for these keys.
+    plan.unchanged = repeated;
+}
+
+/// Lets the changes of `plan` start from the current state of their keys. Fails unless these have the values that
+/// `revision` has left, whatever was written in between.
+async fn rebase(client: &Client, plan: &mut Plan, revision: i64) -> Result<(), Error> {
     let current = read_keys(client, &plan.changed_keys()).await?;
-    let mod_revision = |kv: &Option<KeyValue>| kv.as_ref().map(|kv| kv.mod_revision);
-    let pairs = plan.changes.iter().zip(&current);
-    let changed =
-        Vec::from_iter(pairs.filter(|(then, now)| mod_revision(&then.old) != mod_revision(now)));
-    let Some((first, _)) = changed.first() else { return Ok(()) };
+    let mut changed = Vec::new();
+    for (change, now) in plan.changes.iter_mut().zip(current) {
+        if is_same(change.old.as_ref(), now.as_ref()) {
+            change.old = now;
+        } else {
+            changed.push(change);
+        }
+    }
+    let Some(first) = changed.first() else { return Ok(()) };
     Err(Error::Hinted {
         text: format!(
             "{} changed again after revision {revision}, such as {}; nothing was changed",
