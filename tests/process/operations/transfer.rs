@@ -113,6 +113,23 @@ fn undo_compares_values() {
     }
 }
 
+#[test]
+fn file_of_another_profile_is_imported_only_as_the_sole_argument() {
+    let server = Server::start_alone(&program_under_test());
+    let at = server.endpoint();
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("application-test.yml");
+    fs::write(&file, "db: test").unwrap();
+    let import = |path: &std::path::Path| {
+        ctl(at, &format!("import {} --profile=prod --prefix=/app/ --yes", path.display()));
+        values(at, "/app/")
+    };
+    assert_eq!(import(folder.path()), "");
+    assert_eq!(import(&file), "test");
+    fs::write(folder.path().join("application-prod.yml"), "db: prod").unwrap();
+    assert_eq!(import(folder.path()), "prod");
+}
+
 /// Regression: one busy key silently ended the history of all others, and one key could not be rolled back alone.
 #[test]
 fn one_setting_is_restored_after_another_has_filled_the_retained_history() {

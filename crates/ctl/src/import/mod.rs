@@ -291,19 +291,18 @@ fn read_profiles(
     list_ends: &mut Vec<Bytes>,
 ) -> Result<BTreeMap<Bytes, Bytes>, Error> {
     let read = |file: &PathBuf| Ok((file.clone(), read(file, args, parse::parse_documents)?));
-    let files = files.iter().map(read).collect::<Result<_, Error>>()?;
-    let merged = profiles::merge(files, &args.profile).map_err(Error::General)?;
+    let is_sole_argument = files.len() == 1 && args.files == files;
+    let files = files.iter().map(read).collect::<Result<Vec<_>, Error>>()?;
+    let merged =
+        profiles::merge(&files, &args.profile, is_sole_argument).map_err(Error::General)?;
     merged.warnings.iter().for_each(|warning| eprintln!("Warning: {warning}"));
     list_ends.extend(merged.list_ends.into_values());
     Ok(merged.properties.into_values().flatten().collect())
 }
 
-/// Whether the file is named like `application-prod.yml`, and is next to an `application.yml`.
+/// Whether the file is named like `application-prod.yml`.
 fn is_spring_profile(file: &Path) -> bool {
-    let defaults =
-        file.with_file_name("application").with_extension(file.extension().unwrap_or_default());
     file.file_name().is_some_and(|name| name.as_bytes().starts_with(b"application-"))
-        && defaults.exists()
 }
 
 /// Returns `path` itself if it is a file. For a directory, returns the files to import from it and its subdirectories.

@@ -56,12 +56,34 @@ fn conditions(document: &Entries) -> Vec<String> {
     [items(document, ON_PROFILE), items(document, PROFILES)].concat()
 }
 
-/// The profile in the name of a file such as `app-prod.yml`, if `files` also has an `app.*` beside it.
-fn profile_of<'f>(file: &'f Path, files: &[(PathBuf, Vec<Entries>)]) -> Option<&'f str> {
+/// The profile in the name of a file such as `app-prod.yml`. `app` must be known as a base name: it is `application`,
+/// or `files` has an `app.*` beside it, or one such as `app-test.*` for a `requested` profile.
+fn profile_of<'f>(
+    file: &'f Path,
+    files: &[(PathBuf, Vec<Entries>)],
+    requested: &[String],
+) -> Option<&'f str> {
     let stem = file.file_stem()?.to_str()?;
     let siblings = files.iter().map(|(other, _)| other).filter(|it| it.parent() == file.parent());
-    let bases = siblings.filter_map(|other| other.file_stem()?.to_str());
+    let stems = Vec::from_iter(siblings.filter_map(|other| other.file_stem()?.to_str()));
+    let implied = stems.iter().flat_map(|stem| {
+        requested
+            .iter()
+            .filter_map(|profile| stem.strip_suffix(profile.as_str())?.strip_suffix('-'))
+    });
+    let bases = stems.iter().copied().chain(implied).chain(["application"]);
     bases.filter_map(|base| stem.strip_prefix(base)?.strip_prefix('-')).max_by_key(|it| it.len())
+}
+
+/// The name of a file without its profile and its extension.
+fn base_of<'f>(
+    file: &'f Path,
+    files: &[(PathBuf, Vec<Entries>)],
+    requested: &[String],
+) -> Option<&'f str> {
+    let stem = file.file_stem()?.to_str()?;
+    let Some(profile) = profile_of(file, files, requested) else { return Some(stem) };
+    stem.strip_suffix(profile)?.strip_suffix('-')
 }
 
 /// Whether the file has the defaults of all services.
@@ -70,10 +92,9 @@ fn is_shared(file: &Path) -> bool {
     stem == "application" || stem.starts_with("application-")
 }
 
-/// The `requested` profiles, with those that unconditional documents include or group under them.
-fn activate(files: &[(PathBuf, Vec<Entries>)], requested: &[String]) -> Vec<String> {
-    let plain = files.iter().filter(|(file, _)| profile_of(file, files).is_none());
-    let documents = plain.flat_map(|(_, documents)| documents);
+/// The `requested` profiles, with those that unconditional documents of the `plain` files include or group under them.
+fn activate(plain: &[&(PathBuf, Vec<Entries>)], requested: &[String]) -> Vec<String> {
+    let documents = plain.iter().flat_map(|(_, documents)| documents);
     let documents = Vec::from_iter(documents.filter(|it| conditions(it).is_empty()));
     let listed =
         |property: &str| Vec::from_iter(documents.iter().flat_map(|it| items(it, property)));
@@ -92,20 +113,25 @@ fn activate(files: &[(PathBuf, Vec<Entries>)], requested: &[String]) -> Vec<Stri
 
 /// Merges the documents of `files` that apply with the `requested` profiles. Files with a profile in their name come
 /// last, in the order of the profiles. Otherwise `application.*` comes first, and `.properties` after YAML.
+///
+/// A file that `is_sole_argument` is read whatever its name, because the user has selected it.
 pub(crate) fn merge(
-    files: Vec<(PathBuf, Vec<Entries>)>,
+    files: &[(PathBuf, Vec<Entries>)],
     requested: &[String],
+    is_sole_argument: bool,
 ) -> Result<Merged, String> {
-    let active = activate(&files, requested);
+    let is_plain = |file: &Path| is_sole_argument || profile_of(file, files, requested).is_none();
+    let plain = Vec::from_iter(files.iter().filter(|(file, _)| is_plain(file)));
+    let active = activate(&plain, requested);
     let mut merged = Merged::default();
     let mut expressions = Expressions { active: &active, named: BTreeSet::new() };
     let mut selected = Vec::new();
-    for (file, documents) in &files {
+    for (file, documents) in files {
         let path = file.display();
-        let profile = profile_of(file, &files);
+        let profile = profile_of(file, files, requested);
         expressions.named.extend(profile.map(str::to_owned));
         let rank = active.iter().position(|it| Some(it.as_str()) == profile).map_or(0, |at| at + 1);
-        if let (Some(profile), 0) = (profile, rank) {
+        if let (Some(profile), 0, false) = (profile, rank, is_sole_argument) {
             merged
                 .warnings
                 .push(format!("{path}: left out, because it is for the profile {profile}"));
@@ -140,9 +166,8 @@ pub(crate) fn merge(
             "spring.profiles.active has no effect; name its profiles in --profile".to_owned(),
         );
     }
-    let services =
-        files.iter().filter(|(file, _)| !is_shared(file) && profile_of(file, &files).is_none());
-    if BTreeSet::from_iter(services.map(|(file, _)| file.file_stem())).len() > 1 {
+    let services = files.iter().map(|(file, _)| file).filter(|file| !is_shared(file));
+    if BTreeSet::from_iter(services.map(|file| base_of(file, files, requested))).len() > 1 {
         merged.warnings.push(
             "files of several services are merged, and later ones override earlier ones".to_owned(),
         );

@@ -409,7 +409,7 @@ fn with_profiles(files: &[(&str, &str)], names: &str) -> String {
         (path.into(), parse_documents(text, Path::new(path), None, b"").unwrap())
     };
     let names = Vec::from_iter(names.split(',').map(str::to_owned));
-    match profiles::merge(files.iter().map(parse).collect(), &names) {
+    match profiles::merge(&Vec::from_iter(files.iter().map(parse)), &names, false) {
         Ok(merged) => {
             let pairs = merged.properties.values().flatten();
             let pairs = pairs.map(|(key, value)| format!("{}={}", readable(key), readable(value)));
@@ -440,6 +440,22 @@ fn profiles_override_properties_and_replace_lists() {
     assert!(with_profiles(&files, "eu,us").ends_with("x=us"));
     assert!(with_profiles(&files, "all").ends_with("x=eu"));
     assert!(with_profiles(&files, "eu").contains("x=eu | a-us.yml: left out"));
+}
+
+/// Regression: without `application.yml`, the files of all profiles were merged.
+#[test]
+fn file_of_another_profile_is_left_out_without_a_base_file() {
+    for base in ["application", "billing"] {
+        let [prod, test] = ["prod", "test"].map(|profile| format!("{base}-{profile}.yml"));
+        assert_eq!(
+            with_profiles(&[(&prod, "x: prod"), (&test, "x: test")], "prod"),
+            format!("x=prod | {test}: left out, because it is for the profile test")
+        );
+    }
+    let elsewhere = [("application.yml", "x: 0"), ("config/application-test.yml", "x: test")];
+    assert!(with_profiles(&elsewhere, "default").starts_with("x=0 | config/"));
+    let unrelated = [("db-main.yml", "x: 1"), ("db-pool.yml", "y: 2")];
+    assert!(with_profiles(&unrelated, "prod").starts_with("x=1 | y=2 | "));
 }
 
 #[test]
