@@ -23,7 +23,7 @@
 #   clients     real clients, applications of Redis libraries, and kube-apiserver
 #   chart       Helm's upgrades, rollbacks and restores, with the API server and the controllers of Kubernetes
 #   install     the archive, the package and `cargo install --git` each run the guides; `cargo package` works
-#   machines    the package, the runbook and kubeadm's migration on booted machines; needs root
+#   machines    the package, the runbook, the unit of `sync` and kubeadm's migration on booted machines; needs root
 #   mutants     every planted bug is detected
 #   releases    members of earlier releases and of this one form a cluster
 #   platforms   the code compiles for macOS and Windows; members on x86-64 and emulated arm64 have the same data
@@ -138,8 +138,9 @@ step_machines() {
     need_conda kube-apiserver kubernetes-server=1.34
     local status=0
     tests/machines/runbook.sh "$target/packages" || status=1
+    tests/machines/sync.sh "$programs" || status=1
     tests/machines/kubeadm.sh "$target/packages" "$tools/etcd" "$tools/bin/kube-apiserver" || status=1
-    tests/report.sh ran 2
+    tests/report.sh ran 3
     return "$status"
 }
 
