@@ -188,12 +188,16 @@ fn reporter_with_a_suffix_is_gone_until_it_returns() {
     let homes = [(); 2].map(|()| tempfile::tempdir().unwrap());
     let first = Machine::start(at, homes[0].path(), "host", &[]);
     until_listed(at, "1 current");
-    let _second = Machine::start(at, homes[1].path(), "host", &[]);
+    let second = Machine::start(at, homes[1].path(), "host", &[]);
     until_listed(at, "2 current");
     drop(first);
     assert!(not_applied(at, "put /app/a 1 --wait").contains("host~2: gone"));
     let _first = Machine::start(at, homes[0].path(), "host", &[]);
     until_listed(at, "2 current");
+
+    // A process that stops in order after its successor has started leaves nothing behind.
+    second.stop(Signal::TERM);
+    until_listed(at, "1 current");
 }
 
 #[test]

@@ -6,8 +6,7 @@
 use std::convert::Infallible;
 use std::fmt::Display;
 use std::future::pending;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use tokio::sync::watch::{Receiver, Sender};
@@ -48,8 +47,15 @@ const NAME_BYTES_MAX: usize = 255;
 pub struct Reporter {
     client: Client,
     latest: Sender<Latest>,
-    is_leaving: Arc<AtomicBool>,
+    ending: Arc<OnceLock<Ending>>,
     task: Task,
+}
+
+/// How the program has ended its reporter in order. A drop does not count, because a panic causes one, too.
+#[derive(Debug, Clone, Copy)]
+enum Ending {
+    Close,
+    Leave,
 }
 
 /// The last report of the program.
@@ -87,7 +93,7 @@ impl Reporter {
         check(prefix, name)?;
         let latest = Sender::new(Latest { record: Record::blank(), incarnation: None });
         let feed = feed(latest.clone());
-        let is_leaving = Arc::new(AtomicBool::new(false));
+        let ending = Arc::new(OnceLock::new());
         let mut writer = Writer {
             client: client.clone(),
             prefix: prefix.to_vec(),
@@ -97,7 +103,7 @@ impl Reporter {
             latest: latest.subscribe(),
             first_incarnation: None,
             written_at: None,
-            is_leaving: Arc::clone(&is_leaving),
+            ending: Arc::clone(&ending),
         };
         let task = Task::spawn(|stop| async move {
             let mut session = None;
@@ -109,7 +115,7 @@ impl Reporter {
             }
             writer.finish(session).await
         });
-        Ok(Self { client: client.clone(), latest, is_leaving, task })
+        Ok(Self { client: client.clone(), latest, ending, task })
     }
 
     /// Reports that the program now runs with `snapshot`, or why it cannot. Unlike a [`Version`], a snapshot knows its
@@ -139,8 +145,10 @@ impl Reporter {
         update(&self.latest, version, incarnation(&self.client), outcome);
     }
 
-    /// Stores the last report, and waits until the reporter counts as gone.
+    /// Stores the last report, and waits until the reporter counts as gone. One that has got a suffix
+    /// [leaves](Reporter::leave) instead, because its name has a successor.
     pub async fn close(self) -> Result<(), Error> {
+        self.ending.get_or_init(|| Ending::Close);
         self.task.finish().await
     }
 
@@ -150,7 +158,7 @@ impl Reporter {
     ///
     /// After an error, the report may remain, and then counts as gone.
     pub async fn leave(self) -> Result<(), Error> {
-        self.is_leaving.store(true, Ordering::SeqCst);
+        self.ending.get_or_init(|| Ending::Leave);
         self.task.finish().await
     }
 }
@@ -217,7 +225,7 @@ struct Writer {
     first_incarnation: Option<u64>,
     /// The revision of the last write of `keys` that is known to have succeeded.
     written_at: Option<i64>,
-    is_leaving: Arc<AtomicBool>,
+    ending: Arc<OnceLock<Ending>>,
 }
 
 impl Writer {
@@ -321,10 +329,13 @@ impl Writer {
     async fn finish(mut self, session: Option<LeaseSession>) -> Result<(), Error> {
         let lease = session.as_ref().map(LeaseSession::id);
         let has_rejected = self.latest.borrow().record.error.is_some();
+        let is_leaving = match self.ending.get() {
+            Some(Ending::Leave) => true,
+            Some(Ending::Close) => self.has_suffix,
+            None => false,
+        };
         let written = match lease {
-            _ if self.is_leaving.load(Ordering::SeqCst) && !has_rejected => {
-                self.delete(lease).await
-            }
+            _ if is_leaving && !has_rejected => self.delete(lease).await,
             Some(lease) => {
                 let is_own = Compare::lease(&self.keys.alive).equals(lease);
                 self.write(lease).when(is_own).commit().await.map(drop)
