@@ -41,7 +41,10 @@ fn scan<S: Deref<Target = State>>(
             let mut work = 1;
             for (at, version) in versions.take_while(|(_, it)| it.main < main) {
                 work += 1;
-                if !version.is_live() && !entry.survives(at, main, kept.oldest) {
+                if !version.is_live()
+                    && entry.is_kept(at, main, kept)
+                    && !entry.survives(at, main, kept.oldest)
+                {
                     let bytes = u64::from(version.len) + VERSION_OVERHEAD_BYTES;
                     visit(entry.key(), Retained { end: version.main, bytes });
                 }
