@@ -14,4 +14,5 @@ mod reflection;
 mod request_ids;
 mod watch;
 mod watch_compaction;
+pub(crate) mod watch_retention;
 mod web_tokens;

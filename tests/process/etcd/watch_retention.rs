@@ -1,0 +1,199 @@
+//! Watches within a retention rule outlive compaction: on every member, after restarts and snapshots.
+
+use std::time::Duration;
+
+use futures_util::future::{join, join_all};
+use quorate_proto::etcdserverpb::lease_client::LeaseClient;
+use quorate_proto::etcdserverpb::request_op::Request;
+use quorate_proto::etcdserverpb::{
+    DeleteRangeRequest, LeaseGrantRequest, PutRequest, RequestOp, TxnRequest, WatchCreateRequest,
+};
+use quorate_tasks::clock;
+use serde_json::Value;
+use support::client::{channel, get, kv, put, revision};
+use support::cluster::Cluster;
+use support::ctl::ctl;
+use support::server::{Server, program_under_test};
+use support::watch::{Watch, create};
+
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Writes two revisions of an unrelated key, compacts at the second, and returns it.
+pub(crate) fn compact(endpoints: &str) -> i64 {
+    ctl(endpoints, "put other 1");
+    let put: Value = serde_json::from_str(&ctl(endpoints, "put other 2 -w json")).unwrap();
+    let last = put["header"]["revision"].as_i64().unwrap();
+    ctl(endpoints, &format!("compaction {last} --physical"));
+    last
+}
+
+/// A watch of `prefix`, which ends with a slash.
+fn create_for_prefix(prefix: &str, start: i64) -> WatchCreateRequest {
+    let end = format!("{}0", prefix.strip_suffix('/').unwrap());
+    WatchCreateRequest { prev_kv: true, ..create(prefix, &end, start) }
+}
+
+/// The revisions of the past events that a watch of `prefix` gets from `start` on; `None` if it is canceled.
+pub(crate) async fn resume(endpoint: &str, prefix: &str, start: i64) -> Option<Vec<i64>> {
+    // The member has applied the compaction once it has served a linearizable read.
+    kv(channel(endpoint, TIMEOUT)).range(get("other")).await.unwrap();
+    let mut watch = Watch::open(endpoint);
+    watch.create(create_for_prefix(prefix, start));
+    assert!(watch.next().await.created);
+    watch.request_progress();
+    let mut revisions = Vec::new();
+    loop {
+        let response = watch.next().await;
+        if response.canceled {
+            assert!(response.compact_revision > start && revisions.is_empty(), "{response:?}");
+            return None;
+        }
+        if response.events.is_empty() {
+            return Some(revisions);
+        }
+        for event in response.events {
+            let pair = event.kv.unwrap();
+            assert_eq!(event.prev_kv.is_none(), pair.version == 1, "{pair:?}");
+            revisions.push(pair.mod_revision);
+        }
+    }
+}
+
+/// Registers `count` addresses below `prefix` with a lease, and deletes them.
+async fn come_and_go(endpoint: &str, prefix: &str, count: usize) {
+    let channel = channel(endpoint, TIMEOUT);
+    let grant = LeaseGrantRequest { id: 0, ttl: 600 };
+    let lease = LeaseClient::new(channel.clone()).lease_grant(grant).await.unwrap().into_inner().id;
+    let mut kv = kv(channel);
+    for first in (0..count).step_by(100) {
+        let op = |number| {
+            let put = PutRequest { lease, ..put(format!("{prefix}{number:0100}"), "") };
+            RequestOp { request: Some(Request::RequestPut(put)) }
+        };
+        let success = (first..count.min(first + 100)).map(op).collect();
+        kv.txn(TxnRequest { success, ..TxnRequest::default() }).await.unwrap();
+        let WatchCreateRequest { key, range_end, .. } = create_for_prefix(prefix, 0);
+        kv.delete_range(DeleteRangeRequest { key, range_end, prev_kv: false }).await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn all_members_resume_the_same_watches_after_a_snapshot_and_restarts() {
+    let flags = ["--snapshot-count=50", "--snapshot-catchup-entries=10"];
+    let mut cluster = Cluster::start_with(&program_under_test(), 3, &flags);
+    cluster.make_leader(0).await;
+    cluster.members[2].kill().await;
+    let at = cluster.members[0].endpoint().to_owned();
+    ctl(&at, "retention set /app/ --keep=30d");
+    for line in ["put /app/a/x 1", "put /app/a/x 2", "del /app/a/x"] {
+        ctl(&at, line);
+    }
+    come_and_go(&at, "/app/b/", 1).await;
+    compact(&at);
+    support::purge::write_until_purged(&at).await;
+    cluster.members[2].restart();
+    cluster.members[2].until_line("applied snapshot", TIMEOUT).await;
+    cluster.members[2].until_ready().await;
+    cluster.members[1].kill().await;
+    cluster.members[1].restart();
+    cluster.members[1].until_ready().await;
+    for endpoint in cluster.endpoints() {
+        assert_eq!(resume(&endpoint, "/app/a/", 1).await, Some(vec![2, 3, 4]));
+        assert_eq!(resume(&endpoint, "/app/", 7).await, Some(vec![]));
+        assert_eq!(resume(&endpoint, "/app/", 4).await, None, "a key with a lease is missing");
+        assert_eq!(resume(&endpoint, "/unruled/", 7).await, None);
+    }
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn leader_forgets_old_deletions_only_where_they_are_many() {
+    let server = Server::start_alone(&program_under_test());
+    let at = server.endpoint();
+    ctl(at, "retention set /services/ --keep=1h");
+    come_and_go(at, "/services/db/", 1).await;
+    come_and_go(at, "/services/web/", 15_000).await;
+    let last = compact(at);
+    let line = server.until_line("forgot old deletions", TIMEOUT).await;
+    assert!(line.contains("/services/web/*"), "{line}");
+    assert_eq!(resume(at, "/services/db/", 4).await, Some(vec![]));
+    assert_eq!(resume(at, "/services/web/quiet/", 4).await, None);
+    assert_eq!(resume(at, "/services/web/quiet/", last - 100).await, Some(vec![]));
+}
+
+/// Resumes 2,000 watchers on connections of their own, while a client puts. Returns the latencies of those puts.
+async fn put_while_resuming(server: &Server, start: i64, has_own_ranges: bool) -> Vec<Duration> {
+    let mut watches = Vec::new();
+    for _ in 0..2000 {
+        let channel = channel(server.endpoint(), TIMEOUT);
+        kv(channel.clone()).range(get("other")).await.unwrap();
+        watches.push(Watch::open_on(channel, false));
+    }
+    let resume = async |(number, watch): (usize, &mut Watch)| {
+        let prefix = if has_own_ranges { format!("/app/{number}/") } else { "/app/".to_owned() };
+        watch.create(create_for_prefix(&prefix, start + number as i64 % 100));
+        assert!(watch.next().await.created);
+        watch.request_progress();
+        loop {
+            let response = watch.next().await;
+            assert!(!response.canceled);
+            if response.events.is_empty() {
+                break;
+            }
+        }
+    };
+    // The puts get a thread of their own, so that they do not wait for the watchers' client.
+    let (stop, stopped) = std::sync::mpsc::channel::<()>();
+    let endpoint = server.endpoint().to_owned();
+    let puts = tokio::task::spawn_blocking(move || {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        runtime.block_on(async {
+            let mut kv = kv(channel(&endpoint, TIMEOUT));
+            let mut latencies = Vec::new();
+            while stopped.try_recv().is_err() {
+                let began = clock::now();
+                kv.put(put("other", "")).await.unwrap();
+                latencies.push(clock::now() - began);
+            }
+            latencies
+        })
+    });
+    let resumed = async {
+        join_all(watches.iter_mut().enumerate().map(resume)).await;
+        stop.send(()).unwrap();
+    };
+    join(resumed, puts).await.1.unwrap()
+}
+
+/// `/app/` has 2,000 keys, of which 20 have changed since the watchers' revision, among 5,000 other writes.
+#[tokio::test]
+#[ignore = "it is a benchmark, and checks nothing"]
+async fn manual_measure_puts_while_watchers_resume() {
+    let servers = [(); 2].map(|()| Server::start_alone(&program_under_test()));
+    let mut start = 0;
+    for server in &servers {
+        ctl(server.endpoint(), "retention set /app/ --keep=30d");
+        let mut kv = kv(channel(server.endpoint(), TIMEOUT));
+        for number in 0..2000 {
+            let written = kv.put(put(format!("/app/{number}/x"), [b'x'; 100])).await.unwrap();
+            start = revision(&written.into_inner().header) + 1;
+        }
+        for number in 0..5000 {
+            let key =
+                if number % 250 == 249 { format!("/app/{}/x", number / 3) } else { "other".into() };
+            kv.put(put(key, [b'y'; 100])).await.unwrap();
+        }
+    }
+    compact(servers[1].endpoint());
+    for has_own_ranges in [false, true].repeat(7) {
+        for (server, history) in servers.iter().zip(["uncompacted", "retained"]) {
+            let mut latencies = put_while_resuming(server, start, has_own_ranges).await;
+            latencies.sort_unstable();
+            let median = latencies[latencies.len() / 2];
+            let slowest = latencies[latencies.len() - 1];
+            eprintln!(
+                "own ranges: {has_own_ranges}, {history}: median {median:?}, slowest {slowest:?}"
+            );
+        }
+    }
+}
