@@ -19,15 +19,16 @@
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
-# Releases 0.1.0 to 0.5.0, which have the feature levels 0 to 4. The first one has log format 1, and the others format 2.
-last=cc3e93fe
-releases=(7d85cd2 bd8c99c 17a4ed03 78caaeb6 "$last" next)
+# Releases 0.1.0 to 0.6.0, which have the feature levels 0 to 5. The first one has log format 1, and the others format 2.
+last=f17c718c
+releases=(7d85cd2 bd8c99c 17a4ed03 78caaeb6 cc3e93fe "$last" next)
 # The modules whose tests run with each release, as regular expressions. A new module runs with the last release.
 declare -A modules=(
     [7d85cd2]=since_0_1
     [bd8c99c]=since_0_1
     [17a4ed03]='since_0_[13]'
     [78caaeb6]='since_0_[134]'
+    [cc3e93fe]='since_0_[1345]'
     [$last]='since_\w+'
     [next]=next
 )

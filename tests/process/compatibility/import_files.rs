@@ -1,4 +1,4 @@
-//! Compares what `import` reads from generated files with what releases 0.4.0 and 0.5.0 read.
+//! Compares what `import` reads from generated files with what release 0.4.0 and a later one read.
 
 use std::fs;
 use std::path::Path;

@@ -7,4 +7,5 @@ mod releases;
 mod rust_interface;
 mod upgrade_apis;
 pub(crate) mod upgrade_redis;
+mod upgrade_reports;
 mod wire;

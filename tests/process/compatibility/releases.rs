@@ -27,6 +27,7 @@ use quorate_tasks::clock;
 use rustix::process::Signal;
 use support::client::{assert_same_data, channel, kv, maintenance, put, save};
 use support::cluster::Cluster;
+use support::ctl::ctl;
 use support::files::prints;
 use support::limits;
 use support::load::{Clients, Load};
@@ -476,6 +477,40 @@ mod since_0_5 {
     fn import_reads_what_earlier_releases_read() {
         let program = |variable| PathBuf::from(std::env::var_os(variable).expect(variable));
         import_files::compare(&program("QUORATE_CTL_0_4"), &program("QUORATE_OLD_CTL"));
+    }
+}
+
+mod since_0_6 {
+    use super::*;
+    use crate::etcd::watch_retention::{compact, resume};
+
+    /// Below level 6, members of both releases cancel a compacted watch. Afterwards, it resumes on all of them, unless
+    /// it starts in history that was compacted earlier.
+    #[tokio::test]
+    #[ignore = "it needs another release: tests/releases.sh runs it"]
+    async fn watches_outlive_compaction_once_all_members_are_upgraded() {
+        let (old, new) = releases("old", "QUORATE_OLD_SERVER");
+        let mut cluster = Cluster::start(&old.program, 3);
+        until_level(&cluster, level::V0_6).await;
+        let all = cluster.endpoints().join(",");
+        ctl(&all, "retention set /app/ --keep=30d");
+        ctl(&all, "put /app/color blue");
+        let mut changed = 0;
+        for at in 0..3 {
+            changed = compact(&all) + 1;
+            ctl(&all, "put /app/color red");
+            for endpoint in cluster.endpoints() {
+                assert_eq!(resume(&endpoint, "/app/", 2).await, None);
+            }
+            stop(&mut cluster.members[at]).await;
+            start_as(&mut cluster.members[at], &new).await;
+        }
+        until_level(&cluster, level::V0_7).await;
+        compact(&all);
+        for endpoint in cluster.endpoints() {
+            assert_eq!(resume(&endpoint, "/app/", 2).await, None);
+            assert_eq!(resume(&endpoint, "/app/", changed).await, Some(vec![changed]));
+        }
     }
 }
 

@@ -278,7 +278,7 @@ impl<'m> Clients<'m> {
     }
 }
 
-fn fixture(release: &str, name: &str) -> PathBuf {
+pub(super) fn fixture(release: &str, name: &str) -> PathBuf {
     folder().join(format!("release-{release}")).join(name)
 }
 
@@ -456,7 +456,7 @@ async fn check_retention_and_shares(member: &Server) {
 }
 
 /// The flags that restore the fixtures' member to `dir`.
-fn restore_flags(dir: &Path) -> [String; 4] {
+pub(super) fn restore_flags(dir: &Path) -> [String; 4] {
     let MemberAddresses { name, peer_url, .. } = launch(dir).addresses;
     [
         format!("--data-dir={}", dir.display()),
@@ -552,8 +552,18 @@ async fn backup_of_release_0_5_0_is_restored() {
 #[tokio::test]
 #[ignore = "slow"]
 async fn both_histories_of_a_continuous_backup_of_release_0_5_0_are_restored() {
+    check_both_histories("0.5.0").await;
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn both_histories_of_a_continuous_backup_of_release_0_6_0_are_restored() {
+    check_both_histories("0.6.0").await;
+}
+
+async fn check_both_histories(release: &str) {
     let operator = Operator::new("backup");
-    unpack(&fixture("0.5.0", "continuous.gz"), &operator.path("backup"));
+    unpack(&fixture(release, "continuous.gz"), &operator.path("backup"));
     let choices = operator.choices("--identity=key");
     let [unrelated, main] = &choices[..] else { panic!("{choices:?}") };
 
@@ -562,7 +572,20 @@ async fn both_histories_of_a_continuous_backup_of_release_0_5_0_are_restored() {
 
     let flags = restore_flags(Path::new("data")).join(" ");
     operator.run(&format!("restore URL --identity=key --keep-revision --history={main} {flags}"));
-    let member = check("0.5.0", &operator.path("data")).await;
-    check_history("0.5.0", &member);
+    let member = check(release, &operator.path("data")).await;
+    check_history(release, &member);
     check_retention_and_shares(&member).await;
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn data_directory_and_backup_of_release_0_6_0_are_preserved() {
+    let scratch = tempfile::tempdir().unwrap();
+    let unpacked = scratch.path().join("unpacked");
+    unpack(&fixture("0.6.0", "data.gz"), &unpacked);
+    for dir in [unpacked, restore_snapshot("0.6.0", scratch.path())] {
+        let member = check("0.6.0", &dir).await;
+        check_history("0.6.0", &member);
+        check_retention_and_shares(&member).await;
+    }
 }
