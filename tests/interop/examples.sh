@@ -39,4 +39,6 @@ scratch=$(mktemp -d)
 trap 'stop_members; rm -rf "$scratch"' EXIT
 start_members "$programs/quorate" "$scratch" 3
 python3 tests/interop/examples/check.py "$programs/quoratectl" "$endpoints" "${languages[@]}"
-tests/report.sh ran $((4 * ${#languages[@]}))
+count=$((5 * ${#languages[@]}))
+[[ " ${languages[*]} " != *" rust "* ]] || count=$((count - 1))
+tests/report.sh ran $count

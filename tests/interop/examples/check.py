@@ -24,6 +24,8 @@ SOURCES = {"go": "go/{}/main.go", "python": "python/{}.py", "rust": "rust/{}.rs"
 WAIT_SECONDS, BUILD_SECONDS = 60, 900
 # Of the examples' leases.
 TTL_SECONDS = 5
+# The exit code of a failed `--wait`.
+EXIT_NOT_APPLIED = 78
 
 
 class Example:
@@ -188,6 +190,57 @@ def configuration_follows_changes(language: str) -> None:
     expect("color=blue workers=5")
 
 
+def configuration_is_reported(language: str) -> None:
+    def reporters() -> list[dict]:
+        command = [QUORATECTL, f"--endpoints={ENDPOINTS}", "rollout", "/app/", "-w", "json"]
+        return json.loads(subprocess.run(command, stdout=subprocess.PIPE, check=False).stdout)["reporters"]
+
+    def await_status(status: str) -> None:
+        deadline = time.monotonic() + WAIT_SECONDS
+        while (found := [it["status"] for it in reporters()]) != [status]:
+            assert time.monotonic() < deadline, f"{found} instead of {status}"
+
+    def put(key: str, value: str) -> int:
+        command = [QUORATECTL, f"--endpoints={ENDPOINTS}", "put", key, value, "--wait"]
+        return subprocess.run(command, capture_output=True, check=False).returncode
+
+    def start(status: str) -> Example:
+        example = Example(language, "configuration", network)
+        example.expect("^color=|keeping the previous settings")
+        await_status(status)
+        return example
+
+    ctl("del", "--prefix", "/app/")
+    ctl("del", "--prefix", "quorate-reports:")
+    network = Network(MEMBERS)
+    example = start("current")
+    assert put("/app/workers", "8") == 0
+    example.expect("workers=8")
+    [good] = reporters()
+    assert put("/app/workers", "many") == EXIT_NOT_APPLIED
+    [bad] = reporters()
+    assert (bad["status"], bad["revision"]) == ("rejected", good["revision"]) and "many" in bad["error"], bad
+
+    # A rejection outlasts an orderly stop.
+    example.send(signal.SIGINT)
+    example.wait()
+    assert [it["status"] for it in reporters()] == ["gone"]
+    example = start("rejected")
+    ctl("del", "/app/workers")
+    await_status("current")
+
+    # The report returns after the loss of its lease, and moves to another member.
+    [alive] = json.loads(ctl("get", "--prefix", "quorate-reports:", "--limit=1", "-w", "json"))["kvs"]
+    ctl("lease", "revoke", f"{alive['lease']:x}")
+    await_status("current")
+    network.cut(network.last_used)
+    assert put("/app/color", "red") == 0
+
+    example.send(signal.SIGINT)
+    example.wait()
+    assert ctl("get", "--prefix", "quorate-reports:") == ""
+
+
 def paused_leader_is_fenced(language: str) -> None:
     network = Network(MEMBERS)
     leader, token = join_election(language, network)
@@ -244,8 +297,11 @@ def main() -> None:
     # Ends the examples if the run is stopped.
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     checks = increments_count_once, configuration_follows_changes, paused_leader_is_fenced, disconnected_leader_stops
-    for check in checks:
+    for check in (*checks, configuration_is_reported):
         for language in LANGUAGES:
+            # The crate's own tests cover its reports.
+            if check is configuration_is_reported and language == "rust":
+                continue
             name, began = f"interop examples: {language}: {check.__name__}", time.monotonic()
             try:
                 check(language)
