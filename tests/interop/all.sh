@@ -29,6 +29,7 @@ run() {
 lanes=()
 {
     run tests/interop/run.sh "$endpoints"
+    run tests/interop/compaction.sh
     run tests/interop/secure.sh
     run tests/interop/zookeeper.sh
 } &
