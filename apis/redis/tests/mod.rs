@@ -3,6 +3,7 @@
 mod clients;
 mod discovery;
 mod fields;
+mod job_queue;
 mod keys;
 mod limits;
 mod long_writes;

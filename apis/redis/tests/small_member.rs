@@ -8,7 +8,7 @@ const MEMORY_BYTES: u64 = 192 << 20;
 
 async fn start() -> (TempDir, Server, Redis) {
     let dir = tempfile::tempdir().unwrap();
-    let flags = ["--quorate-redis-urls=redis://127.0.0.1:0"];
+    let flags = ["--quorate-redis-urls=redis://127.0.0.1:0", "--quorate-command-time-limit=3s"];
     let mut member = Server::launch(Launch {
         within: with_memory(MEMORY_BYTES >> 20),
         ..Launch::alone(&program_under_test(), &dir.path().join("data"), &flags)

@@ -251,7 +251,7 @@ const QUORATE: &[Flag] = &[
     flag("quorate-tls-dir", Text, "", Works, "Directory with ca.crt, tls.crt and tls.key, for mutual TLS with clients and members. Other TLS flags take precedence."),
     flag("quorate-value-cache-bytes", Uint, "67108864", Works, "Size of the cache for recent values. If not set, a sixteenth of the available memory, up to 8 GiB."),
     flag("quorate-client-memory-bytes", Uint, "0", Works, "Memory for the requests, responses and watches of clients; 0 means a third of the available memory."),
-    flag("quorate-command-time-limit", Duration, "3s", Works, "Work after which a script, transaction or other command is refused or undone, from 100ms to 30s."),
+    flag("quorate-command-time-limit", Duration, "13s", Works, "Work after which a script, transaction or other command is refused or undone, from 100ms to 30s."),
     flag("quorate-wal-segment-bytes", Uint, "67108864", Works, "Size of a log segment."),
     flag("quorate-redis-urls", Text, "", Works, "URLs to listen on for Redis clients, as redis://127.0.0.1:6379 or unix:///PATH."),
     flag("quorate-redis-socket-mode", Text, "", Works, "Permissions of the Unix sockets for Redis clients, as 770."),

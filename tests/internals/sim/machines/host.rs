@@ -899,7 +899,7 @@ fn member_options(plan: &Plan, number: usize) -> MemberOptions {
         warning_apply_duration: Duration::from_millis(100),
         warning_unary_request_duration: limits::WARNING_UNARY_REQUEST_DEFAULT,
         txn_ops_max: limits::TXN_OPS_MAX_DEFAULT,
-        command_time_limit: limits::COMMAND_TIME_DEFAULT,
+        command_time_limit: Duration::from_secs(3),
         lease_ttl_seconds_min: 1,
         quota_bytes: 0,
         process_bytes_max: None,

@@ -6,8 +6,8 @@
 //! order of its commands.
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
-use quorate_base::limits::COMMAND_TIME_DEFAULT;
 use quorate_member::{Client, Error};
 use quorate_proto::quorate::command::{RedisCommand, RedisCommands};
 use quorate_redis::cost::TimeEstimate;
@@ -26,6 +26,8 @@ const SCRIPT_MICROS: u64 = 100;
 /// A command is deferred if other clients have used up the time budget of its entry. If that happens this many times in
 /// a row, the command fails without having been executed.
 const ATTEMPTS_MAX: usize = 100;
+/// The time limit of release 0.5.0, which has no flag for it.
+const TIME_LIMIT_OF_0_5: Duration = Duration::from_secs(3);
 
 /// The result of a part of a pipeline.
 #[derive(Debug, Default)]
@@ -117,7 +119,7 @@ impl RedisService {
     pub fn unsplit_micros_max(&self) -> u64 {
         let time_limit = self.member.options().command_time_limit;
         // Below level 5, the meter counts as in release 0.5.0, so keep atomic what was atomic there.
-        if self.node.level() < V0_6 && time_limit >= COMMAND_TIME_DEFAULT {
+        if self.node.level() < V0_6 && time_limit >= TIME_LIMIT_OF_0_5 {
             return self.micros_max();
         }
         self.micros_max().min(time_limit.as_micros() as u64 / 6)
