@@ -5,6 +5,7 @@
 
 mod data_formats;
 mod fuzz;
+mod installations;
 mod interface;
 mod manifests;
 mod sim;

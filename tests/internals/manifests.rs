@@ -9,7 +9,7 @@ use support::deploy::{has, list, text, variables};
 use support::program::output;
 
 /// The configuration that results from flags and environment variables, all of which must be known.
-fn parse(flags: &[&str], variables: &[(String, String)]) -> Config {
+pub(crate) fn parse(flags: &[&str], variables: &[(String, String)]) -> Config {
     let no_file = |_: &Path| Err(std::io::ErrorKind::NotFound.into());
     let parsed =
         Config::from_env(flags.iter().copied(), variables.iter().cloned(), no_file).unwrap();

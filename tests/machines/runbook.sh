@@ -118,7 +118,7 @@ prepare() {
             return
             ;;
         *'<!-- test: etcd -->'*)
-            section 'Set up three members' | sed '/^ETCD_CORS=/d; s/quorate/etcd/g; s/etcdctl --/quoratectl --/' | run
+            section 'Set up three members' | sed '/^ETCD_CORS=/d; /^ETCD_QUORATE_/d; s/quorate/etcd/g; s/etcdctl --/quoratectl --/' | run
             ;;
         *'<!-- test: no TLS -->'*) section 'Set up three members' | run ;;
         *)

@@ -28,7 +28,8 @@ preferredLeaders: []
 # How long the history of etcd's keys is kept. "0" leaves compaction to the clients. `quoratectl retention set` keeps
 # that of a prefix for longer.
 autoCompactionRetention: 1h
-# Further flags and variables of the members. The server refuses a flag together with its ETCD_* variable.
+# Further flags and variables of the members. The server refuses a flag together with its ETCD_* variable. A new
+# release gets --quorate-command-time-limit=3s unless you set that here.
 extraArgs: []
 extraEnv: []
 extraVolumes: []

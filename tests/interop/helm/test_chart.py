@@ -200,6 +200,19 @@ class Rendering(unittest.TestCase):
         self.assertEqual(release.hooks, [])
         self.assertNotIn("Probe", json.dumps(release.one("Deployment")))
 
+    def test_only_a_new_release_gets_the_short_time_limit(self) -> None:
+        name = "ETCD_QUORATE_COMMAND_TIME_LIMIT"
+
+        def limits(values: Object) -> list[str]:
+            (container,) = Release.render("db", values).one("StatefulSet")["spec"]["template"]["spec"]["containers"]
+            self.assertIn("--auto-compaction-retention=1h", container["args"])
+            return [it["value"] for it in container["env"] if it["name"] == name]
+
+        self.assertEqual(limits({}), ["3s"])
+        self.assertEqual(limits({"extraEnv": [{"name": name, "value": "9s"}]}), ["9s"])
+        self.assertEqual(limits({"extraArgs": ["--quorate-command-time-limit=9s"]}), [])
+        self.assertNotIn(name, helm({}, "template", "db", str(CHART), "--is-upgrade"))
+
     def test_upgrade_check_can_be_disabled(self) -> None:
         self.assertEqual(Release.render("db", {"upgradeCheck": {"enabled": False}}).hooks, [])
 

@@ -93,6 +93,7 @@ class Upgrades(unittest.TestCase):
         # With --reuse-values, all later steps lack the defaults of new values.
         self.good = self.upgrade("upgradeCheck.stableFor=2s")
         self.assertNotIn("member init", self.notes)
+        self.assertNotIn("COMMAND_TIME_LIMIT", self.shell("helm get manifest quorate"))
         self.await_rollout()
         self.assertEqual(set(self.node.remaining), {2})
 

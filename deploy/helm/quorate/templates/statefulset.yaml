@@ -132,6 +132,12 @@ spec:
             {{- if $s }}
             {{- include "quorate.tlsEnv" . | nindent 12 }}
             {{- end }}
+            {{- if not (regexMatch "quorate-command-time-limit|ETCD_QUORATE_COMMAND_TIME_LIMIT" (toJson (list .Values.extraArgs .Values.extraEnv))) }}
+            {{- with include "quorate.installedTimeLimit" . }}
+            # Releases before 0.6.0 ignore the variable, but would refuse the flag.
+            - {name: ETCD_QUORATE_COMMAND_TIME_LIMIT, value: {{ quote . }}}
+            {{- end }}
+            {{- end }}
             {{- with .Values.extraEnv }}
             {{- toYaml . | nindent 12 }}
             {{- end }}

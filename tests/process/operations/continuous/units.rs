@@ -93,7 +93,7 @@ fn an_upgrade_of_the_package_keeps_encrypted_snapshots() {
         "getent() {{ :; }}; install() {{ :; }}\n{}",
         support::deploy::text("debian/postinst")
     );
-    for path in ["/etc/quorate/", "/etc/default/", "/run/"] {
+    for path in ["/etc/quorate/", "/etc/default/", "/run/", "/var/lib/"] {
         script = script.replace(path, "./");
     }
     let file = dir.path().join("backup.conf");

@@ -50,7 +50,7 @@ fn set_up_etcd(operator: &Operator) {
     for action in actions(section(SET_UP_PLAIN)) {
         let Action::Shell(code) = action else { continue };
         let code = code.replace("quorate", "etcd").replace("etcdctl", "quoratectl");
-        operator.lab.run(&code.replace("ETCD_CORS=none\n", ""));
+        operator.lab.run(&code.replace("ETCD_QUORATE_COMMAND_TIME_LIMIT=3s\nETCD_CORS=none\n", ""));
     }
 }
 
@@ -158,6 +158,36 @@ fn looking_after_a_cluster() {
 #[ignore = "slow"]
 fn replacing_a_machine() {
     run("Replace a machine");
+}
+
+/// The package on a new machine has the limits of a new cluster. If that member led, it would compact the history.
+#[test]
+#[ignore = "slow"]
+fn new_machines_bring_no_limits_into_an_existing_cluster() {
+    let limits = ["ETCD_AUTO_COMPACTION_RETENTION", "ETCD_QUORATE_COMMAND_TIME_LIMIT"];
+    let has_limits = |operator: &Operator, machine| {
+        limits.map(|name| operator.lab.read(machine, "etc/default/quorate").contains(name))
+    };
+    let mut operator = prepare("<!-- test: no TLS -->");
+    for machine in VOTERS {
+        assert_eq!(has_limits(&operator, machine), [true; 2]);
+        let [one, other] = limits;
+        operator.lab.on(machine, &format!("sed -i '/{one}/d; /{other}/d' /etc/default/quorate"));
+    }
+    operator.lab.reboot(&VOTERS);
+    operator.check(&VOTERS);
+    for (title, members) in
+        [("Add a read replica", &MACHINES[..]), ("Replace a machine", &[1, 3, 4])]
+    {
+        operator.lab.reset_settings(4);
+        assert_eq!(has_limits(&operator, 4), [true; 2]);
+        operator.follow(title);
+        operator.check(members);
+        assert_eq!(has_limits(&operator, 4), [false; 2], "{title}");
+        if members == MACHINES {
+            operator.follow("Remove a member");
+        }
+    }
 }
 
 #[test]
