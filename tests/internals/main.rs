@@ -8,5 +8,6 @@ mod fuzz;
 mod installations;
 mod interface;
 mod manifests;
+mod remedies;
 mod sim;
 mod state;

@@ -320,6 +320,12 @@ impl Server {
         log.iter().find(|line| line.contains(text)).cloned()
     }
 
+    /// All such lines.
+    pub fn lines(&self, text: &str) -> Vec<String> {
+        let log = self.log.lock().expect("the log reader does not panic");
+        log.iter().filter(|line| line.contains(text)).cloned().collect()
+    }
+
     /// Reads a memory size such as `VmRSS` from the line `field` of `/proc/<pid>/status`, and returns it in bytes.
     pub fn memory_bytes(&self, field: &str) -> Option<u64> {
         let path = format!("/proc/{}/status", self.process_id());

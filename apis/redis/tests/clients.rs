@@ -155,7 +155,8 @@ async fn full_memory_refuses_whole_transactions(client: &mut Redis) {
     }
     let refused = "-OOM command not allowed when used memory > 'maxmemory'.";
     let aborted = "-EXECABORT Transaction discarded because of previous errors.";
-    assert_eq!(replies, ["+OK", "+QUEUED", refused, aborted]);
+    assert!(replies.remove(2).starts_with(refused));
+    assert_eq!(replies, ["+OK", "+QUEUED", aborted]);
     client.call("config set maxmemory 2gb").await;
     assert_eq!(client.call("llen waiting").await, ":1");
     client.call("del fill waiting").await;

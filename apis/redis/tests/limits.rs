@@ -216,7 +216,7 @@ async fn transactions_neither_wait_nor_grow_without_limit() {
         count += 1;
         assert!(count < 200, "{count} commands with 30000 arguments are queued");
     }
-    assert_eq!(reply, "-ERR the transaction is too large");
+    assert_eq!(reply, "-ERR the transaction is too large; split it into several transactions");
     assert!(client.call("exec").await.starts_with("-EXECABORT"));
 }
 

@@ -26,6 +26,7 @@ use super::writes::memory_queue::MemoryQueue;
 use super::writes::propose::{Proposer, ProposerOptions};
 use super::writes::quota::Quota;
 use super::writes::rate_limiter::RateLimiter;
+use super::writes::refusals::Refusals;
 use super::{
     AccessControl, Auditor, Backups, Client, Cluster, FrontEnds, KeyHistory, Leases, Maintenance,
     Member, MemberOptions, OperationCounts, Reads, Worker, Writes, wall_clock,
@@ -177,6 +178,7 @@ impl MemberBuilder {
             memory_queue: MemoryQueue::new(self.options.process_bytes_max),
             rate_limiter: RateLimiter::default(),
             quota: Quota::default(),
+            refusals: Refusals::default(),
         });
         let writes = || Arc::clone(&writes);
         let authenticator = Authenticator::new(&self.options.auth);

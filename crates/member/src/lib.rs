@@ -82,6 +82,7 @@ pub use reads::{Reads, StateGuard};
 pub use statistics::counts::OperationCounts;
 pub use writes::Writes;
 pub use writes::limits::HistoryUsage;
+pub use writes::refusals::{Refusals, Remedy};
 
 pub use cluster::preferred_leader::{CAN_LEAD, CANDIDACY_PATH};
 pub use worker::{Reply, Worker};

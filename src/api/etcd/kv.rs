@@ -120,7 +120,7 @@ impl Api {
                 status = interrupted => Err(status),
             };
             api.member.counts().range_read();
-            responses.finish(sent.err().unwrap_or_else(Status::ok));
+            responses.finish(sent.err().map_or_else(Status::ok, |status| api.with_remedy(status)));
         });
         Ok(queue)
     }

@@ -214,7 +214,7 @@ impl Api {
                 sent = api.send_file(file, &responses) => sent,
                 status = interrupted => Err(status),
             };
-            responses.finish(sent.err().unwrap_or_else(Status::ok));
+            responses.finish(sent.err().map_or_else(Status::ok, |status| api.with_remedy(status)));
         });
         Ok(queue)
     }

@@ -7,7 +7,7 @@
 //!   credentials that change during a call. `restricted`: calls to a member that cannot become ready.
 //! - `kv`, `watch`, `lease`, `auth`, `cluster`, `maintenance` with `downgrade`: the services of the same names.
 //! - `coordination/`: locks and elections. `operate/`: Quorate's own services.
-//! - `reflection`: gRPC reflection.
+//! - `reflection`: gRPC reflection. `remedies`: the way out of refusals.
 //! - `encode`: responses of KV, encoded without intermediate messages. `gateway`: JSON over HTTP.
 //!
 //! **Invariant:** this layer neither changes the state nor orders requests. A refused request has no effect.
@@ -36,12 +36,14 @@ mod maintenance;
 mod methods;
 mod operate;
 mod reflection;
+mod remedies;
 mod request_id;
 mod restricted;
 mod serve;
 mod watch;
 
 pub use methods::METHODS;
+pub use remedies::REMEDIES;
 pub(crate) use restricted::Gate;
 
 /// The allowance for gRPC framing above `--max-request-bytes`, as in etcd.

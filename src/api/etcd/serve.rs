@@ -106,7 +106,7 @@ impl Api {
                     // As in etcd: an error counts as a sent message.
                     self.metrics.message_sent(number);
                 }
-                call.error_response(&status)
+                call.error_response(&self.with_remedy(status))
             }
         };
         if is_member_list {

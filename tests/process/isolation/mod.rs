@@ -11,6 +11,7 @@ mod large_changes;
 mod liveness;
 mod long_entries;
 mod one_object;
+mod remedies;
 mod shares;
 mod small_cluster;
 mod turns;

@@ -13,7 +13,7 @@
 //!
 //! - `service/`: everything behind the protocol, including background work.
 //! - `access`: rules for clients on other machines and for web pages. `body`: receiving requests. `errors`: AWS's
-//!   errors.
+//!   errors. `remedies`: the way out of refusals.
 //! - `signing_keys`: verifying signatures.
 
 use std::net::SocketAddr;
@@ -30,6 +30,7 @@ use quorate_dynamodb::{Call, Error, Request};
 mod access;
 mod body;
 mod errors;
+mod remedies;
 pub mod service;
 mod signing_keys;
 
@@ -43,6 +44,7 @@ use quorate_tasks::clock;
 use access::AccessRules;
 use body::{BodyError, DISCARDED_BYTES_MAX};
 use errors::{from_member, to_aws_error};
+pub use remedies::REMEDIES;
 use service::{DynamoDbRequests, DynamoDbService};
 use signing_keys::SigningKeys;
 
@@ -224,7 +226,11 @@ impl DynamoDbApi {
         self.requests.count(result.as_ref().map_or_else(|error| error.kind.status(), |_| 200));
         let (status, body) = match result {
             Ok(body) => (StatusCode::OK, body),
-            Err(error) => {
+            Err(mut error) => {
+                let refusals = &self.member.writes.refusals;
+                if let Some(explained) = refusals.explain("dynamodb", REMEDIES, &error.message) {
+                    error.message = explained;
+                }
                 let status = StatusCode::from_u16(error.kind.status());
                 (status.unwrap_or(StatusCode::INTERNAL_SERVER_ERROR), error.body())
             }

@@ -13,6 +13,7 @@
 //! - `connection`: buffered socket. `session`: the state of a connection. `registry`: what connections share.
 //! - `batch`: commands on keys. `dispatch`: the table of all other commands. `output`: memory for replies.
 //! - `health`: sends clients elsewhere while the member is out of service.
+//! - `remedies`: the way out of refusals.
 //! - `commands/`: the commands of that table. `stats`: their statistics.
 //! - `subscriptions`: what a connection is subscribed to.
 
@@ -23,6 +24,7 @@ mod dispatch;
 mod health;
 mod output;
 mod registry;
+mod remedies;
 pub mod service;
 mod session;
 mod split;
@@ -50,6 +52,7 @@ use commands::sentinel;
 use connection::Connection;
 pub use health::disconnect_when_out_of_service;
 pub use registry::{ClientRegistry, RedisApi};
+pub use remedies::REMEDIES;
 use service::RedisPort;
 use session::{Call, ReplyMode, ServerMode, Session};
 

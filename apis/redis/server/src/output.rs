@@ -40,13 +40,14 @@ impl Session {
     /// Appends `replies` to the output, and returns by how much it has grown.
     pub(super) async fn write_replies(
         &mut self,
-        replies: Vec<Reply>,
+        mut replies: Vec<Reply>,
         connection: &mut Connection,
     ) -> usize {
         let reserved = self.reply_memory.take();
         if replies.is_empty() {
             return 0;
         }
+        replies.iter_mut().for_each(|reply| self.add_remedy(reply));
         let mut memory = reserved.unwrap_or_else(|| Charge::new(self.memory.consumer()));
         if !memory.try_reserve(memory_bytes(&replies)) {
             let own: usize = replies.iter().map(own_bytes).sum();

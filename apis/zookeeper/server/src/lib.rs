@@ -13,6 +13,7 @@
 //! - `service/`: everything behind the protocol, including background work.
 //! - `connection`: buffered socket. `establish`: the first message, which opens a session. `session`: its requests.
 //! - `requests`: requests other than writes and plain reads. `auth`, `sasl`, `jaas`: identities of clients.
+//! - `remedies`: the way out of refusals.
 //! - `server`: the state that connections share. `sessionless`: the identities with which the console reads.
 //! - `status`: the state of the member for monitoring. `words`: the four-letter words (ZooKeeper's monitoring
 //!   commands). `admin`: the same information over HTTP.
@@ -22,6 +23,7 @@ mod auth;
 mod connection;
 mod establish;
 mod jaas;
+mod remedies;
 mod requests;
 mod sasl;
 mod server;
@@ -39,6 +41,7 @@ use futures_util::FutureExt;
 
 use connection::Connection;
 pub use jaas::check_mechanism;
+pub use remedies::REMEDIES;
 pub use server::ZooKeeperApi;
 use service::ZooKeeperClients;
 use session::End;
@@ -69,6 +72,11 @@ pub async fn serve(api: Arc<ZooKeeperApi>, mut connection: Connection, from: Soc
         // Send as many replies to earlier requests as fit into the socket's buffer. Waiting to send the rest could
         // deadlock, because the client might not read until it has sent everything.
         let _sent = connection.send().now_or_never();
+    }
+    match &ended {
+        Err(End::Failed(error)) => remedies::log_error(&api.member, error),
+        Err(End::OutOfMemory(_)) => remedies::log_large_response(&api.member),
+        _ => {}
     }
     match ended {
         Ok(()) => {}

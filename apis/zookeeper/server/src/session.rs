@@ -28,6 +28,7 @@ use quorate_zookeeper::{
 };
 
 use super::connection::Connection;
+use super::remedies;
 use super::sasl::Exchange;
 use super::server::ZooKeeperApi;
 use super::service::{ConnectionStatistics, ConnectionStatus, Rejection, ZooKeeperConnection};
@@ -331,7 +332,10 @@ impl Session {
             }
         };
         let replies = match outcome {
-            Ok(Outcome::Replies(replies)) => replies,
+            Ok(Outcome::Replies(replies)) => {
+                replies.iter().for_each(|reply| remedies::log_reply(&self.api.member, reply));
+                replies
+            }
             Ok(_) => return Err(End::Closed("the session has ended, or continues elsewhere")),
             Err(error) => {
                 // After these errors, the writes were certainly not executed.
@@ -340,6 +344,7 @@ impl Session {
                     Error::TooManyRequests => Code::Throttled,
                     error => return Err(error.into()),
                 };
+                remedies::log_error(&self.api.member, &error);
                 let zxid = self.api.service.totals().last_zxid;
                 xids.iter().map(|_| Reply { zxid, result: Err(code) }).collect()
             }

@@ -123,6 +123,11 @@ impl Limiter {
         self.updated(node).history
     }
 
+    /// Like [`Limiter::history`], as of the last update.
+    pub(crate) fn sampled_history(&self) -> HistoryUsage {
+        self.0.lock().history
+    }
+
     /// Locks the limits, and updates them unless the state is busy.
     fn updated(&self, node: &Node) -> MutexGuard<'_, Inner> {
         let mut inner = self.0.lock();

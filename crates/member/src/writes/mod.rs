@@ -4,6 +4,7 @@
 //! - `memory`: the memory for writes in flight. `memory_queue`: the writes that wait for it.
 //! - `limits`: what an entry may use when it is applied.
 //! - `rate_limits`, `rate_limiter`: limits for the writes of users.
+//! - `refusals`: the way out of a refusal, for the client and in the log.
 //! - `propose/`: the queue, log entries and outcomes. `batching`: when queued writes become an entry.
 
 pub(super) mod admission;
@@ -15,6 +16,7 @@ pub(super) mod propose;
 pub(super) mod quota;
 pub(super) mod rate_limiter;
 pub(super) mod rate_limits;
+pub(super) mod refusals;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -33,6 +35,7 @@ use memory_queue::MemoryQueue;
 use propose::{Proposer, TimedOut};
 use quota::Quota;
 use rate_limiter::RateLimiter;
+use refusals::{HistoryLog, Refusals};
 
 /// The grace period after an expensive entry. During this period, writes that may be in the log do not time out, so
 /// that the entries behind the expensive one can still deliver their outcomes.
@@ -55,6 +58,8 @@ pub struct Writes {
     pub(super) memory_queue: MemoryQueue,
     pub(super) rate_limiter: RateLimiter,
     pub(super) quota: Quota,
+    /// Where front ends report the requests that they refuse.
+    pub refusals: Refusals,
 }
 
 impl Writes {
@@ -110,6 +115,7 @@ impl Writes {
         let mut leader = leadership.borrow().leader;
         let mut elected_at = None;
         let mut busy_at = None;
+        let mut history_log = HistoryLog::default();
         loop {
             tokio::time::sleep(TIMEOUT_POLL).await;
             let now = clock::now();
@@ -126,6 +132,7 @@ impl Writes {
             }
             self.update_rate_limits();
             self.proposer.limiter.sample(&self.node, &self.memory, self.memory_queue.bytes() > 0);
+            history_log.update(self.proposer.limiter.sampled_history());
             maintain();
             let has_leader = self.node.leader().is_some();
             self.proposer.fail_timed_out(now, awaits_outcomes, |timed_out| {

@@ -167,6 +167,9 @@ impl Session {
                     Ok(replies) => {
                         let mut reply = replies.unwrap_or_default().pop().unwrap_or(Reply::OK);
                         reply.take_calls();
+                        if reply == Reply::OK {
+                            self.warn_of_ignored_settings(arguments);
+                        }
                         reply
                     }
                     Err(failure) => failure.into_replies(1).remove(0),

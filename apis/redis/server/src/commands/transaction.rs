@@ -209,8 +209,12 @@ impl Session {
             self.show_recorded(&mut reply, false);
             self.count_receivers(&call, &mut reply);
             self.api.registry.stats.ran(call.full_name, each, Some(&reply));
+            if is_config_set(&call) && reply == Reply::OK {
+                self.warn_of_ignored_settings(&call.arguments);
+            }
             all.push(reply);
         }
+        all.iter_mut().for_each(|reply| self.add_remedy(reply));
         Reply::Array(all)
     }
 }
