@@ -1,5 +1,6 @@
 //! etcd's history does not take the memory that locks need.
 
+use std::process::Command;
 use std::time::Duration;
 
 use quorate_proto::etcdserverpb::lease_client::LeaseClient;
@@ -11,6 +12,7 @@ use quorate_proto::v3lockpb::lock_client::LockClient;
 use quorate_proto::v3lockpb::{LockRequest, UnlockRequest};
 use support::client::{channel, http_get, kv, put, revision};
 use support::cluster::status;
+use support::program::quoratectl;
 use support::redis::Redis;
 use support::server::{Server, with_memory};
 use support::wait::until_true;
@@ -19,6 +21,9 @@ use super::small_cluster::{SmallCluster, within_memory};
 
 const MEMORY_MIB: u64 = 128;
 const TIMEOUT: Duration = Duration::from_secs(120);
+/// The log lines at both ends of the state.
+const BEGINS: &str = "etcd's history is full";
+const ENDS: &str = "etcd's history has room again";
 
 /// Replaces a hundred keys with new ones until that is refused.
 async fn fill_history(member: &Server) {
@@ -50,6 +55,18 @@ async fn acquire_locks(member: &Server) {
     assert_eq!(redis.call("del lock").await, ":1");
 }
 
+/// Regression: it said "failed to commit proposal", although everything but puts still commits.
+fn assert_health_names_what_is_refused(member: &Server) {
+    let arguments = ["endpoint", "health", "--endpoints", member.endpoint()];
+    let health = Command::new(quoratectl()).args(arguments).output().unwrap();
+    let text = String::from_utf8(health.stderr).unwrap();
+    assert_eq!(health.status.code(), Some(1));
+    assert!(
+        text.contains("is unhealthy: etcd's history") && text.contains("still commits"),
+        "{text}"
+    );
+}
+
 /// Regression: Txns used up the reserve for the locks of all APIs, while the members reported no problem.
 #[tokio::test]
 #[ignore = "slow"]
@@ -64,13 +81,23 @@ async fn full_history_is_reported_and_admits_locks_until_it_is_compacted() {
         until_true("the member reports the history", is_reported).await;
         assert!(status(member.endpoint()).await.unwrap().errors.concat().contains("history"));
         assert_eq!(http_get(member.endpoint(), "/readyz").await, "ok\n");
+        member.until_line(BEGINS, TIMEOUT).await;
+        assert_eq!(member.lines(BEGINS).len(), 1);
+        assert_health_names_what_is_refused(member);
     }
     cluster.restart().await;
     acquire_locks(&cluster.members[0]).await;
+    for member in &cluster.members {
+        member.until_line(BEGINS, TIMEOUT).await;
+    }
     let endpoint = cluster.members[0].endpoint();
     let revision = revision(&status(endpoint).await.unwrap().header);
     let mut kv = kv(channel(endpoint, TIMEOUT));
     kv.compact(CompactionRequest { revision, physical: false }).await.unwrap();
     kv.put(put("key", "value")).await.unwrap();
     assert!(http_get(endpoint, "/health").await.contains("true"));
+    for member in &cluster.members {
+        member.until_line(ENDS, TIMEOUT).await;
+        assert_eq!([BEGINS, ENDS].map(|text| member.lines(text).len()), [1, 1]);
+    }
 }

@@ -9,6 +9,7 @@ use quorate_proto::mvccpb::{Event, KeyValue};
 use super::auth;
 use super::output::{EndpointHealth, MemberChange, Output};
 use super::rows::{alarm_type, event_type, hash_row, member_row, status_row};
+use crate::client::metrics::HISTORY_FULL;
 use crate::go;
 
 /// The destination, and the flags that affect this format.
@@ -166,6 +167,13 @@ fn rows(writer: &mut Writer<'_>, rows: impl Iterator<Item = Vec<String>>) -> io:
 
 fn health(writer: &mut Writer<'_>, item: &EndpointHealth) -> io::Result<()> {
     let endpoint = &item.endpoint;
+    if item.error == HISTORY_FULL {
+        eprintln!(
+            "{endpoint} is unhealthy: {HISTORY_FULL}. It refuses puts, but still commits leases, locks and the \
+             writes of the other APIs"
+        );
+        return Ok(());
+    }
     if !item.error.is_empty() {
         eprintln!("{endpoint} is unhealthy: failed to commit proposal: {}", item.error);
         return Ok(());
