@@ -8,8 +8,15 @@ use quorate_member::Remedy;
 
 use super::Api;
 
+/// Many clients do not report this, so the log may be the only sign that a program has stopped following its keys.
+pub(super) const WATCH_COMPACTED: Remedy = Remedy::logged(
+    "a watch was canceled as compacted",
+    "its program must read the keys again, or be restarted; `quoratectl retention set` lets quiet watches resume",
+);
+
 /// The refusals of etcd's API.
 pub const REMEDIES: &[Remedy] = &[
+    WATCH_COMPACTED,
     Remedy::appended(
         "the transaction scans the same large range too often",
         "if it cannot be changed, raise --quorate-command-time-limit",

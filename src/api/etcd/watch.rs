@@ -25,6 +25,7 @@ use quorate_tasks::clock;
 
 use super::long_lived::login_status;
 use super::methods::Method;
+use super::remedies::WATCH_COMPACTED;
 use super::{Api, encode};
 
 /// The watch id in the response if a watcher could not be created, as in etcd.
@@ -304,6 +305,8 @@ impl WatchHandler {
                     );
                     // Log it, too, because etcd's clients report only a compaction.
                     tracing::warn!("canceled a watcher: {cancel_reason}");
+                } else {
+                    self.api.member.writes.refusals.log("etcd", &WATCH_COMPACTED);
                 }
                 // As in etcd: the header has no revision.
                 let header = Some(self.api.member.reads.header(0));

@@ -103,6 +103,7 @@ async fn all_members_resume_the_same_watches_after_a_snapshot_and_restarts() {
         assert_eq!(resume(&endpoint, "/app/", 4).await, None, "a key with a lease is missing");
         assert_eq!(resume(&endpoint, "/unruled/", 7).await, None);
     }
+    cluster.members[0].until_line("a watch was canceled as compacted", TIMEOUT).await;
 }
 
 #[tokio::test]
