@@ -146,7 +146,7 @@ async fn put_while_resuming(server: &Server, start: i64, has_own_ranges: bool) -
     // The puts get a thread of their own, so that they do not wait for the watchers' client.
     let (stop, stopped) = std::sync::mpsc::channel::<()>();
     let endpoint = server.endpoint().to_owned();
-    let puts = tokio::task::spawn_blocking(move || {
+    let puts = quorate_tasks::spawn_blocking(move || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async {
             let mut kv = kv(channel(&endpoint, TIMEOUT));
