@@ -198,9 +198,12 @@ fn files_of_other_tools_are_imported_below_a_prefix() {
         ctl(server.endpoint(), &["import", path.to_str().unwrap(), "--prefix=/app", "--yes"]).1
     };
     let utf16 = "\u{feff}export NAME='Zoë'\r\n".encode_utf16().flat_map(u16::to_le_bytes);
-    assert_eq!(import(".env", &utf16.collect::<Vec<u8>>()), "");
-    assert_eq!(import("a.yaml", b"db:\n  hosts: [a]\n"), "");
-    assert_eq!(import("kv", br#"[{"key": "color", "flags": 0, "value": "Ymx1ZQ=="}]"#), "");
+    assert_eq!(import(".env", &utf16.collect::<Vec<u8>>()), "Stored as revision 2\n");
+    assert_eq!(import("a.yaml", b"db:\n  hosts: [a]\n"), "Stored as revision 3\n");
+    assert_eq!(
+        import("kv", br#"[{"key": "color", "flags": 0, "value": "Ymx1ZQ=="}]"#),
+        "Stored as revision 4\n"
+    );
     let error = import("a.json", b"{\"valid\": 1,\n\"proxy\": None}");
     assert!(error.contains("a.json: line 2: invalid JSON"), "{error}");
     let (keys, _) = ctl(server.endpoint(), &["export", ""]);
