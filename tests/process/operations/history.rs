@@ -347,7 +347,10 @@ async fn bad_change_is_rolled_back_after_a_compaction_and_a_restore() {
     let at = server.endpoint();
     ctl(at, "retention set /app/ --keep=30d");
     let warnings = import(at, &(settings(5000) + "a: good"));
-    assert!(warnings.contains("stops mirrors") && warnings.lines().count() == 1, "{warnings}");
+    assert!(
+        warnings.contains("stops mirrors") && warnings.matches("Warning").count() == 1,
+        "{warnings}"
+    );
     let good = ctl(at, "export /app/");
     ctl(at, &format!("put /app/held x --lease={}", grant_lease(at, 600)));
     add_users(at);
