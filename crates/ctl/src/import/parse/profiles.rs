@@ -56,34 +56,13 @@ fn conditions(document: &Entries) -> Vec<String> {
     [items(document, ON_PROFILE), items(document, PROFILES)].concat()
 }
 
-/// The profile in the name of a file such as `app-prod.yml`. `app` must be known as a base name: it is `application`,
-/// or `files` has an `app.*` beside it, or one such as `app-test.*` for a `requested` profile.
-fn profile_of<'f>(
-    file: &'f Path,
-    files: &[(PathBuf, Vec<Entries>)],
-    requested: &[String],
-) -> Option<&'f str> {
+/// The profile in the name of a file such as `application-prod.yml`, or `app-prod.yml` if `files` also has an `app.*`
+/// beside it.
+fn profile_of<'f>(file: &'f Path, files: &[(PathBuf, Vec<Entries>)]) -> Option<&'f str> {
     let stem = file.file_stem()?.to_str()?;
     let siblings = files.iter().map(|(other, _)| other).filter(|it| it.parent() == file.parent());
-    let stems = Vec::from_iter(siblings.filter_map(|other| other.file_stem()?.to_str()));
-    let implied = stems.iter().flat_map(|stem| {
-        requested
-            .iter()
-            .filter_map(|profile| stem.strip_suffix(profile.as_str())?.strip_suffix('-'))
-    });
-    let bases = stems.iter().copied().chain(implied).chain(["application"]);
+    let bases = siblings.filter_map(|other| other.file_stem()?.to_str()).chain(["application"]);
     bases.filter_map(|base| stem.strip_prefix(base)?.strip_prefix('-')).max_by_key(|it| it.len())
-}
-
-/// The name of a file without its profile and its extension.
-fn base_of<'f>(
-    file: &'f Path,
-    files: &[(PathBuf, Vec<Entries>)],
-    requested: &[String],
-) -> Option<&'f str> {
-    let stem = file.file_stem()?.to_str()?;
-    let Some(profile) = profile_of(file, files, requested) else { return Some(stem) };
-    stem.strip_suffix(profile)?.strip_suffix('-')
 }
 
 /// Whether the file has the defaults of all services.
@@ -120,7 +99,7 @@ pub(crate) fn merge(
     requested: &[String],
     is_sole_argument: bool,
 ) -> Result<Merged, String> {
-    let is_plain = |file: &Path| is_sole_argument || profile_of(file, files, requested).is_none();
+    let is_plain = |file: &Path| is_sole_argument || profile_of(file, files).is_none();
     let plain = Vec::from_iter(files.iter().filter(|(file, _)| is_plain(file)));
     let active = activate(&plain, requested);
     let mut merged = Merged::default();
@@ -128,7 +107,7 @@ pub(crate) fn merge(
     let mut selected = Vec::new();
     for (file, documents) in files {
         let path = file.display();
-        let profile = profile_of(file, files, requested);
+        let profile = profile_of(file, files);
         expressions.named.extend(profile.map(str::to_owned));
         let rank = active.iter().position(|it| Some(it.as_str()) == profile).map_or(0, |at| at + 1);
         if let (Some(profile), 0, false) = (profile, rank, is_sole_argument) {
@@ -166,8 +145,9 @@ pub(crate) fn merge(
             "spring.profiles.active has no effect; name its profiles in --profile".to_owned(),
         );
     }
-    let services = files.iter().map(|(file, _)| file).filter(|file| !is_shared(file));
-    if BTreeSet::from_iter(services.map(|file| base_of(file, files, requested))).len() > 1 {
+    let services =
+        files.iter().filter(|(file, _)| !is_shared(file) && profile_of(file, files).is_none());
+    if BTreeSet::from_iter(services.map(|(file, _)| file.file_stem())).len() > 1 {
         merged.warnings.push(
             "files of several services are merged, and later ones override earlier ones".to_owned(),
         );

@@ -445,16 +445,14 @@ fn profiles_override_properties_and_replace_lists() {
 /// Regression: without `application.yml`, the files of all profiles were merged.
 #[test]
 fn file_of_another_profile_is_left_out_without_a_base_file() {
-    for base in ["application", "billing"] {
-        let [prod, test] = ["prod", "test"].map(|profile| format!("{base}-{profile}.yml"));
-        assert_eq!(
-            with_profiles(&[(&prod, "x: prod"), (&test, "x: test")], "prod"),
-            format!("x=prod | {test}: left out, because it is for the profile test")
-        );
-    }
+    let files = [("application-prod.yml", "x: prod"), ("application-test.yml", "x: test")];
+    assert_eq!(
+        with_profiles(&files, "prod"),
+        "x=prod | application-test.yml: left out, because it is for the profile test"
+    );
     let elsewhere = [("application.yml", "x: 0"), ("config/application-test.yml", "x: test")];
     assert!(with_profiles(&elsewhere, "default").starts_with("x=0 | config/"));
-    let unrelated = [("db-main.yml", "x: 1"), ("db-pool.yml", "y: 2")];
+    let unrelated = [("db-pool.yml", "x: 1"), ("db-prod.yml", "y: 2")];
     assert!(with_profiles(&unrelated, "prod").starts_with("x=1 | y=2 | "));
 }
 
