@@ -80,11 +80,17 @@ impl StateHistory {
         let mut started: Option<(Replay, i64)> = None;
         let (replay, compact, backend) = loop {
             let state = self.state.read();
-            // Start again if a snapshot has replaced the state.
-            let current = started.take().filter(|(replay, _)| replay.belongs_to(&state));
-            let (mut replay, compact) = current.unwrap_or_else(|| {
-                (Replay::new(&state, range, from, with_prev, STEP), state.compact_revision())
-            });
+            let (mut replay, compact) = match started.take() {
+                Some((replay, compact)) if replay.is_valid(&state) => (replay, compact),
+                outdated => {
+                    let mut replay = Replay::new(&state, range, from, with_prev, STEP);
+                    // Otherwise frequent trims could restart a long scan forever.
+                    if outdated.is_some() {
+                        replay.pin_retained(&state);
+                    }
+                    (replay, state.compact_revision())
+                }
+            };
             if replay.step(&state) {
                 break (replay, compact, Arc::clone(state.backend()));
             }

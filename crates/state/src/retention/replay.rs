@@ -33,7 +33,9 @@ use crate::{KeyRange, State, records};
 pub struct Replay {
     scan: KeyScan,
     finder: EventFinder,
+    /// Holds back later compactions, and with `is_retained_pinned` also later changes of the rules.
     pin: Pin,
+    is_retained_pinned: bool,
 }
 
 /// The result of a [`Replay`].
@@ -172,12 +174,25 @@ impl Replay {
             found_max: 2 * limits.events_max,
             oldest: state.oldest_watch_start(range),
         };
-        Replay { scan: KeyScan::of(range), finder, pin: state.pin_with_retained(compact_revision) }
+        let pin = state.pin(compact_revision);
+        Replay { scan: KeyScan::of(range), finder, pin, is_retained_pinned: false }
     }
 
-    /// Whether the replay was started on `state`. False once a snapshot has replaced the state.
-    pub fn belongs_to(&self, state: &State) -> bool {
-        self.pin.belongs_to(&state.pins)
+    /// Whether the replay can continue on `state`. False once a snapshot has replaced the state, or the history that it
+    /// has found may have been deleted.
+    pub fn is_valid(&self, state: &State) -> bool {
+        let is_kept =
+            self.is_retained_pinned || Arc::ptr_eq(&self.finder.retention, &state.retention);
+        is_kept && self.pin.belongs_to(&state.pins)
+    }
+
+    /// Keeps the replay valid if the rules change. That pauses all deletion of compacted history, so a scan does
+    /// without it: clients that retry a canceled watch would pause it for good.
+    pub fn pin_retained(&mut self, state: &State) {
+        debug_assert!(self.is_valid(state), "the history is still there");
+        if !std::mem::replace(&mut self.is_retained_pinned, true) {
+            self.pin = state.pin_with_retained(self.finder.compact_revision);
+        }
     }
 
     /// Scans more keys. Returns whether the replay can be finished.
@@ -187,6 +202,10 @@ impl Replay {
             return true;
         }
         let Ok(()) = self.scan.step(&state.index, |it| Ok::<_, Infallible>(1 + finder.add(it)));
+        if self.scan.is_done() && !finder.found.is_empty() && finder.oldest <= finder.from {
+            // The pairs are read without the lock.
+            self.pin_retained(state);
+        }
         self.scan.is_done()
     }
 

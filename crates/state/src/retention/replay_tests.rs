@@ -170,6 +170,9 @@ fn tombstones_are_bounded_at_the_expense_of_the_busy_prefix() {
     let mut state = State::latest();
     state.run_at(1, &[set("s/", 60, 0), grant(), put_leased("s/db/1"), put_leased("s/web/0")]);
     state.run_at(1, &[put_leased("s/db/2"), delete("s/db/2")]);
+    // Purges divide the keys into spans, too.
+    let purged = (0..150).map(|number| purge(format!("s/secret/{number}").leak(), 5));
+    state.run_at(1, &Vec::from_iter(purged));
     for round in 1..=100 {
         let keys = (0..100).map(|number| format!("s/web/{:x}", 100 * round + number));
         state.run_at(1, &Vec::from_iter(keys.flat_map(|key| [put_leased(&key), delete(&key)])));
@@ -181,12 +184,33 @@ fn tombstones_are_bounded_at_the_expense_of_the_busy_prefix() {
     }
     state.finish_compaction(100);
     assert!(state.stored("r").len() < 400, "{} records", state.stored("r").len());
-    assert!(state.retention.room_for_forgetting() > 100, "a prefix keeps its span");
+    assert!(state.retention.room_for_forgetting() > 64, "a prefix keeps its span");
     assert_eq!(revisions(&state, "s/db/*", 6, true), Some(vec![]));
     assert_eq!(revisions(&state, "s/db/*", 4, false), None);
     assert_eq!(revisions(&state, "s/web/0", 6, true), Some(vec![]));
     assert_eq!(revisions(&state, "s/web/z*", 6, false), None, "beyond the bound");
     assert_eq!(revisions(&state, "s/web/z*", state.revision() - 100, false), Some(vec![]));
+}
+
+/// Regression: clients that retried a canceled watch kept the history of all keys from being deleted.
+#[test]
+fn scan_does_not_hold_up_the_deletion() {
+    let mut state = State::latest();
+    state.run_at(1, &[set("a", 60, 0), put("a", "2"), put("a", "3"), put("b", ""), put("b", "")]);
+    state.request_compaction(5);
+    let limits = HistoryLimits { events_max: 9, bytes_max: 9000 };
+    let start = |state: &State| Replay::new(state, KeyRange::Key(b"a"), 2, false, limits);
+    let scanning = start(&state);
+    state.finish_compaction(9);
+    assert_eq!(state.deleted_revision(), 5);
+
+    let mut reading = start(&state);
+    while !reading.step(&state) {}
+    state.run(purge("a", 3));
+    state.finish_compaction(9);
+    assert!(!scanning.is_valid(&state) && reading.is_valid(&state));
+    let read = reading.finish(&**state.backend(), usize::MAX).unwrap();
+    assert!(matches!(read, Replayed::Events { events, .. } if events.len() == 2));
 }
 
 #[test]

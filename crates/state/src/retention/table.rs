@@ -245,9 +245,15 @@ impl Retention {
         (SPANS_MAX / 2).saturating_sub(self.0.spans.len()) / 2
     }
 
-    /// How many more ranges can forget their tombstones. Their spans do not expire, so they leave room for evictions.
+    /// How many more ranges can forget their tombstones. Their spans do not expire, so they get only half of the room
+    /// for evictions.
     pub(super) fn room_for_forgetting(&self) -> usize {
-        (SPANS_MAX / 4).saturating_sub(self.0.spans.len()) / 2
+        let is_bound = |pair: &&[Span]| {
+            pair[0].watch_from == pair[1].watch_from
+                && pair[0].tombstones_from != pair[1].tombstones_from
+        };
+        let used = self.0.spans.windows(2).filter(is_bound).count();
+        ((SPANS_MAX / 4).saturating_sub(used) / 2).min(self.room_for_evictions())
     }
 
     /// The revision before which the states of `key` are purged; 0 if none are.
