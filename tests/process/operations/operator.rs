@@ -166,7 +166,8 @@ fn prefix_without_a_slash_spares_siblings_or_warns() {
     let file = tempfile::NamedTempFile::new().unwrap();
     let path = file.path().to_str().unwrap();
     fs::write(path, "color: blue").unwrap();
-    assert_eq!(run(&["import", path, "--prefix=/app", "--prune=/app", "--yes"]).1, "");
+    let (_, notes) = run(&["import", path, "--prefix=/app", "--prune=/app", "--yes"]);
+    assert_eq!(notes, "Stored as revision 6\n");
     let kept = "/app: x\n/app-staging/db: x\n/app/color: blue\n/app2/x: x\n";
     assert_eq!(run(&["export", ""]).0, kept);
     assert_eq!(run(&["rollback", "/app/", "--to=1", "--dry-run"]).1, "");
