@@ -29,7 +29,8 @@ declare -A modules=(
     [17a4ed03]='since_0_[13]'
     [78caaeb6]='since_0_[134]'
     [cc3e93fe]='since_0_[1345]'
-    [$last]='since_\w+'
+    # since_0_5 checks the files that release 0.5.0 refused, so it needs exactly that release.
+    [$last]='since_0_[^5]'
     [next]=next
 )
 if [ "${1:-}" = --last ]; then
