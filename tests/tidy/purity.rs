@@ -9,6 +9,7 @@ const IMPURE_PACKAGES: &[&str] = &[
     "crates/client/",  // networks and clocks
     "crates/ctl/",     // a program
     "crates/space/",   // free disk space
+    "crates/dial/",    // network connections
     "crates/dns-srv/", // network requests
     "crates/os/",      // system calls
     "crates/proto/",   // message types with gRPC clients

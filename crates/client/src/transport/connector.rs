@@ -107,10 +107,10 @@ impl Connector {
             if uses_tls && config.is_none() {
                 config = Some(Reloading::new(&Tls::new())?);
             }
-            let dialer = Dialer::reloading(address, config.clone().filter(|_| uses_tls))?;
+            let dialer = Dialer::reloading(address, config.clone().filter(|_| uses_tls))?
+                .within(settings.connect_timeout);
             let endpoint = dialer
                 .endpoint()?
-                .connect_timeout(settings.connect_timeout)
                 .http2_keep_alive_interval(settings.keepalive_interval)
                 .keep_alive_timeout(settings.keepalive_timeout)
                 .initial_stream_window_size(STREAM_WINDOW_BYTES)

@@ -9,12 +9,13 @@
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use http::Uri;
 use http::uri::Authority;
 use hyper_util::rt::TokioIo;
+use quorate_dial::Destination;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -112,8 +113,9 @@ impl Address {
 pub struct Dialer {
     address: Address,
     tls: Option<(Arc<Reloading>, ServerName<'static>)>,
-    /// The number of TCP connections that were attempted.
-    attempts: Arc<AtomicUsize>,
+    destination: Destination,
+    /// How long connecting may take.
+    limit: Duration,
 }
 
 /// A socket, with or without TLS.
@@ -145,7 +147,13 @@ impl Dialer {
             Some(settings) => Some((settings, name(&address)?)),
             None => None,
         };
-        Ok(Self { address, tls, attempts: Arc::default() })
+        let destination = Destination::new(address.authority());
+        Ok(Self { address, tls, destination, limit: Duration::MAX })
+    }
+
+    /// Lets connecting fail after `limit`.
+    pub(crate) fn within(self, limit: Duration) -> Self {
+        Self { limit, ..self }
     }
 
     /// Creates tonic's `Endpoint`. tonic opens its connections through this dialer.
@@ -164,21 +172,28 @@ impl Dialer {
 
     /// Connects. With TLS, `protocol` is offered through ALPN.
     pub async fn connect(&self, protocol: Option<&[u8]>) -> io::Result<Socket> {
-        let socket: Socket = match &self.address.socket {
+        match &self.address.socket {
             SocketAddress::Tcp { host, port } => {
-                // Start with another address each time: a name may stand for several members, of which one hangs.
-                let mut addresses: Vec<_> = lookup_host((host.as_str(), *port)).await?.collect();
-                let first = self.attempts.fetch_add(1, Ordering::Relaxed) % addresses.len().max(1);
-                addresses.rotate_left(first);
-                let socket = TcpStream::connect(&addresses[..]).await?;
-                socket.set_nodelay(true)?;
-                Box::new(socket)
+                let lookup = async { Ok(lookup_host((host.as_str(), *port)).await?.collect()) };
+                let connect = |address| async move {
+                    let socket = TcpStream::connect(address).await?;
+                    socket.set_nodelay(true)?;
+                    self.secure(Box::new(socket), protocol).await
+                };
+                self.destination.dial(self.limit, lookup, connect).await
             }
             #[cfg(unix)]
-            SocketAddress::Unix(path) => Box::new(tokio::net::UnixStream::connect(path).await?),
+            SocketAddress::Unix(path) => {
+                let socket = tokio::net::UnixStream::connect(path).await?;
+                tokio::time::timeout(self.limit, self.secure(Box::new(socket), protocol)).await?
+            }
             #[cfg(not(unix))]
-            SocketAddress::Unix(_) => return Err(io::ErrorKind::Unsupported.into()),
-        };
+            SocketAddress::Unix(_) => Err(io::ErrorKind::Unsupported.into()),
+        }
+    }
+
+    /// Performs the TLS handshake on `socket`, if this dialer uses TLS.
+    async fn secure(&self, socket: Socket, protocol: Option<&[u8]>) -> io::Result<Socket> {
         let Some((settings, name)) = &self.tls else { return Ok(socket) };
         let mut settings = settings.current();
         settings.alpn_protocols = protocol.iter().map(|protocol| protocol.to_vec()).collect();
