@@ -5,6 +5,8 @@
 
 use std::sync::Arc;
 
+use quorate_raft::Outage;
+
 /// How far a member has come since its start.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Phase {
@@ -19,33 +21,45 @@ pub(crate) enum Phase {
 /// Why a member cannot become ready.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Restriction {
-    /// It has not reached a majority since its restart.
-    NoMajority,
+    /// It has had no leader since its restart. Contains the cause and the advice for the operator.
+    NoLeader(Arc<str>),
     /// The same, and its log has a change of users or roles that its state lacks. That change may have been committed.
-    UnknownPermissions,
+    UnknownPermissions(Arc<str>),
     /// The majority belongs to another incarnation of the cluster. Contains the advice for the operator.
     KeptOut(Arc<str>),
 }
 
 impl Restriction {
+    /// The restriction of a member that has had no leader since its restart, because of `outage`.
+    pub(crate) fn without_leader(outage: &Outage, knows_permissions: bool) -> Restriction {
+        const STATE: &str = "this member has had no leader since it started";
+        let advice = if outage.lacks_majority() {
+            "start the other members, or repair the network. If their disks are lost, see \"Survive a lost majority\" \
+             in docs/operations.md"
+                .to_owned()
+        } else {
+            format!("{outage}. See \"There is no leader\" in docs/troubleshooting.md")
+        };
+        if knows_permissions {
+            return Restriction::NoLeader(format!("{STATE}: {advice}").into());
+        }
+        let reason = format!(
+            "{STATE}, and serves no data because its last change of users or roles is unconfirmed: {advice}"
+        );
+        Restriction::UnknownPermissions(reason.into())
+    }
+
     /// Whether clients may read the member's data, in addition to its status.
     pub(crate) fn serves_data(&self) -> bool {
-        *self == Restriction::NoMajority
+        matches!(self, Restriction::NoLeader(_))
     }
 
     /// The cause and the remedy, for clients, the log and systemd.
     pub(crate) fn reason(&self) -> &str {
         match self {
-            Restriction::NoMajority => {
-                "this member has had no leader since it started: start the other members, or repair the network. If \
-                 their disks are lost, see \"Survive a lost majority\" in docs/operations.md"
-            }
-            Restriction::UnknownPermissions => {
-                "this member has had no leader since it started, and serves no data because its last change of users \
-                 or roles is unconfirmed: start the other members, or repair the network. If their disks are lost, see \
-                 \"Survive a lost majority\" in docs/operations.md"
-            }
-            Restriction::KeptOut(advice) => advice,
+            Restriction::NoLeader(reason)
+            | Restriction::UnknownPermissions(reason)
+            | Restriction::KeptOut(reason) => reason,
         }
     }
 }

@@ -164,11 +164,12 @@ fn send_refusal(stream: TcpStream) {
     }
 }
 
-/// Accepts connections that are not served by a worker thread. Returns only if the listener cannot be used at all.
+/// Accepts connections that are not served by a worker thread, and sends each with its source. Returns only if the
+/// listener cannot be used at all.
 pub(super) async fn accept_all(
     listener: Listener,
     tls_acceptor: Option<Arc<TlsAcceptor>>,
-    arrivals: mpsc::UnboundedSender<DetachedSocket>,
+    arrivals: mpsc::UnboundedSender<(DetachedSocket, SocketAddr)>,
 ) {
     let Listener { bound, policy, .. } = listener;
     let acceptor = match bound.into_acceptor() {
@@ -184,10 +185,10 @@ pub(super) async fn accept_all(
         let arrivals = arrivals.clone();
         // Sending fails only if the connections are no longer served.
         if let (Some(policy), Some(tls_acceptor)) = (&policy, &tls_acceptor) {
-            let on_accept = move |arrival, _user| drop(arrivals.send(arrival));
+            let on_accept = move |arrival, _user| drop(arrivals.send((arrival, from)));
             tls_acceptor.accept(stream, from, policy, Box::new(on_accept));
         } else if let Ok(stream) = stream.into_std() {
-            drop(arrivals.send(DetachedSocket::plain(stream)));
+            drop(arrivals.send((DetachedSocket::plain(stream), from)));
         }
     }
 }

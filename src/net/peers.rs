@@ -1,5 +1,6 @@
 //! The peer ports: RPCs of other members, and a few pages.
 
+use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 
 use ::http::{Request, Version};
@@ -14,7 +15,7 @@ use quorate_base::limits;
 use quorate_base::tls::{DetachedSocket, Socket};
 use quorate_member::{CANDIDACY_PATH, Member};
 use quorate_proto::quorate::peer::peer_server::PeerServer;
-use quorate_raft::peers::{CoalescingStream, Peers};
+use quorate_raft::peers::{CoalescingStream, Peers, Source};
 use quorate_raft::{MeteredService, PeerService, Timeouts};
 use quorate_tasks as tasks;
 use tokio::sync::mpsc;
@@ -47,7 +48,7 @@ pub(crate) fn serve(
         .max_decoding_message_size(limits::PEER_MESSAGE_BYTES_MAX)
         .max_encoding_message_size(limits::PEER_MESSAGE_BYTES_MAX);
     let service = MeteredService::new(service, Arc::clone(peers));
-    let (sender, mut arrivals) = mpsc::unbounded_channel::<DetachedSocket>();
+    let (sender, mut arrivals) = mpsc::unbounded_channel::<(DetachedSocket, SocketAddr)>();
     for listener in listeners {
         if let Err(error) = listener.listen() {
             tracing::error!(%error, "other members cannot connect");
@@ -59,9 +60,15 @@ pub(crate) fn serve(
     let cell = Arc::clone(cell);
     let timeouts = peers.timeouts();
     tasks::spawn("peer-arrival", async move {
-        while let Some(arrival) = arrivals.recv().await {
+        while let Some((arrival, from)) = arrivals.recv().await {
             if let Ok(socket) = arrival.attach() {
-                let connection = serve_peer(socket, service.clone(), Arc::clone(&cell), timeouts);
+                let connection = serve_peer(
+                    socket,
+                    Source(from.ip()),
+                    service.clone(),
+                    Arc::clone(&cell),
+                    timeouts,
+                );
                 tasks::spawn("peer-connection", connection);
             }
         }
@@ -70,6 +77,7 @@ pub(crate) fn serve(
 
 async fn serve_peer(
     mut socket: Socket,
+    source: Source,
     service: MeteredService<PeerServer<PeerService>>,
     cell: MemberCell,
     timeouts: Timeouts,
@@ -78,7 +86,7 @@ async fn serve_peer(
         return;
     }
     let rpcs = TowerToHyperService::new(service);
-    let service = service_fn(move |request: Request<Incoming>| {
+    let service = service_fn(move |mut request: Request<Incoming>| {
         if let Some(refusal) = plain::access::refuse_at_peer_port(&request) {
             return std::future::ready(Ok(refusal.map(Either::Right)))
                 .right_future()
@@ -100,6 +108,7 @@ async fn serve_peer(
             return page.boxed().left_future().right_future();
         }
         if request.version() == Version::HTTP_2 {
+            request.extensions_mut().insert(source);
             let response = rpcs.call(request);
             return response.map_ok(|response| response.map(Either::Left)).left_future();
         }

@@ -3,6 +3,7 @@
 
 use std::convert::Infallible;
 use std::io;
+use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -78,11 +79,11 @@ fn start(
     Ok(())
 }
 
-async fn respond_all(mut arrivals: mpsc::UnboundedReceiver<DetachedSocket>) {
+async fn respond_all(mut arrivals: mpsc::UnboundedReceiver<(DetachedSocket, SocketAddr)>) {
     let mut connections = FuturesUnordered::new();
     loop {
         tokio::select! {
-            Some(arrival) = arrivals.recv() => {
+            Some((arrival, _)) = arrivals.recv() => {
                 connections.push(tokio::time::timeout(CONNECTION_TIMEOUT, respond(arrival)));
             }
             Some(_) = connections.next() => {}

@@ -121,10 +121,9 @@ impl ClientPorts<'_> {
         }
         let is_auth_change =
             |command: &Command| matches!(command.body, Some(Body::Auth(_))).then_some(());
-        Some(match node.log.find_unapplied(is_auth_change).await {
-            Some(changes) if changes.is_empty() => Restriction::NoMajority,
-            _ => Restriction::UnknownPermissions,
-        })
+        let auth_changes = node.log.find_unapplied(is_auth_change).await;
+        let knows_permissions = auth_changes.is_some_and(|changes| changes.is_empty());
+        Some(Restriction::without_leader(&node.membership.outage().await, knows_permissions))
     }
 
     /// Whether an earlier process has caught up with the cluster. Otherwise the state may be any prefix of the history,

@@ -87,6 +87,7 @@ pub use membership::force_new_cluster::{
 pub use membership::join::{
     FoundCluster, MemberNotAdded, find_cluster, find_members, find_replacement,
 };
+pub use membership::majority::{Electorate, Outage};
 pub use membership::restore::is_superseded;
 pub use membership::self_repair::SelfRepair;
 pub use node::clocks::Clocks;

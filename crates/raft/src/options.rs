@@ -39,8 +39,8 @@ pub struct StartError(pub(super) String);
 ///
 /// etcd starts an election after one to two election timeouts. openraft first waits for the leader's lease, which lasts
 /// `election_timeout_max`. It then waits for a random time between `election_timeout_min` and `election_timeout_max`.
-/// The minimum is set to 0.375 times `--election-timeout` and the maximum to 0.6 times. So an election starts after
-/// about 1 to 1.2 election timeouts.
+/// The minimum is set to 0.4 times `--election-timeout` and the maximum to 0.6 times. So an election starts after
+/// 1 to 1.2 election timeouts.
 pub(super) fn raft_config(options: &NodeOptions) -> Result<Config, StartError> {
     let millis = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
     let election = millis(options.election_timeout);
@@ -48,7 +48,7 @@ pub(super) fn raft_config(options: &NodeOptions) -> Result<Config, StartError> {
         cluster_name: "quorate".to_owned(),
         heartbeat_interval: millis(options.heartbeat_interval),
         // openraft requires this minimum to be greater than `heartbeat_interval`.
-        election_timeout_min: (election * 3 / 8).max(2),
+        election_timeout_min: (election * 4 / 10).max(2),
         election_timeout_max: election * 6 / 10,
         enable_pre_vote: Some(true),
         // Elections are enabled later, once this member has every entry that may be committed; see

@@ -35,7 +35,7 @@ use super::membership::empty_disk::is_blank;
 use super::membership::join::STARTING_BLANK;
 use super::node::Node;
 use super::peers::bootstrap_plan::{BaseSnapshot, BootstrapPlan, BootstrapStatus};
-use super::peers::{NOT_APPENDED, Peers, wire};
+use super::peers::{NOT_APPENDED, Peers, Source, wire};
 use super::recovery::rejoin::rejoin_reply;
 use super::replication::deferred::defer;
 use super::snapshot::receive_snapshot;
@@ -124,7 +124,16 @@ impl PeerService {
 
     /// Checks the caller's identity. Returns its id and the running node.
     fn check<T>(&self, request: &Request<T>) -> Result<(u64, &Running), Status> {
-        self.running(self.peers.check(request.metadata())?)
+        self.running(self.identify(request)?)
+    }
+
+    /// Checks the caller's identity, and records where it calls from. Returns its id.
+    fn identify<T>(&self, request: &Request<T>) -> Result<u64, Status> {
+        let from = self.peers.check(request.metadata())?;
+        if let Some(source) = request.extensions().get::<Source>() {
+            self.peers.record_source(from, *source);
+        }
+        Ok(from)
     }
 
     /// Like [`PeerService::check`], for a call that only a leader makes.
@@ -331,7 +340,7 @@ impl Peer for PeerService {
         &self,
         request: Request<StandingRequest>,
     ) -> Result<Response<StandingReply>, Status> {
-        let from = self.peers.check(request.metadata())?;
+        let from = self.identify(&request)?;
         let caller_base = request.into_inner().base.map(BaseSnapshot::from);
         let standing = match (self.running.get(), self.log.get()) {
             (Some(running), _) => running.node.membership.standing_of(from).await,
@@ -359,7 +368,7 @@ impl Peer for PeerService {
         &self,
         request: Request<RejoinRequest>,
     ) -> Result<Response<RejoinReply>, Status> {
-        let from = self.peers.check(request.metadata())?;
+        let from = self.identify(&request)?;
         self.peers.mark_starting(from);
         let last = request.into_inner().last.map(codec::log_id_from_pb);
         let reply = match (self.running.get(), self.log.get()) {
@@ -374,7 +383,7 @@ impl Peer for PeerService {
         &self,
         request: Request<EntryFateRequest>,
     ) -> Result<Response<EntryFateReply>, Status> {
-        self.peers.check(request.metadata())?;
+        self.identify(&request)?;
         let EntryFateRequest { index, commands } = request.into_inner();
         let applied = self.running.get().map(|running| running.node.applied_index());
         Ok(Response::new(self.entry_status.reply(&SkipEntry { index, commands }, applied)))

@@ -119,7 +119,7 @@ impl Gate {
             if !is_always_repeated {
                 return Status::new(Code::Unavailable, GO_RETRIES_WRITE);
             }
-        } else if call.needs_leader && self.restriction == Restriction::NoMajority {
+        } else if call.needs_leader && matches!(self.restriction, Restriction::NoLeader(_)) {
             // Clients that ask for this error compare its text.
             return Error::NoLeader.into();
         }

@@ -217,7 +217,7 @@ fn catch_by_model() -> Option<Caught> {
 
 fn catch_by_scenarios(is_chosen: impl Fn(&str) -> bool) -> Option<Caught> {
     let runs = (1..=SCENARIO_SEEDS_MAX)
-        .flat_map(|seed| SCENARIOS.map(|(name, scenario)| (seed, name, scenario)));
+        .flat_map(|seed| SCENARIOS.iter().map(move |&(name, scenario)| (seed, name, scenario)));
     runs.filter(|(_, name, _)| is_chosen(name)).find_map(|(seeds, name, scenario)| {
         let violations = panic::catch_unwind(|| scenario(seeds));
         let first = match &violations {

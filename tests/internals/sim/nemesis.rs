@@ -72,6 +72,7 @@ enum Fault {
     Slow,
     Cut,
     NoDialing,
+    WrongMtu,
     Stall,
     SlowDisks,
     HungState,
@@ -105,6 +106,7 @@ impl Fault {
             Fault::Slow => "slow link",
             Fault::Cut => "connection cut",
             Fault::NoDialing => "failed dialing",
+            Fault::WrongMtu => "dropped large packets",
             Fault::Stall => "disk stall",
             Fault::HungState => "hung state disk",
             Fault::SlowDisks => "slow disks",
@@ -219,6 +221,7 @@ impl<'w> Nemesis<'w> {
         add(faults.network, &[Fault::Split, Fault::Isolate, Fault::OneWay, Fault::Pair]);
         add(faults.network, &[Fault::Slow, Fault::Cut]);
         add(faults.network && faults.dialing, &[Fault::NoDialing]);
+        add(faults.network && faults.mtu, &[Fault::WrongMtu]);
         add(faults.slow_disks, &[Fault::Stall, Fault::Stall, Fault::SlowDisks, Fault::HungState]);
         add(faults.full_disks, &[Fault::Full]);
         add(faults.bad_disks, &[Fault::FlushFails, Fault::BitFlip, Fault::DamagedState]);
@@ -315,7 +318,7 @@ impl<'w> Nemesis<'w> {
             Fault::Split | Fault::Isolate | Fault::OneWay | Fault::Pair | Fault::Slow => {
                 self.disrupt_links(fault, victim);
             }
-            Fault::NoDialing => self.disrupt_links(fault, victim),
+            Fault::NoDialing | Fault::WrongMtu => self.disrupt_links(fault, victim),
             Fault::Cut => world.net.cut(victim, self.random_host()),
             // Skips a member that is down: its start would block on the hung disk, and so block the nemesis.
             Fault::HungState if !self.hosts[victim].is_up() => {}
@@ -548,12 +551,14 @@ impl<'w> Nemesis<'w> {
                 let meets = match fault {
                     Fault::Split => sides[from] != sides[to],
                     Fault::NoDialing => self.rng.bool(),
-                    Fault::OneWay => from == victim && to != victim,
+                    Fault::OneWay | Fault::WrongMtu => from == victim && to != victim,
                     Fault::Pair => [(victim, peer), (peer, victim)].contains(&(from, to)),
                     _ => (from == victim) != (to == victim),
                 };
                 let change = |link: &mut Link| match fault {
                     Fault::Slow => link.bytes_per_second = slow,
+                    // The simulation's values are small, so the limit is, too.
+                    Fault::WrongMtu => link.frame_bytes_max = Some(200),
                     Fault::NoDialing if sides[from] => link.dialing = Dialing::Hangs,
                     Fault::NoDialing => link.dialing = Dialing::Fails,
                     _ => link.is_blocked = true,

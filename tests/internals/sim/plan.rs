@@ -12,6 +12,9 @@ use crate::sim::minority;
 /// Seeds at or above this value select short runs with fewer calls, for quick tests.
 pub(crate) const FIRST_SHORT_SEED: u64 = 1 << 32;
 
+/// Links drop large packets only from this seed on.
+const FIRST_MTU_SEED: u64 = 10_000_000;
+
 /// The parameters of one seed.
 #[derive(Debug, Clone)]
 pub(crate) struct Plan {
@@ -82,6 +85,8 @@ pub(crate) struct Faults {
     pub(crate) minority: bool,
     /// At the end, new connections fail; see the module `dialing`.
     pub(crate) dialing: bool,
+    /// Links drop large packets.
+    pub(crate) mtu: bool,
 }
 
 impl Plan {
@@ -147,6 +152,8 @@ impl Plan {
             restoration,
             minority: later.u8(..10) < 4,
             dialing: Rng::with_seed(seed ^ 0xd1a1_1269).u8(..10) < 3,
+            // Earlier seeds keep their faults, because some of them are regression tests.
+            mtu: seed >= FIRST_MTU_SEED && Rng::with_seed(seed ^ 0x1400).u8(..10) < 3,
         };
         if operators || restoration {
             // Turn these faults off, because an operator's change may leave a single disk with the last intact copy of
@@ -243,6 +250,7 @@ fn link(rng: &mut Rng, noise: bool) -> Link {
     Link {
         is_blocked: false,
         dialing: Dialing::Works,
+        frame_bytes_max: None,
         delay_min: Duration::from_micros(rng.u64(20..=500)),
         delay_max,
         breaks_ppm: ppm(rng),

@@ -1,6 +1,7 @@
 //! Encodings of the messages between members and of log entries. An old member must understand a new member, and a new
 //! member must be able to read an old log. `fixtures/format-1/wire.txt` has one message of each type with every field
-//! set. `QUORATE_BLESS=1` adds lines to that file; existing lines must never change.
+//! set. `QUORATE_BLESS=1` adds lines to that file; existing lines must never change. The lines that begin with
+//! `metadata_` are checked in `crates/raft/src/peers/health/exchange.rs`.
 
 use std::fmt::{Debug, Write as _};
 

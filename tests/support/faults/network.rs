@@ -183,6 +183,15 @@ impl Network {
         }
     }
 
+    /// Silently drops the member's packets of more than 1,400 bytes, as a tunnel with a wrong MTU does. The bucket of
+    /// tokens never holds enough for them.
+    pub fn drop_large_packets(&self, member: usize) {
+        let space = self.space(member);
+        self.must(&format!(
+            "tc -n {space} qdisc replace dev eth0 root tbf rate 10mbit burst 1400 latency 1s"
+        ));
+    }
+
     /// Routes packets from `from` to the members `to` over a bad link, until [`Network::repair`].
     pub fn degrade(&mut self, from: usize, to: &[usize], quality: LinkQuality) {
         self.repair(from);

@@ -88,7 +88,9 @@ fn reasons(reports: &[Report], voters: Option<usize>) -> Vec<String> {
     let cut_off = reports.iter().filter(|report| report.is_cut_off());
     reasons.extend(cut_off.map(|report| format!("{}: {CUT_OFF}; check its network", report.name)));
     let stalled = reports.iter().filter(|report| report.is_stalled() && !report.is_cut_off());
-    reasons.extend(stalled.map(|report| format!("{}: {STALLED}; check its disk", report.name)));
+    reasons.extend(
+        stalled.map(|report| format!("{}: {STALLED}; check its disk and its network", report.name)),
+    );
     let Some(alone) = reports.iter().find(|report| !report.has_leader()) else { return reasons };
     if let Some(other) = reports.iter().find(|report| report.has_leader()) {
         reasons.push(format!(

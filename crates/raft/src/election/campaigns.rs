@@ -7,6 +7,7 @@
 //! - It neither requests nor grants one while a vote is being flushed.
 //! - It requests none for a while after each failed campaign, and that time doubles.
 //! - It gives a head start to better successors, and to the target of a transfer.
+//! - After a stall of its own, it first gives the leader time to be heard.
 
 use std::time::{Duration, Instant};
 
@@ -40,6 +41,9 @@ struct Inner {
     retry_at: Option<Instant>,
     /// The end of another member's head start.
     postponed_until: Option<Instant>,
+    /// When this process was last known to run, and when it has resumed after its last stall.
+    ran_at: Option<Instant>,
+    resumed_at: Option<Instant>,
 }
 
 impl Campaigns {
@@ -65,6 +69,43 @@ impl Campaigns {
             // They begin within 1.2 election timeouts of the last heartbeat; see `options.rs`.
             let until = briefed_at + self.election_timeout * 13 / 10;
             tokio::time::sleep(until.saturating_duration_since(clock::now())).await;
+        }
+    }
+
+    /// Records that this process runs, and returns the time since the last call. Must be called at least four times per
+    /// election timeout, so that a longer gap shows a stall.
+    pub(super) fn record_running(&self) -> Duration {
+        let mut inner = self.inner.lock();
+        let now = clock::now();
+        let gap = inner
+            .ran_at
+            .replace(now)
+            .map_or(Duration::ZERO, |at| now.saturating_duration_since(at));
+        if self.is_stall(gap) {
+            inner.resumed_at = Some(now);
+        }
+        gap
+    }
+
+    fn is_stall(&self, gap: Duration) -> bool {
+        gap > self.election_timeout * 3 / 4
+    }
+
+    /// Waits a moment if this process has just resumed after a stall. The other members may have stalled with it, as on
+    /// a shared host, and would then grant a pre-vote although their leader is about to be heard.
+    pub(crate) async fn wait_after_stall(&self) {
+        let now = clock::now();
+        let resumed_at = {
+            let inner = self.inner.lock();
+            // openraft's timer may have fired before the check that notices the stall.
+            let is_unnoticed =
+                inner.ran_at.is_some_and(|at| self.is_stall(now.saturating_duration_since(at)));
+            if is_unnoticed { Some(now) } else { inner.resumed_at }
+        };
+        if let Some(until) = resumed_at.map(|at| at + self.election_timeout / 4)
+            && until > now
+        {
+            tokio::time::sleep(until - now).await;
         }
     }
 

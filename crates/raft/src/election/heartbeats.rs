@@ -4,6 +4,9 @@
 //! which lets the followers that it still reaches elect another leader. openraft's `quorum_loss_probe_interval` does
 //! the same, but also cancels snapshots. If the majority depended on the receiver of a snapshot, and the transfer
 //! delayed the heartbeats, the cluster would never recover.
+//!
+//! **Invariant:** a member's own stall does not count as the silence of others. After a stall, a leader first sends
+//! heartbeats, and a follower first waits for them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,6 +23,8 @@ impl Elections {
         let mut leadership = self.view.watch_leadership();
         let mut role = self.view.leadership();
         let mut role_since = clock::now();
+        let interval = self.engine.election_timeout() / 4;
+        let mut unanswered_for = Duration::ZERO;
         loop {
             if role != self.view.leadership() {
                 role = self.view.leadership();
@@ -30,25 +35,28 @@ impl Elections {
             if has_leader {
                 self.campaigns.ended();
             }
-            self.switch_heartbeats(clock::now().saturating_duration_since(role_since));
-            let pause = self.engine.options.election_timeout / 4;
+            // Of the time since the last check, only one interval counts. Beyond that, this process has not run.
+            let ran_for = self.campaigns.record_running().min(interval);
+            let role_age = clock::now().saturating_duration_since(role_since);
+            let silence = self.view.majority_silence().unwrap_or(role_age);
+            unanswered_for = silence.min(unanswered_for + ran_for);
+            self.switch_heartbeats(unanswered_for);
             // An error means that the node is gone.
-            if let Ok(Err(_)) = tokio::time::timeout(pause, leadership.changed()).await {
+            if let Ok(Err(_)) = tokio::time::timeout(interval, leadership.changed()).await {
                 return;
             }
         }
     }
 
-    /// Turns heartbeats on or off. `role_age` is how long this member has had its current role and term.
-    fn switch_heartbeats(&self, role_age: Duration) {
-        let lease = Duration::from_millis(self.engine.raft.config().election_timeout_max);
-        let silence = self.view.majority_silence().unwrap_or(role_age);
-        let silence = silence.saturating_sub(self.view.network_silence().min(lease));
-        // Pauses begin when the leader's lease expires, and outlast a follower's lease plus its election timeout.
+    /// Turns heartbeats on or off. `unanswered_for` is how long this member has run without hearing from a majority.
+    fn switch_heartbeats(&self, unanswered_for: Duration) {
+        let timeout = self.engine.election_timeout();
+        let silence = unanswered_for.saturating_sub(self.view.network_silence().min(timeout / 2));
+        // Pauses begin after an election timeout, and outlast the time that followers wait before they campaign.
         let is_pause = |overdue: Duration| {
-            (overdue.as_micros() / (lease * 5 / 2).as_micros()).is_multiple_of(2)
+            (overdue.as_micros() / (timeout * 3 / 2).as_micros()).is_multiple_of(2)
         };
-        let is_paused = self.view.is_leader() && silence.checked_sub(lease).is_some_and(is_pause);
+        let is_paused = self.view.is_leader() && silence.checked_sub(timeout).is_some_and(is_pause);
         // Spare an idle sole member the wakeups of the timer.
         let members =
             self.engine.raft.server_metrics().borrow_watched().membership_config.nodes().count();

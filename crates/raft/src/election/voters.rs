@@ -35,8 +35,41 @@ pub(crate) struct Voter {
     pub(crate) report: Report,
     pub(crate) reach: Reach,
     acknowledged: Option<LogId>,
-    /// A link from the leader to this voter is down.
-    misses_entries: bool,
+    delivery: Delivery,
+}
+
+/// What becomes of the leader's entries on their way to a voter.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Delivery {
+    /// They arrive, however slowly: a large entry takes long on a thin link.
+    Works,
+    /// They are not acknowledged, and the voter's disk may be the reason.
+    WaitsForDisk,
+    /// A link is down, or the last attempt has failed.
+    Fails,
+}
+
+impl Delivery {
+    /// The delivery to `voter`, which has sent `report`. It `is_behind` if it has not acknowledged the last entry.
+    fn to(engine: &Engine, voter: u64, is_behind: bool, report: &Report) -> Delivery {
+        let peers = &engine.peers;
+        if voter == engine.member_id {
+            return Delivery::Works;
+        }
+        if !peers.can_replicate_to(voter) {
+            return Delivery::Fails;
+        }
+        // A connection that carries nothing is closed within this time. So an attempt that lasts longer makes progress.
+        let attempt_time = 2 * peers.timeouts().silence() + engine.election_timeout();
+        if !(is_behind && peers.has_failed_delivery(voter, attempt_time)) {
+            return Delivery::Works;
+        }
+        if report.may_wait_for_disk(peers.timeouts().call()) {
+            Delivery::WaitsForDisk
+        } else {
+            Delivery::Fails
+        }
+    }
 }
 
 /// What counts before the time of a commit, in the order of importance. Less is better.
@@ -54,7 +87,7 @@ struct Drawbacks {
 impl Voter {
     /// Whether the voter can receive the leader's last entries, win an election, and replicate its own.
     pub(crate) fn can_take_over(&self) -> bool {
-        !self.misses_entries && self.reach.to_majority.is_some()
+        self.delivery == Delivery::Works && self.reach.to_majority.is_some()
     }
 
     fn outranks(&self, other: &Voter) -> bool {
@@ -68,7 +101,7 @@ impl Voter {
         Drawbacks {
             reaches_no_majority: self.reach.to_majority.is_none(),
             needs_the_leader: self.reach.without_leader.is_none(),
-            misses_entries: self.misses_entries,
+            misses_entries: self.delivery != Delivery::Works,
             severity: self.report.severity(),
             delay_half_seconds: self.report.delay.as_millis() / 500,
             is_not_preferred: !self.report.is_preferred,
@@ -114,9 +147,10 @@ impl Voters {
             let distance = Some(engine.peers.distances().to(id));
             let reach =
                 report.reach.unwrap_or(Reach { to_majority: distance, without_leader: distance });
-            let misses_entries = id != engine.member_id && !engine.peers.can_replicate_to(id);
             let acknowledged = last_acknowledged(&metrics, id);
-            ranked.push(Voter { id, report, reach, acknowledged, misses_entries });
+            let is_behind = acknowledged.map(|entry| entry.index) != metrics.last_log_index;
+            let delivery = Delivery::to(engine, id, is_behind, &report);
+            ranked.push(Voter { id, report, reach, acknowledged, delivery });
         }
         let mut rivals = ranked.clone();
         rivals.retain(|voter| voter.id != engine.member_id);
@@ -162,10 +196,19 @@ impl Voters {
         self.sets.iter().all(|voters| {
             let counts = |voter: &&Voter| {
                 voter.id != member
-                    && !voter.misses_entries
+                    && voter.delivery == Delivery::Works
                     && voters.contains(&voter.id)
                     && voter.report.is_milder_than(limit)
             };
+            self.ranked.iter().filter(counts).count() > voters.len() / 2
+        })
+    }
+
+    /// Whether the leader's entries get to a majority, as far as the leader has seen.
+    pub(crate) fn majority_gets_entries(&self) -> bool {
+        self.sets.iter().all(|voters| {
+            let counts =
+                |voter: &&Voter| voters.contains(&voter.id) && voter.delivery != Delivery::Fails;
             self.ranked.iter().filter(counts).count() > voters.len() / 2
         })
     }

@@ -14,6 +14,7 @@ use quorate_proto::quorate::peer as pb;
 use super::Elections;
 use super::campaigns::pre_vote_response;
 use crate::codec;
+use crate::log::reaches;
 use crate::types::TypeConfig;
 
 /// How often a restarted member checks whether its log has reached the minimum log id.
@@ -54,7 +55,7 @@ impl Elections {
     fn refuse_vote(&self, asked: &VoteRequest<TypeConfig>) -> Option<VoteResponse<TypeConfig>> {
         let log = &self.engine.replica.log;
         let min_log_id =
-            log.min_log_id().filter(|min_log_id| asked.last_log_id.as_ref() < Some(min_log_id))?;
+            log.min_log_id().filter(|min_log_id| !reaches(asked.last_log_id, *min_log_id))?;
         let vote = log.saved_vote().unwrap_or_else(|| codec::vote_from_pb(pb::Vote::default()));
         Some(VoteResponse::new(vote, Some(min_log_id), false))
     }
@@ -94,7 +95,7 @@ impl Elections {
     /// Whether this member must receive further entries before it may campaign.
     pub(crate) fn lacks_min_log_id(&self) -> bool {
         let log = &self.engine.replica.log;
-        log.min_log_id().is_some_and(|min_log_id| log.last_log_id() < Some(min_log_id))
+        log.min_log_id().is_some_and(|min_log_id| !reaches(log.last_log_id(), min_log_id))
     }
 
     /// Starts an election now if this member is the sole voter.

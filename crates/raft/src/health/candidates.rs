@@ -41,18 +41,27 @@ impl Candidates {
 
     /// Records which members qualify `now`, best first. Returns the member to transfer leadership to, if any.
     pub fn choose(&mut self, ready: &[u64], now: Instant) -> Option<u64> {
+        self.choose_after(self.stable_min, ready, now)
+    }
+
+    /// Like [`Candidates::choose`], but only repeated transfers are delayed.
+    pub(super) fn choose_urgently(&mut self, ready: &[u64], now: Instant) -> Option<u64> {
+        self.choose_after(Duration::ZERO, ready, now)
+    }
+
+    fn choose_after(&mut self, first_wait: Duration, ready: &[u64], now: Instant) -> Option<u64> {
         let since = |id: &u64| (*id, self.since.get(id).copied().unwrap_or(now));
         self.since = ready.iter().map(since).collect();
         let required = match self.last_transfer {
             Some(last) if now < last.at + BACKOFF_RESET => (2 * last.required).min(STABLE_MAX),
-            _ => self.stable_min,
+            _ => first_wait,
         };
         let id = *ready.first()?;
         if now < self.since[&id] + required {
             return None;
         }
         self.since.clear();
-        self.last_transfer = Some(Transfer { at: now, required });
+        self.last_transfer = Some(Transfer { at: now, required: required.max(self.stable_min) });
         Some(id)
     }
 }

@@ -31,6 +31,10 @@ const STABLE_MIN: Duration = Duration::from_secs(2);
 /// How long the leader's storage must have been the only reason for throttling before the first transfer.
 const BEHIND_MIN: Duration = Duration::from_secs(5);
 
+/// A leader that is cut off again soon after a transfer waits for twice this time. If entries pass between no two
+/// members, leadership would otherwise circle, and each member would look healthy most of the time.
+const CUT_OFF_AGAIN_MIN: Duration = Duration::from_secs(4);
+
 /// Flushes that take this long count as a distance of this length.
 const SLOW_FLUSH: Duration = Duration::from_millis(15);
 
@@ -49,6 +53,8 @@ struct Supervisor {
     healthier: Candidates,
     /// The voters that could take over while too many followers are cut off from this leader.
     better_connected: Candidates,
+    /// The voters that could take over while this leader is cut off.
+    connected: Candidates,
     /// The voters whose storage is ahead of this leader's.
     faster: Candidates,
     /// The earliest time for the next [`Handover`]. Each gets an election timeout to succeed.
@@ -64,6 +70,7 @@ pub(crate) async fn supervise(health: Arc<HealthMonitor>) {
         commits: Progress::new(clock::now()),
         healthier: Candidates::new(STABLE_MIN),
         better_connected: Candidates::new(timeout / 2),
+        connected: Candidates::new(CUT_OFF_AGAIN_MIN),
         faster: Candidates::new(BEHIND_MIN),
         next_handover_at: clock::now(),
     };
@@ -85,6 +92,10 @@ impl Supervisor {
         self.brief(&voters);
         self.extend_clock(&voters, uncommitted_for, now);
         if let Some(target) = self.choose_successor(&voters, now) {
+            debug_assert!(
+                voters.ranked.iter().any(|it| it.id == target && it.reach.to_majority.is_some()),
+                "a leader hands over only to a voter that reaches a majority"
+            );
             // Do not wait for the result. This member cannot save its vote until its disk works again.
             self.health.elections.begin_transfer(target).await;
         }
@@ -98,6 +109,7 @@ impl Supervisor {
         exchange.set_followers(Vec::new(), 0);
         self.healthier.clear();
         self.better_connected.clear();
+        self.connected.clear();
         self.faster.clear();
     }
 
@@ -164,6 +176,10 @@ impl Supervisor {
             if matches!(reason, Problem::Stalled | Problem::LogHangs) {
                 self.engine.peers.metrics().heartbeat_failures.fetch_add(1, Relaxed);
             }
+            if reason == Problem::CutOff {
+                // This member has the longest log, so it would win the next election if the transfer is slow.
+                self.health.elections.campaigns.postpone(3 * self.engine.election_timeout());
+            }
             tracing::warn!(to = format!("{target:x}"), "{reason}; transferring leadership");
             return Some(target);
         }
@@ -200,6 +216,7 @@ impl Supervisor {
         };
         let Some(reason) = problem else {
             self.healthier.clear();
+            self.connected.clear();
             return None;
         };
 
@@ -238,12 +255,11 @@ impl Supervisor {
         }
         let ids: Vec<u64> = better.iter().map(|voter| voter.id).collect();
         // A leader that can still serve waits until another voter has been better for a while.
-        let target = if reason.is_severe() {
-            readiest(&better)?
-        } else {
-            self.healthier.choose(&ids, now)?
+        let target = match reason {
+            Problem::CutOff => self.connected.choose_urgently(readiest(&better).as_slice(), now)?,
+            _ if reason.is_severe() => readiest(&better)?,
+            _ => self.healthier.choose(&ids, now)?,
         };
-        debug_assert!(ids.contains(&target), "a leader hands over only to a better voter");
         // Without a majority, no member can take over.
         self.health.view.has_leader().then_some(Handover { target, reason })
     }

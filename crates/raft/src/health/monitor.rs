@@ -197,6 +197,24 @@ impl HealthMonitor {
         Some(self.engine.replica.state.try_read()?.alarms().contains(&alarm))
     }
 
+    /// What this member has observed about its stall, and where to look.
+    fn cause_of_stall(&self, health: Health) -> &'static str {
+        let replica = &self.engine.replica;
+        let Sample { applied, committed, .. } = self.sample();
+        // The next entry to apply is committed, but not in the log.
+        let lacks_entries =
+            committed > applied && replica.log.last_index().is_none_or(|last| last <= applied);
+        if health.has(Problem::LogHangs) {
+            "check its disk"
+        } else if replica.snapshot_lock.try_lock().is_err() {
+            "it is receiving or installing a snapshot"
+        } else if lacks_entries {
+            "committed entries have not arrived; check the network from the leader"
+        } else {
+            "it has the entries, but is slow to apply them; check its disk and CPU"
+        }
+    }
+
     /// Publishes the status, and logs the changes that no other code reports.
     fn publish(&self, now: Health) {
         let before = *self.status.borrow();
@@ -207,7 +225,8 @@ impl HealthMonitor {
         match (before.has(Problem::Stalled), now.has(Problem::Stalled)) {
             (false, true) if !now.has(Problem::CutOff) => tracing::warn!(
                 applied_index = self.engine.applied_index(),
-                "this member does not keep up with the log; check its disk"
+                "this member does not keep up with the log; {}",
+                self.cause_of_stall(now)
             ),
             (true, false) => tracing::info!("this member has caught up with the log"),
             _ => {}
@@ -215,7 +234,7 @@ impl HealthMonitor {
         match (before.has(Problem::CutOff), now.has(Problem::CutOff)) {
             (false, true) => tracing::warn!(
                 leader = self.view.leadership().leader.map(|id| format!("{id:x}")),
-                "{}, and is out of service; check name resolution, firewalls and peer certificates",
+                "{}, and is out of service; check name resolution, firewalls, peer certificates and the network's MTU",
                 Problem::CutOff
             ),
             (true, false) if self.view.has_leader() => {

@@ -3,6 +3,9 @@
 //! A link that is idle or down gets a *probe*: a call that any running member answers at once. So the connections that
 //! a change of leader needs are open beforehand, and each member knows whom it can reach, and how fast.
 //!
+//! A probe shows only that small messages pass. So a leader is assessed by its commits, and by what has become of the
+//! entries that it has sent.
+//!
 //! **Invariant:** a link counts as failed only if its connection fails, or if nothing at all is answered on it. So
 //! neither a refused request nor a client's deadline can take a member out of service.
 
@@ -12,6 +15,7 @@ use std::time::{Duration, Instant};
 use quorate_tasks::{self as tasks, clock};
 
 use super::{HealthMonitor, Outage};
+use crate::election::voters::Voters;
 use crate::peers::health::Reach;
 use crate::peers::{Link, Peers, Traffic, failure_reason};
 
@@ -49,12 +53,7 @@ impl HealthMonitor {
             self.engine.peers.health().set_reach(reach);
             let outage = *self.outage.lock();
             *self.outage.lock() = if self.view.is_leader() {
-                let is_cut_off = self.view.has_leader()
-                    && reach.to_majority.is_none()
-                    && now.committed == before.committed;
-                let cut_off_for =
-                    if is_cut_off { outage.cut_off_for + TICK } else { Duration::ZERO };
-                Outage { cut_off_for, unheard_for: Duration::ZERO }
+                self.leader_outage(outage, before, now)
             } else {
                 self.follower_outage(outage, before, now)
             };
@@ -120,6 +119,15 @@ impl HealthMonitor {
             to_majority: self.engine.time_to_majority(distance),
             without_leader: self.engine.time_to_majority(unless_leader),
         }
+    }
+
+    /// Continues the `outage` of a leader by one check: it commits nothing, because its entries do not get to a majority.
+    fn leader_outage(&self, outage: Outage, before: Observation, now: Observation) -> Outage {
+        let is_cut_off = self.view.has_leader()
+            && now.committed == before.committed
+            && !Voters::of(&self.engine).majority_gets_entries();
+        let cut_off_for = if is_cut_off { outage.cut_off_for + TICK } else { Duration::ZERO };
+        Outage { cut_off_for, unheard_for: Duration::ZERO }
     }
 
     /// Continues the `outage` of a follower by one check.

@@ -18,7 +18,7 @@ pub(super) mod empty_disk;
 pub(super) mod fault_tolerance;
 pub(super) mod force_new_cluster;
 pub(super) mod join;
-mod majority;
+pub(super) mod majority;
 mod plan;
 mod removal_check;
 pub(super) mod restore;

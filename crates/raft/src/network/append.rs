@@ -18,7 +18,7 @@ use quorate_state::level;
 use quorate_tasks::{self as tasks, clock};
 use tokio::sync::{Semaphore, mpsc};
 
-use super::{NetworkClient, client_on, is_refusal, transfer_time};
+use super::{NO_ACKNOWLEDGEMENT, NetworkClient, client_on, is_refusal, transfer_time};
 use crate::peers::{PeerChannel, Peers, wire};
 use crate::types::TypeConfig;
 
@@ -47,12 +47,18 @@ struct InFlightAppend {
     /// Whether this append is a heartbeat, that is, an empty append at the start of a stream. The follower acknowledges
     /// a heartbeat at once, without waiting for its disk, so heartbeats can measure the round-trip time.
     is_probe: bool,
+    has_entries: bool,
 }
 
 impl InFlightAppends {
     fn sent(&mut self, bytes: usize, is_empty: bool, now: Instant) {
         let is_probe = !std::mem::replace(&mut self.has_sent, true) && is_empty;
-        self.appends.push_back(InFlightAppend { since: now, bytes, is_probe });
+        self.appends.push_back(InFlightAppend {
+            since: now,
+            bytes,
+            is_probe,
+            has_entries: !is_empty,
+        });
     }
 
     /// Removes the oldest append. The timeout of the next append starts only at this point, because until now it was
@@ -63,6 +69,11 @@ impl InFlightAppends {
             next.since = now;
         }
         oldest
+    }
+
+    /// Whether an append with entries has no acknowledgement.
+    fn has_entries(&self) -> bool {
+        self.appends.iter().any(|append| append.has_entries)
     }
 
     /// Whether the oldest append has taken longer than `timeout`, plus what a slow connection would need. The
@@ -105,8 +116,8 @@ impl NetStreamAppend<TypeConfig> for NetworkClient {
                     self.peers.health().read_report(self.target, response.metadata());
                     response.into_inner()
                 }
-                Ok(Err(status)) => return Err(self.failed(&status)),
-                Err(_) => return Err(self.failed(&no_acknowledgement())),
+                Ok(Err(status)) => return Err(self.stream_failed(&in_flight, &status)),
+                Err(_) => return Err(self.delivery_failed(&no_acknowledgement())),
             };
             let responses =
                 AppendResponses { client: self, channel, responses, in_flight, window: closer };
@@ -119,6 +130,18 @@ impl NetStreamAppend<TypeConfig> for NetworkClient {
             });
             Ok(results.boxed())
         })
+    }
+}
+
+impl NetworkClient {
+    /// Records the failure of a stream with these appends `in_flight`, and converts its error.
+    fn stream_failed(
+        &self,
+        in_flight: &Mutex<InFlightAppends>,
+        status: &tonic::Status,
+    ) -> RPCError<TypeConfig> {
+        let has_entries = in_flight.lock().has_entries();
+        if has_entries { self.delivery_failed(status) } else { self.failed(status) }
     }
 }
 
@@ -245,8 +268,13 @@ impl AppendResponses<'_> {
                 Ok(Ok(Some(response))) => {
                     let now = clock::now();
                     let acknowledged = self.in_flight.lock().acknowledged(now);
-                    if let Some(InFlightAppend { since, bytes, is_probe }) = acknowledged {
+                    if let Some(InFlightAppend { since, bytes, is_probe, has_entries }) =
+                        acknowledged
+                    {
                         self.window.0.release(bytes);
+                        if has_entries {
+                            self.client.peers.mark_delivered(self.client.target);
+                        }
                         if is_probe {
                             let took = now.saturating_duration_since(since);
                             self.client.metrics.round_trips.observe(took.as_secs_f64());
@@ -279,12 +307,14 @@ impl AppendResponses<'_> {
                     }
                     return Some(Err(Unreachable::new(&status).into()));
                 }
-                Ok(Err(status)) => return Some(Err(self.client.failed(&status))),
+                Ok(Err(status)) => {
+                    return Some(Err(self.client.stream_failed(&self.in_flight, &status)));
+                }
                 // Silence is a failure only if an append is overdue. The stream may just be idle.
                 Err(_) => {
                     let is_overdue = self.in_flight.lock().is_overdue(timeout, clock::now());
                     if is_overdue {
-                        return Some(Err(self.client.failed(&no_acknowledgement())));
+                        return Some(Err(self.client.delivery_failed(&no_acknowledgement())));
                     }
                 }
             }
@@ -293,7 +323,7 @@ impl AppendResponses<'_> {
 }
 
 fn no_acknowledgement() -> tonic::Status {
-    tonic::Status::unavailable("the member does not acknowledge appends")
+    tonic::Status::unavailable(NO_ACKNOWLEDGEMENT)
 }
 
 fn too_slow() -> tonic::Status {

@@ -19,7 +19,7 @@ use quorate_proto::quorate::peer::peer_client::PeerClient;
 use self::failed_transfers::FailedTransfers;
 use super::election::campaigns::Campaigns;
 use super::log::PurgePoint;
-use super::peers::{PeerChannel, Peers, Traffic, wire};
+use super::peers::{PeerChannel, Peers, Traffic, failure_reason, wire};
 use super::recovery::regression::ConflictReporter;
 use super::replication::early_commit::Announcer;
 use super::types::{MemberNode, TypeConfig};
@@ -34,6 +34,9 @@ const PEER_BYTES_PER_SECOND_MIN: u64 = 64 * 1024;
 
 /// Calls that wait for the receiver's disk get this multiple of openraft's timeout: about ten election timeouts.
 const FLUSH_TIMEOUT_FACTOR: u32 = 27;
+
+/// The error of an append that is overdue.
+const NO_ACKNOWLEDGEMENT: &str = "the member does not acknowledge appends";
 
 /// Creates openraft's clients.
 pub(crate) struct Network {
@@ -124,6 +127,28 @@ impl NetworkClient {
         } else {
             NetworkError::new(status).into()
         }
+    }
+
+    /// Like [`NetworkClient::failed`], for a call that was sending entries or a snapshot. If heartbeats still pass, the
+    /// member counts as reachable.
+    fn delivery_failed(&self, status: &tonic::Status) -> RPCError<TypeConfig> {
+        let NetworkClient { peers, target, .. } = self;
+        if self.appends != Traffic::Log
+            || is_refusal(status)
+            || peers.is_unreachable(*target)
+            || !peers.is_up(*target, Traffic::Control)
+        {
+            return self.failed(status);
+        }
+        self.metrics.sent_failures.inc();
+        let has_failed_before = peers.mark_delivery_failed(*target);
+        let what = "a member responds to heartbeats, but does not acknowledge entries; check its disk, and that the \
+                    network passes large packets (MTU)";
+        // A single broken connection may be a crash, which the next heartbeat will show.
+        if has_failed_before || status.message() == NO_ACKNOWLEDGEMENT {
+            peers.log_problem(*target, what, &failure_reason(status));
+        }
+        Unreachable::new(status).into()
     }
 
     /// Records that the member has responded.

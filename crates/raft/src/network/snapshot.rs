@@ -110,7 +110,7 @@ impl NetSnapshot<TypeConfig> for NetworkClient {
                     Err(_) if status.code() == tonic::Code::Aborted => {
                         Err(Unreachable::new(&status).into())
                     }
-                    Err(_) => Err(self.failed(&status).into()),
+                    Err(_) => Err(self.delivery_failed(&status).into()),
                 }
             }
         }
@@ -138,7 +138,8 @@ impl NetworkClient {
         if status.metadata().contains_key(CONFLICTING_HISTORY) {
             self.peers.stale_disk().report_conflict(self.target);
         }
-        self.failed(status).into()
+        // A receiver that rejects a snapshot has got it.
+        if is_rejected(status) { self.failed(status) } else { self.delivery_failed(status) }.into()
     }
 }
 

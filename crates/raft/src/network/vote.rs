@@ -48,6 +48,7 @@ impl NetVote<TypeConfig> for NetworkClient {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
+        self.campaigns.wait_after_stall().await;
         self.campaigns.wait_for_favorites(&self.peers).await;
         // Hold back the campaign by refusing its pre-vote locally.
         if !self.campaigns.may_begin() {

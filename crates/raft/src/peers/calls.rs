@@ -22,7 +22,7 @@ use quorate_tasks::clock;
 use tonic::Code;
 
 use super::bootstrap_plan::{BaseSnapshot, BootstrapPlan};
-use super::channel::{PeerChannel, TimeLimit};
+use super::channel::{PeerChannel, Repeatable, TimeLimit};
 use super::link::{Link, Traffic};
 use super::version::incarnation_in;
 use super::{NOT_APPENDED, Peers, unavailable, wire};
@@ -66,6 +66,7 @@ impl Peers {
 
     /// Sends the probe that [`Link::begin_probe`] has asked for, and measures the round trip.
     pub(crate) async fn probe(&self, link: &Arc<Link>) -> Result<(), tonic::Status> {
+        self.search(link);
         let url = link.url();
         let was_up = link.is_up();
         let timeouts = self.timeouts();
@@ -89,8 +90,9 @@ impl Peers {
     /// proves nothing.
     pub(crate) async fn is_gone(&self, target: u64, timeout: Duration) -> bool {
         let Ok(link) = self.link(target, Traffic::Control) else { return false };
-        let results =
-            join_all((0..link.urls.len()).map(|url| self.ping(&link, url, timeout))).await;
+        // The range includes the member's source if the link has moved there.
+        let urls = 0..link.urls.len().max(link.url() + 1);
+        let results = join_all(urls.map(|url| self.ping(&link, url, timeout))).await;
         let is_error = |status: tonic::Status| status.code() != Code::DeadlineExceeded;
         results.into_iter().all(|result| result.is_err_and(is_error))
     }
@@ -182,7 +184,8 @@ impl Peers {
     ) -> Result<(Standing, BootstrapPlan), tonic::Status> {
         let mut client = self.client(target)?;
         let message = StandingRequest { base: base.map(BaseSnapshot::into) };
-        let request = self.request_within(timeout, target, message);
+        let mut request = self.request_within(timeout, target, message);
+        request.extensions_mut().insert(Repeatable);
         let response = client.standing(request).await?;
         let (supported, current) = self.version.record_response(target, response.metadata());
         let standing = response.get_ref().standing();
@@ -244,7 +247,8 @@ impl Peers {
         timeout: Duration,
     ) -> Result<RejoinReply, tonic::Status> {
         let mut client = self.client(target)?;
-        let request = self.request_within(timeout, target, request);
+        let mut request = self.request_within(timeout, target, request);
+        request.extensions_mut().insert(Repeatable);
         Ok(client.recall(request).await?.into_inner())
     }
 

@@ -16,7 +16,7 @@ use tonic::{Code, Status};
 
 use super::connection::{PeerConnection, TransportError};
 use super::formation::{ForeignVoters, Formation};
-use super::link::{Link, Outcome};
+use super::link::{Link, Outcome, Traffic};
 use super::removed_members::RemovedMembers;
 use super::version::PeerVersion;
 
@@ -64,6 +64,11 @@ impl<B: Body<Data = Bytes> + Unpin> Body for MeteredBody<B> {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct TimeLimit(pub(super) Duration);
 
+/// Request extension: the call has no effect that its caller must know about, so it may be canceled at any time. That
+/// goes without saying for heartbeats, votes and entries.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Repeatable;
+
 /// The connection of a link to one of its URLs. Clones share the connection.
 #[derive(Clone)]
 pub struct PeerChannel {
@@ -94,10 +99,21 @@ impl Service<Request<tonic::body::Body>> for PeerChannel {
 
     fn call(&mut self, request: Request<tonic::body::Body>) -> Self::Future {
         let limit = request.extensions().get::<TimeLimit>().copied();
+        let is_repeatable = self.link.traffic != Traffic::Requests
+            || request.extensions().get::<Repeatable>().is_some();
+        let moved = self.link.moved();
         let sent = Some(self.metrics.sent_bytes.clone());
         let received = Some(self.metrics.received_bytes.clone());
         let request = request.map(|body| tonic::body::Body::new(MeteredBody::new(body, sent)));
         let call = self.connection.call(request);
+        let call = async move {
+            tokio::select! {
+                biased;
+                result = call => result,
+                // Otherwise the call would wait for the member's old address until its time is up.
+                () = moved, if is_repeatable => Err(Status::unavailable("the member has moved").into()),
+            }
+        };
         let link = Arc::clone(&self.link);
         let url = self.url;
         let removed_members = Arc::clone(&self.removed_members);

@@ -2,6 +2,7 @@
 
 use std::error::Error;
 use std::io;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -12,6 +13,7 @@ use http::{Request, Response, Uri};
 use hyper_util::rt::TokioIo;
 use quorate_base::limits;
 use quorate_base::tls::{self, Reloadable, Socket};
+use quorate_dial::Destination;
 use rustix::net::sockopt;
 use rustls::ClientConfig;
 use tokio::net::TcpStream;
@@ -60,6 +62,12 @@ pub trait Connector: Send + Sync + 'static {
     /// # Errors
     /// If the URL is invalid.
     fn connect(&self, member: u64, url: &str) -> Result<PeerConnection, PeerError>;
+
+    /// Like [`Connector::connect`], but to `address` instead of the host of `url`. The certificate must still be valid
+    /// for that host. `None` if the URL is invalid, or the network has no addresses.
+    fn connect_at(&self, _member: u64, _url: &str, _address: IpAddr) -> Option<PeerConnection> {
+        None
+    }
 
     /// The time limits for these connections and their calls.
     fn timeouts(&self) -> Timeouts;
@@ -129,6 +137,35 @@ impl TcpConnector {
     pub fn new(tls: Option<Arc<Reloadable<ClientConfig>>>, timeouts: Timeouts) -> TcpConnector {
         TcpConnector { tls, timeouts, resolver: Resolver::default() }
     }
+
+    /// A lazy connection to `url`. If there is an `address`, the host of the URL is not resolved.
+    fn channel(
+        &self,
+        member: u64,
+        url: &str,
+        address: Option<IpAddr>,
+    ) -> Result<PeerConnection, PeerError> {
+        let bad = |source| PeerError::BadUrl { member, url: url.to_owned(), source };
+        // Give tonic an `http` URL: for `https`, it would perform the TLS handshake itself, or refuse the URL.
+        let is_secure = url.starts_with("https://");
+        let http_url = if is_secure { url.replacen("https", "http", 1) } else { url.to_owned() };
+        let endpoint = Endpoint::from_shared(http_url).map_err(bad)?;
+        let name = endpoint.uri().authority().map(ToString::to_string).unwrap_or_default();
+        let dialer = Dialer {
+            connector: self.clone(),
+            destination: Destination::new(name),
+            address: address.zip(endpoint.uri().port_u16()).map(SocketAddr::from),
+            is_secure,
+        };
+        let channel = endpoint
+            .http2_keep_alive_interval(limits::PEER_KEEPALIVE_INTERVAL)
+            .keep_alive_timeout(self.timeouts.silence())
+            .keep_alive_while_idle(true)
+            .initial_stream_window_size(limits::PEER_STREAM_WINDOW_BYTES)
+            .initial_connection_window_size(limits::PEER_CONNECTION_WINDOW_BYTES)
+            .connect_with_connector_lazy(dialer);
+        Ok(PeerConnection::Tcp(channel))
+    }
 }
 
 impl Connector for TcpConnector {
@@ -137,20 +174,11 @@ impl Connector for TcpConnector {
     }
 
     fn connect(&self, member: u64, url: &str) -> Result<PeerConnection, PeerError> {
-        let bad = |source| PeerError::BadUrl { member, url: url.to_owned(), source };
-        // Give tonic an `http` URL: for `https`, it would perform the TLS handshake itself, or refuse the URL.
-        let is_secure = url.starts_with("https://");
-        let http_url = if is_secure { url.replacen("https", "http", 1) } else { url.to_owned() };
-        let endpoint = Endpoint::from_shared(http_url).map_err(bad)?;
-        let channel = endpoint
-            .connect_timeout(self.timeouts.call())
-            .http2_keep_alive_interval(limits::PEER_KEEPALIVE_INTERVAL)
-            .keep_alive_timeout(self.timeouts.silence())
-            .keep_alive_while_idle(true)
-            .initial_stream_window_size(limits::PEER_STREAM_WINDOW_BYTES)
-            .initial_connection_window_size(limits::PEER_CONNECTION_WINDOW_BYTES)
-            .connect_with_connector_lazy(Dialer { connector: self.clone(), is_secure });
-        Ok(PeerConnection::Tcp(channel))
+        self.channel(member, url, None)
+    }
+
+    fn connect_at(&self, member: u64, url: &str, address: IpAddr) -> Option<PeerConnection> {
+        self.channel(member, url, Some(address)).ok()
     }
 
     fn resolve<'u>(&'u self, url: &'u str) -> BoxFuture<'u, Vec<String>> {
@@ -171,7 +199,33 @@ impl Connector for TcpConnector {
 #[derive(Clone)]
 struct Dialer {
     connector: TcpConnector,
+    destination: Destination,
+    /// Replaces the addresses of the destination.
+    address: Option<SocketAddr>,
     is_secure: bool,
+}
+
+impl Dialer {
+    async fn look_up(&self) -> io::Result<Vec<SocketAddr>> {
+        match self.address {
+            Some(address) => Ok(vec![address]),
+            None => self.connector.resolver.resolve(self.destination.name()).await,
+        }
+    }
+
+    async fn connect(&self, address: SocketAddr) -> io::Result<Socket> {
+        let stream = TcpStream::connect(address).await?;
+        reject_self_connection(&stream)?;
+        stream.set_nodelay(true)?;
+        quorate_os::limit_unsent_bytes(&stream, UNSENT_BYTES_MAX)?;
+        if !self.is_secure {
+            return Ok(Socket::Plain(stream));
+        }
+        let Some(tls) = &self.connector.tls else {
+            return Err(io::Error::other("an https:// URL needs --peer-trusted-ca-file"));
+        };
+        tls::connect(tls.get(), self.destination.name(), stream).await
+    }
 }
 
 impl Service<Uri> for Dialer {
@@ -183,23 +237,13 @@ impl Service<Uri> for Dialer {
         Poll::Ready(Ok(()))
     }
 
-    fn call(&mut self, url: Uri) -> Self::Future {
-        let at = url.authority().map(ToString::to_string);
-        let Dialer { connector, is_secure } = self.clone();
+    fn call(&mut self, _url: Uri) -> Self::Future {
+        let dialer = self.clone();
         let dialed = async move {
-            let at = at.ok_or_else(|| io::Error::from(io::ErrorKind::InvalidInput))?;
-            let addresses = connector.resolver.resolve(&at).await?;
-            let stream = TcpStream::connect(&addresses[..]).await?;
-            reject_self_connection(&stream)?;
-            stream.set_nodelay(true)?;
-            quorate_os::limit_unsent_bytes(&stream, UNSENT_BYTES_MAX)?;
-            if !is_secure {
-                return Ok(TokioIo::new(CoalescingStream::new(Socket::Plain(stream))));
-            }
-            let Some(tls) = connector.tls else {
-                return Err(io::Error::other("an https:// URL needs --peer-trusted-ca-file"));
-            };
-            Ok(TokioIo::new(CoalescingStream::new(tls::connect(tls.get(), &at, stream).await?)))
+            let limit = dialer.connector.timeouts.call();
+            let connect = |address| dialer.connect(address);
+            let socket = dialer.destination.dial(limit, dialer.look_up(), connect).await?;
+            Ok(TokioIo::new(CoalescingStream::new(socket)))
         };
         dialed.boxed()
     }

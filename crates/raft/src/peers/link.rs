@@ -3,17 +3,21 @@
 //! A name server, a firewall rule or an expired certificate can prevent new connections while open ones keep working.
 //! So links outlive calls, elections and leaders, and `health/probes.rs` opens them before they are needed.
 //!
-//! **Invariant:** a connection is replaced only if it has closed, or if the other end refuses even probes.
+//! **Invariant:** a connection is replaced only if it has closed, or if the other end refuses or ignores even probes.
 
+use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use quorate_tasks::clock;
+use quorate_tasks::{clock, watch};
 
 use super::connection::{Connector, PeerConnection, PeerError};
 
 /// Each failed probe delays the next by this much more, which spares the name server while a member is down.
 const BACKOFF_STEP: Duration = Duration::from_millis(20);
+
+/// The pause between two searches at the same source.
+const SEARCH_PAUSE: Duration = Duration::from_millis(250);
 
 /// What a link carries. Each kind has its own connection, so that none queues behind the bulk data of another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -49,13 +53,16 @@ pub(crate) struct Link {
     pub(super) traffic: Traffic,
     pub(super) urls: Vec<String>,
     state: Mutex<State>,
+    /// Notifies when the link moves to the member's source.
+    moves: watch::Sender<()>,
 }
 
 #[derive(Default)]
 struct State {
-    /// The connection to each URL that has been used. One that has closed reconnects at its next call.
+    /// The connection to each URL that has been used. One that has closed reconnects at its next call. After the
+    /// URLs comes the connection to the member's source; see `sources.rs`.
     connections: Vec<Option<PeerConnection>>,
-    /// The index of the URL in use.
+    /// The index of the connection in use.
     url: usize,
     is_up: bool,
     is_probing: bool,
@@ -64,16 +71,35 @@ struct State {
     probed_at: Option<Instant>,
     answered_at: Option<Instant>,
     unanswered_since: Option<Instant>,
+    search: Option<Search>,
+}
+
+/// The latest search for the member at its source.
+#[derive(Clone, Copy)]
+struct Search {
+    source: IpAddr,
+    /// `None` while it runs.
+    ended_at: Option<Instant>,
+}
+
+impl State {
+    fn mark_answered(&mut self, url: usize) {
+        self.url = url;
+        self.is_up = true;
+        self.probes = 0;
+        self.answered_at = Some(clock::now());
+        self.unanswered_since = None;
+    }
 }
 
 impl Link {
     pub(super) fn new(member: u64, traffic: Traffic, urls: Vec<String>) -> Link {
         debug_assert!(!urls.is_empty(), "a link has a URL");
-        let state = State { connections: vec![None; urls.len()], ..State::default() };
-        Link { member, traffic, urls, state: Mutex::new(state) }
+        let state = State { connections: vec![None; urls.len() + 1], ..State::default() };
+        Link { member, traffic, urls, state: Mutex::new(state), moves: watch::Sender::new(()) }
     }
 
-    /// The index of the URL that calls should use.
+    /// The index of the URL that calls should use. The index after the last URL stands for the member's source.
     pub(super) fn url(&self) -> usize {
         self.state.lock().url
     }
@@ -93,26 +119,21 @@ impl Link {
     /// Records the outcome of a call to the `url`th URL.
     pub(super) fn record(&self, url: usize, outcome: Outcome) {
         let mut state = self.state.lock();
-        if outcome == Outcome::Refused && !state.is_up {
+        if outcome == Outcome::Refused && !state.is_up && url < self.urls.len() {
             // The next call resolves the name again.
             state.connections[url] = None;
         }
         match outcome {
             // The link has moved to a URL that works.
             _ if state.is_up && url != state.url => {}
-            Outcome::Answered => {
-                state.url = url;
-                state.is_up = true;
-                state.probes = 0;
-                state.answered_at = Some(clock::now());
-                state.unanswered_since = None;
-            }
+            Outcome::Answered => state.mark_answered(url),
             // The request may be to blame. The next probe decides.
             Outcome::TimedOut | Outcome::Refused if state.is_up => {}
             // Several calls fail together. Only the first moves the link on to the next URL.
             _ if url != state.url => {}
             Outcome::TimedOut | Outcome::Failed | Outcome::Refused => {
-                state.url = (url + 1) % self.urls.len();
+                // Only a search moves the link to the source.
+                state.url = if url + 1 < self.urls.len() { url + 1 } else { 0 };
                 state.is_up = false;
             }
         }
@@ -153,6 +174,43 @@ impl Link {
         }
         let was_probing = std::mem::take(&mut self.state.lock().is_probing);
         debug_assert!(was_probing, "a probe begins before it ends");
+    }
+
+    /// Returns whether the caller should search for the member at `source`: the link is down, no search is running, and
+    /// none has just failed there.
+    pub(super) fn begin_search(&self, source: IpAddr) -> bool {
+        let mut state = self.state.lock();
+        let is_over = |last: Search| {
+            last.ended_at
+                .is_some_and(|at| last.source != source || at + SEARCH_PAUSE <= clock::now())
+        };
+        let is_due = !state.is_up && state.search.is_none_or(is_over);
+        if is_due {
+            state.search = Some(Search { source, ended_at: None });
+        }
+        is_due
+    }
+
+    /// Ends the search, which has `found` the member on this connection. Returns whether the link has moved to it.
+    pub(super) fn end_search(&self, found: Option<PeerConnection>) -> bool {
+        let mut state = self.state.lock();
+        state.search.as_mut().expect("a search begins before it ends").ended_at =
+            Some(clock::now());
+        if found.is_none() || state.is_up {
+            return false;
+        }
+        state.connections[self.urls.len()] = found;
+        state.mark_answered(self.urls.len());
+        drop(state);
+        self.moves.send_replace(());
+        true
+    }
+
+    /// Completes when the link next moves to the member's source.
+    pub(super) fn moved(&self) -> impl Future<Output = ()> + use<> {
+        let mut moves = self.moves.subscribe();
+        // The link outlives its calls, so the sender is not dropped.
+        async move { moves.changed().await.unwrap_or_default() }
     }
 
     /// Makes the next probe due at once.

@@ -2,6 +2,7 @@
 //!
 //! - This member keeps three connections to each other member, whatever their roles; see `link`.
 //! - Addresses are resolved whenever a connection is opened, so a member that has moved is found without a restart.
+//!   While its name is outdated, it is found at the address from which it calls; see `sources`.
 //! - A member may have several URLs, some of them unreachable. After a failure, the next URL is tried.
 //!
 //! Files:
@@ -30,6 +31,7 @@ mod page;
 mod reachability;
 mod removed_members;
 mod resolver;
+mod sources;
 mod stale_disk;
 mod timeouts;
 mod version;
@@ -44,7 +46,7 @@ use parking_lot::{Mutex, RwLock};
 use quorate_base::identity::Identity;
 use quorate_base::metrics::{Metrics, PeerMetrics};
 use quorate_state::level::Level;
-use quorate_tasks::clock;
+use quorate_tasks::{clock, watch};
 use tonic::metadata::{Ascii, MetadataMap, MetadataValue};
 
 use crate::types::MemberRole;
@@ -63,6 +65,7 @@ pub(crate) use link::{Link, Traffic};
 pub use metered_service::MeteredService;
 use reachability::Reachability;
 pub use removed_members::RemovedMembers;
+pub use sources::{Source, Sources};
 pub(crate) use stale_disk::{StaleDisk, remedy};
 pub use timeouts::Timeouts;
 pub use version::PeerVersion;
@@ -94,6 +97,7 @@ pub struct Peers {
     metrics: Arc<Metrics>,
     peer_metrics: RwLock<BTreeMap<u64, Arc<PeerMetrics>>>,
     addresses: RwLock<BTreeMap<u64, Vec<String>>>,
+    sources: watch::Sender<Sources>,
     links: Mutex<BTreeMap<(u64, Traffic), Arc<Link>>>,
     reachability: Reachability,
     /// When each kind of problem with a member was last logged.
@@ -124,6 +128,7 @@ impl Peers {
             metrics,
             peer_metrics: RwLock::default(),
             addresses: RwLock::default(),
+            sources: watch::Sender::new(Sources::new()),
             links: Mutex::default(),
             reachability: Reachability::default(),
             logged_problems: Mutex::default(),
@@ -226,8 +231,10 @@ impl Peers {
         for removed in stale.iter().filter(|id| !members.contains_key(id)) {
             self.addresses.write().remove(removed);
             self.links.lock().retain(|(member, _), _| member != removed);
+            self.sources.send_if_modified(|sources| sources.remove(removed).is_some());
             self.peer_metrics.write().remove(removed);
             self.reachability.clear(*removed);
+            self.reachability.delivered(*removed);
             self.health.remove(*removed);
             self.distances.remove(*removed);
             self.metrics.remove_member(self.member_id, *removed);
@@ -285,6 +292,22 @@ impl Peers {
     /// Whether `target` could not be reached at the last attempt.
     pub(crate) fn is_unreachable(&self, target: u64) -> bool {
         self.reachability.is_unreachable(target)
+    }
+
+    /// Records that entries have failed to get to `target`. That counts only while it responds to heartbeats.
+    /// Returns whether the previous attempt has failed, too.
+    pub(crate) fn mark_delivery_failed(&self, target: u64) -> bool {
+        self.reachability.delivery_failed(target, clock::now())
+    }
+
+    /// Records that `target` has acknowledged entries.
+    pub(crate) fn mark_delivered(&self, target: u64) {
+        self.reachability.delivered(target);
+    }
+
+    /// Whether entries have failed to get to `target` within the last `time`, and none has arrived since.
+    pub(crate) fn has_failed_delivery(&self, target: u64, time: Duration) -> bool {
+        self.reachability.delivery_failed_at(target).is_some_and(|at| clock::now() <= at + time)
     }
 
     /// The members in `all`, except this member and any member that was recently unreachable. For callers that do not
@@ -362,6 +385,7 @@ impl Peers {
     /// A channel for `traffic` to `target`.
     pub(crate) fn channel(&self, target: u64, traffic: Traffic) -> Result<PeerChannel, PeerError> {
         let link = self.link(target, traffic)?;
+        self.search(&link);
         self.channel_on(&link, link.url())
     }
 

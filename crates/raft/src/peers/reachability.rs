@@ -1,4 +1,4 @@
-//! Which members cannot be reached.
+//! Which members cannot be reached, and which respond but receive no entries.
 //!
 //! After a call to a member has failed, callers that do not depend on that member skip it for a while. openraft's own
 //! calls are not enough to track which members are reachable, because on a follower, openraft calls other members only
@@ -14,16 +14,36 @@ use parking_lot::Mutex;
 /// period.
 const SKIP_TIME: Duration = Duration::from_secs(5);
 
-/// The members whose last call failed, with the time until which they are skipped.
+/// The failures of calls to other members.
 #[derive(Debug, Default)]
 pub(super) struct Reachability {
+    /// The members whose last call failed, with the time until which they are skipped.
     failed: Mutex<BTreeMap<u64, Instant>>,
+    /// When the last entries failed to get to a member that could be reached.
+    undelivered: Mutex<BTreeMap<u64, Instant>>,
 }
 
 impl Reachability {
     /// Records that a call to `member` has failed. Returns true if the previous call had not failed.
     pub(super) fn call_failed(&self, member: u64, now: Instant) -> bool {
+        self.undelivered.lock().remove(&member);
         self.failed.lock().insert(member, now + SKIP_TIME).is_none()
+    }
+
+    /// Records that entries have failed to get to `member`, unless it cannot be reached at all. Returns whether the
+    /// previous attempt has failed, too.
+    pub(super) fn delivery_failed(&self, member: u64, now: Instant) -> bool {
+        !self.is_unreachable(member) && self.undelivered.lock().insert(member, now).is_some()
+    }
+
+    /// Clears the failed delivery to `member`.
+    pub(super) fn delivered(&self, member: u64) {
+        self.undelivered.lock().remove(&member);
+    }
+
+    /// When the last entries failed to get to `member`; `None` if they have arrived.
+    pub(super) fn delivery_failed_at(&self, member: u64) -> Option<Instant> {
+        self.undelivered.lock().get(&member).copied()
     }
 
     /// Clears the failure of `member`, after a successful call or the member's removal. Returns whether the previous

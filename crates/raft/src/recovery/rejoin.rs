@@ -9,6 +9,7 @@
 //!
 //! **Invariant:** a member votes only for candidates whose log reaches its minimum log id, and campaigns only once its
 //! own log reaches that id. The minimum log id is stored with the vote, so it survives restarts.
+//! `election/votes.rs` enforces the rule.
 //!
 //! **Limit:** the member waits at most an election timeout for responses. If its disk is old and the leader does not
 //! respond in that time, the member does not notice that the disk is old.

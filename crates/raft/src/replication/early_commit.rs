@@ -27,7 +27,7 @@ use quorate_state::level::V0_5;
 use quorate_tasks::clock;
 
 use crate::codec;
-use crate::log::LogStore;
+use crate::log::{LogStore, reaches};
 use crate::peers::Peers;
 use crate::types::{LogId, Vote};
 
@@ -99,6 +99,14 @@ impl Announcer {
         if self.log.committed().is_some_and(|committed| committed >= entry) {
             return None;
         }
+        debug_assert!(
+            self.log.membership().is_some_and(|it| it.get_joint_config().len() == 1),
+            "nothing is announced while the membership changes"
+        );
+        debug_assert!(
+            reaches(self.log.last_log_id(), entry),
+            "an entry is announced only before a vote for another leader truncates it"
+        );
         let mut followers = self.followers.lock();
         let announced = &mut followers.entry(follower).or_default().announced;
         // Record it before it is sent, so that every later read index covers it.
@@ -120,6 +128,11 @@ impl Announcer {
         let announced = followers.values().filter_map(|follower| follower.announced);
         // Log ids are ordered by term first, so announcements of earlier terms drop out.
         let newest = announced.fold(committed, LogId::max);
+        debug_assert!(
+            (followers.values().filter_map(|follower| follower.announced))
+                .all(|entry| entry.index <= newest.index || entry.leader_id < committed.leader_id),
+            "a read index covers every entry that was announced in this term"
+        );
         newest.index
     }
 }

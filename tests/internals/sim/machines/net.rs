@@ -7,6 +7,7 @@
 //! - A blocked link holds back all frames until it is unblocked or the connection times out.
 //! - A broken connection ends its streams. A call may have been executed even though its response is lost.
 //! - A member must dial before it can use a connection. Dialing can fail while open connections keep working.
+//! - A link may drop large packets. A frame that is too large then holds up its whole connection, until that times out.
 //! - Idempotent unary calls are sometimes delivered twice. Proposals are never duplicated, because one HTTP/2 stream
 //!   carries one call, and no layer of Quorate retries that call.
 
@@ -74,6 +75,8 @@ struct Dialed {
     is_reset: bool,
     /// The size of the messages that it has carried.
     bytes: usize,
+    /// Whether it carries nothing more, because one of its packets was too large.
+    is_stuck: bool,
 }
 
 /// One direction between two endpoints.
@@ -91,6 +94,8 @@ pub(crate) struct Link {
     pub(crate) duplicates_ppm: u32,
     /// The bandwidth, for a slow link.
     pub(crate) bytes_per_second: Option<u64>,
+    /// The largest frame that passes between members, for a link with a wrong MTU.
+    pub(crate) frame_bytes_max: Option<usize>,
 }
 
 impl Link {
@@ -111,6 +116,7 @@ impl Default for Link {
             stragglers_ppm: 0,
             duplicates_ppm: 0,
             bytes_per_second: None,
+            frame_bytes_max: None,
         }
     }
 }
@@ -322,6 +328,26 @@ impl Net {
         Delivery { due, is_lost }
     }
 
+    /// Records that `connection` carries a frame of `bytes` along `route`. If that is too large, the connection is stuck
+    /// until its pings time out.
+    fn carry(&self, connection: usize, route: (usize, usize), bytes: usize) {
+        let mut state = self.inner.state.lock();
+        state.dialed[connection].bytes += bytes;
+        let bytes_max = state.link_state(route.0, route.1).link.frame_bytes_max;
+        if bytes_max.is_none_or(|max| bytes <= max) || state.dialed[connection].is_stuck {
+            return;
+        }
+        state.dialed[connection].is_stuck = true;
+        let net = self.clone();
+        spawn_outside(async move {
+            sleep(PING_TIME).await;
+            let dialed = &mut net.inner.state.lock().dialed[connection];
+            dialed.is_open = false;
+            dialed.is_reset = true;
+            net.inner.changed.notify_waiters();
+        });
+    }
+
     fn epoch(&self, from: usize, to: usize) -> u64 {
         self.inner.state.lock().link_state(from, to).epoch
     }
@@ -410,7 +436,13 @@ impl Net {
         }
         let number = {
             let dialed = &mut self.inner.state.lock().dialed;
-            dialed.push(Dialed { route: (from, to), is_open: true, is_reset: false, bytes: 0 });
+            dialed.push(Dialed {
+                route: (from, to),
+                is_open: true,
+                is_reset: false,
+                bytes: 0,
+                is_stuck: false,
+            });
             dialed.len() - 1
         };
         // The second half of the handshake.
@@ -595,8 +627,15 @@ impl Stream {
         if let Some(data) = frame.data_ref() {
             traces::sends(route, &self.method, route.0 == self.from, data);
             if let Some(connection) = self.connection {
-                self.net.inner.state.lock().dialed[connection].bytes += data.len();
+                self.net.carry(connection, route, data.len());
             }
+        }
+    }
+
+    /// Never completes if the connection is stuck. The stream then ends with [`Stream::broken`].
+    async fn wait_if_stuck(&self) {
+        if self.connection.is_some_and(|at| self.net.inner.state.lock().dialed[at].is_stuck) {
+            std::future::pending().await
         }
     }
 
@@ -672,6 +711,11 @@ async fn send_call(
     let body = transfer(&call, (from, to), body);
     let duplicate = body.copy().filter(|_| is_idempotent(head.uri.path()));
     let whole = Request::from_parts(head.clone(), body);
+    tokio::select! {
+        biased;
+        () = call.wait_if_stuck() => {}
+        () = call.broken() => return Err(reset().into()),
+    }
     let answer = deliver(&call, &services, whole);
     if let Some(copy) = duplicate {
         maybe_duplicate(&call, &services, Request::from_parts(head, copy));
@@ -680,6 +724,7 @@ async fn send_call(
     let answered = async {
         let answer = answer.await;
         call.delay_response(answer.is_ok()).await?;
+        call.wait_if_stuck().await;
         answer.map_err(|_| reset())
     };
     tokio::select! {
@@ -856,6 +901,7 @@ async fn forward_frames(
             };
             sleep_until(delivery.due).await;
             call.net.wait_unblocked(route.0, route.1, call.connection_timeout).await?;
+            call.wait_if_stuck().await;
             if delivery.is_lost {
                 return Err(reset());
             }

@@ -2,6 +2,7 @@
 
 mod calls;
 mod connections;
+mod delivery;
 mod disks;
 mod distance;
 mod expiry;
@@ -16,6 +17,7 @@ mod overload;
 mod queue;
 mod request_ids;
 mod self_repair;
+mod stalls;
 mod stamps;
 mod succession;
 pub(crate) mod takeover;
@@ -748,7 +750,7 @@ fn suspended_leader_answers_for_no_lease(seed: u64) -> Vec<String> {
 type Scenario = fn(u64) -> Vec<String>;
 
 /// All scenarios.
-pub(crate) const SCENARIOS: [(&str, Scenario); 100] = [
+pub(crate) const SCENARIOS: &[(&str, Scenario)] = &[
     ("disk_of_the_leader_hangs", disk_of_the_leader_hangs),
     ("watcher_does_not_read", watcher_does_not_read),
     ("snapshot_comes_below_a_watcher", snapshot_comes_below_a_watcher),
@@ -879,6 +881,17 @@ pub(crate) const SCENARIOS: [(&str, Scenario); 100] = [
     ("leader_changes_without_dialing", connections::leader_changes_without_dialing),
     ("follower_that_is_cut_off_says_so", connections::follower_that_is_cut_off_says_so),
     ("follower_of_a_minority_says_so", connections::follower_of_a_minority_says_so),
+    (
+        "leader_that_cannot_send_entries_hands_over",
+        delivery::leader_that_cannot_send_entries_hands_over,
+    ),
+    (
+        "leader_without_a_better_successor_says_so",
+        delivery::leader_without_a_better_successor_says_so,
+    ),
+    ("slow_entries_cut_no_leader_off", delivery::slow_entries_cut_no_leader_off),
+    ("short_stalls_cause_no_election", stalls::short_stalls_cause_no_election),
+    ("leader_that_hears_nothing_is_replaced", stalls::leader_that_hears_nothing_is_replaced),
     ("only_heartbeats_pass", connections::only_heartbeats_pass),
     (
         "no_handover_to_a_member_without_connections",

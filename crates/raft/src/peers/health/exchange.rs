@@ -70,6 +70,19 @@ impl Report {
         !self.flush.is_zero() && flush > (self.flush * SLOW_FACTOR).max(self.flush + SLOW_MARGIN)
     }
 
+    /// Whether this member's disk may be the reason why it has not acknowledged entries for `time`.
+    pub(crate) fn may_wait_for_disk(&self, time: Duration) -> bool {
+        // A release before 0.6.0 may report nothing at all.
+        let is_unknown = self.reach.is_none();
+        let is_waiting = match self.problem {
+            Some(Problem::DiskFull | Problem::LogHangs) => true,
+            // Its delay may be that of committed entries which it has not received.
+            Some(Problem::Stalled) => false,
+            _ => self.delay >= time,
+        };
+        is_unknown || is_waiting || 2 * self.flush >= time
+    }
+
     /// The part of a flush that is not mere noise.
     pub(crate) fn flush_excess(&self) -> Duration {
         self.flush.saturating_sub(SLOW_MARGIN)
@@ -340,6 +353,46 @@ mod tests {
             }
         );
         assert_eq!(received(&MetadataMap::new()), Report::default());
+    }
+
+    /// The sample of a released text format.
+    fn released(name: &str) -> &'static str {
+        let fixture = include_str!("../../../../../tests/fixtures/format-2/wire.txt");
+        fixture.lines().find_map(|line| line.strip_prefix(name)).unwrap().trim_start()
+    }
+
+    #[test]
+    fn released_texts_are_written_and_read() {
+        let capacity = Capacity { data_bytes: 1 << 20, memory_bytes: 2 << 20, disk_bytes: 3 << 20 };
+        let best = Report {
+            problem: Some(Problem::DiskFull),
+            flush: Duration::from_micros(1500),
+            delay: 250 * MS,
+            is_cut_off: true,
+            capacity,
+            backlog_bytes: 4096,
+            is_preferred: true,
+            reach: Some(Reach { to_majority: Some(30 * MS), without_leader: None }),
+        };
+        assert_eq!(best.encode(), released("metadata_report"));
+        let briefing = Briefing { best, is_spare: true, distance: 20 * MS, capacity };
+        let succession = Succession {
+            lacks_majority: true,
+            order: vec![u64::MAX, 7],
+            favorites: 1,
+            cut_off: vec![8, 9],
+        };
+        let leader = HealthExchange::default();
+        leader.set_succession(succession.clone());
+        leader.set_briefings(1, BTreeMap::from([(2, briefing)]));
+        let mut metadata = MetadataMap::new();
+        leader.write_briefing(2, &mut metadata);
+        assert_eq!(metadata.get(KEY).unwrap(), released("metadata_briefing"));
+        assert_eq!(metadata.get(SUCCESSION_KEY).unwrap(), released("metadata_succession"));
+        let follower = HealthExchange::default();
+        follower.read_briefing(&metadata);
+        assert_eq!(follower.briefing(1000 * MS), Some(briefing));
+        assert_eq!(follower.succession(), Some(succession));
     }
 
     #[test]

@@ -1,0 +1,142 @@
+//! Reaches a member that has moved, while its name still resolves to its old address or to nothing.
+//!
+//! The *source* of a member is the address from which it has last called. That may be a proxy, a NAT or by now another
+//! machine, so it is only a candidate. While a link is down, a *search* calls the member at its URL and then at its
+//! source. The link moves to the source if the member responds there first, with the certificate for its name and with
+//! its id.
+//!
+//! The server saves the sources, because in a rolling restart a member starts while the names of the others are outdated,
+//! too. Members whose URLs contain IP addresses have no sources: they are moved with `member update`.
+//!
+//! **Invariant:** a search never moves a link that is up, and the response of any other process at a source has no
+//! effect.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use futures_util::future::{BoxFuture, select_ok};
+use quorate_proto::quorate::peer::EntryFateRequest;
+use quorate_proto::quorate::peer::peer_client::PeerClient;
+use quorate_tasks::{self as tasks, watch};
+use tokio::time::timeout;
+
+use super::Peers;
+use super::connection::PeerConnection;
+use super::link::Link;
+
+/// How long a search waits for the member's URL before it tries the source.
+const HEAD_START: Duration = Duration::from_millis(100);
+
+/// The source of each member, by id.
+pub type Sources = BTreeMap<u64, IpAddr>;
+
+/// Request extension: the address that the connection of a call comes from.
+#[derive(Debug, Clone, Copy)]
+pub struct Source(pub IpAddr);
+
+impl Peers {
+    /// Sets the sources that an earlier process has saved.
+    pub fn restore_sources(&self, sources: Sources) {
+        self.sources.send_replace(sources);
+    }
+
+    /// Notifies of changes in the sources.
+    pub fn watch_sources(&self) -> watch::Receiver<Sources> {
+        self.sources.subscribe()
+    }
+
+    /// Records that `member` has called from `source`. The call must have passed [`Peers::check`].
+    pub(crate) fn record_source(&self, member: u64, Source(source): Source) {
+        let has_any_name = |urls: &Vec<String>| urls.iter().any(|url| has_name(url));
+        if !self.addresses.read().get(&member).is_some_and(has_any_name) {
+            return;
+        }
+        let source = source.to_canonical();
+        self.sources.send_if_modified(|sources| sources.insert(member, source) != Some(source));
+        let links: Vec<Arc<Link>> =
+            self.links.lock().values().filter(|link| link.member == member).cloned().collect();
+        for link in &links {
+            self.search(link);
+        }
+    }
+
+    /// Begins a search, if `link` is down and its member has a source.
+    pub(super) fn search(&self, link: &Arc<Link>) {
+        let Some(source) = self.sources.borrow().get(&link.member).copied() else { return };
+        if !link.begin_search(source) {
+            return;
+        }
+        // Every release since 0.4.0 answers this call even while it starts, and only after checking the ids.
+        let request = || self.request(link.member, EntryFateRequest::default());
+        let at_url = self.channel_on(link, link.url()).map(PeerClient::new).ok();
+        let at_url = at_url.map(|mut client| {
+            let request = request();
+            async move { client.fate_of_entry(request).await.is_ok() }
+        });
+        let call_at_source = |url: &String| {
+            let connection = self.connector.connect_at(link.member, url, source)?;
+            let mut client = PeerClient::new(connection.clone());
+            let request = request();
+            Some(async move { client.fate_of_entry(request).await.map(|_| connection) }.boxed())
+        };
+        let at_source = link.urls.iter().filter(|url| has_name(url)).filter_map(call_at_source);
+        let found = first_to_respond(at_url, at_source.collect());
+        let limit = 2 * self.timeouts().call();
+        let link = Arc::clone(link);
+        tasks::spawn("search", async move {
+            if link.end_search(timeout(limit, found).await.ok().flatten()) {
+                tracing::info!(
+                    member = format!("{:x}", link.member),
+                    urls = link.urls.join(","),
+                    address = %source,
+                    traffic = ?link.traffic,
+                    "a member responds at the address from which it has called, but not yet at its URL"
+                );
+            }
+        });
+    }
+}
+
+/// Returns the connection of the first call `at_source` that succeeds, unless the call `at_url` succeeds before it.
+async fn first_to_respond(
+    at_url: Option<impl Future<Output = bool>>,
+    at_source: Vec<BoxFuture<'static, Result<PeerConnection, tonic::Status>>>,
+) -> Option<PeerConnection> {
+    if at_source.is_empty() {
+        return None;
+    }
+    let mut at_url = pin!(at_url?.fuse());
+    if timeout(HEAD_START, &mut at_url).await == Ok(true) {
+        return None;
+    }
+    tokio::select! {
+        biased;
+        true = at_url => None,
+        found = select_ok(at_source) => Some(found.ok()?.0),
+    }
+}
+
+/// Whether the host of `url` is a name whose address can change.
+fn has_name(url: &str) -> bool {
+    let Some(("http" | "https", authority)) = url.split_once("://") else { return false };
+    let host = authority.rsplit_once(':').map_or(authority, |(host, _)| host);
+    !(host.starts_with('[') || host == "localhost" || host.parse::<IpAddr>().is_ok())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_names_have_sources() {
+        assert!(has_name("https://m1.quorate.default.svc:2380"));
+        for url in ["http://10.0.0.1:2380", "http://[::1]:2380", "http://localhost:1", "unix://m:1"]
+        {
+            assert!(!has_name(url), "{url}");
+        }
+    }
+}

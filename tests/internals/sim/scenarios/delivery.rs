@@ -1,0 +1,94 @@
+//! Scenarios in which small messages pass between members, while entries are lost or slow.
+
+use futures_util::future::{join, join_all};
+use quorate::raft::Problem;
+use tokio::time::{sleep, timeout};
+
+use crate::sim::dialing::routes;
+use crate::sim::machines::host::Crash;
+use crate::sim::plan::Plan;
+use crate::sim::scenarios::{MS, SECOND, SimCluster, run_scenario, run_scenario_in};
+
+const COMMITS: &str =
+    "a leader that cannot commit hands over, or says so (crates/raft/src/health/probes.rs)";
+const STAYS: &str = "a leader whose entries arrive is not cut off (docs/metrics.md)";
+
+const MTU: usize = 1400;
+const LARGE: usize = 3000;
+
+impl SimCluster {
+    fn drop_large_packets(&self, is_chosen: impl Fn(usize) -> bool) {
+        for (from, to) in routes(self.hosts.len()).filter(|(from, _)| is_chosen(*from)) {
+            self.world.net.change(from, to, |link| link.frame_bytes_max = Some(MTU));
+        }
+    }
+
+    /// In how many of `checks` a running member is cut off. There are ten checks a second.
+    async fn count_cut_off(&self, checks: usize) -> usize {
+        let mut count = 0;
+        for _ in 0..checks {
+            let mut running = (0..self.hosts.len()).filter(|at| self.hosts[*at].is_up());
+            count += usize::from(running.any(|at| self.health(at).has(Problem::CutOff)));
+            sleep(100 * MS).await;
+        }
+        count
+    }
+}
+
+/// Regression: a leader whose large packets were dropped stayed in office, because its probes passed.
+pub(crate) fn leader_that_cannot_send_entries_hands_over(seed: u64) -> Vec<String> {
+    let scenario = |(members, bytes): (usize, usize)| {
+        run_scenario_in(Plan { members, ..Plan::without_faults(seed) }, async |cluster| {
+            let leader = cluster.settled_leader().await;
+            cluster.drop_large_packets(|from| from == leader);
+            let puts = join_all(cluster.others(leader).map(|at| cluster.put(at, 3, bytes)));
+            let is_done = timeout(10 * SECOND, puts).await.is_ok();
+            cluster.check(is_done, COMMITS, format!("no put of {bytes} bytes within 10 s"));
+            let term = cluster.term();
+            cluster.put((leader + 1) % members, 20, bytes).await;
+            sleep(10 * SECOND).await;
+            cluster.check_term(term, STAYS);
+        })
+    };
+    [(3, LARGE), (3, 1 << 20), (5, LARGE)].into_iter().flat_map(scenario).collect()
+}
+
+/// Either no link passes large packets, or the only follower that runs cannot be elected. The leader reports that, and
+/// recovers with the network.
+pub(crate) fn leader_without_a_better_successor_says_so(seed: u64) -> Vec<String> {
+    let scenario = |is_follower_down: bool| {
+        run_scenario(seed, async |cluster| {
+            let leader = cluster.settled_leader().await;
+            if is_follower_down {
+                cluster.hosts[(leader + 1) % 3].crash(Crash::Kill).await;
+            }
+            cluster.drop_large_packets(|_| true);
+            let running = || (0..3).filter(|at| cluster.hosts[*at].is_up());
+            let puts = join_all(running().map(|at| cluster.put(at, 1, LARGE)));
+            let (_, count) = join(timeout(60 * SECOND, puts), cluster.count_cut_off(600)).await;
+            cluster.check(count > 300, COMMITS, format!("reported in {count} of 600 checks"));
+            cluster.world.net.heal();
+            join_all(running().map(|at| cluster.check_put(at, 10 * SECOND, COMMITS))).await;
+            sleep(6 * SECOND).await;
+            cluster.check(cluster.count_cut_off(10).await == 0, STAYS, "the problem stays");
+        })
+    };
+    [false, true].into_iter().flat_map(scenario).collect()
+}
+
+/// Entries wait for the disks of both followers for 10 s.
+pub(crate) fn slow_entries_cut_no_leader_off(seed: u64) -> Vec<String> {
+    let scenario = |bytes: usize| {
+        run_scenario(seed, async |cluster| {
+            let leader = cluster.settled_leader().await;
+            let term = cluster.term();
+            cluster.others(leader).for_each(|follower| cluster.hosts[follower].stall(10 * SECOND));
+            let put = timeout(SECOND, cluster.put(leader, 1, bytes));
+            let (_, count) = join(put, cluster.count_cut_off(150)).await;
+            cluster.check(count == 0, STAYS, format!("cut off in {count} checks"));
+            cluster.check_put(leader, SECOND, STAYS).await;
+            cluster.check_term(term, STAYS);
+        })
+    };
+    [10, 1 << 20].into_iter().flat_map(scenario).collect()
+}
