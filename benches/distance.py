@@ -35,7 +35,8 @@ from harness.traffic import Sample
 Figures = dict[str, float]
 # A closed loop ends early if it exceeds this rate, because the Redis locks have to be created in advance.
 CLOSED_LOOP_RATE_MAX = 2000
-CHOICES = {"workloads": traffic.WORKLOADS, "through": ["leader", "follower"], "signals": ["KILL", "STOP", "TERM"]}
+CHOICES = {"workloads": traffic.WORKLOADS, "through": ["leader", "follower"],
+           "signals": ["KILL", "STOP", "DROP", "TERM"]}
 
 
 class Comparison:
@@ -159,22 +160,30 @@ def measure_latency(options: Namespace, cluster: DistantCluster, endpoint: str, 
 
 
 def failover(comparison: Comparison) -> None:
-    """Sends a signal to the leader during puts through the followers."""
+    """Sends a signal to the leader, or drops all its packets, during puts through the followers."""
     options = comparison.options
-    rows = {f"SIG{name}": (signal.Signals[f"SIG{name}"],) for name in options.signals}
+    rows = {"all packets dropped" if name == "DROP" else f"SIG{name}": (name,) for name in options.signals}
     comparison.on_new_clusters(measure_failover, rows, options.parallel)
-    comparison.publish("signal to the leader",
-                       f"round trip {options.rtt_ms:g} ms, flush {options.flush_ms:g} ms, {options.rate} puts/s")
+    settings = f"round trip {options.rtt_ms:g} ms, flush {options.flush_ms:g} ms, {options.rate} puts/s"
+    if options.election_ms:
+        settings += f", an election timeout of {options.election_ms} ms for {options.servers[0][0]}"
+    comparison.publish("fault of the leader", settings)
 
 
-def measure_failover(options: Namespace, cluster: DistantCluster, fault: signal.Signals) -> Figures:
+def measure_failover(options: Namespace, cluster: DistantCluster, fault: str) -> Figures:
+    # Only the first server gets this timeout. The others keep their defaults.
+    if options.election_ms and cluster.name == options.servers[0][0]:
+        cluster.flags += [f"--election-timeout={options.election_ms}", f"--heartbeat-interval={options.election_ms // 10}"]
     start_with_delays(options, cluster)
     time.sleep(options.settle)
     leader, *followers = cluster.leader_first()
     # A random time, so that the signal is not in phase with heartbeats or puts.
     delay = random.uniform(0.5, 1)
     with puts_through(cluster, followers) as load:
-        load.schedule(delay, lambda: cluster.processes[leader].send_signal(fault))
+        if fault == "DROP":
+            load.schedule(delay, lambda: cluster.unplug(leader))
+        else:
+            load.schedule(delay, lambda: cluster.processes[leader].send_signal(signal.Signals[f"SIG{fault}"]))
         return disruption(list(load.run(options.rate, delay + options.seconds)))
 
 
@@ -304,7 +313,8 @@ def parse() -> Namespace:
 
     mode(latency, rounds=3, seconds=5.0, warmup=0.3, rtt_ms=30.0, flush_ms=2.0, rates=[0, 200, 1000],
          workloads=CHOICES["workloads"], through=CHOICES["through"])
-    mode(failover, rounds=5, seconds=5.0, rate=100, parallel=1, rtt_ms=0.0, flush_ms=0.0, signals=CHOICES["signals"])
+    mode(failover, rounds=5, seconds=5.0, rate=100, parallel=1, rtt_ms=0.0, flush_ms=0.0, election_ms=0,
+         signals=CHOICES["signals"])
     mode(slow_leader, rounds=1, seconds=30.0, rate=50, parallel=1, flush_ms=[100.0])
     mode(slow_disks, rounds=1, seconds=25.0, rate=4, parallel=12, flush_ms=[100.0, 400.0, 900.0, 1300.0],
          slow=[1, 2, 3], timeout=120.0)

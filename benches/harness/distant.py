@@ -1,7 +1,10 @@
 """Clusters with a slow network and slow disks."""
 
+import ctypes
 import functools
 import os
+import signal
+import socket
 import struct
 import subprocess
 import tempfile
@@ -13,6 +16,9 @@ from typing import Self
 from .grpc import Client
 from .server import Cluster, free_ports, is_leader, metric
 
+SO_ATTACH_FILTER = 26
+SYS_PIDFD_GETFD = 438
+
 
 @functools.cache
 def build_tools() -> tempfile.TemporaryDirectory:
@@ -22,6 +28,23 @@ def build_tools() -> tempfile.TemporaryDirectory:
         source = Path(__file__).with_name(f"{name}.c")
         subprocess.run(["cc", "-O2", "-Wall", "-Wextra", "-o", Path(directory.name, name), source], check=True)
     return directory
+
+
+def drop_packets(pid: int) -> None:
+    """Makes the sockets of the suspended child `pid` drop all packets that arrive. Unlike a firewall, it needs no root."""
+    # A classic BPF program of one instruction: return 0.
+    instruction = ctypes.create_string_buffer(struct.pack("HBBI", 0x06, 0, 0, 0))
+    program = struct.pack("HP", 1, ctypes.addressof(instruction))
+    syscall = ctypes.CDLL(None, use_errno=True).syscall
+    with open(os.pidfd_open(pid), "rb") as process:
+        for path in Path(f"/proc/{pid}/fd").iterdir():
+            if not os.readlink(path).startswith("socket:"):
+                continue
+            copy = syscall(SYS_PIDFD_GETFD, process.fileno(), int(path.name), 0)
+            if copy < 0:
+                raise OSError(ctypes.get_errno(), "pidfd_getfd")
+            with socket.socket(fileno=copy) as shared:
+                shared.setsockopt(socket.SOL_SOCKET, SO_ATTACH_FILTER, program)
 
 
 class DistantCluster(Cluster):
@@ -68,6 +91,13 @@ class DistantCluster(Cluster):
         control = self.proxies[member].stdin
         assert control
         control.write(b"\n")
+
+    def unplug(self, member: int) -> None:
+        """Lets a member vanish as if its machine had lost power: it sends nothing, and its kernel answers nothing."""
+        process = self.processes[member]
+        process.send_signal(signal.SIGSTOP)
+        os.waitid(os.P_PID, process.pid, os.WSTOPPED)
+        drop_packets(process.pid)
 
     def delay_flushes(self, delay_ms: float, slow: Container[int]) -> None:
         """Delays the flushes of the `slow` members only. The first call must precede the start."""
