@@ -37,6 +37,9 @@ pub(crate) enum Error {
     /// The client could not connect, often because authentication failed.
     #[error("{0}")]
     Connection(#[source] Box<Error>),
+    /// There is nothing to restore: the snapshot file does not exist, or the backup is missing or empty.
+    #[error("{0}")]
+    NoBackup(Box<Error>),
     /// No endpoints are configured.
     #[error("etcdclient: no available endpoints")]
     NoEndpoints,
@@ -111,6 +114,7 @@ impl Error {
             Self::BadFeature(_) => 4,
             Self::Interrupted(_) => 5,
             Self::NotApplied { .. } => EXIT_NOT_APPLIED,
+            Self::NoBackup(error) => error.exit_code(),
             Self::Program { code, .. } => *code,
             // A broken pipe kills etcdctl with SIGPIPE, which shells report as this exit code.
             Self::Io(error) if error.kind() == io::ErrorKind::BrokenPipe => 141,
@@ -153,6 +157,13 @@ impl Error {
             _ => false,
         }
     }
+}
+
+/// Turns the `error` of opening the backup or the snapshot at `path` into [`Error::NoBackup`] if nothing is there.
+pub(crate) fn source_error(path: &Path, error: Error) -> Error {
+    // A link without a target shows that something is missing, such as a mount.
+    let is_absent = path.symlink_metadata().is_err_and(|it| it.kind() == io::ErrorKind::NotFound);
+    if is_absent { Error::NoBackup(Box::new(error)) } else { error }
 }
 
 impl From<Status> for Error {

@@ -259,7 +259,10 @@ impl Catalog {
     pub(super) fn read_existing(store: &Store) -> Result<Catalog, Error> {
         let catalog = Catalog::read_settled(store)?;
         if catalog.snapshots.is_empty() && catalog.chains().next().is_none() {
-            return Err(Error::General(format!("there is no backup in {}", store.location)));
+            let error = Error::General(format!("there is no backup in {}", store.location));
+            // Any object shows that there has been one.
+            let is_empty = catalog.objects().next().is_none();
+            return Err(if is_empty { Error::NoBackup(Box::new(error)) } else { error });
         }
         Ok(catalog)
     }

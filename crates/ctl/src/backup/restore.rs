@@ -127,6 +127,16 @@ impl MomentArgs {
         Ok(store.with_listing_lag(self.listing_lag))
     }
 
+    /// Turns [`Error::NoBackup`] into an ordinary failure if the flags name a moment, which shows that a backup should
+    /// exist.
+    fn unless_expected(&self, error: Error) -> Error {
+        let is_expected = self.time.is_some() || self.revision.is_some() || self.history.is_some();
+        match error {
+            Error::NoBackup(error) if is_expected => *error,
+            error => error,
+        }
+    }
+
     /// Creates the file `db` or the directory `state` in `dir`.
     pub(super) fn fetch(
         &self,
@@ -309,8 +319,9 @@ pub(super) async fn restore(args: &RestoreArgs, out: &mut dyn Write) -> Result<(
     let restored = blocking(move || {
         let mut report = Vec::new();
         restore::create(&options, |dir| {
-            let store = moment.open()?;
-            let fetched = moment.fetch(&store, dir, Purpose::Restore)?;
+            let store = moment.open().map_err(|error| moment.unless_expected(error))?;
+            let fetched = moment.fetch(&store, dir, Purpose::Restore);
+            let fetched = fetched.map_err(|error| moment.unless_expected(error))?;
             report = fetched.report;
             let catalog = Catalog::read_newest(&store)?;
             let histories = Histories::of(&catalog);

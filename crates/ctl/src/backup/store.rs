@@ -26,7 +26,7 @@ use super::http::Connector;
 use super::listing::{self, Listing, RecentUploads, listed};
 use super::transfer::{Download, PATIENCE, Upload, wait};
 use crate::commands::data::snapshot::target::create_private_dir;
-use crate::error::{Error, at};
+use crate::error::{Error, at, source_error};
 use crate::{calendar, go};
 
 /// The suffix of the names of encrypted objects.
@@ -135,7 +135,8 @@ impl Store {
         let (objects, patient, bucket): (Arc<dyn ObjectStore>, Arc<dyn ObjectStore>, _) =
             match &location {
                 Location::Directory(path) => {
-                    fs::read_dir(path).map_err(at(path))?;
+                    fs::read_dir(path)
+                        .map_err(|error| source_error(path, at(path)(error).into()))?;
                     let files = Arc::new(
                         LocalFileSystem::new_with_prefix(path).map_err(failed)?.with_fsync(true),
                     );

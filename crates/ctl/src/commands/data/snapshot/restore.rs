@@ -17,7 +17,7 @@ use sha2::{Digest, Sha256};
 use super::file::{self, PIECE_BYTES, SUM_BYTES};
 use super::members::Members;
 use super::{advertised, target};
-use crate::error::Error;
+use crate::error::{Error, source_error};
 use crate::flags::{parse_int, parse_uint};
 use crate::local::{check_space, create_private};
 use crate::terminal::progress::byte_bar;
@@ -158,6 +158,7 @@ pub(crate) fn create(
     fetch: impl FnOnce(&Path) -> Result<Source, Error>,
 ) -> Result<(), Error> {
     let data_dir = args.data_dir();
+    let unmarked = target::Unmarked::of(&data_dir);
     target::mark(&data_dir)?;
     if (args.bump_revision > 0) != args.mark_compacted {
         return Err(Error::BadArgs("--mark-compacted required if --revision-bump > 0".to_owned()));
@@ -190,7 +191,15 @@ pub(crate) fn create(
         file.sync_all()?;
         Ok(File::open(&part)?.sync_all()?)
     });
-    target::finish(&data_dir, restored)
+    let finished = target::finish(&data_dir, restored);
+    if let (Err(Error::NoBackup(_)), Some(unmarked)) = (&finished, unmarked) {
+        unmarked.revert()?;
+        eprintln!(
+            "Warning: there is nothing to restore, so {} is unchanged. A member that starts there has no data",
+            data_dir.display()
+        );
+    }
+    finished
 }
 
 fn size_of_files(path: &Path) -> io::Result<u64> {
@@ -203,7 +212,7 @@ fn size_of_files(path: &Path) -> io::Result<u64> {
 /// Copies a file into `dir` without its checksum, and verifies it. Returns the checksum.
 fn copy(from: &Path, dir: &Path, may_lack_sum: bool) -> Result<String, Error> {
     let missing = |error| Error::General(format!("{}: {error}", from.display()));
-    let mut source = File::open(from).map_err(missing)?;
+    let mut source = File::open(from).map_err(|error| source_error(from, missing(error)))?;
     let total = source.metadata()?.len();
     let has_sum = total % 512 == SUM_BYTES as u64;
     if !has_sum && !may_lack_sum {

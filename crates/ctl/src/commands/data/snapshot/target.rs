@@ -3,7 +3,7 @@
 //! The operator may have moved the member's old data away, and the member may start at any time, as after a reboot.
 //!
 //! **Invariant:** from the start of a restore until its success, a directory without a member's data contains [`PART`].
-//! The member then waits, instead of forming an empty cluster.
+//! The member then waits, instead of forming an empty cluster. The only exception is described at [`Unmarked`].
 
 use std::ffi::{OsStr, OsString};
 use std::fs::{self, DirEntry, File};
@@ -108,6 +108,43 @@ pub(super) fn finish(data_dir: &Path, restored: Result<(), Error>) -> Result<(),
     }
     fs::rename(&part, data_dir.join("restore"))?;
     Ok(File::open(data_dir)?.sync_all()?)
+}
+
+/// A data directory as it was before [`mark`].
+///
+/// A restore that finds no backup at all withdraws its mark. Start scripts rely on that: they try a restore at each
+/// start, and the first one forms an empty cluster.
+pub(super) struct Unmarked {
+    data_dir: PathBuf,
+    /// The outermost directory that the mark creates.
+    created: PathBuf,
+    had_init: bool,
+}
+
+impl Unmarked {
+    /// Returns `None` if an earlier restore has left a mark, which must stay.
+    pub(super) fn of(data_dir: &Path) -> Option<Unmarked> {
+        let part = data_dir.join(PART);
+        (!part.exists()).then(|| Unmarked {
+            data_dir: data_dir.to_owned(),
+            created: first_missing(&part).to_owned(),
+            had_init: data_dir.join("member/INIT").exists(),
+        })
+    }
+
+    /// Reverts what [`mark`] has changed.
+    pub(super) fn revert(self) -> io::Result<()> {
+        if self.had_init {
+            File::create_new(self.data_dir.join("member/INIT"))?;
+        }
+        let part = self.data_dir.join(PART);
+        fs::remove_dir(&part).map_err(at(&part))?;
+        for dir in self.data_dir.ancestors().take_while(|dir| dir.starts_with(&self.created)) {
+            // Fails if a member has begun to use the directory.
+            fs::remove_dir(dir).ok();
+        }
+        Ok(())
+    }
 }
 
 /// Removes everything in `dir`, but not the directory itself.
