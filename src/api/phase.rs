@@ -25,7 +25,7 @@ pub(crate) enum Restriction {
     NoLeader(Arc<str>),
     /// The same, and its log has a change of users or roles that its state lacks. That change may have been committed.
     UnknownPermissions(Arc<str>),
-    /// The majority belongs to another incarnation of the cluster. Contains the advice for the operator.
+    /// Another cluster, or another history of this one, has a majority. Contains the advice for the operator.
     KeptOut(Arc<str>),
 }
 

@@ -26,16 +26,12 @@ use quorate_raft::{
 use quorate_state::level::{ClusterVersion, Level, V0_2};
 use quorate_tasks::{self as tasks, clock};
 
+use super::alone::{self, ListedElsewhere, ListedMembers};
 use super::files::{MemberFiles, OpenedFiles};
 
 /// A restarted member waits this many election timeouts for the other members to report which entries it must have. It
 /// may not vote without those entries; see `crates/raft/src/recovery/rejoin.rs`.
 const REJOIN_ELECTION_TIMEOUTS: u32 = 1;
-
-/// If a member was stopped during its first start, it waits this many election timeouts before it forms a cluster
-/// alone. The wait gives other members, if there are any, time to contact it. The wait is long enough because a member
-/// without a leader sends a request at least every 1.2 election timeouts.
-const FIRST_CALL_ELECTION_TIMEOUTS: u32 = 3;
 
 /// The timeout for [`find_replacement`] is the election timeout divided by this number. A member without data calls
 /// that function to find out whether it was added as a replacement. If so, the running cluster lists a new member with
@@ -92,15 +88,19 @@ impl InitialMembership {
         Box::pin(is_superseded(&peers, incarnation)).await
     }
 
+    /// Whether this describes a new cluster whose only member is `identity`.
+    fn forms_alone(&self, identity: Identity) -> bool {
+        !self.joins && self.identity == identity && self.members.keys().eq([&identity.member_id.0])
+    }
+
     /// Enables the detection of a disk that was restored from an old copy. From here on, each peer that sends a request
     /// is checked against the membership in `log`. If the copy was made before the member first voted, it contains no
     /// membership yet. In that case, the membership is taken from the flags, provided that they describe a
     /// single-member cluster.
     fn detect_stale_disk(&self, peers: &Peers, log: &LogStore, identity: Identity) {
-        let me = identity.member_id.0;
-        let is_alone = !self.joins && self.identity == identity && self.members.keys().eq([&me]);
-        if is_alone && !log.has_seen_term() {
-            let members = MembershipConfig::new(vec![[me].into()], self.members.clone());
+        if self.forms_alone(identity) && !log.has_seen_term() {
+            let voters = [identity.member_id.0].into();
+            let members = MembershipConfig::new(vec![voters], self.members.clone());
             let members = members.expect("the voter is a member");
             log.adopt_membership(&StoredMembership::new(None, members), None);
         }
@@ -130,6 +130,8 @@ pub struct Boot<P> {
     pub files: P,
     /// The cluster that it belongs to while it has no data.
     pub membership: InitialMembership,
+    /// The other members in `--initial-cluster`, if it has any. The member asks them if its data lists none.
+    pub listed: Option<ListedMembers>,
     /// The highest feature level that this release supports.
     pub known_level: Level,
     /// Connects to other members.
@@ -185,6 +187,9 @@ pub enum BootError<E: std::error::Error + 'static> {
     /// The running cluster does not list this member.
     #[error(transparent)]
     Join(#[from] MemberNotAdded),
+    /// The member is alone in its data, but another cluster has it as a member.
+    #[error(transparent)]
+    Listed(#[from] ListedElsewhere),
     /// The member was removed from its cluster.
     // etcd's text.
     #[error(
@@ -233,19 +238,20 @@ impl<P: MemberFiles> Boot<P> {
     ) -> Result<PreparedMember, BootError<P::Error>> {
         let election_timeout = self.options.election_timeout;
         let owner = self.files.owner();
-        let FoundCluster { identity, members } = match owner {
-            // Leave the list of members empty, because it is read from the files later.
-            Some(identity) => FoundCluster { identity, members: BTreeMap::new() },
-            None => tokio::select! {
-                biased;
-                found = self.find_own_cluster() => found?,
-                () = self.wait_for_restore() => return Err(BootError::Restored),
-            },
-        };
-        let connector = Arc::clone(&self.connector);
-        let metrics = Arc::clone(&self.metrics);
-        let peers = Peers::new(self.known_level, identity, connector, metrics);
+        let FoundCluster { identity, members } = self.identify().await?;
+        let peers = self.peers(identity);
         let service = PeerService::new(Arc::clone(&peers));
+        // The flag declares that the others are lost, and has checks of its own.
+        let listed = self.listed.take().filter(|_| !self.forces_new_cluster);
+        let forms_alone = owner.is_none() && self.membership.forms_alone(identity);
+        let is_founder = forms_alone && self.files.initial_data().is_none();
+        if is_founder {
+            peers.set_founder();
+        } else if forms_alone && let Some(listed) = &listed {
+            // Ask before the import, so that a refusal leaves the files as they are.
+            listed.check_import().await?;
+        }
+        let began = clock::now();
         let cluster_version;
         let files;
         if owner.is_none() {
@@ -264,6 +270,9 @@ impl<P: MemberFiles> Boot<P> {
             if files.are_empty() {
                 self.membership.discover_members(&self.connector, &self.options.name, &peers);
             }
+            if let Some(listed) = &listed {
+                listed.check_data(&files, &peers).await?;
+            }
         }
         let is_restart = owner.is_some() || files.log.has_seen_term();
         // As in etcd, the flag has no effect on a member without data.
@@ -276,6 +285,9 @@ impl<P: MemberFiles> Boot<P> {
             self.membership.detect_stale_disk(&peers, &files.log, identity);
         }
         rejoin(&peers, &files, REJOIN_ELECTION_TIMEOUTS * election_timeout).await?;
+        // The default URL is of no use to other machines, so they cannot have been members.
+        let may_have_grown = is_founder && self.advertised_urls.is_some();
+        alone::wait_for_calls(&files, may_have_grown, began, &self.node_options).await;
         Ok(PreparedMember {
             identity,
             is_new: owner.is_none(),
@@ -293,6 +305,23 @@ impl<P: MemberFiles> Boot<P> {
             node_options: self.node_options,
             on_fatal: self.on_fatal,
         })
+    }
+
+    fn peers(&self, identity: Identity) -> Arc<Peers> {
+        let connector = Arc::clone(&self.connector);
+        Peers::new(self.known_level, identity, connector, Arc::clone(&self.metrics))
+    }
+
+    /// Determines the ids of this member and its cluster. The list of members is empty if the files have one.
+    async fn identify(&self) -> Result<FoundCluster, BootError<P::Error>> {
+        if let Some(identity) = self.files.owner() {
+            return Ok(FoundCluster { identity, members: BTreeMap::new() });
+        }
+        tokio::select! {
+            biased;
+            found = self.find_own_cluster() => found,
+            () = self.wait_for_restore() => Err(BootError::Restored),
+        }
     }
 
     /// Finds the cluster of a member that has no data. This is either the running cluster to which the member was
@@ -535,8 +564,9 @@ impl PreparedMember {
     /// # Errors
     /// When raft cannot start.
     pub async fn start(self) -> Result<(Arc<Member>, Vec<WorkerThread>), StartError> {
+        let has_data = self.is_restart || !self.files.are_empty();
         let OpenedFiles { log, state, state_dir } = self.files;
-        let call_wait = FIRST_CALL_ELECTION_TIMEOUTS * self.options.election_timeout;
+        let call_wait = alone::call_wait(&self.node_options);
         let builder =
             MemberBuilder::new(self.identity, self.options, self.front_ends, &state, self.on_fatal);
         let parts = NodeParts {
@@ -545,7 +575,7 @@ impl PreparedMember {
             state_dir,
             peers: self.peers,
             observer: builder.observer(),
-            is_restart: self.is_restart,
+            has_data,
             entry_status: Arc::clone(self.service.entry_status()),
         };
         let node = Node::start(self.node_options, parts).await?;

@@ -105,3 +105,9 @@ impl OpenedFiles {
             && self.state.applied().is_none_or(|applied| applied.term == 0)
     }
 }
+
+/// Whether the cluster of `log` and `state` is known to have had more than one member.
+pub(super) fn has_had_other_members(log: &LogStore, state: &State) -> bool {
+    // The state knows of a removal only once it has applied it.
+    log.has_listed_several() || !state.removed_members().is_empty()
+}

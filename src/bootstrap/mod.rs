@@ -1,11 +1,14 @@
 //! Member startup: finds the cluster and opens the data. This module runs at every start, not only at the first start.
+//! "The start of a member" in `docs/architecture.md` has all cases in one table.
 //!
 //! - `boot`: determines whether the member is new, joins a cluster, or has lost its data, before it takes part.
 //! - `files`: what it needs from the files. `open`: opens the log and the state, and checks that they match.
-//! - `settings`: compares `--initial-cluster` with the members in the data.
+//! - `settings`: compares the flags with the members in the data.
+//! - `alone`: finds out whether another cluster expects a member that is about to serve alone.
 //! - `discovery`: finds the initial members of a cluster. `resolve`: resolves host names.
 //! - `import`: a restored backup, or the data directory of an etcd.
 
+mod alone;
 mod boot;
 pub(crate) mod discovery;
 mod files;
@@ -14,6 +17,7 @@ pub(crate) mod open;
 pub(crate) mod resolve;
 mod settings;
 
+pub use alone::{ListedElsewhere, ListedMembers};
 pub use boot::{Boot, BootError, InitialMembership, PreparedMember};
 pub use files::{MemberFiles, OpenedFiles};
 pub use import::{Backup, BackupError, DataImportError, LogTail, LogTailError, Restored};

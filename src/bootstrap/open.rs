@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::thread;
 
-use quorate_base::config::{ClusterState, Config};
+use quorate_base::config::Config;
 use quorate_base::data_dir::{DataDir, DataDirError};
 use quorate_base::identity::Identity;
 use quorate_base::metrics::Metrics;
@@ -23,6 +23,7 @@ use quorate_storage::sled::{DamagedValue, SledBackend, SledOptions};
 use quorate_tasks as tasks;
 use quorate_wal as wal;
 
+use super::files::has_had_other_members;
 use super::import::{self, DataImport, DataImportError};
 use super::settings::{self, SecondCluster};
 use crate::bootstrap::{self, OpenedFiles};
@@ -293,13 +294,7 @@ impl bootstrap::MemberFiles for DiskFiles<'_> {
         data_dir.record_version(state.cluster_version())?;
         check_no_gap(&data_dir, &log, state.applied().unwrap_or_default())?;
         check_members(config, identity, &log, &state)?;
-        // Skip the check for imported data, which has its own list of members. The same goes for a member that has yet
-        // to receive the imported data from the leader.
-        let is_imported =
-            state.is_imported() || (log.is_fresh() && data_dir.cluster_version().incarnation != 0);
-        if !is_imported {
-            check_same_member(config, identity, &log, &state)?;
-        }
+        data_dir.write_placeholder();
         let state_dir = Arc::new(SledStateDir::new(data_dir, limits::STORAGE_CACHE_BYTES, account));
         Ok(OpenedFiles { log, state, state_dir })
     }
@@ -344,48 +339,26 @@ fn check_members(
     identity: Identity,
     log: &LogStore,
     state: &State,
-) -> Result<(), SecondCluster> {
+) -> Result<(), OpenError> {
     // The rejoin check reports a membership that cannot be decoded.
     let Ok(membership) = newest_membership(log, state) else { return Ok(()) };
-    let members = membership.nodes().map(|(id, node)| (*id, node.clone())).collect();
-    settings::check_not_alone(config, identity, &members, || {
-        // The state knows of a removal only once it has applied it.
-        log.has_listed_several()
-            || !state.removed_members().is_empty()
-            || (state.is_imported() && import::etcd::had_other_members(config))
-    })?;
+    let mut members: BTreeMap<u64, MemberNode> =
+        membership.nodes().map(|(id, node)| (*id, node.clone())).collect();
+    // An added member has only the name that it has published.
+    for (id, published) in state.members() {
+        members.entry(*id).and_modify(|node| node.name.clone_from(&published.name));
+    }
+    settings::check_served(config, identity, &members, has_had_other_members(log, state))?;
+    let has_changed = log.has_changed_members() || !state.removed_members().is_empty();
+    if let Some(member_id) =
+        settings::described_instead(config, identity.member_id, &members, has_changed)
+    {
+        let path = config.data_dir.clone();
+        let expected = Identity { member_id, ..identity };
+        return Err(DataDirError::OtherOwner { path, found: identity, expected }.into());
+    }
     settings::warn_of_differences(config, &members, &membership.voter_ids().collect());
     Ok(())
-}
-
-/// Refuses a data directory that belongs to a different member than the one that the flags describe.
-///
-/// As in etcd, the stored membership takes precedence, and the flags can be left out. If the flags yield a different
-/// member id, that is an error, with three exceptions:
-/// - The membership has changed since the cluster was formed, so the flags may be older or newer than the data.
-/// - The log has no entries, so this member may be a replacement for the member that the flags describe.
-/// - The member has kept its name, and is forced to continue alone at a new address.
-fn check_same_member(
-    config: &Config,
-    found: Identity,
-    log: &LogStore,
-    state: &State,
-) -> Result<(), OpenError> {
-    let Some(member_id) = config.initial_member_id() else { return Ok(()) };
-    let has_changed = log.last_log_id().is_none()
-        || log.has_changed_members()
-        || !state.removed_members().is_empty();
-    let is_described =
-        config.has_explicit_identity && config.initial_cluster_state == ClusterState::New;
-    let membership = newest_membership(log, state).unwrap_or_default();
-    let node = membership.get_node(&found.member_id.0);
-    let has_moved = config.force_new_cluster && node.is_some_and(|node| node.name == config.name);
-    if !is_described || has_changed || has_moved || member_id == found.member_id {
-        return Ok(());
-    }
-    let expected = Identity { cluster_id: config.initial_cluster_id(), member_id };
-    let path = config.data_dir.clone();
-    Err(DataDirError::OtherOwner { path, found, expected }.into())
 }
 
 /// Checks that no entries are missing between the state and the log, and that the log was not lost while the state

@@ -51,6 +51,9 @@ impl ClientPorts<'_> {
             tracing::error!("the task that publishes the client URLs has failed; exiting");
             return ExitReason::Code(ExitCode::FAILURE);
         }
+        if self.member.node().peers().exclusion().is_some() {
+            return restart_kept_out();
+        }
         // Opens all ports before it serves the first client, so that a ready member is reachable on each of them.
         let mut all = self.listeners.iter().flat_map(|(_, listeners)| listeners);
         if let Err(error) = all.try_for_each(Listener::listen) {
@@ -139,9 +142,12 @@ impl ClientPorts<'_> {
         while self.member.node().peers().exclusion().is_none() {
             sleep(PHASE_POLL).await;
         }
-        tracing::warn!(
-            "this member is kept out of its cluster; restarting to stop serving its data"
-        );
-        ExitReason::Restart
+        restart_kept_out()
     }
+}
+
+/// Logs why the member restarts. Its next start is [restricted](Restriction::KeptOut).
+fn restart_kept_out() -> ExitReason {
+    tracing::warn!("this member is kept out of its cluster; restarting to stop serving its data");
+    ExitReason::Restart
 }

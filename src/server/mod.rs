@@ -38,7 +38,7 @@ use crate::api::phase::Phase;
 use crate::bootstrap::import::DataImport;
 use crate::bootstrap::open::DiskFiles;
 use crate::bootstrap::{
-    Boot, BootError, InitialMembership, OpenError, discovery, import, open, resolve,
+    Boot, BootError, InitialMembership, ListedMembers, OpenError, discovery, import, open, resolve,
 };
 use crate::net::accept::Dispatcher;
 use crate::net::connection::{self, Services};
@@ -180,6 +180,7 @@ impl Server {
         let tls_acceptor = start_tls_acceptor(&tls, workers, &metrics)?;
         let (on_fatal, mut failed) = fatal_errors();
         let timeouts = Timeouts { election: config.election_timeout };
+        let listed = ListedMembers::new(&config, tls.calls.clone(), timeouts);
         let connector = Arc::new(TcpConnector::new(tls.calls, timeouts));
         let owner = data_dir.as_ref().ok().and_then(DataDir::identity);
         let repair = Repair::new(&config, &membership, Arc::clone(&connector), owner);
@@ -192,7 +193,8 @@ impl Server {
         };
         let files =
             DiskFiles { config: &config, data_dir, data_import, metrics: Arc::clone(&metrics) };
-        let boot = boot(files, membership, connector, workers, Arc::new(on_fatal))?;
+        let boot =
+            Boot { listed, ..boot(files, membership, connector, workers, Arc::new(on_fatal))? };
         let cell = MemberCell::default();
         let serve = |service: &_, peers: &Arc<_>| {
             sources::restore(&config.data_dir, peers);
@@ -258,6 +260,7 @@ fn boot(
     let audit_log = config.log.audit_file.as_deref().map(open_audit_log).transpose()?;
     Ok(Boot {
         membership,
+        listed: None,
         known_level: level::LATEST,
         connector,
         metrics: Arc::clone(&files.metrics),

@@ -108,7 +108,10 @@ impl<'c> Repair<'c> {
             }
             // A volume that was missing at an earlier start returns with the files of a former self.
             (
-                BootError::Removed | BootError::Stale(_) | BootError::Files(OpenError::Settings(_)),
+                BootError::Removed
+                | BootError::Stale(_)
+                | BootError::Listed(_)
+                | BootError::Files(OpenError::Settings(_)),
                 Some(owner),
             ) => vec![owner],
             // The same has happened to only one of the data directory and `--wal-dir`.

@@ -7,6 +7,7 @@
 //!                   INIT          from `quoratectl member init`: allows forming a cluster with self-repair
 //!                   REPLAYING     the command that is being replayed, or in which the last replay crashed
 //!                   APPLIED       the last entry that was ever applied
+//!                   snap/db       a placeholder for scripts that look for etcd's database
 //!                   wal/          the log, unless --wal-dir is set
 //!                   state/CURRENT names the current state directory, e.g. `state-3`
 //!                   state/state-<n>/    the current state, which can be rebuilt
@@ -28,6 +29,7 @@
 
 mod error;
 mod files;
+mod placeholder;
 mod self_repair;
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
@@ -39,6 +41,7 @@ use std::sync::Arc;
 pub use error::DataDirError;
 use error::at;
 use files::{create_synced, create_unsynced, lock, replace_file, sync, writable_ancestors};
+pub use placeholder::has_placeholder;
 pub use self_repair::set_aside;
 
 use quorate_state::level::{self, ClusterVersion, Level, UnsupportedLevel};
@@ -114,9 +117,10 @@ impl DataDir {
         let member = data_dir.join("member");
         create_synced(data_dir)?;
         // Refuse a directory that has etcd's subdirectory `snap`. etcd's database must be missing from it, or the data
-        // would already have been imported (see `bootstrap/import`). If IDENTITY exists, ignore `snap`: it then only
-        // shows that an etcd was started here by mistake.
-        if member.join("snap").exists() && !member.join(IDENTITY).exists() {
+        // would already have been imported (see `bootstrap/import`). If IDENTITY exists, ignore `snap`: it then has the
+        // placeholder, or shows that an etcd was started here by mistake.
+        let has_placeholder = has_placeholder(data_dir);
+        if member.join("snap").exists() && !member.join(IDENTITY).exists() && !has_placeholder {
             return Err(DataDirError::EtcdData(data_dir.to_owned()));
         }
         create_unsynced(&member)?;
@@ -138,6 +142,9 @@ impl DataDir {
         create_unsynced(&dir.wal_dir())?;
         create_unsynced(&dir.state_dir())?;
         if identity.is_none() {
+            if has_placeholder {
+                placeholder::remove(&dir.member)?;
+            }
             dir.current = reset_state(&dir.state_dir())?;
             return Ok(dir);
         }
@@ -222,6 +229,7 @@ impl DataDir {
             )?;
         }
         self.cluster_version = cluster_version;
+        self.write_placeholder();
         Ok(())
     }
 

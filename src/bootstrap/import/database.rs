@@ -149,17 +149,6 @@ impl Backup {
         Ok(voters.map(node).collect())
     }
 
-    /// Whether the cluster that wrote the file has ever had a second member. False if that cannot be read.
-    pub(super) fn has_had_several_members(&self) -> bool {
-        let mut count = 0;
-        let wanted = |bucket: &[u8]| bucket == b"members" || bucket == b"members_removed";
-        let read = self.reader.read(&wanted, &mut |_, _, _| {
-            count += 1;
-            Ok::<_, BoltError>(())
-        });
-        read.is_ok() && count > 1
-    }
-
     /// Imports the file and then `tail`, the log entries that follow it, into the empty `backend`. `members` is the new
     /// cluster. The fields `membership` and `compacted` of `options` are replaced by values from `members` and from the
     /// file.

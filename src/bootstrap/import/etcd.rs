@@ -5,13 +5,13 @@
 //! can start with data of its own; see [`super::takeover`].
 
 use std::error::Error;
-use std::fs::{self, File};
 use std::io::{self, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use quorate_base::config::Config;
+use quorate_base::data_dir;
 use quorate_base::identity::{ClusterId, Identity, MemberId};
 use quorate_base::tls::{self, Tls};
 use quorate_etcd_files::log::Log;
@@ -20,7 +20,7 @@ use quorate_raft::BaseSnapshot;
 use super::data::{Cleanup, DataImport};
 use super::error::DataImportError;
 use super::takeover::{self, Takeover};
-use crate::bootstrap::settings::check_not_alone;
+use crate::bootstrap::settings::{check_restored, check_served};
 use crate::bootstrap::{Backup, InitialMembership, LogTail};
 
 /// How often to check whether the etcd cluster that is being imported still runs on another host.
@@ -32,11 +32,14 @@ const ETCD_POLLS_PER_LOG_LINE: u32 = 50;
 /// The timeout for each of these checks.
 const ETCD_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// The term of the files that `etcdutl snapshot restore` writes. etcd elects its first leader in a later one.
+const RESTORED_TERM: u64 = 1;
+
 /// Looks for the files of an etcd, and waits until all etcd members of its cluster are stopped.
 pub(crate) fn find(config: &Config, tls: &Tls) -> Result<Option<DataImport>, DataImportError> {
     takeover::undo_v0_2(config)?;
     let member = config.data_dir.join("member");
-    if !member.join("snap/db").exists() {
+    if !member.join("snap/db").exists() || data_dir::has_placeholder(&config.data_dir) {
         return Ok(None);
     }
     let takeover = Takeover::begin(config)?;
@@ -62,8 +65,12 @@ pub(crate) fn find(config: &Config, tls: &Tls) -> Result<Option<DataImport>, Dat
         Ok((tail, members))
     };
     let (tail, members) = read().map_err(refused)?;
-    check_not_alone(config, identity, &members, || backup.has_had_several_members())
-        .map_err(|error| DataImportError::new(&member, error))?;
+    let checked = if initial_data.term > RESTORED_TERM {
+        check_served(config, identity, &members, false)
+    } else {
+        check_restored(config, &members)
+    };
+    checked.map_err(|error| DataImportError::new(&member, error))?;
     if tail.v2_writes() > 0 {
         tracing::warn!(
             writes = tail.v2_writes(),
@@ -90,24 +97,6 @@ pub(crate) fn find(config: &Config, tls: &Tls) -> Result<Option<DataImport>, Dat
         tail,
         cleanup: Cleanup::Takeover(takeover),
     }))
-}
-
-/// Whether this member took over from an etcd whose cluster once had other members. Only etcd's archived files tell, so
-/// a positive result is recorded for the time after the operator has deleted them.
-pub(crate) fn had_other_members(config: &Config) -> bool {
-    let marker = config.data_dir.join("member/SHRUNK");
-    if marker.exists() {
-        return true;
-    }
-    let archives = fs::read_dir(&config.data_dir).into_iter().flatten().flatten();
-    let mut databases =
-        archives.flat_map(|archive| Backup::open(&archive.path().join("member/snap/db")));
-    let had_others = databases.any(|database| database.has_had_several_members());
-    if had_others {
-        // After a failure, the next start tries again.
-        File::create(marker).ok();
-    }
-    had_others
 }
 
 /// The files of an etcd.

@@ -13,7 +13,7 @@ use quorate_base::tls::Tls;
 mod data;
 mod database;
 mod error;
-pub(super) mod etcd;
+mod etcd;
 mod etcd_log;
 pub(crate) mod restore;
 mod takeover;

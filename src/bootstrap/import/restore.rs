@@ -20,7 +20,7 @@ use sha2::{Digest, Sha256};
 
 use super::data::{Cleanup, DataImport};
 use super::error::DataImportError;
-use crate::bootstrap::settings::check_not_alone;
+use crate::bootstrap::settings::check_restored;
 use crate::bootstrap::{Backup, InitialMembership, LogTail};
 
 /// The directory of a restore that has not succeeded. `quoratectl` uses the same name.
@@ -88,7 +88,7 @@ pub(crate) fn find(config: &Config) -> Result<Option<DataImport>, DataImportErro
         let reason = format!("the member {} is not in the initial cluster", options.name);
         return Err(DataImportError::new(&path, reason));
     };
-    check_not_alone(config, membership.identity, &membership.members, || false)
+    check_restored(config, &membership.members)
         .map_err(|error| DataImportError::new(&dir, error))?;
     // Skip the check for a member without peers, which works with any peer URL.
     if membership.members.len() > 1 && !config.force_new_cluster {

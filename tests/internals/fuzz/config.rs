@@ -69,7 +69,8 @@ fn fuzz_config() {
         }) {
             let config = parsed.config;
             let fits = config.check_bootstrap(&|_| Err("no such host".to_owned())).is_ok();
-            assert!(!fits || config.initial_member_id().is_some(), "who is {}?", config.name);
+            let is_listed = config.initial_cluster.peer_urls(&config.name).is_some();
+            assert!(!fits || is_listed, "who is {}?", config.name);
             assert_ne!(config.initial_cluster_id().to_string(), "");
             assert!(!config.listen_client_urls.is_empty() && !config.listen_peer_urls.is_empty());
         }

@@ -22,15 +22,15 @@ use tempfile::TempDir;
 
 use super::members::add;
 
-const TIMEOUT: Duration = Duration::from_secs(60);
-const EXISTING: &str = "--initial-cluster-state=existing";
-const ALONE: &str = "has never had another member";
+pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
+pub(super) const EXISTING: &str = "--initial-cluster-state=existing";
+pub(super) const ALONE: &str = "has never had another member";
 const FAILED: &str = "a restore has failed or is incomplete";
 
 /// Three machines, and a snapshot with the key `saved`.
 pub(crate) struct Machines {
     scratch: TempDir,
-    all: Vec<MemberAddresses>,
+    pub(super) all: Vec<MemberAddresses>,
     /// The program that restores.
     pub(crate) ctl: PathBuf,
     /// The program that members start with.
@@ -47,22 +47,22 @@ impl Machines {
         Machines { scratch, all, ctl: quoratectl().to_owned(), program: program.to_owned() }
     }
 
-    fn dir(&self, at: usize) -> PathBuf {
+    pub(super) fn dir(&self, at: usize) -> PathBuf {
         self.scratch.path().join(&self.all[at].name)
     }
 
-    fn wipe(&self, at: usize) {
+    pub(super) fn wipe(&self, at: usize) {
         fs::remove_dir_all(self.dir(at)).ok();
     }
 
-    fn command(&self, words: &str) -> Command {
+    pub(super) fn command(&self, words: &str) -> Command {
         let mut command = Command::new(&self.ctl);
         command.current_dir(self.scratch.path()).args(words.split(' '));
         command
     }
 
     /// The command that restores the member `at` of a cluster of those `listed`.
-    fn restore_command(&self, at: usize, listed: Range<usize>) -> Command {
+    pub(super) fn restore_command(&self, at: usize, listed: Range<usize>) -> Command {
         let MemberAddresses { name, peer_url, .. } = &self.all[at];
         let cluster: Vec<_> =
             self.all[listed].iter().map(|it| format!("{}={}", it.name, it.peer_url)).collect();
@@ -81,7 +81,7 @@ impl Machines {
         }
     }
 
-    fn start_with(&self, at: usize, listed: Range<usize>, flags: &[&str]) -> Server {
+    pub(super) fn start_with(&self, at: usize, listed: Range<usize>, flags: &[&str]) -> Server {
         let alone = Launch::alone(&self.program, &self.dir(at), flags);
         Server::launch(Launch {
             addresses: self.all[at].clone(),
@@ -110,7 +110,7 @@ impl Machines {
     }
 }
 
-fn ctl(member: &Server, words: &str) -> String {
+pub(super) fn ctl(member: &Server, words: &str) -> String {
     let mut command = Command::new(quoratectl());
     command
         .args(["--command-timeout=60s", "--endpoints", member.endpoint()])
@@ -118,11 +118,11 @@ fn ctl(member: &Server, words: &str) -> String {
     String::from_utf8(output(&mut command).stdout).unwrap()
 }
 
-async fn write(member: &Server, key: &'static str) {
+pub(super) async fn write(member: &Server, key: &'static str) {
     kv(channel(member.endpoint(), TIMEOUT)).put(put(key, "v")).await.expect("a write");
 }
 
-async fn stop(member: &mut Server) {
+pub(super) async fn stop(member: &mut Server) {
     member.signal(Signal::TERM);
     member.until_exit(TIMEOUT).await;
 }
@@ -137,7 +137,7 @@ pub(crate) async fn assert_serve(members: &mut [Server], keys: &[&str]) {
     }
 }
 
-async fn assert_refuses(mut member: Server, reason: &str) {
+pub(super) async fn assert_refuses(mut member: Server, reason: &str) {
     assert_eq!(member.until_exit(TIMEOUT).await.code(), Some(1));
     member.until_line(reason, TIMEOUT).await;
 }
@@ -256,7 +256,7 @@ async fn member_of_an_interrupted_formation_joins_the_next() {
 #[ignore = "slow"]
 async fn data_of_a_single_member_joins_no_others() {
     let machines = Machines::new(&program_under_test()).await;
-    machines.start_with(0, 0..1, &[]).until_ready().await;
+    Server::launch(Launch::alone(&machines.program, &machines.dir(0), &[])).until_ready().await;
     assert_refuses(machines.start(0), ALONE).await;
     assert_refuses(machines.start_with(0, 0..3, &[EXISTING]), ALONE).await;
     assert_serve(&mut [machines.start_with(0, 0..1, &[EXISTING])], &[]).await;
@@ -329,19 +329,23 @@ async fn members_wait_until_a_failed_restore_is_repeated() {
     let machines = Machines::new(&program_under_test()).await;
     for failing in [
         "snapshot restore --data-dir=a",
-        "snapshot restore missing.db --data-dir=a",
+        "snapshot restore . --data-dir=a",
         "snapshot restore s3://bucket/file --data-dir=a",
         "snapshot restore snapshot.db --bump-revision=1 --data-dir=a",
         "snapshot restore snapshot.db --initial-cluster=wrong --data-dir=a",
         "snapshot restore snapshot.db --unknown --data-dir a",
         "backup restore missing --time=soon --data-dir=a",
-        "backup restore missing --data-dir=a",
+        "backup restore missing --revision=5 --data-dir=a",
+        "backup restore snapshot.db --data-dir=a",
     ] {
         machines.wipe(0);
         assert!(!machines.command(failing).output().unwrap().status.success(), "{failing}");
         assert!(machines.dir(0).join("restore.part").exists(), "{failing}");
     }
-    machines.command("backup restore missing --data-dir=b").output().unwrap();
+    // A later restore that finds no backup leaves the mark.
+    machines.command("backup restore missing --data-dir=a").output().unwrap();
+    assert!(machines.dir(0).join("restore.part").exists());
+    machines.command("backup restore snapshot.db --data-dir=b").output().unwrap();
     let mut members = [0, 1, 2].map(|at| machines.start(at));
     for member in &members {
         member.until_line(FAILED, TIMEOUT).await;
@@ -350,6 +354,28 @@ async fn members_wait_until_a_failed_restore_is_repeated() {
     assert_serve(&mut members, &["saved"]).await;
     assert!(!machines.restore_command(1, 0..3).output().unwrap().status.success());
     assert!(!machines.dir(1).join("restore.part").exists(), "a directory with data is not marked");
+}
+
+/// Regression: after `restore || true` in a start script, the first start waited for `member init`.
+#[tokio::test]
+#[ignore = "slow"]
+async fn member_starts_empty_if_there_is_no_backup_to_restore() {
+    let machines = Machines::new(&program_under_test()).await;
+    fs::create_dir(machines.scratch.path().join("empty")).unwrap();
+    let restore = |words: &str| {
+        let result = machines.command(&format!("{words} --data-dir=a")).output().unwrap();
+        assert!(!result.status.success(), "{words}");
+    };
+    for words in ["snapshot restore missing.db", "backup restore missing", "backup restore empty"] {
+        restore(words);
+        assert!(!machines.dir(0).exists(), "{words}");
+    }
+    assert_serve(&mut [machines.start_with(0, 0..1, &[])], &[]).await;
+
+    machines.wipe(0);
+    output(&mut machines.command("member init --data-dir=a"));
+    restore("backup restore empty");
+    assert_serve(&mut [machines.start_with(0, 0..1, &["--quorate-self-repair"])], &[]).await;
 }
 
 /// Regression: the member kept its old peer URL, so that added members could not reach it.

@@ -1,5 +1,6 @@
 //! Clusters of real processes: starting, membership, snapshots, TLS and faults.
 
+pub(crate) mod alone;
 mod dialing;
 mod discovery;
 mod failover;

@@ -37,6 +37,7 @@ use support::{is_strict, seed};
 use tonic::{Code, Status};
 
 use super::upgrade_apis::{API_FLAGS, Clients as ApiClients};
+use crate::cluster::alone;
 use crate::cluster::formations::{Machines, assert_serve};
 use crate::operations::backup::restore;
 use crate::operations::continuous::{ENCRYPT, Operator};
@@ -242,6 +243,7 @@ mod since_0_1 {
         let (old, new) = releases("old", "QUORATE_OLD_SERVER");
         let seed = seed();
         let mut cluster = Cluster::start(&old.program, 3);
+        let old_level = level_of(&cluster.members[0]);
         let load = Load::new(cluster.endpoints(), Clients { putters: 6, counters: 3 }, seed);
         let begin = clock::now();
         let upgrade = async {
@@ -263,7 +265,11 @@ mod since_0_1 {
             gap.as_millis()
         );
         check(&cluster, &load).await;
-        assert_refuses_newer_data(&mut cluster.members[0], &old, &["IDENTITY"]).await;
+        let data_dir = &cluster.members[0].launched().data_dir;
+        assert!(data_dir.join("member/snap/db").exists());
+        // Release 0.1.0 already refuses that file, before it reads `IDENTITY`.
+        let words: &[&str] = if old_level == Level(0) { &[] } else { &["IDENTITY"] };
+        assert_refuses_newer_data(&mut cluster.members[0], &old, words).await;
         check(&cluster, &load).await;
         assert!(!is_strict() || gap <= UNAVAILABLE_MAX, "{gap:?} without any write");
     }
@@ -427,6 +433,21 @@ mod since_0_4 {
         assert_serve(&mut cluster.members, &["saved"]).await;
     }
 
+    #[tokio::test]
+    #[ignore = "it needs another release: tests/releases.sh runs it"]
+    async fn member_does_not_serve_beside_a_cluster_of_the_old_release() {
+        let (old, _) = releases("old", "QUORATE_OLD_SERVER");
+        alone::assert_restored_member_is_kept_out(Machines::new(&old.program).await, &[]).await;
+        alone::assert_listed_member_refuses(&old.program, &old.program, false).await;
+    }
+
+    #[tokio::test]
+    #[ignore = "it needs another release: tests/releases.sh runs it"]
+    async fn member_that_was_restored_alone_is_upgraded_with_its_old_list() {
+        let (old, _) = releases("old", "QUORATE_OLD_SERVER");
+        alone::assert_restored_member_keeps_its_old_list(Machines::new(&old.program).await).await;
+    }
+
     /// Uploaders of both releases back a cluster up without a gap while it is upgraded, and the older one can also begin a
     /// backup afterwards. Only restoring needs the newer release.
     #[tokio::test]
@@ -477,6 +498,13 @@ mod since_0_5 {
     fn import_reads_what_earlier_releases_read() {
         let program = |variable| PathBuf::from(std::env::var_os(variable).expect(variable));
         import_files::compare(&program("QUORATE_CTL_0_4"), &program("QUORATE_OLD_CTL"));
+    }
+
+    #[tokio::test]
+    #[ignore = "it needs another release: tests/releases.sh runs it"]
+    async fn forgotten_leader_of_the_old_release_stops_no_member() {
+        let (old, _) = releases("old", "QUORATE_OLD_SERVER");
+        alone::assert_forgotten_leader_stops_no_member(Machines::new(&old.program).await).await;
     }
 }
 

@@ -308,18 +308,19 @@ async fn file_as_data_directory_is_reported() {
     assert_refuses(home.launch.clone(), &words).await;
 }
 
+/// Regression: start scripts took a member without etcd's database for one without data, and removed it.
 #[tokio::test]
 #[ignore = "slow"]
-async fn data_of_another_member_or_cluster_is_refused() {
+async fn member_with_data_has_a_file_in_place_of_etcds_database() {
     let home = Home::used(&[], 3).await;
-    let other = MemberAddresses { name: "other".to_owned(), ..MemberAddresses::free("other") };
-    let launch = Launch { all: vec![other.clone()], addresses: other, ..home.launch.clone() };
-    let words = ["belongs to member", "check --data-dir, --name and --initial-cluster"];
-    assert_refuses(launch, &words).await;
-
-    let extra = vec!["--initial-cluster-token=another".to_owned()];
-    assert_refuses(Launch { extra, ..home.launch.clone() }, &words).await;
+    let member = home.launch.data_dir.join("member");
+    assert!(fs::read_to_string(member.join("snap/db")).unwrap().contains("not a database"));
+    // Earlier releases have not created it.
+    fs::remove_dir_all(member.join("snap")).unwrap();
     assert_has(&home.start().await, 3).await;
+    assert!(member.join("snap/db").exists());
+    fs::remove_file(member.join("IDENTITY")).unwrap();
+    assert_refuses(home.launch.clone(), &["is damaged", "no IDENTITY file"]).await;
 }
 
 /// Regression: a member with data did not start if the `--initial-*` flags of its first start were missing, or if only

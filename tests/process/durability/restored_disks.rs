@@ -104,6 +104,45 @@ async fn member_of_another_incarnation_is_refused() {
     assert_eq!(count(third).await, 100);
 }
 
+/// Regression: two disks were restored from older copies than the third, and served without it. The third member never
+/// responded to its clients, and blamed its disk.
+#[tokio::test]
+#[ignore = "slow"]
+async fn member_whose_log_contradicts_the_leader_is_kept_out() {
+    let mut cluster = Cluster::start(&program_under_test(), 3);
+    let newest = cluster.leader().await;
+    let older = [(newest + 1) % 3, (newest + 2) % 3];
+    let scratch = tempfile::tempdir().expect("a scratch directory");
+    let copy_of = |at: usize| scratch.path().join(at.to_string());
+    for at in older {
+        let member = &mut cluster.members[at];
+        member.kill().await;
+        copy(&member.launched().data_dir, &copy_of(at));
+        member.restart();
+        member.until_ready().await;
+    }
+    write(&cluster.members[newest], 0..50).await;
+    for member in &mut cluster.members {
+        member.kill().await;
+    }
+    for at in older {
+        let member = &mut cluster.members[at];
+        fs::remove_dir_all(&member.launched().data_dir).expect("remove the newer data");
+        copy(&copy_of(at), &member.launched().data_dir);
+        member.restart();
+    }
+    for at in older {
+        cluster.members[at].until_ready().await;
+    }
+    cluster.members[newest].restart();
+    let member = &cluster.members[newest];
+    let reason = "kept out, because its committed entry";
+    assert!(member.until_line(reason, TIMEOUT).await.contains("quoratectl member replace"));
+    let errors = status(member.endpoint()).await.expect("it serves its status").errors;
+    assert!(errors.iter().any(|error| error.contains(reason)), "{errors:?}");
+    assert_eq!(count(&cluster.members[older[0]]).await, 0);
+}
+
 /// Regression: a cluster started with one member and grew. The first member's disk was then restored from a copy made
 /// while that member was alone. That copy named no other member, so the restored member became leader again and served
 /// stale data.

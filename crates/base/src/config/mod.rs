@@ -64,7 +64,7 @@ pub use skip_entry::SkipEntry;
 pub use tls::{KeyPair, TlsInfo, TlsSettings, TlsVersion};
 pub use url::{Scheme, Url, UrlError};
 
-use crate::identity::{ClusterId, MemberId};
+use crate::identity::ClusterId;
 use crate::limits::{
     QUOTA_BYTES_DEFAULT, SNAPSHOT_CATCHUP_ENTRIES_DEFAULT, SNAPSHOT_COUNT_DEFAULT,
     WARNING_UNARY_REQUEST_DEFAULT, WATCH_PROGRESS_DEFAULT,
@@ -290,13 +290,6 @@ impl Config {
         let mut warnings = values.into_warnings();
         config.check(&mut warnings)?;
         Ok(Parsed { config, warnings, file })
-    }
-
-    /// The id of this member in the cluster that the flags describe. A member that joins an existing cluster gets its
-    /// id from that cluster instead.
-    pub fn initial_member_id(&self) -> Option<MemberId> {
-        let urls = self.initial_cluster.peer_urls(&self.name)?;
-        Some(MemberId::of_initial_member(urls, &self.initial_cluster_token))
     }
 
     /// The id of the cluster that the flags describe.

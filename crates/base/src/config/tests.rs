@@ -6,6 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use super::feature_gates::GATES;
 use super::url::joined;
 use super::*;
+use crate::identity::MemberId;
 use crate::logging::{LogFormat, LogOutput};
 
 const NONE: [(&str, &str); 0] = [];
@@ -61,7 +62,8 @@ fn defaults_are_those_of_etcd() {
     assert_eq!(config.worker_threads, None);
     assert_eq!(config.check_bootstrap(&names), Ok(()));
     // etcd 3.7.1 logs these ids with the same flags.
-    assert_eq!(config.initial_member_id(), Some(MemberId(0x8e9e05c52164694d)));
+    let members = config.initial_cluster.members(&config.initial_cluster_token);
+    assert_eq!(members[0].id, MemberId(0x8e9e05c52164694d));
     assert_eq!(config.initial_cluster_id(), ClusterId(0xcdf818194e3a8c32));
 }
 

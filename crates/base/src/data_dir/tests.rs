@@ -78,6 +78,32 @@ fn directory_of_etcd_without_database_is_refused() {
 }
 
 #[test]
+fn placeholder_exists_only_beside_an_identity_above_level_0() {
+    let dir = TempDir::new().unwrap();
+    let data = dir.path().join("data");
+    let mut opened = claimed(&dir);
+    opened.write_placeholder();
+    assert!(!data.join("member/snap").exists());
+    opened.record_version(ClusterVersion { level: level::LATEST, incarnation: 7 }).unwrap();
+    assert!(has_placeholder(&data));
+    drop(opened);
+    fs::remove_file(data.join("member").join(IDENTITY)).unwrap();
+    assert_eq!(open(&dir).unwrap().identity(), None);
+    assert!(!data.join("member/snap").exists());
+}
+
+#[test]
+fn placeholder_replaces_no_database() {
+    let dir = TempDir::new().unwrap();
+    let data = dir.path().join("data");
+    let mut opened = claimed(&dir);
+    fs::create_dir(data.join("member/snap")).unwrap();
+    fs::write(data.join("member/snap/db"), [0; 4096]).unwrap();
+    opened.record_version(ClusterVersion { level: level::LATEST, incarnation: 7 }).unwrap();
+    assert!(!has_placeholder(&data));
+}
+
+#[test]
 fn file_instead_of_a_directory_is_refused() {
     let dir = TempDir::new().unwrap();
     fs::write(dir.path().join("data"), b"").unwrap();

@@ -79,6 +79,10 @@ impl Elections {
         }
         if self.delays_campaign {
             tokio::time::sleep(self.engine.election_timeout() / 2).await;
+            // A member that is kept out leaves its data as it is.
+            while self.engine.peers.exclusion().is_some() {
+                tokio::time::sleep(self.engine.election_timeout() / 4).await;
+            }
             self.campaign_if_sole_voter().await;
         }
         self.engine.raft.runtime_config().elect(true);

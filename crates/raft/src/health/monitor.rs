@@ -223,6 +223,7 @@ impl HealthMonitor {
         }
         self.status.send_replace(now);
         match (before.has(Problem::Stalled), now.has(Problem::Stalled)) {
+            (false, true) if self.engine.peers.exclusion().is_some() => {}
             (false, true) if !now.has(Problem::CutOff) => tracing::warn!(
                 applied_index = self.engine.applied_index(),
                 "this member does not keep up with the log; {}",

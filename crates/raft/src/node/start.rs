@@ -48,8 +48,8 @@ pub struct NodeParts {
     pub peers: Arc<Peers>,
     /// Receives what is applied.
     pub observer: Arc<dyn Observer>,
-    /// Whether the data on disk shows that this member has started before.
-    pub is_restart: bool,
+    /// Whether this member has started before, or has imported data.
+    pub has_data: bool,
     /// What this member reports to other members about an entry that crashes members.
     pub entry_status: Arc<EntryStatus>,
 }
@@ -61,10 +61,10 @@ impl Node {
     /// If the configuration is invalid, or openraft finds that log and state do not match.
     pub async fn start(options: NodeOptions, parts: NodeParts) -> Result<Arc<Node>, StartError> {
         let config = Arc::new(raft_config(&options)?);
-        let NodeParts { log, state, state_dir, peers, observer, is_restart, entry_status } = parts;
+        let NodeParts { log, state, state_dir, peers, observer, has_data, entry_status } = parts;
         let member_id = peers.member_id();
         let sole_member = track_sole_member(&log, member_id).await?;
-        let delays_campaign = is_restart && log.is_sole_voter(member_id);
+        let delays_campaign = has_data && log.is_sole_voter(member_id);
         let replica = Replica::new(ReplicaParts {
             state,
             state_options: options.state_options,

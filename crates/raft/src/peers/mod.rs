@@ -40,6 +40,7 @@ pub(crate) mod wire;
 use std::collections::BTreeMap;
 use std::error::Error;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, RwLock};
@@ -58,7 +59,7 @@ pub use connection::{
     Connector, PeerConnection, PeerError, TcpConnector, Transport, TransportError,
 };
 use distance::Distances;
-use formation::{ForeignVoters, Formation};
+use formation::{ForeignLeaders, ForeignVoters, Formation};
 pub(crate) use forwarding::Forwarder;
 use health::HealthExchange;
 pub(crate) use link::{Link, Traffic};
@@ -89,6 +90,9 @@ pub struct Peers {
     member_id: u64,
     version: Arc<PeerVersion>,
     foreign_voters: Arc<ForeignVoters>,
+    foreign_leaders: ForeignLeaders,
+    /// See [`Peers::set_founder`].
+    is_founder: AtomicBool,
     removed_members: Arc<RemovedMembers>,
     health: HealthExchange,
     distances: Distances,
@@ -120,6 +124,8 @@ impl Peers {
             member_id,
             version: Arc::new(PeerVersion::new(supported)),
             foreign_voters: Arc::default(),
+            foreign_leaders: ForeignLeaders::default(),
+            is_founder: AtomicBool::new(false),
             removed_members: Arc::new(RemovedMembers::new(member_id)),
             health: HealthExchange::default(),
             distances: Distances::default(),
@@ -178,12 +184,6 @@ impl Peers {
     fn formation(&self) -> Formation {
         let incarnation = self.version.cluster_version().incarnation;
         Formation { cluster_id: self.cluster_id, incarnation }
-    }
-
-    /// Why this member is kept out of its cluster, and what to do. `None` unless most of its voters belong to
-    /// another formation of the cluster.
-    pub fn exclusion(&self) -> Option<String> {
-        self.foreign_voters.exclusion(self.formation())
     }
 
     /// Sets the voters that count for [`Peers::exclusion`].
@@ -424,6 +424,7 @@ impl Peers {
         );
         self.version.log_refusal(leader, &text);
         self.stale_disk.report_conflict(leader);
+        self.foreign_leaders.record_conflict(leader, index, clock::now());
         let mut status = tonic::Status::failed_precondition(text);
         status.metadata_mut().insert(CONFLICTING_HISTORY, MetadataValue::from_static("1"));
         status
@@ -448,7 +449,7 @@ impl Peers {
             return Err(tonic::Status::invalid_argument("the call carries no member identity"));
         };
         // Check the formation first, because member ids mean nothing outside of it.
-        self.check_formation(from, cluster, metadata)?;
+        self.check_formation(from, cluster, metadata, is_leader)?;
         // A call for an unknown member shows that the caller has gone on without this one. That happens if both were
         // started with `--force-new-cluster`, and each has removed the other.
         let knows_target = to == self.member_id || self.removed_members.contains(to);
@@ -461,6 +462,9 @@ impl Peers {
         }
         self.version.check(from, metadata)?;
         self.stale_disk.check(from, is_leader)?;
+        if is_leader {
+            self.foreign_leaders.record_own_leader(from);
+        }
         self.contacted_by(from);
         if let Some(metrics) = self.known_metrics_of(from) {
             metrics.set_reachable();
@@ -474,9 +478,13 @@ impl Peers {
         from: u64,
         cluster_id: u64,
         metadata: &MetadataMap,
+        is_leader: bool,
     ) -> Result<(), tonic::Status> {
         let is_same_cluster = cluster_id == self.cluster_id;
-        let incarnation = if is_same_cluster {
+        let incarnation = if is_same_cluster && self.is_of_lost_cluster(from) {
+            self.version.set_foreign_member(from);
+            Some(incarnation_in(metadata))
+        } else if is_same_cluster {
             self.version.other_incarnation(from, metadata)
         } else {
             Some(incarnation_in(metadata))
@@ -484,6 +492,9 @@ impl Peers {
         let other = incarnation.map(|incarnation| Formation { cluster_id, incarnation });
         self.foreign_voters.record(from, other);
         let Some(other) = other else { return Ok(()) };
+        if is_leader && let Some(has_majority) = health::reports_majority(metadata) {
+            self.record_foreign_leader(other, has_majority);
+        }
         let refusal = self.formation().refusal(self.member_id, from, other);
         if is_same_cluster {
             self.version.log_refusal(from, refusal.message());

@@ -169,6 +169,11 @@ impl PeerVersion {
         Err(Status::new(Code::FailedPrecondition, refusal))
     }
 
+    /// Records a call by `member`, which is known to belong to another incarnation although the ids cannot be compared.
+    pub(super) fn set_foreign_member(&self, member: u64) {
+        self.foreign_member.send_replace(member);
+    }
+
     /// Waits until a member of another incarnation has called, and returns its id.
     pub async fn foreign_member(&self) -> u64 {
         let mut calls = self.foreign_member.subscribe();
@@ -196,6 +201,11 @@ impl PeerVersion {
 /// The incarnation id of the member that has sent `metadata`; 0 if there is none.
 pub(crate) fn incarnation_in(metadata: &MetadataMap) -> u64 {
     text(metadata, INCARNATION).and_then(|text| u64::from_str_radix(text, 16).ok()).unwrap_or(0)
+}
+
+/// The highest feature level that the sender of `metadata` supports.
+pub(super) fn supported_level_in(metadata: &MetadataMap) -> Level {
+    number(metadata, SUPPORTED_LEVEL)
 }
 
 fn text<'m>(metadata: &'m MetadataMap, key: &str) -> Option<&'m str> {

@@ -798,6 +798,7 @@ async fn boot(
         front_ends: quorate::api::front_ends(Default::default(), Default::default(), 1),
         forces_new_cluster: machine.forces_new_cluster.load(Ordering::Relaxed),
         advertised_urls: None,
+        listed: None,
         repairs_itself: machine.repairs_itself.load(Ordering::Relaxed),
         on_fatal: Arc::new(move |reason: &str| at_fatal.exit(reason)),
     };

@@ -31,6 +31,7 @@ pub(super) const ADVICE: &[&str] = &[
     "already running with other data",
     "has had no leader since it started",
     "has never had another member",
+    "has other data, and lists",
     "members are reachable",
     "move its data directory aside",
     "move the old data of all others aside",

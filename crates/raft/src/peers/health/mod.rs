@@ -11,6 +11,6 @@ mod status;
 mod succession;
 
 pub use capacity::Capacity;
-pub(crate) use exchange::{Briefing, HealthExchange, OwnHealth, Report};
+pub(crate) use exchange::{Briefing, HealthExchange, OwnHealth, Report, reports_majority};
 pub use status::{Health, Problem};
 pub(crate) use succession::{Reach, Succession};

@@ -1,0 +1,59 @@
+//! The file `member/snap/db`, which takes the place of etcd's database.
+//!
+//! Start scripts test for that file to learn whether a member has data. If it is missing, some of them remove the member
+//! from its cluster. So a member with data keeps a short text there.
+//!
+//! **Invariant:** the file exists only beside an `IDENTITY` above feature level 0. Without `IDENTITY`, earlier releases
+//! would mistake the directory for etcd's. Release 0.1.0, which can still run at level 0, would do so in any case.
+
+use std::fs::{self, File};
+use std::io::Read;
+use std::path::Path;
+
+use quorate_state::level::Level;
+
+use super::files::{create_unsynced, replace_file, sync};
+use super::{DataDir, DataDirError, at};
+
+/// The content. Later releases recognise the file by it, so it must not change.
+const TEXT: &str = "This is not a database, and no backup. Quorate keeps this file for scripts that look for etcd's.\n\
+                    To save the data, run: quoratectl snapshot save FILE\n";
+
+/// Whether `member/snap/db` in `data_dir` is the placeholder, and not the database of an etcd.
+pub fn has_placeholder(data_dir: &Path) -> bool {
+    let mut start = [0; TEXT.len()];
+    let read =
+        File::open(data_dir.join("member/snap/db")).and_then(|mut it| it.read_exact(&mut start));
+    read.is_ok() && start == TEXT.as_bytes()
+}
+
+/// Removes the placeholder from `member`, which has lost its data.
+pub(super) fn remove(member: &Path) -> Result<(), DataDirError> {
+    let snap = member.join("snap");
+    // Rename it first, because an empty `snap` would be mistaken for a remainder of etcd.
+    let removed = member.join("snap.tmp");
+    fs::remove_dir_all(&removed).ok();
+    fs::rename(&snap, &removed).map_err(at(&snap))?;
+    fs::remove_dir_all(&removed).map_err(at(&removed))
+}
+
+impl DataDir {
+    /// Creates the placeholder, unless a file of that name exists. Must not be called before a takeover has switched
+    /// the directories, because the takeover recognises etcd's by `snap`.
+    pub fn write_placeholder(&self) {
+        let snap = self.member.join("snap");
+        if self.identity.is_none()
+            || self.cluster_version.level == Level(0)
+            || snap.join("db").exists()
+        {
+            return;
+        }
+        let written = create_unsynced(&snap)
+            .and_then(|()| replace_file(&snap, "db", TEXT))
+            .and_then(|()| sync(&self.member));
+        // The member itself does not need the file, and must start on a full disk.
+        if let Err(error) = written {
+            tracing::warn!(%error, "cannot create member/snap/db, for which start scripts may look; the next start retries");
+        }
+    }
+}

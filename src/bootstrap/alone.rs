@@ -1,0 +1,291 @@
+//! What a member does before it serves alone.
+//!
+//! Its data lists no other member, so nothing there shows whether another cluster has a member at its address. That
+//! happens if a machine of a running cluster is restored on its own, loses its disk, or comes with data from an earlier
+//! use. The member finds out in two ways:
+//!
+//! - It waits for a call; `crates/raft/src/peers/formation.rs` evaluates that.
+//! - It asks the others in `--initial-cluster`, if there are any. Such a list alone proves nothing, because it may name
+//!   future or former members. The request is for the page `/members`, which etcd and all releases serve without a
+//!   leader.
+
+use std::io;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures_util::future::{join_all, select_ok};
+use quorate_base::config::{Config, Url};
+use quorate_base::identity::ClusterId;
+use quorate_base::limits;
+use quorate_base::tls::{self, Reloadable, Socket};
+use quorate_raft::peers::Peers;
+use quorate_raft::{NodeOptions, Timeouts, newest_membership};
+use quorate_tasks::clock;
+use rustls::ClientConfig;
+use serde::Deserialize;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpStream, lookup_host};
+
+use super::files::{OpenedFiles, has_had_other_members};
+
+/// See [`call_wait`].
+const CALL_ELECTION_TIMEOUTS: u32 = 3;
+
+/// How many heartbeat intervals a member without any data waits for a call. Every new cluster of one pays for this wait,
+/// so it only suffices if the other members are connected, which includes the usual case that they have a leader.
+const FOUNDER_HEARTBEATS: u32 = 2;
+
+/// The rest of a longer response is ignored, so that its sender counts as silent.
+const PAGE_BYTES_MAX: u64 = 1 << 20;
+
+/// How long a member waits for a call if its files have never been used. That is long enough for the other members, if
+/// there are any, to elect a leader.
+pub(super) fn call_wait(options: &NodeOptions) -> Duration {
+    CALL_ELECTION_TIMEOUTS * options.election_timeout
+}
+
+/// Waits for calls if the member is about to serve imported data alone for the first time, or `is_founder` of an empty
+/// cluster of one. It has accepted calls `since` then.
+pub(super) async fn wait_for_calls(
+    files: &OpenedFiles,
+    is_founder: bool,
+    since: Instant,
+    options: &NodeOptions,
+) {
+    let wait = if is_founder {
+        FOUNDER_HEARTBEATS * options.heartbeat_interval
+    } else if files.are_unused() && !files.are_empty() && is_alone(files) {
+        call_wait(options)
+    } else {
+        return;
+    };
+    tokio::time::sleep_until((since + wait).into()).await;
+}
+
+fn is_alone(files: &OpenedFiles) -> bool {
+    newest_membership(&files.log, &files.state).is_ok_and(|members| members.nodes().count() == 1)
+}
+
+/// A member of another cluster lists this member, which is alone in its data.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "the data in {path} has no other member, but the member at {other} has other data, and lists {own} in its cluster \
+     {cluster_id}: this member would serve a second cluster. Nothing was changed. To join that cluster, move its data \
+     directory aside, and keep it, because it may have the only copy of some writes. To serve alone, remove this member \
+     from that cluster, or stop that cluster's members"
+)]
+pub struct ListedElsewhere {
+    path: PathBuf,
+    other: String,
+    own: String,
+    cluster_id: ClusterId,
+}
+
+/// The other members in `--initial-cluster`.
+pub struct ListedMembers {
+    data_dir: PathBuf,
+    /// The peer URLs that the settings give this member.
+    own: Vec<Url>,
+    others: Vec<Url>,
+    tls: Option<Arc<Reloadable<ClientConfig>>>,
+    /// How long to wait for a response.
+    timeout: Duration,
+}
+
+/// What a member reports about its cluster.
+#[derive(Debug, PartialEq, Eq)]
+struct Listing {
+    cluster_id: ClusterId,
+    peer_urls: Vec<Url>,
+}
+
+impl ListedMembers {
+    /// Returns `None` if `config` lists no other member.
+    pub(crate) fn new(
+        config: &Config,
+        tls: Option<Arc<Reloadable<ClientConfig>>>,
+        timeouts: Timeouts,
+    ) -> Option<ListedMembers> {
+        let own = super::settings::own_urls(config);
+        let mut others: Vec<Url> = config.initial_cluster.all_urls().cloned().collect();
+        others.retain(|url| !own.contains(url));
+        let data_dir = config.data_dir.clone();
+        // Allow for a member that is starting, too: it first waits an election timeout for its own peers.
+        let timeout = 2 * timeouts.call();
+        (!own.is_empty() && !others.is_empty()).then_some(ListedMembers {
+            data_dir,
+            own,
+            others,
+            tls,
+            timeout,
+        })
+    }
+
+    /// Refuses to import the data of a single member if any running cluster lists this member.
+    pub(super) async fn check_import(&self) -> Result<(), ListedElsewhere> {
+        self.check(None).await
+    }
+
+    /// Refuses `files` without another member if a member of another formation lists this one.
+    pub(super) async fn check_data(
+        &self,
+        files: &OpenedFiles,
+        peers: &Peers,
+    ) -> Result<(), ListedElsewhere> {
+        if !is_alone(files) {
+            return Ok(());
+        }
+        self.check(has_had_other_members(&files.log, &files.state).then_some(peers)).await
+    }
+
+    /// Asks all others. Fails if one of them lists this member, and warns of those that do not respond.
+    ///
+    /// A former member that has missed its removal still lists this one, and is ignored. `shrunk` is this member's
+    /// formation if that has had other members.
+    async fn check(&self, shrunk: Option<&Peers>) -> Result<(), ListedElsewhere> {
+        let answers = join_all(self.others.iter().map(|url| self.ask(url))).await;
+        let mut silent = Vec::new();
+        for (other, answer) in self.others.iter().zip(answers) {
+            let Listing { cluster_id, peer_urls } = match answer {
+                Ok(listing) => listing,
+                Err(error) => {
+                    silent.push(format!("{}: {error}", other.as_str()));
+                    continue;
+                }
+            };
+            if let Some(own) = self.find_own(&peer_urls).await
+                && !is_former_member(shrunk, other, cluster_id).await
+            {
+                return Err(ListedElsewhere {
+                    path: self.data_dir.clone(),
+                    other: other.as_str().to_owned(),
+                    own: own.as_str().to_owned(),
+                    cluster_id,
+                });
+            }
+        }
+        if !silent.is_empty() {
+            tracing::warn!(
+                error = silent.join("; "),
+                "this member serves alone, although --initial-cluster lists others that do not respond. That is correct \
+                 if they are future or former members"
+            );
+        }
+        Ok(())
+    }
+
+    /// The one of `urls` that is this member's. As in etcd, a host name and its address are equivalent.
+    async fn find_own<'u>(&self, urls: &'u [Url]) -> Option<&'u Url> {
+        let is_own = |url: &&Url| self.own.iter().any(|own| own.host_port() == url.host_port());
+        if let Some(url) = urls.iter().find(is_own) {
+            return Some(url);
+        }
+        let own = join_all(self.own.iter().map(|url| self.resolve(url))).await.concat();
+        let addresses = join_all(urls.iter().map(|url| self.resolve(url))).await;
+        let mut resolved = urls.iter().zip(addresses);
+        Some(resolved.find(|(_, addresses)| addresses.iter().any(|it| own.contains(it)))?.0)
+    }
+
+    /// The addresses of `url`; none if its name cannot be resolved in time.
+    async fn resolve(&self, url: &Url) -> Vec<SocketAddr> {
+        let found = tokio::time::timeout(self.timeout, lookup_host(url.host_port())).await;
+        found.into_iter().flatten().flatten().collect()
+    }
+
+    /// Requests the members from `url`, and repeats that while the member there is starting.
+    async fn ask(&self, url: &Url) -> io::Result<Listing> {
+        let mut problem = "it does not respond";
+        let asked = async {
+            loop {
+                if let Some(listing) = Listing::parse(&self.request_page(url).await?)? {
+                    return Ok(listing);
+                }
+                problem = "it is starting, or waits to join a cluster";
+                tokio::time::sleep(limits::JOIN_RETRY).await;
+            }
+        };
+        let deadline = clock::now() + self.timeout;
+        let answer = tokio::time::timeout_at(deadline.into(), asked).await;
+        answer.unwrap_or_else(|_| Err(io::Error::new(io::ErrorKind::TimedOut, problem)))
+    }
+
+    async fn request_page(&self, url: &Url) -> io::Result<Vec<u8>> {
+        let at = url.host_port();
+        let attempts: Vec<_> =
+            lookup_host(&at).await?.map(|address| Box::pin(TcpStream::connect(address))).collect();
+        if attempts.is_empty() {
+            return Err(io::Error::other("the name has no address"));
+        }
+        let (stream, _) = select_ok(attempts).await?;
+        let mut socket = match (url.is_secure(), &self.tls) {
+            (false, _) => Socket::Plain(stream),
+            (true, None) => {
+                return Err(io::Error::other("this member has no TLS flags for its peers"));
+            }
+            (true, Some(tls)) => {
+                // Offer no HTTP/2, over which the page is not served.
+                let mut config = ClientConfig::clone(&tls.get());
+                config.alpn_protocols.clear();
+                tls::connect(Arc::new(config), &at, stream).await?
+            }
+        };
+        // With HTTP/1.0, the response is not chunked, and ends with the connection.
+        socket.write_all(format!("GET /members HTTP/1.0\r\nHost: {at}\r\n\r\n").as_bytes()).await?;
+        socket.flush().await?;
+        let mut response = Vec::new();
+        match socket.take(PAGE_BYTES_MAX).read_to_end(&mut response).await {
+            // A server may close the connection without ending TLS. A truncated page does not parse.
+            Err(error) if response.is_empty() => Err(error),
+            _ => Ok(response),
+        }
+    }
+}
+
+/// Whether the member at `url`, which reports `cluster_id`, belongs to the formation `shrunk`.
+async fn is_former_member(shrunk: Option<&Peers>, url: &Url, cluster_id: ClusterId) -> bool {
+    let Some(peers) = shrunk else { return false };
+    cluster_id.0 == peers.cluster_id() && !peers.is_other_formation_at(url.as_str()).await
+}
+
+impl Listing {
+    /// Parses an HTTP response. Returns `None` if its sender is starting.
+    fn parse(response: &[u8]) -> io::Result<Option<Listing>> {
+        #[derive(Deserialize)]
+        struct Member {
+            #[serde(rename = "peerURLs")]
+            peer_urls: Vec<String>,
+        }
+        let invalid = || io::Error::new(io::ErrorKind::InvalidData, "it sends no list of members");
+        let response = String::from_utf8_lossy(response);
+        let (head, body) = response.split_once("\r\n\r\n").ok_or_else(invalid)?;
+        if head.split(' ').nth(1) == Some("503") {
+            return Ok(None);
+        }
+        let mut headers = head.lines().filter_map(|line| line.split_once(':'));
+        let header = headers.find(|(name, _)| name.eq_ignore_ascii_case("x-etcd-cluster-id"));
+        let cluster_id = header.and_then(|(_, id)| id.trim().parse().ok()).ok_or_else(invalid)?;
+        let members: Vec<Member> = serde_json::from_str(body).map_err(|_| invalid())?;
+        let urls = members.iter().flat_map(|member| &member.peer_urls);
+        let peer_urls = urls.filter_map(|url| Url::parse(url).ok()).collect();
+        Ok(Some(Listing { cluster_id, peer_urls }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_complete_page_is_a_listing() {
+        let page = "HTTP/1.0 200 OK\r\nX-Etcd-Cluster-Id: c1\r\n\r\n[{\"id\":1,\"peerURLs\":[\"http://a:1\"]}]";
+        let peer_urls = vec![Url::parse("http://a:1").unwrap()];
+        let listing = Listing { cluster_id: ClusterId(0xc1), peer_urls };
+        assert_eq!(Listing::parse(page.as_bytes()).unwrap(), Some(listing));
+        assert_eq!(Listing::parse(b"HTTP/1.0 503 Service Unavailable\r\n\r\n").unwrap(), None);
+        for other in ["", "HTTP/1.0 404 Not Found\r\n\r\n[]", &page[..page.len() - 1]] {
+            assert!(Listing::parse(other.as_bytes()).is_err(), "{other}");
+        }
+    }
+}
