@@ -58,7 +58,8 @@ fn all_ways_to_install_keep_an_hour_and_allow_three_seconds() {
     ways.push(("manifest", from_variables(retention, time_limit.trim_end_matches('}'))));
 
     // `tests/interop/helm/test_chart.py` checks that the members get these values.
-    let (values, helpers) = ("helm/quorate/values.yaml", "helm/quorate/templates/_helpers.tpl");
+    let values = "helm/quorate/values.yaml";
+    let helpers = "helm/quorate/templates/_helpers.tpl";
     let [values, helpers] = [values, helpers].map(text);
     let time_limit = after(&helpers, "{{- if .Release.IsInstall -}}\n");
     ways.push(("chart", from_variables(after(&values, "autoCompactionRetention: "), time_limit)));

@@ -125,9 +125,15 @@ impl Default for Meter {
 impl Meter {
     /// An account of `limit`. Tombstones may take `disk_reserve_bytes` more, and small commands half as much.
     pub fn new(limit: Cost, disk_reserve_bytes: u64) -> Meter {
-        let (entry, command) = Default::default();
         let share = Share { bytes: u64::MAX, reserve_bytes: 0 };
-        Meter { share, command_bytes: 0, limit, disk_reserve_bytes, entry, command }
+        Meter {
+            share,
+            command_bytes: 0,
+            limit,
+            disk_reserve_bytes,
+            entry: Cost::default(),
+            command: Cost::default(),
+        }
     }
 
     /// Starts the next command.

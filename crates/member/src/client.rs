@@ -40,8 +40,15 @@ pub fn client_network(address: IpAddr) -> IpAddr {
 impl Client {
     /// An unauthenticated client on the thread of `worker`.
     pub fn new(worker: Arc<Worker>) -> Client {
-        let (address, note, request, tracker, is_admitted) = Default::default();
-        Client { worker, caller: Caller::Anonymous, address, note, request, tracker, is_admitted }
+        Client {
+            worker,
+            caller: Caller::Anonymous,
+            address: None,
+            note: None,
+            request: Bytes::new(),
+            tracker: Tracker::default(),
+            is_admitted: false,
+        }
     }
 
     /// The member itself, for commands of its background tasks.

@@ -32,7 +32,8 @@ fn until_logged(contest: &Contest, log: &str, text: &str) {
 async fn restore(server: &mut Server, contest: &Contest, flags: &[&str]) {
     server.kill().await;
     let launch = server.launched();
-    let (name, peer) = (&launch.addresses.name, &launch.addresses.peer_url);
+    let name = &launch.addresses.name;
+    let peer = &launch.addresses.peer_url;
     fs::remove_dir_all(&launch.data_dir).unwrap();
     let mut command = contest.command(&["snapshot", "restore", "backup", "--name", name]);
     command.args(flags).args(["--initial-cluster", &format!("{name}={peer}")]);

@@ -312,7 +312,8 @@ async fn times_and_users_survive_a_failover_and_a_restore() {
 /// Starts a member from the file `backup`. `flags` are appended to `snapshot restore`.
 async fn restore(backup: &Path, flags: &str) -> Server {
     let launch = Launch::alone(&program_under_test(), &backup.with_file_name("data"), &[]);
-    let (name, peer) = (&launch.addresses.name, &launch.addresses.peer_url);
+    let name = &launch.addresses.name;
+    let peer = &launch.addresses.peer_url;
     let restore = format!(
         "snapshot restore --name={name} --initial-cluster={name}={peer} --initial-advertise-peer-urls={peer}{flags}"
     );

@@ -389,7 +389,8 @@ async fn restore_after(server: &mut Server, lose: impl AsyncFnOnce()) {
     lose().await;
     server.kill().await;
     fs::remove_dir_all(&launch.data_dir).unwrap();
-    let (name, peer) = (&launch.addresses.name, &launch.addresses.peer_url);
+    let name = &launch.addresses.name;
+    let peer = &launch.addresses.peer_url;
     let line = format!(
         "snapshot restore --bump-revision=1000 --mark-compacted --name={name} --initial-cluster={name}={peer} \
          --initial-advertise-peer-urls={peer} --data-dir"

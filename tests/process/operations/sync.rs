@@ -166,7 +166,8 @@ async fn files_follow_a_compaction_and_restores() {
         server.kill().await;
         if is_restored {
             fs::remove_dir_all(&launch.data_dir).unwrap();
-            let (name, peer) = (&launch.addresses.name, &launch.addresses.peer_url);
+            let name = &launch.addresses.name;
+            let peer = &launch.addresses.peer_url;
             let mut restore = command(&at);
             restore.args(["snapshot", "restore", "--name", name]).arg(&backup);
             restore.args(["--initial-cluster", &format!("{name}={peer}")]);

@@ -42,8 +42,13 @@ impl Consumer {
     }
 
     fn new(account: Arc<Account>, id: u64, signals: Arc<Signals>) -> Consumer {
-        let (held, reported) = Default::default();
-        Consumer(Arc::new(Inner { account, id, signals, held, reported }))
+        Consumer(Arc::new(Inner {
+            account,
+            id,
+            signals,
+            held: AtomicUsize::new(0),
+            reported: AtomicUsize::new(0),
+        }))
     }
 
     /// Whether the connection has to be closed.

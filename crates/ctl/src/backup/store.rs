@@ -152,7 +152,6 @@ impl Store {
                 }
             };
         let patience = patience.filter(|_| bucket.is_some()).unwrap_or_default();
-        let (recipients, identities, is_aborted) = Default::default();
         Ok(Store {
             location,
             objects,
@@ -160,9 +159,9 @@ impl Store {
             bucket,
             recent: RecentUploads::default(),
             patience,
-            is_aborted,
-            recipients,
-            identities,
+            is_aborted: watch::Sender::new(false),
+            recipients: Arc::default(),
+            identities: Arc::default(),
         })
     }
 

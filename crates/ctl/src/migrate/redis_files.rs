@@ -183,16 +183,15 @@ impl Load {
             command(&[b"RESTORE", name.as_bytes(), b"1", &rdb::newest_payload(), b"ABSTTL"]);
         let has_new_encodings = matches!(to.pipeline(&[probe]).await?[..], [Reply::Status(_)]);
         let to = Target::new(to);
-        let (database, unconfirmed, copied, expired, failed, functions) = Default::default();
         Ok(Load {
             to,
             has_new_encodings,
-            database,
-            unconfirmed,
-            copied,
-            expired,
-            failed,
-            functions,
+            database: None,
+            unconfirmed: 0,
+            copied: 0,
+            expired: 0,
+            failed: 0,
+            functions: 0,
         })
     }
 

@@ -21,8 +21,13 @@ pub(super) struct Target {
 
 impl Target {
     pub(super) fn new(connection: Connection) -> Target {
-        let (commands, keys, failed) = Default::default();
-        Target { connection, commands, bytes: 0, keys, failed }
+        Target {
+            connection,
+            commands: Vec::new(),
+            bytes: 0,
+            keys: Vec::new(),
+            failed: BTreeMap::new(),
+        }
     }
 
     /// Adds a command that writes `key`.

@@ -148,7 +148,8 @@ mod tests {
     #[test]
     fn visit_matches_a_linear_search() {
         let mut rng = fastrand::Rng::with_seed(7);
-        let (mut group, mut list): (WatcherGroup, Vec<Option<Keys>>) = Default::default();
+        let mut group = WatcherGroup::default();
+        let mut list: Vec<Option<Keys>> = Vec::new();
         let key = |rng: &mut fastrand::Rng| vec![rng.u8(0..12); rng.usize(1..3)];
         for round in 0..3000 {
             let some = list.iter().flatten().count();

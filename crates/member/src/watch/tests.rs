@@ -87,8 +87,14 @@ impl Member {
         let state = State::open(Arc::new(Memory::default()), options).unwrap();
         let feed = Feed::new(1, state.revision(), window_bytes);
         let hub = Hub::new(&feed, 0);
-        let (inbox, is_busy, scans) = Default::default();
-        Arc::new(Member { state: Mutex::new(state), feed, hub, inbox, is_busy, scans })
+        Arc::new(Member {
+            state: Mutex::new(state),
+            feed,
+            hub,
+            inbox: Mutex::default(),
+            is_busy: AtomicBool::new(false),
+            scans: AtomicUsize::new(0),
+        })
     }
 
     /// Passes an update to the hub, now or when the worker thread is free again.

@@ -21,14 +21,13 @@ use std::time::{Duration, Instant};
 const PROPOSAL_COMMANDS_ENOUGH: usize = 50;
 
 /// The maximum time to wait for returning clients (clients that got their responses together), so that their next
-/// commands share an entry. Without this limit, `wait_after_a_slow_entry_is_bounded` fails.
+/// commands share an entry.
 const PROPOSAL_WAIT_MAX: Duration = Duration::from_millis(5);
 
 /// The time that clients take to send their next command after a response.
 const CLIENT_THINK_TIME: Duration = Duration::from_millis(2);
 
 /// The minimum wait, which is the resolution of timers. Shorter waits are skipped.
-/// Without this limit, `single_member_with_a_slow_disk_waits_for_all_clients` fails.
 const PROPOSAL_WAIT_MIN: Duration = Duration::from_millis(1);
 
 /// The maximum backoff. After futile waits, the next 2, 4, 8, … proposals do not wait.
@@ -78,7 +77,6 @@ impl Role {
             // clients. Without this, `single_member_holds_independent_clients_back_only_briefly` fails.
             Role::SoleMember => (took / 2).max(CLIENT_THINK_TIME).min(took),
             // The leader waits longer than followers do, so that their forwarded commands arrive in time.
-            // Without this, `followers_wait_less_than_the_leader` fails.
             Role::Leader => took * 2,
             Role::Follower => took,
         };
@@ -101,7 +99,6 @@ impl Batching {
     /// expressed as an equivalent number of plain commands.
     pub(crate) fn is_due(&self, waiting: usize, weight: usize, now: Instant) -> bool {
         // Another entry beside those in flight has to be worth its fixed cost.
-        // Without this, `commands_gather_while_an_attempt_is_in_flight` fails.
         if self.in_flight > 0 {
             return weight >= PROPOSAL_COMMANDS_ENOUGH;
         }
@@ -125,7 +122,6 @@ impl Batching {
         self.in_flight += commands;
         // A wait was futile if fewer than three quarters of the previous attempt's clients have sent another command.
         // Commands that were queued before these clients got their responses do not count.
-        // Without this check, `single_member_with_a_slow_disk_waits_for_all_clients` fails.
         let returned = commands.saturating_sub(self.queued_before);
         let is_futile = returned * 4 < self.last_commands * 3;
         match self.wait_until {
@@ -145,11 +141,9 @@ impl Batching {
     /// Without this, `independent_clients_hardly_ever_wait` fails.
     fn review_wait(&mut self, attempt: FinishedAttempt, role: Role) {
         // A full entry did not wait for the remaining clients, so their commands do not count as late.
-        // Without this, `more_clients_than_an_entry_needs_keep_filling_it` fails.
         let is_full = attempt.commands >= PROPOSAL_COMMANDS_ENOUGH;
         if role == Role::SoleMember {
             // Its wait is too short for open-loop clients to fill the entry.
-            // Without this, `single_member_with_a_slow_disk_waits_for_all_clients` fails.
             self.backoff = 0;
         } else if is_full || attempt.waiting * COMMANDS_PER_LATE_ARRIVAL <= attempt.commands {
             // Only halve the backoff, because a small entry may pass by chance.
@@ -172,7 +166,6 @@ impl Batching {
         let max_wait = role.max_wait(took);
         let all = commands + waiting;
         // A sole member does not wait for the slowest clients, because its entries are cheap.
-        // Without this, `single_member_with_a_slow_disk_waits_for_all_clients` fails.
         self.expected = if role == Role::SoleMember { all - all / 8 } else { all };
         // A single client has no others to wait for. Without that condition, `single_client_never_waits` fails.
         let is_worth_waiting = commands > 1 && max_wait >= PROPOSAL_WAIT_MIN;

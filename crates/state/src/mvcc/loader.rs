@@ -70,8 +70,13 @@ impl IndexLoader {
     pub(crate) fn new(cached_bytes_max: usize) -> Self {
         // Give the cache only half of its limit for now, because loading needs memory as well.
         let index = Index::new(cached_bytes_max / 2);
-        let (sorted, unsorted) = Default::default();
-        IndexLoader { index, cached_bytes_max, sorted, unsorted, records: 0 }
+        IndexLoader {
+            index,
+            cached_bytes_max,
+            sorted: Vec::new(),
+            unsorted: Run::default(),
+            records: 0,
+        }
     }
 
     /// See [`Index::set_compact_revision`]. Call it first, so that compacted revisions take no memory for counting.

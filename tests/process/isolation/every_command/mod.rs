@@ -166,14 +166,13 @@ async fn no_command_costs_another_client_its_lock() {
     eprintln!("an endless script runs for {script_time:.1?}");
 
     let bystander = Bystander::start(addresses[0].clone()).await;
-    let (cases, refused, invalid) = Default::default();
     let load = Load {
         members: &cluster.members,
         addresses,
         bystander: &bystander,
-        cases,
-        refused,
-        invalid,
+        cases: Cell::new(0),
+        refused: Cell::new(0),
+        invalid: RefCell::default(),
     };
     Box::pin(etcd::run(&load)).await;
     Box::pin(zookeeper::run(&load)).await;

@@ -9,22 +9,19 @@ use quorate_raft::StateLock;
 use quorate_redis::cost::TimeEstimate;
 
 /// Commands are expensive if they take longer than this in total.
-/// Without this limit, `merging_many_sketches_may_take_long` fails.
 const EXPENSIVE_MICROS: u64 = 1000;
 
-/// The maximum length of a brief script. Without it, `script_that_repeats_brief_steps_is_not_brief` fails.
+/// The maximum length of a brief script.
 const SCRIPT_BYTES_MAX: usize = 2048;
 
 /// The maximum number of checksums that are remembered.
 const CHECKSUMS_MAX: usize = 1024;
 
 /// The commands that a brief script may call.
-/// Without the list, `script_whose_time_depends_on_its_input_is_not_brief` fails.
 const BRIEF_CALLS: &str = "decr decrby del exists expire get hdel hexists hget hincrby hset incr incrby lpush persist \
     pexpire pexpireat psetex pttl publish rpush set setex setnx spublish time ttl unlink";
 
 /// The words of Lua with which a short script can run for long.
-/// Without the list, `script_whose_time_depends_on_its_input_is_not_brief` fails.
 #[rustfmt::skip]
 const SLOW_WORDS: [&str; 20] = [
     "_G", "cjson", "cmsgpack", "find", "format", "function", "getfenv", "gmatch", "gsub", "load", "loadstring", "match",
@@ -96,7 +93,6 @@ fn is_brief_script(source: &[u8]) -> bool {
         _ => !SLOW_WORDS.contains(&words[at]),
     };
     // Each concatenation can double a string, and each loop can multiply the work.
-    // Without either limit, `script_that_repeats_brief_steps_is_not_brief` fails.
     source.matches("..").count() <= 4
         && words.iter().filter(|word| **word == "for").count() <= 2
         && (0..words.len()).all(is_brief)

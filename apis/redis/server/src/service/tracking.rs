@@ -125,10 +125,13 @@ impl TrackingTable {
         let inner = &mut *self.inner.lock();
         let mut client = match inner.clients.remove(&id) {
             Some(client) => TrackedClient { options, ..client },
-            None => {
-                let (keys, prefixes, bytes) = Default::default();
-                TrackedClient { options, keys, prefixes, bytes, memory: Charge::new(memory) }
-            }
+            None => TrackedClient {
+                options,
+                keys: BTreeSet::new(),
+                prefixes: Vec::new(),
+                bytes: 0,
+                memory: Charge::new(memory),
+            },
         };
         for prefix in prefixes {
             let same_length = inner.prefixes.entry(prefix.len()).or_default();

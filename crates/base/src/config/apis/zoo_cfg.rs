@@ -120,8 +120,8 @@ struct Settings {
 impl Settings {
     /// If a setting appears several times, the last value wins.
     fn read(path: &Path, text: &str) -> Settings {
-        let (by_name, lines) = Default::default();
-        let mut settings = Settings { by_name, lines, path: path.to_owned() };
+        let mut settings =
+            Settings { by_name: BTreeMap::new(), lines: BTreeMap::new(), path: path.to_owned() };
         for (line, (name, value)) in properties(text) {
             let bare = name.strip_prefix("zookeeper.").unwrap_or(&name).to_owned();
             settings.lines.insert(bare.clone(), line);

@@ -64,8 +64,13 @@ fn random_key(rng: &mut fastrand::Rng) -> String {
 fn run_scenario(rng: &mut fastrand::Rng) {
     let member = Member::new(rng.usize(0..4000), rng.usize(0..40));
     let streams = (0..3).map(|_| WatchStream::open(&member.hub, rng.usize(100..3000))).collect();
-    let (all, received) = Default::default();
-    let mut scenario = Scenario { member, streams, is_patient: rng.bool(), all, received };
+    let mut scenario = Scenario {
+        member,
+        streams,
+        is_patient: rng.bool(),
+        all: Vec::new(),
+        received: BTreeMap::new(),
+    };
     for _ in 0..300 {
         scenario.step(rng);
     }

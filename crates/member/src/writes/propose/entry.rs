@@ -16,11 +16,9 @@ use crate::worker::ReplySlot;
 /// The maximum difference between the deadlines of the commands in a group. The limit is needed because all commands of
 /// a group time out together, at the latest of their deadlines. Deadlines usually differ by milliseconds, but after a
 /// leader change they can differ by up to the request timeout.
-/// Without the limit, `commands_with_distant_deadlines_are_not_grouped` fails.
 const GROUP_DEADLINES_MAX: Duration = Duration::from_secs(1);
 
 /// While the state is busy, apply times cannot be estimated. A group is then limited to this many commands.
-/// Without the limit, `burst_of_txns_does_not_make_the_state_busy` fails.
 const UNESTIMATED_COMMANDS_MAX: usize = 64;
 
 /// The time that is charged for replicating and storing a byte.
@@ -176,7 +174,6 @@ impl EntryBuilder {
 
     /// Removes and returns the commands that exceed the budget of a group. The first command always stays. Without
     /// `state`, the apply time cannot be estimated, and a fixed limit is used instead.
-    /// Without the budget, `burst_of_txns_does_not_make_the_state_busy` fails.
     pub(super) fn split_off_excess(&mut self, state: Option<&State>) -> Vec<QueuedCommand> {
         if self.commands.len() <= 1 {
             return Vec::new();

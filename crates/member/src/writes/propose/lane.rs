@@ -7,7 +7,6 @@ pub(super) const SMALL_BYTES_MAX: usize = 16 * 1024;
 
 /// The bits of a group's sequence number from this one on hold the number of its lane plus one. Releases before 0.5.0
 /// leave them 0, and attach no meaning to them.
-/// Without them, `follower_forwards_one_group_of_each_expensive_lane` fails.
 const LANE_SHIFT: u32 = 52;
 
 /// Where a command waits for its log entry. Members exchange the numbers.

@@ -187,7 +187,7 @@ impl Queue {
             Lane::Urgent | Lane::Small | Lane::Large => {
                 let overlap_at = self.overlap_at(lane);
                 // Wait for more commands, unless these are urgent, fill an entry, complete a batch, or are next in the
-                // pipeline. Without the second case, `full_entry_does_not_wait_for_the_previous_one` fails.
+                // pipeline.
                 let is_ready = lane == Lane::Urgent
                     || queue.bytes >= limits::PROPOSAL_BYTES_MAX
                     || queue.batching.is_due(queue.commands, queue.weight, now)
@@ -204,13 +204,11 @@ impl Queue {
                 expensive.all(|lane| self[lane].attempts == 0)
             }
             // A follower forwards one group of each expensive lane, and the leader chooses among them.
-            // Without this, `follower_forwards_one_group_of_each_expensive_lane` fails.
             Lane::Brief | Lane::Light | Lane::Heavy => queue.attempts == 0,
         }
     }
 
     /// When the next attempt may overlap the last one; `None` if there is no pipeline, or if it is full.
-    /// Without the overlap or the gap, `distant_members_pipeline_entries_up_to_a_limit` fails.
     fn overlap_at(&self, lane: Lane) -> Option<Instant> {
         let queue = &self[lane];
         let pipeline = self.conditions.pipeline;

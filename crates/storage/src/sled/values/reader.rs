@@ -67,8 +67,13 @@ pub(crate) struct Values {
 
 impl Values {
     pub(super) fn new(dir: PathBuf) -> Values {
-        let (index, live_bytes, is_damaged) = Default::default();
-        Values { dir, index, live_bytes, is_damaged, damaged_at_open: Vec::new() }
+        Values {
+            dir,
+            index: RwLock::default(),
+            live_bytes: AtomicU64::new(0),
+            is_damaged: AtomicBool::new(false),
+            damaged_at_open: Vec::new(),
+        }
     }
 
     /// The disk space that the live values take.
