@@ -5,7 +5,6 @@ mod demo;
 use std::ffi::{CString, OsString};
 use std::io::Write;
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Command, ExitCode};
 
@@ -24,7 +23,7 @@ fn main() -> ExitCode {
     let is_demo = arguments.first().is_some_and(|word| word == "demo");
     if !is_demo {
         demo::end_with_parent();
-        hide_sync_program();
+        quorate_os::hide_sync_program(configure_allocator);
     }
     signals::unblock();
     if is_demo {
@@ -139,40 +138,15 @@ fn arm_failpoints() {}
 /// A member with less memory than this returns freed memory to the system at once.
 const SMALL_MEMORY_BYTES: usize = 1 << 30;
 
-/// A search path without any program.
-const NO_PROGRAMS: &str = "/nonexistent";
-
-/// Re-executes the process with a `PATH` that contains no programs, unless it already runs with that `PATH`. The
-/// process id stays the same.
-///
-/// This keeps sled from running the program `sync`, which it does whenever it opens a database, even while the server
-/// is under load. `sync` flushes all file systems of the machine and can take many seconds. The change is safe, because
-/// Quorate's storage syncs sled's files itself, and nothing else in the server runs programs.
-fn hide_sync_program() {
-    if std::env::var_os("PATH").is_some_and(|path| path == NO_PROGRAMS) {
-        return;
-    }
-    // The server works even if this fails, but sled's `sync` can slow it down.
-    drop(execute_again());
-}
-
-/// Replaces the process with a new run of the same command line, with [`NO_PROGRAMS`] as its `PATH`. Returns only on
-/// failure.
-fn execute_again() -> std::io::Error {
-    let (program, mut arguments) = match (std::env::current_exe(), quorate_os::command_line()) {
-        (Ok(program), Ok(arguments)) => (program, arguments.into_iter()),
-        (Err(error), _) | (_, Err(error)) => return error,
-    };
-    let name = arguments.next().unwrap_or_default();
-    let mut command = Command::new(program);
-    // With any delay, the allocator keeps so much freed memory that a few large requests can fill a small member.
+/// Makes the allocator of a small member return freed memory at once. With any delay, it keeps so much that a few large
+/// requests can fill the member. The allocator reads its settings only when the process starts.
+fn configure_allocator(command: &mut Command) {
     let variable = "MIMALLOC_PURGE_DELAY";
     let delay_ms = "0";
     if quorate::memory::memory_bytes() < SMALL_MEMORY_BYTES && std::env::var_os(variable).is_none()
     {
         command.env(variable, delay_ms);
     }
-    command.arg0(name).args(arguments).env("PATH", NO_PROGRAMS).exec()
 }
 
 /// Names the main thread after `argv[0]`, because `exec` has named it after the executable. This matters if Quorate was

@@ -294,20 +294,24 @@ fn parse(out: &mut dyn Write) -> Result<Option<Cli>, Error> {
     }
     let arguments = flags::verb_first(&command, arguments);
     let parsed = command.clone().try_get_matches_from(&arguments);
-    if let Err(error) = parsed {
+    if let Err(error) = &parsed {
         let group = flags::verb(&command, &arguments).filter(|verb| verb.has_subcommands());
-        if let Some(error) = group.and_then(|group| flags::unknown_subcommand(&error, group)) {
+        if let Some(error) = group.and_then(|group| flags::unknown_subcommand(error, group)) {
             return Err(error);
         }
-        if error.use_stderr() && !is_missing_verb(&error) {
-            let hint = group.and_then(|it| hints::for_missing_subcommand(&error, it, &arguments));
-            return Err(match flags::usage(&error) {
+        if error.use_stderr() && !is_missing_verb(error) {
+            let hint = group.and_then(|it| hints::for_missing_subcommand(error, it, &arguments));
+            return Err(match flags::usage(error) {
                 Error::Usage { text, .. } if hint.is_some() => Error::Usage { text, hint },
                 error => error,
             });
         }
         write!(out, "{}", help::simplified(error.render().to_string()))?;
         return Ok(None);
+    }
+    // This restarts the process, so it precedes the warnings about variables, which would be printed twice.
+    if parsed.as_ref().is_ok_and(backup::opens_storage) {
+        quorate_os::hide_sync_program(|_| {});
     }
     let variables = flags::environment();
     let arguments = flags::arguments_with_environment(&command, arguments, &variables)?;

@@ -1,5 +1,5 @@
 //! The system calls that differ between Linux and macOS. `linux` defines what each function does. `macos` has the same
-//! functions, and does enough for `quoratectl` and a development server. `sync` is the same on both.
+//! functions, and does enough for `quoratectl` and a development server. `search_path` and `sync` are the same on both.
 //!
 //! Other crates call only what both systems have, and treat `/proc` as optional. There are two exceptions: the client,
 //! which is published without this crate, reads its own clock, and `quoratectl` supervises programs only on Linux.
@@ -9,12 +9,14 @@
 mod linux;
 #[cfg(target_os = "macos")]
 mod macos;
+mod search_path;
 mod sync;
 
 #[cfg(target_os = "linux")]
 pub use linux::*;
 #[cfg(target_os = "macos")]
 pub use macos::*;
+pub use search_path::hide_sync_program;
 pub use sync::{sync_path, sync_together};
 
 #[cfg(not(any(target_os = "linux", target_os = "macos")))]

@@ -44,7 +44,7 @@ use std::fs;
 use std::io::Write;
 use std::path::PathBuf;
 
-use clap::{Args, Subcommand};
+use clap::{ArgMatches, Args, Subcommand};
 
 use self::args::RunArgs;
 use self::catalog::Catalog;
@@ -76,6 +76,12 @@ enum BackupVerb {
     Verify(verify::VerifyArgs),
     /// Create the data directory of a member of a new cluster, with the newest state or an earlier one
     Restore(Box<restore::RestoreArgs>),
+}
+
+/// Whether the parsed command line selects a command that may open the storage, to [`replay`] a continuous backup.
+pub(crate) fn opens_storage(matches: &ArgMatches) -> bool {
+    let verb = matches.subcommand_matches("backup").and_then(ArgMatches::subcommand_name);
+    matches!(verb, Some("restore" | "verify"))
 }
 
 /// Runs `backup`.

@@ -348,7 +348,7 @@ pub(super) fn prepare(database_dir: &Path) -> io::Result<()> {
 /// not check that mark again until the page has been evicted.
 ///
 /// sled would also sync its files when it opens them, by running the program `sync`, which flushes every file system of
-/// the machine. The server prevents that by hiding the program from sled; see `main`.
+/// the machine. Both programs prevent that with [`quorate_os::hide_sync_program`].
 pub(super) fn sync_files(database_dir: &Path, segments_dir: &Path) -> io::Result<()> {
     let metadata = database_dir.join(METADATA);
     let slabs = database_dir.join(SLABS_DIR);

@@ -97,12 +97,11 @@ impl Operator {
         self.dir.path().join(name)
     }
 
-    /// The command `backup LINE`. Its environment is empty, so it finds no credentials of this machine, and sled does
-    /// not find the slow program `sync`.
+    /// The command `backup LINE`. Its environment is empty, so it finds no credentials of this machine.
     fn command(&self, line: &str) -> Command {
         let mut command = Command::new(&self.program);
         command.current_dir(&self.dir).env_clear().envs(self.environment.iter().cloned());
-        command.env("PATH", "/nonexistent").env("AWS_EC2_METADATA_DISABLED", "true");
+        command.env("AWS_EC2_METADATA_DISABLED", "true");
         command.env("TMPDIR", self.dir.path());
         command.arg("backup").args(line.replace("URL", self.url).split_whitespace());
         command

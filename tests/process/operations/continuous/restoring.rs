@@ -1,5 +1,7 @@
 //! What a restore carries, the space that it takes, how other members join it, and objects that get lost.
 
+use std::os::unix::fs::PermissionsExt;
+
 use support::client::{assert_same_data, http_get};
 use support::server::MemberAddresses;
 
@@ -51,6 +53,25 @@ async fn empty_members_wait_for_the_restored_one_and_get_everything_from_it() {
         assert_eq!(ctl(member.endpoint(), "member list").lines().count(), all.len());
     }
     assert_same_data(&all.iter().map(|it| it.client_url.clone()).collect::<Vec<_>>()).await;
+}
+
+/// Regression: sled ran `sync`, which flushes every file system of the machine, whenever the storage was opened.
+#[tokio::test]
+async fn no_command_runs_the_program_sync() {
+    let mut operator = Operator::new("backup");
+    let calls = operator.path("calls");
+    fs::write(operator.path("sync"), format!("#!/bin/sh\necho >>'{}'", calls.display())).unwrap();
+    fs::set_permissions(operator.path("sync"), fs::Permissions::from_mode(0o755)).unwrap();
+    operator.environment.push(("PATH", operator.path("").display().to_string()));
+    let (member, endpoints) = start_alone(&[]).await;
+    let uploader = operator.upload(&endpoints, "");
+    operator.until_covered(&member).await;
+    uploader.stop();
+    for line in ["list URL", "verify URL --all", "restore URL --data-dir=data"] {
+        operator.run(line);
+        assert!(!calls.exists(), "{line}");
+    }
+    assert!(operator.path("data/restore/state").exists(), "the storage was not opened");
 }
 
 #[tokio::test]
