@@ -21,6 +21,9 @@
 //! Unsynced watchers catch up together, in bounded chunks, and become synced again. Compacted events come from the
 //! retained history, if it has all of them.
 //!
+//! A failover loses no event. Events come only from applied entries, and revisions are equal on all members. So a client
+//! that has lost its member resumes on any other, after the last revision that it has received.
+//!
 //! **Invariants:**
 //! - From its start revision on, a watcher receives every event in its range exactly once, in the order of revisions,
 //!   and all events of a revision in one delivery, until it is canceled or compaction overtakes it. It is also
