@@ -17,7 +17,7 @@ import { Command, Facts, Section } from "./parts";
 
 function roleOf(member: Member, found: Overview): string {
   if (member.error !== null) {
-    return member.name === "" ? "not started" : "down";
+    return member.name === "" ? "not started" : "unreachable";
   }
   const leader = leaderOf(found);
   if (leader?.id === member.id) {
@@ -86,7 +86,7 @@ function Card({ member, found }: { member: Member; found: Overview }) {
     ["Certificate", certificate(member)],
   ];
   return (
-    <li class={`card ${role === "down" ? "down" : ""}`}>
+    <li class={`card ${role === "unreachable" ? role : ""}`}>
       <header>
         <h3>
           {nameOf(member)} <span class={`pill ${role.replace(" ", "-")}`}>{role}</span>

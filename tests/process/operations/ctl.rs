@@ -16,7 +16,10 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::{Child, ChildStdout, Command, Stdio};
 
+use rustix::process::Signal;
 use serde_json::{Value, json};
+use support::cluster::Cluster;
+use support::ctl::ctl;
 use support::program::{output, quoratectl};
 use support::server::{MemberAddresses, Server, program_under_test};
 use support::skip::oracle;
@@ -275,6 +278,24 @@ fn top_shows_the_state_of_members() {
     ctl.run(&["member", "add", "late", "--learner", "--peer-urls", &url]);
     let text = ctl.run(&["top", "--interval=10ms"]);
     assert!(text.contains(&format!("problem: the member at {url} has not joined")), "{text}");
+}
+
+#[tokio::test]
+async fn top_tells_unreachable_members_from_stopped_ones() {
+    let mut cluster = Cluster::start_with(&program_under_test(), 3, &[]);
+    cluster.leader().await;
+    // A member is listed with its client URL once it is ready.
+    cluster.members.iter_mut().for_each(Server::wait_until_ready);
+    ctl(cluster.members[0].endpoint(), "get any");
+    cluster.members[1].kill().await;
+    cluster.members[2].signal(Signal::STOP);
+    let text = ctl(cluster.members[0].endpoint(), "top --interval=10ms");
+    let names = Vec::from_iter(cluster.members.iter().map(|it| &it.launched().addresses.name));
+    for (name, role) in [(names[1], "down"), (names[2], "unreachable")] {
+        let row = text.lines().find(|line| line.starts_with(name)).expect(&text);
+        assert_eq!(row.split_whitespace().nth(2), Some(role), "{text}");
+    }
+    assert!(text.contains(&format!("This machine cannot reach {}, which", names[2])), "{text}");
 }
 
 #[test]

@@ -122,13 +122,24 @@ impl Row {
         }
     }
 
+    /// Whether all that is known is that this machine gets no response. A refused connection shows more: the member's
+    /// machine has responded, and nothing listens there.
+    fn is_unreachable(&self) -> bool {
+        !self.error.is_empty() && !self.error.to_lowercase().contains("connection refused")
+    }
+
+    /// The role in tables. JSON has `down` for every member that does not respond, because scripts rely on it.
+    fn shown_role(&self) -> String {
+        if self.is_unreachable() { "unreachable" } else { self.role }.to_owned()
+    }
+
     fn load_cells(&self) -> Vec<String> {
         let release = match (&self.release[..], &self.version[..]) {
             ("", "") => "-".to_owned(),
             ("", etcd) => format!("etcd {etcd}"),
             (release, _) => release.to_owned(),
         };
-        let words = [self.name.clone(), self.role.to_owned(), release];
+        let words = [self.name.clone(), self.shown_role(), release];
         let memory = self.memory_bytes.zip(self.memory_limit_bytes);
         let percent =
             memory.and_then(|(bytes, limit)| bytes.saturating_mul(100).checked_div(limit));
@@ -138,7 +149,7 @@ impl Row {
 
     fn pipe_cells(&self) -> Vec<String> {
         let endpoint = self.endpoint.trim_start_matches("http://").to_owned();
-        let words = [self.name.clone(), endpoint, self.role.to_owned(), self.version.clone()];
+        let words = [self.name.clone(), endpoint, self.shown_role(), self.version.clone()];
         words.into_iter().chain(self.figures()).collect()
     }
 
@@ -251,6 +262,7 @@ impl ClusterState {
             let text = format!("{} does not answer: {}", row.endpoint, row.error);
             lines.push((Some(Paint::Bad), text));
         }
+        lines.extend(self.explain_unreachable().into_iter().map(|line| (None, line)));
         let members =
             self.rows.iter().filter_map(|row| Some((&row.name[..], row.apis.as_deref()?)));
         add_plain_table(apis::table(&members.collect::<Vec<_>>()), &mut lines);
@@ -262,6 +274,20 @@ impl ClusterState {
             add_plain_table(writers::table(&self.writers), &mut lines);
         }
         lines
+    }
+
+    /// Lines that keep the reader from taking unreachable members for stopped ones. Advertised URLs often work only
+    /// inside the members' network.
+    fn explain_unreachable(&self) -> Vec<String> {
+        let rows = self.rows.iter().filter(|row| row.is_unreachable());
+        let names: Vec<_> = rows.map(|row| row.name.as_str()).collect();
+        if names.is_empty() {
+            return Vec::new();
+        }
+        vec![
+            format!("This machine cannot reach {}, which may still be running.", names.join(", ")),
+            "If a member has another address from here, add that to --endpoints.".to_owned(),
+        ]
     }
 
     /// Adds an empty line, the headings and a line for each member.
