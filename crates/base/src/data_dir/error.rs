@@ -4,6 +4,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use quorate_state::level::UnsupportedLevel;
+use rustix::process::{getegid, geteuid};
 use thiserror::Error;
 
 use crate::identity::Identity;
@@ -15,7 +16,10 @@ pub(super) const NO_LOG: &str = "that directory has no log of this member";
 #[derive(Debug, Error)]
 pub enum DataDirError {
     /// An operation on a file or directory failed.
-    #[error("cannot use {path} ({source}); make it a directory that this user may read and write")]
+    #[error(
+        "cannot use {} ({source}); make it a directory that this user may read and write (uid {}, gid {})",
+        absolute(path).display(), geteuid().as_raw(), getegid().as_raw()
+    )]
     Io {
         /// The file or directory.
         path: PathBuf,
@@ -92,6 +96,11 @@ impl DataDirError {
     pub fn is_damage(&self) -> bool {
         matches!(self, Self::Damaged { .. } | Self::LogMoved { reason: NO_LOG, .. })
     }
+}
+
+/// The whole of `path`, because the operator of a container or a service may not know its working directory.
+fn absolute(path: &Path) -> PathBuf {
+    std::path::absolute(path).unwrap_or_else(|_| path.to_owned())
 }
 
 /// Adds `path` to an error of the file system.

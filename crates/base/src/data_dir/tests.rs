@@ -112,6 +112,15 @@ fn file_instead_of_a_directory_is_refused() {
 }
 
 #[test]
+fn unusable_directory_is_named_with_its_whole_path_and_the_user() {
+    let source = io::ErrorKind::PermissionDenied.into();
+    let text = at(Path::new("default.etcd"))(source).to_string();
+    let path = std::env::current_dir().unwrap().join("default.etcd");
+    assert!(text.starts_with(&format!("cannot use {} (", path.display())), "{text}");
+    assert!(text.contains(&format!("(uid {}, ", rustix::process::geteuid().as_raw())), "{text}");
+}
+
+#[test]
 fn newer_format_is_refused() {
     let dir = TempDir::new().unwrap();
     drop(claimed(&dir));

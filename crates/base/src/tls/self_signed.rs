@@ -14,6 +14,7 @@ use rcgen::{CertificateParams, DnType, ExtendedKeyUsagePurpose, KeyUsagePurpose}
 
 use super::files::{Files, TlsError};
 use crate::config::{KeyPair, Url};
+use crate::data_dir::DataDirError;
 
 /// The maximum effective `--self-signed-cert-validity`.
 const SELF_SIGNED_YEARS_MAX: u32 = 100;
@@ -27,7 +28,10 @@ pub(super) fn certificate(folder: &Path, urls: &[Url], years: u32) -> Result<Key
     if !is_valid(&pair) {
         let failed = |reason: String| TlsError::Make { path: folder.to_owned(), reason };
         let (certificate, key) = make(urls, years).map_err(|error| failed(error.to_string()))?;
-        write(folder, &pair, &certificate, &key).map_err(|error| failed(error.to_string()))?;
+        // This is the first write to the data directory, so it needs that directory's advice.
+        write(folder, &pair, &certificate, &key).map_err(|source| {
+            failed(DataDirError::Io { path: folder.to_owned(), source }.to_string())
+        })?;
         tracing::warn!(path = %folder.display(), years, "automatically generate certificates");
     }
     Ok(pair)
