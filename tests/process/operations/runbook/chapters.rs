@@ -46,7 +46,7 @@ fn prepare(text: &str) -> Operator {
 }
 
 /// Runs the set-up without TLS, adapted to etcd.
-fn set_up_etcd(operator: &Operator) {
+pub(super) fn set_up_etcd(operator: &Operator) {
     for action in actions(section(SET_UP_PLAIN)) {
         let Action::Shell(code) = action else { continue };
         let code = code.replace("quorate", "etcd").replace("etcdctl", "quoratectl");
@@ -234,7 +234,7 @@ fn restoring_one_snapshot_twice() {
         operator.lab.run(put).trim().parse::<u64>().unwrap()
     });
     assert!(revisions[0] < revisions[1], "{revisions:?}");
-    assert_eq!(operator.lab.on(1, "ls -d /var/lib/quorate/data.old-*/member").lines().count(), 2);
+    assert_eq!(operator.lab.on(1, "ls -d /var/lib/quorate/data/old-*/member").lines().count(), 2);
     operator.check(&VOTERS);
 }
 

@@ -5,9 +5,10 @@
 //! changes which directory and address that number stands for.
 
 use std::fs::{self, File};
+use std::io::Read;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::{Child, Command, Stdio};
 use std::{env, thread};
 
 use support::ctl::stdout;
@@ -38,12 +39,14 @@ pub(super) struct Lab {
     net: String,
     /// The actual numbers of the runbook's `m1` to `m4`.
     hosts: [u8; 4],
+    /// Keeps the mount namespace in which all commands run, if the machines have disks. It exits at the end of its input.
+    namespace: Option<Child>,
 }
 
 impl Lab {
     pub(super) fn new() -> Lab {
         let net = format!("127.{}.{}.", fastrand::u8(1..255), fastrand::u8(..));
-        let lab = Lab { dir: TempDir::new().unwrap(), net, hosts: MACHINES };
+        let lab = Lab { dir: TempDir::new().unwrap(), net, hosts: MACHINES, namespace: None };
         // The services run as separate users, which need access to this directory.
         fs::set_permissions(lab.dir.path(), fs::Permissions::from_mode(0o755)).unwrap();
         for folder in ["bin", "units", "users", "operator/dist"] {
@@ -120,6 +123,32 @@ impl Lab {
         self.on(machine, write);
     }
 
+    /// Moves all later commands into a mount namespace, for [`Lab::mount`]. Returns false if that is not permitted.
+    pub(super) fn unshare_mounts(&mut self) -> bool {
+        let mut unshare = Command::new("unshare");
+        unshare.args(["--mount", "sh", "-c", "echo; exec cat"]);
+        let Ok(mut child) = unshare.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn() else {
+            return false;
+        };
+        if child.stdout.take().unwrap().read_exact(&mut [0]).is_err() {
+            child.wait().unwrap();
+            return false;
+        }
+        self.namespace = Some(child);
+        true
+    }
+
+    /// Mounts a disk for `user` at `path`. As on ext4, it has a directory `lost+found` that only root may read. Only
+    /// commands see the disk; [`Lab::file`] does not.
+    pub(super) fn mount(&self, machine: u8, path: &str, user: &str) {
+        assert!(self.namespace.is_some(), "the mount would outlive the test");
+        let mount = format!(
+            "mkdir -p {path}; mount -t tmpfs -o mode=700 disk {path}
+            chown {user}: {path}; mkdir -m 700 {path}/lost+found"
+        );
+        self.on(machine, &mount);
+    }
+
     /// Exchanges the parts that two machines play in the runbook.
     pub(super) fn swap(&mut self, one: u8, other: u8) {
         self.hosts.swap(usize::from(one - 1), usize::from(other - 1));
@@ -155,7 +184,13 @@ impl Lab {
         let code = self.adapt(code);
         let path = format!("{}:{}", self.path("bin").display(), env::var("PATH").unwrap());
         let mut command = Command::new("timeout");
-        command.args([BLOCK_TIMEOUT, "bash", "-c", &format!("{PROLOGUE}{code}")]);
+        command.arg(BLOCK_TIMEOUT);
+        if let Some(namespace) = &self.namespace {
+            // Entering a mount namespace resets the working directory.
+            command.args(["nsenter", "--mount", "--target", &namespace.id().to_string()]);
+            command.args(["env", "--chdir"]).arg(self.path("operator"));
+        }
+        command.args(["bash", "-c", &format!("{PROLOGUE}{code}")]);
         command.env_clear().env("PATH", path).env("LAB", self.dir.path());
         command.env("ETCDCTL_ENDPOINTS", self.adapt("10.0.0.1:2379"));
         // These clusters have no leases that a restore would have to wait for.
@@ -240,6 +275,10 @@ impl Drop for Lab {
         }
         if let Err(error) = self.try_run("for M in 1 2 3 4; do MACHINE=m$M systemctl crash; done") {
             eprintln!("{error}");
+        }
+        if let Some(mut namespace) = self.namespace.take() {
+            // Waiting closes its input.
+            namespace.wait().ok();
         }
     }
 }

@@ -3,6 +3,7 @@
 //!
 //! - [`chapters`]: each chapter on new machines
 //! - [`sequence`]: the chapters in random order on the same machines. `docs/testing.md` lists its variables
+//! - [`mount_points`]: the procedures on machines whose data has a disk of its own
 //! - [`steps`]: the procedures and slips of that sequence. A new one is a function and a row of `STEPS`
 //! - [`operator`]: follows a chapter, and knows which members and keys there should be
 //! - [`check`]: what must hold after each chapter and each slip
@@ -14,6 +15,7 @@
 mod chapters;
 mod check;
 mod lab;
+mod mount_points;
 mod operator;
 mod page;
 mod sequence;

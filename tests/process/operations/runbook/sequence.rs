@@ -1,6 +1,7 @@
 //! The chapters in random order on the same machines, with TLS and users, and with the slips that people make.
 //!
-//! A seed determines the steps, the part of each machine, and the reboots, but not the timing.
+//! A seed determines the steps, the part of each machine, and the reboots, but not the timing. With an
+//! even seed, the data directories are mount points.
 
 use std::env;
 use std::time::Duration;
@@ -9,6 +10,7 @@ use quorate_tasks::clock;
 use support::{number, seed};
 
 use super::check;
+use super::mount_points::mount_data_directories;
 use super::operator::{Operator, VOTERS};
 use super::page::{SET_UP, SET_UP_PLAIN, USERS};
 use super::steps::{STEPS, Step};
@@ -77,6 +79,9 @@ fn there_is_one_cluster_after_every_chapter() {
         let steps = choose_steps(operator.random.fork(), count);
         let names = Vec::from_iter(steps.iter().map(|step| step.name)).join(",");
         eprintln!("QUORATE_SEED={seed} QUORATE_RUNBOOK_STEPS={names}");
+        if seed.is_multiple_of(2) {
+            mount_data_directories(&mut operator.lab);
+        }
         set_up(&mut operator);
         operator.has_reboots = true;
         let mut seeds = operator.random.fork();

@@ -145,10 +145,10 @@ fn grow_with_used_spare(operator: &mut Operator) {
 fn return_old_disk(operator: &mut Operator) {
     operator.lab.run("set_aside 10.0.0.3");
     operator.check(&[1, 2]);
-    let disks = operator.lab.on(3, "ls -d /var/lib/quorate/data.old-*");
+    let disks = operator.lab.on(3, "ls -d /var/lib/quorate/data/old-*");
     let disk = operator.random.fork().choice(Vec::from_iter(disks.lines())).unwrap();
     eprintln!("  machine 3 boots with {disk}");
-    operator.lab.on(3, &format!("cp -a {disk} /var/lib/quorate/data; systemctl enable quorate"));
+    operator.lab.on(3, &format!("cp -a {disk}/* /var/lib/quorate/data/; systemctl enable quorate"));
     bring_back(operator);
 }
 

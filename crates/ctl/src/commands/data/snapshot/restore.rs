@@ -108,8 +108,17 @@ impl RestoreOptions {
 
     /// Tells the user which members the cluster has, and how to start the restored one.
     pub(crate) fn write_next_step(&self, out: &mut dyn Write) -> io::Result<()> {
-        let (name, data_dir) = (&self.name, self.data_dir());
+        let name = &self.name;
+        let data_dir = self.data_dir();
         writeln!(out, "Members of the restored cluster: {}", self.cluster())?;
+        if target::is_temporary(&data_dir) {
+            return writeln!(
+                out,
+                "Next, set the old data of all members aside, move {} into the data directory of {name}, and start the \
+                 members. See \"Start with the restored data\" in docs/operations.md.",
+                data_dir.join("restore").display()
+            );
+        }
         writeln!(
             out,
             "Start the member with: quorate --name={name} --data-dir={}",
@@ -266,15 +275,54 @@ mod tests {
     use crate::commands::data::snapshot::SnapshotVerb;
     use crate::{Cli, Verb};
 
-    /// Restores `file` to `data_dir`. Errors are returned as strings.
-    fn run(file: &str, data_dir: &Path, more: &str) -> Result<(), String> {
+    /// Restores `file` to `data_dir`. Returns the output or the error.
+    fn run(file: &str, data_dir: &Path, more: &str) -> Result<String, String> {
         let dir = format!("--data-dir={}", data_dir.display());
         let parsed = Cli::try_parse_from(["quoratectl", "snapshot", "restore", file, &dir, more]);
         let Verb::Snapshot(args) = parsed.map_err(|error| error.to_string())?.verb else {
             panic!("not snapshot")
         };
         let SnapshotVerb::Restore(args) = args.verb else { panic!("not restore") };
-        restore(&args, &mut Vec::new()).map_err(|error| error.to_string())
+        let mut out = Vec::new();
+        restore(&args, &mut out).map_err(|error| error.to_string())?;
+        Ok(String::from_utf8(out).unwrap())
+    }
+
+    /// Restores an empty snapshot to `data_dir`.
+    fn run_with_snapshot(data_dir: &Path) -> Result<String, String> {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        fs::write(&file, whole(&[("meta", Vec::new())], &[("key", &[])])).unwrap();
+        run(file.path().to_str().unwrap(), data_dir, "--skip-hash-check")
+    }
+
+    #[test]
+    fn files_that_no_member_reads_are_kept_and_others_are_refused() {
+        let dir = tempfile::tempdir().unwrap();
+        let kept = ["lost+found", ".snapshot", "old-1/member", "damaged-1/member", "restore.new"];
+        for path in kept.into_iter().chain(["other"]) {
+            create_private_dir(&dir.path().join(path)).unwrap();
+        }
+        let error = run_with_snapshot(dir.path()).unwrap_err();
+        assert!(error.contains("not empty"), "{error}");
+        fs::remove_dir(dir.path().join("other")).unwrap();
+        run_with_snapshot(dir.path()).unwrap();
+        assert!(kept.iter().all(|path| dir.path().join(path).exists()));
+    }
+
+    #[test]
+    fn no_member_is_to_start_in_a_temporary_directory() {
+        let dir = tempfile::tempdir().unwrap();
+        for (name, is_final) in [("a", true), ("a.new", false), ("a/restore.new", false)] {
+            let printed = run_with_snapshot(&dir.path().join(name)).unwrap();
+            assert_eq!(printed.contains("--data-dir="), is_final, "{printed}");
+        }
+    }
+
+    #[test]
+    fn unusable_directory_is_named_with_the_user() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let error = run_with_snapshot(file.path()).unwrap_err();
+        assert!(error.contains(file.path().to_str().unwrap()) && error.contains("uid"), "{error}");
     }
 
     /// Regression: a restore could not be repeated after it had been killed.

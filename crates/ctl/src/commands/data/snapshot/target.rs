@@ -1,16 +1,19 @@
 //! The data directory that a restore writes to.
 //!
-//! The operator may have moved the member's old data away, and the member may start at any time, as after a reboot.
+//! The operator may have set the member's old data aside, and the member may start at any time, as after a reboot. The
+//! directory may be a mount point, so it is never renamed or removed.
 //!
 //! **Invariant:** from the start of a restore until its success, a directory without a member's data contains [`PART`].
 //! The member then waits, instead of forming an empty cluster. The only exception is described at [`Unmarked`].
 
 use std::ffi::{OsStr, OsString};
-use std::fs::{self, DirEntry, File};
+use std::fs::{self, File};
 use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
+
+use rustix::process::{getegid, geteuid};
 
 use crate::error::{Error, at};
 
@@ -22,6 +25,21 @@ const DATA: [&str; 3] = ["member/IDENTITY", "member/snap", "restore"];
 
 /// What a waiting member leaves in its data directory: its lock, and the certificates of `--auto-tls`.
 const WAITING: [&str; 2] = ["member", "fixtures"];
+
+/// Whether `data_dir` only holds a restore until the old data is set aside. The runbook restores into `restore.new`
+/// inside the member's data directory; that of earlier releases appended `.new` to the directory's name.
+pub(super) fn is_temporary(data_dir: &Path) -> bool {
+    data_dir.extension().is_some_and(|extension| extension == "new")
+}
+
+/// Whether an entry of a data directory is no reason to refuse a restore, because no member reads it.
+fn is_ignored(name: &OsStr) -> bool {
+    let name = name.to_string_lossy();
+    // The root of a file system can have hidden directories, such as `.snapshot` or `.zfs`.
+    let belongs_to_file_system = name == "lost+found" || name.starts_with('.');
+    let is_set_aside = name.starts_with("old-") || name.starts_with("damaged-");
+    belongs_to_file_system || is_set_aside || name == "restore.new"
+}
 
 fn has_data(data_dir: &Path) -> bool {
     let has_log =
@@ -38,7 +56,7 @@ pub(super) fn mark(data_dir: &Path) -> Result<(), Error> {
     let part = data_dir.join(PART);
     let owner = owner_for(data_dir);
     let created = first_missing(&part).to_owned();
-    create_private_dir(&part)?;
+    create_private_dir(&part).map_err(|error| unusable(data_dir, &error))?;
     if let Some(owner) = owner {
         // Change the owner now, so that the member can start, and the next attempt finds the same owner.
         chown_recursive(&created, owner)?;
@@ -52,6 +70,17 @@ pub(super) fn mark(data_dir: &Path) -> Result<(), Error> {
         }
     }
     Ok(())
+}
+
+/// Adds what `chown` needs to an error of the file system.
+fn unusable(data_dir: &Path, error: &Error) -> io::Error {
+    let path = std::path::absolute(data_dir).unwrap_or_else(|_| data_dir.to_owned());
+    io::Error::other(format!(
+        "cannot use {} ({error}); make it a directory that this user may read and write (uid {}, gid {})",
+        path.display(),
+        geteuid().as_raw(),
+        getegid().as_raw()
+    ))
 }
 
 /// Calls [`mark`] if `arguments`, which could not be parsed, ask for a restore into a named directory.
@@ -75,12 +104,19 @@ fn named_in(arguments: &[OsString]) -> Option<&Path> {
 /// Checks that the marked `data_dir` is unused, and returns the empty directory to restore into.
 pub(super) fn prepare(data_dir: &Path) -> Result<PathBuf, Error> {
     let has_waited = data_dir.join("member/LOCK").exists();
-    let is_expected =
-        |name: OsString| name == PART || (has_waited && WAITING.iter().any(|it| name == *it));
-    let is_other = |entry: io::Result<DirEntry>| !entry.is_ok_and(|it| is_expected(it.file_name()));
-    if has_data(data_dir) || fs::read_dir(data_dir).is_ok_and(|mut entries| entries.any(is_other)) {
-        let text = format!("data-dir {:?} not empty or could not be read", data_dir.display());
-        return Err(Error::General(text));
+    let is_expected = |name: &OsStr| {
+        name == PART || is_ignored(name) || (has_waited && WAITING.iter().any(|it| name == *it))
+    };
+    let has_others = fs::read_dir(data_dir).is_ok_and(|mut entries| {
+        !entries.all(|it| it.is_ok_and(|it| is_expected(&it.file_name())))
+    });
+    if has_data(data_dir) || has_others {
+        return Err(Error::Hinted {
+            text: format!("data-dir {:?} not empty or could not be read", data_dir.display()),
+            hint: "Choose another directory. Or stop its member, and move its contents into a subdirectory whose name \
+                   starts with `old-`; lost+found can stay."
+                .to_owned(),
+        });
     }
     let part = data_dir.join(PART);
     // Remove what a killed restore left behind.
@@ -166,7 +202,7 @@ fn owner_for(data_dir: &Path) -> Option<(u32, u32)> {
         data_dir.ancestors().map(|path| if path == Path::new("") { Path::new(".") } else { path });
     let metadata = parents.filter_map(|path| fs::metadata(path).ok()).next()?;
     let owner = (metadata.uid(), metadata.gid());
-    (rustix::process::geteuid().is_root() && owner != (0, 0)).then_some(owner)
+    (geteuid().is_root() && owner != (0, 0)).then_some(owner)
 }
 
 /// The outermost directory that has to be created for `dir`; `dir` itself if its parent exists.
