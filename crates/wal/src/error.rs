@@ -38,7 +38,7 @@ pub enum WalError {
     /// A segment is missing in the middle of the sequence.
     #[error(
         "log: segment {sequence} is missing before {file}. Put it back, or remove this member from \
-         the cluster, delete its data directory and add it again"
+         the cluster, empty its data directory and add it again"
     )]
     Missing {
         /// The first segment after the gap.
@@ -77,7 +77,7 @@ pub enum WalError {
     #[error(
         "log segment {file} is missing. It was the newest one: without it, this member would \
          forget its vote and entries that it acknowledged. Put it back, or remove this member from \
-         the cluster, delete its data directory and add it again; a single member must be restored \
+         the cluster, empty its data directory and add it again; a single member must be restored \
          from a snapshot"
     )]
     NewestMissing {
@@ -88,7 +88,7 @@ pub enum WalError {
     #[error(
         "log: {file} is missing. This empty file marks the newest segment, so later segments may be \
          missing, too. If you are sure that none is, create the file again; otherwise remove this \
-         member from the cluster, delete its data directory and add it again"
+         member from the cluster, empty its data directory and add it again"
     )]
     MarkerMissing {
         /// The marker, an empty file.
