@@ -68,7 +68,7 @@ fn main() -> ExitCode {
         Ok(ExitReason::Code(code)) => code,
         Ok(ExitReason::Signal(signal)) => terminate_by(signal),
         Ok(ExitReason::Restart) => {
-            let error = execute_again();
+            let error = quorate_os::execute_again(configure_allocator);
             tracing::error!(%error, "cannot restart; start the member again");
             ExitCode::FAILURE
         }

@@ -16,7 +16,7 @@ mod sync;
 pub use linux::*;
 #[cfg(target_os = "macos")]
 pub use macos::*;
-pub use search_path::hide_sync_program;
+pub use search_path::{execute_again, hide_sync_program};
 pub use sync::{sync_path, sync_together};
 
 #[cfg(not(any(target_os = "linux", target_os = "macos")))]

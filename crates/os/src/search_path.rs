@@ -25,9 +25,9 @@ pub fn hide_sync_program(configure: impl FnOnce(&mut Command)) {
     drop(execute_again(configure));
 }
 
-/// Replaces the process with a new run of the same command line, with [`NO_PROGRAMS`] as its `PATH`. Returns only on
-/// failure.
-fn execute_again(configure: impl FnOnce(&mut Command)) -> io::Error {
+/// Replaces the process with a new run of the same command line, with a `PATH` that contains no programs. Returns only
+/// on failure.
+pub fn execute_again(configure: impl FnOnce(&mut Command)) -> io::Error {
     let (program, mut arguments) = match (env::current_exe(), command_line()) {
         (Ok(program), Ok(arguments)) => (program, arguments.into_iter()),
         (Err(error), _) | (_, Err(error)) => return error,

@@ -21,8 +21,8 @@
 //! Unsynced watchers catch up together, in bounded chunks, and become synced again. Compacted events come from the
 //! retained history, if it has all of them.
 //!
-//! A failover loses no event. Events come only from applied entries, and revisions are equal on all members. So a client
-//! that has lost its member resumes on any other, after the last revision that it has received.
+//! A failover loses no event. Events come only from applied entries, and revisions are equal on all members. So a
+//! client that has lost its member resumes on any other, after the last revision that it has received.
 //!
 //! **Invariants:**
 //! - From its start revision on, a watcher receives every event in its range exactly once, in the order of revisions,

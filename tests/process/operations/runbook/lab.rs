@@ -39,7 +39,7 @@ pub(super) struct Lab {
     net: String,
     /// The actual numbers of the runbook's `m1` to `m4`.
     hosts: [u8; 4],
-    /// Keeps the mount namespace in which all commands run, if the machines have disks. It exits at the end of its input.
+    /// Keeps the mount namespace in which all commands run, if the machines have disks. It exits when its input ends.
     namespace: Option<Child>,
 }
 
