@@ -4,8 +4,12 @@
 #   docker compose -f deploy/compose.yaml up -d
 #   docker compose -f deploy/compose.yaml exec quorate-1 quoratectl --endpoints=quorate-1:2379 endpoint status --cluster
 #
-# Clients connect to the ports 2379, 22379 and 32379. They need no login, so the ports are published only to this
-# machine. The data are in volumes.
+# The members' names resolve only inside the project. On this machine, use the published ports, and omit --cluster:
+#
+#   quoratectl --endpoints=127.0.0.1:2379,127.0.0.1:22379,127.0.0.1:32379 endpoint status
+#
+# Clients need no login, so the ports are published only to this machine. The data are in volumes. Each member may open
+# as many files as the engine's hard limit allows; see "Connections" in docs/limits.md.
 # compose-apis.yaml adds the Redis, ZooKeeper and DynamoDB APIs.
 name: quorate
 
@@ -14,8 +18,6 @@ x-member: &member
   restart: unless-stopped
   # A leader transfers leadership before it exits.
   stop_grace_period: 60s
-  ulimits:
-    nofile: 1048576
   # After `quoratectl auth enable`, add `--user=NAME:PASSWORD` to the test.
   healthcheck:
     test: ["CMD", "quoratectl", "endpoint", "health"]
