@@ -21,7 +21,9 @@
 #   fuzz        random input for every decoder, 30 seconds each
 #   sanitizers  the tests of scripts and their fuzzer, with Lua under ASan and UBSan
 #   clients     real clients, applications of Redis libraries, and kube-apiserver
-#   chart       Helm's upgrades, rollbacks and restores, with the API server and the controllers of Kubernetes
+#   docker      README's `docker run` and Compose, under a real Docker; needs root
+#   kubernetes  the Helm sections of the manual, with lost nodes, in a real Kubernetes; needs root. QUORATE_PARTS
+#               selects tests by name; see tests/containers/run.sh
 #   install     the archive, the package and `cargo install --git` each run the guides; `cargo package` works
 #   machines    the package, the runbook, the unit of `sync` and kubeadm's migration on booted machines; needs root
 #   mutants     every planted bug is detected
@@ -122,9 +124,16 @@ step_clients() {
     tests/report.sh ran 3
 }
 
-step_chart() {
+step_docker() {
     run --no-run
-    tests/interop/helm.sh "$programs" --upgrades
+    tests/containers/run.sh docker "$programs"
+}
+
+step_kubernetes() {
+    local parts
+    read -ra parts <<<"${QUORATE_PARTS:-}"
+    run --no-run
+    tests/containers/run.sh kubernetes "$programs" "${parts[@]}"
 }
 
 step_install() { tests/install.sh; }
@@ -156,8 +165,8 @@ if [ "${1:-}" = --inner ]; then
 fi
 steps=("$@")
 [ ${#steps[@]} -gt 0 ] ||
-    steps=(slow sim model faults lifecycle runbook restore strict isolation fuzz sanitizers clients chart install
-        machines mutants releases platforms)
+    steps=(slow sim model faults lifecycle runbook restore strict isolation fuzz sanitizers clients docker
+        kubernetes install machines mutants releases platforms)
 for step in "${steps[@]}"; do
     declare -F "step_$step" >/dev/null || { say "unknown step '$step'; see the header comment of this script"; exit 2; }
 done

@@ -24,12 +24,12 @@ need_debian() {
 need_unpacked() {
     command -v "$1" >/dev/null && return
     local folder=$tools/$2
-    if [ ! -x "$folder/usr/bin/$1" ]; then
+    if [ ! -x "$folder/usr/bin/$1" ] && [ ! -x "$folder/usr/sbin/$1" ]; then
         echo "unpacking $2" >&2
         mkdir -p "$folder"
         (cd "$folder" && apt_get download "$2" && dpkg-deb --extract ./*.deb . && rm -f ./*.deb) || return 1
     fi
-    PATH=$PATH:$folder/usr/bin
+    PATH=$PATH:$folder/usr/bin:$folder/usr/sbin
     command -v "$1" >/dev/null
 }
 

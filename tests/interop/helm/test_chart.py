@@ -1,35 +1,17 @@
-"""Tests of the Helm chart. tests/interop/helm.sh installs the programs that they need, and runs them."""
+"""Tests of the rendered Helm chart, which tests/interop/helm.sh runs. tests/containers/ runs its pods."""
 
 import json
 import os
 import re
+import shlex
 import shutil
-import signal
-import socket
-import ssl
-import struct
 import tempfile
 import unittest
-from contextlib import closing
-from http.client import HTTPConnection
 from pathlib import Path
 
 import kubernetes_validate
 import yaml
-from kubelet import (
-    CHART,
-    DEPLOY,
-    NAMESPACE,
-    TIMEOUT_SECONDS,
-    CommandError,
-    Kubelet,
-    Object,
-    Release,
-    helm,
-    kubelet_for,
-    run,
-    until,
-)
+from chart import CHART, DEPLOY, NAMESPACE, CommandError, Object, Release, helm, run
 
 # The key pair of the tests in crates/ctl/src/backup/age.rs.
 AGE_PUBLIC = "age19uxlekrlfeuzjarkpsgvhsd86scvj6f35lcrhm8lnnv6fe3vca4q2d9qd6"
@@ -116,13 +98,19 @@ MINIMAL: Object = {
 }
 
 
+def commands(text: str, word: str) -> list[str]:
+    """The indented lines of `text` that contain `word`."""
+    return [it.strip() for it in text.splitlines() if it.startswith("  ") and word in it]
+
+
 def hosts_in(release: Release) -> set[str]:
     """The hosts of all URLs at which the members of `release` are reached."""
-    members = release.one("StatefulSet")
-    text = json.dumps(release.all("Deployment") + release.all("CronJob") + [members]) + release.notes
-    pods = [f"{members['metadata']['name']}-{number}" for number in range(members["spec"]["replicas"])]
-    hosts = set(re.findall(r"://([^:/]+):\d", text)) - {"0.0.0.0"}
-    return {host.replace("$(POD_NAME)", pod) for host in hosts for pod in pods}
+    hosts = set()
+    for members in release.all("StatefulSet"):
+        text = json.dumps(release.all("Deployment") + release.all("CronJob") + [members]) + release.notes
+        pods = [f"{members['metadata']['name']}-{number}" for number in range(members["spec"]["replicas"])]
+        hosts |= {host.replace("$(POD_NAME)", pod) for host in re.findall(r"://([^:/]+):\d", text) for pod in pods}
+    return hosts - {"0.0.0.0"}
 
 
 def assert_backup_alert(release: Release, series: dict[str, str], alert: str | None) -> None:
@@ -281,11 +269,25 @@ class Rendering(unittest.TestCase):
         (server,) = (it["spec"] for it in release.all("Certificate") if "dnsNames" in it["spec"])
         self.assertLessEqual(hosts_in(release), set(server["dnsNames"]))
 
-    def test_cert_init_for_kubernetes_fits_the_release_quorate(self) -> None:
+    def test_notes_print_the_commands_of_cert_init(self) -> None:
+        command = f"quoratectl cert init --kubernetes={NAMESPACE}"
         with tempfile.TemporaryDirectory() as root:
-            printed = run(["quoratectl", "cert", "init", f"--kubernetes={NAMESPACE}"], cwd=Path(root))
-        (names,) = re.findall(r"quorate-server: for (.*);", printed)
-        self.assertLessEqual(hosts_in(Release.render("quorate", TO_VOLUME)), set(names.split(", ")))
+            printed = run(command.split(), cwd=Path(root))
+        notes = Release.render("quorate", {}).notes
+        self.assertEqual(commands(notes, "cert init"), [command])
+        self.assertEqual(len(commands(notes, "create secret")), 2)
+        self.assertEqual(commands(notes, "create secret"), commands(printed, "create secret"))
+
+    def test_notes_create_certificates_for_all_names(self) -> None:
+        for name, values in (("quorate", {}), ("db", {}), ("quorate", {"members": 5}), ("quorate", {"readReplicas": 1})):
+            with self.subTest(name=name, values=values), tempfile.TemporaryDirectory() as root:
+                release = Release.render(name, TO_VOLUME | values)
+                (command,) = commands(release.notes, "cert init")
+                (names,) = re.findall(r"quorate-server: for (.*);", run(shlex.split(command), cwd=Path(root)))
+                self.assertLessEqual(hosts_in(release), set(names.split(", ")))
+                server, client = (Path(root) / it.split("--from-file=")[1] for it in commands(release.notes, "create secret"))
+                self.assertTrue((server / "tls.key").exists())
+                self.assertRegex(run(["openssl", "x509", "-noout", "-subject", "-in", str(client / "tls.crt")]), r"CN ?= ?root$")
 
     def test_package_has_the_alerts_the_dashboard_and_the_version(self) -> None:
         version = re.search(r'^version = "(.*)"', (DEPLOY.parent / "Cargo.toml").read_text(), re.MULTILINE)
@@ -300,220 +302,5 @@ class Rendering(unittest.TestCase):
         self.assertEqual(release.one("ConfigMap")["data"], {"quorate.json": dashboard})
 
 
-class Client:
-    """Calls each API of one member over TLS, with the name and the ports of the client service."""
-
-    def __init__(self, kubelet: Kubelet, release: Release, member: str) -> None:
-        self.host = f"{kubelet.name}-client.{NAMESPACE}.svc"
-        (service,) = (it for it in release.all("Service") if it["metadata"]["name"] == f"{kubelet.name}-client")
-        self.ports = {it["name"]: kubelet.port(member, it["port"]) for it in service["spec"]["ports"]}
-        secret = kubelet.root / f"secrets/{kubelet.name}-client"
-        self.tls = ssl.create_default_context(cafile=secret / "ca.crt")
-        self.tls.load_cert_chain(secret / "tls.crt", secret / "tls.key")
-
-    def connect(self, api: str) -> ssl.SSLSocket:
-        plain = socket.create_connection(("127.0.0.1", self.ports[api]), TIMEOUT_SECONDS)
-        return self.tls.wrap_socket(plain, server_hostname=self.host)
-
-    def post(self, api: str, path: str, body: Object, headers: dict[str, str]) -> Object:
-        with closing(HTTPConnection(self.host)) as connection:
-            connection.sock = self.connect(api)
-            connection.request("POST", path, json.dumps(body), headers)
-            response = connection.getresponse()
-            text = response.read()
-            assert response.status == 200, text
-            return json.loads(text)
-
-    def dynamodb(self, operation: str, body: Object) -> Object:
-        headers = {
-            "X-Amz-Target": f"DynamoDB_20120810.{operation}",
-            "Content-Type": "application/x-amz-json-1.0",
-            "X-Amz-Date": "20260101T000000Z",
-            "Authorization": "AWS4-HMAC-SHA256 Credential=any/20260101/us-east-1/dynamodb/aws4_request, "
-            "SignedHeaders=host, Signature=0",
-        }
-        return self.post("dynamodb", "/", body, headers)
-
-    def redis(self, command: str) -> bytes:
-        """The first line of the reply."""
-        with self.connect("redis") as connection, connection.makefile("rb") as replies:
-            connection.sendall(f"{command}\r\n".encode())
-            return replies.readline().strip()
-
-    def zookeeper(self, opcode: int, request: bytes) -> int:
-        """Sends one request in a new session, and returns its error code."""
-        handshake = struct.pack(">iqiqi16s", 0, 0, 10000, 0, 16, b"")
-        with self.connect("zookeeper") as connection, connection.makefile("rb") as replies:
-            for frame in (handshake, struct.pack(">ii", 1, opcode) + request):
-                connection.sendall(sized(frame))
-                reply = replies.read(int.from_bytes(replies.read(4), "big"))
-        return struct.unpack_from(">iqi", reply)[2]
-
-    def write_to_all_apis(self) -> None:
-        self.post("client", "/v3/kv/put", {"key": "YQ==", "value": "MQ=="}, {})
-        assert self.redis("SET a 1") == b"+OK"
-        open_acl = struct.pack(">ii", 1, 31) + sized(b"world") + sized(b"anyone")
-        create = 1
-        assert self.zookeeper(create, sized(b"/a") + sized(b"") + open_acl + bytes(4)) == 0
-        table = {
-            "TableName": "orders",
-            "BillingMode": "PAY_PER_REQUEST",
-            "KeySchema": [{"AttributeName": "id", "KeyType": "HASH"}],
-            "AttributeDefinitions": [{"AttributeName": "id", "AttributeType": "S"}],
-        }
-        self.dynamodb("CreateTable", table)
-
-    def read_from_all_apis(self) -> None:
-        assert self.post("client", "/v3/kv/range", {"key": "YQ=="}, {})["kvs"][0]["value"] == "MQ=="
-        assert self.redis("EXISTS a") == b":1"
-        exists = 3
-        assert self.zookeeper(exists, sized(b"/a") + bytes(1)) == 0
-        assert self.dynamodb("ListTables", {})["TableNames"] == ["orders"]
-
-
-def sized(data: bytes) -> bytes:
-    """A frame or a string of ZooKeeper's protocol."""
-    return struct.pack(">i", len(data)) + data
-
-
-class Lifecycle(unittest.TestCase):
-    """Follows the notes of the chart and docs/kubernetes.md, with TLS and all APIs."""
-
-    members = ("db-quorate-0", "db-quorate-1", "db-quorate-2")
-
-    def test_install_repair_back_up_restore_and_grow(self) -> None:
-        self.release = Release.render("db", TO_VOLUME)
-        with kubelet_for("db-quorate") as self.kubelet:
-            self.install()
-            self.lose_a_volume()
-            self.back_up()
-            self.restore()
-            self.grow()
-
-    def start(self, *names: str) -> None:
-        for name in names:
-            self.kubelet.start(name, self.release.one("StatefulSet"))
-        self.kubelet.await_probe("startupProbe", *names)
-
-    def ctl(self, *arguments: str) -> str:
-        timeouts = ("--dial-timeout=60s", "--command-timeout=60s")
-        return self.kubelet.pods[self.members[0]].exec("quoratectl", *timeouts, *arguments)
-
-    def voters(self) -> dict[str, int]:
-        members = json.loads(self.ctl("member", "list", "--write-out=json"))["members"]
-        return {it.get("name"): it["ID"] for it in members if not it.get("isLearner")}
-
-    def install(self) -> None:
-        self.kubelet.follow(self.release.notes, "cert init")
-        self.kubelet.follow(self.release.notes, "create secret")
-        self.start(*self.members)
-        for name in self.members:
-            self.assertTrue(self.kubelet.passes(name, "livenessProbe"))
-            self.assertFalse(self.kubelet.passes(name, "readinessProbe"))
-        self.kubelet.follow(self.release.notes, "member init")
-        self.kubelet.await_probe("readinessProbe", *self.members)
-        preferred = self.voters()[self.members[1]]
-        until("the preferred member leads", lambda: f'"leader":{preferred}' in self.ctl("endpoint", "status", "-wjson"))
-        Client(self.kubelet, self.release, self.members[0]).write_to_all_apis()
-
-    def lose_a_volume(self) -> None:
-        name = self.members[2]
-        former = self.voters()[name]
-        self.kubelet.stop(name)
-        shutil.rmtree(self.kubelet.root / f"claims/data-{name}")
-        self.start(name)
-        until("the member votes with a new id", lambda: self.voters().get(name, former) != former)
-        self.kubelet.await_probe("readinessProbe", name)
-        Client(self.kubelet, self.release, name).read_from_all_apis()
-
-    def back_up(self) -> None:
-        self.kubelet.start("backup", self.release.one("Deployment"))
-        backup = self.kubelet.pods["backup"]
-        for probe in ("livenessProbe", "readinessProbe"):
-            self.kubelet.await_probe(probe, "backup")
-        revision = json.loads(self.ctl("put", "late", "1", "--write-out=json"))["header"]["revision"]
-        until("the log is saved", lambda: f" to {revision}\n" in backup.exec("quoratectl", "backup", "list", "/backup"))
-        (port,) = backup.container["ports"]
-        with closing(HTTPConnection("127.0.0.1", self.kubelet.port("backup", port["containerPort"]))) as connection:
-            connection.request("GET", "/metrics")
-            self.assertIn(b"\nquorate_backup_continuous_timestamp_seconds ", connection.getresponse().read())
-        self.kubelet.write("secrets/backup-key/backup.key", AGE_SECRET)
-        self.kubelet.complete("verify", Release.render("db", VERIFIED).one("CronJob")["spec"]["jobTemplate"])
-
-    def restore(self) -> None:
-        stopped = Release.render("db", TO_VOLUME | {"restore": RESTORE["restore"] | {"step": "stop"}})
-        self.assertEqual(stopped.one("StatefulSet")["spec"]["replicas"], 0)
-        self.assertEqual(stopped.all("Deployment") + stopped.all("Job"), [])
-        self.kubelet.kill_all()
-        for name in self.members:
-            shutil.rmtree(self.kubelet.root / f"claims/data-{name}")
-        self.kubelet.complete("restore", Release.render("db", TO_VOLUME | RESTORE).one("Job"))
-        self.start(*self.members)
-        self.kubelet.await_probe("readinessProbe", *self.members)
-        for name in self.members:
-            Client(self.kubelet, self.release, name).read_from_all_apis()
-        self.assertEqual(self.ctl("get", "late"), "late\n1\n")
-
-    def grow(self) -> None:
-        self.release = Release.render("db", TO_VOLUME | {"members": 4})
-        name = "db-quorate-3"
-        self.start(name)
-        until("it is added", lambda: self.ctl("member", "add", name, f"--peer-urls=https://{name}.db-quorate:2380"))
-        self.kubelet.await_probe("readinessProbe", name)
-        # The StatefulSet then restarts the others, because --initial-cluster has changed.
-        self.kubelet.stop(self.members[2])
-        self.start(self.members[2])
-        self.kubelet.await_probe("readinessProbe", self.members[2])
-        self.assertEqual(set(self.voters()), {*self.members, name})
-
-
-class Bucket(unittest.TestCase):
-    def start_minio(self, kubelet: Kubelet) -> None:
-        """Starts an S3 server with TLS, and creates the secret and the config map for it."""
-        run(["quoratectl", "cert", "init", "minio=127.0.0.1"], cwd=kubelet.root)
-        certs = kubelet.root / "certs/minio"
-        shutil.copy(certs / "tls.crt", certs / "public.crt")
-        shutil.copy(certs / "tls.key", certs / "private.key")
-        kubelet.write("configmaps/s3-ca/ca.crt", (certs / "ca.crt").read_text())
-        kubelet.write("secrets/s3/AWS_ACCESS_KEY_ID", "test-user")
-        kubelet.write("secrets/s3/AWS_SECRET_ACCESS_KEY", "test-password")
-        (kubelet.root / "buckets/acme").mkdir(parents=True)
-        env = {
-            "PATH": os.environ["PATH"],
-            "HOME": str(kubelet.root),
-            "MINIO_ROOT_USER": "test-user",
-            "MINIO_ROOT_PASSWORD": "test-password",
-            "MINIO_UPDATE": "off",
-            "MINIO_BROWSER": "off",
-        }
-        address = f"--address=127.0.0.1:{kubelet.port('minio', 9000)}"
-        kubelet.spawn("minio", ["minio", "server", address, f"--certs-dir={certs}", "buckets"], env)
-
-    def test_periodic_backup_of_one_member_without_tls_is_restored(self) -> None:
-        release = Release.render("quorate", TO_BUCKET)
-        with kubelet_for("quorate") as kubelet:
-            self.start_minio(kubelet)
-            kubelet.start("quorate-0", release.one("StatefulSet"))
-            kubelet.await_probe("startupProbe", "quorate-0")
-            kubelet.follow(release.notes, "member init")
-            kubelet.await_probe("readinessProbe", "quorate-0")
-            kubelet.pods["quorate-0"].exec("quoratectl", "put", "a", "1")
-
-            job = release.one("CronJob")["spec"]["jobTemplate"]
-            backup = kubelet.create("backup", job)
-            self.assertEqual(backup.env["AWS_EC2_METADATA_DISABLED"], "true")
-            until("a snapshot is saved", lambda: kubelet.complete("backup", job) is not None)
-            backup.exec("quoratectl", "backup", "verify", "s3://acme/quorate")
-
-            kubelet.stop("quorate-0")
-            shutil.rmtree(kubelet.root / "claims/data-quorate-0")
-            kubelet.complete("restore", Release.render("quorate", TO_BUCKET | {"restore": {"step": "run"}}).one("Job"))
-            kubelet.start("quorate-0", release.one("StatefulSet"))
-            kubelet.await_probe("readinessProbe", "quorate-0")
-            self.assertEqual(kubelet.pods["quorate-0"].exec("quoratectl", "get", "a"), "a\n1\n")
-
-
 if __name__ == "__main__":
-    # Unwinds on SIGTERM as on Ctrl-C, so that no process is left behind.
-    signal.signal(signal.SIGTERM, signal.default_int_handler)
     unittest.main()
