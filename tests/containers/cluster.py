@@ -159,7 +159,7 @@ def process_of(pod: str) -> Path | None:
 
 
 def replace_pod(pod: str) -> tuple[float, str]:
-    """Deletes `pod`. As soon as its next process runs, returns the monotonic time of that start, and the new address."""
+    """Deletes `pod`. As soon as its next process runs, returns the monotonic time and the new address."""
     old = process_of(pod)
     shell(f"kubectl delete pod {pod} --wait=false")
     new = until(f"{pod} has a new process", lambda: (it := process_of(pod)) != old and it, interval_seconds=0.02)

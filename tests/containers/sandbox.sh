@@ -110,7 +110,10 @@ mount_kernel_files() {
     mount -t tmpfs cgroup /sys/fs/cgroup
     while read -r mount options _; do
         mkdir "$mount"
-        if [ "$options" = v2 ]; then mount -t cgroup2 cgroup "$mount"; else mount -t cgroup -o "$options" cgroup "$mount"; fi
+        case $options in
+            v2) mount -t cgroup2 cgroup "$mount" ;;
+            *) mount -t cgroup -o "$options" cgroup "$mount" ;;
+        esac
     done <<<"$all"
     for directory in /proc/sys/{fs,kernel,vm} /sys/module; do mount --bind -o ro "$directory" "$directory"; done
 }

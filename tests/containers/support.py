@@ -66,7 +66,8 @@ class TimedResult(unittest.TextTestResult):
         super().stopTest(test)
         problems = [text for it, text in self.errors + self.failures if it is test]
         seconds = time.monotonic() - self.started_at
-        print(f"{'FAILED' if problems else 'ok':8}{test.id().split('.test_')[-1]} ({seconds:.0f} s)", *problems, flush=True)
+        outcome = "FAILED" if problems else "ok"
+        print(f"{outcome:8}{test.id().split('.test_')[-1]} ({seconds:.0f} s)", *problems, flush=True)
 
     def printErrors(self) -> None:
         """Does nothing, because `stopTest` has printed them."""
@@ -83,7 +84,7 @@ def main(*cases: type[unittest.TestCase]) -> None:
     arguments = parser.parse_args()
     if arguments.half is not None:
         cases = cases[arguments.half :: 2]
-    tests = {name.removeprefix("test_"): case(name) for case in cases for name in vars(case) if name.startswith("test_")}
+    tests = {it.removeprefix("test_"): case(it) for case in cases for it in vars(case) if it.startswith("test_")}
     for part in arguments.parts:
         if not any(part in name for name in tests):
             sys.exit(f"{part} is in none of these names:\n" + "\n".join(tests))

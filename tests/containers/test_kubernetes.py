@@ -162,7 +162,6 @@ class ThreeMembers(Case):
         for pod in pods().values():
             self.assertFalse(cluster.is_ready(pod))
         shell(initialise)
-        await_rollout()
         client("quorate-0").write_to_all_apis()
 
     def assert_healthy(self) -> None:
@@ -244,7 +243,8 @@ class Changes(ThreeMembers):
             self.assert_refused("upgrade --set members=2", "tolerates no failure")
         await_rollout()
         with cluster.stopped("quorate-0"), cluster.ready_counts() as ready:
-            for command in ("upgrade --set podLabels.a=b", "upgrade --set image.tag=0.4.0", f"helm rollback quorate {good}"):
+            upgrades = ("upgrade --set podLabels.a=b", "upgrade --set image.tag=0.4.0")
+            for command in (*upgrades, f"helm rollback quorate {good}"):
                 self.assert_refused(command, "would leave 1 of 3 voters")
             self.assert_refused("upgrade --set members=1,preferredLeaders=null", "would stop the voters")
             follow("upgrade --set podLabels.a=b --no-hooks")
@@ -302,7 +302,8 @@ class Losses(ThreeMembers):
         with urlopen(f"http://{uploader['status']['podIP']}:2381/metrics") as metrics:
             self.assertIn(b"\nquorate_backup_continuous_timestamp_seconds ", metrics.read())
         shell("kubectl create job verify --from=cronjob/quorate-verify")
-        shell(f"kubectl wait --for=condition=complete --timeout={TIMEOUT_SECONDS}s job/verify; kubectl delete job verify")
+        shell(f"kubectl wait --for=condition=complete --timeout={TIMEOUT_SECONDS}s job/verify")
+        shell("kubectl delete job verify")
         return values
 
     def test_backup_is_restored_with_a_late_first_member(self) -> None:
@@ -321,7 +322,7 @@ class Losses(ThreeMembers):
         with cluster.cordoned(job["spec"]["nodeName"]):
             follow(start)
             await_running("quorate-1", "quorate-2")
-            until("the others keep waiting", lambda: shell("kubectl logs quorate-1").count("has no data, and waits") >= 2)
+            until("they keep waiting", lambda: shell("kubectl logs quorate-1").count("has no data, and waits") >= 2)
         self.assert_healthy()
         self.assertEqual(ctl("get late", "quorate-2"), "late\n1\n")
         for command in (f"helm rollback quorate {restored}", f"helm rollback quorate {restored - 1}"):
@@ -407,7 +408,8 @@ class OtherReleases(Case):
         def assert_delivered(host: str) -> None:
             names = set(pods("app=app"))
             self.assertEqual(len(names), 3)
-            until("all pods report", lambda: names == set(re.findall(r"app-\w+-\w+", ctl("--user=root:secret rollout /app/"))))
+            rollout = "--user=root:secret rollout /app/"
+            until("exactly these pods report", lambda: names == set(re.findall(r"app-\w+-\w+", ctl(rollout))))
             ctl(f"--user=root:secret put /app/db/host {host} --wait")
             for name in names:
                 self.assertEqual(shell(f"kubectl exec {name} -c app -- cat /etc/app/config/db/host"), host)

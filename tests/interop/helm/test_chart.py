@@ -279,15 +279,17 @@ class Rendering(unittest.TestCase):
         self.assertEqual(commands(notes, "create secret"), commands(printed, "create secret"))
 
     def test_notes_create_certificates_for_all_names(self) -> None:
-        for name, values in (("quorate", {}), ("db", {}), ("quorate", {"members": 5}), ("quorate", {"readReplicas": 1})):
+        cases = [("quorate", {}), ("db", {}), ("quorate", {"members": 5}), ("quorate", {"readReplicas": 1})]
+        for name, values in cases:
             with self.subTest(name=name, values=values), tempfile.TemporaryDirectory() as root:
                 release = Release.render(name, TO_VOLUME | values)
                 (command,) = commands(release.notes, "cert init")
                 (names,) = re.findall(r"quorate-server: for (.*);", run(shlex.split(command), cwd=Path(root)))
                 self.assertLessEqual(hosts_in(release), set(names.split(", ")))
-                server, client = (Path(root) / it.split("--from-file=")[1] for it in commands(release.notes, "create secret"))
+                server, client = (Path(root) / it for it in re.findall(r"--from-file=(.*)", release.notes))
                 self.assertTrue((server / "tls.key").exists())
-                self.assertRegex(run(["openssl", "x509", "-noout", "-subject", "-in", str(client / "tls.crt")]), r"CN ?= ?root$")
+                subject = run(["openssl", "x509", "-noout", "-subject", "-in", str(client / "tls.crt")])
+                self.assertRegex(subject, r"CN ?= ?root$")
 
     def test_package_has_the_alerts_the_dashboard_and_the_version(self) -> None:
         version = re.search(r'^version = "(.*)"', (DEPLOY.parent / "Cargo.toml").read_text(), re.MULTILINE)
