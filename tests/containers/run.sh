@@ -22,7 +22,8 @@ need_debian python3 python3
 need_debian strip binutils
 scratch=$(mktemp -d)
 # Background jobs ignore Ctrl-C, so they are stopped here.
-trap 'jobs -pr | xargs -r kill; wait; rm -rf "$scratch"' EXIT
+# shellcheck disable=SC2016
+on_exit 'jobs -pr | xargs -r kill || true; wait; rm -rf "$scratch"'
 export QUORATE_IMAGE=$scratch/image.tar
 QUORATE_BIN=$programs/quorate QUORATECTL_BIN=$programs/quoratectl "$here/../../deploy/image.sh" -o "$QUORATE_IMAGE"
 

@@ -14,6 +14,13 @@ usage() {
     exit 2
 }
 
+# Runs the command $1 when the script exits. A signal is often sent twice, and the second must not interrupt that.
+on_exit() {
+    # shellcheck disable=SC2064
+    trap "trap '' HUP INT TERM; $1" EXIT
+    trap "trap '' HUP INT TERM; exit 1" HUP INT TERM
+}
+
 # Repeats a command until it succeeds, for up to three minutes.
 await() {
     local deadline=$((SECONDS + 180)) output
@@ -50,7 +57,7 @@ hierarchies() {
 run_in_sandbox() {
     QUORATE_SANDBOX=$(mktemp -d -t quorate-sandbox.XXXXXX)
     export QUORATE_SANDBOX
-    trap delete_sandbox EXIT
+    on_exit delete_sandbox
     # In the background, so that a signal interrupts the wait. Neither unshare nor process 1 would react to it.
     unshare --net --mount --pid --fork --kill-child --mount-proc "$0" "$@" <&0 &
     wait $!
