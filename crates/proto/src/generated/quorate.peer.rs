@@ -299,7 +299,8 @@ pub struct StandingReply {
 /// Data with which a new cluster starts: a restored backup, or the data of an etcd.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Base {
-    /// Equal for members with the same data. Becomes the incarnation id of the cluster.
+    /// Becomes the incarnation id of the cluster. Each member draws it at every start. Before 0.6.0, it was equal for
+    /// members with the same data.
     #[prost(fixed64, tag = "1")]
     pub id: u64,
     /// The last log entry that the data includes. The newest data is used.
