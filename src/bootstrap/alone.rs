@@ -15,11 +15,12 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use futures_util::future::{join_all, select_ok};
+use futures_util::future::join_all;
 use quorate_base::config::{Config, Url};
 use quorate_base::identity::ClusterId;
 use quorate_base::limits;
 use quorate_base::tls::{self, Reloadable, Socket};
+use quorate_dial::Destination;
 use quorate_raft::peers::Peers;
 use quorate_raft::{NodeOptions, Timeouts, newest_membership};
 use quorate_tasks::clock;
@@ -211,26 +212,25 @@ impl ListedMembers {
         answer.unwrap_or_else(|_| Err(io::Error::new(io::ErrorKind::TimedOut, problem)))
     }
 
-    async fn request_page(&self, url: &Url) -> io::Result<Vec<u8>> {
-        let at = url.host_port();
-        let attempts: Vec<_> =
-            lookup_host(&at).await?.map(|address| Box::pin(TcpStream::connect(address))).collect();
-        if attempts.is_empty() {
-            return Err(io::Error::other("the name has no address"));
-        }
-        let (stream, _) = select_ok(attempts).await?;
-        let mut socket = match (url.is_secure(), &self.tls) {
-            (false, _) => Socket::Plain(stream),
-            (true, None) => {
-                return Err(io::Error::other("this member has no TLS flags for its peers"));
-            }
+    async fn connect(&self, url: &Url, address: SocketAddr) -> io::Result<Socket> {
+        let stream = TcpStream::connect(address).await?;
+        match (url.is_secure(), &self.tls) {
+            (false, _) => Ok(Socket::Plain(stream)),
+            (true, None) => Err(io::Error::other("this member has no TLS flags for its peers")),
             (true, Some(tls)) => {
                 // Offer no HTTP/2, over which the page is not served.
                 let mut config = ClientConfig::clone(&tls.get());
                 config.alpn_protocols.clear();
-                tls::connect(Arc::new(config), &at, stream).await?
+                tls::connect(Arc::new(config), &url.host_port(), stream).await
             }
-        };
+        }
+    }
+
+    async fn request_page(&self, url: &Url) -> io::Result<Vec<u8>> {
+        let at = url.host_port();
+        let lookup = async { Ok(lookup_host(&at).await?.collect()) };
+        let connect = |address| self.connect(url, address);
+        let mut socket = Destination::new(at.clone()).dial(self.timeout, lookup, connect).await?;
         // With HTTP/1.0, the response is not chunked, and ends with the connection.
         socket.write_all(format!("GET /members HTTP/1.0\r\nHost: {at}\r\n\r\n").as_bytes()).await?;
         socket.flush().await?;

@@ -7,6 +7,7 @@
 //!                   INIT          from `quoratectl member init`: allows forming a cluster with self-repair
 //!                   REPLAYING     the command that is being replayed, or in which the last replay crashed
 //!                   APPLIED       the last entry that was ever applied
+//!                   SOURCES       the addresses from which members with host names have last called
 //!                   snap/db       a placeholder for scripts that look for etcd's database
 //!                   wal/          the log, unless --wal-dir is set
 //!                   state/CURRENT names the current state directory, e.g. `state-3`
