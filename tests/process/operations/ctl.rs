@@ -284,8 +284,7 @@ fn top_shows_the_state_of_members() {
 async fn top_tells_unreachable_members_from_stopped_ones() {
     let mut cluster = Cluster::start_with(&program_under_test(), 3, &[]);
     cluster.leader().await;
-    // A member is listed with its client URL once it is ready.
-    cluster.members.iter_mut().for_each(Server::wait_until_ready);
+    // After a linearizable read, this member knows the client URLs of the others.
     ctl(cluster.members[0].endpoint(), "get any");
     cluster.members[1].kill().await;
     cluster.members[2].signal(Signal::STOP);
