@@ -4,7 +4,7 @@
 //! happens if a machine of a running cluster is restored on its own, loses its disk, or comes with data from an earlier
 //! use. The member finds out in two ways:
 //!
-//! - It waits for a call; `crates/raft/src/peers/formation.rs` evaluates that.
+//! - It waits for a call; `crates/raft/src/peers/formation/mod.rs` evaluates that.
 //! - It asks the others in `--initial-cluster`, if there are any. Such a list alone proves nothing, because it may name
 //!   future or former members. The request is for the page `/members`, which etcd and all releases serve without a
 //!   leader.
@@ -103,7 +103,8 @@ struct Listing {
 }
 
 impl ListedMembers {
-    /// Returns `None` if `config` lists no other member.
+    /// Returns `None` if `config` lists no other member, or declares the others lost with `--force-new-cluster`, which
+    /// has checks of its own.
     pub(crate) fn new(
         config: &Config,
         tls: Option<Arc<Reloadable<ClientConfig>>>,
@@ -115,13 +116,8 @@ impl ListedMembers {
         let data_dir = config.data_dir.clone();
         // Allow for a member that is starting, too: it first waits an election timeout for its own peers.
         let timeout = 2 * timeouts.call();
-        (!own.is_empty() && !others.is_empty()).then_some(ListedMembers {
-            data_dir,
-            own,
-            others,
-            tls,
-            timeout,
-        })
+        (!own.is_empty() && !others.is_empty() && !config.force_new_cluster)
+            .then_some(ListedMembers { data_dir, own, others, tls, timeout })
     }
 
     /// Refuses to import the data of a single member if any running cluster lists this member.

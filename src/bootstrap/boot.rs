@@ -241,28 +241,24 @@ impl<P: MemberFiles> Boot<P> {
         let FoundCluster { identity, members } = self.identify().await?;
         let peers = self.peers(identity);
         let service = PeerService::new(Arc::clone(&peers));
-        // The flag declares that the others are lost, and has checks of its own.
-        let listed = self.listed.take().filter(|_| !self.forces_new_cluster);
         let forms_alone = owner.is_none() && self.membership.forms_alone(identity);
         let is_founder = forms_alone && self.files.initial_data().is_none();
         if is_founder {
             peers.set_founder();
-        } else if forms_alone && let Some(listed) = &listed {
+        } else if forms_alone && let Some(listed) = &self.listed {
             // Ask before the import, so that a refusal leaves the files as they are.
             listed.check_import().await?;
         }
         let began = clock::now();
-        let cluster_version;
-        let files;
-        if owner.is_none() {
+        let mut serve = Some(serve);
+        if let Some(serve) = serve.take_if(|_| owner.is_none()) {
             // The members of a new cluster query each other, so requests must be served before the files are created.
             serve(&service, &peers);
             self.create_files(identity, &members, &peers, &service).await?;
-            cluster_version = self.files.cluster_version();
-            files = open_files(self.files, identity, &peers, &service)?;
-        } else {
-            cluster_version = self.files.cluster_version();
-            files = open_files(self.files, identity, &peers, &service)?;
+        }
+        let cluster_version = self.files.cluster_version();
+        let files = open_files(self.files, identity, &peers, &service)?;
+        if let Some(serve) = serve {
             serve(&service, &peers);
             if files.are_unused() && self.membership.is_superseded(&peers, &self.connector).await {
                 return Err(BootError::Superseded);
@@ -270,7 +266,7 @@ impl<P: MemberFiles> Boot<P> {
             if files.are_empty() {
                 self.membership.discover_members(&self.connector, &self.options.name, &peers);
             }
-            if let Some(listed) = &listed {
+            if let Some(listed) = &self.listed {
                 listed.check_data(&files, &peers).await?;
             }
         }
@@ -285,7 +281,7 @@ impl<P: MemberFiles> Boot<P> {
             self.membership.detect_stale_disk(&peers, &files.log, identity);
         }
         rejoin(&peers, &files, REJOIN_ELECTION_TIMEOUTS * election_timeout).await?;
-        // The default URL is of no use to other machines, so they cannot have been members.
+        // Other machines cannot have been members beside one at the default URL.
         let may_have_grown = is_founder && self.advertised_urls.is_some();
         alone::wait_for_calls(&files, may_have_grown, began, &self.node_options).await;
         Ok(PreparedMember {

@@ -234,6 +234,16 @@ impl DataDir {
         Ok(())
     }
 
+    /// Creates the placeholder for etcd's database. Must not be called before a takeover has switched the directories,
+    /// because the takeover recognises etcd's by `snap`.
+    pub fn write_placeholder(&self) {
+        let is_allowed = self.identity.is_some() && self.cluster_version.level > Level(0);
+        // Only warn: the member itself does not need the file, and must start on a full disk.
+        if is_allowed && let Err(error) = placeholder::create(&self.member) {
+            tracing::warn!(%error, "cannot create member/snap/db, for which start scripts may look; the next start retries");
+        }
+    }
+
     /// Updates the paths after the directory was moved to `data_dir`, and the directory of the log to `wal_dir`.
     pub fn moved_to(&mut self, data_dir: &Path, wal_dir: Option<&Path>) {
         self.member = data_dir.join("member");

@@ -373,9 +373,11 @@ async fn member_starts_empty_if_there_is_no_backup_to_restore() {
     assert_serve(&mut [machines.start_with(0, 0..1, &[])], &[]).await;
 
     machines.wipe(0);
+    let flags = ["--quorate-self-repair"];
+    machines.start_with(0, 0..1, &flags).until_line("quoratectl member init", TIMEOUT).await;
     output(&mut machines.command("member init --data-dir=a"));
     restore("backup restore empty");
-    assert_serve(&mut [machines.start_with(0, 0..1, &["--quorate-self-repair"])], &[]).await;
+    assert_serve(&mut [machines.start_with(0, 0..1, &flags)], &[]).await;
 }
 
 /// Regression: the member kept its old peer URL, so that added members could not reach it.

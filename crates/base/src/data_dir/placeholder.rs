@@ -10,10 +10,8 @@ use std::fs::{self, File};
 use std::io::Read;
 use std::path::Path;
 
-use quorate_state::level::Level;
-
+use super::error::{DataDirError, at};
 use super::files::{create_unsynced, replace_file, sync};
-use super::{DataDir, DataDirError, at};
 
 /// The content. Later releases recognise the file by it, so it must not change.
 const TEXT: &str = "This is not a database, and no backup. Quorate keeps this file for scripts that look for etcd's.\n\
@@ -37,23 +35,13 @@ pub(super) fn remove(member: &Path) -> Result<(), DataDirError> {
     fs::remove_dir_all(&removed).map_err(at(&removed))
 }
 
-impl DataDir {
-    /// Creates the placeholder, unless a file of that name exists. Must not be called before a takeover has switched
-    /// the directories, because the takeover recognises etcd's by `snap`.
-    pub fn write_placeholder(&self) {
-        let snap = self.member.join("snap");
-        if self.identity.is_none()
-            || self.cluster_version.level == Level(0)
-            || snap.join("db").exists()
-        {
-            return;
-        }
-        let written = create_unsynced(&snap)
-            .and_then(|()| replace_file(&snap, "db", TEXT))
-            .and_then(|()| sync(&self.member));
-        // The member itself does not need the file, and must start on a full disk.
-        if let Err(error) = written {
-            tracing::warn!(%error, "cannot create member/snap/db, for which start scripts may look; the next start retries");
-        }
+/// Creates the placeholder in `member`, unless a file of that name exists.
+pub(super) fn create(member: &Path) -> Result<(), DataDirError> {
+    let snap = member.join("snap");
+    if snap.join("db").exists() {
+        return Ok(());
     }
+    create_unsynced(&snap)?;
+    replace_file(&snap, "db", TEXT)?;
+    sync(member)
 }

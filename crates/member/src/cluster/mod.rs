@@ -67,10 +67,10 @@ impl Cluster {
         let is_imported = self.node.state.read_async().await.is_imported();
         match called {
             // A cluster that began with imported data is exempt: restoring a backup is not a mistake, even if old
-            // members are still running.
+            // members are still running. The list of members is empty until the first entry is applied.
             Ok(other)
                 if !self.node.membership.has_changed()
-                    && self.members().len() == 1
+                    && self.members().len() <= 1
                     && !is_imported =>
             {
                 self.node.recovery.mark_log_stale().await;

@@ -492,8 +492,8 @@ impl Peers {
         let other = incarnation.map(|incarnation| Formation { cluster_id, incarnation });
         self.foreign_voters.record(from, other);
         let Some(other) = other else { return Ok(()) };
-        if is_leader && let Some(has_majority) = health::reports_majority(metadata) {
-            self.record_foreign_leader(other, has_majority);
+        if is_leader {
+            self.record_foreign_leader(other, metadata);
         }
         let refusal = self.formation().refusal(self.member_id, from, other);
         if is_same_cluster {

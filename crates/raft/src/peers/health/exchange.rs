@@ -9,14 +9,12 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use quorate_state::level::V0_5;
 use quorate_tasks::clock;
 use tonic::metadata::MetadataMap;
 
 use super::capacity::Capacity;
 use super::status::Problem;
 use super::succession::{Reach, Succession};
-use crate::peers::version::supported_level_in;
 
 const KEY: &str = "quorate-health";
 const SUCCESSION_KEY: &str = "quorate-succession";
@@ -303,10 +301,6 @@ impl HealthExchange {
 /// Whether the leader that has sent `metadata` has a majority. `None` if the call has no briefing, as from a leader
 /// that has just been elected.
 pub(crate) fn reports_majority(metadata: &MetadataMap) -> Option<bool> {
-    // These releases send no briefings. A majority has at least elected the caller.
-    if supported_level_in(metadata) < V0_5 {
-        return Some(true);
-    }
     let succession = metadata.get(SUCCESSION_KEY).and_then(|value| value.to_str().ok());
     match succession.and_then(Succession::decode) {
         Some(succession) => Some(!succession.lacks_majority),
