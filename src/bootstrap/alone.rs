@@ -196,7 +196,7 @@ impl ListedMembers {
         let mut problem = "it does not respond";
         let asked = async {
             loop {
-                if let Some(listing) = Listing::parse(&self.request_page(url).await?)? {
+                if let Some(listing) = self.request_page(url).await? {
                     return Ok(listing);
                 }
                 problem = "it is starting, or waits to join a cluster";
@@ -222,19 +222,24 @@ impl ListedMembers {
         }
     }
 
-    async fn request_page(&self, url: &Url) -> io::Result<Vec<u8>> {
+    /// Requests the page once; see [`Listing::parse`].
+    async fn request_page(&self, url: &Url) -> io::Result<Option<Listing>> {
         let at = url.host_port();
         let lookup = async { Ok(lookup_host(&at).await?.collect()) };
         let connect = |address| self.connect(url, address);
         let mut socket = Destination::new(at.clone()).dial(self.timeout, lookup, connect).await?;
-        // With HTTP/1.0, the response is not chunked, and ends with the connection.
+        // With HTTP/1.0, the response is not chunked.
         socket.write_all(format!("GET /members HTTP/1.0\r\nHost: {at}\r\n\r\n").as_bytes()).await?;
         socket.flush().await?;
         let mut response = Vec::new();
-        match socket.take(PAGE_BYTES_MAX).read_to_end(&mut response).await {
-            // A server may close the connection without ending TLS. A truncated page does not parse.
-            Err(error) if response.is_empty() => Err(error),
-            _ => Ok(response),
+        let mut socket = socket.take(PAGE_BYTES_MAX);
+        loop {
+            let is_closed = socket.read_buf(&mut response).await? == 0;
+            // Do not wait for the end of the connection, which etcd delays by five seconds.
+            let listing = Listing::parse(&response);
+            if listing.is_ok() || is_closed {
+                return listing;
+            }
         }
     }
 }
