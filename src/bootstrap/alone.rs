@@ -259,7 +259,7 @@ impl Listing {
             peer_urls: Vec<String>,
         }
         let invalid = || io::Error::new(io::ErrorKind::InvalidData, "it sends no list of members");
-        let response = String::from_utf8_lossy(response);
+        let response = str::from_utf8(response).map_err(|_| invalid())?;
         let (head, body) = response.split_once("\r\n\r\n").ok_or_else(invalid)?;
         if head.split(' ').nth(1) == Some("503") {
             return Ok(None);

@@ -185,11 +185,9 @@ impl Server {
         let owner = data_dir.as_ref().ok().and_then(DataDir::identity);
         let repair = Repair::new(&config, &membership, Arc::clone(&connector), owner);
         let starting = starting::serve(&listeners.metrics, tls_acceptor.as_ref());
-        let data_dir = match data_dir {
+        let data_dir = match data_dir.map_err(BootError::Files) {
             Ok(data_dir) => data_dir,
-            Err(error) => {
-                return Ok(repair.after_failure(BootError::Files(error), signals).await?);
-            }
+            Err(error) => return Ok(repair.after_failure(error, signals).await?),
         };
         let files =
             DiskFiles { config: &config, data_dir, data_import, metrics: Arc::clone(&metrics) };

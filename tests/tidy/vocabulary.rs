@@ -63,6 +63,7 @@ const ALLOWED: &[(&str, &str)] = &[
     ("docs/", "`birth`"),
     ("crates/base/src/data_dir.rs", "\"birth \""),
     ("crates/raft/src/peers/version.rs", "quorate-birth"),
+    ("proto/quorate/peer.proto", "//   birth "),
 ];
 
 /// Files that others wrote, that programs generate, or that contain recorded data.
