@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use quorate_base::config::{Config, Url};
-use quorate_base::identity::ClusterId;
+use quorate_base::identity::{ClusterId, MemberId};
 use quorate_base::limits;
 use quorate_base::tls::{self, Reloadable, Socket};
 use quorate_dial::Destination;
@@ -49,20 +49,31 @@ pub(super) fn call_wait(options: &NodeOptions) -> Duration {
 
 /// Waits for calls if the member is about to serve imported data alone for the first time, or `is_founder` of an empty
 /// cluster of one. It has accepted calls `since` then.
+///
+/// # Errors
+/// Returns the founder's id if a member of the cluster that it has lost calls.
 pub(super) async fn wait_for_calls(
     files: &OpenedFiles,
+    peers: &Peers,
     is_founder: bool,
     since: Instant,
     options: &NodeOptions,
-) {
-    let wait = if is_founder {
-        FOUNDER_HEARTBEATS * options.heartbeat_interval
-    } else if files.are_unused() && !files.are_empty() && is_alone(files) {
-        call_wait(options)
-    } else {
-        return;
-    };
-    tokio::time::sleep_until((since + wait).into()).await;
+) -> Result<(), MemberId> {
+    if !is_founder {
+        if files.are_unused() && !files.are_empty() && is_alone(files) {
+            tokio::time::sleep_until((since + call_wait(options)).into()).await;
+        }
+        return Ok(());
+    }
+    let deadline = since + FOUNDER_HEARTBEATS * options.heartbeat_interval;
+    if tokio::time::timeout_at(deadline.into(), peers.version().foreign_member()).await.is_err() {
+        return Ok(());
+    }
+    // Keep the empty cluster from forming if a supervisor restarts the member while the others are down.
+    if let Err(error) = files.log.mark_stale().await {
+        tracing::warn!(%error, "cannot mark the log as stale");
+    }
+    Err(MemberId(peers.member_id()))
 }
 
 fn is_alone(files: &OpenedFiles) -> bool {
@@ -120,7 +131,8 @@ impl ListedMembers {
             .then_some(ListedMembers { data_dir, own, others, tls, timeout })
     }
 
-    /// Refuses to import the data of a single member if any running cluster lists this member.
+    /// Refuses to import the data of a single member if any running cluster lists this member. Asking before the
+    /// import leaves the files as they are.
     pub(super) async fn check_import(&self) -> Result<(), ListedElsewhere> {
         self.check(None).await
     }

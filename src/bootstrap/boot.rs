@@ -246,7 +246,6 @@ impl<P: MemberFiles> Boot<P> {
         if is_founder {
             peers.set_founder();
         } else if forms_alone && let Some(listed) = &self.listed {
-            // Ask before the import, so that a refusal leaves the files as they are.
             listed.check_import().await?;
         }
         let began = clock::now();
@@ -283,7 +282,8 @@ impl<P: MemberFiles> Boot<P> {
         rejoin(&peers, &files, REJOIN_ELECTION_TIMEOUTS * election_timeout).await?;
         // Other machines cannot have been members beside one at the default URL.
         let may_have_grown = is_founder && self.advertised_urls.is_some();
-        alone::wait_for_calls(&files, may_have_grown, began, &self.node_options).await;
+        let wait = alone::wait_for_calls(&files, &peers, may_have_grown, began, &self.node_options);
+        wait.await.map_err(BootError::DataLost)?;
         Ok(PreparedMember {
             identity,
             is_new: owner.is_none(),

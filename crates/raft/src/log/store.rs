@@ -211,7 +211,7 @@ impl LogStore {
     }
 
     /// Durably marks this log as older than the cluster's; see `peers/stale_disk.rs`.
-    pub(crate) async fn mark_stale(&self) -> io::Result<()> {
+    pub async fn mark_stale(&self) -> io::Result<()> {
         let vote = self.saved_vote().unwrap_or_else(|| codec::vote_from_pb(pb::Vote::default()));
         // A later term marks the log as stale. Add 2, because openraft may be saving a vote for the next term now.
         self.raise_min_log_id(marker(vote.leader_id.term + 2)).await
