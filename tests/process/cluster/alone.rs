@@ -134,7 +134,12 @@ async fn first_member_with_an_empty_disk_stops_and_disturbs_no_other() {
     let before = term().await;
     for _ in 0..3 {
         machines.wipe(0);
-        assert_refuses(machines.start_with(0, 0..1, &[]), "has already been bootstrapped").await;
+        // The reason depends on whether the first call arrives before raft starts.
+        let reasons = ["has already been bootstrapped", "older than the cluster"];
+        let mut member = machines.start_with(0, 0..1, &[]);
+        assert_eq!(member.until_exit(TIMEOUT).await.code(), Some(1));
+        member.until_silent().await;
+        assert!(reasons.iter().any(|reason| member.line(reason).is_some()));
     }
     assert_eq!(term().await, before);
 }
