@@ -16,7 +16,7 @@ use super::connection::{Connector, PeerConnection, PeerError};
 /// Each failed probe delays the next by this much more, which spares the name server while a member is down.
 const BACKOFF_STEP: Duration = Duration::from_millis(20);
 
-/// The pause between two searches at the same source.
+/// The pause before a search that has failed is repeated at the same source.
 const SEARCH_PAUSE: Duration = Duration::from_millis(250);
 
 /// What a link carries. Each kind has its own connection, so that none queues behind the bulk data of another.
@@ -199,6 +199,8 @@ impl Link {
         if found.is_none() || state.is_up {
             return false;
         }
+        // If the connection closes, the next search begins without a pause.
+        state.search = None;
         state.connections[self.urls.len()] = found;
         state.mark_answered(self.urls.len());
         drop(state);

@@ -26,7 +26,7 @@ use tokio::time::timeout;
 
 use super::Peers;
 use super::connection::PeerConnection;
-use super::link::Link;
+use super::link::{Link, Traffic};
 
 /// How long a search waits for the member's URL before it tries the source.
 const HEAD_START: Duration = Duration::from_millis(100);
@@ -88,12 +88,13 @@ impl Peers {
         let limit = 2 * self.timeouts().call();
         let link = Arc::clone(link);
         tasks::spawn("search", async move {
-            if link.end_search(timeout(limit, found).await.ok().flatten()) {
+            let has_moved = link.end_search(timeout(limit, found).await.ok().flatten());
+            // All links to a member move together, so one of them reports it.
+            if has_moved && link.traffic == Traffic::Control {
                 tracing::info!(
                     member = format!("{:x}", link.member),
                     urls = link.urls.join(","),
                     address = %source,
-                    traffic = ?link.traffic,
                     "a member responds at the address from which it has called, but not yet at its URL"
                 );
             }
