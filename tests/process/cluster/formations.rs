@@ -342,6 +342,12 @@ async fn members_wait_until_a_failed_restore_is_repeated() {
         assert!(!machines.command(failing).output().unwrap().status.success(), "{failing}");
         assert!(machines.dir(0).join("restore.part").exists(), "{failing}");
     }
+    // Beside data that was set aside, a missing backup is a mistake.
+    machines.wipe(0);
+    fs::create_dir_all(machines.dir(0).join("old-1")).unwrap();
+    machines.command("snapshot restore mistyped.db --data-dir=a").output().unwrap();
+    assert!(machines.dir(0).join("restore.part").exists());
+    fs::remove_dir(machines.dir(0).join("old-1")).unwrap();
     // A later restore that finds no backup leaves the mark.
     machines.command("backup restore missing --data-dir=a").output().unwrap();
     assert!(machines.dir(0).join("restore.part").exists());

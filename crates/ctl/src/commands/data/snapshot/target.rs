@@ -34,11 +34,14 @@ pub(super) fn is_temporary(data_dir: &Path) -> bool {
 
 /// Whether an entry of a data directory is no reason to refuse a restore, because no member reads it.
 fn is_ignored(name: &OsStr) -> bool {
-    let name = name.to_string_lossy();
     // The root of a file system can have hidden directories, such as `.snapshot` or `.zfs`.
-    let belongs_to_file_system = name == "lost+found" || name.starts_with('.');
-    let is_set_aside = name.starts_with("old-") || name.starts_with("damaged-");
-    belongs_to_file_system || is_set_aside || name == "restore.new"
+    let belongs_to_file_system = name == "lost+found" || name.as_bytes().starts_with(b".");
+    belongs_to_file_system || is_set_aside(name) || name == "restore.new"
+}
+
+/// Whether an entry of a data directory holds a member's earlier data.
+fn is_set_aside(name: &OsStr) -> bool {
+    ["old-", "damaged-"].iter().any(|prefix| name.as_bytes().starts_with(prefix.as_bytes()))
 }
 
 fn has_data(data_dir: &Path) -> bool {
@@ -158,10 +161,13 @@ pub(super) struct Unmarked {
 }
 
 impl Unmarked {
-    /// Returns `None` if an earlier restore has left a mark, which must stay.
+    /// Returns `None` if the mark must stay: an earlier restore has left it, or data that was set aside shows that this is
+    /// not a first start, so the backup's path is probably wrong.
     pub(super) fn of(data_dir: &Path) -> Option<Unmarked> {
         let part = data_dir.join(PART);
-        (!part.exists()).then(|| Unmarked {
+        let mut entries = fs::read_dir(data_dir).into_iter().flatten().flatten();
+        let has_had_data = entries.any(|entry| is_set_aside(&entry.file_name()));
+        (!part.exists() && !has_had_data).then(|| Unmarked {
             data_dir: data_dir.to_owned(),
             created: first_missing(&part).to_owned(),
             had_init: data_dir.join("member/INIT").exists(),
