@@ -117,6 +117,27 @@ async fn migrate_despite_kills(program: &Path) {
     assert!(back.status.success(), "{}", text(&back));
 }
 
+/// Regression: the command called both sides equal, and did not mention what they do not share.
+#[test]
+fn migration_warns_of_revisions_and_missing_users() {
+    let [from, to] = [(); 2].map(|()| Server::start_alone(&program_under_test()));
+    let run = |server: &Server, words: &[&str]| {
+        let mut command = Command::new(quoratectl());
+        let output = command.args(["--endpoints", server.endpoint()]).args(words).output().unwrap();
+        assert!(output.status.success(), "{}", text(&output));
+        text(&output)
+    };
+    let migrate = ["migrate", "--once", "--overwrite", "--from", from.endpoint()];
+    run(&from, &["put", "key", "value"]);
+    run(&from, &["user", "add", "alice", "--no-password"]);
+    let printed = run(&to, &migrate);
+    assert!(printed.contains("the target has its own revisions"), "{printed}");
+    assert!(printed.contains("lacks 1 user of the source"), "{printed}");
+    run(&to, &["user", "add", "alice", "--no-password"]);
+    let printed = run(&to, &migrate);
+    assert!(!printed.contains("users and roles"), "{printed}");
+}
+
 #[tokio::test]
 async fn znodes_keep_versions_and_sequences_and_are_shown() {
     let from = Server::start_alone_with(&program_under_test(), &[ZOOKEEPER_URLS]);

@@ -2,7 +2,7 @@
 //!
 //! Each side may be etcd or Quorate; only their API is used. The keys of both sides are read in order and compared, and
 //! only differences are written, so an interrupted migration continues where it stopped. Leases keep their ids and
-//! keys. Revisions are not preserved; use a snapshot for that.
+//! keys. Revisions and users are not preserved; use a snapshot for that.
 //!
 //! During a migration, the target is marked with a special lease that has no keys ([`side::MARK`]). A target that has
 //! keys but lacks this lease is refused.
@@ -68,7 +68,8 @@ const INTERVALS_PER_LOG: u32 = 10;
 
 /// Long help of `migrate`.
 pub(crate) const HELP: &str = "\
-Copies all keys and leases of a running cluster to the cluster of --endpoints, and follows its writes.
+Copies all keys and leases of a running cluster to the cluster of --endpoints, and follows its writes. It copies no users \
+or roles, and the target has its own revisions. A snapshot keeps both; Kubernetes and fencing tokens need that.
 
 To switch your clients: stop those that write, press Ctrl-C once (or send SIGTERM), and wait for the comparison. If \
 both sides are equal, start the clients with the new endpoints. The same command with the sides swapped is the \
@@ -112,6 +113,7 @@ async fn migrate_keys(
     let to = Side::new(flags)?;
     check_source(from.keys().await?, to.keys().await?, "key")?;
     to.mark(args.overwrite).await?;
+    warn_of_losses(&from, &to).await;
     let mut migration = Migration {
         from: &from,
         to: &to,
@@ -158,6 +160,30 @@ async fn migrate_keys(
     to.unmark().await?;
     writeln!(out, "Let the clients use {} from now on", flags.endpoints.join(","))?;
     Ok(())
+}
+
+/// Says what the target will lack although its keys are equal.
+async fn warn_of_losses(from: &Side, to: &Side) {
+    eprintln!(
+        "Warning: the target has its own revisions. A watch that resumes at a revision of the source can miss events \
+         without an error, and fencing tokens can repeat. To keep the revisions, as Kubernetes requires, restore a \
+         snapshot instead."
+    );
+    match tokio::try_join!(from.users(), to.users()) {
+        Ok((mut missing, present)) => {
+            missing.retain(|user| !present.contains(user));
+            if let Some(first) = missing.first() {
+                eprintln!(
+                    "Warning: users and roles are not copied. The target lacks {} of the source, such as {}.",
+                    counted(missing.len(), "user"),
+                    crate::go::quote(first.as_bytes())
+                );
+            }
+        }
+        Err(error) => {
+            eprintln!("Warning: users and roles are not copied, and cannot be compared: {error}");
+        }
+    }
 }
 
 /// The flags for connections to the source. The target's credentials and discovery domain are left out.

@@ -3,12 +3,13 @@
 use std::collections::BTreeSet;
 
 use futures_util::stream::{self, StreamExt};
+use quorate_proto::etcdserverpb::auth_client::AuthClient;
 use quorate_proto::etcdserverpb::kv_client::KvClient;
 use quorate_proto::etcdserverpb::lease_client::LeaseClient;
 use quorate_proto::etcdserverpb::{
-    LeaseGrantRequest, LeaseKeepAliveRequest, LeaseLeasesRequest, LeaseRevokeRequest,
-    LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, RangeRequest, RangeResponse, RequestOp,
-    TxnRequest,
+    AuthUserListRequest, LeaseGrantRequest, LeaseKeepAliveRequest, LeaseLeasesRequest,
+    LeaseRevokeRequest, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, RangeRequest,
+    RangeResponse, RequestOp, TxnRequest,
 };
 
 use crate::client::{Client, Repeat};
@@ -60,6 +61,14 @@ impl Side {
             KvClient::new(session.channel).txn(request).await
         };
         self.client.call(Repeat::Safe, &request, call).await.map(drop)
+    }
+
+    /// The names of all users. With authentication, only the role `root` may list them.
+    pub(super) async fn users(&self) -> Result<Vec<String>, Error> {
+        let call = |session: crate::client::Session, request| async move {
+            AuthClient::new(session.channel).user_list(request).await
+        };
+        Ok(self.client.call(Repeat::Safe, &AuthUserListRequest {}, call).await?.users)
     }
 
     /// The IDs of all leases except `MARK`.
