@@ -4,10 +4,12 @@
 //! So a difference is only a warning, unless it shows that the data was not meant for this machine:
 //!
 //! - A backup was restored for one member, but the list has several.
-//! - The data has never had another member, and the list has several, but not that member.
+//! - The data has never had another member, and the list has several, but neither that member nor one that it can have
+//!   become by moving.
 //! - The flags describe another of the stored members.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::path::PathBuf;
 
 use quorate_base::config::{Config, Url};
@@ -55,10 +57,21 @@ pub(super) fn check_served(
     // The cluster id is a hash of the initial members.
     let began_alone = identity.cluster_id == ClusterId::of_members(&[identity.member_id]);
     let listed: Vec<Url> = config.initial_cluster.all_urls().cloned().collect();
-    if !began_alone || has_had_others || members.values().any(|node| is_at(node, &listed)) {
+    let has_place = |node| is_at(node, &listed) || has_moved(config, node);
+    if !began_alone || has_had_others || members.values().any(has_place) {
         return Ok(());
     }
     check_restored(config, members)
+}
+
+/// Whether the flags give `node` another address, or another name for its address: they have its name, and other machines
+/// could reach it.
+fn has_moved(config: &Config, node: &MemberNode) -> bool {
+    let is_local = |url: &Url| {
+        url.host() == "localhost" || url.host().parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
+    };
+    let mut stored = node.peer_urls.iter().filter_map(|url| Url::parse(url).ok());
+    node.name == config.name && stored.any(|url| !is_local(&url))
 }
 
 /// The member among `members` that the flags describe, if that is not the `owner` of the data. The disk is then a copy
@@ -140,10 +153,34 @@ pub(super) fn warn_of_differences(
 mod tests {
     use super::*;
 
+    fn config_of(flags: &str) -> Config {
+        let no_file = |_: &_| unreachable!("no --config-file");
+        Config::from_env(flags.split(' '), [("", ""); 0], no_file).unwrap().config
+    }
+
+    /// Regression: an etcd that had shrunk to one member and moved could not be taken over with its old list.
+    #[test]
+    fn single_member_that_has_moved_is_no_spare_machine() {
+        let config = config_of("--name=m1 --initial-cluster=m1=http://h1:1,m2=http://h2:1");
+        let member_id = MemberId(1);
+        let identity = Identity { cluster_id: ClusterId::of_members(&[member_id]), member_id };
+        for (name, url, is_accepted) in [
+            ("spare", "http://h1:1", true),
+            ("m1", "http://10.0.0.1:1", true),
+            ("spare", "http://10.0.0.1:1", false),
+            ("m1", "http://localhost:2380", false),
+            ("m1", "http://127.0.0.1:2380", false),
+        ] {
+            let peer_urls = vec![url.to_owned()];
+            let node = MemberNode { name: name.to_owned(), peer_urls, ..MemberNode::default() };
+            let checked = check_served(&config, identity, &[(1, node)].into(), false);
+            assert_eq!(checked.is_ok(), is_accepted, "{name}={url}");
+        }
+    }
+
     /// The member that `flags` describe instead of member 1, in a cluster of `m1` and `m2`.
     fn described(flags: &str, has_changed_members: bool) -> Option<u64> {
-        let no_file = |_: &_| unreachable!("no --config-file");
-        let config = Config::from_env(flags.split(' '), [("", ""); 0], no_file).unwrap().config;
+        let config = config_of(flags);
         let node = |id| {
             let peer_urls = vec![format!("http://h{id}:1")];
             (id, MemberNode { name: format!("m{id}"), peer_urls, ..MemberNode::default() })

@@ -129,9 +129,14 @@ impl PeerService {
 
     /// Checks the caller's identity, and records where it calls from. Returns its id.
     fn identify<T>(&self, request: &Request<T>) -> Result<u64, Status> {
+        self.identify_caller(request, false)
+    }
+
+    /// Like [`PeerService::identify`]. `is_starting` is set for a call that a process makes only at its start.
+    fn identify_caller<T>(&self, request: &Request<T>, is_starting: bool) -> Result<u64, Status> {
         let from = self.peers.check(request.metadata())?;
         if let Some(source) = request.extensions().get::<Source>() {
-            self.peers.record_source(from, *source);
+            self.peers.record_source(from, *source, is_starting);
         }
         Ok(from)
     }
@@ -368,7 +373,7 @@ impl Peer for PeerService {
         &self,
         request: Request<RejoinRequest>,
     ) -> Result<Response<RejoinReply>, Status> {
-        let from = self.identify(&request)?;
+        let from = self.identify_caller(&request, true)?;
         self.peers.mark_starting(from);
         let last = request.into_inner().last.map(codec::log_id_from_pb);
         let reply = match (self.running.get(), self.log.get()) {

@@ -4,6 +4,7 @@
 //! come from 127.0.0.1. A member moves by listening there instead.
 
 use std::net::TcpListener;
+use std::process::Command;
 use std::time::Duration;
 
 use rustix::process::Signal;
@@ -77,6 +78,36 @@ async fn rolling_restart_outruns_the_name_server() {
 #[ignore = "slow"]
 async fn silent_old_addresses_keep_no_member_out() {
     restart_all_at_new_addresses(true).await;
+}
+
+/// Regression: the others turned to a clone of a member as soon as that member stopped.
+#[tokio::test]
+#[ignore = "slow"]
+async fn clone_does_not_replace_a_member_that_stops() {
+    let mut cluster = start();
+    let leader = cluster.leader().await;
+    let original = &mut cluster.members[(leader + 1) % 3];
+    stop(original).await;
+    let scratch = tempfile::tempdir().unwrap();
+    let mut launch = original.launched().clone();
+    let copy = scratch.path().join("clone");
+    assert!(
+        Command::new("cp").arg("-a").args([&launch.data_dir, &copy]).status().unwrap().success()
+    );
+    let mut original = start_at(original, OLD);
+    original.until_ready().await;
+
+    launch.data_dir = copy;
+    launch.addresses.client_url = MemberAddresses::free("clone").client_url;
+    launch.extra = vec![listen_flag(&launch.addresses, NEW)];
+    let clone = Server::launch(launch);
+    clone.until_line("has had no leader since it started", TIMEOUT).await;
+    stop(&mut original).await;
+    let leader = &cluster.members[leader];
+    for _ in 0..100 {
+        kv(channel(leader.endpoint(), TIMEOUT)).put(put("key", "value")).await.unwrap();
+    }
+    assert_eq!(clone.line("ready to serve client requests"), None);
 }
 
 /// The member listens neither at its name nor at the address from which it calls.

@@ -60,6 +60,31 @@ impl<B: Body<Data = Bytes> + Unpin> Body for MeteredBody<B> {
     }
 }
 
+/// A streamed response from a source. It fails once the link is back at a URL, where another process may respond.
+struct SourceBody {
+    body: tonic::body::Body,
+    link: Arc<Link>,
+}
+
+impl Body for SourceBody {
+    type Data = Bytes;
+    type Error = Status;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+        if self.link.is_up_at_url() {
+            return Poll::Ready(Some(Err(has_moved())));
+        }
+        Pin::new(&mut self.body).poll_frame(context)
+    }
+}
+
+fn has_moved() -> Status {
+    Status::unavailable("the member has moved")
+}
+
 /// Request extension: how long the response may take. Unlike tonic's timeout, it includes the wait for a connection.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct TimeLimit(pub(super) Duration);
@@ -111,7 +136,7 @@ impl Service<Request<tonic::body::Body>> for PeerChannel {
                 biased;
                 result = call => result,
                 // Otherwise the call would wait for the member's old address until its time is up.
-                () = moved, if is_repeatable => Err(Status::unavailable("the member has moved").into()),
+                () = moved, if is_repeatable => Err(has_moved().into()),
             }
         };
         let link = Arc::clone(&self.link);
@@ -130,7 +155,7 @@ impl Service<Request<tonic::body::Body>> for PeerChannel {
                     Status::deadline_exceeded("timeout: the member does not respond").into()
                 );
             };
-            let response = result.inspect_err(|_| link.record(url, Outcome::Failed))?;
+            let mut response = result.inspect_err(|_| link.record(url, Outcome::Failed))?;
             removed_members.check_response(response.headers(), &version);
             if let Some(outcome) = outcome_of(&response) {
                 // Earlier releases do not name their formation, so their refusals change nothing.
@@ -139,6 +164,9 @@ impl Service<Request<tonic::body::Body>> for PeerChannel {
                     foreign_voters.record(link.member, other);
                 }
                 link.record(url, outcome);
+            }
+            if is_repeatable && url == link.urls.len() {
+                response = response.map(|body| tonic::body::Body::new(SourceBody { body, link }));
             }
             Ok(response.map(|body| MeteredBody::new(body, received)))
         })

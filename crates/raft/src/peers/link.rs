@@ -3,7 +3,8 @@
 //! A name server, a firewall rule or an expired certificate can prevent new connections while open ones keep working.
 //! So links outlive calls, elections and leaders, and `health/probes.rs` opens them before they are needed.
 //!
-//! **Invariant:** a connection is replaced only if it has closed, or if the other end refuses or ignores even probes.
+//! **Invariant:** a connection to a URL is replaced only if it has closed, or if the other end refuses or ignores even
+//! probes.
 
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
@@ -53,7 +54,7 @@ pub(crate) struct Link {
     pub(super) traffic: Traffic,
     pub(super) urls: Vec<String>,
     state: Mutex<State>,
-    /// Notifies when the link moves to the member's source.
+    /// Notifies when the link moves to the member's source, or back.
     moves: watch::Sender<()>,
 }
 
@@ -70,13 +71,18 @@ struct State {
     probes: u32,
     probed_at: Option<Instant>,
     answered_at: Option<Instant>,
+    /// When the member last responded at one of its URLs.
+    answered_at_url: Option<Instant>,
     unanswered_since: Option<Instant>,
+    /// The address of the connection to the source.
+    source: Option<IpAddr>,
     search: Option<Search>,
 }
 
-/// The latest search for the member at its source.
+/// The latest search for the member.
 #[derive(Clone, Copy)]
 struct Search {
+    /// The address whose call has caused it.
     source: IpAddr,
     /// `None` while it runs.
     ended_at: Option<Instant>,
@@ -89,6 +95,33 @@ impl State {
         self.probes = 0;
         self.answered_at = Some(clock::now());
         self.unanswered_since = None;
+        if !self.is_at_source() {
+            self.answered_at_url = self.answered_at;
+        }
+    }
+
+    fn is_at_source(&self) -> bool {
+        self.url == self.connections.len() - 1
+    }
+
+    /// Begins a search, unless one is running or has just failed for the same `source`. Returns whether it has begun.
+    fn begin_search(&mut self, source: IpAddr) -> bool {
+        let is_over = |last: Search| {
+            last.ended_at
+                .is_some_and(|at| last.source != source || at + SEARCH_PAUSE <= clock::now())
+        };
+        let is_due = self.search.is_none_or(is_over);
+        if is_due {
+            self.search = Some(Search { source, ended_at: None });
+        }
+        is_due
+    }
+
+    /// Ends the search, and returns its source. After a success, the next one may begin without a pause.
+    fn end_search(&mut self, has_succeeded: bool) -> IpAddr {
+        let Search { source, .. } = self.search.expect("a search begins before it ends");
+        self.search = (!has_succeeded).then(|| Search { source, ended_at: Some(clock::now()) });
+        source
     }
 }
 
@@ -176,39 +209,53 @@ impl Link {
         debug_assert!(was_probing, "a probe begins before it ends");
     }
 
-    /// Returns whether the caller should search for the member at `source`: the link is down, no search is running, and
-    /// none has just failed there.
-    pub(super) fn begin_search(&self, source: IpAddr) -> bool {
+    /// Returns whether the caller should search for the member at `source`: the link is down, and the member has not
+    /// responded at its URL `since` the process there first called. `None` means before this process started.
+    pub(super) fn begin_search(&self, source: IpAddr, since: Option<Instant>) -> bool {
         let mut state = self.state.lock();
-        let is_over = |last: Search| {
-            last.ended_at
-                .is_some_and(|at| last.source != source || at + SEARCH_PAUSE <= clock::now())
-        };
-        let is_due = !state.is_up && state.search.is_none_or(is_over);
-        if is_due {
-            state.search = Some(Search { source, ended_at: None });
-        }
-        is_due
+        !state.is_up && state.answered_at_url <= since && state.begin_search(source)
     }
 
     /// Ends the search, which has `found` the member on this connection. Returns whether the link has moved to it.
     pub(super) fn end_search(&self, found: Option<PeerConnection>) -> bool {
         let mut state = self.state.lock();
-        state.search.as_mut().expect("a search begins before it ends").ended_at =
-            Some(clock::now());
+        let source = state.end_search(found.is_some());
         if found.is_none() || state.is_up {
             return false;
         }
-        // If the connection closes, the next search begins without a pause.
-        state.search = None;
         state.connections[self.urls.len()] = found;
+        state.source = Some(source);
         state.mark_answered(self.urls.len());
         drop(state);
         self.moves.send_replace(());
         true
     }
 
-    /// Completes when the link next moves to the member's source.
+    /// Returns whether the caller should search for the member at its URLs: the link is at a source, but the member has
+    /// called from the other address `caller`.
+    pub(super) fn begin_return(&self, caller: IpAddr) -> bool {
+        let mut state = self.state.lock();
+        state.is_at_source() && state.source != Some(caller) && state.begin_search(caller)
+    }
+
+    /// Ends that search, which has `found` the member at this URL.
+    pub(super) fn end_return(&self, found: Option<usize>) {
+        let mut state = self.state.lock();
+        state.end_search(found.is_some());
+        if let Some(url) = found.filter(|_| state.is_at_source()) {
+            state.mark_answered(url);
+            drop(state);
+            self.moves.send_replace(());
+        }
+    }
+
+    /// Whether the link works, and uses one of the member's URLs.
+    pub(super) fn is_up_at_url(&self) -> bool {
+        let state = self.state.lock();
+        state.is_up && !state.is_at_source()
+    }
+
+    /// Completes when the link next moves to the member's source, or back.
     pub(super) fn moved(&self) -> impl Future<Output = ()> + use<> {
         let mut moves = self.moves.subscribe();
         // The link outlives its calls, so the sender is not dropped.
@@ -220,5 +267,48 @@ impl Link {
         let mut state = self.state.lock();
         state.answered_at = None;
         state.probes = 0;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::TcpConnector;
+    use super::*;
+
+    const URL: &str = "http://name:1";
+    const CLONE: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(10, 0, 0, 2));
+    const ORIGINAL: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(10, 0, 0, 1));
+
+    fn link() -> Link {
+        Link::new(1, Traffic::Log, vec![URL.to_owned()])
+    }
+
+    /// Regression: a clone took over as soon as the member restarted, and acknowledged entries in its name.
+    #[test]
+    fn source_is_not_used_if_the_url_has_responded_since() {
+        let link = link();
+        let first_call = clock::now().checked_sub(Duration::from_millis(1));
+        link.record(0, Outcome::Answered);
+        link.record(0, Outcome::Failed);
+        assert!(!link.begin_search(CLONE, first_call));
+        assert!(!link.begin_search(CLONE, None));
+        assert!(link.begin_search(CLONE, Some(clock::now())));
+    }
+
+    /// Regression: links stayed with a clone after the member had returned.
+    #[tokio::test]
+    async fn link_returns_to_the_url_if_another_address_calls() {
+        let link = link();
+        assert!(link.begin_search(CLONE, None));
+        assert!(link.end_search(TcpConnector::default().connect_at(1, URL, CLONE)));
+        assert!(!link.begin_return(CLONE));
+        assert!(link.begin_return(ORIGINAL));
+        link.end_return(None);
+        assert!(link.is_up() && !link.is_up_at_url(), "a call alone moves no link");
+        link.state.lock().search = None;
+        assert!(link.begin_return(ORIGINAL));
+        link.end_return(Some(0));
+        assert!(link.is_up_at_url());
+        assert!(!link.begin_return(CLONE));
     }
 }

@@ -66,6 +66,7 @@ pub(crate) use link::{Link, Traffic};
 pub use metered_service::MeteredService;
 use reachability::Reachability;
 pub use removed_members::RemovedMembers;
+use sources::Callers;
 pub use sources::{Source, Sources};
 pub(crate) use stale_disk::{StaleDisk, remedy};
 pub use timeouts::Timeouts;
@@ -102,6 +103,7 @@ pub struct Peers {
     peer_metrics: RwLock<BTreeMap<u64, Arc<PeerMetrics>>>,
     addresses: RwLock<BTreeMap<u64, Vec<String>>>,
     sources: watch::Sender<Sources>,
+    callers: Mutex<BTreeMap<u64, Callers>>,
     links: Mutex<BTreeMap<(u64, Traffic), Arc<Link>>>,
     reachability: Reachability,
     /// When each kind of problem with a member was last logged.
@@ -135,6 +137,7 @@ impl Peers {
             peer_metrics: RwLock::default(),
             addresses: RwLock::default(),
             sources: watch::Sender::new(Sources::new()),
+            callers: Mutex::default(),
             links: Mutex::default(),
             reachability: Reachability::default(),
             logged_problems: Mutex::default(),
@@ -232,6 +235,7 @@ impl Peers {
             self.addresses.write().remove(removed);
             self.links.lock().retain(|(member, _), _| member != removed);
             self.sources.send_if_modified(|sources| sources.remove(removed).is_some());
+            self.callers.lock().remove(removed);
             self.peer_metrics.write().remove(removed);
             self.reachability.clear(*removed);
             self.reachability.delivered(*removed);

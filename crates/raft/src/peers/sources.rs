@@ -1,27 +1,32 @@
 //! Reaches a member that has moved, while its name still resolves to its old address or to nothing.
 //!
-//! The *source* of a member is the address from which it has last called. That may be a proxy, a NAT or by now another
+//! The *source* of a member is the newest address from which it has called. That may be a proxy, a NAT or by now another
 //! machine, so it is only a candidate. While a link is down, a *search* calls the member at its URL and then at its
 //! source. The link moves to the source if the member responds there first, with the certificate for its name and with
 //! its id.
 //!
+//! A clone of the member's machine has that certificate and id, too. If it acknowledged entries, the member would later
+//! vote without them. So the URL takes precedence:
+//!
+//! - A source is not used if the member has responded at its URL since the process at the source first called.
+//! - A link at a source returns to the URL if the member calls from another address, and responds at the URL.
+//!
 //! The server saves the sources, because in a rolling restart a member starts while the names of the others are outdated,
 //! too. Members whose URLs contain IP addresses have no sources: they are moved with `member update`.
 //!
-//! **Invariant:** a search never moves a link that is up, and the response of any other process at a source has no
-//! effect.
+//! **Invariant:** a link that is up at a URL never moves, and the response of another member at a source has no effect.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::pin::pin;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, select_ok};
 use quorate_proto::quorate::peer::EntryFateRequest;
 use quorate_proto::quorate::peer::peer_client::PeerClient;
-use quorate_tasks::{self as tasks, watch};
+use quorate_tasks::{self as tasks, clock, watch};
 use tokio::time::timeout;
 
 use super::Peers;
@@ -31,12 +36,41 @@ use super::link::{Link, Traffic};
 /// How long a search waits for the member's URL before it tries the source.
 const HEAD_START: Duration = Duration::from_millis(100);
 
+/// How many addresses of each member are remembered. Behind a NAT, there can be many.
+const ADDRESSES_MAX: usize = 16;
+
 /// The source of each member, by id.
 pub type Sources = BTreeMap<u64, IpAddr>;
 
 /// Request extension: the address that the connection of a call comes from.
 #[derive(Debug, Clone, Copy)]
 pub struct Source(pub IpAddr);
+
+/// The addresses from which a member has called this process.
+#[derive(Default)]
+pub(super) struct Callers {
+    /// Oldest first.
+    addresses: Vec<IpAddr>,
+    /// When the process at the newest address first called.
+    since: Option<Instant>,
+}
+
+impl Callers {
+    /// Records a call from `address`. Returns whether it comes from a new process: from a new address, or one that
+    /// `is_starting`.
+    fn record(&mut self, address: IpAddr, is_starting: bool) -> bool {
+        if !is_starting && self.addresses.contains(&address) {
+            return false;
+        }
+        self.addresses.retain(|known| *known != address);
+        if self.addresses.len() == ADDRESSES_MAX {
+            self.addresses.remove(0);
+        }
+        self.addresses.push(address);
+        self.since = Some(clock::now());
+        true
+    }
+}
 
 impl Peers {
     /// Sets the sources that an earlier process has saved.
@@ -49,25 +83,50 @@ impl Peers {
         self.sources.subscribe()
     }
 
-    /// Records that `member` has called from `source`. The call must have passed [`Peers::check`].
-    pub(crate) fn record_source(&self, member: u64, Source(source): Source) {
+    /// Records that `member` has called from `source`, and whether it `is_starting`. The call must have passed
+    /// [`Peers::check`].
+    pub(crate) fn record_source(&self, member: u64, Source(source): Source, is_starting: bool) {
         let has_any_name = |urls: &Vec<String>| urls.iter().any(|url| has_name(url));
         if !self.addresses.read().get(&member).is_some_and(has_any_name) {
             return;
         }
         let source = source.to_canonical();
-        self.sources.send_if_modified(|sources| sources.insert(member, source) != Some(source));
+        let mut callers = self.callers.lock();
+        if callers.entry(member).or_default().record(source, is_starting) {
+            self.sources.send_if_modified(|sources| sources.insert(member, source) != Some(source));
+        }
+        drop(callers);
         let links: Vec<Arc<Link>> =
             self.links.lock().values().filter(|link| link.member == member).cloned().collect();
         for link in &links {
             self.search(link);
+            self.return_to_url(link, source);
         }
+    }
+
+    /// Calls the member at its URLs, if `link` is at another source than `caller`.
+    fn return_to_url(&self, link: &Arc<Link>, caller: IpAddr) {
+        if !link.begin_return(caller) {
+            return;
+        }
+        let call_at_url = |url: usize| {
+            let mut client = PeerClient::new(self.channel_on(link, url).ok()?);
+            let request = self.request(link.member, EntryFateRequest::default());
+            Some(async move { client.fate_of_entry(request).await.map(|_| url) }.boxed())
+        };
+        let calls: Vec<_> = (0..link.urls.len()).filter_map(call_at_url).collect();
+        let limit = 2 * self.timeouts().call();
+        let link = Arc::clone(link);
+        tasks::spawn("search", async move {
+            link.end_return(timeout(limit, first_success(calls)).await.ok().flatten());
+        });
     }
 
     /// Begins a search, if `link` is down and its member has a source.
     pub(super) fn search(&self, link: &Arc<Link>) {
         let Some(source) = self.sources.borrow().get(&link.member).copied() else { return };
-        if !link.begin_search(source) {
+        let since = self.callers.lock().get(&link.member).and_then(|callers| callers.since);
+        if !link.begin_search(source, since) {
             return;
         }
         // Every release since 0.4.0 answers this call even while it starts, and only after checking the ids.
@@ -107,9 +166,6 @@ async fn first_to_respond(
     at_url: Option<impl Future<Output = bool>>,
     at_source: Vec<BoxFuture<'static, Result<PeerConnection, tonic::Status>>>,
 ) -> Option<PeerConnection> {
-    if at_source.is_empty() {
-        return None;
-    }
     let mut at_url = pin!(at_url?.fuse());
     if timeout(HEAD_START, &mut at_url).await == Ok(true) {
         return None;
@@ -117,8 +173,16 @@ async fn first_to_respond(
     tokio::select! {
         biased;
         true = at_url => None,
-        found = select_ok(at_source) => Some(found.ok()?.0),
+        found = first_success(at_source) => found,
     }
+}
+
+/// The result of the first of `calls` that succeeds.
+async fn first_success<T>(calls: Vec<BoxFuture<'static, Result<T, tonic::Status>>>) -> Option<T> {
+    if calls.is_empty() {
+        return None;
+    }
+    Some(select_ok(calls).await.ok()?.0)
 }
 
 /// Whether the host of `url` is a name whose address can change.
@@ -131,6 +195,15 @@ fn has_name(url: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn known_address_is_a_new_process_only_when_it_starts() {
+        let [first, second] = [1, 2].map(|host| IpAddr::from([10, 0, 0, host]));
+        let mut callers = Callers::default();
+        assert!(callers.record(first, false) && callers.record(second, false));
+        assert!(!callers.record(first, false));
+        assert!(callers.record(first, true));
+    }
 
     #[test]
     fn only_names_have_sources() {

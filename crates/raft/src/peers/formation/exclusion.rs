@@ -26,9 +26,10 @@ impl Peers {
         {
             return Some(format!(
                 "this member is kept out, because it would serve a second cluster: it is alone in {own}, but the leader \
-                 of {other} has a majority, and calls it as a member. To join that cluster, stop this member, {REMEDY}. \
+                 of {other} has a majority, and calls it as a member. To serve alone, remove it from that cluster or \
+                 stop that cluster's members, and restart it. To join that cluster instead, stop this member, {REMEDY}. \
                  If it has run in that cluster before, replace it: quoratectl member replace ID --peer-urls=URL tells \
-                 how. To serve alone, remove it from that cluster or stop that cluster's members, and restart it"
+                 how"
             ));
         }
         let Conflict { leader, index } = self.foreign_leaders.lasting_conflict(timeouts)?;
