@@ -35,6 +35,10 @@ const BEHIND_MIN: Duration = Duration::from_secs(5);
 /// members, leadership would otherwise circle, and each member would look healthy most of the time.
 const CUT_OFF_AGAIN_MIN: Duration = Duration::from_secs(4);
 
+/// For how many times [`Timeouts::silence`](crate::Timeouts::silence) a follower's report that it is cut off counts. If
+/// only its large requests fail, each new connection works until the next of them, so followers report in turns.
+const CUT_OFF_MEMORY: u32 = 4;
+
 /// Flushes that take this long count as a distance of this length.
 const SLOW_FLUSH: Duration = Duration::from_millis(15);
 
@@ -53,6 +57,8 @@ struct Supervisor {
     healthier: Candidates,
     /// The voters that could take over while too many followers are cut off from this leader.
     better_connected: Candidates,
+    /// When each voter last reported that it is cut off from this leader.
+    cut_off_at: BTreeMap<u64, Instant>,
     /// The voters that could take over while this leader is cut off.
     connected: Candidates,
     /// The voters whose storage is ahead of this leader's.
@@ -70,6 +76,7 @@ pub(crate) async fn supervise(health: Arc<HealthMonitor>) {
         commits: Progress::new(clock::now()),
         healthier: Candidates::new(STABLE_MIN),
         better_connected: Candidates::new(timeout / 2),
+        cut_off_at: BTreeMap::new(),
         connected: Candidates::new(CUT_OFF_AGAIN_MIN),
         faster: Candidates::new(BEHIND_MIN),
         next_handover_at: clock::now(),
@@ -109,6 +116,7 @@ impl Supervisor {
         exchange.set_followers(Vec::new(), 0);
         self.healthier.clear();
         self.better_connected.clear();
+        self.cut_off_at.clear();
         self.connected.clear();
         self.faster.clear();
     }
@@ -183,11 +191,12 @@ impl Supervisor {
             tracing::warn!(to = format!("{target:x}"), "{reason}; transferring leadership");
             return Some(target);
         }
-        let better_connected = better_connected(voters, self.engine.member_id);
+        let cut_off = self.count_cut_off(voters, now);
+        let better_connected = better_connected(voters, self.engine.member_id, cut_off);
         if let Some(target) = self.better_connected.choose(&better_connected, now) {
             tracing::warn!(
                 to = format!("{target:x}"),
-                "a majority cannot connect to this member's peer URLs; transferring leadership"
+                "the calls of a majority to this member fail; transferring leadership"
             );
             return Some(target);
         }
@@ -197,6 +206,16 @@ impl Supervisor {
         let to = format!("{target:x}");
         tracing::warn!(to, "this member's storage is behind; transferring leadership");
         Some(target)
+    }
+
+    /// How many voters have recently been cut off from this leader; 0 unless one still is `now`.
+    fn count_cut_off(&mut self, voters: &Voters, now: Instant) -> usize {
+        let memory = CUT_OFF_MEMORY * self.engine.peers.timeouts().silence();
+        let is_voter = |id: &u64| voters.ranked.iter().any(|voter| voter.id == *id);
+        self.cut_off_at.retain(|id, at| is_voter(id) && now < *at + memory);
+        let reporting = voters.ranked.iter().filter(|voter| voter.report.is_cut_off);
+        self.cut_off_at.extend(reporting.clone().map(|voter| (voter.id, now)));
+        if reporting.count() == 0 { 0 } else { self.cut_off_at.len() }
     }
 
     /// The handover that a problem of this leader calls for `now`.
@@ -273,10 +292,10 @@ fn commits_sooner(voters: &Voters, successor: &Voter, leader: &Report) -> bool {
     is_clearly_faster(distance + flush, leader.flush)
 }
 
-/// The healthy successors of `leader`, if followers are cut off from it and the remaining voters are not a majority.
-fn better_connected(voters: &Voters, leader: u64) -> Vec<u64> {
-    let serving = voters.ranked.iter().filter(|voter| !voter.report.is_cut_off).count();
-    if !voters.is_settled || serving > voters.followers_needed() || serving == voters.ranked.len() {
+/// The healthy successors of `leader`, if some voters are `cut_off` from it and the remaining ones are not a majority.
+fn better_connected(voters: &Voters, leader: u64, cut_off: usize) -> Vec<u64> {
+    let serving = voters.ranked.len() - cut_off;
+    if !voters.is_settled || serving > voters.followers_needed() || cut_off == 0 {
         return Vec::new();
     }
     let is_fit =

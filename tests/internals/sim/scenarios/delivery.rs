@@ -53,6 +53,26 @@ pub(crate) fn leader_that_cannot_send_entries_hands_over(seed: u64) -> Vec<Strin
     [(3, LARGE), (3, 1 << 20), (5, LARGE)].into_iter().flat_map(scenario).collect()
 }
 
+/// Regression: a leader stayed in office if large packets did not get to it, because it had no entry to commit, and its
+/// followers were cut off only in turns.
+pub(crate) fn leader_that_cannot_receive_writes_hands_over(seed: u64) -> Vec<String> {
+    run_scenario(seed, async |cluster| {
+        cluster.settled_leader().await;
+        // A follower that can turn to a second URL at once is not cut off.
+        cluster.world.net.fail_first_network();
+        sleep(10 * SECOND).await;
+        let leader = cluster.settled_leader().await;
+        for (from, to) in routes(3).filter(|(from, to)| *from == leader || *to == leader) {
+            cluster.world.net.change(from, to, |link| link.frame_bytes_max = Some(MTU));
+        }
+        let mut is_done = false;
+        for follower in cluster.others(leader).collect::<Vec<_>>().repeat(2) {
+            is_done = timeout(7 * SECOND, cluster.put(follower, 1, LARGE)).await.is_ok();
+        }
+        cluster.check(is_done, COMMITS, "no put through either follower succeeds");
+    })
+}
+
 /// Either no link passes large packets, or the only follower that runs cannot be elected. The leader reports that, and
 /// recovers with the network.
 pub(crate) fn leader_without_a_better_successor_says_so(seed: u64) -> Vec<String> {

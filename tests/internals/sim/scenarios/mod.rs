@@ -886,6 +886,10 @@ pub(crate) const SCENARIOS: &[(&str, Scenario)] = &[
         delivery::leader_that_cannot_send_entries_hands_over,
     ),
     (
+        "leader_that_cannot_receive_writes_hands_over",
+        delivery::leader_that_cannot_receive_writes_hands_over,
+    ),
+    (
         "leader_without_a_better_successor_says_so",
         delivery::leader_without_a_better_successor_says_so,
     ),
