@@ -75,7 +75,10 @@ impl Peers {
             _ if !was_up => 2 * timeouts.call(),
             Traffic::Control => timeouts.call(),
             // The probe may queue behind bulk data, so it gets as long as the connection's own pings.
-            Traffic::Log | Traffic::Requests => timeouts.silence(),
+            Traffic::Requests => timeouts.silence(),
+            // On a thin link, it takes turns with a large entry for longer than a ping does. If the connection carries
+            // nothing at all, the pings close it sooner.
+            Traffic::Log => 3 * timeouts.silence(),
         };
         let began = clock::now();
         let result = self.ping(link, url, timeout).await;
