@@ -1,7 +1,7 @@
 //! Keeps the addresses from which the other members have last called in the file `member/SOURCES`.
 //!
 //! Each line has a member id in hexadecimal, a space and an IP address. The addresses are only candidates; see
-//! `crates/raft/src/peers/sources.rs`. So the file is not flushed, and a missing or damaged one is ignored.
+//! `crates/raft/src/peers/sources/mod.rs`. So the file is not flushed, and a missing or damaged one is ignored.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;

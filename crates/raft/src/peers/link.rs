@@ -61,7 +61,7 @@ pub(crate) struct Link {
 #[derive(Default)]
 struct State {
     /// The connection to each URL that has been used. One that has closed reconnects at its next call. After the
-    /// URLs comes the connection to the member's source; see `sources.rs`.
+    /// URLs comes the connection to the member's source; see `sources/`.
     connections: Vec<Option<PeerConnection>>,
     /// The index of the connection in use.
     url: usize,

@@ -1,76 +1,24 @@
-//! Reaches a member that has moved, while its name still resolves to its old address or to nothing.
-//!
-//! The *source* of a member is the newest address from which it has called. That may be a proxy, a NAT or by now another
-//! machine, so it is only a candidate. While a link is down, a *search* calls the member at its URL and then at its
-//! source. The link moves to the source if the member responds there first, with the certificate for its name and with
-//! its id.
-//!
-//! A clone of the member's machine has that certificate and id, too. If it acknowledged entries, the member would later
-//! vote without them. So the URL takes precedence:
-//!
-//! - A source is not used if the member has responded at its URL since the process at the source first called.
-//! - A link at a source returns to the URL if the member calls from another address, and responds at the URL.
-//!
-//! The server saves the sources, because in a rolling restart a member starts while the names of the others are outdated,
-//! too. Members whose URLs contain IP addresses have no sources: they are moved with `member update`.
-//!
-//! **Invariant:** a link that is up at a URL never moves, and the response of another member at a source has no effect.
+//! Records the sources of calls, and moves links between a member's URLs and its source.
 
-use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::pin::pin;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, select_ok};
 use quorate_proto::quorate::peer::EntryFateRequest;
 use quorate_proto::quorate::peer::peer_client::PeerClient;
-use quorate_tasks::{self as tasks, clock, watch};
+use quorate_tasks::{self as tasks, watch};
 use tokio::time::timeout;
 
-use super::Peers;
-use super::connection::PeerConnection;
-use super::link::{Link, Traffic};
+use super::{Source, Sources};
+use crate::peers::Peers;
+use crate::peers::connection::PeerConnection;
+use crate::peers::link::{Link, Traffic};
 
 /// How long a search waits for the member's URL before it tries the source.
 const HEAD_START: Duration = Duration::from_millis(100);
-
-/// How many addresses of each member are remembered. Behind a NAT, there can be many.
-const ADDRESSES_MAX: usize = 16;
-
-/// The source of each member, by id.
-pub type Sources = BTreeMap<u64, IpAddr>;
-
-/// Request extension: the address that the connection of a call comes from.
-#[derive(Debug, Clone, Copy)]
-pub struct Source(pub IpAddr);
-
-/// The addresses from which a member has called this process.
-#[derive(Default)]
-pub(super) struct Callers {
-    /// Oldest first.
-    addresses: Vec<IpAddr>,
-    /// When the process at the newest address first called.
-    since: Option<Instant>,
-}
-
-impl Callers {
-    /// Records a call from `address`. Returns whether it comes from a new process: from a new address, or one that
-    /// `is_starting`.
-    fn record(&mut self, address: IpAddr, is_starting: bool) -> bool {
-        if !is_starting && self.addresses.contains(&address) {
-            return false;
-        }
-        self.addresses.retain(|known| *known != address);
-        if self.addresses.len() == ADDRESSES_MAX {
-            self.addresses.remove(0);
-        }
-        self.addresses.push(address);
-        self.since = Some(clock::now());
-        true
-    }
-}
 
 impl Peers {
     /// Sets the sources that an earlier process has saved.
@@ -123,7 +71,7 @@ impl Peers {
     }
 
     /// Begins a search, if `link` is down and its member has a source.
-    pub(super) fn search(&self, link: &Arc<Link>) {
+    pub(in crate::peers) fn search(&self, link: &Arc<Link>) {
         let Some(source) = self.sources.borrow().get(&link.member).copied() else { return };
         let since = self.callers.lock().get(&link.member).and_then(|callers| callers.since);
         if !link.begin_search(source, since) {
@@ -195,15 +143,6 @@ fn has_name(url: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn known_address_is_a_new_process_only_when_it_starts() {
-        let [first, second] = [1, 2].map(|host| IpAddr::from([10, 0, 0, host]));
-        let mut callers = Callers::default();
-        assert!(callers.record(first, false) && callers.record(second, false));
-        assert!(!callers.record(first, false));
-        assert!(callers.record(first, true));
-    }
 
     #[test]
     fn only_names_have_sources() {
