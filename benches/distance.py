@@ -10,6 +10,7 @@ and temporary directories, and are stopped at the end, also on Ctrl-C. Needs Lin
 import argparse
 import itertools
 import math
+import os
 import random
 import resource
 import shutil
@@ -335,6 +336,8 @@ def main() -> None:
     # Without this handler a SIGTERM would leave the servers running.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
     options = parse()
+    # Go's servers otherwise listen with Multipath TCP, whose sockets take no filter that drops packets.
+    os.environ["GODEBUG"] = "multipathtcp=0"
     # Each request in flight has its own connection.
     _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
