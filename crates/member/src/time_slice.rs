@@ -15,6 +15,8 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use quorate_tasks::{self as tasks, clock};
 
+use crate::leases::rhythm::Rhythm;
+
 /// How long a connection may run in each round of its thread.
 const SLICE: Duration = Duration::from_millis(2);
 
@@ -51,25 +53,6 @@ struct Slice {
     waiting: VecDeque<Waker>,
     /// The number of tasks at the front of `waiting` that were woken in vain in this round.
     requeued: usize,
-}
-
-/// Tells a connection that sends periodic keep-alives from one that may be waiting for each response.
-#[derive(Debug, Default)]
-pub(super) struct Rhythm {
-    arrived_at: Option<Instant>,
-    /// Whether the latest one has closely followed another.
-    was_close: bool,
-}
-
-impl Rhythm {
-    const PERIOD_MIN: Duration = Duration::from_secs(1);
-
-    /// Records an arrival, and returns whether it is periodic. The first one after a series probably begins the next.
-    pub(super) fn arrive(&mut self, now: Instant) -> bool {
-        let Some(previous) = self.arrived_at.replace(now) else { return false };
-        let is_close = now < previous + Rhythm::PERIOD_MIN;
-        !std::mem::replace(&mut self.was_close, is_close) && !is_close
-    }
 }
 
 impl Connection {

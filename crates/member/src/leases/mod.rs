@@ -1,11 +1,13 @@
 //! Lease operations for APIs: grant, keep alive and time to live. Revoke is an ordinary command.
 //!
 //! - `lessor/`: renews and expires leases.
+//! - `rhythm`: whether a connection's keep-alives are periodic.
 //! - `inspect`, `coordination`: leases and locks for the console.
 
 pub(super) mod coordination;
 pub(super) mod inspect;
 pub(super) mod lessor;
+pub(super) mod rhythm;
 
 use std::sync::Arc;
 

@@ -199,7 +199,10 @@ impl Inner {
 
     /// Whether the keep-alives for `ids`, which the running task's connection has sent, may wait for others.
     fn may_wait(&mut self, ids: &[i64], now: Instant, now_ms: u64) -> bool {
-        let is_periodic = Connection::current().is_some_and(|it| it.keep_alives.lock().arrive(now));
+        let first = ids.first().and_then(|id| self.known.leases.get(id));
+        let ttl = Duration::from_secs(first.map_or(0, |lease| lease.ttl_seconds.unsigned_abs()));
+        let is_periodic = Connection::current()
+            .is_some_and(|connection| connection.keep_alives.lock().arrive(now, ttl));
         let has_time = |id| self.known.leases.get(id).is_some_and(|it| has_time(it, now_ms));
         let is_busy = !self.waiting.is_empty() || self.batches_in_flight > 0;
         is_periodic && ids.iter().all(has_time) && self.sharing.are_others_arriving(is_busy, now)

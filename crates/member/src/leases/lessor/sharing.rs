@@ -61,7 +61,6 @@ mod tests {
     use quorate_tasks::clock;
 
     use super::*;
-    use crate::time_slice::Rhythm;
 
     #[test]
     fn short_and_expiring_leases_do_not_wait() {
@@ -83,17 +82,6 @@ mod tests {
         assert!(arrive(20, false));
         assert!(!arrive(80, false), "they are too rare");
         assert!(!(2000..2010).any(|ms| arrive(ms, false)), "the overlap is long ago");
-    }
-
-    #[test]
-    fn no_keep_alive_of_a_series_on_one_connection_is_periodic() {
-        let periodic = |times_ms: [u64; 5]| {
-            let mut rhythm = Rhythm::default();
-            let began = clock::now();
-            times_ms.map(|ms| rhythm.arrive(began + Duration::from_millis(ms)))
-        };
-        assert_eq!(periodic([0, 3000, 6000, 9000, 12_000]), [false, true, true, true, true]);
-        assert_eq!(periodic([0, 2, 3000, 3002, 6000]), [false; 5]);
     }
 
     #[test]
