@@ -427,7 +427,8 @@ mod since_0_4 {
         machines.program = new.program;
         let mut cluster = Cluster { members: [0, 1].map(|at| machines.start(at)).into() };
         assert_serve(&mut cluster.members, &["saved"]).await;
-        until_level(&cluster, level::LATEST).await;
+        // From 0.6.0 on, the forgotten member reports its level, and so holds back later ones.
+        until_level(&cluster, level::V0_6).await;
         stop(&mut cluster.members[0]).await;
         cluster.members[0].restart();
         assert_serve(&mut cluster.members, &["saved"]).await;
