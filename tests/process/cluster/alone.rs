@@ -9,15 +9,13 @@ use std::path::{Path, PathBuf};
 
 use quorate_proto::etcdserverpb::RangeRequest;
 use support::client::{channel, get, kv};
-use support::cluster::status;
+use support::cluster::{Cluster, status};
 use support::program::output;
 use support::server::{MemberAddresses, Server, program_under_test};
 use support::skip::oracle;
 use support::wait::until_true;
 
-use super::formations::{
-    EXISTING, Machines, TIMEOUT, assert_refuses, assert_serve, ctl, stop, write,
-};
+use super::formations::{EXISTING, Machines, TIMEOUT, assert_refuses, assert_serve, stop, write};
 use super::members::add;
 
 const READY: &str = "ready to serve client requests";
@@ -39,6 +37,14 @@ async fn grow(machines: &Machines, flags: &[&str]) -> Vec<Server> {
     members
 }
 
+/// Makes the last of `members` the leader. That also shows that its vote counts: before 0.5.0, a new member is ready
+/// earlier.
+async fn make_last_lead(members: Vec<Server>) -> Vec<Server> {
+    let cluster = Cluster { members };
+    cluster.make_leader(cluster.members.len() - 1).await;
+    cluster.members
+}
+
 /// Replaces the data of the first machine by a snapshot that is restored for it alone.
 fn restore_first(machines: &Machines) {
     machines.wipe(0);
@@ -57,7 +63,7 @@ async fn assert_kept_out(member: &Server) {
 
 /// Restores the first member of a grown cluster with its own flags. That cluster runs `machines.program` with `flags`.
 pub(crate) async fn assert_restored_member_is_kept_out(mut machines: Machines, flags: &[&str]) {
-    let mut others = grow(&machines, flags).await;
+    let mut others = make_last_lead(grow(&machines, flags).await).await;
     others.remove(0).kill().await;
     restore_first(&machines);
     machines.program = program_under_test();
@@ -100,9 +106,7 @@ async fn serving_member_is_kept_out_once_another_cluster_adds_it() {
 
 /// The leader of a grown cluster of `machines.program` is its only member that still runs.
 pub(crate) async fn assert_forgotten_leader_stops_no_member(mut machines: Machines) {
-    let mut members = grow(&machines, &[]).await;
-    let header = status(members[2].endpoint()).await.expect("a status").header.expect("a header");
-    ctl(&members[0], &format!("move-leader {:x}", header.member_id));
+    let mut members = make_last_lead(grow(&machines, &[]).await).await;
     let forgotten = members.remove(2);
     drop(members);
     restore_first(&machines);
