@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Builds the files of a release into a directory, for the architecture of this machine.
 #
-#   deploy/package.sh DIR
+#   deploy/package.sh [--pgo] DIR
 #
 #   DIR/quorate-VERSION-linux-ARCH.tar.gz   both programs, the manual, examples, .proto files, units and the chart
 #   DIR/quorate_VERSION_ARCH.deb            for Debian and Ubuntu; adds the system user, man pages and completions
@@ -11,12 +11,21 @@
 # Installing the package neither enables nor starts the service, and an upgrade leaves a running member alone: restart
 # the members one by one. The same programs give the same files, byte for byte.
 #
+# --pgo builds the server with profile-guided optimisation: first instrumented, then with the profile of a few minutes
+# of load on loopback. It needs `rustup component add llvm-tools`, or an llvm-profdata of the same LLVM release in PATH.
+# The profile, and so the server, differs from build to build.
+#
 # QUORATE_BIN and QUORATECTL_BIN select prebuilt binaries instead of a cargo build.
 set -euo pipefail
 repository=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 deploy=$repository/deploy
 fail() { echo "package: $*" >&2; exit 2; }
 
+pgo=no
+if [ "${1:-}" = --pgo ]; then
+    pgo=yes
+    shift
+fi
 if [ $# -ne 1 ] || [[ $1 = -* ]]; then
     sed -n '2,/^set -/{/^set -/d;s/^# \{0,1\}//;p}' "${BASH_SOURCE[0]}" >&2
     exit 2

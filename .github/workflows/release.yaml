@@ -12,7 +12,7 @@ jobs:
     runs-on: ${{ matrix.runner }}
     # Ubuntu 22.04, because the programs need the glibc that they are built with, or a newer one.
     container: buildpack-deps:jammy
-    timeout-minutes: 60
+    timeout-minutes: 150
     steps:
       - uses: actions/checkout@v5
         with: {persist-credentials: false}
@@ -25,7 +25,7 @@ jobs:
           echo "$HOME/.cargo/bin" >>"$GITHUB_PATH"
           # The job runs as root, which does not own the clone.
           git config --system --add safe.directory "$GITHUB_WORKSPACE"
-      - run: rustup toolchain install && deploy/package.sh dist
+      - run: rustup toolchain install && rustup component add llvm-tools && deploy/package.sh --pgo dist
       - name: Name the image after its architecture
         run: for image in dist/*-image.tar; do mv "$image" "${image%-image.tar}-$(dpkg --print-architecture)-image.tar"; done
       - name: List the dependencies
