@@ -3,6 +3,7 @@
 #
 # Expects $repository, $target and the functions `fail` and `build`.
 
+: "${repository:?}" "${target:?}"
 host=$(cd "$repository" && rustc --print host-tuple)
 
 # Prints the path of an llvm-profdata of the compiler's LLVM release. The format of raw profiles differs among releases.
