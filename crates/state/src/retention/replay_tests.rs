@@ -352,7 +352,10 @@ fn compare_random_watches(rng: &mut fastrand::Rng, has_bug: bool, outcomes: &mut
     let mut model = Model::default();
     for unix_ms in (1..200).map(|second| 1000 * second) {
         let mut commands = random_commands(rng, &eager, unix_ms);
-        assert_eq!(forgettings(&eager, 100), forgettings(&lazy, 100));
+        // A plan counts the tombstones that the leader keeps. Other members get its result from the log.
+        if !eager.stored("r").iter().any(|(_, record)| is_unsettled(&eager, record)) {
+            assert_eq!(forgettings(&eager, 100), forgettings(&lazy, 100));
+        }
         eager.run_at(unix_ms, &commands);
         lazy.run_at(unix_ms, &commands);
         let compacted = lazy.compact_revision();
@@ -390,17 +393,18 @@ fn compare_random_watches(rng: &mut fastrand::Rng, has_bug: bool, outcomes: &mut
     assert_eq!(settled_records(&eager), settled_records(&lazy));
 }
 
-/// The records that do not depend on the order of deletions. A tombstone that its own revision has overwritten is
+/// Whether keeping `record` may depend on the order of deletions. A tombstone that its own revision has overwritten is
 /// needless once tombstones are kept from exactly that revision. A member that has already deleted its successor cannot
 /// tell, and keeps it a little longer. No watch and no hash shows the difference.
+fn is_unsettled(state: &State, record: &[u8]) -> bool {
+    let Some((EventKind::Delete, kv)) = record::split(record) else { return false };
+    let pair = Pair::decode(kv).unwrap();
+    pair.mod_revision == state.retention.kept(pair.key, state.compact_revision()).tombstones_from
+}
+
 fn settled_records(state: &State) -> Vec<(Vec<u8>, Vec<u8>)> {
     let mut records = state.stored("r");
-    records.retain(|(_, record)| {
-        let Some((EventKind::Delete, kv)) = record::split(record) else { return true };
-        let pair = Pair::decode(kv).unwrap();
-        let kept = state.retention.kept(pair.key, state.compact_revision());
-        pair.mod_revision != kept.tombstones_from
-    });
+    records.retain(|(_, record)| !is_unsettled(state, record));
     records
 }
 
