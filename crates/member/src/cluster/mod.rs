@@ -57,22 +57,17 @@ impl Cluster {
     ///
     /// The mistake is possible because the flags of a cluster's first member may list no other members. If that member
     /// starts without its data, it contacts no other member. It then leads a new cluster under the old ids, while the
-    /// original cluster keeps running.
+    /// original cluster keeps running. Only such a member may call this: any other new member also has an empty state
+    /// at first, and may be called by a machine that was forgotten in a restore.
     ///
     /// This member's log is marked as stale, so that the new cluster does not come back if a supervisor restarts the
     /// member.
     pub async fn wait_lost_cluster(&self) -> u64 {
         let foreign_member = self.node.peers().version().foreign_member();
         let called = tokio::time::timeout(NEW_CLUSTER_WATCH_TIME, foreign_member).await;
-        let is_imported = self.node.state.read_async().await.is_imported();
         match called {
-            // A cluster that began with imported data is exempt: restoring a backup is not a mistake, even if old
-            // members are still running. The list of members is empty until the first entry is applied.
-            Ok(other)
-                if !self.node.membership.has_changed()
-                    && self.members().len() <= 1
-                    && !is_imported =>
-            {
+            // The list of members is empty until the first entry is applied.
+            Ok(other) if !self.node.membership.has_changed() && self.members().len() <= 1 => {
                 self.node.recovery.mark_log_stale().await;
                 other
             }
