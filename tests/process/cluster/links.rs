@@ -31,7 +31,7 @@ async fn leader_whose_large_packets_are_dropped_hands_over() {
     fleet.members[leader].server.until_line("MTU", TIMEOUT).await;
 }
 
-/// The value takes more than ten seconds to get to both followers.
+/// The value takes more than seven seconds to get to both followers.
 #[tokio::test]
 #[ignore = "slow"]
 async fn leader_behind_a_thin_link_is_not_cut_off() {
@@ -40,7 +40,8 @@ async fn leader_behind_a_thin_link_is_not_cut_off() {
     until_put(&fleet.endpoints()[0], 10).await;
     let leader = fleet.leader().await;
     let endpoint = &fleet.endpoints()[leader];
-    network.throttle(leader, Some(2000));
+    // Heartbeats share the queue, so it must be much shorter than the election timeout.
+    network.throttle(leader, 3000, 300);
     // The request may time out, but its entry is committed before the next one.
     drop(kv(channel(endpoint, TIMEOUT)).put(put("large", "v".repeat(1_400_000))).await);
     until_put(endpoint, 10).await;

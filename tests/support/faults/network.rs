@@ -172,15 +172,18 @@ impl Network {
         self.must(&format!("bridge link set dev {} isolated {state}", self.port(member)));
     }
 
-    /// Limits the member's bandwidth to `kbit` kilobits per second; `None` removes the limit.
-    pub fn throttle(&self, member: usize, kbit: Option<u64>) {
+    /// Limits the member's bandwidth to `kbit` kilobits per second. Packets that would wait for longer than `queue_ms`
+    /// are dropped.
+    pub fn throttle(&self, member: usize, kbit: u64, queue_ms: u64) {
         let space = self.space(member);
-        match kbit {
-            Some(kbit) => self.must(&format!(
-                "tc -n {space} qdisc replace dev eth0 root tbf rate {kbit}kbit burst 4kb latency 1s"
-            )),
-            None => drop(run_line(&format!("tc -n {space} qdisc del dev eth0 root"))),
-        }
+        self.must(&format!(
+            "tc -n {space} qdisc replace dev eth0 root tbf rate {kbit}kbit burst 4kb latency {queue_ms}ms"
+        ));
+    }
+
+    /// Removes the limit, if there is one.
+    pub fn unthrottle(&self, member: usize) {
+        drop(run_line(&format!("tc -n {} qdisc del dev eth0 root", self.space(member))));
     }
 
     /// Silently drops the member's packets of more than 1,400 bytes, as a tunnel with a wrong MTU does. The bucket of
@@ -229,7 +232,7 @@ impl Network {
         for from in 0..self.count {
             self.set_link(from, true);
             self.isolate(from, false);
-            self.throttle(from, None);
+            self.unthrottle(from);
             for to in (0..self.count).filter(|to| *to != from) {
                 self.join(from, to);
             }

@@ -289,7 +289,7 @@ impl Nemesis {
                 members.into_iter().for_each(|at| fleet.network().isolate(at, false));
             }
             Undo::LinkUp(at) => fleet.network().set_link(at, true),
-            Undo::Unthrottle(at) => fleet.network().throttle(at, None),
+            Undo::Unthrottle(at) => fleet.network().unthrottle(at),
             Undo::Repair(at) => fleet.network().repair(at),
         }
     }
@@ -351,7 +351,7 @@ fn begin_network(fleet: &mut Fleet, fault: &Fault, at: usize) -> Undo {
             Undo::LinkUp(at)
         }
         Kind::SlowLink => {
-            network.throttle(at, Some(128 + (fault.severity * 4000.0) as u64));
+            network.throttle(at, 128 + (fault.severity * 4000.0) as u64, 1000);
             Undo::Unthrottle(at)
         }
         _ => {
