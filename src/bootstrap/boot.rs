@@ -212,7 +212,6 @@ pub enum BootError<E: std::error::Error + 'static> {
 pub struct PreparedMember {
     identity: Identity,
     is_new: bool,
-    is_founder: bool,
     /// Whether its files show that it has run before.
     is_restart: bool,
     /// Whether it is one of the initial members of a cluster that starts without data.
@@ -288,7 +287,6 @@ impl<P: MemberFiles> Boot<P> {
         Ok(PreparedMember {
             identity,
             is_new: owner.is_none(),
-            is_founder,
             is_restart,
             // A cluster without data has no incarnation until it has a leader.
             forms: !self.membership.joins
@@ -550,11 +548,6 @@ impl PreparedMember {
     /// Whether its data directory was empty.
     pub fn is_new(&self) -> bool {
         self.is_new
-    }
-
-    /// Whether it forms an empty cluster of one, which it does without asking any other member.
-    pub fn is_founder(&self) -> bool {
-        self.is_founder
     }
 
     /// The log.

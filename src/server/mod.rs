@@ -207,7 +207,6 @@ impl Server {
             Err(error) => return Ok(repair.after_failure(error, signals).await?),
         };
         let is_new = prepared.is_new();
-        let is_founder = prepared.is_founder();
         let (member, worker_threads) = Box::pin(prepared.start()).await?;
         cell.get_or_init(|| Arc::clone(&member));
         sources::keep_saved(&config.data_dir, member.node().peers());
@@ -234,7 +233,7 @@ impl Server {
         let reason = tokio::select! {
             reason = ports.serve(published) => reason,
             reason = Box::pin(repair.until_removed(&member)) => reason,
-            other = member.cluster.wait_lost_cluster(), if is_founder => data_lost(&member, other),
+            other = member.cluster.wait_lost_cluster() => data_lost(&member, other),
             () = repair.until_replaceable(member.node()) => ExitReason::Restart,
             signal = signals.first() => ExitReason::Signal(signal),
             reason = failure(&mut failed) => exit_at_once(&reason),

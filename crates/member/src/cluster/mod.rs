@@ -57,12 +57,15 @@ impl Cluster {
     ///
     /// The mistake is possible because the flags of a cluster's first member may list no other members. If that member
     /// starts without its data, it contacts no other member. It then leads a new cluster under the old ids, while the
-    /// original cluster keeps running. Only such a member may call this: any other new member also has an empty state
-    /// at first, and may be called by a machine that was forgotten in a restore.
+    /// original cluster keeps running. For any other member this never returns: its state is also empty at first, and
+    /// a machine that was forgotten in a restore may call it.
     ///
     /// This member's log is marked as stale, so that the new cluster does not come back if a supervisor restarts the
     /// member.
     pub async fn wait_lost_cluster(&self) -> u64 {
+        if !self.node.peers().is_founder() {
+            return std::future::pending().await;
+        }
         let foreign_member = self.node.peers().version().foreign_member();
         let called = tokio::time::timeout(NEW_CLUSTER_WATCH_TIME, foreign_member).await;
         match called {

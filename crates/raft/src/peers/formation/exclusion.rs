@@ -57,12 +57,17 @@ impl Peers {
         self.is_founder.store(true, Ordering::Relaxed);
     }
 
+    /// Whether [`Peers::set_founder`] has been called.
+    pub fn is_founder(&self) -> bool {
+        self.is_founder.load(Ordering::Relaxed)
+    }
+
     /// Whether the call of `member`, which has this cluster's id, shows that this founder has had a cluster before.
     ///
     /// That id is a hash of the founder's own, so only its earlier cluster can have added the caller. Comparing
     /// incarnation ids shows the same, but a new cluster gets its id only after its first election.
     pub(in crate::peers) fn is_of_lost_cluster(&self, member: u64) -> bool {
-        self.is_founder.load(Ordering::Relaxed)
+        self.is_founder()
             && self.formation().incarnation == 0
             && self.urls(member).is_none()
             && !self.removed_members.contains(member)
