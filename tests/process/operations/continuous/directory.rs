@@ -1,8 +1,9 @@
 //! Continuous backups in a directory.
 
-use std::fs;
 use std::process::Stdio;
+use std::{fs, io};
 
+use flate2::read::GzDecoder;
 use futures_util::future::join_all;
 use quorate_proto::etcdserverpb::lease_client::LeaseClient;
 use quorate_proto::etcdserverpb::{CompactionRequest, LeaseGrantRequest, PutRequest};
@@ -115,6 +116,19 @@ async fn a_revision_inside_a_log_entry_is_restored_with_its_hash() {
     assert!(operator.error("verify URL --revision=402").contains("does not cover revision 402"));
 }
 
+/// The gzip file `good` with one bit flipped near its middle. It skips bits whose flip leaves the contents intact, for
+/// example because a back-reference then points to equal bytes.
+fn with_flipped_bit(good: &[u8]) -> Vec<u8> {
+    let flipped = |at: usize| {
+        let mut bytes = good.to_vec();
+        bytes[at] ^= 1;
+        bytes
+    };
+    let is_damaged =
+        |bytes: &Vec<u8>| io::copy(&mut GzDecoder::new(&bytes[..]), &mut io::sink()).is_err();
+    (good.len() / 2..good.len()).map(flipped).find(is_damaged).unwrap()
+}
+
 #[tokio::test]
 #[ignore = "slow"]
 async fn damaged_and_missing_objects_are_errors() {
@@ -134,8 +148,7 @@ async fn damaged_and_missing_objects_are_errors() {
     let (segment, newest) = (&segments[intact], segments.last().unwrap());
     for path in [base, segment, newest] {
         let good = fs::read(path).unwrap();
-        let mut altered = good.clone();
-        altered[good.len() / 2] ^= 1;
+        let altered = with_flipped_bit(&good);
         let other = fs::read(&segments[0]).unwrap();
         for bad in [&good[..good.len() - 1], &good[..good.len() / 2], &[], &altered, &other] {
             fs::write(path, bad).unwrap();
