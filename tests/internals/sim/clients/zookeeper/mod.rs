@@ -144,9 +144,14 @@ impl<'w> Clients<'w> {
             Ok(connection::version(member.reads.blocking_state().zookeeper()))
         };
         let mut hosts = self.hosts.iter().cycle();
+        let acknowledged = || self.observed.lock().versions.known.len();
         let version = loop {
             let host = hosts.next().expect("there are members");
-            if let Some(version) = host.call(version).await {
+            // An abandoned connection may still be writing. The read need not see a write that ends after it has begun.
+            let before = acknowledged();
+            if let Some(version) = host.call(version).await
+                && acknowledged() == before
+            {
                 break version;
             }
             sleep(self.world.plan.heartbeat_interval).await;
