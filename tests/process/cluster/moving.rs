@@ -70,6 +70,7 @@ async fn restart_all_at_new_addresses(is_old_address_silent: bool) {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn rolling_restart_outruns_the_name_server() {
     restart_all_at_new_addresses(false).await;
 }

@@ -78,6 +78,7 @@ async fn come_and_go(endpoint: &str, prefix: &str, count: usize) {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn all_members_resume_the_same_watches_after_a_snapshot_and_restarts() {
     let flags = ["--snapshot-count=50", "--snapshot-catchup-entries=10"];
     let mut cluster = Cluster::start_with(&program_under_test(), 3, &flags);

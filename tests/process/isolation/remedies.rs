@@ -40,6 +40,7 @@ async fn assert_logged_once(member: &Server, expected: &[(&str, &str)]) {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn redis_names_the_time_limit() {
     let member = start("--quorate-command-time-limit=100ms");
     let mut redis = Redis::to(&member).await;

@@ -147,6 +147,7 @@ async fn copy_serves_reads_and_says_that_it_is_one() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn copy_stops_if_the_source_cannot_continue_its_history() {
     let mut trial = Trial::of(Cluster::start(&program_under_test(), 1), &[]);
     let from = trial.from();

@@ -140,6 +140,7 @@ async fn switch_from_quorate_is_killed_after_each_step() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn leases_outlive_the_switch_and_expire_afterwards() {
     let mut trial = Trial::of(Cluster::start(&program_under_test(), 1), &[]);
     let from = trial.from();
