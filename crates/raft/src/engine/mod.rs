@@ -13,6 +13,7 @@
 //! | takes the commit index from an empty append that the follower has made up | `replication/appends.rs` |
 //! | saves a new leader's vote on such an append, too | `replication/appends.rs` |
 //! | adopts the commit index of an append even if it refuses the entries | `replication/appends.rs` |
+//! | sends its log from the start after a conflict at entry 0 | `replication/appends.rs` |
 //! | campaigns, overriding the leader's lease, on a transfer that no leader has sent | `election/failover.rs` |
 //! | begins every campaign after a timeout with a pre-vote | `election/campaigns.rs` |
 //! | keeps reporting a leader that has fallen silent | `election/leader_contact.rs` |

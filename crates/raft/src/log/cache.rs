@@ -290,7 +290,7 @@ impl LogCache {
     }
 
     /// Whether `id` is in the log, or may have been before it was purged.
-    fn may_contain(&self, id: LogId) -> bool {
+    pub(super) fn may_contain(&self, id: LogId) -> bool {
         // Only the last purged id is known. An earlier entry cannot be from a later leader.
         if let Some(purged) = self.purged.filter(|purged| id.index <= purged.index) {
             return if id.index == purged.index {

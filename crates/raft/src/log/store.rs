@@ -311,6 +311,11 @@ impl LogStore {
         self.inner.cache.lock().conflicting_log_id(claimed)
     }
 
+    /// Whether `id` is in the log, may have been before it was purged, or is beyond its end.
+    pub(crate) fn may_contain(&self, id: LogId) -> bool {
+        self.inner.cache.lock().may_contain(id)
+    }
+
     /// Whether the leader that sent `request` has the last entry that is committed here. Assumes that the request does
     /// not conflict with the committed log.
     pub(crate) fn is_committed_at_leader(

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use futures_util::stream::BoxStream;
 use futures_util::{StreamExt, stream};
-use openraft::raft::AppendEntriesRequest;
+use openraft::raft::{AppendEntriesRequest, AppendError};
 use parking_lot::Mutex;
 use quorate_proto::quorate::peer::{AppendRequest, AppendResponse};
 use quorate_state::level::{V0_3, V0_5};
@@ -21,6 +21,9 @@ use crate::health::HealthMonitor;
 use crate::peers::health::Problem;
 use crate::peers::wire;
 use crate::types::{LogId, TypeConfig, Vote};
+
+/// The response to a request that openraft does not get. It ends the stream.
+type Refusal = Result<AppendResponse, Status>;
 
 /// The part of a node that accepts entries from a leader.
 pub(crate) struct Follower {
@@ -48,7 +51,7 @@ impl Follower {
         sender: u64,
         messages: Streaming<AppendRequest>,
     ) -> BoxStream<'static, Result<AppendResponse, Status>> {
-        let refusal = Arc::<Mutex<Option<Status>>>::default();
+        let refusal = Arc::<Mutex<Option<Refusal>>>::default();
         let early_commit = Arc::<Mutex<EarlyCommit>>::default();
         self.view.contact.stream_opened(sender);
         let appends = AppendRequests {
@@ -58,6 +61,7 @@ impl Follower {
             refusal: Arc::clone(&refusal),
             early_commit: Arc::clone(&early_commit),
             is_first: true,
+            has_entries: false,
             is_complete: false,
             has_committed: false,
         };
@@ -89,7 +93,7 @@ impl Follower {
         });
         // If this member refused a request, send the refusal after the responses to all earlier requests, so that the
         // leader learns why the stream ends.
-        let end = stream::iter(std::iter::from_fn(move || refusal.lock().take().map(Err)));
+        let end = stream::iter(std::iter::from_fn(move || refusal.lock().take()));
         responses.chain(end).boxed()
     }
 
@@ -133,6 +137,20 @@ impl Follower {
         };
         Err(self.engine.peers.refuse_history(leader, "log", conflict.index))
     }
+
+    /// The leader's entry 0, if `request` continues from it and this member has another one.
+    ///
+    /// Each member of a new cluster writes its own entry 0, which lists the members. openraft would delete it and then
+    /// report the conflict. If the leader were lost before its next request, no follower would know the members, so
+    /// none could campaign. The caller reports the conflict instead. The leader then sends its log from the start,
+    /// and that one request replaces the entry. Only a crash between the truncation and the append still loses it.
+    fn conflict_at_first_entry(&self, request: &AppendEntriesRequest<TypeConfig>) -> Option<LogId> {
+        let log = &self.engine.replica.log;
+        let first =
+            request.prev_log_id.filter(|prev| prev.index == 0 && !log.may_contain(*prev))?;
+        // openraft rejects an outdated leader, and deletes nothing.
+        log.saved_vote().is_none_or(|vote| vote <= request.vote).then_some(first)
+    }
 }
 
 /// A request of the leader with `vote` that matches any log.
@@ -146,9 +164,11 @@ struct AppendRequests {
     sender: u64,
     follower: Arc<Follower>,
     /// Why this member ended the stream; `None` if the leader or the network did.
-    refusal: Arc<Mutex<Option<Status>>>,
+    refusal: Arc<Mutex<Option<Refusal>>>,
     early_commit: Arc<Mutex<EarlyCommit>>,
     is_first: bool,
+    /// Whether a request had entries. The log may not show them yet.
+    has_entries: bool,
     /// Whether the leader has ended the stream.
     is_complete: bool,
     /// Whether the leader's log is known to contain everything that is committed here.
@@ -181,7 +201,7 @@ impl AppendRequests {
             }
         };
         if let Err(status) = self.follower.reject_conflicting_history(self.sender, &request) {
-            *self.refusal.lock() = Some(status);
+            *self.refusal.lock() = Some(Err(status));
             return None;
         }
         let log = &self.follower.engine.replica.log;
@@ -199,6 +219,14 @@ impl AppendRequests {
         if std::mem::take(&mut self.is_first) {
             self.begin(request.vote).await?;
         }
+        if !self.has_entries
+            && let Some(log_id) = self.follower.conflict_at_first_entry(&request)
+        {
+            let conflict = Err(AppendError::Conflict { log_id, hint: None });
+            *self.refusal.lock() = Some(Ok(wire::append_result_to_pb(&conflict)));
+            return None;
+        }
+        self.has_entries |= !request.entries.is_empty();
         Some(request)
     }
 
@@ -261,6 +289,6 @@ impl AppendRequests {
             "cannot decode an append request of a member",
             why,
         );
-        *self.refusal.lock() = Some(Status::invalid_argument(why));
+        *self.refusal.lock() = Some(Err(Status::invalid_argument(why)));
     }
 }

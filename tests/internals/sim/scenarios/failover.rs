@@ -29,6 +29,23 @@ pub(crate) fn killed_leader_is_replaced_at_once(seed: u64) -> Vec<String> {
     [3, 5].into_iter().flat_map(scenario).collect()
 }
 
+/// The first leader of a new cluster is lost for good, at each step of replicating its first entries.
+pub(crate) fn first_leader_is_lost(seed: u64) -> Vec<String> {
+    let scenario = |(members, uptime)| {
+        let plan = Plan { members, distance: 40 * MS, ..Plan::without_faults(seed) };
+        run_scenario_in(plan, async |cluster| {
+            let leader = cluster.leader(0..members).await;
+            sleep(uptime).await;
+            cluster.hosts[leader].crash(Crash::Kill).await;
+            let rule =
+                "a conflict does not delete entry 0 (crates/raft/src/replication/appends.rs)";
+            cluster.check_put((leader + 1) % members, 10 * SECOND, rule).await;
+        })
+    };
+    let cases = (0..8).flat_map(|step| [3, 5].map(|members| (members, step * 20 * MS)));
+    cases.flat_map(scenario).collect()
+}
+
 /// A firewall rejects the connections between the leader and one minority after the other.
 pub(crate) fn false_suspicions_do_not_add_up(seed: u64) -> Vec<String> {
     let scenario = |members| {

@@ -867,6 +867,7 @@ pub(crate) const SCENARIOS: &[(&str, Scenario)] = &[
     ("slow_leader_hands_over_once", health::slow_leader_hands_over_once),
     ("damaged_leader_hands_over", health::damaged_leader_hands_over),
     ("killed_leader_is_replaced_at_once", failover::killed_leader_is_replaced_at_once),
+    ("first_leader_is_lost", failover::first_leader_is_lost),
     ("leader_with_a_closed_port_hands_over", failover::leader_with_a_closed_port_hands_over),
     ("false_suspicions_do_not_add_up", failover::false_suspicions_do_not_add_up),
     ("restored_disk_prevents_a_fast_failover", failover::restored_disk_prevents_a_fast_failover),
