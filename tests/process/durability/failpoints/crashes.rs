@@ -369,6 +369,30 @@ async fn leader(endpoints: &[String]) -> Option<usize> {
     None
 }
 
+/// Writes to the first two members until both have purged entries that the third lacks, and cuts their power. No
+/// number of writes ensures that, because a leader postpones the purge while it dials the third member.
+async fn leave_third_member_behind(stage: &mut Stage) {
+    // Segments of different members do not end at exactly the same entry.
+    let lacked = segments(stage, 2).last().expect("a log has a segment") + 1;
+    for _ in 0..10 {
+        stage.write(&[0, 1], 4000).await;
+        stage.cluster.kill().await;
+        stage.cluster.cut(&mut stage.rng);
+        if (0..2).all(|at| segments(stage, at)[0] > lacked) {
+            return;
+        }
+    }
+    panic!("segment {lacked} is never purged");
+}
+
+/// The numbers of the log segments of the stopped member `at`, in ascending order.
+fn segments(stage: &Stage, at: usize) -> Vec<u64> {
+    let number = |path: &PathBuf| {
+        u64::from_str_radix(path.file_name()?.to_str()?.strip_suffix(".wal")?, 16).ok()
+    };
+    stage.cluster.members[at].disk.image().keys().filter_map(number).collect()
+}
+
 /// Sets up the members for the scenario of `point` and starts them; returns the members that crash there.
 async fn set(stage: &mut Stage, point: &Failpoint) -> Vec<usize> {
     match point.scenario {
@@ -384,12 +408,7 @@ async fn set(stage: &mut Stage, point: &Failpoint) -> Vec<usize> {
             stage.write(&[0, 1, 2], 20).await;
             stage.cluster.kill().await;
             stage.cluster.cut(&mut stage.rng);
-            // Enough writes for the log to be purged, which may be delayed while the third member is being dialed.
-            stage.write(&[0, 1], 4000).await;
-            // Restart all members together, including the receiver. A sender may crash while it reads the snapshot,
-            // before it connects to the receiver. If the receiver were still down then, there would be no majority.
-            stage.cluster.kill().await;
-            stage.cluster.cut(&mut stage.rng);
+            leave_third_member_behind(stage).await;
             let armed = if point.scenario == Scenario::Receiver { vec![2] } else { vec![0, 1] };
             stage.arm(&armed, point);
             if point.scenario == Scenario::Receiver {
@@ -397,6 +416,8 @@ async fn set(stage: &mut Stage, point: &Failpoint) -> Vec<usize> {
                     sender.launch.environment.push(("FAILPOINTS".into(), point.with.into()));
                 }
             }
+            // Start all members together, including the receiver. A sender may crash while it reads the snapshot,
+            // before it connects to the receiver. If the receiver were still down then, there would be no majority.
             let all = stage.all();
             stage.cluster.start(&all, &mut stage.rng);
             return armed;
