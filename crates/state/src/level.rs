@@ -67,6 +67,7 @@ pub const LEVELS: &[(&str, &str)] = &[
         "0.7.0",
         "watches start from retained history; copies of other clusters; no lease expires under the alarm CORRUPT",
     ),
+    ("0.8.0", "members compare a digest of what they have applied"),
 ];
 
 /// The latest feature level, which this release supports.
@@ -94,6 +95,10 @@ pub const V0_6: Level = Level(5);
 /// The feature level of release 0.7.0. Wherever `apply` computes or stores something differently from release 0.6.0, it
 /// checks this level.
 pub const V0_7: Level = Level(6);
+
+/// The feature level of release 0.8.0. Wherever `apply` computes or stores something differently from release 0.7.0, it
+/// checks this level.
+pub const V0_8: Level = Level(7);
 
 /// The release that introduced `level`; empty if this release does not know the level.
 pub fn release_of(level: Level) -> &'static str {
