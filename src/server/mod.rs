@@ -54,7 +54,6 @@ mod notify;
 mod options;
 mod repair;
 pub mod signals;
-mod sources;
 
 pub use auth::AuthSetupError;
 use clients::ClientPorts;
@@ -195,7 +194,6 @@ impl Server {
             Boot { listed, ..boot(files, membership, connector, workers, Arc::new(on_fatal))? };
         let cell = MemberCell::default();
         let serve = |service: &_, peers: &Arc<_>| {
-            sources::restore(&config.data_dir, peers);
             peers::serve(listeners.peers, tls_acceptor.as_ref(), service, peers, &cell);
         };
         let prepared = tokio::select! {
@@ -209,7 +207,6 @@ impl Server {
         let is_new = prepared.is_new();
         let (member, worker_threads) = Box::pin(prepared.start()).await?;
         cell.get_or_init(|| Arc::clone(&member));
-        sources::keep_saved(&config.data_dir, member.node().peers());
         listen::set_redis_addresses(&member, &config, [&listeners.redis, &listeners.sentinel]);
 
         let stop = watch::Sender::new(false);

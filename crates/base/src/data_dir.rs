@@ -7,7 +7,6 @@
 //!                   INIT          from `quoratectl member init`: allows forming a cluster with self-repair
 //!                   REPLAYING     the command that is being replayed, or in which the last replay crashed
 //!                   APPLIED       the last entry that was ever applied
-//!                   SOURCES       the addresses from which members with host names have last called
 //!                   snap/db       a placeholder for scripts that look for etcd's database
 //!                   wal/          the log, unless --wal-dir is set
 //!                   state/CURRENT names the current state directory, e.g. `state-3`
@@ -153,6 +152,7 @@ impl DataDir {
         // A killed process may have replaced IDENTITY or CURRENT without making that durable.
         dir.sync_layout()?;
         remove_all_but(&dir.state_dir(), Some(&state_name(dir.current)))?;
+        remove_saved_addresses(&dir.member);
         Ok(dir)
     }
 
@@ -522,6 +522,15 @@ fn reset_state(state: &Path) -> Result<u64, DataDirError> {
     fs::write(&current, "state-1\n").map_err(at(&current))?;
     fail::fail_point!("state_after_pointer");
     Ok(1)
+}
+
+/// Removes the addresses of other members that release 0.7.0 has saved. That release dials them, even from a copy of the
+/// directory, and so reaches the original cluster.
+fn remove_saved_addresses(member: &Path) {
+    for name in ["SOURCES", "SOURCES.tmp"] {
+        // A failure must not prevent the start: this release never reads these files.
+        drop(fs::remove_file(member.join(name)));
+    }
 }
 
 fn remove_all_but(state: &Path, keep: Option<&str>) -> Result<(), DataDirError> {

@@ -6,10 +6,11 @@
 use std::net::TcpListener;
 use std::process::Command;
 use std::time::Duration;
+use std::{fs, io};
 
 use rustix::process::Signal;
 use support::client::{channel, kv, put};
-use support::cluster::Cluster;
+use support::cluster::{Cluster, status};
 use support::server::{MemberAddresses, Server, program_under_test};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -51,34 +52,58 @@ fn silence_old_address(member: &Server) -> TcpListener {
     TcpListener::bind(url.trim_start_matches("http://")).unwrap()
 }
 
-/// From the second member on, the names of the others are outdated, too. So a member must remember where they are.
-async fn restart_all_at_new_addresses(is_old_address_silent: bool) {
-    let mut old = start();
-    let mut moved: Vec<Server> = Vec::new();
-    let mut listeners = Vec::new();
-    for member in &mut old.members {
+async fn restart_at_new_address(is_old_address_silent: bool) {
+    let mut cluster = start();
+    let leader = cluster.leader().await;
+    let old = &mut cluster.members[leader];
+    stop(old).await;
+    let _listener = is_old_address_silent.then(|| silence_old_address(old));
+    let mut moved = start_at(old, NEW);
+    moved.until_ready().await;
+    kv(channel(moved.endpoint(), TIMEOUT)).put(put("key", "value")).await.unwrap();
+    assert_eq!(moved.line("lost majority"), None);
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn restarted_member_outruns_the_name_server() {
+    restart_at_new_address(false).await;
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn silent_old_address_keeps_no_member_out() {
+    restart_at_new_address(true).await;
+}
+
+/// Regression: members dialed the addresses in `member/SOURCES`. So a copy of a cluster's volumes sent entries to the
+/// original of a member whose own copy had not started yet.
+#[tokio::test]
+#[ignore = "slow"]
+async fn copy_of_a_cluster_does_not_call_its_original() {
+    let mut cluster = start();
+    let header = status(cluster.members[2].endpoint()).await.unwrap().header.unwrap();
+    for member in &mut cluster.members {
         stop(member).await;
-        listeners.extend(is_old_address_silent.then(|| silence_old_address(member)));
-        let mut member = start_at(member, NEW);
-        member.until_ready().await;
-        kv(channel(member.endpoint(), TIMEOUT)).put(put("key", "value")).await.unwrap();
-        moved.push(member);
     }
-    for member in &moved {
-        assert_eq!(member.line("lost majority"), None);
+    // The members now play the copies. The listener stands for the original of the third, at the address from which that
+    // has called.
+    let url = cluster.members[2].launched().addresses.peer_url.replace(NAME, NEW);
+    let original = TcpListener::bind(url.trim_start_matches("http://")).unwrap();
+    original.set_nonblocking(true).unwrap();
+    let saved = |member: &Server| member.launched().data_dir.join("member/SOURCES");
+    let start_copy = |member: &Server| {
+        // As release 0.7.0 has left it.
+        fs::write(saved(member), format!("{:x} {NEW}\n", header.member_id)).unwrap();
+        start_at(member, OLD)
+    };
+    let mut copies: Vec<Server> = cluster.members[..2].iter().map(start_copy).collect();
+    for copy in &mut copies {
+        copy.until_ready().await;
+        kv(channel(copy.endpoint(), TIMEOUT)).put(put("key", "value")).await.unwrap();
+        assert!(!saved(copy).exists());
     }
-}
-
-#[tokio::test]
-#[ignore = "slow"]
-async fn rolling_restart_outruns_the_name_server() {
-    restart_all_at_new_addresses(false).await;
-}
-
-#[tokio::test]
-#[ignore = "slow"]
-async fn silent_old_addresses_keep_no_member_out() {
-    restart_all_at_new_addresses(true).await;
+    assert_eq!(original.accept().unwrap_err().kind(), io::ErrorKind::WouldBlock);
 }
 
 /// Regression: the others turned to a clone of a member as soon as that member stopped.

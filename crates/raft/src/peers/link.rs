@@ -210,10 +210,12 @@ impl Link {
     }
 
     /// Returns whether the caller should search for the member at `source`: the link is down, and the member has not
-    /// responded at its URL `since` the process there first called. `None` means before this process started.
-    pub(super) fn begin_search(&self, source: IpAddr, since: Option<Instant>) -> bool {
+    /// responded at its URL `since` the process there first called.
+    pub(super) fn begin_search(&self, source: IpAddr, since: Instant) -> bool {
         let mut state = self.state.lock();
-        !state.is_up && state.answered_at_url <= since && state.begin_search(source)
+        !state.is_up
+            && state.answered_at_url.is_none_or(|at| at <= since)
+            && state.begin_search(source)
     }
 
     /// Ends the search, which has `found` the member on this connection. Returns whether the link has moved to it.
@@ -287,19 +289,18 @@ mod tests {
     #[test]
     fn source_is_not_used_if_the_url_has_responded_since() {
         let link = link();
-        let first_call = clock::now().checked_sub(Duration::from_millis(1));
+        let first_call = clock::now().checked_sub(Duration::from_millis(1)).unwrap();
         link.record(0, Outcome::Answered);
         link.record(0, Outcome::Failed);
         assert!(!link.begin_search(CLONE, first_call));
-        assert!(!link.begin_search(CLONE, None));
-        assert!(link.begin_search(CLONE, Some(clock::now())));
+        assert!(link.begin_search(CLONE, clock::now()));
     }
 
     /// Regression: links stayed with a clone after the member had returned.
     #[tokio::test]
     async fn link_returns_to_the_url_if_another_address_calls() {
         let link = link();
-        assert!(link.begin_search(CLONE, None));
+        assert!(link.begin_search(CLONE, clock::now()));
         assert!(link.end_search(TcpConnector::default().connect_at(1, URL, CLONE)));
         assert!(!link.begin_return(CLONE));
         assert!(link.begin_return(ORIGINAL));

@@ -47,7 +47,7 @@ use parking_lot::{Mutex, RwLock};
 use quorate_base::identity::Identity;
 use quorate_base::metrics::{Metrics, PeerMetrics};
 use quorate_state::level::Level;
-use quorate_tasks::{clock, watch};
+use quorate_tasks::clock;
 use tonic::metadata::{Ascii, MetadataMap, MetadataValue};
 
 use crate::types::MemberRole;
@@ -67,7 +67,7 @@ pub use metered_service::MeteredService;
 use reachability::Reachability;
 pub use removed_members::RemovedMembers;
 use sources::Callers;
-pub use sources::{Source, Sources};
+pub use sources::Source;
 pub(crate) use stale_disk::{StaleDisk, remedy};
 pub use timeouts::Timeouts;
 pub use version::PeerVersion;
@@ -102,7 +102,6 @@ pub struct Peers {
     metrics: Arc<Metrics>,
     peer_metrics: RwLock<BTreeMap<u64, Arc<PeerMetrics>>>,
     addresses: RwLock<BTreeMap<u64, Vec<String>>>,
-    sources: watch::Sender<Sources>,
     callers: Mutex<BTreeMap<u64, Callers>>,
     links: Mutex<BTreeMap<(u64, Traffic), Arc<Link>>>,
     reachability: Reachability,
@@ -136,7 +135,6 @@ impl Peers {
             metrics,
             peer_metrics: RwLock::default(),
             addresses: RwLock::default(),
-            sources: watch::Sender::new(Sources::new()),
             callers: Mutex::default(),
             links: Mutex::default(),
             reachability: Reachability::default(),
@@ -234,7 +232,6 @@ impl Peers {
         for removed in stale.iter().filter(|id| !members.contains_key(id)) {
             self.addresses.write().remove(removed);
             self.links.lock().retain(|(member, _), _| member != removed);
-            self.sources.send_if_modified(|sources| sources.remove(removed).is_some());
             self.callers.lock().remove(removed);
             self.peer_metrics.write().remove(removed);
             self.reachability.clear(*removed);

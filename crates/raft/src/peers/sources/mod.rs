@@ -11,14 +11,14 @@
 //! - A source is not used if the member has responded at its URL since the process at the source first called.
 //! - A link at a source returns to the URL if the member calls from another address, and responds at the URL.
 //!
-//! The server saves the sources, because in a rolling restart a member starts while the names of the others are outdated,
-//! too. Members whose URLs contain IP addresses have no sources: they are moved with `member update`.
+//! Sources are never saved: a copy of the data directory would lead to the original's members. So a member that starts
+//! finds the others only by their names. Members whose URLs contain IP addresses have no sources: they are moved with
+//! `member update`.
 //!
 //! **Invariant:** a link that is up at a URL never moves, and the response of another member at a source has no effect.
 
 mod search;
 
-use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Instant;
 
@@ -26,9 +26,6 @@ use quorate_tasks::clock;
 
 /// How many addresses of each member are remembered. Behind a NAT, there can be many.
 const ADDRESSES_MAX: usize = 16;
-
-/// The source of each member, by id.
-pub type Sources = BTreeMap<u64, IpAddr>;
 
 /// Request extension: the address that the connection of a call comes from.
 #[derive(Debug, Clone, Copy)]
@@ -44,11 +41,16 @@ pub(super) struct Callers {
 }
 
 impl Callers {
-    /// Records a call from `address`. Returns whether it comes from a new process: from a new address, or one that
-    /// `is_starting`.
-    fn record(&mut self, address: IpAddr, is_starting: bool) -> bool {
+    /// The member's source, and when the process there first called.
+    fn source(&self) -> Option<(IpAddr, Instant)> {
+        self.addresses.last().copied().zip(self.since)
+    }
+
+    /// Records a call from `address`. That becomes the source if the call comes from a new process: from a new address,
+    /// or one that `is_starting`.
+    fn record(&mut self, address: IpAddr, is_starting: bool) {
         if !is_starting && self.addresses.contains(&address) {
-            return false;
+            return;
         }
         self.addresses.retain(|known| *known != address);
         if self.addresses.len() == ADDRESSES_MAX {
@@ -56,7 +58,6 @@ impl Callers {
         }
         self.addresses.push(address);
         self.since = Some(clock::now());
-        true
     }
 }
 
@@ -68,8 +69,13 @@ mod tests {
     fn known_address_is_a_new_process_only_when_it_starts() {
         let [first, second] = [1, 2].map(|host| IpAddr::from([10, 0, 0, host]));
         let mut callers = Callers::default();
-        assert!(callers.record(first, false) && callers.record(second, false));
-        assert!(!callers.record(first, false));
-        assert!(callers.record(first, true));
+        let mut source_after = |address, is_starting| {
+            callers.record(address, is_starting);
+            callers.source().unwrap().0
+        };
+        assert_eq!(source_after(first, false), first);
+        assert_eq!(source_after(second, false), second);
+        assert_eq!(source_after(first, false), second);
+        assert_eq!(source_after(first, true), first);
     }
 }

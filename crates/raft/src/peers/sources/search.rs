@@ -9,10 +9,10 @@ use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, select_ok};
 use quorate_proto::quorate::peer::EntryFateRequest;
 use quorate_proto::quorate::peer::peer_client::PeerClient;
-use quorate_tasks::{self as tasks, watch};
+use quorate_tasks as tasks;
 use tokio::time::timeout;
 
-use super::{Source, Sources};
+use super::{Callers, Source};
 use crate::peers::Peers;
 use crate::peers::connection::PeerConnection;
 use crate::peers::link::{Link, Traffic};
@@ -21,16 +21,6 @@ use crate::peers::link::{Link, Traffic};
 const HEAD_START: Duration = Duration::from_millis(100);
 
 impl Peers {
-    /// Sets the sources that an earlier process has saved.
-    pub fn restore_sources(&self, sources: Sources) {
-        self.sources.send_replace(sources);
-    }
-
-    /// Notifies of changes in the sources.
-    pub fn watch_sources(&self) -> watch::Receiver<Sources> {
-        self.sources.subscribe()
-    }
-
     /// Records that `member` has called from `source`, and whether it `is_starting`. The call must have passed
     /// [`Peers::check`].
     pub(crate) fn record_source(&self, member: u64, Source(source): Source, is_starting: bool) {
@@ -39,11 +29,7 @@ impl Peers {
             return;
         }
         let source = source.to_canonical();
-        let mut callers = self.callers.lock();
-        if callers.entry(member).or_default().record(source, is_starting) {
-            self.sources.send_if_modified(|sources| sources.insert(member, source) != Some(source));
-        }
-        drop(callers);
+        self.callers.lock().entry(member).or_default().record(source, is_starting);
         let links: Vec<Arc<Link>> =
             self.links.lock().values().filter(|link| link.member == member).cloned().collect();
         for link in &links {
@@ -72,8 +58,8 @@ impl Peers {
 
     /// Begins a search, if `link` is down and its member has a source.
     pub(in crate::peers) fn search(&self, link: &Arc<Link>) {
-        let Some(source) = self.sources.borrow().get(&link.member).copied() else { return };
-        let since = self.callers.lock().get(&link.member).and_then(|callers| callers.since);
+        let newest = self.callers.lock().get(&link.member).and_then(Callers::source);
+        let Some((source, since)) = newest else { return };
         if !link.begin_search(source, since) {
             return;
         }
