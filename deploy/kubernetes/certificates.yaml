@@ -35,10 +35,9 @@ metadata:
 spec:
   secretName: quorate-server
   commonName: quorate-server
-  # Members recognize each other by `server auth`.
   usages: [digital signature, server auth, client auth]
   privateKey: {algorithm: ECDSA, size: 256}
-  # Members resolve these names to check the address of a connection, so a wildcard is not enough.
+  # Members recognize each other by the first name, so no client certificate may have it.
   dnsNames:
     - quorate-0.quorate
     - quorate-1.quorate
@@ -58,8 +57,7 @@ spec:
   secretName: quorate-client
   # With authentication enabled, this is the name of the user.
   commonName: root
-  # All client certificates need exactly these usages. A certificate with `server auth`, or without any extended usage,
-  # is accepted as that of a member.
+  # A certificate with `server auth`, or without any extended usage, could be mistaken for that of a member.
   usages: [digital signature, client auth]
   privateKey: {algorithm: ECDSA, size: 256}
   issuerRef: {name: quorate}

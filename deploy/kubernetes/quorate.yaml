@@ -87,6 +87,8 @@ spec:
       containers:
         - name: quorate
           image: quorate:0.8.0
+          # Members recognize each other by a name in the certificate that they share, instead of by the address of a
+          # connection. That address is checked with DNS, whose caches would keep a new pod out for 30 s.
           args:
             - --name=$(POD_NAME)
             - --data-dir=/var/lib/quorate/data
@@ -105,6 +107,8 @@ spec:
             - --peer-key-file=/etc/quorate/tls/tls.key
             - --peer-trusted-ca-file=/etc/quorate/tls/ca.crt
             - --peer-client-cert-auth=true
+            - --peer-skip-client-san-verification=true
+            - --peer-cert-allowed-hostname=quorate-0.quorate
             - --auto-compaction-retention=1h
             # - --quorate-redis-urls=rediss://0.0.0.0:6379
             # - --quorate-zookeeper-urls=zookeepers://0.0.0.0:2281
@@ -134,6 +138,9 @@ spec:
           readinessProbe:
             # Readiness ignores the CORRUPT alarm: it would make all members unready, and clients could not even read.
             httpGet: {path: "/readyz?exclude=data_corruption", port: metrics}
+            # Rollouts and drains stop the next member once this one is ready. Its name must lead to it by then, and DNS
+            # caches names for 30 s.
+            initialDelaySeconds: 35
             periodSeconds: 5
             timeoutSeconds: 5
           resources:

@@ -67,6 +67,10 @@ podSecurityContext:
   fsGroupChangePolicy: OnRootMismatch
   seccompProfile: {type: RuntimeDefault}
 
+# How long a voter's pod stays unready after its start, although it serves. Rollouts and drains wait for that. It must
+# exceed the time for which DNS caches a name, or they can stop a member before the others have found each other.
+readinessDelaySeconds: 35
+
 podDisruptionBudget:
   enabled: true
   maxUnavailable: 1
@@ -75,7 +79,8 @@ podDisruptionBudget:
 # Helm's --no-hooks skips it once.
 upgradeCheck:
   enabled: true
-  # How long the same members must have been ready. This exceeds the pause between two restarts of a rollout.
+  # How long the same members must have been ready, in addition to readinessDelaySeconds. The sum exceeds the pause
+  # between two restarts of a rollout.
   stableFor: 15s
   podLabels: {}
   podAnnotations: {}
@@ -100,7 +105,7 @@ tls:
   clientCertAuth: true
   certManager:
     # An issuer that fills in ca.crt, as {name: acme, kind: ClusterIssuer}. The default is a new CA for this release.
-    # Every server certificate of this issuer is accepted as that of a member; see SECURITY.md.
+    # Every certificate of this issuer for NAME-0.NAME.NAMESPACE.svc is accepted as that of a member.
     issuerRef: {}
     # Further names and addresses of the members, such as those of a load balancer.
     extraDnsNames: []

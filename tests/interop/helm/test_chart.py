@@ -113,6 +113,11 @@ def hosts_in(release: Release) -> set[str]:
     return hosts - {"0.0.0.0"}
 
 
+def container_of(workload: Object) -> Object:
+    (container,) = workload["spec"]["template"]["spec"]["containers"]
+    return container
+
+
 def assert_backup_alert(release: Release, series: dict[str, str], alert: str | None) -> None:
     """Checks with promtool that after four hours of `series`, `alert` is the only alert about backups that fires."""
     groups = [group for it in release.all("PrometheusRule") for group in it["spec"]["groups"]]
@@ -141,7 +146,7 @@ class Rendering(unittest.TestCase):
                     # There are no schemas for the objects of cert-manager and the Prometheus Operator.
                     if "." not in it["apiVersion"]:
                         kubernetes_validate.validate(it, "1.35", strict=True)
-                (container,) = release.one("StatefulSet", "db-quorate")["spec"]["template"]["spec"]["containers"]
+                container = container_of(release.one("StatefulSet", "db-quorate"))
                 flags = [it.replace("$(POD_NAME)", "db-quorate-0") for it in container["args"]]
                 # The server validates all settings before it opens its log, which ends it here.
                 with self.assertRaisesRegex(CommandError, "open /dev/null/log: not a directory"):
@@ -192,7 +197,7 @@ class Rendering(unittest.TestCase):
         name = "ETCD_QUORATE_COMMAND_TIME_LIMIT"
 
         def limits(values: Object) -> list[str]:
-            (container,) = Release.render("db", values).one("StatefulSet")["spec"]["template"]["spec"]["containers"]
+            container = container_of(Release.render("db", values).one("StatefulSet"))
             self.assertIn("--auto-compaction-retention=1h", container["args"])
             return [it["value"] for it in container["env"] if it["name"] == name]
 
@@ -200,6 +205,45 @@ class Rendering(unittest.TestCase):
         self.assertEqual(limits({"extraEnv": [{"name": name, "value": "9s"}]}), ["9s"])
         self.assertEqual(limits({"extraArgs": ["--quorate-command-time-limit=9s"]}), [])
         self.assertNotIn(name, helm({}, "template", "db", str(CHART), "--is-upgrade"))
+
+    def test_members_are_recognized_by_name_unless_the_user_has_other_settings(self) -> None:
+        skip = "--peer-skip-client-san-verification=true"
+        allow = "--peer-cert-allowed-hostname=db-quorate-0.db-quorate"
+        cases: list[tuple[Object, list[str]]] = [
+            ({}, [skip, allow]),
+            ({"tls": {"mode": "cert-manager"}}, [skip, f"{allow}.{NAMESPACE}.svc"]),
+            ({"tls": {"mode": "none"}}, []),
+            ({"image": {"tag": "0.7.0"}}, []),
+            ({"image": {"tag": "0.10.0"}}, [skip, allow]),
+            ({"extraArgs": ["--peer-cert-allowed-cn=member"]}, [skip]),
+            ({"extraEnv": [{"name": "ETCD_PEER_CERT_ALLOWED_HOSTNAME", "value": "member"}]}, [skip]),
+            ({"extraEnv": [{"name": "ETCD_PEER_SKIP_CLIENT_SAN_VERIFICATION", "value": "true"}]}, []),
+            ({"extraArgs": ["--peer-cert-file=/own/tls.crt"]}, []),
+            ({"extraArgs": ["--peer-client-cert-file=/own/tls.crt"]}, []),
+        ]
+        for values, expected in cases:
+            with self.subTest(values=values):
+                flags = container_of(Release.render("db", values).one("StatefulSet"))["args"]
+                added = [it for it in flags if it not in values.get("extraArgs", [])]
+                self.assertEqual([it for it in added if re.match("--peer-(skip|cert-allowed)", it)], expected)
+
+    def test_only_voters_with_peers_delay_their_readiness(self) -> None:
+        # The delay of each StatefulSet, and the duration of the upgrade check. `None` removes a default value.
+        cases: list[tuple[Object, list[int], str]] = [
+            ({"readReplicas": 1}, [35, 0], "15s35s"),
+            ({"readinessDelaySeconds": None}, [35], "15s35s"),
+            ({"readinessDelaySeconds": 0}, [0], "15s0s"),
+            ({"readinessDelaySeconds": 65, "upgradeCheck": {"stableFor": "1m"}}, [65], "1m65s"),
+            ({"members": 1}, [0], "15s0s"),
+            ({"restore": {"step": "run", "fromPod": "db-quorate-2"}}, [0], "15s35s"),
+        ]
+        for values, delays, stable_for in cases:
+            with self.subTest(values=values):
+                release = Release.render("db", values)
+                probes = [container_of(it)["readinessProbe"] for it in release.all("StatefulSet")]
+                self.assertEqual([it.get("initialDelaySeconds", 0) for it in probes], delays)
+                (check,) = release.hooks
+                self.assertIn(f"--stable-for={stable_for}", container_of(check)["args"])
 
     def test_upgrade_check_can_be_disabled(self) -> None:
         self.assertEqual(Release.render("db", {"upgradeCheck": {"enabled": False}}).hooks, [])
@@ -268,6 +312,8 @@ class Rendering(unittest.TestCase):
         release = Release.render("db", EVERYTHING)
         (server,) = (it["spec"] for it in release.all("Certificate") if "dnsNames" in it["spec"])
         self.assertLessEqual(hosts_in(release), set(server["dnsNames"]))
+        (allowed,) = re.findall(r'--peer-cert-allowed-hostname=([^"]+)', json.dumps(release.one("StatefulSet")))
+        self.assertIn(allowed, server["dnsNames"])
 
     def test_notes_print_the_commands_of_cert_init(self) -> None:
         command = f"quoratectl cert init --kubernetes={NAMESPACE}"

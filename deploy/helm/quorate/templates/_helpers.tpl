@@ -70,8 +70,8 @@ client: {{ int .Values.etcd.port }}
 {{- end }}
 
 {{/*
-The names in the certificate of the members, separated by commas. Members resolve these names to check the address of a
-connection, so a wildcard is not enough.
+The names in the certificate of the members, separated by commas. Members that check the address of a connection resolve
+these names, so a wildcard is not enough.
 */}}
 {{- define "quorate.dnsNames" -}}
 {{- range $at, $group := include "quorate.groups" . | fromYamlArray -}}
@@ -103,6 +103,35 @@ connection, so a wildcard is not enough.
 - --initial-advertise-peer-urls={{ $url }}
 - --initial-cluster={{ join "," $peers }}
 - --initial-cluster-token={{ .root.Release.Namespace }}-{{ $name }}
+{{- end }}
+
+{{/*
+The flags by which members recognize each other: by a name in the certificate that they share, instead of by the address
+of a connection. That address is checked with DNS, whose caches would keep a new pod out for 30 s.
+
+The user's own settings take precedence. Images before 0.8.0 keep the check, because it stops a copy of their volumes
+from calling the original.
+*/}}
+{{- define "quorate.recognitionFlags" -}}
+{{- $name := include "quorate.name" . -}}
+{{- $extra := list .Values.extraArgs .Values.extraEnv | toJson | lower | replace "_" "-" -}}
+{{- $isOld := include "quorate.image" . | regexMatch ":v?0\\.[1-7]([.-]|$)" -}}
+{{- if not (or $isOld (regexMatch "peer-(skip-client-san|(client-)?cert-file)" $extra)) -}}
+- --peer-skip-client-san-verification=true
+{{- if not (contains "peer-cert-allowed" $extra) }}
+{{- /* An issuer may serve several namespaces. The user's own certificate need only have the names of the peer URLs. */}}
+- --peer-cert-allowed-hostname={{ $name }}-0.{{ $name }}{{ if eq .Values.tls.mode "cert-manager" }}.{{ .Release.Namespace }}.svc{{ end }}
+{{- end -}}
+{{- end -}}
+{{- end }}
+
+{{/* The seconds for which a voter's pod stays unready after its start. A single member has no one to wait for. */}}
+{{- define "quorate.readinessDelay" -}}
+{{- if gt (int .Values.members) 1 -}}
+{{- ternary .Values.readinessDelaySeconds 35 (hasKey .Values "readinessDelaySeconds") | int -}}
+{{- else -}}
+0
+{{- end -}}
 {{- end }}
 
 {{/* The variables with which quoratectl uses the mounted certificate. */}}

@@ -42,7 +42,6 @@ metadata:
 spec:
   secretName: {{ include "quorate.serverSecret" . | quote }}
   commonName: {{ $name }}-server
-  # Members recognize each other by `server auth`.
   usages: [digital signature, server auth, client auth]
   privateKey: {algorithm: ECDSA, size: 256}
   dnsNames:
@@ -69,7 +68,7 @@ spec:
   secretName: {{ include "quorate.clientSecret" . | quote }}
   # With authentication enabled, this is the name of the user.
   commonName: root
-  # A certificate with `server auth`, or without any extended usage, would be accepted as that of a member.
+  # A certificate with `server auth`, or without any extended usage, could be mistaken for that of a member.
   usages: [digital signature, client auth]
   privateKey: {algorithm: ECDSA, size: 256}
   issuerRef: {{ $issuer }}

@@ -91,6 +91,9 @@ spec:
             - --peer-key-file=/etc/quorate/tls/tls.key
             - --peer-trusted-ca-file=/etc/quorate/tls/ca.crt
             - --peer-client-cert-auth=true
+            {{- with include "quorate.recognitionFlags" . }}
+            {{- nindent 12 . }}
+            {{- end }}
             {{- end }}
             {{- if .Values.selfRepair }}
             - --quorate-self-repair=true
@@ -160,6 +163,10 @@ spec:
           readinessProbe:
             # Readiness ignores the CORRUPT alarm: it would make all members unready, and clients could not even read.
             httpGet: {path: "/readyz?exclude=data_corruption", port: metrics}
+            {{- with and (not $group.isReplica) (not $isSurvivor) (include "quorate.readinessDelay" . | int) }}
+            # Rollouts and drains stop the next member once this one is ready. Its name must lead to it by then.
+            initialDelaySeconds: {{ . }}
+            {{- end }}
             periodSeconds: 5
             timeoutSeconds: 5
           {{- with .Values.resources }}

@@ -46,7 +46,8 @@ spec:
           {{- set (include "quorate.container" . | fromYaml) "image" $image | toYaml | nindent 10 }}
           command: [quoratectl, member, check-rollout]
           args:
-            - --stable-for={{ $check.stableFor | default "15s" }}
+            {{- /* The parts of a duration add up. A rollout pauses for the readiness delay while all members serve. */}}
+            - --stable-for={{ $check.stableFor | default "15s" }}{{ include "quorate.readinessDelay" . }}s
             - >-
               --hint=Helm's --no-hooks overrides this check. After a refused rollback, run: kubectl
               --namespace={{ .Release.Namespace }} delete secret --selector=owner=helm,name={{ .Release.Name }},status=pending-rollback
