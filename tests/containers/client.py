@@ -10,17 +10,17 @@ from http.client import HTTPConnection, HTTPException
 from support import Object
 
 HOST = "quorate-client.default.svc"
-PORTS = {"client": 2379, "redis": 6379, "zookeeper": 2281, "dynamodb": 8000}
+PORTS = {"client": 2379, "redis": 6379, "zookeeper": 2281, "dynamodb": 8000, "peer": 2380}
 
 
 class Client:
     """Connects to the pod at `address`, and verifies its certificate against the name of the client service."""
 
-    def __init__(self, address: str, timeout_seconds: float = 60) -> None:
+    def __init__(self, address: str, timeout_seconds: float = 60, certificate: str = "quorate-client") -> None:
         self.address = address
         self.timeout_seconds = timeout_seconds
         self.tls = ssl.create_default_context(cafile="certs/ca.crt")
-        self.tls.load_cert_chain("certs/quorate-client/tls.crt", "certs/quorate-client/tls.key")
+        self.tls.load_cert_chain(f"certs/{certificate}/tls.crt", f"certs/{certificate}/tls.key")
 
     def connect(self, api: str) -> ssl.SSLSocket:
         plain = socket.create_connection((self.address, PORTS[api]), self.timeout_seconds)
@@ -35,6 +35,14 @@ class Client:
             if response.status != 200:
                 raise HTTPException(text)
             return json.loads(text)
+
+    def opens_peer_port(self) -> bool:
+        try:
+            with self.connect("peer") as connection:
+                connection.sendall(b"GET /version HTTP/1.0\r\n\r\n")
+                return connection.recv(100).startswith(b"HTTP/")
+        except (ssl.SSLError, ConnectionResetError, BrokenPipeError):
+            return False
 
     def dynamodb(self, operation: str, body: Object) -> Object:
         headers = {

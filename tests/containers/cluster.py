@@ -2,12 +2,14 @@
 
 import json
 import re
+import socket
 import subprocess
 import threading
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from datetime import UTC, datetime
+from ipaddress import ip_network
 from pathlib import Path
 from tempfile import TemporaryFile
 
@@ -15,6 +17,8 @@ from support import REPOSITORY, TIMEOUT_SECONDS, CommandError, Object, shell, un
 
 KUBERNETES = REPOSITORY / "tests/containers/kubernetes.sh"
 VOTERS = "app.kubernetes.io/component=member"
+# Each pod of a rollout takes about 40 s to become ready.
+ROLLOUT_TIMEOUT_SECONDS = 330
 
 
 def get(what: str) -> Object:
@@ -57,7 +61,7 @@ def await_running(*names: str) -> None:
 
 
 def await_rollout(workload: str = "statefulset/quorate") -> None:
-    shell(f"kubectl rollout status {workload} --timeout={TIMEOUT_SECONDS}s")
+    shell(f"kubectl rollout status {workload} --timeout={ROLLOUT_TIMEOUT_SECONDS}s")
 
 
 @contextmanager
@@ -76,6 +80,33 @@ def stopped(pod: str) -> Iterator[None]:
     with cordoned(node_of(pod)):
         shell(f"kubectl delete pod {pod}")
         yield
+
+
+def drain(node: str) -> None:
+    """Evicts the pods of `node` as soon as their disruption budget allows it, and lets them return."""
+    with cordoned(node):
+        shell(f"kubectl drain {node} --timeout={TIMEOUT_SECONDS}s")
+
+
+def on_all_nodes(command: str) -> None:
+    for node in nodes():
+        shell(f"{KUBERNETES} on {node} {command}")
+
+
+def cache_outdated_lookups(pod: str) -> None:
+    """Makes DNS cache the current address of `pod`, and that the free addresses of its node have no name.
+
+    So it is when the next process of the pod calls before Kubernetes has published its address, as on a fast node.
+    """
+    for address in ip_network(f"{resolve(pod)}/24", strict=False).hosts():
+        socket.getnameinfo((str(address), 0), 0)
+
+
+def resolve(pod: str) -> str | None:
+    """The address that DNS has for `pod`."""
+    with suppress(socket.gaierror):
+        return socket.gethostbyname(f"{pod}.quorate.default.svc.cluster.local.")
+    return None
 
 
 @contextmanager

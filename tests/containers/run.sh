@@ -7,7 +7,8 @@
 #   PROGRAMS   the directory with quorate and quoratectl
 #   PART       runs only the tests of test_docker.py or test_kubernetes.py whose names contain it, such as lost_node
 #
-# Needs root and cgroup v1, and installs the runtimes. Everything that it starts ends with it.
+# Needs root and cgroup v1, and installs the runtimes. Everything that it starts ends with it. For Kubernetes, it also
+# gets the last release from tests/releases.sh, which builds it once.
 set -euo pipefail
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 # shellcheck source=tests/containers/sandbox.sh
@@ -34,6 +35,10 @@ if [ "$1" = docker ]; then
     exit
 fi
 need_conda minio minio-server=2025.01
+last_server=$("$here/../releases.sh" --server)
+export QUORATE_LAST_COMMIT=${last_server##*-} QUORATE_LAST_IMAGE=$scratch/last-image.tar
+QUORATE_BIN=$last_server QUORATECTL_BIN=${last_server%/*}/quoratectl-$QUORATE_LAST_COMMIT \
+    "$here/../../deploy/image.sh" -o "$QUORATE_LAST_IMAGE" -t quorate:last
 if [ $# -gt 2 ]; then
     "$here/kubernetes.sh" run "$QUORATE_IMAGE" "${tests[@]}"
     exit

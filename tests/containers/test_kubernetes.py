@@ -1,16 +1,17 @@
 """Follows the Helm sections of docs/kubernetes.md as written. run.sh starts it beside a real Kubernetes.
 
-The tests that derive from `ThreeMembers` share a release to save time, but each of them also runs alone.
+The tests that derive from `ThreeMembers` share a release if they share their values, but each of them also runs alone.
 """
 
 import json
 import os
 import re
 import shutil
-import socket
 import subprocess
 import time
 import unittest
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from urllib.request import urlopen
 
@@ -39,6 +40,9 @@ from support import (
 PAGE = "docs/kubernetes.md"
 DEFINITIONS, DELETE_PENDING_ROLLBACK = blocks(PAGE, "Upgrade and roll back")
 MEMBERS = ("quorate-0", "quorate-1", "quorate-2")
+CHART = "deploy/helm/quorate"
+IMAGE = "docker.io/library/quorate"
+CTR_IMAGES = "ctr --namespace=k8s.io images"
 RELEASE_0_4_0 = "78caaeb6"
 TIME_LIMIT = "ETCD_QUORATE_COMMAND_TIME_LIMIT"
 
@@ -48,6 +52,8 @@ AGE_SECRET = "AGE-SECRET-KEY-1HCY9SA24NA5KMKM00MEUCNVY5QUELHA52AS9TAX46VMTMZDNNZ
 
 # Each upgrade would otherwise take 15 s.
 SHORT_CHECK: Object = {"upgradeCheck": {"stableFor": "1s"}}
+# Each upgrade, and each start of a pod, would otherwise take 35 s more.
+NO_DELAY: Object = {"readinessDelaySeconds": 0}
 ALL_APIS: Object = {
     "redis": {"enabled": True},
     "zookeeper": {"enabled": True, "advertise": True, "port": PORTS["zookeeper"]},
@@ -95,14 +101,6 @@ def time_limits() -> list[str | None]:
     return [next((it["value"] for it in env if it["name"] == TIME_LIMIT), None) for env in variables]
 
 
-def is_cached_elsewhere(pod: str, address: str) -> bool:
-    """Whether the name of `pod` does not resolve to `address` yet."""
-    try:
-        return socket.gethostbyname(f"{pod}.quorate.default.svc.cluster.local.") != address
-    except socket.gaierror:
-        return True
-
-
 def delete_everything() -> None:
     shell(
         """helm uninstall quorate --ignore-not-found --no-hooks
@@ -113,7 +111,19 @@ def delete_everything() -> None:
     )
 
 
-def install_by_notes(values: Object, chart: str = "deploy/helm/quorate") -> None:
+def old_chart(commit: str) -> str:
+    """Checks out the chart of `commit`, and returns its path."""
+    shell(f"mkdir {commit}; git -C {REPOSITORY} -c 'safe.directory=*' archive {commit} deploy | tar -x -C {commit}")
+    return f"{commit}/deploy/helm/quorate"
+
+
+def image_of(chart: str) -> str:
+    """The default image of `chart`, by the name that containerd uses."""
+    (version,) = re.findall(r'^appVersion: "(.*)"', Path(chart, "Chart.yaml").read_text(), re.MULTILINE)
+    return f"{IMAGE}:{version}"
+
+
+def install_by_notes(values: Object, chart: str = CHART) -> None:
     """Installs a release by the commands of its notes."""
     write_values(values)
     notes = shell(f"helm install quorate {chart} -f values.yaml")
@@ -126,34 +136,46 @@ def install_by_notes(values: Object, chart: str = "deploy/helm/quorate") -> None
 
 
 class Case(unittest.TestCase):
-    # Whether the previous test has left a healthy release for `ThreeMembers`.
-    is_release_reusable = False
+    # The values of the healthy release that the previous test has left for `ThreeMembers`, if any.
+    shared_values: Object | None = None
 
     def run(self, result: unittest.TestResult) -> None:
         problems = len(result.errors + result.failures)
         super().run(result)
         if len(result.errors + result.failures) > problems:
-            Case.is_release_reusable = False
+            Case.shared_values = None
             print(cluster.describe(), flush=True)
 
     def setUp(self) -> None:
-        Case.is_release_reusable = False
+        Case.shared_values = None
         delete_everything()
         cluster.add_nodes(3)
         # The chart must work without any privilege.
         shell("kubectl label namespace default --overwrite pod-security.kubernetes.io/enforce=restricted")
 
+    @contextmanager
+    def assert_replaced_without_a_failed_put(self) -> Iterator[None]:
+        """Checks that the body causes all pods to be replaced, one at a time, while the client service takes puts."""
+        before = pod_ids()
+        with cluster.ready_counts() as ready, cluster.steady_puts(node_of("quorate-0")) as outcomes:
+            yield
+            await_rollout()
+        self.assertFalse(before & pod_ids())
+        self.assertEqual(min(ready), 2)
+        self.assertGreater(len(outcomes), 10)
+        self.assertEqual([it for it in outcomes if it], [])
+
 
 class ThreeMembers(Case):
     # A test whose change stays in the release adds it here, so that the next upgrade does not restart the members.
-    values = SHORT_CHECK | ALL_APIS | {"preferredLeaders": [1]}
+    values = SHORT_CHECK | NO_DELAY | ALL_APIS | {"preferredLeaders": [1]}
 
     def setUp(self) -> None:
         write_values(self.values)
-        if not Case.is_release_reusable:
+        if Case.shared_values is not self.values:
             super().setUp()
             self.install()
-            Case.is_release_reusable = True
+            Case.shared_values = self.values
 
     def install(self) -> None:
         install, initialise = blocks(PAGE, "Helm")
@@ -186,39 +208,6 @@ class Changes(ThreeMembers):
         preferred = voters()["quorate-1"]
         until("the preferred member leads", lambda: f'"leader":{preferred}' in ctl("endpoint status --write-out=json"))
         self.assertEqual(time_limits(), ["3s"] * 3)
-
-    def test_deleted_pod_serves_within_3_s(self) -> None:
-        seconds, stale = {}, []
-        for pod in MEMBERS:
-            # Puts the old address into the cache.
-            is_cached_elsewhere(pod, "")
-            started_at, address = cluster.replace_pod(pod)
-            probe = Client(address, timeout_seconds=1)
-            for path in ("/v3/kv/put", "/v3/kv/range"):
-                until(f"{pod} serves", lambda it=probe, path=path: it.post("client", path, {"key": "Yg=="}, {}), 0.05)
-            seconds[pod] = round(time.monotonic() - started_at, 2)
-            stale.append(is_cached_elsewhere(pod, address))
-            await_rollout()
-        print(f"seconds from the start of the process to a put and a get: {seconds}; name still stale: {stale}")
-        self.assertLessEqual(max(seconds.values()), 3)
-        self.assertTrue(any(stale), "DNS was up to date each time, so this has proved nothing")
-
-    def test_rolling_restart_fails_no_put(self) -> None:
-        before = pod_ids()
-        with (
-            cluster.logs_across_restart() as log,
-            cluster.ready_counts() as ready,
-            cluster.steady_puts(node_of("quorate-0")) as outcomes,
-        ):
-            follow(f"upgrade --set-string podAnnotations.restart={revision()}")
-            await_rollout()
-        self.assertFalse(before & pod_ids())
-        self.assertEqual(min(ready), 2)
-        self.assertGreater(len(outcomes), 10)
-        self.assertEqual([it for it in outcomes if it], [])
-        self.assertEqual([it for it in log if "lost majority" in it.lower()], [])
-        self.assertEqual(time_limits(), ["3s"] * 3)
-        self.values["podAnnotations"] = get("statefulset/quorate")["spec"]["template"]["metadata"]["annotations"]
 
     def test_upgrade_that_deletes_voters_is_refused(self) -> None:
         self.assert_refused("upgrade --set members=1,preferredLeaders=null", "would stop the voters")
@@ -261,6 +250,46 @@ class Changes(ThreeMembers):
         await_rollout()
         self.assertEqual(pod_ids(), before)
         self.assertEqual(get("pvc/data-quorate-2")["spec"]["resources"]["requests"]["storage"], "40Gi")
+
+
+class Restarts(ThreeMembers):
+    """The tests that replace one pod after another, and so need the readiness delay."""
+
+    values = SHORT_CHECK | ALL_APIS | {"preferredLeaders": [1]}
+
+    def test_peer_port_admits_only_members(self) -> None:
+        # The same CA signs a certificate with the usages of a member, but for another service.
+        shell("quoratectl cert init other=other.default.svc")
+        address = client("quorate-0").address
+        names = ("quorate-client", "other", "quorate-server")
+        self.assertEqual([it for it in names if Client(address, certificate=it).opens_peer_port()], ["quorate-server"])
+
+    def test_deleted_pod_serves_within_3_s(self) -> None:
+        seconds, stale = {}, []
+        for pod in MEMBERS:
+            cluster.cache_outdated_lookups(pod)
+            started_at, address = cluster.replace_pod(pod)
+            probe = Client(address, timeout_seconds=1)
+            for path in ("/v3/kv/put", "/v3/kv/range"):
+                until(f"{pod} serves", lambda it=probe, path=path: it.post("client", path, {"key": "Yg=="}, {}), 0.05)
+            seconds[pod] = round(time.monotonic() - started_at, 2)
+            stale.append(cluster.resolve(pod) != address)
+            await_rollout()
+        print(f"seconds from the start of the process to a put and a get: {seconds}; name still stale: {stale}")
+        self.assertLessEqual(max(seconds.values()), 3)
+        self.assertTrue(any(stale), "DNS was up to date each time, so this has proved nothing")
+
+    def test_rolling_restart_fails_no_put(self) -> None:
+        with cluster.logs_across_restart() as log, self.assert_replaced_without_a_failed_put():
+            follow(f"upgrade --set-string podAnnotations.restart={revision()}")
+        self.assertEqual([it for it in log if "lost majority" in it.lower()], [])
+        self.assertEqual(time_limits(), ["3s"] * 3)
+        self.values["podAnnotations"] = get("statefulset/quorate")["spec"]["template"]["metadata"]["annotations"]
+
+    def test_three_drains_fail_no_put(self) -> None:
+        with self.assert_replaced_without_a_failed_put():
+            for pod in MEMBERS:
+                cluster.drain(node_of(pod))
 
     def test_members_are_added_and_removed(self) -> None:
         cluster.add_nodes(4)
@@ -361,7 +390,7 @@ class Losses(ThreeMembers):
         self.assert_refused(f"helm rollback quorate {forced}", "No member would be left")
 
     def test_uninstall_without_a_member_keeps_the_volumes(self) -> None:
-        Case.is_release_reusable = False
+        Case.shared_values = None
         follow("upgrade --set backup.mode=continuous")
         with cluster.stopped("quorate-0"):
             shell("helm uninstall quorate")
@@ -372,13 +401,10 @@ class Losses(ThreeMembers):
 
 class OtherReleases(Case):
     def test_old_chart_is_upgraded_with_its_time_limit(self) -> None:
-        shell(f"mkdir old; git -C {REPOSITORY} -c 'safe.directory=*' archive {RELEASE_0_4_0} deploy | tar -x -C old")
+        chart = old_chart(RELEASE_0_4_0)
         # Only the chart is old: its image is the current one under another tag.
-        for node in cluster.nodes():
-            ctr = f"{KUBERNETES} on {node} ctr --namespace=k8s.io images"
-            (image,) = (it for it in shell(f"{ctr} list --quiet").split() if "/quorate:" in it)
-            shell(f"{ctr} tag {image} {image.split(':')[0]}:0.4.0")
-        install_by_notes({}, "old/deploy/helm/quorate")
+        cluster.on_all_nodes(f"{CTR_IMAGES} tag {image_of(CHART)} {image_of(chart)}")
+        install_by_notes({}, chart)
         ctl("put a 1")
         before = pod_ids()
         with cluster.ready_counts() as ready:
@@ -389,6 +415,18 @@ class OtherReleases(Case):
         self.assertFalse(before & pod_ids())
         self.assertEqual(min(ready), 2)
         self.assertEqual(time_limits(), [None] * 3)
+        self.assertEqual(ctl("get a"), "a\n1\n")
+
+    def test_upgrade_from_the_last_release_fails_no_put(self) -> None:
+        chart = old_chart(os.environ["QUORATE_LAST_COMMIT"])
+        cluster.on_all_nodes(f"{CTR_IMAGES} import {os.environ['QUORATE_LAST_IMAGE']}")
+        cluster.on_all_nodes(f"{CTR_IMAGES} tag {IMAGE}:last {image_of(chart)}")
+        install_by_notes(SHORT_CHECK, chart)
+        old_version = shell("kubectl exec quorate-0 -- quorate --version")
+        ctl("put a 1")
+        with self.assert_replaced_without_a_failed_put():
+            follow("upgrade")
+        self.assertNotEqual(shell("kubectl exec quorate-0 -- quorate --version"), old_version)
         self.assertEqual(ctl("get a"), "a\n1\n")
 
     def test_sync_pod_of_the_guide_follows_changes(self) -> None:
@@ -466,4 +504,4 @@ class Bucket(Case):
 
 
 if __name__ == "__main__":
-    main(Changes, Losses, OtherReleases, Bucket)
+    main(Changes, Restarts, OtherReleases, Bucket, Losses)
