@@ -53,6 +53,8 @@ struct Supervisor {
     engine: Arc<Engine>,
     health: Arc<HealthMonitor>,
     commits: Progress,
+    /// How long the flush in progress has taken while this process ran.
+    unwritten_for: Duration,
     /// The voters that are healthier than this leader.
     healthier: Candidates,
     /// The voters that could take over while too many followers are cut off from this leader.
@@ -74,6 +76,7 @@ pub(crate) async fn supervise(health: Arc<HealthMonitor>) {
         engine: Arc::clone(&health.engine),
         health,
         commits: Progress::new(clock::now()),
+        unwritten_for: Duration::ZERO,
         healthier: Candidates::new(STABLE_MIN),
         better_connected: Candidates::new(timeout / 2),
         cut_off_at: BTreeMap::new(),
@@ -81,14 +84,17 @@ pub(crate) async fn supervise(health: Arc<HealthMonitor>) {
         faster: Candidates::new(BEHIND_MIN),
         next_handover_at: clock::now(),
     };
+    let interval = timeout / 4;
     loop {
-        tokio::time::sleep(timeout / 4).await;
-        supervisor.check(clock::now()).await;
+        tokio::time::sleep(interval).await;
+        supervisor.check(clock::now(), interval).await;
     }
 }
 
 impl Supervisor {
-    async fn check(&mut self, now: Instant) {
+    async fn check(&mut self, now: Instant, interval: Duration) {
+        let flushes = self.engine.replica.log.flush_times();
+        self.unwritten_for = flushes.count_wait(self.unwritten_for, interval);
         let last = self.engine.replica.log.last_index();
         let uncommitted_for =
             self.commits.stuck_for(Some(self.engine.committed_index()), last, now);
@@ -223,9 +229,8 @@ impl Supervisor {
         let me = self.engine.member_id;
         let timeout = self.engine.election_timeout();
         let OwnHealth { report: own, waited } = self.engine.peers.health().own();
-        let unwritten_for = self.engine.replica.log.flush_times().waiting_for();
         // A leader's log gets only one election timeout, because every renewal depends on it.
-        let log_hangs = unwritten_for >= timeout + 2 * own.flush;
+        let log_hangs = self.unwritten_for >= timeout + 2 * own.flush;
         let problem = if own.is_cut_off {
             Some(Problem::CutOff)
         } else if log_hangs {
@@ -248,7 +253,9 @@ impl Supervisor {
             // A transfer solves neither of these.
             Problem::Joining | Problem::NoLeader => false,
             Problem::LogHangs => {
-                can_bypass_log && !own.is_healthier_than(other) && other.outpaces(unwritten_for)
+                can_bypass_log
+                    && !own.is_healthier_than(other)
+                    && other.outpaces(self.unwritten_for)
             }
             Problem::Stalled => other.outpaces(waited),
             Problem::SlowDisk => {

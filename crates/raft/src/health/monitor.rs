@@ -33,6 +33,8 @@ struct Checker {
     backlog: Backlog,
     leaderless_for: Duration,
     overdue_for: Duration,
+    /// How long the flush in progress has taken while this process ran.
+    unwritten_for: Duration,
     /// The applied index and the storage's backlog at the last check, and how long neither has improved.
     applied: u64,
     backlog_bytes: usize,
@@ -119,18 +121,18 @@ impl Checker {
         let engine = &monitor.engine;
         let flushes = engine.replica.log.flush_times();
         let flush = flushes.typical();
-        let unwritten_for = flushes.waiting_for();
+        self.unwritten_for = flushes.count_wait(self.unwritten_for, interval);
         let delay_max = (engine.election_timeout() * ELECTION_TIMEOUTS_MAX).max(APPLY_DELAY_MIN);
         // Allow for the time that flushes take on the best other voter, too.
         let common_flush = best.map_or(flush, |best| best.flush.min(flush)).min(delay_max);
         let delay_max = delay_max + common_flush * FLUSHES_PER_ENTRY_MAX;
 
-        let log_hangs = unwritten_for >= delay_max;
+        let log_hangs = self.unwritten_for >= delay_max;
         let is_overdue =
             self.backlog.is_overdue(monitor.sample(), interval, delay_max) || log_hangs;
         self.overdue_for =
             if is_overdue { (self.overdue_for + interval).max(delay_max) } else { Duration::ZERO };
-        let waited = self.overdue_for.max(self.backlog.age()).max(unwritten_for);
+        let waited = self.overdue_for.max(self.backlog.age()).max(self.unwritten_for);
         let hangs = self.stuck_for(engine, interval) >= delay_max || log_hangs;
         let is_outpaced = is_overdue
             && engine.members().len() > 1

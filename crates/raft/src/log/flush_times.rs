@@ -71,6 +71,12 @@ impl FlushTimes {
         since.map_or(Duration::ZERO, |since| clock::now().saturating_duration_since(since))
     }
 
+    /// Like [`FlushTimes::waiting_for`], for a check that runs every `interval` and last got `previous`. The result grows
+    /// by at most one interval, because any further time is a stall of this process, and says nothing about the disk.
+    pub(crate) fn count_wait(&self, previous: Duration, interval: Duration) -> Duration {
+        self.waiting_for().min(previous + interval)
+    }
+
     /// Whether openraft is waiting for the disk, or has been so recently that another member with such a disk may still
     /// be working on the next step of the election.
     pub(crate) fn holds_up_raft(&self) -> bool {
@@ -99,6 +105,20 @@ mod tests {
             advance(100 * MS).await;
             assert_eq!((times.typical(), times.waiting_for()), (5 * MS, Duration::ZERO));
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn stall_of_the_process_counts_as_one_interval() {
+        let times = FlushTimes::default();
+        let write = times.submit(false);
+        let mut waited = Duration::ZERO;
+        for (gap_ms, expected_ms) in [(100, 100), (4000, 350), (250, 600)] {
+            advance(gap_ms * MS).await;
+            waited = times.count_wait(waited, 250 * MS);
+            assert_eq!(waited, expected_ms * MS);
+        }
+        times.complete(write);
+        assert_eq!(times.count_wait(waited, 250 * MS), Duration::ZERO);
     }
 
     #[tokio::test(start_paused = true)]

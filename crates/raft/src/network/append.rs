@@ -71,6 +71,13 @@ impl InFlightAppends {
         oldest
     }
 
+    /// Keeps a stall of this process, which has lasted from `began` until `now`, from counting against the follower.
+    fn discount_stall(&mut self, began: Instant, now: Instant) {
+        if let Some(oldest) = self.appends.front_mut() {
+            oldest.since += now.saturating_duration_since(began.max(oldest.since));
+        }
+    }
+
     /// Whether an append with entries has no acknowledgement.
     fn has_entries(&self) -> bool {
         self.appends.iter().any(|append| append.has_entries)
@@ -263,6 +270,7 @@ impl AppendResponses<'_> {
     async fn next(&mut self) -> Option<Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>> {
         let timeout = self.client.peers.timeouts().silence();
         loop {
+            let check_at = clock::now() + timeout / 4;
             let wait = tokio::time::timeout(timeout / 4, self.responses.message());
             match wait.await {
                 Ok(Ok(Some(response))) => {
@@ -312,7 +320,9 @@ impl AppendResponses<'_> {
                 }
                 // Silence is a failure only if an append is overdue. The stream may just be idle.
                 Err(_) => {
-                    let is_overdue = self.in_flight.lock().is_overdue(timeout, clock::now());
+                    let now = clock::now();
+                    self.in_flight.lock().discount_stall(check_at, now);
+                    let is_overdue = self.in_flight.lock().is_overdue(timeout, now);
                     if is_overdue {
                         return Some(Err(self.client.delivery_failed(&no_acknowledgement())));
                     }
@@ -360,6 +370,16 @@ mod tests {
         assert!(sent.is_overdue(SLACK, now + SLACK + MILLISECOND));
         sent.acknowledged(now + SLACK);
         assert!(!sent.is_overdue(SLACK, now + SLACK * 100), "all are acknowledged");
+    }
+
+    #[test]
+    fn own_stall_makes_no_append_overdue() {
+        let now = clock::now();
+        let mut sent = InFlightAppends::default();
+        sent.sent(60, false, now);
+        sent.discount_stall(now + SLACK / 2, now + SLACK * 10);
+        assert!(!sent.is_overdue(SLACK, now + SLACK * 10));
+        assert!(sent.is_overdue(SLACK, now + SLACK * 11));
     }
 
     /// Only heartbeats measure the round-trip time. Other appends would distort it: appends with entries wait for the

@@ -895,6 +895,7 @@ pub(crate) const SCENARIOS: &[(&str, Scenario)] = &[
     ),
     ("slow_entries_cut_no_leader_off", delivery::slow_entries_cut_no_leader_off),
     ("short_stalls_cause_no_election", stalls::short_stalls_cause_no_election),
+    ("stall_during_a_flush_blames_no_disk", stalls::stall_during_a_flush_blames_no_disk),
     ("leader_that_hears_nothing_is_replaced", stalls::leader_that_hears_nothing_is_replaced),
     ("only_heartbeats_pass", connections::only_heartbeats_pass),
     (

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 use tokio::time::sleep;
 
 use crate::sim::machines::net::Link;
@@ -11,6 +11,8 @@ use crate::sim::scenarios::{MS, SECOND, run_scenario, run_scenario_in};
 
 const KEEPS_OFFICE: &str =
     "a member's own stall is not the silence of others (crates/raft/src/election/heartbeats.rs)";
+const BLAMES_NO_DISK: &str =
+    "a member's own stall is not a hung disk (crates/raft/src/log/flush_times.rs)";
 const STEPS_ASIDE: &str = "a leader without a majority lets its followers elect another (crates/raft/src/election/heartbeats.rs)";
 
 /// Regression: after a stall of 0.6 election timeouts, a leader paused its heartbeats instead of sending one.
@@ -44,6 +46,34 @@ pub(crate) fn short_stalls_cause_no_election(seed: u64) -> Vec<String> {
         })
     };
     [SECOND, 300 * MS].into_iter().flat_map(scenario).collect()
+}
+
+/// Regression: if the host stalled during a flush, members reported a hung log and disconnected their clients.
+pub(crate) fn stall_during_a_flush_blames_no_disk(seed: u64) -> Vec<String> {
+    let scenario = |offsets: &[usize]| {
+        run_scenario(seed, async |cluster| {
+            let leader = cluster.settled_leader().await;
+            let term = cluster.term();
+            // These flushes end 0.4 s after the stall, so the first checks find them in progress.
+            offsets.iter().for_each(|offset| cluster.hosts[(leader + offset) % 3].stall(4450 * MS));
+            let stall = async {
+                sleep(50 * MS).await;
+                cluster.hosts.iter().for_each(|host| host.pause(true));
+                sleep(4 * SECOND).await;
+                cluster.hosts.iter().for_each(|host| host.pause(false));
+                for _ in 0..20 {
+                    sleep(100 * MS).await;
+                    let problem = (0..3).find_map(|at| cluster.health(at).problem());
+                    cluster.check(problem.is_none(), BLAMES_NO_DISK, format!("{problem:?}"));
+                }
+            };
+            join(cluster.put(leader, 1, 10), stall).await;
+            let has_warned = cluster.world.log.text().contains("check its disk");
+            cluster.check(!has_warned, BLAMES_NO_DISK, "a member has logged a warning");
+            cluster.check_term(term, BLAMES_NO_DISK);
+        })
+    };
+    [&[0][..], &[1, 2], &[0, 1, 2]].into_iter().flat_map(scenario).collect()
 }
 
 /// The leader's heartbeats arrive, but nothing reaches the leader.
