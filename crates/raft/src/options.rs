@@ -30,6 +30,13 @@ pub struct NodeOptions {
     pub state_options: Options,
 }
 
+impl NodeOptions {
+    /// openraft's leader refuses writes unless a majority has acknowledged a message that it sent within this time.
+    pub(crate) fn leader_lease(&self) -> Duration {
+        self.election_timeout * 6 / 10
+    }
+}
+
 /// The node cannot start.
 #[derive(Debug, thiserror::Error)]
 #[error("raft: {0}")]
@@ -49,7 +56,7 @@ pub(super) fn raft_config(options: &NodeOptions) -> Result<Config, StartError> {
         heartbeat_interval: millis(options.heartbeat_interval),
         // openraft requires this minimum to be greater than `heartbeat_interval`.
         election_timeout_min: (election * 4 / 10).max(2),
-        election_timeout_max: election * 6 / 10,
+        election_timeout_max: millis(options.leader_lease()),
         enable_pre_vote: Some(true),
         // Elections are enabled later, once this member has every entry that may be committed; see
         // `recovery/rejoin.rs`.

@@ -122,9 +122,26 @@ impl LeaderView {
     /// The part of [`LeaderView::majority_silence`] that the network explains. openraft counts from when a heartbeat
     /// was sent, and sends the next only after the response, so that is two round trips.
     pub(crate) fn network_silence(&self) -> Duration {
+        2 * self.majority_round_trip()
+    }
+
+    /// The round trip to the nearest majority; zero if none can be reached.
+    fn majority_round_trip(&self) -> Duration {
         let peers = &self.engine.peers;
         let round_trip = |id| (!peers.is_unreachable(id)).then(|| peers.distances().round_trip(id));
-        2 * self.engine.time_to_majority(round_trip).unwrap_or_default()
+        self.engine.time_to_majority(round_trip).unwrap_or_default()
+    }
+
+    /// Whether a majority is so far away that its responses may be too old to renew a leader's lease. A heartbeat may
+    /// also have waited for up to one interval behind the previous one.
+    pub(crate) fn is_too_far_to_lead(&self) -> bool {
+        let options = &self.engine.options;
+        self.majority_round_trip() + options.heartbeat_interval >= options.leader_lease()
+    }
+
+    /// Whether a majority responds to this leader, even if too slowly for [`LeaderView::has_leader`].
+    pub(crate) fn majority_responds(&self) -> bool {
+        self.has_majority(self.engine.silence_max(self.majority_round_trip()))
     }
 
     /// Whether a majority has responded to this leader within `time`.

@@ -18,6 +18,7 @@
 //! | begins every campaign after a timeout with a pre-vote | `election/campaigns.rs` |
 //! | keeps reporting a leader that has fallen silent | `election/leader_contact.rs` |
 //! | waits for the leader's lease, and then for the election timeout | `options.rs` |
+//! | refuses writes while the leader's lease has lapsed | `health/probes.rs` |
 //! | saves a vote before it sends a response that mentions it | `read_index.rs` |
 //! | handles calls in the order in which they were made | [`Engine::wait_queue_drained`] |
 //! | postpones a purge while an append stream needs the entries | `engine/checkpoints.rs` |
@@ -120,10 +121,19 @@ impl Engine {
         Some(longest)
     }
 
-    /// The members that have responded to this leader within the last election timeout, and this member.
+    /// How long a member that is `round_trip` away may seem silent to this leader, and still count as responding.
+    ///
+    /// That is an election timeout, unless a link is congested. openraft counts from when a heartbeat was sent, and
+    /// sends the next only after the response, so a member that answers each of them seems silent for two round trips.
+    pub(super) fn silence_max(&self, round_trip: Duration) -> Duration {
+        self.election_timeout().max(3 * round_trip)
+    }
+
+    /// The members that have responded to this leader within [`Engine::silence_max`], and this member.
     pub(super) fn responding_members(&self, metrics: &RaftMetrics<TypeConfig>) -> BTreeSet<u64> {
-        let answered = metrics.heartbeat.iter().flatten().filter(|(_, at)| {
-            at.as_deref().is_some_and(|at| at.elapsed() <= self.election_timeout())
+        let answered = metrics.heartbeat.iter().flatten().filter(|(id, at)| {
+            let silence_max = self.silence_max(self.peers.distances().round_trip(**id));
+            at.as_deref().is_some_and(|at| at.elapsed() <= silence_max)
         });
         answered.map(|(id, _)| *id).chain([self.member_id]).collect()
     }

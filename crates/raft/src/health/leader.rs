@@ -173,6 +173,7 @@ impl Supervisor {
         let commit_time = 2 * voters.majority_time(|voter| voter.report.flush);
         let accepts_renewals = self.health.view.has_leader()
             && !self.health.status().has(Problem::Stalled)
+            && !self.health.status().has(Problem::CutOff)
             && uncommitted_for < grace + commit_time;
         let clock = &self.engine.replica.clock;
         // A new leader's clock has no limit yet. It gets one in any case, or it could never pause.
@@ -265,9 +266,11 @@ impl Supervisor {
             // The followers of such a leader stall or report no leader through no fault of their own.
             Problem::CutOff => other.is_milder_than(Problem::LogHangs),
         };
+        // A successor that is further from its majority would refuse all writes.
+        let is_near = |distance| distance < self.engine.options.leader_lease();
         let can_win = |voter: &Voter| match reason {
             // A leader that cannot save its vote, or has entries that it cannot send, will not vote for the successor.
-            Problem::LogHangs | Problem::CutOff => voter.reach.without_leader.is_some(),
+            Problem::LogHangs | Problem::CutOff => voter.reach.without_leader.is_some_and(is_near),
             _ => voter.can_take_over(),
         };
         let mut better: Vec<Voter> = voters
@@ -287,7 +290,7 @@ impl Supervisor {
             _ => self.healthier.choose(&ids, now)?,
         };
         // Without a majority, no member can take over.
-        self.health.view.has_leader().then_some(Handover { target, reason })
+        self.health.view.majority_responds().then_some(Handover { target, reason })
     }
 }
 

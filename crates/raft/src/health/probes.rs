@@ -3,8 +3,8 @@
 //! A link that is idle or down gets a *probe*: a call that any running member answers at once. So the connections that
 //! a change of leader needs are open beforehand, and each member knows whom it can reach, and how fast.
 //!
-//! A probe shows only that small messages pass. So a leader is assessed by its commits, and by what has become of the
-//! entries that it has sent.
+//! A probe shows only that small messages pass. So a leader is assessed by its commits, by what has become of the
+//! entries that it has sent, and by whether it holds the lease without which openraft accepts no write.
 //!
 //! **Invariant:** a link counts as failed only if its connection fails, or if nothing at all is answered on it. So
 //! neither a refused request nor a client's deadline can take a member out of service.
@@ -121,11 +121,15 @@ impl HealthMonitor {
         }
     }
 
-    /// Continues the `outage` of a leader by one check: it commits nothing, because its entries do not get to a majority.
+    /// Continues the `outage` of a leader by one check: it commits nothing, because its entries do not get to a majority,
+    /// or because the responses come too late to renew its lease.
     fn leader_outage(&self, outage: Outage, before: Observation, now: Observation) -> Outage {
-        let is_cut_off = self.view.has_leader()
+        // A refused write never becomes an entry. Nearer to a majority, the lease may be valid between two checks.
+        let refuses_writes = !self.view.has_majority(self.engine.options.leader_lease())
+            && self.view.is_too_far_to_lead();
+        let is_cut_off = self.view.majority_responds()
             && now.committed == before.committed
-            && !Voters::of(&self.engine).majority_gets_entries();
+            && (refuses_writes || !Voters::of(&self.engine).majority_gets_entries());
         let cut_off_for = if is_cut_off { outage.cut_off_for + TICK } else { Duration::ZERO };
         Outage { cut_off_for, unheard_for: Duration::ZERO }
     }

@@ -1,4 +1,6 @@
-//! Scenarios in which small messages pass between members, while entries are lost or slow.
+//! Scenarios in which heartbeats pass between members, while entries are lost or the links are slow.
+
+use std::time::Duration;
 
 use futures_util::future::{join, join_all};
 use quorate::raft::Problem;
@@ -20,6 +22,17 @@ impl SimCluster {
     fn drop_large_packets(&self, is_chosen: impl Fn(usize) -> bool) {
         for (from, to) in routes(self.hosts.len()).filter(|(from, _)| is_chosen(*from)) {
             self.world.net.change(from, to, |link| link.frame_bytes_max = Some(MTU));
+        }
+    }
+
+    /// Sets the `round_trip` between each chosen member and all others.
+    fn congest(&self, round_trip: Duration, is_chosen: impl Fn(usize) -> bool) {
+        let is_affected = |(from, to): &(usize, usize)| is_chosen(*from) || is_chosen(*to);
+        for (from, to) in routes(self.hosts.len()).filter(is_affected) {
+            self.world.net.change(from, to, |link| {
+                link.delay_min = round_trip * 49 / 100;
+                link.delay_max = round_trip * 51 / 100;
+            });
         }
     }
 
@@ -111,4 +124,67 @@ pub(crate) fn slow_entries_cut_no_leader_off(seed: u64) -> Vec<String> {
         })
     };
     [10, 1 << 20].into_iter().flat_map(scenario).collect()
+}
+
+/// Regression: behind a congested link, a leader refused all writes, while its heartbeats prevented an election.
+pub(crate) fn leader_behind_a_slow_link_hands_over(seed: u64) -> Vec<String> {
+    let scenario = |(members, election_ms, percent): (usize, u32, u32)| {
+        let election_timeout = election_ms * MS;
+        let round_trip = election_timeout * percent / 100;
+        let plan = Plan {
+            members,
+            election_timeout,
+            heartbeat_interval: election_timeout / 10,
+            ..Plan::without_faults(seed)
+        };
+        run_scenario_in(plan, async |cluster| {
+            let leader = cluster.settled_leader().await;
+            let check_handover = async |limit| {
+                cluster.congest(round_trip, |at| at == leader);
+                sleep(limit).await;
+                let what = format!("m{leader} of {members} still leads at {round_trip:?}");
+                cluster.check(!cluster.hosts[leader].leads(), COMMITS, what);
+                cluster.check_put((leader + 1) % members, 100 * MS, COMMITS).await;
+            };
+            check_handover(8 * SECOND).await;
+            if (members, round_trip) == (3, 650 * MS) {
+                cluster.congest(Duration::ZERO, |_| true);
+                sleep(8 * SECOND).await;
+                cluster.move_leader(leader).await;
+                cluster.settle().await;
+                // For a second handover, a successor must qualify throughout the back-off.
+                check_handover(18 * SECOND).await;
+            }
+        })
+    };
+    let cases =
+        [(3, 1000, 58), (3, 1000, 65), (3, 1000, 75), (3, 1000, 85), (5, 1000, 65), (3, 300, 65)];
+    cases.into_iter().flat_map(scenario).collect()
+}
+
+/// All links are congested, so no successor is better. The leader serves while it can, and otherwise says so.
+pub(crate) fn slow_links_do_not_pass_leadership_around(seed: u64) -> Vec<String> {
+    let scenario = |members: usize| {
+        let plan = Plan { members, call_timeout: 8 * SECOND, ..Plan::without_faults(seed) };
+        run_scenario_in(plan, async |cluster| {
+            let leader = cluster.settled_leader().await;
+            let term = cluster.term();
+            cluster.congest(450 * MS, |_| true);
+            let count = cluster.count_cut_off(300).await;
+            cluster.check(count == 0, STAYS, format!("cut off in {count} checks"));
+            cluster.check_put(leader, 5 * SECOND, STAYS).await;
+            cluster.check_term(term, STAYS);
+
+            cluster.congest(650 * MS, |_| true);
+            let count = cluster.count_cut_off(400).await;
+            cluster.check(count > 200, COMMITS, format!("reported in {count} of 400 checks"));
+            // Followers measure their distances less often than the leader, so it may have handed over once.
+            cluster.check_term(term + 1, STAYS);
+            cluster.congest(Duration::ZERO, |_| true);
+            cluster.check_put(leader, 3 * SECOND, COMMITS).await;
+            sleep(SECOND).await;
+            cluster.check(cluster.count_cut_off(10).await == 0, STAYS, "the problem stays");
+        })
+    };
+    [2, 3].into_iter().flat_map(scenario).collect()
 }

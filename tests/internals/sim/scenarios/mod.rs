@@ -894,6 +894,11 @@ pub(crate) const SCENARIOS: &[(&str, Scenario)] = &[
         delivery::leader_without_a_better_successor_says_so,
     ),
     ("slow_entries_cut_no_leader_off", delivery::slow_entries_cut_no_leader_off),
+    ("leader_behind_a_slow_link_hands_over", delivery::leader_behind_a_slow_link_hands_over),
+    (
+        "slow_links_do_not_pass_leadership_around",
+        delivery::slow_links_do_not_pass_leadership_around,
+    ),
     ("short_stalls_cause_no_election", stalls::short_stalls_cause_no_election),
     ("stall_during_a_flush_blames_no_disk", stalls::stall_during_a_flush_blames_no_disk),
     ("leader_that_hears_nothing_is_replaced", stalls::leader_that_hears_nothing_is_replaced),
