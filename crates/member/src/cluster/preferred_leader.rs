@@ -33,10 +33,11 @@ impl Cluster {
         self.options.preferred_leaders.contains(&self.options.name)
     }
 
-    /// Whether this member is preferred, healthy, and has applied all committed entries.
+    /// Whether this member is preferred, healthy and fit to lead, and has applied all committed entries.
     pub async fn can_lead(&self) -> bool {
         self.is_preferred_leader()
             && self.node.health.status().problem().is_none()
+            && !self.node.health.is_unfit_to_lead()
             && self.reads.read_latency(self.node.peers().timeouts().call()).await.is_some()
     }
 

@@ -49,11 +49,16 @@ impl Candidates {
         self.choose_after(Duration::ZERO, ready, now)
     }
 
+    /// Whether a transfer is so recent that the next one would have to wait longer.
+    pub(super) fn is_backing_off(&self, now: Instant) -> bool {
+        self.last_transfer.is_some_and(|last| now < last.at + BACKOFF_RESET)
+    }
+
     fn choose_after(&mut self, first_wait: Duration, ready: &[u64], now: Instant) -> Option<u64> {
         let since = |id: &u64| (*id, self.since.get(id).copied().unwrap_or(now));
         self.since = ready.iter().map(since).collect();
         let required = match self.last_transfer {
-            Some(last) if now < last.at + BACKOFF_RESET => (2 * last.required).min(STABLE_MAX),
+            Some(last) if self.is_backing_off(now) => (2 * last.required).min(STABLE_MAX),
             _ => first_wait,
         };
         let id = *ready.first()?;
@@ -89,6 +94,17 @@ mod tests {
     fn candidate_must_agree_without_interruption() {
         assert_eq!(transfers(100, |second| second % 5 != 0), [0; 0]);
         assert_eq!(transfers(12, |second| second != 3), [9]);
+    }
+
+    #[test]
+    fn back_off_ends_when_a_transfer_is_urgent_again() {
+        let start = clock::now();
+        let mut candidates = Candidates::new(STABLE_MIN);
+        assert!(!candidates.is_backing_off(start));
+        assert_eq!(candidates.choose_urgently(&[7], start), Some(7));
+        assert!(candidates.is_backing_off(start + BACKOFF_RESET - STABLE_MIN));
+        assert!(!candidates.is_backing_off(start + BACKOFF_RESET));
+        assert_eq!(candidates.choose_urgently(&[7], start + BACKOFF_RESET), Some(7));
     }
 
     #[test]

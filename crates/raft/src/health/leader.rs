@@ -98,6 +98,7 @@ impl Supervisor {
         let last = self.engine.replica.log.last_index();
         let uncommitted_for =
             self.commits.stuck_for(Some(self.engine.committed_index()), last, now);
+        self.health.has_failed_as_leader.store(self.has_failed_as_leader(now), Relaxed);
         if !self.health.view.is_leader() {
             return self.reset(now);
         }
@@ -112,6 +113,13 @@ impl Supervisor {
             // Do not wait for the result. This member cannot save its vote until its disk works again.
             self.health.elections.begin_transfer(target).await;
         }
+    }
+
+    /// Whether this member has handed over because of a problem that only a leader shows, and the back-off still lasts.
+    /// If it took the leadership back now, it would keep it for twice as long before the next handover.
+    fn has_failed_as_leader(&self, now: Instant) -> bool {
+        let handovers = [&self.connected, &self.better_connected, &self.faster];
+        handovers.iter().any(|candidates| candidates.is_backing_off(now))
     }
 
     /// Forgets what holds only while this member leads.

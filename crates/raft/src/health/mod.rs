@@ -20,6 +20,7 @@ mod probes;
 mod progress;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -52,6 +53,8 @@ pub struct HealthMonitor {
     /// The result of the last check.
     status: watch::Sender<Health>,
     outage: Mutex<Outage>,
+    /// Whether this member has recently handed over because of a problem that only a leader shows.
+    has_failed_as_leader: AtomicBool,
 }
 
 impl HealthMonitor {
@@ -66,6 +69,7 @@ impl HealthMonitor {
             elections: Arc::clone(elections),
             status: watch::Sender::new(Health::default()),
             outage: Mutex::default(),
+            has_failed_as_leader: AtomicBool::new(false),
         })
     }
 
@@ -91,6 +95,12 @@ impl HealthMonitor {
     /// Whether this member's state keeps up with the cluster: the member has a leader, and is not out of service.
     pub fn is_serving(&self) -> bool {
         self.view.has_leader() && !self.is_out_of_service()
+    }
+
+    /// Whether this member is likely to fail as the leader, however healthy it is as a follower. Such a member makes no
+    /// use of `--quorate-preferred-leaders`.
+    pub fn is_unfit_to_lead(&self) -> bool {
+        self.has_failed_as_leader.load(Ordering::Relaxed) || self.view.is_too_far_to_lead()
     }
 
     /// How long this follower has been out of touch with a working leader, beyond the usual delays. The leader's clock

@@ -102,7 +102,7 @@ impl Checker {
             flush: pace.flush,
             delay: self.delay,
             is_cut_off,
-            is_preferred: engine.options.is_preferred_leader,
+            is_preferred: engine.options.is_preferred_leader && !monitor.is_unfit_to_lead(),
             ..Report::default()
         };
         engine.peers.health().set_own(report, pace.waited);

@@ -14,6 +14,7 @@ use crate::sim::scenarios::{MS, SECOND, SimCluster, run_scenario, run_scenario_i
 const COMMITS: &str =
     "a leader that cannot commit hands over, or says so (crates/raft/src/health/probes.rs)";
 const STAYS: &str = "a leader whose entries arrive is not cut off (docs/metrics.md)";
+const RETURNS: &str = "a preferred member leads only if it can commit (docs/configuration.md)";
 
 const MTU: usize = 1400;
 const LARGE: usize = 3000;
@@ -187,4 +188,35 @@ pub(crate) fn slow_links_do_not_pass_leadership_around(seed: u64) -> Vec<String>
         })
     };
     [2, 3].into_iter().flat_map(scenario).collect()
+}
+
+/// Regression: a preferred leader that could not commit looked healthy as a follower, and returned for ever longer
+/// outages.
+pub(crate) fn preferred_leader_that_cannot_commit_stays_away(seed: u64) -> Vec<String> {
+    // Without a round trip, large packets are dropped. At the longer one, an election may precede the handover.
+    let scenario = |round_trip: Option<Duration>| {
+        let plan = Plan { preferred_leader: Some(0), ..Plan::without_faults(seed) };
+        run_scenario_in(plan, async |cluster| {
+            cluster.settled_leader().await;
+            cluster.move_leader(0).await;
+            cluster.settle().await;
+            match round_trip {
+                Some(round_trip) => cluster.congest(round_trip, |at| at == 0),
+                None => cluster.drop_large_packets(|from| from == 0),
+            }
+            sleep(2 * SECOND).await;
+            let is_done = timeout(10 * SECOND, cluster.put(1, 1, LARGE)).await.is_ok();
+            cluster.check(is_done, COMMITS, "no put within 10 s");
+            let term = cluster.term();
+            sleep(40 * SECOND).await;
+            cluster.check_term(term, RETURNS);
+            if round_trip.is_none() {
+                // Nor does the preference make it the successor.
+                let leader = cluster.leader(1..3).await;
+                cluster.hosts[leader].stop().await;
+                cluster.check(!cluster.hosts[0].leads(), RETURNS, "m0 has taken over");
+            }
+        })
+    };
+    [None, Some(650 * MS), Some(900 * MS)].into_iter().flat_map(scenario).collect()
 }

@@ -899,6 +899,10 @@ pub(crate) const SCENARIOS: &[(&str, Scenario)] = &[
         "slow_links_do_not_pass_leadership_around",
         delivery::slow_links_do_not_pass_leadership_around,
     ),
+    (
+        "preferred_leader_that_cannot_commit_stays_away",
+        delivery::preferred_leader_that_cannot_commit_stays_away,
+    ),
     ("short_stalls_cause_no_election", stalls::short_stalls_cause_no_election),
     ("stall_during_a_flush_blames_no_disk", stalls::stall_during_a_flush_blames_no_disk),
     ("leader_that_hears_nothing_is_replaced", stalls::leader_that_hears_nothing_is_replaced),

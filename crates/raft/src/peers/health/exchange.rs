@@ -37,7 +37,7 @@ pub(crate) struct Report {
     pub(crate) capacity: Capacity,
     /// What the storage has yet to write.
     pub(crate) backlog_bytes: usize,
-    /// Whether the member's `--quorate-preferred-leaders` names it.
+    /// Whether the member's `--quorate-preferred-leaders` names it, and it is fit to lead.
     pub(crate) is_preferred: bool,
     /// `None` before release 0.6.0.
     pub(crate) reach: Option<Reach>,
