@@ -101,9 +101,10 @@ async fn copy_of_a_cluster_does_not_call_its_original() {
     for copy in &mut copies {
         copy.until_ready().await;
         kv(channel(copy.endpoint(), TIMEOUT)).put(put("key", "value")).await.unwrap();
-        assert!(!saved(copy).exists());
     }
-    assert_eq!(original.accept().unwrap_err().kind(), io::ErrorKind::WouldBlock);
+    let call = original.accept().expect_err("no copy calls the original");
+    assert_eq!(call.kind(), io::ErrorKind::WouldBlock);
+    assert!(copies.iter().all(|copy| !saved(copy).exists()));
 }
 
 /// Regression: the others turned to a clone of a member as soon as that member stopped.
