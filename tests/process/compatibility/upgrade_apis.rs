@@ -561,6 +561,12 @@ async fn both_histories_of_a_continuous_backup_of_release_0_6_0_are_restored() {
     check_both_histories("0.6.0").await;
 }
 
+#[tokio::test]
+#[ignore = "slow"]
+async fn both_histories_of_a_continuous_backup_of_release_0_7_0_are_restored() {
+    check_both_histories("0.7.0").await;
+}
+
 async fn check_both_histories(release: &str) {
     let operator = Operator::new("backup");
     unpack(&fixture(release, "continuous.gz"), &operator.path("backup"));
@@ -580,12 +586,22 @@ async fn check_both_histories(release: &str) {
 #[tokio::test]
 #[ignore = "slow"]
 async fn data_directory_and_backup_of_release_0_6_0_are_preserved() {
+    check_data_directory_and_backup("0.6.0").await;
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn data_directory_and_backup_of_release_0_7_0_are_preserved() {
+    check_data_directory_and_backup("0.7.0").await;
+}
+
+async fn check_data_directory_and_backup(release: &str) {
     let scratch = tempfile::tempdir().unwrap();
     let unpacked = scratch.path().join("unpacked");
-    unpack(&fixture("0.6.0", "data.gz"), &unpacked);
-    for dir in [unpacked, restore_snapshot("0.6.0", scratch.path())] {
-        let member = check("0.6.0", &dir).await;
-        check_history("0.6.0", &member);
+    unpack(&fixture(release, "data.gz"), &unpacked);
+    for dir in [unpacked, restore_snapshot(release, scratch.path())] {
+        let member = check(release, &dir).await;
+        check_history(release, &member);
         check_retention_and_shares(&member).await;
     }
 }
