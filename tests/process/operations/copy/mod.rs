@@ -5,6 +5,7 @@
 //! | `ETCD_SERVER`, `ETCD_3_4_SERVER` | etcd 3.7 and 3.4, as further sources |
 
 mod follow;
+mod releases;
 mod switch;
 
 use std::io::{BufRead, BufReader};

@@ -8,7 +8,7 @@
 //! - [`follower`]: copies events and compactions, from a [`stream`] and in a [`batch`] at a time
 //! - [`leases`]: copies the leases
 //! - [`hashes`], [`users`]: compare both sides
-//! - [`release`]: whether a copy can replace the source
+//! - [`release`]: whether a copy can replace the source. [`version`]: the release of its oldest member
 //! - [`fence`]: stops the writes of the source
 //! - [`members`], [`stop`]: wait until the source is stopped
 
@@ -27,6 +27,7 @@ mod stream;
 mod switch;
 mod trial;
 mod users;
+mod version;
 
 use std::io::Write;
 

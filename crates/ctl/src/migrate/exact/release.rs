@@ -10,14 +10,15 @@ use tonic::Response;
 
 use super::cluster::{Cluster, is_unknown};
 use super::sides::Sides;
+use super::version::{self, Version};
 use crate::client::metrics::MetricsPage;
 use crate::error::Error;
 
 /// The oldest release of etcd whose alarm CORRUPT is known to stop all changes of keys and leases.
-const ETCD_VERSION_MIN: (u32, u32) = (3, 4);
+const ETCD_VERSION_MIN: Version = (3, 4);
 
 /// Before this release, a new alarm NOSPACE replaces the effect of the alarm CORRUPT, and so permits deletions again.
-const ETCD_VERSION_WITH_FIRM_FENCE: (u32, u32) = (3, 6);
+const ETCD_VERSION_WITH_FIRM_FENCE: Version = (3, 6);
 
 /// More than the largest request that etcd recommends. A fenced database does not grow, so only a request can exceed the
 /// quota.
@@ -81,18 +82,17 @@ pub(super) async fn check_fence(source: &Cluster) -> Result<(), Error> {
         return Err(expires_leases());
     }
     let StatusResponse { version, errors, .. } = source.status().await?;
-    let mut numbers = version.split('.').map_while(|number| number.parse::<u32>().ok());
-    match numbers.next().zip(numbers.next()) {
-        Some(found) if found >= ETCD_VERSION_WITH_FIRM_FENCE => return Ok(()),
-        Some(found) if found >= ETCD_VERSION_MIN => return check_quota(source, &errors).await,
-        _ => {}
-    }
+    let is_fenceable = version::parse(&version).is_some_and(|member| member >= ETCD_VERSION_MIN);
+    // Each member applies the alarm in its own way, so the oldest one decides.
+    let oldest = match version::of_cluster(source).await {
+        Some(oldest) if oldest >= ETCD_VERSION_WITH_FIRM_FENCE => return Ok(()),
+        Some(oldest @ (major, minor)) if oldest < ETCD_VERSION_MIN => format!("{major}.{minor}"),
+        _ if is_fenceable => return check_quota(source, &errors).await,
+        _ => version.escape_debug().to_string(),
+    };
     Err(Error::Hinted {
-        text: format!(
-            "the source is etcd {}, which cannot be fenced reliably",
-            version.escape_debug()
-        ),
-        hint: "Upgrade it to release 3.4 or later.".to_owned(),
+        text: format!("the source is etcd {oldest}, which cannot be fenced reliably"),
+        hint: "Upgrade all its members to release 3.4 or later.".to_owned(),
     })
 }
 

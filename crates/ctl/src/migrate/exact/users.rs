@@ -14,11 +14,15 @@ use tonic::{Code, Response, Status};
 
 use super::cluster::{Cluster, is_unknown, unless};
 use super::sides::{NEW_COPY, Sides};
+use super::version::{self, Version};
 use crate::error::Error;
 use crate::go;
 
 /// The maximum number of differences in a message.
 const DIFFERENCES_SHOWN: usize = 10;
+
+/// The first release of etcd that has the call AuthStatus.
+const VERSION_WITH_STATUS: Version = (3, 5);
 
 /// How the users and roles of the source differ from those of the copy.
 #[derive(Default)]
@@ -57,9 +61,9 @@ impl Comparison {
     }
 }
 
-/// Compares both sides. That takes one request to each while nothing has changed.
+/// Compares both sides. That takes only a few requests while nothing has changed.
 pub(super) async fn compare(sides: &Sides) -> Result<Comparison, Error> {
-    let (theirs, ours) = tokio::try_join!(status(&sides.source), status(&sides.copy))?;
+    let (theirs, ours) = tokio::try_join!(source_status(&sides.source), status(&sides.copy))?;
     let ours = ours.unwrap_or_default();
     let revision = match &theirs {
         Some(theirs) => Some(theirs.auth_revision),
@@ -91,7 +95,19 @@ pub(super) async fn compare(sides: &Sides) -> Result<Comparison, Error> {
     Ok(comparison)
 }
 
-/// `None` for etcd 3.4.
+/// `None` if a member may run etcd 3.4. A newer member sends the call through the log, and 3.4 panics on that entry at
+/// every start.
+async fn source_status(source: &Cluster) -> Result<Option<AuthStatusResponse>, Error> {
+    let is_safe = match version::of_cluster(source).await {
+        Some(oldest) => oldest >= VERSION_WITH_STATUS,
+        // The members of a cluster are at most one minor release apart.
+        None => version::parse(&source.status().await?.version)
+            .is_some_and(|member| member > VERSION_WITH_STATUS),
+    };
+    if is_safe { status(source).await } else { Ok(None) }
+}
+
+/// `None` if the member does not know the call.
 async fn status(cluster: &Cluster) -> Result<Option<AuthStatusResponse>, Error> {
     let status = cluster.call(&AuthStatusRequest {}, |session, request| async move {
         unless(AuthClient::new(session.channel).auth_status(request).await, is_unknown)
