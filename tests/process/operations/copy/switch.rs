@@ -5,8 +5,10 @@ use std::cell::RefCell;
 use futures_util::stream;
 use quorate_proto::etcdserverpb::lease_client::LeaseClient;
 use quorate_proto::etcdserverpb::{LeaseGrantRequest, LeaseKeepAliveRequest, PutRequest};
-use rustix::process::Signal;
+use rustix::process::{Pid, Signal, kill_process};
 use support::client::check_ready;
+use support::faults::machine::compile;
+use support::faults::page::Page;
 use support::relay::Relay;
 use tonic::Code;
 
@@ -85,7 +87,8 @@ async fn switch_is_killed_after(program: &Path, step: &str) {
 
         put_leased(&from, "later", 8, 600).await;
         kill_switch_after(&mut trial, step).await;
-        let mut switch = trial.start("switch --yes");
+        let line = if step == STOPPED { "switch --yes --confirm-fenced" } else { "switch --yes" };
+        let mut switch = trial.start(line);
         if step != STOPPED {
             switch.until_line(WAITING).await;
             assert_eq!(try_put(&from, "k").await.unwrap_err().code(), Code::DataLoss);
@@ -174,9 +177,9 @@ async fn silent_member_needs_a_confirmation_and_a_running_one_gets_none() {
     switch.until_line("which still runs").await;
     drop(switch);
     trial.source.members[0].signal(Signal::STOP);
-    trial.start("switch --yes").until_line("--confirm-stopped=member1").await;
+    trial.start("switch --confirm-fenced").until_line("--confirm-stopped=member1").await;
     assert_eq!(try_put(&trial.to(), "k").await.unwrap_err().code(), Code::Unavailable);
-    trial.migrate("switch --confirm-stopped=member1").unwrap();
+    trial.migrate("switch --confirm-fenced --confirm-stopped=member1").unwrap();
     try_put(&trial.to(), "k").await.unwrap();
 }
 
@@ -207,6 +210,80 @@ async fn disarmed_fence_cancels_the_switch() {
     assert!(!switch.succeeds().await);
     switch.until_line("was disarmed").await;
     assert!(trial.migrate("status").unwrap().contains("No switch is under way"));
+}
+
+/// Regression: a resumed switch took a fence that it could not check for intact, and lost the writes after a disarm.
+#[tokio::test]
+async fn old_seal_of_a_stopped_source_opens_no_copy() {
+    let mut trial = Trial::of(Cluster::start(&program_under_test(), 1), &[]);
+    trial.start("switch --yes").until_line(WAITING).await;
+    ctl(&trial.from(), "alarm disarm");
+    ctl(&trial.from(), "put k acknowledged");
+    trial.source.members[0].kill().await;
+    let error = trial.migrate("switch --yes --confirm-stopped=member1").unwrap_err();
+    assert!(error.contains("unchecked since 2") && error.contains("--confirm-fenced"), "{error}");
+    assert!(trial.migrate("status --command-timeout=100ms").unwrap().contains("A switch waits"));
+
+    // The way out that the error names.
+    trial.source.members[0].restart();
+    trial.source.members[0].until_ready().await;
+    assert!(trial.migrate("switch --yes").unwrap_err().contains("was disarmed"));
+    let stop =
+        format!("--stop-command=kill${{IFS}}-9${{IFS}}{}", trial.source.members[0].process_id());
+    trial.migrate(&format!("switch --yes {stop}")).unwrap();
+    assert_eq!(ctl(&trial.to(), "get k"), "k\nacknowledged\n");
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn silent_source_with_an_old_seal_is_stopped_only_after_a_confirmation() {
+    let trial = Trial::of(Cluster::start(&program_under_test(), 1), &[]);
+    trial.start("switch --yes").until_line(WAITING).await;
+    trial.source.members[0].signal(Signal::STOP);
+    let witness = trial.dir.path().join("has-run");
+    let line =
+        format!("switch --yes --confirm-stopped=member1 --stop-command=:>{}", witness.display());
+    assert!(trial.migrate(&line).unwrap_err().contains("--confirm-fenced"));
+    assert!(!witness.exists());
+    let printed = trial.migrate(&format!("{line} --confirm-fenced")).unwrap();
+    assert!(printed.contains("unchecked since") && witness.exists(), "{printed}");
+}
+
+#[tokio::test]
+async fn switch_that_has_begun_to_stop_its_source_is_finished_unasked() {
+    let mut trial = Trial::of(Cluster::start(&program_under_test(), 1), &[]);
+    let line = "switch --yes --stop-command=true";
+    trial.start(line).until_line(WAITING).await;
+    trial.source.members[0].kill().await;
+    let printed = trial.migrate(line).unwrap();
+    assert!(printed.contains("an earlier run began to stop the source"), "{printed}");
+    try_put(&trial.to(), "k").await.unwrap();
+}
+
+/// The machine of the command sleeps for an hour, in which the source is disarmed, written to and stopped.
+#[tokio::test]
+#[ignore = "slow"]
+async fn suspended_switch_opens_no_copy() {
+    let mut trial = Trial::of(Cluster::start(&program_under_test(), 1), &[]);
+    let source = include_str!("../../../support/faults/interpose.c");
+    let library = compile(trial.dir.path(), "interpose.so", source, &["-shared", "-fPIC"]);
+    let page = Page::new(trial.dir.path());
+    let within = page.within(&library);
+    let plain =
+        ctl::command_line(&trial.to(), &format!("migrate switch --yes --from={}", trial.from()));
+    let mut command = Command::new(&within[0]);
+    let mut switch =
+        Running::start(command.args(&within[1..]).arg(plain.get_program()).args(plain.get_args()));
+    switch.until_line(WAITING).await;
+    kill_process(Pid::from_child(&switch.child), Signal::STOP).unwrap();
+    ctl(&trial.from(), "alarm disarm");
+    ctl(&trial.from(), "put k acknowledged");
+    trial.source.members[0].kill().await;
+    page.shift_clock(3_600_000);
+    kill_process(Pid::from_child(&switch.child), Signal::CONT).unwrap();
+    assert!(!switch.succeeds().await);
+    assert_eq!(try_put(&trial.to(), "k").await.unwrap_err().code(), Code::Unavailable);
+    switch.until_line("unchecked since").await;
 }
 
 #[tokio::test]
@@ -241,7 +318,7 @@ async fn changed_users_stop_a_switch() {
         trial.source.members[0].kill().await;
         let error = trial.migrate(&with_logins("switch")).unwrap_err();
         assert!(error.contains("--ignore-user-changes"), "{error}");
-        trial.migrate(&with_logins("switch --ignore-user-changes")).unwrap();
+        trial.migrate(&with_logins("switch --ignore-user-changes --confirm-fenced")).unwrap();
         ctl(&trial.to(), "--user=root:secret put k v");
     }
 }

@@ -61,6 +61,9 @@ pub(crate) struct SwitchArgs {
     /// Members of the source that you know to be stopped, although they do not refuse connections
     #[arg(long, value_delimiter = ',', value_name = "NAMES")]
     pub(super) confirm_stopped: Vec<String>,
+    /// Go on although the fence cannot be checked; you know that it was never disarmed
+    #[arg(long)]
+    pub(super) confirm_fenced: bool,
     /// Switch although users or roles have changed since the snapshot; the copy keeps the old ones
     #[arg(long)]
     pub(super) ignore_user_changes: bool,

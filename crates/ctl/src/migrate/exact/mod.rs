@@ -10,7 +10,7 @@
 //! - [`hashes`], [`users`]: compare both sides
 //! - [`release`]: whether a copy can replace the source. [`version`]: the release of its oldest member
 //! - [`fence`]: stops the writes of the source
-//! - [`members`], [`stop`]: wait until the source is stopped
+//! - [`members`], [`stop`]: wait until the source is stopped. [`note`]: what a later run needs to know of that
 
 mod args;
 mod batch;
@@ -20,6 +20,7 @@ mod follower;
 mod hashes;
 mod leases;
 mod members;
+mod note;
 mod release;
 mod sides;
 mod stop;

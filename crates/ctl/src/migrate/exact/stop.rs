@@ -1,6 +1,6 @@
 //! Waits until the operator has stopped the source of a sealed copy, and guards the seal meanwhile.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::convert::Infallible;
 use std::ffi::OsString;
 use std::io::{self, IsTerminal};
@@ -17,9 +17,11 @@ use super::args::SwitchArgs;
 use super::cluster::{Patience, RETRY_PAUSE};
 use super::fence::Fences;
 use super::members::{self, Observer, PROBE_TIMEOUT, Presence};
+use super::note::Note;
 use super::sides::Sides;
 use super::users;
 use crate::client::now;
+use crate::commands::keys::history::Time;
 use crate::error::Error;
 use crate::terminal::{self, program};
 
@@ -28,6 +30,14 @@ const CHECK_PAUSE: Duration = Duration::from_millis(50);
 
 /// After this time, the command names the members that it waits for, and asks about the silent ones.
 const PATIENCE: Duration = Duration::from_secs(3);
+
+/// If a majority of the source may have run for longer than this after the last check, the operator has to vouch for the
+/// fence. It leaves time for a graceful stop of the member at `--from`.
+const UNCHECKED_MS_MAX: u64 = 30_000;
+
+/// The ways in which a fence fails.
+pub(super) const DISARMED: &str = "the alarm that fenced the source was disarmed";
+pub(super) const WRITTEN: &str = "the source has accepted a write despite its fence";
 
 /// How the wait has ended.
 pub(super) enum Outcome {
@@ -45,7 +55,11 @@ pub(super) struct Sealed<'a> {
     pub(super) fences: Fences,
     pub(super) attempt: u32,
     pub(super) seal: &'a CopySeal,
+    pub(super) members: Vec<SourceMember>,
     pub(super) source_id: u64,
+    /// When this run last knew that the fence had held. It is the time of day, because the monotonic clock stands still
+    /// while a machine is suspended.
+    pub(super) checked_at: Cell<Option<Time>>,
 }
 
 impl Sealed<'_> {
@@ -54,8 +68,7 @@ impl Sealed<'_> {
     pub(super) async fn wait_for_stop(&self, is_earlier: bool) -> Result<Outcome, Error> {
         self.sides.source.patience.set(Patience::RetrySilently);
         let source = &self.sides.source;
-        let observers: Vec<_> =
-            self.seal.members.iter().map(|it| Observer::new(source, it)).collect();
+        let observers: Vec<_> = self.members.iter().map(|it| Observer::new(source, it)).collect();
         let steps = async {
             drop(
                 timeout(PROBE_TIMEOUT, join_all(observers.iter().map(Observer::wait_for_stream)))
@@ -64,6 +77,7 @@ impl Sealed<'_> {
             if is_earlier && let Some(outcome) = self.check_earlier_seal(&observers).await? {
                 return Ok(outcome);
             }
+            self.checked_at.set(Some(Time::now()));
             self.stop_and_guard(&observers).await
         };
         let held = async {
@@ -77,24 +91,66 @@ impl Sealed<'_> {
         }
     }
 
-    /// Checks the source once, unless it is stopped already.
+    /// Checks the source once. If that is impossible, the source may have accepted writes that the copy lacks.
     async fn check_earlier_seal(
         &self,
         observers: &[Observer<'_>],
     ) -> Result<Option<Outcome>, Error> {
-        if !join_all(observers.iter().map(Observer::presence)).await.contains(&Presence::Unknown) {
-            return Ok(None);
-        }
         let checked = async {
             self.require_access().await?;
             self.check_source().await.transpose()
         };
-        timeout(PATIENCE, checked).await.unwrap_or_else(|_| {
-            eprintln!(
-                "Warning: no majority of the source responds, so its fence cannot be checked again."
-            );
-            Ok(None)
-        })
+        if join_all(observers.iter().map(Observer::presence)).await.contains(&Presence::Unknown)
+            && let Some(outcome) = timeout(PATIENCE, checked).await.unwrap_or(Ok(None))?
+        {
+            return Ok(Some(outcome));
+        }
+        if self.checked_at.get().is_some() {
+            return Ok(None);
+        }
+        match Note::of(self.seal) {
+            Some(Note { checked_at, begins_stop: true }) => eprintln!(
+                "Warning: the fence cannot be checked again. It held at {checked_at}, when an earlier run began to stop the source."
+            ),
+            note => self.require_confirmation(note.map(|note| note.checked_at)).await?,
+        }
+        // The question may have been open for long, and the source of a canceled switch must not be stopped.
+        Ok(self.is_superseded().await?.then_some(Outcome::Superseded))
+    }
+
+    /// Fails unless the operator confirms that the fence has held after `checked_at`, or else after the seal.
+    async fn require_confirmation(&self, checked_at: Option<Time>) -> Result<(), Error> {
+        let since = checked_at.map_or("the seal".to_owned(), |time| time.to_string());
+        let text = format!(
+            "the source does not respond, and its fence is unchecked since {since}; if it was disarmed, the copy may lack \
+             writes after revision {}",
+            self.seal.revision
+        );
+        if self.args.confirm_fenced {
+            eprintln!("Warning: {text}.");
+            return Ok(());
+        }
+        if io::stdin().is_terminal() {
+            eprintln!("Warning: {text}.");
+            let ask = || terminal::agrees("Are you sure that the alarm was never disarmed?");
+            if terminal::in_background(ask).await? {
+                return Ok(());
+            }
+        }
+        let hint = "Start the source again, so that the next run can check it. If you are sure that its alarm \
+                    was never disarmed, pass --confirm-fenced instead.";
+        Err(Error::Hinted { text, hint: hint.to_owned() })
+    }
+
+    /// Asks for a confirmation if this run had lost contact long before the source lost its majority, at `down_at`.
+    async fn require_recent_check(&self, down_at: Time) -> Result<(), Error> {
+        let checked_at = self.checked_at.get();
+        let is_recent =
+            checked_at.is_some_and(|it| down_at.unix_ms <= it.unix_ms + UNCHECKED_MS_MAX);
+        if is_recent || self.args.stop_command.is_some() {
+            return Ok(());
+        }
+        self.require_confirmation(checked_at).await
     }
 
     async fn stop_and_guard(&self, observers: &[Observer<'_>]) -> Result<Outcome, Error> {
@@ -141,6 +197,7 @@ impl Sealed<'_> {
         let from = Observer::new(source, &from);
         let confirmed = RefCell::new(self.args.confirm_stopped.clone());
         let mut reported_at = now();
+        let mut down_at = None;
         loop {
             let is_stopped = async |observer: &Observer<'_>| match observer.presence().await {
                 Presence::Stopped => true,
@@ -151,9 +208,12 @@ impl Sealed<'_> {
                 }
             };
             let stopped = join_all(observers.iter().map(is_stopped)).await;
-            if stopped.iter().all(|it| *it) {
+            let running = stopped.iter().filter(|it| !**it).count();
+            let has_majority = running > observers.len() / 2;
+            down_at = if has_majority { None } else { down_at.or(Some(Time::now())) };
+            if let (0, Some(down_at)) = (running, down_at) {
                 if !from.responds(self.source_id).await {
-                    return Ok(());
+                    return self.require_recent_check(down_at).await;
                 }
                 source.client.say("Waiting for the source, which still responds at --from.");
             }
@@ -193,11 +253,15 @@ impl Sealed<'_> {
     async fn watch_copy(&self) -> Result<Outcome, Error> {
         loop {
             sleep(RETRY_PAUSE).await;
-            let state = self.sides.progress().await?.state;
-            if state.phase() != Phase::Sealed || state.attempt != self.attempt {
+            if self.is_superseded().await? {
                 return Ok(Outcome::Superseded);
             }
         }
+    }
+
+    async fn is_superseded(&self) -> Result<bool, Error> {
+        let state = self.sides.progress().await?.state;
+        Ok(state.phase() != Phase::Sealed || state.attempt != self.attempt)
     }
 
     /// Checks the source for as long as it responds.
@@ -223,17 +287,17 @@ impl Sealed<'_> {
     async fn check_source(&self) -> Option<Result<Outcome, Error>> {
         let sides = self.sides;
         let broken = |reason: &str| Some(Ok(Outcome::Broken(reason.to_owned())));
+        let began_at = Time::now();
         if !self.fences.list(sides).await.ok()?.attempts.contains(&self.attempt) {
-            return broken("the alarm that fenced the source was disarmed");
+            return broken(DISARMED);
         }
         if sides.source_revision().await.ok()? != self.seal.revision {
-            return broken("the source has accepted a write despite its fence");
+            return broken(WRITTEN);
         }
-        let is_known = |name: String| self.seal.members.iter().any(|it| it.name == name);
+        self.checked_at.set(Some(began_at));
+        let is_known = |name: String| self.members.iter().any(|it| it.name == name);
         let listed = members::list(sides).await.ok()?;
-        if listed.len() > self.seal.members.len()
-            || !listed.iter().map(members::name_of).all(is_known)
-        {
+        if listed.len() > self.members.len() || !listed.iter().map(members::name_of).all(is_known) {
             return broken("a member has joined the source");
         }
         if self.args.ignore_user_changes {

@@ -7,10 +7,12 @@
 //! copy's phase. The order keeps three rules:
 //!
 //! - The last revision is read behind the fence, and the fence is removed only after the copy has canceled the attempt.
-//!   So no acknowledged write is lost, and never do both sides accept writes.
+//!   So no acknowledged write is lost, and never do both sides accept writes. The fence can be disarmed, so it is
+//!   checked until the source stops. Where that was not possible, the operator has to vouch for it.
 //! - The copy opens after the source has stopped, so no client reads stale data there or renews a lease.
 //! - Each lease then begins with its full TTL, so it lasts at least as long as the source has promised.
 
+use std::cell::Cell;
 use std::io::Write;
 
 use quorate_proto::etcdserverpb::Member;
@@ -22,9 +24,11 @@ use super::args::{SourceFlags, SwitchArgs};
 use super::cluster::Patience;
 use super::fence::Fences;
 use super::follower::Follower;
+use super::note::{self, Note};
 use super::sides::{LOST_COPY, Progress, Sides};
-use super::stop::{Outcome, Sealed};
+use super::stop::{DISARMED, Outcome, Sealed, WRITTEN};
 use super::{hashes, leases, members, release, users};
+use crate::commands::keys::history::Time;
 use crate::error::Error;
 use crate::flags::GlobalFlags;
 use crate::terminal::{self, paint::counted};
@@ -119,7 +123,7 @@ impl Switch<'_> {
         let mut survey = self.survey().await?;
         if phase == Phase::Following {
             sides.check_copy().await?;
-            self.check_source().await?;
+            self.check_source(None).await?;
             let hash = hashes::compare(follower).await?;
             eprintln!("Both sides have the hash {} at revision {}.", hash.hash, hash.hash_revision);
             self.ask(&survey.members).await?;
@@ -141,11 +145,13 @@ impl Switch<'_> {
         if members::list(sides).await? != survey.listed {
             survey = self.survey().await?;
         }
-        let users_differ = match self.check_source().await {
+        let note = Note { checked_at: Time::now(), begins_stop: self.args.stop_command.is_some() };
+        let users_differ = match self.check_source(Some(revision)).await {
             Ok(users_differ) => users_differ,
             // Nothing has been stopped yet, so the clients of the source need not wait for the operator.
             Err(refusal) => return sides.step(self.attempt, Step::Cancel).await.and(Err(refusal)),
         };
+        survey.members.push(note.encode());
         let seal = CopySeal { revision, members: survey.members, users_differ };
         if sides.change(self.attempt, Change::Seal(seal)).await?.is_some() {
             eprintln!(
@@ -174,9 +180,19 @@ impl Switch<'_> {
         }
     }
 
-    /// Checks all that can change without a revision. Returns whether users differ, if that is permitted.
-    async fn check_source(&self) -> Result<bool, Error> {
-        self.fences.list(self.sides).await?.require_no_other()?;
+    /// Checks all that can change without a revision. Returns whether users differ, if that is permitted. With the
+    /// revision at which the source was `fenced_at`, also checks that the fence has held.
+    async fn check_source(&self, fenced_at: Option<i64>) -> Result<bool, Error> {
+        let raised = self.fences.list(self.sides).await?;
+        raised.require_no_other()?;
+        if let Some(revision) = fenced_at {
+            if !raised.attempts.contains(&self.attempt) {
+                return Err(Error::General(DISARMED.to_owned()));
+            }
+            if self.sides.source_revision().await? != revision {
+                return Err(Error::General(WRITTEN.to_owned()));
+            }
+        }
         release::check_data(self.sides, self.args.leave_behind).await?;
         let users = users::compare(self.sides).await?;
         if !self.args.ignore_user_changes {
@@ -220,7 +236,8 @@ impl Switch<'_> {
         let state = sides.progress().await?.state;
         let is_sealed = state.phase() == Phase::Sealed && state.attempt == attempt;
         let Some(seal) = state.seal.as_ref().filter(|_| is_sealed) else { return Ok(()) };
-        self.check_confirmed(&seal.members)?;
+        let members = note::members_of(seal);
+        self.check_confirmed(&members)?;
         if seal.users_differ && !self.args.ignore_user_changes {
             return Err(Error::Hinted {
                 text: "users or roles of the source have changed since the snapshot".to_owned(),
@@ -228,8 +245,16 @@ impl Switch<'_> {
             });
         }
         let source_id = state.source.map_or(0, |source| source.cluster_id);
-        let sealed =
-            Sealed { sides, args: self.args, fences: self.fences, attempt, seal, source_id };
+        let sealed = Sealed {
+            sides,
+            args: self.args,
+            fences: self.fences,
+            attempt,
+            seal,
+            members,
+            source_id,
+            checked_at: Cell::new(None),
+        };
         let outcome = sealed.wait_for_stop(is_resumed).await;
         sides.source.patience.set(Patience::Retry);
         match outcome? {
