@@ -1,5 +1,6 @@
 //! Reports of `sync` and of views, as `rollout` and `--wait` see them.
 
+use std::io::Write;
 use std::path::Path;
 use std::process::{Child, Stdio};
 use std::time::Duration;
@@ -308,21 +309,47 @@ async fn undo_is_suggested_only_for_the_change_that_is_rejected_first() {
     assert_eq!(view.current().get("port"), Some(&80));
 }
 
-/// Regression: the reporter of an unchanged service made the wait for another succeed.
+/// Regression: a change of a service without reporters failed the wait, although the same command then succeeded.
 #[test]
-fn import_waits_for_the_keys_that_it_changes() {
+fn change_without_a_reporter_waits_for_those_of_the_other_keys() {
     let server = Server::start_alone(&program_under_test());
     let at = server.endpoint();
     let home = tempfile::tempdir().unwrap();
-    let _machine = Machine::start(at, home.path(), "web", &[]);
+    let machine = Machine::start(at, home.path(), "web", &[]);
     until_listed(at, "1 current");
     let file = home.path().join("all.yaml");
     let import = format!("import {} --yes --wait", file.display());
-    fs::write(&file, "{/app/a: 1, /other/a: 1}").unwrap();
-    let printed = try_ctl(at, &import).unwrap();
-    assert!(printed.contains("no reporter follows 1 key, such as /other/a"), "{printed}");
-    fs::write(&file, "{/app/a: 1, /other/a: 2}").unwrap();
+    let warns = |line: &str| {
+        let printed = try_ctl(at, line).unwrap();
+        assert!(printed.contains("no reporter follows 1 key, such as /other/a"), "{printed}");
+    };
+    // Both change, then only the one without a reporter, then none.
+    for value in [1, 2, 2] {
+        fs::write(&file, format!("{{/app/a: 1, /other/a: {value}}}")).unwrap();
+        warns(&import);
+    }
+    let put = ctl(at, "put /other/a 3 -w json");
+    let put: serde_json::Value = serde_json::from_str(&put).unwrap();
+    let before = put["header"]["revision"].as_i64().unwrap() - 1;
+    warns(&format!("rollback / --to={before} --yes --wait"));
+    warns(&format!("undo {} --yes --wait", rewrite_both(at)));
+
+    fs::write(&file, "{/other/a: 4, /other/b: 1}").unwrap();
     assert!(not_applied(at, &import).contains("no reporter follows these keys"));
+    machine.stop(Signal::TERM);
+    fs::write(&file, "{/app/a: 1, /other/a: 5}").unwrap();
+    let error = not_applied(at, &import);
+    assert!(error.contains("web: gone") && !error.contains("To undo"), "{error}");
+}
+
+/// Changes `/other/a`, and in the same revision gives `/app/a` the value that it has. Returns that revision.
+fn rewrite_both(at: &str) -> i64 {
+    let mut txn = command_line(at, "txn -w json");
+    let mut txn = txn.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+    txn.stdin.take().unwrap().write_all(b"\nput /app/a 1\nput /other/a changed\n\n\n").unwrap();
+    let printed = txn.wait_with_output().unwrap().stdout;
+    let response: serde_json::Value = serde_json::from_slice(&printed).unwrap();
+    response["header"]["revision"].as_i64().unwrap()
 }
 
 #[test]

@@ -8,7 +8,7 @@ use super::batches::{Batches, Failure, conflict};
 use super::plan::{Goal, Plan, is_compacted};
 use crate::client::Client;
 use crate::commands::client_and_format;
-use crate::commands::keys::rollout::WaitArgs;
+use crate::commands::keys::rollout::{Scope, WaitArgs, Written};
 use crate::error::Error;
 use crate::flags::GlobalFlags;
 use crate::print::Format;
@@ -61,8 +61,7 @@ impl ApplyArgs {
         }
         let changed = plan.changed_keys();
         if changed.is_empty() {
-            let keys = plan.unchanged.iter().map(|kv| kv.key.clone());
-            return self.wait.for_keys(client, keys, None).await;
+            return self.wait.for_keys(client, plan.all_keys(), None).await;
         }
         if !self.yes {
             confirm_changes()?;
@@ -88,10 +87,10 @@ impl ApplyArgs {
         if let Some(goal) = unguarded {
             verify(client, goal, revision).await?;
         }
-        match batches.count() {
-            1 => self.wait.for_revision(client, changed, revision).await,
-            _ => self.wait.for_keys(client, changed, Some(revision)).await,
-        }
+        let all = Scope::of_keys(plan.all_keys());
+        let written =
+            if batches.count() == 1 { Written::As(revision) } else { Written::UpTo(revision) };
+        self.wait.for_changes(client, changed, &all, written).await
     }
 
     /// Writes a plan that the cluster cannot guard completely. Compares once more just before, which covers the time

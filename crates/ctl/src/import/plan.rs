@@ -36,6 +36,8 @@ pub(super) struct Plan {
     pub(super) changes: Vec<Difference>,
     /// The keys that are the same in the goal and in the store.
     pub(super) unchanged: Vec<KeyValue>,
+    /// Further keys that the command concerns. They are neither compared nor written, but `--wait` may use them.
+    pub(super) skipped: Vec<Bytes>,
     /// Holds while the keys without a lease in the pruned range are as they were compared.
     pub(super) pruned: Option<ImportGuard>,
 }
@@ -111,6 +113,12 @@ impl Plan {
     /// The keys that are put or deleted.
     pub(super) fn changed_keys(&self) -> Vec<Bytes> {
         self.changes.iter().map(|change| Bytes::copy_from_slice(change.key())).collect()
+    }
+
+    /// The keys that the command concerns, whether or not they change.
+    pub(super) fn all_keys(&self) -> impl Iterator<Item = Bytes> {
+        let others = self.unchanged.iter().map(|kv| &kv.key).chain(&self.skipped);
+        self.changed_keys().into_iter().chain(others.cloned())
     }
 
     /// The keys that are pruned.

@@ -94,7 +94,10 @@ fn is_same(one: Option<&KeyValue>, other: Option<&KeyValue>) -> bool {
 fn drop_repeated_values(plan: &mut Plan, revision: i64) {
     let repeated = plan.changes.extract_if(.., |it| is_same(it.old.as_ref(), it.new.as_ref()));
     let repeated = Vec::from_iter(repeated.filter_map(|change| change.new));
-    let Some(first) = repeated.first().filter(|_| plan.changes.is_empty()) else { return };
+    let Some(first) = repeated.first().filter(|_| plan.changes.is_empty()) else {
+        plan.skipped = repeated.into_iter().map(|kv| kv.key).collect();
+        return;
+    };
     eprintln!(
         "Warning: revision {revision} changed no value, so there is nothing to undo. The previous write of {} is \
          revision {}",

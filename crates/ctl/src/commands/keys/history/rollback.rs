@@ -27,7 +27,7 @@ use crate::commands::client_and_format;
 use crate::commands::keys::diff::{self, Difference};
 use crate::commands::keys::past::{is_refusal, note_if_compacted};
 use crate::commands::keys::path::{Siblings, shell_word};
-use crate::commands::keys::rollout::WaitArgs;
+use crate::commands::keys::rollout::{Scope, WaitArgs, Written};
 use crate::error::Error;
 use crate::flags::GlobalFlags;
 use crate::terminal::confirm_changes;
@@ -152,8 +152,11 @@ pub(crate) async fn run(
     out.flush()?;
     match written {
         _ if args.dry_run => Ok(()),
-        Some(_) => args.wait.for_keys(&client, keys.cloned(), written).await,
-        None if args.exact => args.wait.for_keys(&client, [key], None).await,
+        _ if args.exact => args.wait.for_keys(&client, [key], written).await,
+        Some(written) => {
+            let all = Scope::Prefix(args.prefix.as_bytes().to_vec().into());
+            args.wait.for_changes(&client, keys.cloned(), &all, Written::UpTo(written)).await
+        }
         None => args.wait.for_prefix(&client, args.prefix.as_bytes()).await,
     }
 }

@@ -16,8 +16,9 @@ use futures_util::{StreamExt, stream};
 use quorate_client::rollout::Status;
 use serde_json::{Value, json};
 
-use self::survey::{Row, Scope, Survey, is_denied, name_of};
-pub(crate) use self::wait::WaitArgs;
+pub(crate) use self::survey::Scope;
+use self::survey::{Row, Survey, is_denied, name_of};
+pub(crate) use self::wait::{WaitArgs, Written};
 use super::path::directory_prefix;
 use crate::client::Client;
 use crate::commands::client_and_format;

@@ -15,7 +15,7 @@ use crate::commands::keys::path::{common_prefix, shared_prefix};
 use crate::terminal::paint::readable;
 
 /// The keys whose reporters are of interest.
-pub(super) enum Scope {
+pub(crate) enum Scope {
     Prefix(Bytes),
     /// In ascending order.
     Keys(Vec<Bytes>),
@@ -27,7 +27,8 @@ pub(super) enum Scope {
 }
 
 impl Scope {
-    pub(super) fn of_keys(keys: impl IntoIterator<Item = Bytes>) -> Scope {
+    /// The scope of `keys`, which may be in any order.
+    pub(crate) fn of_keys(keys: impl IntoIterator<Item = Bytes>) -> Scope {
         let mut keys = Vec::from_iter(keys);
         keys.sort_unstable();
         Scope::Keys(keys)

@@ -68,7 +68,7 @@ impl WaitArgs {
         keys: impl IntoIterator<Item = Bytes>,
         revision: Option<i64>,
     ) -> Result<(), Error> {
-        self.wait(client, &Scope::of_keys(keys), revision, Undo::Omit).await
+        self.wait(client, &Scope::of_keys(keys), None, revision.map(Written::UpTo)).await
     }
 
     /// Like [`WaitArgs::for_keys`], if `revision` is the whole change. A rejection then comes with its `undo`.
@@ -78,7 +78,19 @@ impl WaitArgs {
         keys: impl IntoIterator<Item = Bytes>,
         revision: i64,
     ) -> Result<(), Error> {
-        self.wait(client, &Scope::of_keys(keys), Some(revision), Undo::Offer).await
+        self.wait(client, &Scope::of_keys(keys), None, Some(Written::As(revision))).await
+    }
+
+    /// With `--wait`, waits for the reporters of the `changed` keys. If these have none, waits for those of `all`
+    /// keys of the command, as its repetition would.
+    pub(crate) async fn for_changes(
+        &self,
+        client: &Client,
+        changed: impl IntoIterator<Item = Bytes>,
+        all: &Scope,
+        written: Written,
+    ) -> Result<(), Error> {
+        self.wait(client, &Scope::of_keys(changed), Some(all), Some(written)).await
     }
 
     /// With `--wait`, waits for the reporters of the keys that `request` has deleted in `revision`, which is `None` if
@@ -101,33 +113,39 @@ impl WaitArgs {
             }
             None => range(),
         };
-        self.wait(client, &scope, revision, Undo::Offer).await
+        self.wait(client, &scope, None, revision.map(Written::As)).await
     }
 
     /// With `--wait`, waits until the reporters of `prefix` have its current settings.
     pub(crate) async fn for_prefix(&self, client: &Client, prefix: &[u8]) -> Result<(), Error> {
-        self.wait(client, &Scope::Prefix(Bytes::copy_from_slice(prefix)), None, Undo::Omit).await
+        self.wait(client, &Scope::Prefix(Bytes::copy_from_slice(prefix)), None, None).await
     }
 
     async fn wait(
         &self,
         client: &Client,
         scope: &Scope,
-        written: Option<i64>,
-        undo: Undo,
+        fallback: Option<&Scope>,
+        written: Option<Written>,
     ) -> Result<(), Error> {
         let Some(limit) = self.wait else { return Ok(()) };
-        let stored = match written {
-            Some(revision) => format!("the change is stored as revision {revision}"),
-            None => "the settings are stored".to_owned(),
+        let (stored, revision) = match written {
+            Some(Written::As(revision) | Written::UpTo(revision)) => {
+                (format!("the change is stored as revision {revision}"), Some(revision))
+            }
+            // Fix the target now, or a slow reporter would never catch up with a busy prefix.
+            None => ("the settings are stored".to_owned(), scope.revision(client).await),
         };
-        // Fix the target now, or a slow reporter would never catch up with a busy prefix.
-        let revision = if written.is_some() { written } else { scope.revision(client).await };
         let failure = |reason: String, hint: String| Error::NotApplied {
             text: format!("{stored}, but {reason}"),
             hint,
         };
-        let survey = Box::pin(until_settled(client, scope, revision, limit)).await.map_err(|error| {
+        let mut survey = Box::pin(until_settled(client, scope, revision, limit)).await;
+        let fallback = fallback.filter(|_| survey.as_ref().is_ok_and(|it| it.rows.is_empty()));
+        if let Some(fallback) = fallback {
+            survey = Box::pin(until_settled(client, fallback, revision, limit)).await;
+        }
+        let survey = survey.map_err(|error| {
             let hint = match is_denied(&error) {
                 true => "--wait needs the permission to read the settings and the prefix quorate-reports:.",
                 false => "`quoratectl rollout PREFIX --wait` tries again.",
@@ -152,7 +170,8 @@ impl WaitArgs {
         if let Some(gone) = others.iter().find(|row| row.status == Status::Gone) {
             lines.push(how_to_forget(&gone.report.prefix));
         }
-        if let (Some(revision), Undo::Offer) = (written, undo) {
+        // The reporters of the fallback have not seen the change, so undoing it would not help them.
+        if let (Some(Written::As(revision)), None) = (written, fallback) {
             lines.extend(Box::pin(how_to_undo(client, scope, &others, revision)).await);
         }
         let all = counted(survey.rows.len(), "reporter");
@@ -160,11 +179,13 @@ impl WaitArgs {
     }
 }
 
-/// Whether a failed wait may suggest `undo`.
+/// How a change was stored.
 #[derive(Clone, Copy)]
-enum Undo {
-    Offer,
-    Omit,
+pub(crate) enum Written {
+    /// This revision is the whole change, so a failed wait may suggest `undo`.
+    As(i64),
+    /// The change is complete at this revision.
+    UpTo(i64),
 }
 
 /// The keys in the range of `request` at `revision`, in ascending order.
