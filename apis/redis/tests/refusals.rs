@@ -77,6 +77,7 @@ fn limits_have_the_same_effect_after_a_restart_or_a_snapshot() {
             let commands = commands.iter().map(|command| (command, true));
             let entry = CommittedEntry {
                 at,
+                payload: bytes::Bytes::new(),
                 time_unix_ms: index * 10,
                 time_of_day_ms: 0,
                 limits: Some(limits),
@@ -84,7 +85,12 @@ fn limits_have_the_same_effect_after_a_restart_or_a_snapshot() {
             };
             let applied = state.apply(entry, ApplyOptions::default()).unwrap();
             let outcomes: Vec<_> = applied.into_iter().map(|it| it.outcome).collect();
-            (format!("{outcomes:?}"), state.memory_bytes(Api::Redis), state.model_checksums())
+            (
+                format!("{outcomes:?}"),
+                state.memory_bytes(Api::Redis),
+                state.model_checksums(),
+                state.digest(),
+            )
         });
         assert!(ran == restarted && ran == copied, "entry {index} differs");
         assert!(ran.1 <= limits.redis_bytes + 2 * limits.reserve_bytes, "{}", ran.1);

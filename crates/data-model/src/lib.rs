@@ -10,12 +10,14 @@
 //! read a clock, use an external source of randomness, or iterate over a `HashMap`.
 //!
 //! [`RecentRequests`] lets etcd's keys and DynamoDB's tables recognize repeated writes. A [`Meter`] enforces the limits
-//! of a log entry.
+//! of a log entry. A [`Digest`] of its changes lets members notice if a model is not deterministic after all.
 
+mod digest;
 mod meter;
 mod recent;
 pub mod varint;
 
+pub use digest::Digest;
 pub use meter::{Cost, Exceeded, Meter, Priority, Share};
 pub use recent::{RecentRequests, RequestId};
 
@@ -41,6 +43,9 @@ pub struct Journal {
     pub removed: Vec<Stored>,
     /// Outdated records that may be removed in any order, because the object that they belong to is gone.
     pub orphaned: Vec<Stored>,
+    /// The objects that were written or deleted, and the model's counters and settings. It is the same on all members,
+    /// so it omits tombstones and the removal of outdated records.
+    pub digest: Digest,
 }
 
 /// Data with its own commands, derived deterministically from the log.
@@ -68,8 +73,8 @@ pub trait DataModel: Default {
     /// The slot of the next record.
     fn next_slot(&self) -> u64;
 
-    /// A checksum of all records that were ever written. It is part of the metadata. Members with the same data have
-    /// the same checksum.
+    /// A checksum of all records that were ever written. It is part of the metadata. Unlike the digest, it does not depend
+    /// on the formation or the members, so it can verify a backup. Below feature level 7, members also compare it.
     fn checksum(&self) -> u32;
 }
 
@@ -144,6 +149,7 @@ impl Writer {
         self.sum = crc32c::crc32c_append(self.sum, &record);
         let stored = (Slot { main: self.next_slot, sub: 0 }, length(&record));
         self.next_slot += 1;
+        self.journal.digest.add(&record);
         self.journal.added.push((stored.0, record));
         stored
     }
@@ -152,6 +158,7 @@ impl Writer {
     pub fn delete(&mut self, before: Stored, tombstone: impl FnOnce() -> Vec<u8>) {
         self.journal.removed.push(before);
         self.sum = crc32c::crc32c_append(self.sum, &before.0.main.to_le_bytes());
+        self.journal.digest.add_number(before.0.main);
         // Every member consumes this slot, even if it writes no tombstone, so that slots stay the same on all members.
         let slot = Slot { main: self.next_slot, sub: 1 };
         self.next_slot += 1;
@@ -198,6 +205,7 @@ mod tests {
         let (next_kept, kept) = write(true);
         assert_eq!((next.0, next), (11, next_kept));
         assert_eq!((plain.added.len(), kept.added.len()), (3, 4));
+        assert_eq!(plain.digest, kept.digest);
         // The tombstone is removed last, so that the deleted object cannot reappear.
         assert_eq!(kept.removed[..2], plain.removed[..]);
         assert_eq!(kept.removed[2], (Slot { main: 9, sub: 1 }, 1));

@@ -8,6 +8,7 @@ use quorate_proto::quorate::command::command::Body;
 use quorate_proto::quorate::command::{Command, Limits, Proposal};
 use quorate_storage::StorageError;
 
+use crate::digest::Subject;
 use crate::kv::write::{Changes, PendingWrites};
 use crate::records::Layout;
 use crate::stamps::{Author, NewRevision};
@@ -18,6 +19,8 @@ use crate::{Applied, EntryReads, Position, Response, State, command, level, sche
 pub struct CommittedEntry<Commands> {
     /// The entry's position in the log. It must directly follow [`State::applied`].
     pub at: Position,
+    /// The entry's payload in the log, for the digest.
+    pub payload: Bytes,
     /// The cluster's clock, by which leases expire. An earlier time than the state's leaves its clock unchanged.
     pub time_unix_ms: u64,
     /// The time of day for the stamps of the entry's revisions. If it is 0, they get no stamps.
@@ -32,11 +35,12 @@ pub struct CommittedEntry<Commands> {
 }
 
 impl<Commands> CommittedEntry<Commands> {
-    /// The entry at `at` that holds `proposal`. `commands` are those of the proposal's commands that are to be applied.
-    pub fn new(at: Position, proposal: &Proposal, commands: Commands) -> Self {
+    /// The entry at `at`, whose `payload` decodes to `proposal`. `commands` are those of the proposal's commands that
+    /// are to be applied.
+    pub fn new(at: Position, payload: Bytes, proposal: &Proposal, commands: Commands) -> Self {
         // Name every field, so that the compiler asks for a new one here.
         let Proposal { time_unix_ms, time_of_day_ms, limits, groups: _ } = *proposal;
-        CommittedEntry { at, time_unix_ms, time_of_day_ms, limits, commands }
+        CommittedEntry { at, payload, time_unix_ms, time_of_day_ms, limits, commands }
     }
 }
 
@@ -67,7 +71,7 @@ impl State {
         entry: CommittedEntry<impl IntoIterator<Item = (&'c Command, bool)>>,
         options: ApplyOptions<'_>,
     ) -> Result<Vec<Applied>, StorageError> {
-        let CommittedEntry { at, time_unix_ms, time_of_day_ms, limits, commands } = entry;
+        let CommittedEntry { at, payload, time_unix_ms, time_of_day_ms, limits, commands } = entry;
         let ApplyOptions { result_bytes_max, reads, before } = options;
         // The budget depends on the size of the data, so compute it before anything changes.
         self.reset_meter(limits);
@@ -78,6 +82,7 @@ impl State {
         self.entry_reads = reads;
 
         let mut pending = PendingWrites::default();
+        pending.digest.add(Subject::Proposal, &payload);
         self.requests.forget_old(self.time_unix_ms, &mut pending.metadata);
         let commands = commands.into_iter();
         let mut applied = Vec::with_capacity(commands.size_hint().0);
@@ -112,6 +117,7 @@ impl State {
         self.advance(at);
         self.membership = encoded.clone();
         let mut pending = PendingWrites::default();
+        pending.digest.add(Subject::Membership, &encoded);
         pending.metadata.put(schema::MEMBERSHIP, encoded);
         if !removed.is_empty() {
             self.remove_members(removed, &mut pending);
@@ -164,16 +170,17 @@ impl State {
         Ok(Applied { outcome, revision: self.revision, events, events_omitted })
     }
 
-    /// Stores the entry's changes together with its position.
+    /// Stores the entry's changes together with its position and the digest.
     pub(crate) fn commit(&mut self, mut pending: PendingWrites) -> Result<(), StorageError> {
-        let progress = self.progress().expect("an entry is being applied");
-        pending.metadata.put(schema::POSITION, progress.encode());
         self.time_of_day_ms = 0;
         self.reset_meter(None);
         self.entry_reads = EntryReads::Direct;
         self.stamps.finish(&mut pending.metadata);
         self.requests.finish(&mut pending.metadata);
-        self.models.finish(&mut pending.metadata);
+        self.models.finish(&mut pending);
+        self.extend_digest(&pending.digest);
+        let progress = self.progress().expect("an entry is being applied");
+        pending.metadata.put(schema::POSITION, progress.encode());
         self.backend.commit(pending.into_batch(Layout::at(self.level())))?;
         // Evict from the cache only after the commit. Until then, the new pairs cannot be read back from the storage.
         self.index.evict();

@@ -9,6 +9,7 @@ use prost::Message;
 use super::response::Response;
 use super::schema;
 use super::{RequestError, State};
+use crate::digest::Subject;
 use crate::kv::write::PendingWrites;
 use crate::level::{ClusterVersion, Level, V0_3, V0_6, V0_7};
 use quorate_proto::quorate::command::{Cluster, HoldLevel, PublishMember, RaiseLevel};
@@ -85,7 +86,9 @@ impl State {
     }
 
     pub(super) fn store_cluster(&self, pending: &mut PendingWrites) {
-        pending.metadata.put(schema::CLUSTER, self.cluster.encode_to_vec());
+        let encoded = self.cluster.encode_to_vec();
+        pending.digest.add(Subject::Cluster, &encoded);
+        pending.metadata.put(schema::CLUSTER, encoded);
     }
 
     pub(super) fn publish_member(
@@ -96,7 +99,9 @@ impl State {
         let memory_bytes = if self.level() >= V0_6 { member.memory_bytes } else { 0 };
         let member = PublishMember { memory_bytes, ..member.clone() };
         let key = schema::member_key(member.member_id);
-        pending.metadata.put(key, member.encode_to_vec());
+        let encoded = member.encode_to_vec();
+        pending.digest.add(Subject::Member, &encoded);
+        pending.metadata.put(key, encoded);
         self.members.insert(member.member_id, member);
         Response::Cluster
     }

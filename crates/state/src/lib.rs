@@ -17,6 +17,7 @@
 //! | modules | content |
 //! |---|---|
 //! | `apply` | the path of a log entry, from its commands to the commit |
+//! | `digest` | a running hash of the entries and their changes, which members compare |
 //! | `command`, `response`, `error` | properties of commands; results; refusals |
 //! | `limits`, `shares` | what a log entry may use; how the APIs divide the memory |
 //! | `cost` | estimates of the time and the disk space that a command needs |
@@ -46,6 +47,7 @@ mod command;
 mod compact;
 mod copy;
 mod cost;
+mod digest;
 pub mod error;
 mod kv;
 mod lease;
@@ -118,13 +120,14 @@ pub use snapshot::{SnapshotReader, SnapshotWriter};
 use compact::Compaction;
 use compact::pins::Pins;
 use copy::staged::Staged;
+use digest::Subject;
 use kv::range::View;
 use kv::write::{Changes, PendingWrites, WriteTxn};
 use lease::Leases;
 use models::all::Models;
 use mvcc::index::Index;
 use queue_calls::QueueCalls;
-use quorate_data_model::{Meter, Priority};
+use quorate_data_model::{Digest, Meter, Priority};
 use quorate_proto::etcdserverpb::CompactionRequest;
 use quorate_proto::quorate::command::auth_change::Change;
 use quorate_proto::quorate::command::command::Body;
@@ -149,6 +152,7 @@ pub struct State {
     index: Index,
     revision: i64,
     applied: Option<Position>,
+    digest: Option<Digest>,
     time_unix_ms: u64,
     membership: Bytes,
     members: BTreeMap<u64, PublishMember>,
@@ -232,7 +236,8 @@ impl State {
     fn progress(&self) -> Option<Progress> {
         let time_unix_ms = self.time_unix_ms;
         let revision = self.revision;
-        self.applied.map(|position| Progress { position, time_unix_ms, revision })
+        let digest = self.digest;
+        self.applied.map(|position| Progress { position, time_unix_ms, revision, digest })
     }
 
     /// Runs `work` in a write transaction, and stores the transaction's changes in `changes`.
@@ -259,7 +264,13 @@ impl State {
             self.meter.charge(cost)?;
         }
         let level = self.level();
+        let earlier_writes = pending.metadata.writes.len();
         self.auth.change(change, level, &mut pending.metadata)?;
+        // Each of these pairs is one changed user, role or setting.
+        for (key, value) in &pending.metadata.writes[earlier_writes..] {
+            pending.digest.add(Subject::Auth, key);
+            pending.digest.add(Subject::Auth, value.as_deref().unwrap_or_default());
+        }
         if let Some(Change::UserDelete(request)) = &change.change {
             self.remove_access_keys_of(&request.name);
             self.remove_rate_limit(&request.name, pending);

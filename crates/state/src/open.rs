@@ -73,6 +73,7 @@ impl State {
             index,
             revision,
             applied: progress.map(|progress| progress.position),
+            digest: progress.and_then(|progress| progress.digest),
             time_unix_ms: progress.map_or(0, |progress| progress.time_unix_ms),
             membership: backend.get(schema::MEMBERSHIP)?.unwrap_or_default(),
             members: read_members(&*backend)?,
@@ -102,9 +103,11 @@ impl State {
         ensure_format(backend)?;
         let mut state = State::open(Arc::new(Memory::new()), Options { value_cache_bytes: 0 })?;
         if let Some(value) = backend.get(schema::POSITION)? {
-            let Progress { position, time_unix_ms, revision } = Progress::decode(&value)?;
-            (state.applied, state.time_unix_ms, state.revision) =
-                (Some(position), time_unix_ms, revision);
+            let Progress { position, time_unix_ms, revision, digest } = Progress::decode(&value)?;
+            state.applied = Some(position);
+            state.time_unix_ms = time_unix_ms;
+            state.revision = revision;
+            state.digest = digest;
         }
         state.membership = backend.get(schema::MEMBERSHIP)?.unwrap_or_default();
         state.cluster = read_cluster(backend)?;

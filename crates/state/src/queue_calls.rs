@@ -19,6 +19,7 @@ use quorate_proto::quorate::command::QueueCall;
 use quorate_proto::quorate::command::queue_call::Action;
 use quorate_storage::{Backend, Batch, StorageError};
 
+use crate::digest::Subject;
 use crate::kv::write::{Changes, PendingWrites};
 use crate::schema::{QUEUE_END, QUEUE_PREFIX, StoredPair};
 use crate::{KeyRange, State};
@@ -90,6 +91,7 @@ impl State {
             calls.remove(0);
             calls[0] = FORGOTTEN;
         }
+        pending.digest.add(Subject::QueueCalls, calls.as_flattened());
         if calls.is_empty() {
             self.in_txn(pending, changes, |txn| txn.delete_key(key));
         } else {

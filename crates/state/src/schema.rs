@@ -13,7 +13,7 @@
 //! mmember/ <id: 8 bytes BE>               →  encoded quorate.command.PublishMember
 //! mmembership                             →  raft's membership, opaque to the state
 //! mpartial                                →  nothing; exists while an entry is partly stored, see `kv/partial.rs`
-//! mposition                               →  index, term, leader, clock, revision (u64 BE each)
+//! mposition                               →  index, term, leader, clock, revision; from level 7 the digest (u64 BE each)
 //! mqueue/ <key>                           →  the calls that wait with an entry (8 BE each), see `queue_calls`
 //! mredis                                  →  metadata of Redis keys
 //! mrenew/ <index: 8 BE> <n: 4 BE>         →  clock, ids of renewed leases (8 BE each), see `lease/renewals.rs`
@@ -30,7 +30,7 @@
 use std::io;
 
 use bytes::Bytes;
-use quorate_data_model::Slot;
+use quorate_data_model::{Digest, Slot};
 
 use super::models::kind::ModelKind;
 use super::revision::{Position, Revision};
@@ -289,12 +289,13 @@ pub(super) const fn stamps_keys() -> (&'static [u8], &'static [u8]) {
 /// 146,000 years.
 const COUNT_MAX: u64 = 1 << 62;
 
-/// The position of the last applied entry, and the state's clock and revision after that entry was applied.
+/// The position of the last applied entry, and the state's clock, revision and digest after that entry was applied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Progress {
     pub(super) position: Position,
     pub(super) time_unix_ms: u64,
     pub(super) revision: i64,
+    pub(super) digest: Option<Digest>,
 }
 
 impl Progress {
@@ -302,17 +303,24 @@ impl Progress {
         let position = self.position;
         let revision = u64::try_from(self.revision).expect("revisions are positive");
         let words = [position.index, position.term, position.leader, self.time_unix_ms, revision];
-        Bytes::from(words.map(u64::to_be_bytes).concat())
+        let digest = self.digest.map(|digest| digest.0);
+        let mut encoded = Vec::with_capacity(8 * (words.len() + 1));
+        encoded.extend(words.into_iter().chain(digest).flat_map(u64::to_be_bytes));
+        Bytes::from(encoded)
     }
 
     pub(super) fn decode(bytes: &[u8]) -> Result<Self, StorageError> {
+        let (bytes, digest) = match words::<6>(bytes) {
+            Some([.., digest]) => (&bytes[..5 * 8], Some(Digest(digest))),
+            None => (bytes, None),
+        };
         let words = words::<5>(bytes).ok_or_else(|| damaged("mposition is malformed"))?;
         let [index, term, leader, time_unix_ms, revision] = words;
         if index >= COUNT_MAX || !(1..COUNT_MAX).contains(&revision) {
             return Err(damaged("mposition is malformed"));
         }
         let revision = revision.cast_signed();
-        Ok(Progress { position: Position { index, term, leader }, time_unix_ms, revision })
+        Ok(Progress { position: Position { index, term, leader }, time_unix_ms, revision, digest })
     }
 }
 
@@ -387,7 +395,7 @@ mod tests {
     #[test]
     fn values_decode() {
         let position = Position { index: 7, term: 2, leader: u64::MAX };
-        let progress = Progress { position, time_unix_ms: 99, revision: 12 };
+        let progress = Progress { position, time_unix_ms: 99, revision: 12, digest: None };
         assert_eq!(Progress::decode(&progress.encode()).unwrap(), progress);
         assert!(Progress::decode(b"short").is_err());
         assert_eq!(decode_lease(&encode_lease(7, u64::MAX)), Some((7, u64::MAX)));
@@ -414,7 +422,8 @@ mod tests {
                 .collect()
         };
         let position = Position { index: 258, term: 3, leader: 0xfedc_ba98_7654_3210 };
-        let progress = Progress { position, time_unix_ms: 1_795_000_000_123, revision: 260 };
+        let progress =
+            Progress { position, time_unix_ms: 1_795_000_000_123, revision: 260, digest: None };
         let written: [(&[u8], &str); 9] = [
             (
                 &record_key(Revision { main: 258, sub: 7 }),

@@ -3,6 +3,7 @@
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use quorate_proto::authpb::Permission;
 use quorate_proto::authpb::permission::Type;
 use quorate_proto::etcdserverpb::{
@@ -44,7 +45,14 @@ pub(crate) fn own(body: Body) -> Command {
 
 /// An entry without limits and without a time of day.
 pub(crate) fn plain_entry<C>(at: Position, time_unix_ms: u64, commands: C) -> CommittedEntry<C> {
-    CommittedEntry { at, time_unix_ms, time_of_day_ms: 0, limits: None, commands }
+    CommittedEntry {
+        at,
+        payload: Bytes::new(),
+        time_unix_ms,
+        time_of_day_ms: 0,
+        limits: None,
+        commands,
+    }
 }
 
 impl State {
@@ -87,6 +95,7 @@ impl State {
     ) -> Vec<Applied> {
         let entry = CommittedEntry {
             at: self.next_position(),
+            payload: Bytes::new(),
             time_unix_ms: unix_ms,
             time_of_day_ms: unix_ms,
             limits,

@@ -241,7 +241,14 @@ fn replay(state: &mut State, commands: &[Command]) -> Result<(), StorageError> {
         at.index += 1;
         let commands = commands.iter().map(|command| (command, false));
         // etcd's log has neither times of day nor limits.
-        let entry = CommittedEntry { at, time_unix_ms, time_of_day_ms: 0, limits: None, commands };
+        let entry = CommittedEntry {
+            at,
+            payload: bytes::Bytes::new(),
+            time_unix_ms,
+            time_of_day_ms: 0,
+            limits: None,
+            commands,
+        };
         state.apply(entry, ApplyOptions::default())?;
     }
     Ok(())

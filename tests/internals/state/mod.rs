@@ -17,6 +17,13 @@ pub(crate) fn run_entry<'c>(
     commands: impl IntoIterator<Item = &'c Command>,
 ) -> Result<Vec<Applied>, StorageError> {
     let commands = commands.into_iter().map(|command| (command, true));
-    let entry = CommittedEntry { at, time_unix_ms, time_of_day_ms: 0, limits: None, commands };
+    let entry = CommittedEntry {
+        at,
+        payload: bytes::Bytes::new(),
+        time_unix_ms,
+        time_of_day_ms: 0,
+        limits: None,
+        commands,
+    };
     state.apply(entry, ApplyOptions::default())
 }

@@ -511,8 +511,14 @@ fn apply(state: &mut State, index: u64, commands: &[Command]) -> Vec<Applied> {
     let at = Position { index, term: 1, leader: 1 };
     let options = ApplyOptions { reads: preload(state, commands), ..ApplyOptions::default() };
     let commands = commands.iter().map(|command| (command, true));
-    let entry =
-        CommittedEntry { at, time_unix_ms: index, time_of_day_ms: 0, limits: None, commands };
+    let entry = CommittedEntry {
+        at,
+        payload: Bytes::new(),
+        time_unix_ms: index,
+        time_of_day_ms: 0,
+        limits: None,
+        commands,
+    };
     let applied = state.apply(entry, options).unwrap();
     let tell = |applied: &quorate::state::Applied| {
         let outcome = applied.outcome.as_ref().map(|response| {

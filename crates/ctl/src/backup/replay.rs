@@ -253,12 +253,12 @@ impl Rebuilt {
     /// Applies as much of `entry` as comes before `stop`. If the target is a revision, applies the whole entry, and
     /// returns the position of the first command beyond that revision, if any.
     fn apply(&mut self, entry: LogEntry, stop: Stop) -> Result<Option<Stop>, Error> {
-        let LogEntry { index, term, leader, proposal } = entry;
+        let LogEntry { index, term, leader, proposal: payload } = entry;
         if index != self.index() + 1 {
             return Err(Error::General(format!("log entry {} is missing", self.index() + 1)));
         }
-        let is_blank = proposal.is_empty();
-        let proposal = decode(index, proposal)?;
+        let is_blank = payload.is_empty();
+        let proposal = decode(index, payload.clone())?;
         let limit = match stop {
             Stop::At(Target::Time(time)) if proposal.time_of_day_ms > time.unix_ms => Some(0),
             Stop::Within { index: last, commands } if last == index => Some(commands),
@@ -274,7 +274,7 @@ impl Rebuilt {
         }
         let commands = proposal.groups.iter().flat_map(|group| &group.commands);
         let commands = commands.take(limit.unwrap_or(usize::MAX)).map(|command| (command, false));
-        let entry = CommittedEntry::new(at, &proposal, commands);
+        let entry = CommittedEntry::new(at, payload, &proposal, commands);
         let applied = self.state.apply(entry, ApplyOptions::default())?;
         // Discard the notices, or they would pile up: there are no clients to deliver them to.
         drop((self.state.take_redis_notices(), self.state.take_zookeeper_notices()));

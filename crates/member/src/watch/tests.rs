@@ -118,8 +118,14 @@ impl Member {
         let index = state.applied().map_or(1, |at| at.index + 1);
         let at = Position { index, term: 1, leader: 1 };
         let commands = commands.iter().map(|command| (command, true));
-        let entry =
-            CommittedEntry { at, time_unix_ms: 0, time_of_day_ms: 0, limits: None, commands };
+        let entry = CommittedEntry {
+            at,
+            payload: Bytes::new(),
+            time_unix_ms: 0,
+            time_of_day_ms: 0,
+            limits: None,
+            commands,
+        };
         let applied = state.apply(entry, ApplyOptions::default()).unwrap();
         applied.into_iter().flat_map(|applied| applied.events).collect()
     }

@@ -58,7 +58,14 @@ fn store_in(backend: Arc<dyn Backend>) -> State {
         let at = Position { index, term: 2, leader: 0xab };
         let time_unix_ms = 1_795_000_000_000 + index;
         let commands = [(command, true)];
-        let entry = CommittedEntry { at, time_unix_ms, time_of_day_ms: 0, limits: None, commands };
+        let entry = CommittedEntry {
+            at,
+            payload: Bytes::new(),
+            time_unix_ms,
+            time_of_day_ms: 0,
+            limits: None,
+            commands,
+        };
         state.apply(entry, ApplyOptions::default()).unwrap();
     }
     state

@@ -23,6 +23,7 @@ use super::error::RequestError;
 use super::records;
 use super::schema::{self, COMPACT, damaged};
 use crate::compact::pins::Pin;
+use crate::digest::Subject;
 use crate::kv::write::PendingWrites;
 use quorate_storage::{Batch, StorageError};
 
@@ -126,6 +127,7 @@ impl State {
         compaction.requested = revision;
         let value = schema::encode_compact(revision, compaction.finished);
         pending.metadata.put(COMPACT, value);
+        pending.digest.add_number(Subject::Compaction, revision.cast_unsigned());
         Ok(())
     }
 

@@ -14,6 +14,7 @@ use super::partial::{self, PART_KEY_BYTES, PART_RECORDS};
 use super::range::RESPONSE_BYTES_MAX;
 use super::range::{RangePlan, SizeLimit, View, read_with};
 use crate::State;
+use crate::digest::{EntryDigest, Subject};
 use crate::error::RequestError;
 use crate::level;
 use crate::mvcc::entry::KeyVersion;
@@ -55,6 +56,8 @@ pub(crate) struct PendingWrites {
     pub(crate) records: Batch,
     /// All other pairs: leases, members and so on.
     pub(crate) metadata: Batch,
+    /// The logical changes behind these writes.
+    pub(crate) digest: EntryDigest,
     /// Set if no client awaits the result of the current command. Key-value pairs can then be omitted from the result.
     pub(crate) omits_pairs: bool,
     /// The size of the pairs that the current command has collected. `None` unless the command's result is kept to
@@ -77,6 +80,11 @@ impl PendingWrites {
 
     fn count_kept(&mut self, bytes: usize) {
         self.kept_bytes = self.kept_bytes.map(|kept| kept.saturating_add(bytes));
+    }
+
+    fn add_record(&mut self, record: Record) {
+        self.digest.add(Subject::Record, &record.value);
+        self.records.put(record.at, record.value);
     }
 
     /// The value of a record that this entry wrote.
@@ -324,7 +332,7 @@ impl<'a> WriteTxn<'a> {
         for key in keys.ok_or(RequestError::LeaseNotFound)? {
             self.delete_key(&key);
         }
-        self.pending.metadata.remove(schema::lease_key(lease_id));
+        self.pending.remove_lease(lease_id);
         Ok(())
     }
 
@@ -405,7 +413,7 @@ impl<'a> WriteTxn<'a> {
             let event = has_event.then(|| event(EventKind::Put, kv, &written, before));
             IndexWrite { version: written, cached, output: (record, event) }
         });
-        self.pending.records.put(record.at, record.value);
+        self.pending.add_record(record);
         self.push_event(event, before);
     }
 
@@ -443,7 +451,7 @@ impl<'a> WriteTxn<'a> {
             let event = has_event.then(|| event(EventKind::Delete, record.kv(), &written, before));
             IndexWrite { version: written, cached: None, output: (record, event) }
         });
-        self.pending.records.put(record.at, record.value);
+        self.pending.add_record(record);
         self.push_event(event, before);
     }
 }

@@ -23,6 +23,7 @@ use super::level::V0_3;
 use super::response::LeaseInfo;
 use super::schema::{self, damaged};
 use crate::copy::CopyError;
+use crate::digest::Subject;
 use crate::kv::write::PendingWrites;
 use crate::mvcc::usage::RECORD_BYTES;
 use quorate_data_model::{Cost, Priority};
@@ -229,6 +230,27 @@ impl Leases {
     }
 }
 
+/// Only ensures that the TTL is positive. The minimum TTL is a local setting, so the proposer enforces it.
+fn granted_ttl_seconds(requested: i64) -> i64 {
+    fail::fail_point!("lease_lasts_longer", |_| requested + 1);
+    requested.max(1)
+}
+
+impl PendingWrites {
+    /// Stores a new lease.
+    fn add_lease(&mut self, lease: &LeaseInfo) {
+        self.digest.add_lease(lease);
+        let (key, value) = stored(lease);
+        self.metadata.put(key, value);
+    }
+
+    /// Removes a lease from the storage.
+    pub(crate) fn remove_lease(&mut self, id: i64) {
+        self.digest.add_number(Subject::RemovedLease, id.cast_unsigned());
+        self.metadata.remove(schema::lease_key(id));
+    }
+}
+
 impl State {
     /// The lease with this id.
     pub fn lease(&self, lease_id: i64) -> Option<&Lease> {
@@ -264,16 +286,14 @@ impl State {
         }
         self.check_share(priority(ttl_seconds, 0), LEASE_BYTES)?;
         self.meter.charge(Cost::records(RECORD_BYTES))?;
-        // Only ensure that the TTL is positive. The minimum TTL is a local setting, so the proposer enforces it.
-        let ttl_seconds = ttl_seconds.max(1);
+        let ttl_seconds = granted_ttl_seconds(ttl_seconds);
         let expires_at_ms = expiry_ms(self.time_unix_ms, ttl_seconds);
         let lease = LeaseInfo { id, ttl_seconds, expires_at_ms };
         self.leases.add(lease);
         if self.level() >= V0_3 {
             self.leases.adopt_keys();
         }
-        let (key, value) = stored(&lease);
-        pending.metadata.put(key, value);
+        pending.add_lease(&lease);
         Ok(lease)
     }
 
@@ -310,14 +330,13 @@ impl State {
         for id in outdated {
             let keys = self.leases.remove(id).filter(|keys| !keys.is_empty());
             self.leases.orphaned.extend(keys.map(|keys| (id, keys)));
-            pending.metadata.remove(schema::lease_key(id));
+            pending.remove_lease(id);
         }
         for &LeaseGrantRequest { id, ttl: ttl_seconds } in new {
             let expires_at_ms = expiry_ms(self.time_unix_ms, ttl_seconds);
             let lease = LeaseInfo { id, ttl_seconds, expires_at_ms };
             self.leases.add(lease);
-            let (key, value) = stored(&lease);
-            pending.metadata.put(key, value);
+            pending.add_lease(&lease);
         }
         self.leases.adopt_keys();
         Ok(())
@@ -333,6 +352,7 @@ impl State {
         for &id in ids {
             renewed.extend(self.leases.renew(id, self.time_unix_ms));
         }
+        renewed.iter().for_each(|lease| pending.digest.add_lease(lease));
         let index = self.applied.expect("an entry is being applied").index;
         let leases = &mut self.leases;
         leases.renewals.add(index, self.time_unix_ms, &renewed, pending);

@@ -407,7 +407,13 @@ fn members_that_ran_restarted_or_installed_a_snapshot_count_and_refuse_alike() {
                 (verdict(&applied), applied.revision, state.meter.used(), memory)
             }));
             state.commit(pending).unwrap();
-            (counts, state.model_checksums(), state.free_scan_steps(), state.uncompacted_bytes())
+            (
+                counts,
+                state.model_checksums(),
+                state.digest(),
+                state.free_scan_steps(),
+                state.uncompacted_bytes(),
+            )
         };
         let expected = apply(&mut ran, true);
         assert_eq!(apply(&mut restarted, false), expected);

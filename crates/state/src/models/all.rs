@@ -2,13 +2,15 @@
 //! [`ModelKind`]. When a model is added, the function therefore does not compile until it handles that model.
 
 use quorate_data_model::DataModel as _;
-use quorate_storage::{Backend, Batch, StorageError};
+use quorate_storage::{Backend, StorageError};
 
 use super::kind::ModelKind;
 use super::redis;
 use super::store::{ModelExport, ModelPart, ModelStore};
+use super::sums::ModelSums;
 use crate::State;
-use crate::level::Level;
+use crate::kv::write::PendingWrites;
+use crate::level::{Level, V0_8};
 
 /// The stores of all data models.
 #[derive(Debug)]
@@ -33,16 +35,22 @@ impl Models {
     /// Makes all later commands execute under the rules of `level`.
     pub(crate) fn set_level(&mut self, level: Level) {
         // Only Redis needs the level. A command of any other model specifies the rules that apply to it.
-        let Models { dynamodb: _, redis, zookeeper: _ } = self;
+        let Models { dynamodb, redis, zookeeper } = self;
         redis.model.set_rules(redis::rules(level));
+        if level >= V0_8 {
+            // The digest replaces these checksums.
+            dynamodb.sums = None;
+            redis.sums = None;
+            zookeeper.sums = None;
+        }
     }
 
-    /// Adds the changes of the current entry to `batch`.
-    pub(crate) fn finish(&mut self, batch: &mut Batch) {
+    /// Adds the changes of the current entry to `pending`.
+    pub(crate) fn finish(&mut self, pending: &mut PendingWrites) {
         let Models { dynamodb, redis, zookeeper } = self;
-        redis.finish(batch);
-        dynamodb.finish(batch);
-        zookeeper.finish(batch);
+        redis.finish(pending);
+        dynamodb.finish(pending);
+        zookeeper.finish(pending);
     }
 
     /// The parts of the models in a snapshot or a backup, ordered by storage key.
@@ -75,13 +83,13 @@ impl State {
     }
 
     /// Checksums of everything that was written to the data model, each with its time on the cluster's clock. If two
-    /// members have different checksums for the same time, their data differs.
+    /// members have different checksums for the same time, their data differs. There are none from feature level 7 on.
     pub fn model_sums(&self, kind: ModelKind) -> impl Iterator<Item = (u64, u32)> {
         let sums = match kind {
             ModelKind::DynamoDb => &self.models.dynamodb.sums,
             ModelKind::Redis => &self.models.redis.sums,
             ModelKind::ZooKeeper => &self.models.zookeeper.sums,
         };
-        sums.saved()
+        sums.iter().flat_map(ModelSums::saved)
     }
 }

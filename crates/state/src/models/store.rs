@@ -16,6 +16,8 @@ use quorate_data_model::{DataModel, Loader, Slot, Stored};
 use quorate_storage::{Backend, Batch, StorageError};
 
 use crate::compact::pins::{Pin, Pins};
+use crate::digest::Subject;
+use crate::kv::write::PendingWrites;
 use crate::level::Level;
 use crate::models::kind::ModelKind;
 use crate::models::sums::ModelSums;
@@ -44,7 +46,8 @@ pub(crate) struct ModelStore<M: DataModel> {
     pub(crate) model: M,
     /// Whether the current log entry has used the model.
     is_begun: bool,
-    pub(crate) sums: ModelSums,
+    /// `None` from feature level 7 on.
+    pub(crate) sums: Option<ModelSums>,
     pins: Pins,
     /// Outdated records that must be removed in the order of this queue. Tombstones come last.
     ordered: VecDeque<Stored>,
@@ -100,24 +103,28 @@ impl<M: StoredModel> ModelStore<M> {
         let pins = Pins::default();
         let ordered = VecDeque::new();
         let orphaned = Vec::new();
-        let sums = ModelSums::default();
+        let sums = Some(ModelSums::default());
         ModelStore { model, is_begun: false, sums, pins, ordered, orphaned, notices: Vec::new() }
     }
 
     /// Prepares the model for a log entry. Further calls for the same entry have no effect.
     pub(crate) fn begin(&mut self, time_ms: u64, seed: u64) {
         if !std::mem::replace(&mut self.is_begun, true) {
-            self.sums.note(time_ms, self.model.checksum());
+            if let Some(sums) = &mut self.sums {
+                sums.note(time_ms, self.model.checksum());
+            }
             self.model.begin(time_ms, seed, self.is_pinned() || !self.ordered.is_empty());
         }
     }
 
-    /// Adds the entry's changes to `batch`.
-    pub(crate) fn finish(&mut self, batch: &mut Batch) {
+    /// Adds the entry's changes to `pending`.
+    pub(crate) fn finish(&mut self, pending: &mut PendingWrites) {
+        let batch = &mut pending.metadata;
         let mut replaced = 0;
         if std::mem::take(&mut self.is_begun) {
             let (journal, notices) = self.model.finish();
             self.notices.extend(notices);
+            pending.digest.add_number(Subject::DataModel, journal.digest.0);
             for (slot, record) in journal.added {
                 let at = Bytes::copy_from_slice(&schema::model_key(M::PREFIX, slot));
                 records::put(batch, at, Bytes::from(record));

@@ -1,4 +1,4 @@
-//! Checksums of a data model at several times, with which members verify that their data is the same.
+//! Checksums of a data model at several times, with which members compare their data below feature level 7.
 //!
 //! Members are compared while they keep applying log entries, so each member is at a different log position. To get
 //! comparable values, every member saves its checksum at the same times on the cluster's clock. The checksum is a

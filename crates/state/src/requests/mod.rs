@@ -18,6 +18,7 @@ use quorate_data_model::{Cost, Priority, RequestId};
 use quorate_proto::quorate::command::Command;
 use quorate_storage::StorageError;
 
+use crate::digest::Subject;
 use crate::kv::write::{Changes, KEPT_RESPONSE_BYTES_MAX, PendingWrites};
 use crate::level::V0_4;
 use crate::response::Response;
@@ -67,6 +68,7 @@ impl State {
             let encoded = encoded.filter(|it| self.charge_response(Requests::bytes_for(it)));
             let encoded = encoded.unwrap_or_else(|| response::encode(self.revision, None));
             let index = self.applied.expect("an entry is being applied").index;
+            pending.digest.add(Subject::KeptResponse, &encoded);
             self.requests.add(key, &encoded, index, self.time_unix_ms);
         }
         Ok(outcome)

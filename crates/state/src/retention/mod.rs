@@ -29,6 +29,7 @@ use quorate_proto::quorate::command::RetentionChange;
 use quorate_proto::quorate::command::retention_change::Change;
 use quorate_proto::quorate::operate::{Moment, RetentionRule};
 
+use crate::digest::Subject;
 use crate::kv::write::PendingWrites;
 use crate::level::{V0_6, V0_7};
 use crate::{KeyRange, Pin, RequestError, Response, State, schema};
@@ -127,7 +128,9 @@ impl State {
     }
 
     fn store_retention(&mut self, changed: Retention, pending: &mut PendingWrites) {
-        match changed.stored() {
+        let stored = changed.stored();
+        pending.digest.add(Subject::Retention, stored.as_deref().unwrap_or_default());
+        match stored {
             Some(stored) => pending.metadata.put(schema::RETENTION, stored),
             None => pending.metadata.remove(schema::RETENTION),
         }

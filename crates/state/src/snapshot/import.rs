@@ -344,8 +344,13 @@ impl<'a> Import<'a> {
             let (key, value) = lease::stored(&LeaseInfo { id, ttl_seconds, expires_at_ms });
             self.batch.put(key, value);
         }
-        let progress =
-            Progress { position: INITIAL_POSITION, time_unix_ms: self.clock_ms, revision };
+        // The digest begins anew with each formation.
+        let progress = Progress {
+            position: INITIAL_POSITION,
+            time_unix_ms: self.clock_ms,
+            revision,
+            digest: None,
+        };
         let cluster = Cluster {
             level: self.level.0,
             incarnation: options.incarnation,

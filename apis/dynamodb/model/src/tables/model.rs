@@ -168,7 +168,9 @@ impl DataModel for Tables {
     }
 
     fn finish(&mut self) -> (Journal, Vec<Infallible>) {
-        (self.writer.finish(), Vec::new())
+        let mut journal = self.writer.finish();
+        journal.digest.add_numbers(&[self.writer.next_slot(), self.next_table]);
+        (journal, Vec::new())
     }
 
     fn encode_metadata(&self) -> Vec<u8> {

@@ -351,12 +351,14 @@ impl Group {
             self.owners = [journal.reserve(), journal.reserve()];
         }
         self.owners.iter().for_each(|owner| put_number(out, *owner));
+        let after_owners = out.len();
         out.extend_from_slice(&self.last.bytes());
         put_number(out, self.read.map_or(0, |read| read + 1));
         let mut known = Vec::new();
         self.known.save(self.owners[0], journal, &mut known);
         put_bytes(out, &known);
         self.pending.save(self.owners[1], journal, out);
+        journal.digest.add(&out[after_owners..]);
     }
 
     /// The inverse of [`Group::save`] for the group `name`; see [`Dict::load`].

@@ -219,6 +219,7 @@ impl Groups {
                 group.make_large();
             }
             let mut body = Vec::new();
+            journal.digest.add(name);
             group.save(journal, &mut body);
             self.totals.add(name, group);
             put_bytes(out, name);

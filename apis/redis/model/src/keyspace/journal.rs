@@ -49,6 +49,8 @@ pub struct Journal {
     /// Like `removed`, for parts of deleted collections. Loading ignores such parts, so they may be removed in any
     /// order.
     pub orphaned: Vec<(Slot, u32)>,
+    /// See [`quorate_data_model::Journal::digest`].
+    pub digest: quorate_data_model::Digest,
     /// The slot of the next record.
     pub(crate) next_slot: u64,
     /// Whether deletions have to be marked with a record.
@@ -152,7 +154,7 @@ pub(super) fn compared(record: &[u8]) -> Option<[&[u8]; 2]> {
     let head = &record[..record.len() - rest.len()];
     take_number(&mut rest)?;
     // For a stream with consumer groups, also leave out the rest of the record, because the groups contain owner
-    // numbers, too.
+    // numbers, too. `Stream::save` and `Group::save` add their other data to the digest.
     Some([head, if kind == kind::GROUPED_STREAM { &[] } else { rest }])
 }
 

@@ -115,27 +115,40 @@ impl Keyspace {
                     database.memory += value.footprint().memory;
                     journal.add_at(version, record);
                 }
-                None => journal.ended(|| {
-                    let mut record = Vec::new();
-                    put_record_head(&mut record, kind::NO_KEY, database_index, 0, &name);
-                    record
-                }),
+                None => {
+                    journal.digest.add_number(database_index.into());
+                    journal.digest.add(&name);
+                    journal.ended(|| {
+                        let mut record = Vec::new();
+                        put_record_head(&mut record, kind::NO_KEY, database_index, 0, &name);
+                        record
+                    });
+                }
             }
         }
         self.metadata.next_slot = self.journal.next_slot;
         self.begun_slot = self.metadata.next_slot;
         if self.rules >= Rules::Level2 {
-            // Leave deletion marks out of the checksum, because they exist only on members that are keeping outdated
-            // records. Deletion marks are the records with a sub-slot.
-            let shared = self.journal.added.iter().filter(|(slot, _)| slot.sub == 0);
-            self.metadata.sum = shared.fold(self.metadata.sum, |sum, (slot, record)| {
-                let sum = crc32c::crc32c_append(sum, &slot.main.to_be_bytes());
-                let parts = journal::compared(record).expect("it was just written");
-                parts.into_iter().fold(sum, crc32c::crc32c_append)
-            });
+            self.hash_changes();
         }
         self.missed = 0;
         self.notices.extend(self.accesses.finish());
         (std::mem::take(&mut self.journal), std::mem::take(&mut self.notices))
+    }
+
+    /// Adds the records of the log entry to the checksum and to the digest, and the metadata to the digest.
+    fn hash_changes(&mut self) {
+        let Journal { added, digest, .. } = &mut self.journal;
+        let sum = &mut self.metadata.sum;
+        // Leave out deletion marks, because they exist only on members that are keeping outdated records. Deletion marks
+        // are the records with a sub-slot.
+        for (slot, record) in added.iter().filter(|(slot, _)| slot.sub == 0) {
+            *sum = crc32c::crc32c_append(*sum, &slot.main.to_be_bytes());
+            for part in journal::compared(record).expect("it was just written") {
+                *sum = crc32c::crc32c_append(*sum, part);
+                digest.add(part);
+            }
+        }
+        self.metadata.add_to(digest);
     }
 }

@@ -3,6 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use quorate_data_model::Digest;
+
+use super::FIRST_SLOT;
 use super::journal::{put_bytes, put_number, take_bytes, take_number};
 
 /// The number of databases that clients can select.
@@ -63,6 +66,35 @@ impl Default for Metadata {
 }
 
 impl Metadata {
+    /// Adds the metadata to `digest`, except for the checksum, which covers writes from before the digest began.
+    pub(super) fn add_to(&self, digest: &mut Digest) {
+        let Metadata {
+            next_slot,
+            seed,
+            ahead_ms,
+            day_offset_ms,
+            database_indexes,
+            floors,
+            script_time_us,
+            ref settings,
+            sum: _,
+        } = *self;
+        digest.add_numbers(&[
+            next_slot,
+            seed,
+            ahead_ms,
+            day_offset_ms.cast_unsigned(),
+            script_time_us,
+        ]);
+        digest.add(&database_indexes);
+        // Slots from before `FIRST_SLOT` may differ between members.
+        digest.add(floors.map(|floor| floor.max(FIRST_SLOT).to_le_bytes()).as_flattened());
+        for (name, value) in &**settings {
+            digest.add(name.as_bytes());
+            digest.add(value.as_bytes());
+        }
+    }
+
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut out = Vec::new();
         let numbers = [self.next_slot, self.seed, self.ahead_ms];

@@ -17,7 +17,7 @@ impl DataModel for Keyspace {
         let added = journal.added;
         let removed = journal.removed;
         let orphaned = journal.orphaned;
-        (model::Journal { added, removed, orphaned }, notices)
+        (model::Journal { added, removed, orphaned, digest: journal.digest }, notices)
     }
 
     fn encode_metadata(&self) -> Vec<u8> {

@@ -219,11 +219,15 @@ impl Stream {
 
     /// As [`List::save`].
     pub(crate) fn save(&mut self, owner: u64, journal: &mut Journal, out: &mut Vec<u8>) {
+        let start = out.len();
         out.extend_from_slice(&self.last.bytes());
         out.extend_from_slice(&self.deleted.bytes());
         journal::put_number(out, self.added);
+        journal.digest.add(&out[start..]);
         self.groups.save(journal, out);
+        let after_groups = out.len();
         self.entries.save(owner, journal, out);
+        journal.digest.add(&out[after_groups..]);
     }
 
     /// As [`List::record_locations`].

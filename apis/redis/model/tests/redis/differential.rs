@@ -95,6 +95,8 @@ struct Ours {
     /// Outdated records that have not been removed yet. A member delays such removals while all its records are being
     /// read.
     held: Option<Vec<(Slot, u32)>>,
+    /// The digest of the last call's changes.
+    digest: u64,
 }
 
 impl Ours {
@@ -104,6 +106,7 @@ impl Ours {
         let (journal, _) = self.space.finish();
         let is_there = |slot: &Slot| self.disk.contains_key(slot);
         assert!(!journal.added.iter().any(|(slot, _)| is_there(slot)), "a slot is used once");
+        self.digest = journal.digest.0;
         self.disk.extend(journal.added);
         let mut gone = journal.removed;
         gone.extend(journal.orphaned);
@@ -287,7 +290,7 @@ fn reloaded_keyspace_behaves_identically() {
         let now_ms = 1_000_000 + u64::from(number);
         for command in commands {
             let answers = [&mut stays, &mut restarts]
-                .map(|ours| (ours.call(&command, now_ms, Version::Resp3), ours.metadata()));
+                .map(|ours| (ours.call(&command, now_ms, Version::Resp3), ours.metadata(), ours.digest));
             assert_eq!(answers[0], answers[1], "after command {number}, {command:?}");
         }
         if shapes.random.u8(..) < 16 {

@@ -108,7 +108,9 @@ impl DataModel for Tree {
         self.write_sessions((pending.sessions, pending.renewed), &mut records);
         self.facts.next_slot = records.next_slot();
         self.facts.sum = records.checksum();
-        (records.finish(), pending.notices)
+        let mut journal = records.finish();
+        self.facts.add_to(&mut journal.digest);
+        (journal, pending.notices)
     }
 
     fn encode_metadata(&self) -> Vec<u8> {

@@ -4,7 +4,7 @@
 //! highest bit of that byte.
 
 use quorate_data_model::varint::{put_number, take_number};
-use quorate_data_model::{Slot, Stored};
+use quorate_data_model::{Digest, Slot, Stored};
 
 use super::node::{Counters, Edge, Node, Owner};
 use super::sessions::Session;
@@ -33,6 +33,17 @@ impl Default for Facts {
 }
 
 impl Facts {
+    /// Adds the facts to `digest`, except for the checksum, which covers writes from before the digest began.
+    pub(super) fn add_to(&self, digest: &mut Digest) {
+        let Facts { next_slot, zxid, clock_offset_ms, term_ms, sum: _ } = *self;
+        digest.add_numbers(&[
+            next_slot,
+            zxid.cast_unsigned(),
+            clock_offset_ms.cast_unsigned(),
+            term_ms,
+        ]);
+    }
+
     pub(super) fn encode(&self) -> Vec<u8> {
         let mut out = Vec::new();
         put_number(&mut out, self.next_slot);
