@@ -1,4 +1,4 @@
-//! What a member serves before it is ready.
+//! What a member serves while it is not ready.
 //!
 //! A connection keeps the phase in which it was opened, and is closed when that phase ends. So the requests of a ready
 //! member read no shared state to learn the phase.
@@ -14,8 +14,15 @@ pub(crate) enum Phase {
     Starting,
     /// The member cannot become ready by itself. It serves what operators need, and refuses the rest.
     Restricted(Restriction),
-    /// The member has caught up with its cluster. This phase lasts until the process exits.
+    /// The member has caught up with its cluster. This phase lasts until the process exits, or the member diverges.
     Ready,
+}
+
+impl Phase {
+    /// Whether the member has diverged. This phase lasts until the process exits.
+    pub(crate) fn is_diverged(&self) -> bool {
+        matches!(self, Phase::Restricted(Restriction::Diverged(_)))
+    }
 }
 
 /// Why a member cannot become ready.
@@ -27,6 +34,8 @@ pub(crate) enum Restriction {
     UnknownPermissions(Arc<str>),
     /// Another cluster, or another history of this one, has a majority. Contains the advice for the operator.
     KeptOut(Arc<str>),
+    /// Its data differs from that of the majority, and it is taken out. Contains the advice for the operator.
+    Diverged(Arc<str>),
 }
 
 impl Restriction {
@@ -59,7 +68,8 @@ impl Restriction {
         match self {
             Restriction::NoLeader(reason)
             | Restriction::UnknownPermissions(reason)
-            | Restriction::KeptOut(reason) => reason,
+            | Restriction::KeptOut(reason)
+            | Restriction::Diverged(reason) => reason,
         }
     }
 }

@@ -534,9 +534,11 @@ async fn form_new_cluster(
     peer_urls: Option<&[String]>,
     election_timeout: Duration,
 ) -> Result<(), ForceNewClusterError> {
-    let OpenedFiles { log, state, .. } = files;
+    let OpenedFiles { log, state, state_dir } = files;
     check_others_stopped(peers, connector, log, state, election_timeout).await?;
-    Ok(force_new_cluster(log, state, peers.member_id(), peer_urls).await?)
+    force_new_cluster(log, state, peers.member_id(), peer_urls).await?;
+    // The operator has chosen this member's data, and the members from which it differed are removed.
+    Ok(state_dir.set_diverged(false)?)
 }
 
 impl PreparedMember {

@@ -17,6 +17,7 @@ use quorate_tasks as tasks;
 use rustix::process::{Resource, getrlimit};
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
+use tokio::task::JoinHandle;
 
 use super::handshake::TlsAcceptor;
 use super::listen::{Listener, Protocol};
@@ -95,11 +96,15 @@ impl Dispatcher {
         receiver
     }
 
-    /// Starts to accept connections on `listeners`.
-    pub(crate) fn accept(self: &Arc<Self>, listeners: Vec<Listener>, protocol: Protocol) {
-        for listener in listeners {
-            tasks::spawn("accept", Arc::clone(self).accept_on(listener, protocol));
-        }
+    /// Starts to accept connections on `listeners`. Aborting one of the returned tasks closes its port.
+    pub(crate) fn accept(
+        self: &Arc<Self>,
+        listeners: Vec<Listener>,
+        protocol: Protocol,
+    ) -> Vec<JoinHandle<()>> {
+        let spawn =
+            |listener| tasks::spawn("accept", Arc::clone(self).accept_on(listener, protocol));
+        listeners.into_iter().map(spawn).collect()
     }
 
     async fn accept_on(self: Arc<Self>, listener: Listener, protocol: Protocol) {

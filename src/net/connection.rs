@@ -290,6 +290,7 @@ pub(crate) async fn serve_all(
         let services = Arc::clone(&services);
         let stopped = stopped.clone();
         let phase = phase.clone();
+        let diverged = until_diverged(connection.protocol, phase.clone());
         match Consumer::admit(account, connection.protocol.client_kind(), connection.from) {
             Some(memory) => {
                 tasks::spawn("connection", async move {
@@ -297,6 +298,7 @@ pub(crate) async fn serve_all(
                     tokio::select! {
                         biased;
                         () = memory.evicted() => {}
+                        () = diverged => {}
                         () = Sliced::first(serve(services, connection, &memory, stopped, phase)) => {}
                     }
                 });
@@ -313,6 +315,22 @@ pub(crate) async fn serve_all(
     drop((connections, stop, stopped));
     // Never return, so that responses in progress are sent until the server drops the runtime.
     std::future::pending().await
+}
+
+/// Completes when a connection must be dropped because the member has diverged. A graceful close would let watches and
+/// responses with wrong data continue. Later connections to etcd's ports stay, because their gate serves no data.
+fn until_diverged(
+    protocol: Protocol,
+    mut phase: watch::Receiver<Phase>,
+) -> impl Future<Output = ()> {
+    let has_gate = phase.borrow().is_diverged() && protocol.other_clients().is_none();
+    let stays = has_gate || protocol == Protocol::Http(Port::Metrics);
+    async move {
+        // An error means that the process is exiting.
+        if stays || phase.wait_for(Phase::is_diverged).await.is_err() {
+            std::future::pending().await
+        }
+    }
 }
 
 async fn until_stopped(stopped: &mut watch::Receiver<bool>) {

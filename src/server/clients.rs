@@ -1,7 +1,7 @@
 //! Opens the client ports, and determines the member's [`Phase`].
 //!
 //! etcd's ports also open for a member that cannot become ready, because operators inspect it through them. The ports of
-//! the other APIs stay closed until it is ready: many of their clients try another address only if they cannot connect.
+//! the other APIs are open only while it is ready: many of their clients try another address only if they cannot connect.
 
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -12,6 +12,7 @@ use quorate_proto::quorate::command::Command;
 use quorate_proto::quorate::command::command::Body;
 use quorate_raft::Problem;
 use tokio::sync::{oneshot, watch};
+use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
 use super::exit::ExitReason;
@@ -30,18 +31,47 @@ const CATCHING_UP: &str = "waiting for a leader, or catching up with it";
 
 /// The client ports of a member that has started raft.
 pub(super) struct ClientPorts<'a> {
-    pub(super) member: &'a Member,
-    pub(super) dispatcher: Arc<Dispatcher>,
+    member: &'a Member,
+    dispatcher: Arc<Dispatcher>,
     /// The ports that accept no connections yet.
-    pub(super) listeners: Vec<(Protocol, Vec<Listener>)>,
-    pub(super) phase: &'a watch::Sender<Phase>,
+    listeners: Vec<(Protocol, Vec<Listener>)>,
+    /// The tasks that accept connections on the ports of the other APIs.
+    other_apis: Vec<JoinHandle<()>>,
+    phase: &'a watch::Sender<Phase>,
     /// Whether the data directory was empty at this start.
-    pub(super) is_new: bool,
+    is_new: bool,
 }
 
-impl ClientPorts<'_> {
-    /// Serves all clients once the cluster knows this member's client URLs. Returns when the member has to stop.
+impl<'a> ClientPorts<'a> {
+    pub(super) fn new(
+        member: &'a Member,
+        dispatcher: Arc<Dispatcher>,
+        listeners: Vec<(Protocol, Vec<Listener>)>,
+        phase: &'a watch::Sender<Phase>,
+        is_new: bool,
+    ) -> Self {
+        ClientPorts { member, dispatcher, listeners, other_apis: Vec::new(), phase, is_new }
+    }
+
+    /// Serves all clients once the cluster knows this member's client URLs, and only its status once it has diverged.
+    /// Returns when the member has to stop.
     pub(super) async fn serve(mut self, published: oneshot::Receiver<()>) -> ExitReason {
+        let health = &self.member.node().health;
+        let advice = tokio::select! {
+            biased;
+            advice = health.wait_taken_out() => advice,
+            reason = self.serve_data(published) => return reason,
+        };
+        // This also drops the open connections.
+        self.phase.send_replace(Phase::Restricted(Restriction::Diverged(advice.as_str().into())));
+        self.other_apis.iter().for_each(JoinHandle::abort);
+        self.accept(|protocol| protocol.other_clients().is_none());
+        tracing::error!("{advice}");
+        notify::status(&advice);
+        std::future::pending().await
+    }
+
+    async fn serve_data(&mut self, published: oneshot::Receiver<()>) -> ExitReason {
         let is_published = tokio::select! {
             biased;
             published = published => published.is_ok(),
@@ -81,7 +111,10 @@ impl ClientPorts<'_> {
                     tracing::info!(%address, "serving {clients}");
                 });
             }
-            self.dispatcher.accept(listeners, protocol);
+            let tasks = self.dispatcher.accept(listeners, protocol);
+            if protocol.other_clients().is_some() {
+                self.other_apis.extend(tasks);
+            }
         }
     }
 

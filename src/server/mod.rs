@@ -188,6 +188,9 @@ impl Server {
             Ok(data_dir) => data_dir,
             Err(error) => return Ok(repair.after_failure(error, signals).await?),
         };
+        let Some(data_dir) = repair.keep_unless_diverged(data_dir).await? else {
+            return Ok(ExitReason::Restart);
+        };
         let files =
             DiskFiles { config: &config, data_dir, data_import, metrics: Arc::clone(&metrics) };
         let boot =
@@ -225,7 +228,7 @@ impl Server {
             (Protocol::Http(Port::ZooKeeperAdmin), listeners.zookeeper_admin),
             (Protocol::Http(Port::DynamoDb), listeners.dynamodb),
         ];
-        let ports = ClientPorts { member: &member, dispatcher, listeners, phase, is_new };
+        let ports = ClientPorts::new(&member, dispatcher, listeners, phase, is_new);
         let mut signals = signals.map_or_else(Signals::new, Ok).map_err(ServerError::Runtime)?;
         let reason = tokio::select! {
             reason = ports.serve(published) => reason,

@@ -91,6 +91,7 @@ pub(super) fn node_options(config: &Config) -> NodeOptions {
         strict_reconfig_check: config.strict_reconfig_check,
         learners_max: config.max_learners,
         is_preferred_leader: config.preferred_leaders.contains(&config.name),
+        serves_diverged: config.serves_diverged,
         skip_entry: config.skip_entry.clone(),
         state_options: open::state_options(config),
     }

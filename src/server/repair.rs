@@ -1,17 +1,22 @@
-//! Self-repair of a member whose files are damaged or outdated: it sets them aside, and starts again without data.
+//! Self-repair of a member whose files are damaged, outdated or have diverged: it sets them aside, and starts again
+//! without data.
 //!
 //! The files move only once the other members have shown that they have a majority. Until then, the files may be the
 //! best copy of the data that is left.
+//!
+//! Diverged data may be the right one, and its cause may be a bug that strikes again. So a member repairs a divergence
+//! only if it has no diverged files from an earlier repair.
 
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_base::config::Config;
-use quorate_base::data_dir::{self, DataDirError};
+use quorate_base::data_dir::{self, DataDir, DataDirError};
 use quorate_base::identity::Identity;
 use quorate_member::Member;
-use quorate_raft::{Node, SelfRepair, TcpConnector};
+use quorate_raft::{Node, Problem, SelfRepair, TcpConnector};
 use quorate_state::level;
 
 use super::exit::ExitReason;
@@ -85,11 +90,44 @@ impl<'c> Repair<'c> {
             restore::mark_unfinished(self.config)
                 .map_err(|error| BootError::Files(error.into()))?;
         }
-        let Config { data_dir, wal_dir, .. } = self.config;
-        let kept = data_dir::set_aside(data_dir, wal_dir.as_deref());
-        let kept = kept.map_err(|error| BootError::Files(error.into()))?;
+        let kept = self.set_aside()?;
         tracing::warn!(path = %kept.display(), "the damaged files are kept; delete them when you no longer need them");
         Ok(ExitReason::Restart)
+    }
+
+    fn set_aside(&self) -> Result<PathBuf, BootError<OpenError>> {
+        let Config { data_dir, wal_dir, .. } = self.config;
+        data_dir::set_aside(data_dir, wal_dir.as_deref())
+            .map_err(|error| BootError::Files(error.into()))
+    }
+
+    /// Whether the files have diverged, and self-repair may replace them.
+    fn may_replace_diverged(&self) -> bool {
+        let Config { data_dir, serves_diverged, .. } = self.config;
+        self.is_on()
+            && !serves_diverged
+            && data_dir::has_diverged(data_dir)
+            && !data_dir::has_diverged_copy(data_dir)
+    }
+
+    /// Sets diverged files aside and returns `None`, if the other members have a majority now. Otherwise the member
+    /// starts with its files, because the others may need its vote.
+    pub(super) async fn keep_unless_diverged(
+        &self,
+        data_dir: DataDir,
+    ) -> Result<Option<DataDir>, BootError<OpenError>> {
+        if !self.may_replace_diverged() || !Box::pin(self.cluster.has_majority()).await {
+            return Ok(Some(data_dir));
+        }
+        // Release the lock.
+        drop(data_dir);
+        let kept = self.set_aside()?;
+        tracing::warn!(
+            path = %kept.display(),
+            "self-repair replaces this member, and keeps its diverged files; delete them only once you know that the \
+             majority has the right data"
+        );
+        Ok(None)
     }
 
     /// Whether the member should give up its files. Waits while that depends on members without a majority.
@@ -150,11 +188,34 @@ impl<'c> Repair<'c> {
         ExitReason::Code(removed().await)
     }
 
-    /// Waits until this running member is damaged, and the others can do without its vote. Its next start repairs it.
+    /// Waits until this running member is damaged or has diverged, and the others can do without its vote. Its next
+    /// start repairs it.
     pub(super) async fn until_replaceable(&self, node: &Node) {
         node.health.wait_for(|health| health.is_replaceable && self.is_on()).await;
+        if node.health.status().has(Problem::Diverged) {
+            return Box::pin(self.until_diverged_is_replaceable()).await;
+        }
         tracing::error!(
             "the data is damaged, and the other members have a majority; restarting for self-repair"
+        );
+    }
+
+    async fn until_diverged_is_replaceable(&self) {
+        if !self.may_replace_diverged() {
+            let reason = match data_dir::has_diverged_copy(&self.config.data_dir) {
+                true => {
+                    "it has diverged before, and still has those files in damaged-*. Find the cause, move that \
+                         directory out of the data directory, and restart the member"
+                }
+                false => "it could not record the divergence. Check its disk, and restart it",
+            };
+            tracing::error!("self-repair leaves this member to the operator, because {reason}");
+            return std::future::pending().await;
+        }
+        // Restart only if the next start will find the others, or the member would restart again and again.
+        self.cluster.wait_for_majority().await;
+        tracing::error!(
+            "the data has diverged, and the other members have a majority; restarting for self-repair"
         );
     }
 

@@ -36,6 +36,7 @@
 //! - `apply/`: applies committed entries to the state
 //! - `snapshot/`: sends, receives and installs snapshots
 //! - `replica/`: the state with its lock, its files and its disk space
+//! - `comparison/`: compares the digests of the members, and finds those that have diverged
 //! - `peers/`: connections to other members, and the identity and health that calls carry
 //! - `log/`: openraft's log storage
 //! - `time/`: the clocks that the members share
@@ -52,6 +53,7 @@ use quorate_state::{Applied, Event, Notices};
 
 mod apply;
 pub mod codec;
+mod comparison;
 mod election;
 mod engine;
 mod health;

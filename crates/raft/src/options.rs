@@ -24,6 +24,8 @@ pub struct NodeOptions {
     pub learners_max: usize,
     /// Whether `--quorate-preferred-leaders` names this member.
     pub is_preferred_leader: bool,
+    /// `--quorate-serve-diverged`.
+    pub serves_diverged: bool,
     /// `--quorate-skip-entry`.
     pub skip_entry: Option<SkipEntry>,
     /// Options for opening the state.
@@ -96,6 +98,7 @@ mod tests {
                 strict_reconfig_check: true,
                 learners_max: 1,
                 is_preferred_leader: false,
+                serves_diverged: false,
                 skip_entry: None,
                 state_options: Options { value_cache_bytes: 0 },
             };

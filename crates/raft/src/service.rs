@@ -33,6 +33,7 @@ use super::codec::{self, offload};
 use super::log::LogStore;
 use super::membership::empty_disk::is_blank;
 use super::membership::join::STARTING_BLANK;
+use super::network::diverged;
 use super::node::Node;
 use super::peers::bootstrap_plan::{BaseSnapshot, BootstrapPlan, BootstrapStatus};
 use super::peers::{NOT_APPENDED, Peers, Source, wire};
@@ -80,6 +81,13 @@ pub struct PeerService {
 struct Running {
     node: Arc<Node>,
     handler: Arc<dyn PeerRequestHandler>,
+}
+
+impl Running {
+    /// Refuses a call that reads or replaces the state, if this member is taken out.
+    fn check_not_taken_out(&self) -> Result<(), Status> {
+        if self.node.engine.replica.comparison.is_taken_out() { Err(diverged()) } else { Ok(()) }
+    }
 }
 
 impl PeerService {
@@ -220,7 +228,10 @@ impl Peer for PeerService {
         let (from, running) = self.check_leader(&request)?;
         let replica = &running.node.engine.replica;
         let _one_at_a_time = replica.snapshot_lock.lock().await;
+        running.check_not_taken_out()?;
         let (vote, snapshot) = receive_snapshot(replica, from, request.into_inner()).await?;
+        // Check again, because a transfer can take long.
+        running.check_not_taken_out()?;
         let snapshot_installed =
             running.node.engine.raft.install_full_snapshot(vote, snapshot).await;
         let response =
@@ -296,6 +307,7 @@ impl Peer for PeerService {
 
     async fn hash(&self, request: Request<HashRequest>) -> Result<Response<HashReply>, Status> {
         let (_, running) = self.check(&request)?;
+        running.check_not_taken_out()?;
         let hash = Arc::clone(&running.handler).hash(request.into_inner().revision).await;
         hash.map(Response::new)
             .ok_or_else(|| Status::unavailable("the checksum cannot be computed"))
@@ -401,6 +413,7 @@ impl Peer for PeerService {
         request: Request<FetchSnapshotRequest>,
     ) -> Result<Response<Self::FetchSnapshotStream>, Status> {
         let (from, running) = self.check(&request)?;
+        running.check_not_taken_out()?;
         let frames = running.node.recovery.snapshot_past(request.into_inner().index, from).await?;
         Ok(Response::new(frames.map(Ok).boxed()))
     }
@@ -417,6 +430,7 @@ impl Peer for PeerService {
                 "the member is starting"
             }));
         };
+        running.check_not_taken_out()?;
         // Respond only if this member is up to date. Without a leader, this member cannot tell whether the newest
         // membership change is committed, and the caller may depend on that change.
         if !running.node.read_index.is_up_to_date(self.peers.timeouts().join() / 2).await {

@@ -68,6 +68,8 @@ impl Pages {
         let health = self.member.node().health.status();
         let failed = if alarm.is_some() {
             alarm
+        } else if health.has(Problem::Diverged) {
+            Some("DATA DIVERGED".to_owned())
         } else if health.has(Problem::Damaged) {
             Some("DATA DAMAGED".to_owned())
         } else if health.has(Problem::DiskFull) && !has("exclude=NOSPACE") {

@@ -15,7 +15,7 @@ use super::{Pages, TEXT, forbid_sniffing, with};
 /// A single health check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Check {
-    /// There is no alarm about corrupt data, and this member has found no damage.
+    /// There is no alarm about corrupt data, and this member has neither found damage nor diverged.
     DataCorruption,
     /// The local state can be read.
     SerializableRead,
@@ -62,7 +62,7 @@ impl Check {
                 if is_raised {
                     Err("alarm activated: CORRUPT".to_owned())
                 } else {
-                    absent(Problem::Damaged)
+                    absent(Problem::Diverged).and(absent(Problem::Damaged))
                 }
             }
             Check::SerializableRead => {
@@ -70,7 +70,8 @@ impl Check {
                 Ok(())
             }
             Check::LinearizableRead => {
-                // Pods exclude `data_corruption`, because an alarm concerns all members. Damage concerns only this one.
+                // Pods exclude `data_corruption`, because an alarm concerns all members. These concern only this one.
+                absent(Problem::Diverged)?;
                 absent(Problem::Damaged)?;
                 absent(Problem::Stalled)?;
                 absent(Problem::CutOff)?;

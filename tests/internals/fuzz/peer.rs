@@ -137,6 +137,7 @@ impl Cluster {
             previous: None,
             entries: entries.collect(),
             committed: self.log_id(5, 2),
+            comparison: None,
         }
         .encode_to_vec()
     }

@@ -153,7 +153,8 @@ fn raft_messages(lines: &mut Lines) {
         Entry { log_id, body: Some(entry::Body::Proposal("proposal".into())), checksum: None },
         Entry { log_id, body: Some(entry::Body::Membership(membership())), checksum: None },
     ];
-    let append = AppendRequest { vote, previous: log_id, entries, committed: log_id };
+    let append =
+        AppendRequest { vote, previous: log_id, entries, committed: log_id, comparison: None };
     lines.message("append_request", &append);
     for (name, outcome) in [
         ("matched_nothing", Outcome::Matched(MaybeLogId { log_id: None })),
@@ -161,7 +162,7 @@ fn raft_messages(lines: &mut Lines) {
         ("conflict", Outcome::Conflict(LOG_ID)),
         ("higher_vote", Outcome::HigherVote(VOTE)),
     ] {
-        let response = AppendResponse { outcome: Some(outcome) };
+        let response = AppendResponse { outcome: Some(outcome), sample: None };
         lines.message(&format!("append_response_{name}"), &response);
     }
     let asked = VoteRequest { vote, last_log_id: log_id, leadership_transfer: true };

@@ -140,6 +140,8 @@ pub struct Config {
     pub preferred_leaders: Vec<String>,
     /// `--quorate-self-repair`: whether a member without usable data replaces its old member id.
     pub self_repair: bool,
+    /// `--quorate-serve-diverged`: whether a member whose data differs from the majority's only reports that.
+    pub serves_diverged: bool,
     /// `--max-learners`.
     pub max_learners: usize,
     /// `--force-new-cluster`: whether to continue as a cluster of one member with the existing data.
@@ -337,6 +339,7 @@ impl Config {
             strict_reconfig_check: values.bool("strict-reconfig-check"),
             preferred_leaders: names(&values.text("quorate-preferred-leaders")),
             self_repair: values.bool("quorate-self-repair"),
+            serves_diverged: values.bool("quorate-serve-diverged"),
             max_learners: usize::try_from(values.int("max-learners")).unwrap_or(0),
             force_new_cluster: values.bool("force-new-cluster"),
             skip_entry: SkipEntry::parse(&values.text("quorate-skip-entry"))?,

@@ -1,7 +1,8 @@
-//! What self-repair keeps in the data directory: the permission to form a cluster, and damaged files.
+//! What self-repair keeps in the data directory: the permission to form a cluster, the mark of a divergence, and
+//! the files that were set aside.
 //!
 //! ```text
-//! <data-dir>/damaged-<time>/member/          the damaged files, which are never read or deleted
+//! <data-dir>/damaged-<time>/member/          damaged or diverged files, which are never deleted
 //! <wal-dir>/damaged-<time>/{IDENTITY,wal/}   the same for a log outside of the data directory
 //! ```
 
@@ -16,6 +17,11 @@ use super::{DataDir, DataDirError, IDENTITY, at};
 /// An empty file that `quoratectl member init` creates.
 const INIT: &str = "INIT";
 
+/// An empty file, so that it can be created on a full disk. It moves with the data when that is set aside.
+const DIVERGED: &str = "DIVERGED";
+
+const SET_ASIDE_PREFIX: &str = "damaged-";
+
 impl DataDir {
     /// Whether the operator has allowed this member to form a cluster.
     pub fn may_form_cluster(&self) -> bool {
@@ -24,7 +30,26 @@ impl DataDir {
 
     /// Withdraws that permission.
     pub fn forbid_forming(&self) -> Result<(), DataDirError> {
-        let path = self.member.join(INIT);
+        self.remove_mark(INIT)
+    }
+
+    /// Whether the data is marked as differing from that of the majority.
+    pub fn has_diverged(&self) -> bool {
+        self.member.join(DIVERGED).exists()
+    }
+
+    /// Durably sets or removes that mark.
+    pub fn set_diverged(&self, has_diverged: bool) -> Result<(), DataDirError> {
+        if !has_diverged {
+            return self.remove_mark(DIVERGED);
+        }
+        let path = self.member.join(DIVERGED);
+        fs::File::create(&path).map_err(at(&path))?;
+        sync(&self.member)
+    }
+
+    fn remove_mark(&self, name: &str) -> Result<(), DataDirError> {
+        let path = self.member.join(name);
         match fs::remove_file(&path) {
             Ok(()) => sync(&self.member),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
@@ -33,13 +58,26 @@ impl DataDir {
     }
 }
 
+/// Like [`DataDir::has_diverged`], for a directory that may be locked.
+pub fn has_diverged(data_dir: &Path) -> bool {
+    data_dir.join("member").join(DIVERGED).exists()
+}
+
+/// Whether `data_dir` still has files that were set aside after they had diverged.
+pub fn has_diverged_copy(data_dir: &Path) -> bool {
+    fs::read_dir(data_dir).into_iter().flatten().flatten().any(|entry| {
+        entry.file_name().to_string_lossy().starts_with(SET_ASIDE_PREFIX)
+            && has_diverged(&entry.path())
+    })
+}
+
 /// Moves the files of a member into a new subdirectory, so that its next start finds no data. Returns the subdirectory
 /// of `data_dir`.
 ///
 /// The files of `data_dir` move last. So after a crash partway through, the next start still finds damage, and calls
 /// this function again.
 pub fn set_aside(data_dir: &Path, wal_dir: Option<&Path>) -> Result<PathBuf, DataDirError> {
-    let name = format!("damaged-{}", clock::unix_ms());
+    let name = format!("{SET_ASIDE_PREFIX}{}", clock::unix_ms());
     let _member_lock = lock(&data_dir.join("member"))?;
     if let Some(home) = wal_dir {
         let _log_lock = lock(home)?;

@@ -204,7 +204,9 @@ impl Cluster {
         if !self.node.is_leader() || !self.node.has_leader() {
             return Err(Error::NotLeader);
         }
-        if !self.node.members().iter().any(|member| member.id == target && member.is_voter) {
+        let is_voter =
+            self.node.members().iter().any(|member| member.id == target && member.is_voter);
+        if !is_voter || self.node.health.is_taken_out(target) {
             return Err(Error::BadLeaderTransferee);
         }
         if target == self.identity.member_id.0 {

@@ -1,8 +1,11 @@
-//! Corruption checks: compare the data of all members by checksums of their histories.
+//! etcd's optional corruption checks: compare the data of all members by checksums of their histories.
 //!
-//! The state is a function of the log, so members only differ after a fault of a disk, of memory, or of this program.
-//! An automatic repair is impossible, because the members cannot know which data is correct. Instead an alarm stops all
-//! writes, and an operator replaces the member that the alarm names.
+//! Unlike the digest, which members always compare, these checksums read the stored keys. So they also find a difference
+//! that is older than the digest, or that a disk has caused. As in etcd, an alarm then stops all writes, and an operator
+//! replaces the member that the alarm names.
+//!
+//! From feature level 7 on, the digest stands in for the other APIs. A member that it takes out is skipped, so that the
+//! others keep serving. Below that level, each data model has checksums of its own.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,7 +17,7 @@ use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_proto::etcdserverpb::{AlarmMember, AlarmRequest, AlarmType};
 use quorate_proto::quorate::command::command::Body;
 use quorate_proto::quorate::peer::{HashReply, ModelSum};
-use quorate_state::level::V0_3;
+use quorate_state::level::{V0_3, V0_8};
 use quorate_state::{ModelKind, RequestError};
 use quorate_tasks::clock;
 
@@ -112,8 +115,14 @@ impl Maintenance {
             return false;
         }
         self.complete_model_sums(client).await;
-        let (replies, members) = self.hashes(revision).await;
-        for member_id in all_differing_members(&replies, members) {
+        let (mut replies, mut members) = self.hashes(revision).await;
+        if !self.to_alarm(&replies, members).is_empty() && self.let_digest_decide().await {
+            if !self.node.is_leader() {
+                return false;
+            }
+            (replies, members) = self.hashes(revision).await;
+        }
+        for member_id in self.to_alarm(&replies, members) {
             let id = format!("{member_id:x}");
             tracing::error!(
                 member = id,
@@ -135,13 +144,34 @@ impl Maintenance {
         replies.len() > 1 || members == 1
     }
 
+    /// The members that differ, by their checksums in `replies` or by their digests, and that are not taken out.
+    fn to_alarm(&self, replies: &[(u64, HashReply)], members: usize) -> BTreeSet<u64> {
+        let mut differing = all_differing_members(replies, members);
+        if let Some(disagreement) = self.node.health.disagreement() {
+            // As with checksums, the member that runs the check counts as correct unless a majority contradicts it.
+            let is_wrong = |id: &u64| disagreement.has_majority || *id != self.identity.member_id.0;
+            differing.extend(disagreement.members.iter().copied().filter(is_wrong));
+        }
+        differing.retain(|id| !self.node.health.is_taken_out(*id));
+        differing
+    }
+
+    /// Waits until the digest has taken out the members that it can. Returns false at once if there is no digest yet.
+    async fn let_digest_decide(&self) -> bool {
+        let has_digest = self.node.level() >= V0_8;
+        if has_digest {
+            tokio::time::sleep(2 * self.options.election_timeout).await;
+        }
+        has_digest
+    }
+
     /// Writes a no-op to each data model in use. A model saves the checksum for a point in time only when it applies a
     /// later entry, and the no-op provides that entry.
     async fn complete_model_sums(&self, client: &Client) {
         let mut used = ModelKind::ALL.to_vec();
         {
             let state = self.node.state.read_async().await;
-            used.retain(|kind| state.level() >= V0_3 && state.uses_model(*kind));
+            used.retain(|kind| (V0_3..V0_8).contains(&state.level()) && state.uses_model(*kind));
         }
         // Propose the commands concurrently, so that they share a log entry.
         drop(
@@ -203,8 +233,15 @@ impl Maintenance {
             return;
         }
         tracing::info!("comparing this member's data with the other members");
-        let (replies, _) = self.hashes(self.reads.revision()).await;
-        if is_suspect(&replies) {
+        let may_be_wrong = async || {
+            let own = self.identity.member_id.0;
+            let (replies, _) = self.hashes(self.reads.revision()).await;
+            let differs =
+                self.node.health.disagreement().is_some_and(|it| it.members.contains(&own));
+            // A member that is taken out keeps running, because the others may need its vote.
+            (differs || is_suspect(&replies)) && !self.node.health.is_taken_out(own)
+        };
+        if may_be_wrong().await && (!self.let_digest_decide().await || may_be_wrong().await) {
             let text = "found data inconsistency with peers: replace this member, or start it without \
                         the initial corruption check if you are certain that its data is correct";
             (self.on_fatal)(text);

@@ -132,9 +132,15 @@ pub struct AppendRequest {
     pub entries: ::prost::alloc::vec::Vec<Entry>,
     #[prost(message, optional, tag = "4")]
     pub committed: ::core::option::Option<LogId>,
+    /// Only in heartbeats, from level 7 on.
+    #[prost(message, optional, tag = "5")]
+    pub comparison: ::core::option::Option<Comparison>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AppendResponse {
+    /// The answer to a Comparison: the digest at its `asked_index`, or the newest one if the follower lacks that.
+    #[prost(message, optional, tag = "4")]
+    pub sample: ::core::option::Option<DigestSample>,
     #[prost(oneof = "append_response::Outcome", tags = "1, 2, 3")]
     pub outcome: ::core::option::Option<append_response::Outcome>,
 }
@@ -150,6 +156,46 @@ pub mod append_response {
         #[prost(message, tag = "3")]
         HigherVote(super::Vote),
     }
+}
+/// A member's digest after it has applied the entry at `index`. See crates/state/src/digest.rs.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DigestSample {
+    #[prost(uint64, tag = "1")]
+    pub index: u64,
+    #[prost(fixed64, tag = "2")]
+    pub digest: u64,
+}
+/// What the leader asks and tells a follower about digests. See crates/raft/src/comparison/.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Comparison {
+    #[prost(uint64, tag = "1")]
+    pub asked_index: u64,
+    #[prost(message, optional, tag = "2")]
+    pub agreement: ::core::option::Option<Agreement>,
+    #[prost(message, optional, tag = "3")]
+    pub disagreement: ::core::option::Option<Disagreement>,
+}
+/// A digest that a majority of the voters has.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Agreement {
+    #[prost(message, optional, tag = "1")]
+    pub sample: ::core::option::Option<DigestSample>,
+    /// Those voters.
+    #[prost(fixed64, repeated, tag = "2")]
+    pub members: ::prost::alloc::vec::Vec<u64>,
+}
+/// Members whose digests differ.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Disagreement {
+    /// Those that differ from the majority. Without a majority, the leader and those that differ from it.
+    #[prost(fixed64, repeated, tag = "1")]
+    pub members: ::prost::alloc::vec::Vec<u64>,
+    /// Whether a majority of the voters agrees on another digest.
+    #[prost(bool, tag = "2")]
+    pub has_majority: bool,
+    /// The last index at which the digests are known to have been equal.
+    #[prost(uint64, optional, tag = "3")]
+    pub last_equal_index: ::core::option::Option<u64>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct MaybeLogId {
@@ -328,7 +374,8 @@ pub struct HashReply {
     /// The feature level at which the hash was computed. Members may be a few entries apart.
     #[prost(uint32, tag = "3")]
     pub level: u32,
-    /// For each data model besides etcd's keys, checksums of the records that were written, at several times.
+    /// For each data model besides etcd's keys, checksums of the records that were written, at several times. Empty
+    /// from level 7 on.
     #[prost(message, repeated, tag = "4")]
     pub redis: ::prost::alloc::vec::Vec<ModelSum>,
     #[prost(message, repeated, tag = "5")]

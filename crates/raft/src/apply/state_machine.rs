@@ -52,6 +52,7 @@ pub(crate) struct StateMachine {
 /// A proposal and its position in the log.
 struct DecodedEntry {
     at: Position,
+    payload: Bytes,
     proposal: Proposal,
 }
 
@@ -83,7 +84,7 @@ impl StateMachine {
     }
 
     /// Applies an entry with a proposal, without the commands that are skipped.
-    async fn apply_normal(&self, at: Position, encoded: Bytes) -> io::Result<()> {
+    async fn apply_normal(&self, at: Position, payload: Bytes) -> io::Result<()> {
         // Only replays are marked: an entry that crashes this member now is replayed at the next start.
         let was_in_log = self.last_replayed.is_some_and(|last| at.index <= last);
         let replayed = self.markers.as_ref().filter(|_| was_in_log);
@@ -95,7 +96,7 @@ impl StateMachine {
         if let Some(markers) = replayed {
             markers.replay.set(crash);
         }
-        let mut proposal = self.decode(at, encoded).await?;
+        let mut proposal = self.decode(at, to_decode(&payload)).await?;
         let numbers = match is_replayed || is_skipped {
             true => remove_skipped(&mut proposal, skipped),
             false => Vec::new(),
@@ -110,7 +111,7 @@ impl StateMachine {
             (Some(markers), Progress::Applied) if !is_skipped => markers.record_applied(at.index),
             _ => {}
         };
-        let applied = self.apply_proposal(DecodedEntry { at, proposal }, report).await;
+        let applied = self.apply_proposal(DecodedEntry { at, payload, proposal }, report).await;
         // Clear the marker even after an error: errors are reported separately, and are not crashes.
         if let Some(markers) = replayed {
             markers.replay.clear();
@@ -202,7 +203,9 @@ impl StateMachine {
             let age_ms_max = limits::LEASE_STAMP_AGE_MAX.as_millis() as u64;
             self.replica.clock.limit(state.time_unix_ms() + age_ms_max, clock::now());
         }
-        state.apply_blank(at).map_err(to_io_error)
+        state.apply_blank(at).map_err(to_io_error)?;
+        self.replica.comparison.applied(&state);
+        Ok(())
     }
 
     /// Records the new cluster version in the data directory before `raise` is applied. Older releases then refuse the
@@ -233,6 +236,7 @@ impl StateMachine {
         }
         let encoded = codec::encode_stored_membership(stored);
         state.apply_membership(at, encoded, &removed).map_err(to_io_error)?;
+        self.replica.comparison.applied(&state);
         self.replica.peers.removed_members().update(state.removed_members());
         Ok(())
     }
@@ -252,7 +256,7 @@ fn apply_commands(
     reads: EntryReads,
     report: &dyn Fn(Progress),
 ) -> io::Result<()> {
-    let DecodedEntry { at, ref proposal } = *entry;
+    let DecodedEntry { at, ref payload, ref proposal } = *entry;
     let began = clock::now();
     let backlog_bytes = state.backend().backlog_bytes();
     let marks = RefCell::new(Vec::new());
@@ -264,7 +268,8 @@ fn apply_commands(
         fail::fail_point!("apply_put_of_key", |key| crash_in_put(proposal, position, key));
     };
     let options = ApplyOptions { result_bytes_max, reads, before: &before };
-    let applied = state.apply(CommittedEntry::new(at, proposal, commands), options);
+    let applied =
+        state.apply(CommittedEntry::new(at, payload.clone(), proposal, commands), options);
     let mut applied = applied.map_err(to_io_error)?;
     report(Progress::Applied);
     let notices = state.take_notices().inspect(|notices| replica.observer.models_changed(notices));
@@ -274,6 +279,7 @@ fn apply_commands(
     let auth_revision = state.auth().active_revision();
     replica.disk.account.state.set_tombstone_bytes(state.leased_tombstone_bytes());
     replica.state.applied(&state);
+    replica.comparison.applied(&state);
     drop(state);
     replica.set_auth_revision(auth_revision);
     replica.publish_version(cluster_version);
@@ -336,6 +342,19 @@ fn remove_skipped(proposal: &mut Proposal, skipped: Option<&SkipEntry>) -> Vec<u
         });
     }
     kept
+}
+
+/// The bytes from which the commands are decoded. They differ from `payload` only if a test has planted a bug.
+fn to_decode(payload: &Bytes) -> Bytes {
+    fail::fail_point!("misread_text", |text: Option<String>| {
+        let text = text.expect("the failpoint has an argument").into_bytes();
+        let mut misread = payload.to_vec();
+        if let Some(at) = payload.windows(text.len()).position(|bytes| bytes == text) {
+            misread[at] ^= 1;
+        }
+        misread.into()
+    });
+    payload.clone()
 }
 
 /// Aborts the process if the command at `position` is a put of `key`, as a bug in `apply` would.

@@ -8,7 +8,9 @@
 //! - It requests none for a while after each failed campaign, and that time doubles.
 //! - It gives a head start to better successors, and to the target of a transfer.
 //! - After a stall of its own, it first gives the leader time to be heard.
+//! - It requests none once it has diverged and is taken out.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use openraft::raft::VoteResponse;
@@ -17,6 +19,7 @@ use quorate_proto::quorate::peer as pb;
 use quorate_tasks::clock;
 
 use crate::codec;
+use crate::comparison::Comparison;
 use crate::log::LogStore;
 use crate::peers::Peers;
 use crate::types::TypeConfig;
@@ -27,6 +30,7 @@ const DOUBLINGS_MAX: u32 = 3;
 /// Decides whether this member may request pre-votes.
 pub(crate) struct Campaigns {
     log: LogStore,
+    comparison: Arc<Comparison>,
     election_timeout: Duration,
     inner: Mutex<Inner>,
 }
@@ -47,8 +51,12 @@ struct Inner {
 }
 
 impl Campaigns {
-    pub(crate) fn new(log: LogStore, election_timeout: Duration) -> Campaigns {
-        Campaigns { log, election_timeout, inner: Mutex::default() }
+    pub(crate) fn new(
+        log: LogStore,
+        comparison: Arc<Comparison>,
+        election_timeout: Duration,
+    ) -> Campaigns {
+        Campaigns { log, comparison, election_timeout, inner: Mutex::default() }
     }
 
     /// Whether this member may begin a campaign now.
@@ -58,6 +66,7 @@ impl Campaigns {
         inner.retry_at.is_none_or(|at| at <= now)
             && inner.postponed_until.is_none_or(|until| until <= now)
             && !self.log.flush_times().holds_up_raft()
+            && !self.comparison.is_taken_out()
     }
 
     /// Waits until the leader's favorite successors have had their election timeout, unless this member is one of them.

@@ -172,7 +172,12 @@ impl LeaderView {
 
     /// Publishes the leadership that openraft reports in `metrics`.
     pub(crate) fn publish(&self, metrics: &RaftServerMetrics<TypeConfig>) {
-        let now = Leadership::of(self.engine.member_id, metrics);
+        let mut now = Leadership::of(self.engine.member_id, metrics);
+        if now.is_leader && self.engine.replica.comparison.is_taken_out() {
+            // This member has stepped down; see `health/divergence.rs`.
+            now.is_leader = false;
+            now.leader = None;
+        }
         let before = self.leadership.send_replace(now);
         if before.leader != now.leader {
             let leader = now.leader.map(|id| format!("{id:x}"));

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::Fatal;
-use openraft::raft::{TransferLeaderRequest, TransferLeaderResponse};
+use openraft::raft::{TransferLeaderError, TransferLeaderRequest, TransferLeaderResponse};
 
 use super::Elections;
 use super::voters::{Voter, Voters, readiest};
@@ -49,9 +49,13 @@ impl Elections {
         request: TransferLeaderRequest<TypeConfig>,
     ) -> Result<TransferLeaderResponse<TypeConfig>, Fatal<TypeConfig>> {
         self.campaigns.transfer_began();
-        if let Some(last) =
-            request.last_log_id().filter(|_| *request.to_node_id() == self.engine.member_id)
-        {
+        let is_target = *request.to_node_id() == self.engine.member_id;
+        if is_target && self.engine.replica.comparison.is_taken_out() {
+            // The reply can name no other reason.
+            let expected = request.last_log_id().copied();
+            return Ok(Err(TransferLeaderError::LogNotFlushed { expected, actual: None }));
+        }
+        if let Some(last) = request.last_log_id().filter(|_| is_target) {
             // openraft waits for the log, too, but not long enough for a slow disk. It also reports the failure.
             let log = &self.engine.replica.log;
             drop(
@@ -94,7 +98,9 @@ impl Elections {
     async fn best_successor(&self) -> Option<u64> {
         let voters = Voters::of(&self.engine);
         let me = self.engine.member_id;
-        let successors: Vec<Voter> = voters.successors(me).collect();
+        let accepts = |id: u64| !self.engine.peers.health().report_of(id).is_taken_out();
+        let successors: Vec<Voter> =
+            voters.successors(me).filter(|voter| accepts(voter.id)).collect();
         if let Some(best) = readiest(&successors) {
             // Writes pause until the successor has caught up. If that takes long, prefer a healthy voter that is ahead.
             let round_trip = self.engine.peers.distances().round_trip(best);
@@ -109,7 +115,7 @@ impl Elections {
             };
             return Some(successors.iter().find(is_ahead).map_or(best, |voter| voter.id));
         }
-        let others = voters.sets.last()?.iter().copied().filter(|id| *id != me);
+        let others = voters.sets.last()?.iter().copied().filter(|id| *id != me && accepts(*id));
         others.max_by_key(|id| self.engine.acknowledged_by(*id))
     }
 }

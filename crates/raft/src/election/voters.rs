@@ -75,6 +75,7 @@ impl Delivery {
 /// What counts before the time of a commit, in the order of importance. Less is better.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Drawbacks {
+    is_taken_out: bool,
     reaches_no_majority: bool,
     needs_the_leader: bool,
     misses_entries: bool,
@@ -87,7 +88,9 @@ struct Drawbacks {
 impl Voter {
     /// Whether the voter can receive the leader's last entries, win an election, and replicate its own.
     pub(crate) fn can_take_over(&self) -> bool {
-        self.delivery == Delivery::Works && self.reach.to_majority.is_some()
+        self.delivery == Delivery::Works
+            && self.reach.to_majority.is_some()
+            && !self.report.is_taken_out()
     }
 
     fn outranks(&self, other: &Voter) -> bool {
@@ -99,6 +102,7 @@ impl Voter {
 
     fn drawbacks(&self) -> Drawbacks {
         Drawbacks {
+            is_taken_out: self.report.is_taken_out(),
             reaches_no_majority: self.reach.to_majority.is_none(),
             needs_the_leader: self.reach.without_leader.is_none(),
             misses_entries: self.delivery != Delivery::Works,

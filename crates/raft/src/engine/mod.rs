@@ -16,6 +16,7 @@
 //! | sends its log from the start after a conflict at entry 0 | `replication/appends.rs` |
 //! | campaigns, overriding the leader's lease, on a transfer that no leader has sent | `election/failover.rs` |
 //! | begins every campaign after a timeout with a pre-vote | `election/campaigns.rs` |
+//! | neither proposes nor sends heartbeats after a transfer, even if that fails | `health/divergence.rs` |
 //! | keeps reporting a leader that has fallen silent | `election/leader_contact.rs` |
 //! | waits for the leader's lease, and then for the election timeout | `options.rs` |
 //! | refuses writes while the leader's lease has lapsed | `health/probes.rs` |

@@ -271,6 +271,8 @@ impl Supervisor {
                 can_bypass_log && other.has_faster_disk(own.flush) && is_fit(other)
             }
             Problem::DiskFull | Problem::Corrupt | Problem::Damaged => is_fit(other),
+            // Such a leader has stepped down already; see `divergence.rs`.
+            Problem::Diverged => false,
             // The followers of such a leader stall or report no leader through no fault of their own.
             Problem::CutOff => other.is_milder_than(Problem::LogHangs),
         };

@@ -8,12 +8,14 @@
 //! - `progress`: how long entries wait
 //! - `leader`: briefs the followers, pauses the cluster clock, and hands over to a healthier member
 //! - `candidates`: delays transfers of leadership that are not urgent
+//! - `divergence`: what a member does if its data differs from that of the others
 //!
 //! `peers/health/` has the possible problems, and the reports that members exchange.
 //!
 //! **Invariant:** a member gives up its leadership or its clients because it is slow only if another voter is better.
 
 mod candidates;
+mod divergence;
 mod leader;
 mod monitor;
 mod probes;
@@ -78,6 +80,7 @@ impl HealthMonitor {
         let mut health = *self.status.borrow();
         health.set(Problem::DiskFull, self.engine.replica.disk.is_low());
         health.set(Problem::Damaged, self.engine.replica.is_damaged());
+        health.set(Problem::Diverged, self.engine.replica.comparison.is_taken_out());
         health.set(Problem::Joining, self.view.leadership().is_joining);
         health
     }
@@ -122,8 +125,11 @@ impl HealthMonitor {
     }
 
     /// Why a copy of the state should be taken from another member. `None` if this member is fit for it, or if no other
-    /// is known to be: without a majority, any copy is better than none.
+    /// is known to be: without a majority, any copy is better than none, except that of a member that has diverged.
     pub fn unfit_as_source(&self) -> Option<Problem> {
+        if self.status().has(Problem::Diverged) {
+            return Some(Problem::Diverged);
+        }
         let best = self.engine.peers.health().briefing(self.engine.election_timeout())?.best;
         let own = self.status().problem()?;
         let other_is_fit = !best.problem.is_some_and(Problem::is_severe);

@@ -39,7 +39,7 @@ struct Checker {
     applied: u64,
     backlog_bytes: usize,
     stuck_for: Duration,
-    /// How long the others have had a majority since this member found damage.
+    /// How long the others have had a majority since this member found damage or diverged.
     spare_for: Duration,
     slow_checks: u32,
     /// See [`Report::delay`].
@@ -86,11 +86,14 @@ impl Checker {
         health.set(Problem::LogHangs, pace.log_hangs);
         health.set(Problem::CutOff, is_cut_off);
         // Clients are sent away only if another member may serve them better.
-        health.is_out_of_service =
-            pace.is_outpaced || is_cut_off || (is_leaderless && engine.members().len() > 1);
+        health.is_out_of_service = health.has(Problem::Diverged)
+            || pace.is_outpaced
+            || is_cut_off
+            || (is_leaderless && engine.members().len() > 1);
 
         let is_spare = has_leader && briefing.is_some_and(|briefing| briefing.is_spare);
-        let may_leave = health.has(Problem::Damaged) && is_spare && !view.is_leader();
+        let needs_repair = health.has(Problem::Damaged) || health.has(Problem::Diverged);
+        let may_leave = needs_repair && is_spare && !view.is_leader();
         self.spare_for = if may_leave { self.spare_for + interval } else { Duration::ZERO };
         // Wait for a fresh briefing: damage is often found because another member has just failed and needs a snapshot.
         health.is_replaceable = self.spare_for > 2 * timeout;

@@ -6,8 +6,8 @@
 //! does not complete a change, the next leader completes it. A *read replica* stays a learner.
 //!
 //! **Invariants:**
-//! - A member becomes a voter only if it has caught up and has responded recently. The leader promotes it by itself
-//!   only if a majority of the resulting voters has also responded recently.
+//! - A member becomes a voter only if it has caught up, has the leader's digest, and has responded recently. The leader
+//!   promotes it by itself only if a majority of the resulting voters has also responded recently.
 //! - Member ids are never reused; see `peers/removed_members.rs`.
 
 use std::collections::BTreeSet;
@@ -23,12 +23,13 @@ use quorate_base::identity::MemberId;
 use quorate_base::limits;
 use quorate_proto::quorate::peer::change_request::Change;
 use quorate_proto::quorate::peer::{AddMember, ChangeRefusal, ChangeReply};
-use quorate_state::level::{V0_2, V0_3, V0_4};
+use quorate_state::level::{V0_2, V0_3, V0_4, V0_8};
 use quorate_tasks::clock;
 
 use super::Membership;
 use super::append_rate::AppendRate;
 use super::plan::{MembershipView, Plan, Step};
+use crate::engine::Engine;
 use crate::replica::member_list::list_members;
 use crate::types::StoredMembership;
 
@@ -61,10 +62,25 @@ impl Membership {
             voters: membership.voter_ids().collect(),
             started,
             active: self.active_members(&metrics),
+            unverified: self.unverified_members(membership),
             matched: matched.chain([(self.engine.member_id, last)]).collect(),
             last,
             recent_entries: append_rate.record(clock::now(), last),
         }
+    }
+
+    /// See [`MembershipView::unverified`].
+    fn unverified_members(&self, membership: &StoredMembership) -> BTreeSet<u64> {
+        let Engine { peers, replica, .. } = &*self.engine;
+        if peers.level() < V0_8 {
+            return BTreeSet::new();
+        }
+        let changed_at = membership.log_id().map_or(0, |log_id| log_id.index);
+        let is_verified = |id: u64| {
+            replica.comparison.is_equal_since(id, changed_at)
+                && !peers.health().report_of(id).is_taken_out()
+        };
+        membership.nodes().map(|(id, _)| *id).filter(|id| !is_verified(*id)).collect()
     }
 
     /// Applies a change, provided that the membership is still `seen`, for which the change was planned. Writes one

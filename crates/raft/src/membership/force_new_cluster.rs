@@ -64,6 +64,9 @@ pub enum ForceNewClusterError {
     /// The log cannot be used.
     #[error(transparent)]
     Start(#[from] StartError),
+    /// The data directory cannot be written.
+    #[error(transparent)]
+    Storage(#[from] quorate_storage::StorageError),
 }
 
 /// The status of another member, from the weakest to the strongest reason not to remove it.

@@ -20,6 +20,8 @@ pub(super) struct MembershipView {
     pub(super) started: BTreeSet<u64>,
     /// Members that have responded recently, plus this member.
     pub(super) active: BTreeSet<u64>,
+    /// Members whose digest differs from the leader's, or has not been compared since the last change of the members.
+    pub(super) unverified: BTreeSet<u64>,
     /// The last log entry of each member.
     pub(super) matched: BTreeMap<u64, u64>,
     /// The leader's last log entry.
@@ -231,13 +233,14 @@ impl MembershipView {
         Ok(Plan { step, added: Some(added) })
     }
 
-    /// Whether `id` is running and would not delay writes as a voter. The criterion is the absolute number of entries
-    /// that the member lacks. etcd instead allows a member to lack a tenth of the log, however long the log is.
+    /// Whether `id` is running, has the right data, and would not delay writes as a voter. The criterion is the absolute
+    /// number of entries that it lacks. etcd instead allows a member to lack a tenth of the log, however long that is.
     pub(super) fn can_vote(&self, id: u64) -> bool {
         let missing = self.matched.get(&id).map(|matched| self.last.saturating_sub(*matched));
         let missing_max = self.recent_entries.max(IN_FLIGHT_ENTRIES_MAX);
         self.started.contains(&id)
             && self.active.contains(&id)
+            && !self.unverified.contains(&id)
             && missing.is_some_and(|missing| missing <= missing_max)
     }
 
@@ -315,6 +318,7 @@ mod tests {
             voters: voters.iter().copied().collect(),
             started: all.clone(),
             active: all.clone(),
+            unverified: BTreeSet::new(),
             matched: all.iter().map(|id| (*id, 1000)).collect(),
             last: 1000,
             recent_entries: 0,
@@ -458,6 +462,7 @@ mod tests {
                 voters: all.voters.clone(),
                 started: all.started.clone(),
                 active: all.active.clone(),
+                unverified: all.unverified.clone(),
                 matched: all.matched.clone(),
                 ..all
             };
@@ -467,6 +472,7 @@ mod tests {
         assert!(is_ready(&|_| {}));
         assert!(!is_ready(&|view| view.active = [1].into()));
         assert!(!is_ready(&|view| view.started = [1].into()));
+        assert!(!is_ready(&|view| view.unverified = [2].into()));
         assert!(!is_ready(&|view| view.matched.extend([(2, 950)])));
     }
 

@@ -161,6 +161,11 @@ impl SelfRepair {
         }
     }
 
+    /// Like [`SelfRepair::wait_for_majority`], but asks only once.
+    pub async fn has_majority(&self) -> bool {
+        self.listing().await.is_ok()
+    }
+
     /// Whether the cluster expects a member at this member's URLs, and has no other use for the files of `owners`.
     /// False for a member that was removed for good, and for the files of another cluster or another current member.
     pub async fn is_expected_without(&self, owners: &[Identity]) -> bool {

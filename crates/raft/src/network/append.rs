@@ -19,7 +19,7 @@ use quorate_tasks::{self as tasks, clock};
 use tokio::sync::{Semaphore, mpsc};
 
 use super::{NO_ACKNOWLEDGEMENT, NetworkClient, client_on, is_refusal, transfer_time};
-use crate::peers::{PeerChannel, Peers, wire};
+use crate::peers::{PeerChannel, Peers, Traffic, wire};
 use crate::types::TypeConfig;
 
 /// The maximum number of unacknowledged appends per follower. Further appends are queued in openraft. An entry
@@ -103,6 +103,8 @@ impl NetStreamAppend<TypeConfig> for NetworkClient {
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
     {
         Box::pin(async move {
+            // A stream that is already open continues, because the successor needs this member's last entries.
+            self.check_not_taken_out()?;
             let channel = self.channel(self.appends)?;
             let mut client = client_on(channel.clone());
             let in_flight = Arc::new(Mutex::new(InFlightAppends::default()));
@@ -112,6 +114,11 @@ impl NetStreamAppend<TypeConfig> for NetworkClient {
             let requests = encode_appends(input, peers, Arc::clone(&in_flight), window);
             let announcer = Arc::clone(&self.announcer);
             let target = self.target;
+            let is_heartbeat = self.appends == Traffic::Control;
+            let mut comparison =
+                is_heartbeat.then(|| self.comparison.request_for(target)).flatten();
+            let requests = requests
+                .map(move |request| AppendRequest { comparison: comparison.take(), ..request });
             let requests = read_ahead(requests, move |request| announcer.after(target, request));
             let mut call = self.peers.request(self.target, requests);
             self.peers.health().write_briefing(self.target, call.metadata_mut());
@@ -291,6 +298,9 @@ impl AppendResponses<'_> {
                     }
                     self.channel.record_answer();
                     self.client.succeeded();
+                    if let Some(answer) = response.sample {
+                        self.client.comparison.record_answer(self.client.target, answer);
+                    }
                     let result = append_result(response);
                     // Heartbeats do not pin the log, and the leader's majority may depend on them.
                     if let Ok(Ok(Some(matched))) = &result

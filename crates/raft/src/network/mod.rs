@@ -17,10 +17,13 @@ use quorate_base::metrics::PeerMetrics;
 use quorate_proto::quorate::peer::peer_client::PeerClient;
 
 use self::failed_transfers::FailedTransfers;
+use super::comparison::Comparison;
 use super::election::campaigns::Campaigns;
 use super::log::PurgePoint;
+use super::peers::health::Problem;
 use super::peers::{PeerChannel, Peers, Traffic, failure_reason, wire};
 use super::recovery::regression::ConflictReporter;
+use super::replica::Replica;
 use super::replication::early_commit::Announcer;
 use super::types::{MemberNode, TypeConfig};
 
@@ -41,6 +44,7 @@ const NO_ACKNOWLEDGEMENT: &str = "the member does not acknowledge appends";
 /// Creates openraft's clients.
 pub(crate) struct Network {
     peers: Arc<Peers>,
+    comparison: Arc<Comparison>,
     purge_point: Arc<PurgePoint>,
     conflicts: ConflictReporter,
     campaigns: Arc<Campaigns>,
@@ -50,14 +54,15 @@ pub(crate) struct Network {
 
 impl Network {
     pub(super) fn new(
-        peers: &Arc<Peers>,
+        replica: &Replica,
         purge_point: &Arc<PurgePoint>,
         conflicts: ConflictReporter,
         campaigns: &Arc<Campaigns>,
         announcer: &Arc<Announcer>,
     ) -> Self {
         Network {
-            peers: Arc::clone(peers),
+            peers: Arc::clone(&replica.peers),
+            comparison: Arc::clone(&replica.comparison),
             purge_point: Arc::clone(purge_point),
             conflicts,
             campaigns: Arc::clone(campaigns),
@@ -74,6 +79,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
         self.peers.update(std::iter::once((target, node.peer_urls.as_slice())));
         NetworkClient {
             peers: Arc::clone(&self.peers),
+            comparison: Arc::clone(&self.comparison),
             purge_point: Arc::clone(&self.purge_point),
             conflicts: self.conflicts.clone(),
             failed_transfers: Arc::clone(&self.failed_transfers),
@@ -93,6 +99,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
 /// A client for one member. openraft creates new clients for each leadership and each vote, so they own no connection.
 pub(crate) struct NetworkClient {
     peers: Arc<Peers>,
+    comparison: Arc<Comparison>,
     purge_point: Arc<PurgePoint>,
     conflicts: ConflictReporter,
     campaigns: Arc<Campaigns>,
@@ -113,6 +120,11 @@ fn client_on(channel: PeerChannel) -> PeerClient<PeerChannel> {
 impl NetworkClient {
     fn channel(&self, traffic: Traffic) -> Result<PeerChannel, Unreachable<TypeConfig>> {
         self.peers.channel(self.target, traffic).map_err(|error| Unreachable::new(&error))
+    }
+
+    /// Refuses to send entries or a snapshot once this member is taken out.
+    fn check_not_taken_out(&self) -> Result<(), Unreachable<TypeConfig>> {
+        if self.comparison.is_taken_out() { Err(Unreachable::new(&diverged())) } else { Ok(()) }
     }
 
     /// Records a failed call, and converts its error.
@@ -167,6 +179,11 @@ impl NetBackoff<TypeConfig> for NetworkClient {
 /// How long the slowest supported connection takes to transfer `bytes`.
 fn transfer_time(bytes: usize) -> Duration {
     Duration::from_millis(bytes as u64 * 1000 / PEER_BYTES_PER_SECOND_MIN)
+}
+
+/// The error of a call that would copy data from or to a member that is taken out.
+pub(crate) fn diverged() -> tonic::Status {
+    tonic::Status::unavailable(Problem::Diverged.to_string())
 }
 
 /// Whether the member was reached but refused the request.

@@ -18,7 +18,7 @@ use quorate_tasks::clock;
 use tonic::Status;
 
 use super::failed_transfers::Attempt;
-use super::{NetworkClient, client_on, transfer_time};
+use super::{NetworkClient, client_on, diverged, transfer_time};
 use crate::peers::{CONFLICTING_HISTORY, Traffic, wire};
 use crate::snapshot::{Snapshot, SnapshotData, is_resumable, send_snapshot};
 use crate::types::{TypeConfig, Vote};
@@ -53,6 +53,11 @@ impl NetSnapshot<TypeConfig> for NetworkClient {
         cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
         _option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
+        self.check_not_taken_out()?;
+        if self.peers.health().report_of(self.target).is_taken_out() {
+            // The receiver would refuse the snapshot.
+            return Err(Unreachable::new(&diverged()).into());
+        }
         let mut client = client_on(self.channel(Traffic::Log)?);
         let kept = self.kept_files(&snapshot).await?;
         let attempt = self.failed_transfers.next(self.target, kept.values().sum());
@@ -68,6 +73,7 @@ impl NetSnapshot<TypeConfig> for NetworkClient {
             biased;
             // Dropping the call closes the stream, and the receiver discards all but the value files.
             closed = cancel.as_mut() => return Err(StreamingError::Closed(closed)),
+            () = self.comparison.wait_taken_out() => TransferEnd::Canceled(diverged()),
             answer = client.install_snapshot(call) => match answer {
                 Ok(reply) => TransferEnd::Installed(reply.into_inner()),
                 Err(status) => TransferEnd::Failed(status),

@@ -14,6 +14,7 @@ use super::clocks::Clocks;
 use super::feature_level::LevelRaiser;
 use crate::apply::crashing_entry::EntryStatus;
 use crate::apply::state_machine::StateMachine;
+use crate::comparison::Comparison;
 use crate::election::Elections;
 use crate::election::campaigns::Campaigns;
 use crate::election::leadership::LeaderView;
@@ -65,6 +66,8 @@ impl Node {
         let member_id = peers.member_id();
         let sole_member = track_sole_member(&log, member_id).await?;
         let delays_campaign = has_data && log.is_sole_voter(member_id);
+        let comparison =
+            Comparison::new(member_id, state_dir.has_diverged(), options.serves_diverged);
         let replica = Replica::new(ReplicaParts {
             state,
             state_options: options.state_options,
@@ -72,15 +75,18 @@ impl Node {
             observer,
             state_dir,
             peers: Arc::clone(&peers),
+            comparison: Arc::new(comparison),
             sole_member,
         });
 
         // openraft's network shares these with the parts, so they exist before openraft does.
         let purge_point = Arc::new(PurgePoint::default());
         let (conflict_reporter, conflicts) = ConflictReporter::new();
-        let campaigns = Arc::new(Campaigns::new(log.clone(), options.election_timeout));
+        let comparison = Arc::clone(&replica.comparison);
+        let campaigns = Arc::new(Campaigns::new(log.clone(), comparison, options.election_timeout));
         let announcer = Arc::new(Announcer::new(log.clone(), Arc::clone(&peers)));
-        let network = Network::new(&peers, &purge_point, conflict_reporter, &campaigns, &announcer);
+        let network =
+            Network::new(&replica, &purge_point, conflict_reporter, &campaigns, &announcer);
 
         let skip_entry = options.skip_entry.as_ref();
         let machine = StateMachine::open(Arc::clone(&replica), &entry_status, skip_entry).await?;
@@ -144,6 +150,8 @@ fn spawn_tasks(
     tasks::spawn("leader-contact", Arc::clone(elections).monitor_leader_contact());
     tasks::spawn_dedicated("health", Arc::clone(health).run());
     tasks::spawn("supervise", supervise(Arc::clone(health)));
+    tasks::spawn("divergence", Arc::clone(health).handle_divergence());
+    tasks::spawn("disagreements", Arc::clone(health).log_disagreements());
     tasks::spawn("failover", Arc::clone(elections).fail_over());
     tasks::spawn("probes", Arc::clone(health).probe_links());
     tasks::spawn("checkpoints", Checkpointer { engine: Arc::clone(engine), purge_point }.run());
@@ -170,6 +178,7 @@ async fn monitor_raft(node: Arc<Node>) {
         now.last_leader_contact = None;
         if published.as_ref() != Some(&now) {
             update_peers(&node, &now.membership_config);
+            node.engine.replica.comparison.set_role(now.state.is_leader(), &now.membership_config);
             node.view.publish(&now);
             published = Some(now);
         }

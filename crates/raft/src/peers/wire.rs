@@ -88,6 +88,7 @@ pub(crate) fn append_request_to_pb(
         previous: request.prev_log_id.as_ref().map(codec::log_id_to_pb),
         entries: request.entries.iter().map(entry).collect(),
         committed: request.leader_commit.as_ref().map(codec::log_id_to_pb),
+        comparison: None,
     }
 }
 
@@ -139,7 +140,7 @@ pub(crate) fn append_result_to_pb(result: &AppendResult<TypeConfig>) -> pb::Appe
             pb::append_response::Outcome::HigherVote(codec::vote_to_pb(vote))
         }
     };
-    pb::AppendResponse { outcome: Some(outcome) }
+    pb::AppendResponse { outcome: Some(outcome), sample: None }
 }
 
 pub(crate) fn append_result_from_pb(
@@ -265,6 +266,7 @@ mod tests {
             previous: previous.map(|(term, index)| pb::LogId { term, leader: LEADER, index }),
             entries: entries.iter().map(entry).collect(),
             committed: None,
+            comparison: None,
         }
     }
 
@@ -362,7 +364,7 @@ mod tests {
         let answer = pb::VoteResponse { vote: Some(vote), last_log_id: None, granted: false };
         assert!(vote_response_from_pb(answer).is_err());
         let outcome = Some(pb::append_response::Outcome::HigherVote(vote));
-        assert!(append_result_from_pb(pb::AppendResponse { outcome }).is_err());
+        assert!(append_result_from_pb(pb::AppendResponse { outcome, sample: None }).is_err());
         assert!(log_id_from_pb(pb::LogId { term: u64::MAX, leader: LEADER, index: 0 }).is_err());
     }
 }

@@ -47,6 +47,7 @@ use self::lost_writes::AppliedLeaders;
 use self::snapshot_space::SnapshotSpace;
 use self::sole_member::SoleMember;
 use self::state_lock::StateLock;
+use super::comparison::Comparison;
 use super::log::{LogPins, LogStore};
 use super::peers::Peers;
 use super::time::cluster_clock::ClusterClock;
@@ -70,6 +71,7 @@ pub(crate) struct Replica {
     pub(crate) state_dir: Arc<dyn StateDir>,
     pub(crate) disk: Arc<DiskSpace>,
     pub(crate) peers: Arc<Peers>,
+    pub(crate) comparison: Arc<Comparison>,
     /// Held while a snapshot is being received, so that only one is received at a time.
     pub(crate) snapshot_lock: tokio::sync::Mutex<()>,
     pub(crate) snapshot_space: Arc<SnapshotSpace>,
@@ -99,6 +101,7 @@ pub(crate) struct ReplicaParts {
     pub(crate) observer: Arc<dyn Observer>,
     pub(crate) state_dir: Arc<dyn StateDir>,
     pub(crate) peers: Arc<Peers>,
+    pub(crate) comparison: Arc<Comparison>,
     pub(crate) sole_member: Arc<SoleMember>,
 }
 
@@ -120,6 +123,7 @@ impl Replica {
             disk: Arc::new(DiskSpace { account: disk, log: parts.log }),
             state_dir: parts.state_dir,
             peers: parts.peers,
+            comparison: parts.comparison,
             snapshot_lock: tokio::sync::Mutex::new(()),
             replaced_backend: Mutex::new(None),
             backlog_limit: BacklogLimit::new(limits::STORAGE_BACKLOG_BYTES_MAX),
@@ -217,6 +221,7 @@ impl Replica {
         if state.applied().is_some() {
             self.peers.version().set_cluster_version(state.cluster_version());
         }
+        self.comparison.state_replaced(&state);
         self.peers.removed_members().update(state.removed_members());
         self.set_auth_revision(state.auth().active_revision());
         self.disk.account.state.set_tombstone_bytes(state.leased_tombstone_bytes());

@@ -49,6 +49,19 @@ pub trait StateDir: Send + Sync + 'static {
         None
     }
 
+    /// Whether [`StateDir::set_diverged`] has recorded a divergence.
+    fn has_diverged(&self) -> bool {
+        false
+    }
+
+    /// Durably records whether this member's data differs from that of the majority.
+    ///
+    /// # Errors
+    /// If the disk fails.
+    fn set_diverged(&self, _has_diverged: bool) -> Result<(), StorageError> {
+        Ok(()) // The default is for storages that no later process opens.
+    }
+
     /// Durably marks all files with `cluster_version`.
     ///
     /// # Errors
@@ -158,6 +171,14 @@ impl StateDir for SledStateDir {
     fn markers(&self, last_index: u64) -> Option<Markers> {
         let [replay, applied] = self.data_dir.lock().markers();
         Markers::open(&replay, &applied, last_index)
+    }
+
+    fn has_diverged(&self) -> bool {
+        self.data_dir.lock().has_diverged()
+    }
+
+    fn set_diverged(&self, has_diverged: bool) -> Result<(), StorageError> {
+        self.data_dir.lock().set_diverged(has_diverged).map_err(failed("recording a divergence"))
     }
 
     fn record_version(&self, cluster_version: ClusterVersion) -> Result<(), StorageError> {

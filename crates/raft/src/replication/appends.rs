@@ -8,7 +8,7 @@ use futures_util::stream::BoxStream;
 use futures_util::{StreamExt, stream};
 use openraft::raft::{AppendEntriesRequest, AppendError};
 use parking_lot::Mutex;
-use quorate_proto::quorate::peer::{AppendRequest, AppendResponse};
+use quorate_proto::quorate::peer::{AppendRequest, AppendResponse, DigestSample};
 use quorate_state::level::{V0_3, V0_5};
 use quorate_tasks as tasks;
 use tonic::{Code, Status, Streaming};
@@ -53,6 +53,7 @@ impl Follower {
     ) -> BoxStream<'static, Result<AppendResponse, Status>> {
         let refusal = Arc::<Mutex<Option<Refusal>>>::default();
         let early_commit = Arc::<Mutex<EarlyCommit>>::default();
+        let sample = Arc::<Mutex<Option<DigestSample>>>::default();
         self.view.contact.stream_opened(sender);
         let appends = AppendRequests {
             messages,
@@ -60,6 +61,7 @@ impl Follower {
             follower: Arc::clone(self),
             refusal: Arc::clone(&refusal),
             early_commit: Arc::clone(&early_commit),
+            sample: Arc::clone(&sample),
             is_first: true,
             has_entries: false,
             is_complete: false,
@@ -87,8 +89,11 @@ impl Follower {
             }
             _ => false,
         });
-        let responses = answers.map(|answer| match answer {
-            Ok(result) => Ok(wire::append_result_to_pb(&result)),
+        let responses = answers.map(move |answer| match answer {
+            Ok(result) => Ok(AppendResponse {
+                sample: sample.lock().take(),
+                ..wire::append_result_to_pb(&result)
+            }),
             Err(fatal) => Err(Status::unavailable(fatal.to_string())),
         });
         // If this member refused a request, send the refusal after the responses to all earlier requests, so that the
@@ -166,6 +171,8 @@ struct AppendRequests {
     /// Why this member ended the stream; `None` if the leader or the network did.
     refusal: Arc<Mutex<Option<Refusal>>>,
     early_commit: Arc<Mutex<EarlyCommit>>,
+    /// The answer to the leader's comparison of digests, for the next response.
+    sample: Arc<Mutex<Option<DigestSample>>>,
     is_first: bool,
     /// Whether a request had entries. The log may not show them yet.
     has_entries: bool,
@@ -193,6 +200,7 @@ impl AppendRequests {
             self.follower.commit_early(&self.early_commit);
             message = self.receive().await?;
         }
+        let comparison = message.comparison.take();
         let mut request = match wire::append_request_from_pb(message, self.sender) {
             Ok(request) => request,
             Err(error) => {
@@ -205,6 +213,10 @@ impl AppendRequests {
             return None;
         }
         let log = &self.follower.engine.replica.log;
+        // Ignore an outdated leader, whose idea of a majority may be outdated, too.
+        if let Some(comparison) = comparison.filter(|_| log.saved_vote() <= Some(request.vote)) {
+            *self.sample.lock() = self.follower.engine.replica.comparison.answer(comparison);
+        }
         self.has_committed = self.has_committed || log.is_committed_at_leader(&request);
         if self.has_committed {
             self.early_commit.lock().vote.get_or_insert(request.vote);

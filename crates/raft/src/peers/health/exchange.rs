@@ -54,6 +54,11 @@ impl Report {
         self.problem.is_none_or(|problem| problem < limit)
     }
 
+    /// See [`Problem::Diverged`].
+    pub(crate) fn is_taken_out(&self) -> bool {
+        self.problem == Some(Problem::Diverged)
+    }
+
     /// Whether `other` has a problem that is worse than any of this member's.
     pub(crate) fn is_healthier_than(&self, other: &Report) -> bool {
         self.severity() < other.severity()
@@ -110,9 +115,10 @@ impl Report {
     }
 
     fn decode(numbers: &mut impl Iterator<Item = u64>) -> Option<Report> {
-        // An unknown problem counts as the worst one that reports carry.
-        let number = numbers.next()?.min(Problem::LogHangs as u64);
-        let problem = Problem::ALL.into_iter().rfind(|problem| *problem as u64 <= number);
+        // An unknown problem counts as the worst one that may pass by itself.
+        let number = numbers.next()?;
+        let known = Problem::ALL.into_iter().find(|problem| *problem as u64 == number);
+        let problem = known.or((number > 0).then_some(Problem::LogHangs));
         let flush = Duration::from_micros(numbers.next()?);
         let delay = Duration::from_millis(numbers.next()?);
         let is_cut_off = numbers.next()? == 1;

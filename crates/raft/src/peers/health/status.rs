@@ -24,11 +24,13 @@ pub enum Problem {
     /// Heartbeats pass, but requests or entries do not: between this follower and its leader, or between this leader
     /// and a majority.
     CutOff = 9,
+    /// The member's digest differs from that of a majority of the voters, and it is taken out.
+    Diverged = 10,
 }
 
 impl Problem {
     /// All problems, in ascending order.
-    pub const ALL: [Problem; 9] = [
+    pub const ALL: [Problem; 10] = [
         Problem::SlowDisk,
         Problem::DiskFull,
         Problem::Joining,
@@ -38,6 +40,7 @@ impl Problem {
         Problem::Stalled,
         Problem::LogHangs,
         Problem::CutOff,
+        Problem::Diverged,
     ];
 
     /// Whether the member's state may be unreadable or outdated, so that it should neither lead nor be copied.
@@ -48,7 +51,8 @@ impl Problem {
             | Problem::NoLeader
             | Problem::Stalled
             | Problem::LogHangs
-            | Problem::CutOff => true,
+            | Problem::CutOff
+            | Problem::Diverged => true,
         }
     }
 
@@ -64,6 +68,7 @@ impl Problem {
             Problem::Stalled => "stalled",
             Problem::LogHangs => "log_hangs",
             Problem::CutOff => "cut_off",
+            Problem::Diverged => "diverged",
         }
     }
 }
@@ -80,6 +85,7 @@ impl fmt::Display for Problem {
             Problem::Stalled => "the member does not apply committed entries",
             Problem::LogHangs => "the disk does not write the log",
             Problem::CutOff => "the member cannot reach the leader or a majority",
+            Problem::Diverged => "the member's data differs from that of the majority",
         })
     }
 }
@@ -89,10 +95,10 @@ impl fmt::Display for Problem {
 pub struct Health {
     /// One bit for each [`Problem`].
     problems: u16,
-    /// Clients should use another member, because this member has no leader, is cut off, or has stalled while another
-    /// has not. The only member of a cluster always stays in service, because its state cannot be stale.
+    /// Clients should use another member, because this member has diverged, has no leader, is cut off, or has stalled
+    /// while another has not. The only member of a cluster always stays in service, because its state cannot be stale.
     pub is_out_of_service: bool,
-    /// This member is damaged, and the healthy voters are a majority without it.
+    /// This member is damaged or has diverged, and the healthy voters are a majority without it.
     pub is_replaceable: bool,
 }
 
