@@ -214,6 +214,21 @@ groups:
         annotations:
           summary: "The data of a member differ from those of the others."
           action: "quoratectl alarm list names it. Replace this member, and then run: quoratectl alarm disarm"
+      # Lasts for an hour after the disagreement, so that it also fires if self-repair ends that between two scrapes.
+      # The second condition finds a member that was taken out before the others were restarted or lost.
+      - alert: QuorateMembersDiffer
+        expr: >-
+          max by (job, namespace, members) (
+            quorate_disagreement_last_equal_index{job="quorate"}
+            and (quorate_disagreement_timestamp_seconds{job="quorate"} > 0) > time() - 3600
+          )
+          or on (job, namespace) 0 * (quorate_health_problem{job="quorate",reason="diverged"} > 0)
+        labels: {severity: critical}
+        annotations:
+          summary: >-
+            Different data was found on {{ or $labels.members $labels.instance }}.
+            {{- if $value }} The members last agreed at index {{ $value | printf `%.0f` }}.{{ end }}
+          action: "quoratectl top shows whether they still differ. See 'Members have different data' in docs/troubleshooting.md."
       - alert: QuorateCertificateExpires
         # cert-manager renews 90-day certificates exactly 30 days before they expire.
         expr: quorate_certificate_seconds_left{job="quorate"} < 30 * 86400

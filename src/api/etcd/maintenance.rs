@@ -5,6 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use prost::Message;
 use quorate_base::memory::Charge;
+use quorate_base::metrics::Disagreement;
 use quorate_base::release;
 use quorate_grpc::{self as grpc, Call, Code, ResponseQueue, ResponseSender, Status};
 use quorate_member::{Error, SnapshotFile};
@@ -103,6 +104,7 @@ impl Api {
             .into_iter()
             .filter(|it| health.has(*it));
         errors.extend(faults.map(|problem| problem.to_string()));
+        errors.extend(self.own_disagreement().map(|it| it.to_string()));
         if health.has(Problem::DiskFull) {
             let name = &self.member.options().name;
             errors.push(format!("the disk of {name} is full: free some space on it"));
@@ -136,6 +138,19 @@ impl Api {
             storage_version: release::STORAGE_VERSION.to_owned(),
             downgrade_info: Some(self.downgrade_info()),
         }))
+    }
+
+    /// The disagreement that this member is part of. The other members do not report it in their status, because tools
+    /// take any error there for ill health.
+    fn own_disagreement(&self) -> Option<Disagreement> {
+        let own = self.member.identity().member_id.0;
+        let found =
+            self.member.node().health.disagreement().filter(|it| it.members.contains(&own))?;
+        let names =
+            self.member.cluster.members().into_iter().map(|member| (member.id, member.name));
+        let found =
+            Disagreement::new(&found.members, names, found.has_majority, found.last_equal_index);
+        Some(self.metrics.last_disagreement.observe(found))
     }
 
     /// A checksum of the history up to a revision. Equal on all members.

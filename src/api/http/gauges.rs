@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use quorate_base::metrics::{Gauges, Metrics};
+use quorate_base::metrics::{Disagreement, Gauges, Metrics};
 use quorate_dynamodb_server::service::DynamoDbService;
 use quorate_member::Member;
 use quorate_proto::etcdserverpb::AlarmType;
@@ -36,6 +36,15 @@ fn cluster_info(member: &Member) -> String {
     )
 }
 
+/// The members whose data differs now. Also renews the time of the last disagreement in `metrics`.
+pub(super) fn disagreement(member: &Member, metrics: &Metrics) -> Option<Disagreement> {
+    let found = member.node().health.disagreement()?;
+    let names = member.cluster.members().into_iter().map(|member| (member.id, member.name));
+    let found =
+        Disagreement::new(&found.members, names, found.has_majority, found.last_equal_index);
+    Some(metrics.last_disagreement.observe(found))
+}
+
 /// Reads the current values of the gauges. A leader that has lost its majority is not reported as leader, because an
 /// etcd leader would step down in that situation.
 fn read(member: &Member, metrics: &Metrics) -> Gauges {
@@ -59,6 +68,7 @@ fn read(member: &Member, metrics: &Metrics) -> Gauges {
         alarms: [count(AlarmType::Nospace), count(AlarmType::Corrupt)],
         failures_tolerated: fault_tolerance.as_ref().map(|it| it.failures_tolerated as u64),
         entries_behind: others.map(|other| (other.id, other.entries_behind)).collect(),
+        members_differing: disagreement(member, metrics).map_or(0, |it| it.ids.len() as u64),
         // A full history concerns all members alike, so it is no `Problem`, by which they are ranked.
         problems: problems.into_iter().chain([("history_full", history.is_full())]).collect(),
         history_bytes: history.bytes,

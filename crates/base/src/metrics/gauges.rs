@@ -26,6 +26,8 @@ pub struct Gauges {
     pub failures_tolerated: Option<u64>,
     /// For each other member, the number of log entries that it lacks; only known to the leader.
     pub entries_behind: Vec<(u64, u64)>,
+    /// The number of members whose data differs, according to the leader.
+    pub members_differing: u64,
     /// The writes of each API and user.
     pub writes: Vec<Writes>,
     /// Each possible problem of the health status, and whether this member has it.
@@ -287,6 +289,11 @@ fn render_storage(gauges: &Gauges, text: &mut String) {
         "1 if this member has found damage in its state on disk.",
     )
     .single(text, u64::from(gauges.is_storage_damaged));
+    Family::gauge(
+        "quorate_members_differing",
+        "Members whose data differs, according to the leader.",
+    )
+    .single(text, gauges.members_differing);
     let alarms = Family::gauge("quorate_alarms", "Members with an active alarm.");
     alarms.header(text);
     for (alarm, members) in ["NOSPACE", "CORRUPT"].iter().zip(gauges.alarms) {

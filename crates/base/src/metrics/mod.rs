@@ -9,6 +9,7 @@ mod calls;
 mod certificates;
 mod client;
 mod description;
+mod disagreement;
 mod gauges;
 mod histogram;
 mod memory;
@@ -32,6 +33,7 @@ pub use self::audit::AuditCounts;
 use self::calls::Calls;
 pub use self::calls::MethodNumber;
 use self::certificates::Certificates;
+pub use self::disagreement::{Disagreement, LastDisagreement};
 pub use self::gauges::{Distribution, Gauges};
 pub use self::histogram::{AtomicHistogram, HistogramSnapshot, doubling};
 pub use self::memory::ClientMemory;
@@ -84,6 +86,8 @@ pub struct Metrics {
     pub certificates: Certificates,
     /// How often this member, as the leader, has removed retained history before the end of its period.
     pub retention_evictions: AtomicU64,
+    /// The last time that the data of members has differed.
+    pub last_disagreement: LastDisagreement,
     /// The audit log.
     pub audit: Arc<AuditCounts>,
     /// The memory of all clients.
@@ -176,6 +180,7 @@ impl Metrics {
             registry,
             certificates: Certificates::default(),
             retention_evictions: AtomicU64::new(0),
+            last_disagreement: LastDisagreement::default(),
             audit: Arc::default(),
             client_memory: Arc::default(),
         }
@@ -264,6 +269,7 @@ impl Metrics {
         self.render_counters(&mut text);
         self.render_own(&mut text);
         self.certificates.render(&mut text);
+        self.last_disagreement.render(&mut text);
         self.audit.render(&mut text);
         let help = "Times that the size limit of a retention rule has removed history early.";
         Family::counter("quorate_retention_evictions_total", help)

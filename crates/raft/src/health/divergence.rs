@@ -11,10 +11,12 @@
 //! | is not promoted | `membership/changes.rs` |
 //! | serves no clients, and may repair itself | the server's `clients.rs` and `repair.rs` |
 
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
 use openraft::async_runtime::watch::WatchReceiver;
+use quorate_base::metrics;
 use quorate_proto::quorate::peer::Disagreement;
 use quorate_tasks as tasks;
 
@@ -91,13 +93,17 @@ impl HealthMonitor {
         }
     }
 
-    /// Logs each disagreement that the leader finds. Never returns.
+    /// Logs each disagreement that the leader finds, and records it for the metrics. Never returns.
     pub(crate) async fn log_disagreements(self: Arc<Self>) {
         let mut changes = self.engine.replica.comparison.watch_disagreement();
         // The sender lives as long as `self`.
         while changes.changed().await.is_ok() {
             let Some(disagreement) = changes.borrow_and_update().clone() else { continue };
             let Disagreement { members, has_majority, last_equal_index } = disagreement;
+            // Self-repair may end the disagreement before the next scrape.
+            let names = self.names().await;
+            let found = metrics::Disagreement::new(&members, names, has_majority, last_equal_index);
+            self.engine.peers.metrics().last_disagreement.observe(found);
             let members = self.describe(&members).await;
             let which = match has_majority {
                 true => "these differ from the majority",
@@ -146,11 +152,17 @@ impl HealthMonitor {
         }
     }
 
+    /// The names of all members, by id.
+    async fn names(&self) -> BTreeMap<u64, String> {
+        let members = list_members(&*self.engine.replica.state.read_async().await);
+        members.into_iter().map(|member| (member.id, member.name)).collect()
+    }
+
     /// The names and ids of the members `ids`.
     async fn describe(&self, ids: &[u64]) -> String {
-        let members = list_members(&*self.engine.replica.state.read_async().await);
-        let describe = |id: &u64| match members.iter().find(|member| member.id == *id) {
-            Some(member) if !member.name.is_empty() => format!("{} ({id:x})", member.name),
+        let names = self.names().await;
+        let describe = |id: &u64| match names.get(id) {
+            Some(name) if !name.is_empty() => format!("{name} ({id:x})"),
             _ => format!("{id:x}"),
         };
         ids.iter().map(describe).collect::<Vec<_>>().join(", ")
