@@ -29,10 +29,11 @@ pub(crate) const STALLED: &str = "the member does not apply committed entries";
 pub(crate) const CUT_OFF: &str = "the member cannot reach the leader or a majority";
 pub(crate) const HISTORY_FULL: &str = "etcd's history has filled its share of the memory; compact it, and set or \
                                        shorten --auto-compaction-retention";
+pub(crate) const DIVERGED: &str = "the member's data differs from that of the majority";
 const DAMAGED: &str = "the member's data is damaged";
 
 /// The errors of a status that concern only the member that reports them, and do not name it.
-pub(crate) const FAULTS: [&str; 3] = [DAMAGED, STALLED, CUT_OFF];
+pub(crate) const FAULTS: [&str; 4] = [DAMAGED, STALLED, CUT_OFF, DIVERGED];
 
 /// The text of a page: lines of `name{labels} value`, with one line for each set of labels.
 pub(crate) struct MetricsPage(pub(crate) String);
@@ -101,6 +102,7 @@ impl MetricsPage {
             ("quorate_storage_damaged", DAMAGED),
             ("quorate_apply_stalled", STALLED),
             (r#"quorate_health_problem{reason="cut_off"}"#, CUT_OFF),
+            (r#"quorate_health_problem{reason="diverged"}"#, DIVERGED),
         ];
         gauges.into_iter().filter(|(name, _)| self.is_set(name)).map(|(_, text)| text.to_owned())
     }
@@ -109,7 +111,8 @@ impl MetricsPage {
     pub(crate) fn problems(&self) -> Vec<String> {
         let present = self.samples("quorate_health_problem").filter(|(_, value)| *value > 0.0);
         let others = present.filter_map(|(labels, _)| match label_in(labels, "reason")?.as_str() {
-            "no_leader" | "disk_full" | "corrupt" | "damaged" | "stalled" | "cut_off" => None,
+            "no_leader" | "disk_full" | "corrupt" | "damaged" | "stalled" | "cut_off"
+            | "diverged" => None,
             "history_full" => Some(HISTORY_FULL.to_owned()),
             "slow_disk" => Some(SLOW_DISK.to_owned()),
             "joining" => Some("the member's vote does not count yet".to_owned()),
@@ -117,6 +120,24 @@ impl MetricsPage {
             unknown => Some(format!("the member reports the problem {unknown:?}")),
         });
         self.faults().chain(others).collect()
+    }
+
+    /// If the data of any members differs, the error that their status reports. Every member's page shows that.
+    pub(crate) fn disagreement(&self) -> Option<String> {
+        const INDEX: &str = "quorate_disagreement_last_equal_index";
+        // The other metrics outlast the disagreement.
+        if !self.is_set("quorate_members_differing") {
+            return None;
+        }
+        let members = self.label(INDEX, "members")?;
+        let index = self.sum(INDEX).filter(|index| *index > 0.0);
+        let index =
+            index.map(|index| format!(" (last equal at index {index})")).unwrap_or_default();
+        Some(if self.is_set("quorate_disagreement_has_majority") {
+            format!("the data of {members} differs from the majority's{index}")
+        } else {
+            format!("the data of {members} differs{index}, and no majority agrees")
+        })
     }
 
     /// The member's status, reconstructed from the page. The status lacks the term. If the member
@@ -156,6 +177,17 @@ impl MetricsPage {
 /// Whether this error of a status reports a full disk.
 pub(crate) fn is_full_disk(error: &str) -> bool {
     error.starts_with("the disk of ")
+}
+
+/// Whether this error of a status is a [`MetricsPage::disagreement`].
+pub(crate) fn is_disagreement(error: &str) -> bool {
+    error.starts_with("the data of ")
+}
+
+/// Whether the member has diverged and is taken out, so that it serves little more than its status.
+pub(crate) fn is_taken_out(status: &StatusResponse) -> bool {
+    // The member puts its name before the problem, and the remedy after it.
+    status.errors.iter().any(|error| error.contains(DIVERGED))
 }
 
 /// The value of `label` in the `labels` of a line.
@@ -235,5 +267,33 @@ quorate_member_info{release=\"0.3.0\",name=\"m1\",data_dir=\"/a\"} 1
         assert_eq!((header.member_id, header.revision, status.leader), (0x1f, 7, 0));
         let full = "the disk of m1 is full: free some space on it";
         assert_eq!(status.errors, [NO_LEADER, full, "alarm:CORRUPT"]);
+    }
+
+    #[test]
+    fn disagreement_is_described_only_while_it_lasts() {
+        let describe = |count: u8, members: &str, has_majority: u8, index: u64| {
+            let page = format!(
+                "quorate_members_differing {count}\n\
+                 quorate_disagreement_last_equal_index{{members=\"{members}\"}} {index}\n\
+                 quorate_disagreement_has_majority{{members=\"{members}\"}} {has_majority}\n"
+            );
+            MetricsPage(page).disagreement()
+        };
+        let one = describe(1, "m3", 1, 12_345_678).unwrap();
+        assert_eq!(
+            one,
+            "the data of m3 differs from the majority's (last equal at index 12345678)"
+        );
+        assert!(is_disagreement(&one));
+        let two = describe(2, "m1, m2", 0, 0).unwrap();
+        assert_eq!(two, "the data of m1, m2 differs, and no majority agrees");
+        assert_eq!(describe(0, "m3", 1, 7), None);
+    }
+
+    #[test]
+    fn member_that_is_taken_out_is_recognized_without_a_login() {
+        let page = MetricsPage("quorate_health_problem{reason=\"diverged\"} 1\n".to_owned());
+        assert_eq!(page.problems(), [DIVERGED]);
+        assert!(is_taken_out(&page.status()));
     }
 }

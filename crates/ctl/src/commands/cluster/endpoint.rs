@@ -93,7 +93,9 @@ pub(crate) async fn run(
             if std::io::stderr().is_terminal() {
                 let answers = |endpoint: &String| {
                     let mut found = list.iter().filter(|found| found.endpoint == *endpoint);
-                    found.any(|found| !metrics::is_without_login(&found.status))
+                    found.any(|EndpointStatus { status, .. }| {
+                        !metrics::is_without_login(status) && !metrics::is_taken_out(status)
+                    })
                 };
                 clients.retain(|(endpoint, _)| answers(endpoint));
                 outlook(&clients).await;
@@ -252,7 +254,8 @@ async fn health(endpoint: String, client: &Client) -> EndpointHealth {
     EndpointHealth { endpoint, healthy: error.is_empty(), took, error }
 }
 
-/// Describes what makes a member unhealthy although it has served a read. A slow disk only causes a warning.
+/// Describes what makes a member unhealthy although it has served a read. A slow disk only causes a warning, and so
+/// does a disagreement: a member that still serves is not known to be the wrong one, or is meant to serve anyway.
 async fn faults(endpoint: &str, client: &Client) -> String {
     let mut found = problems(client).await;
     if found.iter().any(|problem| problem == metrics::STALLED) {
@@ -260,7 +263,9 @@ async fn faults(endpoint: &str, client: &Client) -> String {
         tokio::time::sleep(STATUS_DELAY).await;
         found = problems(client).await;
     }
-    for problem in found.extract_if(.., |problem| problem == metrics::SLOW_DISK) {
+    for problem in
+        found.extract_if(.., |it| it == metrics::SLOW_DISK || metrics::is_disagreement(it))
+    {
         eprintln!("Warning: {endpoint}: {problem}");
     }
     found.join("; ")
@@ -271,7 +276,8 @@ async fn problems(client: &Client) -> Vec<String> {
     if let Some(page) = client.metrics().await.pop() {
         let copy =
             page.is_set("quorate_is_copy").then(|| quorate_state::CopyError::ReadOnly.to_string());
-        return page.problems().into_iter().chain(page.full_disk()).chain(copy).collect();
+        let others = [page.full_disk(), copy, page.disagreement()].into_iter().flatten();
+        return page.problems().into_iter().chain(others).collect();
     }
     // Ignore a failure, because etcd may refuse the call to users other than root.
     client.set_explains(false);
@@ -282,6 +288,7 @@ async fn problems(client: &Client) -> Vec<String> {
     errors.retain(|error| {
         metrics::FAULTS.contains(&error.as_str())
             || metrics::is_full_disk(error)
+            || metrics::is_disagreement(error)
             || error == metrics::HISTORY_FULL
     });
     errors

@@ -41,6 +41,7 @@ Shows load, latency and problems of all members, until you press q.
 LATENCY is the time of a linearizable read, BEHIND the number of log entries that the member has not applied yet. \
 A member is `down` if its machine refuses the connection, and `unreachable` if this machine gets no status from it for \
 another reason; -w json has the role `down` for both. \
+A member is `diverged` if it has stopped serving because its data differs from that of the majority. \
 Without a terminal, and with -w json, it prints the state once and exits, unless --count is given. Release, rates, \
 watchers, memory and data directory come from /metrics; a dash means that the member does not serve that page to \
 clients. If members serve Redis, ZooKeeper or DynamoDB clients, a table shows which of them do. \

@@ -55,6 +55,8 @@ pub(super) struct Metrics {
     pub(super) data_dir: Option<String>,
     /// See [`MetricsPage::problems`].
     pub(super) problems: Vec<String>,
+    /// See [`MetricsPage::disagreement`].
+    pub(super) disagreement: Option<String>,
     writes: Totals,
 }
 
@@ -72,6 +74,7 @@ impl Metrics {
             name: page.label(INFO, "name"),
             data_dir: page.label(INFO, "data_dir"),
             problems: page.problems(),
+            disagreement: page.disagreement(),
             writes: Totals::of(page),
         }
     }
@@ -127,7 +130,8 @@ pub(super) async fn read(client: &Client) -> Reading {
     };
     let at = now();
     let timed = async {
-        if metrics::is_without_login(&status) {
+        // The read would be refused until it times out.
+        if metrics::is_without_login(&status) || metrics::is_taken_out(&status) {
             return None;
         }
         let request = RangeRequest { key: "health".into(), count_only: true, ..Default::default() };
@@ -179,6 +183,7 @@ quorate_member_info{release=\"0.3.0\",name=\"m1\",data_dir=\"/a \\\"b\\\"\"} 1
             name: Some("m1".to_owned()),
             data_dir: Some("/a \"b\"".to_owned()),
             problems: [metrics::STALLED, metrics::SLOW_DISK].map(str::to_owned).into(),
+            disagreement: None,
             writes: Totals::default(),
         };
         assert_eq!(Metrics::of(&MetricsPage(page.to_owned())), expected);

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use super::apis;
 use super::reading::{Answer, Reading};
 use super::writers::{self, Writer};
-use crate::client::metrics::FAULTS;
+use crate::client::metrics::{DIVERGED, FAULTS, is_taken_out};
 use crate::error::NO_LEADER;
 use crate::go;
 use crate::print::aligned;
@@ -55,6 +55,7 @@ pub(super) struct Row {
     endpoint: String,
     peer_urls: String,
     role: &'static str,
+    is_taken_out: bool,
     /// The version of etcd whose API the member implements.
     version: String,
     /// Quorate's release; empty for an etcd member.
@@ -105,6 +106,7 @@ impl Row {
                 Some(status) if status.is_learner => "learner",
                 Some(_) => "follower",
             },
+            is_taken_out: status.is_some_and(is_taken_out),
             version: status.map(|status| status.version.clone()).unwrap_or_default(),
             release: metrics.and_then(|metrics| metrics.release.clone()).unwrap_or_default(),
             data_dir: metrics.and_then(|metrics| metrics.data_dir.clone()).unwrap_or_default(),
@@ -128,9 +130,12 @@ impl Row {
         !self.error.is_empty() && !self.error.to_lowercase().contains("connection refused")
     }
 
-    /// The role in tables. JSON has `down` for every member that does not respond, because scripts rely on it.
+    /// The role in tables. JSON has neither `unreachable` nor `diverged`, because scripts rely on its roles.
     fn shown_role(&self) -> String {
-        if self.is_unreachable() { "unreachable" } else { self.role }.to_owned()
+        if self.is_unreachable() {
+            return "unreachable".to_owned();
+        }
+        if self.is_taken_out { "diverged" } else { self.role }.to_owned()
     }
 
     fn load_cells(&self) -> Vec<String> {
@@ -202,10 +207,14 @@ fn rounded(number: f64) -> f64 {
 
 impl ClusterState {
     /// Adds what the member `name` reports. The highest revision that any member reports is shown as the
-    /// cluster's revision.
+    /// cluster's revision. That of a member that is taken out does not count.
     pub(super) fn take(&mut self, name: &str, answer: &Answer, revisions_per_second: Option<f64>) {
-        if answer.revision() >= self.revision {
+        let is_taken_out = is_taken_out(&answer.status);
+        let is_newest = !is_taken_out && answer.revision() >= self.revision;
+        if is_newest || self.cluster == 0 {
             self.cluster = answer.status.header.map_or(0, |header| header.cluster_id);
+        }
+        if is_newest {
             self.revision = answer.revision();
             self.revisions_per_second = revisions_per_second;
         }
@@ -213,7 +222,11 @@ impl ClusterState {
         let errors = answer.status.errors.iter();
         let is_own = |error: &str| FAULTS.contains(&error) || error == NO_LEADER && self.has_leader;
         let errors = errors.map(|it| if is_own(it) { named(it) } else { it.clone() });
-        for problem in errors.chain(answer.metrics.problems.iter().map(named)) {
+        // The status has this problem already, with its remedy.
+        let problems =
+            answer.metrics.problems.iter().filter(|it| !(is_taken_out && *it == DIVERGED));
+        let disagreement = answer.metrics.disagreement.clone();
+        for problem in disagreement.into_iter().chain(errors).chain(problems.map(named)) {
             if !self.problems.contains(&problem) {
                 self.problems.push(problem);
             }
@@ -293,7 +306,8 @@ impl ClusterState {
     /// Adds an empty line, the headings and a line for each member.
     fn add_table(&self, table: Vec<String>, lines: &mut Vec<(Option<Paint>, String)>) {
         lines.push((None, String::new()));
-        let paints = self.rows.iter().map(|row| (!row.error.is_empty()).then_some(Paint::Bad));
+        let is_bad = |row: &Row| !row.error.is_empty() || row.is_taken_out;
+        let paints = self.rows.iter().map(|row| is_bad(row).then_some(Paint::Bad));
         lines.extend([Some(Paint::Faint)].into_iter().chain(paints).zip(table));
     }
 }
@@ -356,5 +370,49 @@ impl Drop for Canvas<'_> {
         if self.is_screen && self.out.write_all(LEAVE).is_ok() {
             drop(self.out.flush());
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_proto::etcdserverpb::{ResponseHeader, StatusResponse};
+
+    use super::*;
+    use crate::commands::cluster::top::reading::Metrics;
+
+    const DISAGREEMENT: &str = "the data of m3 differs from the majority's (last equal at index 7)";
+
+    fn answer(revision: i64, errors: &[&str]) -> Answer {
+        let status = StatusResponse {
+            header: Some(ResponseHeader { revision, ..ResponseHeader::default() }),
+            errors: errors.iter().map(ToString::to_string).collect(),
+            ..StatusResponse::default()
+        };
+        let mut metrics = Metrics::default();
+        metrics.disagreement = Some(DISAGREEMENT.to_owned());
+        Answer { status, latency: None, metrics }
+    }
+
+    #[test]
+    fn disagreement_when_only_healthy_members_respond_is_in_every_output() {
+        let mut state = ClusterState::default();
+        state.take("m1", &answer(5, &[]), None);
+        state.take("m2", &answer(5, &[]), None);
+        assert_eq!(state.to_json()["problems"], json!([DISAGREEMENT]));
+        for is_screen in [false, true] {
+            assert_eq!(state.lines(is_screen)[1].1, format!("problem: {DISAGREEMENT}"));
+        }
+    }
+
+    #[test]
+    fn member_that_is_taken_out_is_reported_once_and_sets_no_revision() {
+        let reason = format!("m3: {DIVERGED}, so it serves no data");
+        let mut taken_out = answer(9, &[&reason, DISAGREEMENT]);
+        taken_out.metrics.problems.push(DIVERGED.to_owned());
+        let mut state = ClusterState::default();
+        state.take("m3", &taken_out, None);
+        state.take("m1", &answer(5, &[]), None);
+        assert_eq!(state.problems, [DISAGREEMENT, &reason]);
+        assert_eq!(state.revision, 5);
     }
 }
