@@ -22,6 +22,14 @@ export interface Member {
   error: string | null;
 }
 
+/** Members whose data differs, according to the leader. */
+export interface Disagreement {
+  member_ids: string[];
+  /** Whether a majority of the voters agrees on other data. */
+  has_majority: boolean;
+  last_equal_index: number | null;
+}
+
 export interface Overview {
   cluster_id: string;
   member_id: string;
@@ -31,6 +39,7 @@ export interface Overview {
   /** Whether the cluster is a copy of another one, and has not opened. */
   is_copy?: boolean;
   alarms: { member_id: string; alarm: string }[];
+  disagreement?: Disagreement | null;
   members: Member[];
 }
 

@@ -1,5 +1,5 @@
 /** One sentence on the cluster's health, and the commands that fix a problem. */
-import { figure, type Member, type Overview } from "./cluster";
+import { type Disagreement, figure, type Member, type Overview } from "./cluster";
 import { bytes, count, duration, plural } from "./format";
 
 export interface Step {
@@ -125,8 +125,20 @@ const checkNetwork = (): Step => ({
   command: "quoratectl endpoint status --cluster",
 });
 
+const readAboutDifferences: Step = {
+  text: 'The majority may be the wrong side. See "Members have different data" in docs/troubleshooting.md.',
+};
+
+const DIVERGED: Problem = {
+  reason: "diverged",
+  text: "has stopped serving, because its data differs from the majority's",
+  level: "bad",
+  step: () => readAboutDifferences,
+};
+
 /** The problems of a member's health status, worst first. */
 const PROBLEMS: Problem[] = [
+  DIVERGED,
   { reason: "cut_off", text: "cannot reach the leader or a majority", level: "bad", step: checkNetwork },
   { reason: "log_hangs", text: "cannot write its log", level: "bad", step: checkDisk },
   { reason: "stalled", text: "does not apply committed entries", level: "bad", step: checkDisk },
@@ -155,9 +167,50 @@ const has = (member: Member, { reason }: Problem): boolean =>
 const describe = (member: Member, { text }: Problem): string => `${nameOf(member)} ${text}.`;
 
 /** A sentence on the worst problem of `member`. Releases before 0.5.0 report none. */
-export function problemOf(member: Member): string | undefined {
+export function problemOf(member: Member, disagreement?: Disagreement | null): string | undefined {
+  if (disagreement?.member_ids.includes(member.id) && !has(member, DIVERGED)) {
+    const other = disagreement.has_majority ? "the majority's" : "another member's";
+    return `The data of ${nameOf(member)} differs from ${other}.`;
+  }
   const problem = PROBLEMS.find((it) => has(member, it));
   return problem && describe(member, problem);
+}
+
+/** Members whose data differs, whether or not they have stopped serving. */
+function differing({ disagreement, members }: Overview): Health | undefined {
+  if (!disagreement) {
+    return undefined;
+  }
+  const { member_ids, has_majority, last_equal_index } = disagreement;
+  const odd = members.filter((it) => member_ids.includes(it.id));
+  if (odd.length === 0) {
+    // They have just been removed.
+    return undefined;
+  }
+  const stopped = odd.filter((it) => has(it, DIVERGED));
+  const sentences = [
+    `The data of ${names(odd)} differs${has_majority ? " from the majority's" : ", and no majority agrees"}.`,
+  ];
+  if (last_equal_index !== null) {
+    sentences.push(`The members last agreed at index ${last_equal_index}.`);
+  }
+  if (stopped.length > 0) {
+    sentences.push(`${names(stopped)} ${stopped.length === 1 ? "has" : "have"} stopped serving.`);
+  }
+  const steps = has_majority
+    ? [
+        readAboutDifferences,
+        ...odd.map((member) => ({
+          text: `Unless self-repair does so, replace ${nameOf(member)}, and keep its data directory:`,
+          command: replacement(member),
+        })),
+      ]
+    : [
+        {
+          text: 'Find out which data is right. See "Members have different data" in docs/troubleshooting.md.',
+        },
+      ];
+  return { level: "bad", sentence: sentences.join(" "), steps };
 }
 
 /** The worst problem of this level that any member reports. */
@@ -301,6 +354,7 @@ export function healthOf(overview: Overview): Health {
   const away = overview.members.filter((it) => it.error !== null);
   const problem =
     unavailable(overview, away) ??
+    differing(overview) ??
     diskFull(overview) ??
     alarmed(overview) ??
     reported(overview, "bad") ??

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import type { Member, Overview } from "../src/cluster";
+import type { Disagreement, Member, Overview } from "../src/cluster";
 import { freeDiskBytes, healthOf, leaderOf, outageOf, problemOf } from "../src/health";
 
 function member(id: number, metrics: Record<string, number> = {}): Member {
@@ -153,6 +153,38 @@ test("the worst problem of the members' health is named", () => {
   );
   assert.equal(problemOf(having(1, "stalled", "log_hangs")), "n1 cannot write its log.");
   assert.equal(problemOf(member(1, { 'quorate_health_problem{reason="joining"}': 0 })), undefined);
+});
+
+const takenOut = (id: number): Member => member(id, { 'quorate_health_problem{reason="diverged"}': 1 });
+
+const differing = (disagreement: Disagreement, ...members: Member[]) =>
+  healthOf({ cluster_id: "1", member_id: "1", user: null, alarms: [], members, disagreement });
+
+test("a member that differs from the majority is named, whether or not it serves", () => {
+  const found = { member_ids: ["3"], has_majority: true, last_equal_index: 1234 };
+  const sentence = "The data of n3 differs from the majority's. The members last agreed at index 1234.";
+  const stopped = differing(found, member(1), member(2), takenOut(3));
+  assert.equal(stopped.level, "bad");
+  assert.equal(stopped.sentence, `${sentence} n3 has stopped serving.`);
+  assert.match(stopped.steps.at(-1)?.command ?? "", /member replace 3/);
+  assert.equal(differing(found, member(1), member(2), member(3)).sentence, sentence);
+  assert.equal(differing(found, member(1), member(2), down(3)).sentence, sentence);
+  assert.equal(differing(found, member(1), member(2)).level, "good");
+  assert.equal(problemOf(member(1), found), undefined);
+  assert.equal(problemOf(member(3), found), "The data of n3 differs from the majority's.");
+  assert.match(problemOf(takenOut(3), found) ?? "", /^n3 has stopped serving/);
+});
+
+test("without a majority that agrees, no member is to be replaced", () => {
+  const found = { member_ids: ["2", "1"], has_majority: false, last_equal_index: null };
+  const { sentence, steps } = differing(found, member(1), member(2));
+  assert.equal(sentence, "The data of n1 and n2 differs, and no majority agrees.");
+  assert.ok(steps.every((step) => step.command === undefined));
+  assert.equal(problemOf(member(2), found), "The data of n2 differs from another member's.");
+});
+
+test("a member that is taken out is named before a new leader has compared it", () => {
+  assert.match(health([member(1), member(2), takenOut(3)]), /^bad: n3 has stopped serving, .* differs/);
 });
 
 test("the demo needs no command to start a member", () => {

@@ -4,6 +4,7 @@ use std::error::Error;
 
 use futures_util::future::join_all;
 use quorate_base::config::DEMO_VARIABLE;
+use quorate_base::metrics;
 use quorate_member::Client;
 use quorate_proto::etcdserverpb::{self, AlarmMember, AlarmType};
 use quorate_state::Caller;
@@ -12,7 +13,7 @@ use serde_json::Value;
 use tokio::time::error::Elapsed;
 
 use super::{report, timeline};
-use crate::api::http::Pages;
+use crate::api::http::{Pages, gauges};
 
 /// The cluster as shown in the console. Ids are in hexadecimal, as in etcdctl and the log.
 #[derive(Serialize)]
@@ -27,6 +28,7 @@ pub(super) struct Overview {
     /// Whether the cluster is a copy of another one, and has not opened.
     is_copy: bool,
     alarms: Vec<Alarm>,
+    disagreement: Option<Disagreement>,
     members: Vec<MemberOverview>,
 }
 
@@ -34,6 +36,14 @@ pub(super) struct Overview {
 struct Alarm {
     member_id: String,
     alarm: &'static str,
+}
+
+/// See [`metrics::Disagreement`].
+#[derive(Serialize)]
+struct Disagreement {
+    member_ids: Vec<String>,
+    has_majority: bool,
+    last_equal_index: Option<u64>,
 }
 
 #[derive(Serialize)]
@@ -118,6 +128,7 @@ pub(super) async fn overview(pages: &Pages, client: &Client) -> Overview {
         is_demo: std::env::var_os(DEMO_VARIABLE).is_some(),
         is_copy: pages.member.reads.is_copy(),
         alarms: pages.member.reads.alarms().iter().map(Alarm::from).collect(),
+        disagreement: gauges::disagreement(&pages.member, &pages.metrics).map(Disagreement::from),
         members: join_all(members.into_iter().map(|member| member_overview(pages, member))).await,
     }
 }
@@ -126,6 +137,16 @@ impl From<&AlarmMember> for Alarm {
     fn from(alarm: &AlarmMember) -> Alarm {
         let name = AlarmType::try_from(alarm.alarm).map_or("UNKNOWN", |alarm| alarm.as_str_name());
         Alarm { member_id: format!("{:x}", alarm.member_id), alarm: name }
+    }
+}
+
+impl From<metrics::Disagreement> for Disagreement {
+    fn from(found: metrics::Disagreement) -> Disagreement {
+        Disagreement {
+            member_ids: found.ids.iter().map(|id| format!("{id:x}")).collect(),
+            has_majority: found.has_majority,
+            last_equal_index: found.last_equal_index,
+        }
     }
 }
 
