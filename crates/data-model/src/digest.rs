@@ -47,10 +47,11 @@ mod tests {
         assert_eq!(digests.len(), all.len());
     }
 
-    /// An update of the hash's crate, or another processor, must not change the value.
+    /// An update of the hash's crate, or another processor, must not change the value. It is that of XXH3's reference
+    /// implementation.
     #[test]
     fn value_is_stable() {
         let long: Vec<u8> = (0..6000).map(|at| (at % 251) as u8).collect();
-        assert_eq!(digest_of(&[b"key", &long[..200], &long]), Digest(0));
+        assert_eq!(digest_of(&[b"key", &long[..200], &long]), Digest(14_039_652_445_108_197_656));
     }
 }

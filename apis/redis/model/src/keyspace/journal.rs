@@ -140,7 +140,7 @@ fn record_len(record: &[u8]) -> u32 {
 
 /// Returns the bytes of a record that must be the same on all members. This excludes the owner numbers, under which
 /// values store their parts. Owner numbers are slots, so they may differ between members if the cluster once ran
-/// release 0.2.0. See [`super::FIRST_SLOT`].
+/// release 0.2.0. See `metadata::FIRST_SLOT`.
 pub(super) fn compared(record: &[u8]) -> Option<[&[u8]; 2]> {
     let (&kind, mut rest) = record.split_first()?;
     if matches!(kind, kind::STRING | kind::NO_KEY) {

@@ -5,10 +5,10 @@ use super::database::Database;
 use super::entry::put_record_head;
 use super::events::Notice;
 use super::journal::{self, Journal, kind};
-use super::metadata::STORED_DATABASES;
+use super::metadata::{FIRST_SLOT, STORED_DATABASES};
 use super::table::Named as _;
 use super::task::Usage;
-use super::{FIRST_SLOT, Keyspace, Steps};
+use super::{Keyspace, Steps};
 use crate::Rules;
 
 /// The maximum number of expired keys that [`Keyspace::expire`] removes. The same limit applies separately to expired

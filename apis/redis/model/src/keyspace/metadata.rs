@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use quorate_data_model::Digest;
 
-use super::FIRST_SLOT;
 use super::journal::{put_bytes, put_number, take_bytes, take_number};
 
 /// The number of databases that clients can select.
@@ -20,6 +19,11 @@ pub(crate) const STORED_DATABASES: usize = DATABASES + 1;
 const DAY_OFFSET: &str = "quorate-day-offset-ms";
 /// The checksum of the written records is also stored as a setting, so that older releases preserve it.
 const SUM: &str = "quorate-sum";
+
+/// The first slot at feature level 2. It is far above all slots that can have been used at level 1. At level 1, SMOVE
+/// could leave cluster members with different slot counters. That matters because random choices and key versions
+/// depend on slots. So all members jump to this slot when level 2 begins, which makes their counters agree again.
+pub(super) const FIRST_SLOT: u64 = 1 << 48;
 
 /// The upper limit for slots and clocks. Reaching it would take 146,000 years at a million changes per second.
 const COUNT_MAX: u64 = 1 << 62;

@@ -78,7 +78,7 @@ use accesses::Accesses;
 use database::Database;
 use entry::Entry;
 use events::class;
-use metadata::{Metadata, SCRIPTS, STORED_DATABASES};
+use metadata::{FIRST_SLOT, Metadata, SCRIPTS, STORED_DATABASES};
 use removals::Removals;
 use task::{Steps, Task, Usage};
 use times::Times;
@@ -96,11 +96,6 @@ pub use task::KeyspaceLimits;
 pub use trace::{ScriptCalls, ScriptStats};
 pub use view::View;
 pub use work::{Guard, Work, unique_time_us};
-
-/// The first slot at feature level 2. It is far above all slots that can have been used at level 1. At level 1, SMOVE
-/// could leave cluster members with different slot counters. That matters because random choices and key versions
-/// depend on slots. So all members jump to this slot when level 2 begins, which makes their counters agree again.
-const FIRST_SLOT: u64 = 1 << 48;
 
 /// How much a log entry has changed so far.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -289,8 +289,9 @@ fn reloaded_keyspace_behaves_identically() {
         let commands = if number % 1000 == 0 { growth() } else { vec![shapes.next()] };
         let now_ms = 1_000_000 + u64::from(number);
         for command in commands {
-            let answers = [&mut stays, &mut restarts]
-                .map(|ours| (ours.call(&command, now_ms, Version::Resp3), ours.metadata(), ours.digest));
+            let answers = [&mut stays, &mut restarts].map(|ours| {
+                (ours.call(&command, now_ms, Version::Resp3), ours.metadata(), ours.digest)
+            });
             assert_eq!(answers[0], answers[1], "after command {number}, {command:?}");
         }
         if shapes.random.u8(..) < 16 {
