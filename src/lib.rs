@@ -52,7 +52,7 @@
 //! |---|---|
 //! | How is a Range executed? | `api/etcd/kv.rs` decodes it, [`Reads::range`] reads, [`State::range`] selects keys |
 //! | What makes a read linearizable? | [`Reads::barrier`], which waits until [`Node::read_index`] is applied |
-//! | What notices a member with other data? | `digest.rs` in `crates/state`, `comparison/` in `crates/raft` |
+//! | What notices a member with other data? | `digest.rs` in `crates/state`, `replica/comparison/` in `crates/raft` |
 //! | What orders writes? | the log, which [`Writes::propose`] writes to |
 //! | What expires a lease? | `Lessor::expire_leases` proposes it, `WriteTxn::expire_lease` applies it |
 //! | What expires a ZooKeeper session? | `server/src/service/upkeep.rs` and `model/src/tree/apply.rs` in `apis/zookeeper/` |

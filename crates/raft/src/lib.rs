@@ -35,8 +35,7 @@
 //! - `engine/`: the running openraft instance, its checkpoints, and the assumptions about openraft
 //! - `apply/`: applies committed entries to the state
 //! - `snapshot/`: sends, receives and installs snapshots
-//! - `replica/`: the state with its lock, its files and its disk space
-//! - `comparison/`: compares the digests of the members, and finds those that have diverged
+//! - `replica/`: the state with its lock, its files and its disk space, and its comparison with the other members
 //! - `peers/`: connections to other members, and the identity and health that calls carry
 //! - `log/`: openraft's log storage
 //! - `time/`: the clocks that the members share
@@ -53,7 +52,6 @@ use quorate_state::{Applied, Event, Notices};
 
 mod apply;
 pub mod codec;
-mod comparison;
 mod election;
 mod engine;
 mod health;

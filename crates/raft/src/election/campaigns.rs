@@ -19,9 +19,9 @@ use quorate_proto::quorate::peer as pb;
 use quorate_tasks::clock;
 
 use crate::codec;
-use crate::comparison::Comparison;
 use crate::log::LogStore;
 use crate::peers::Peers;
+use crate::replica::comparison::Comparison;
 use crate::types::TypeConfig;
 
 /// The time that a campaign gets doubles this often, from half an election timeout to four.

@@ -1,4 +1,4 @@
-//! What a member does when the [comparison](crate::comparison) finds a difference.
+//! What a member does when the [comparison](crate::replica::comparison) finds a difference.
 //!
 //! Every member logs it. A member that has diverged records that in its data directory, so that it outlasts a restart.
 //! If the member is taken out, it also steps down here. The other consequences are conditions elsewhere:
@@ -21,9 +21,9 @@ use quorate_proto::quorate::peer::Disagreement;
 use quorate_tasks as tasks;
 
 use super::HealthMonitor;
-use crate::comparison::Divergence;
 use crate::election::voters::{Voter, Voters, readiest};
 use crate::peers::health::Problem;
+use crate::replica::comparison::Divergence;
 use crate::replica::member_list::list_members;
 
 const MANUAL: &str = "See \"Members have different data\" in docs/troubleshooting.md";

@@ -17,13 +17,13 @@ use quorate_base::metrics::PeerMetrics;
 use quorate_proto::quorate::peer::peer_client::PeerClient;
 
 use self::failed_transfers::FailedTransfers;
-use super::comparison::Comparison;
 use super::election::campaigns::Campaigns;
 use super::log::PurgePoint;
 use super::peers::health::Problem;
 use super::peers::{PeerChannel, Peers, Traffic, failure_reason, wire};
 use super::recovery::regression::ConflictReporter;
 use super::replica::Replica;
+use super::replica::comparison::Comparison;
 use super::replication::early_commit::Announcer;
 use super::types::{MemberNode, TypeConfig};
 

@@ -53,11 +53,7 @@ impl NetSnapshot<TypeConfig> for NetworkClient {
         cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
         _option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
-        self.check_not_taken_out()?;
-        if self.peers.health().report_of(self.target).is_taken_out() {
-            // The receiver would refuse the snapshot.
-            return Err(Unreachable::new(&diverged()).into());
-        }
+        self.check_neither_taken_out()?;
         let mut client = client_on(self.channel(Traffic::Log)?);
         let kept = self.kept_files(&snapshot).await?;
         let attempt = self.failed_transfers.next(self.target, kept.values().sum());
@@ -97,10 +93,8 @@ impl NetSnapshot<TypeConfig> for NetworkClient {
             TransferEnd::Failed(status) if status.code() == tonic::Code::ResourceExhausted => {
                 self.peers.log_problem(self.target, "a member has no disk space", status.message());
                 drop(transfer);
-                match tokio::time::timeout(SNAPSHOT_SPACE_RETRY, cancel).await {
-                    Ok(closed) => Err(StreamingError::Closed(closed)),
-                    Err(_) => Err(Unreachable::new(&status).into()),
-                }
+                let closed = tokio::time::timeout(SNAPSHOT_SPACE_RETRY, cancel).await;
+                Err(closed.map_or(Unreachable::new(&status).into(), StreamingError::Closed))
             }
             TransferEnd::Failed(status) => Err(self.transfer_failed(&status, attempt)),
             TransferEnd::Canceled(status) => {
@@ -124,6 +118,13 @@ impl NetSnapshot<TypeConfig> for NetworkClient {
 }
 
 impl NetworkClient {
+    /// Refuses a snapshot from a member that is taken out, and one to such a member, which would not accept it.
+    fn check_neither_taken_out(&self) -> Result<(), Unreachable<TypeConfig>> {
+        self.check_not_taken_out()?;
+        let is_refused = self.peers.health().report_of(self.target).is_taken_out();
+        if is_refused { Err(Unreachable::new(&diverged())) } else { Ok(()) }
+    }
+
     /// The value files that the receiver has kept from earlier transfers.
     async fn kept_files(
         &mut self,

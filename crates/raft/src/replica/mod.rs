@@ -2,6 +2,7 @@
 //!
 //! - `state_lock`: the lock around the state, which never blocks the raft thread for long
 //! - `state_dir`: where the state is stored
+//! - `comparison/`: compares the digests of the members, and finds those that have diverged
 //! - `disk_space`: the room that is left for the log and for the state
 //! - `backlog_limit`: waits while the storage has too much to write
 //! - `large_entry`: whether a large entry is being decoded or stored
@@ -16,6 +17,7 @@
 
 pub(super) mod applied_marker;
 pub(super) mod backlog_limit;
+pub(super) mod comparison;
 pub(super) mod disk_space;
 mod disk_watch;
 pub(super) mod kept_files;
@@ -40,6 +42,7 @@ use quorate_storage::{Backend, StorageError};
 use quorate_tasks::{self as tasks, clock, watch};
 
 use self::backlog_limit::BacklogLimit;
+use self::comparison::Comparison;
 use self::disk_space::DiskSpace;
 use self::kept_files::KeptFilesExpiry;
 use self::large_entry::LargeEntryWork;
@@ -47,7 +50,6 @@ use self::lost_writes::AppliedLeaders;
 use self::snapshot_space::SnapshotSpace;
 use self::sole_member::SoleMember;
 use self::state_lock::StateLock;
-use super::comparison::Comparison;
 use super::log::{LogPins, LogStore};
 use super::peers::Peers;
 use super::time::cluster_clock::ClusterClock;
