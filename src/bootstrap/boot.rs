@@ -8,26 +8,25 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_base::config::InitialCluster;
 use quorate_base::identity::{Identity, MemberId};
 use quorate_base::limits;
 use quorate_base::metrics::Metrics;
 use quorate_member::{FrontEnds, Member, MemberBuilder, MemberOptions, WorkerThread};
-use quorate_raft::codec::MembershipConfig;
 use quorate_raft::log::LogStore;
 use quorate_raft::peers::Peers;
-use quorate_raft::types::{MemberNode, StoredMembership};
+use quorate_raft::types::MemberNode;
 use quorate_raft::{
     BootstrapPlan, Connector, ForceNewClusterError, FoundCluster, InitialData, MemberNotAdded,
     Node, NodeOptions, NodeParts, PeerService, SelfRepair, StartError, bootstrap_plan,
     check_others_stopped, find_cluster, find_members, find_replacement, force_new_cluster,
-    is_superseded, record_force_flag, rejoin_check,
+    record_force_flag, rejoin_check,
 };
 use quorate_state::level::{ClusterVersion, Level, V0_2};
-use quorate_tasks::{self as tasks, clock};
+use quorate_tasks::clock;
 
 use super::alone::{self, ListedElsewhere, ListedMembers};
 use super::files::{MemberFiles, OpenedFiles};
+use super::initial::InitialMembership;
 
 /// A restarted member waits this many election timeouts for the other members to report which entries it must have. It
 /// may not vote without those entries; see `crates/raft/src/recovery/rejoin.rs`.
@@ -37,92 +36,6 @@ const REJOIN_ELECTION_TIMEOUTS: u32 = 1;
 /// that function to find out whether it was added as a replacement. If so, the running cluster lists a new member with
 /// this member's URLs. The timeout is short because in a new cluster no member can respond yet.
 const REPLACEMENT_TIMEOUT_DIVISOR: u32 = 5;
-
-/// The cluster as configured by flags. Used only while the member has no data.
-#[derive(Debug, Clone)]
-pub struct InitialMembership {
-    /// This member's identity in a cluster formed from these flags.
-    pub identity: Identity,
-    /// The members of `--initial-cluster`.
-    pub members: BTreeMap<u64, MemberNode>,
-    /// Whether the member joins a running cluster, to which it was added.
-    pub joins: bool,
-}
-
-impl InitialMembership {
-    /// The peer URLs of the members, by name.
-    pub(crate) fn peer_urls_by_name(&self) -> BTreeMap<String, Vec<String>> {
-        self.members.values().map(|node| (node.name.clone(), node.peer_urls.clone())).collect()
-    }
-
-    /// Asks the members listed in the flags for the current membership, until one of them replies. This matters for a
-    /// member that has joined but has not yet been contacted by a leader. If that member was removed in the meantime,
-    /// it learns so from the replies.
-    fn discover_members(&self, connector: &Arc<dyn Connector>, name: &str, peers: &Arc<Peers>) {
-        let name = name.to_owned();
-        let peer_urls_by_name = self.peer_urls_by_name();
-        if !self.joins || peer_urls_by_name.len() < 2 {
-            return;
-        }
-        let connector = Arc::clone(connector);
-        let peers = Arc::clone(peers);
-        tasks::spawn("discover-members", async move {
-            let others = find_members(&*connector, &name, &peer_urls_by_name).await;
-            if peers.others().is_empty() {
-                peers.update(others.iter().map(|(id, node)| (*id, node.peer_urls.as_slice())));
-            }
-        });
-    }
-
-    /// Whether the cluster of these flags runs under another incarnation id than `own` has; see [`is_superseded`].
-    async fn is_superseded(&self, own: &Peers, connector: &Arc<dyn Connector>) -> bool {
-        let incarnation = own.version().cluster_version().incarnation;
-        let Identity { cluster_id, member_id } = self.identity;
-        // Without its files, the member can join only if the flags describe it.
-        if incarnation == 0 || cluster_id.0 != own.cluster_id() || member_id.0 != own.member_id() {
-            return false;
-        }
-        let supported = own.version().supported();
-        let peers = Peers::new(supported, self.identity, Arc::clone(connector), Arc::default());
-        peers.update(self.members.iter().map(|(id, node)| (*id, node.peer_urls.as_slice())));
-        Box::pin(is_superseded(&peers, incarnation)).await
-    }
-
-    /// Whether this describes a new cluster whose only member is `identity`.
-    fn forms_alone(&self, identity: Identity) -> bool {
-        !self.joins && self.identity == identity && self.members.keys().eq([&identity.member_id.0])
-    }
-
-    /// Enables the detection of a disk that was restored from an old copy. From here on, each peer that sends a request
-    /// is checked against the membership in `log`. If the copy was made before the member first voted, it contains no
-    /// membership yet. In that case, the membership is taken from the flags, provided that they describe a
-    /// single-member cluster.
-    fn detect_stale_disk(&self, peers: &Peers, log: &LogStore, identity: Identity) {
-        if self.forms_alone(identity) && !log.has_seen_term() {
-            let voters = [identity.member_id.0].into();
-            let members = MembershipConfig::new(vec![voters], self.members.clone());
-            let members = members.expect("the voter is a member");
-            log.adopt_membership(&StoredMembership::new(None, members), None);
-        }
-        peers.stale_disk().set_log(log);
-    }
-
-    /// The membership of a new cluster. `None` if the member `name` is not part of it.
-    pub fn from_flags(
-        cluster: &InitialCluster,
-        token: &str,
-        name: &str,
-    ) -> Option<InitialMembership> {
-        let members = cluster.members(token);
-        let member_id = members.iter().find(|member| member.name == name)?.id;
-        let members = members.into_iter().map(|member| {
-            let peer_urls = member.peer_urls.iter().map(|url| url.as_str().to_owned()).collect();
-            (member.id.0, MemberNode { name: member.name, peer_urls, ..MemberNode::default() })
-        });
-        let identity = Identity { cluster_id: cluster.cluster_id(token), member_id };
-        Some(InitialMembership { identity, members: members.collect(), joins: false })
-    }
-}
 
 /// What is needed to start a member.
 pub struct Boot<P> {

@@ -3,7 +3,7 @@
 //!
 //! - `boot`: determines whether the member is new, joins a cluster, or has lost its data, before it takes part.
 //! - `files`: what it needs from the files. `open`: opens the log and the state, and checks that they match.
-//! - `settings`: compares the flags with the members in the data.
+//! - `initial`: the cluster that the flags describe. `settings`: compares the flags with the members in the data.
 //! - `alone`: finds out whether another cluster expects a member that is about to serve alone.
 //! - `discovery`: finds the initial members of a cluster. `resolve`: resolves host names.
 //! - `import`: a restored backup, or the data directory of an etcd.
@@ -13,13 +13,15 @@ mod boot;
 pub(crate) mod discovery;
 mod files;
 pub(crate) mod import;
+mod initial;
 pub(crate) mod open;
 pub(crate) mod resolve;
 mod settings;
 
 pub use alone::{ListedElsewhere, ListedMembers};
-pub use boot::{Boot, BootError, InitialMembership, PreparedMember};
+pub use boot::{Boot, BootError, PreparedMember};
 pub use files::{MemberFiles, OpenedFiles};
 pub use import::{Backup, BackupError, DataImportError, LogTail, LogTailError, Restored};
+pub use initial::InitialMembership;
 pub use open::OpenError;
 pub use settings::SecondCluster;
