@@ -18,7 +18,7 @@ use quorate_raft::types::MemberNode;
 use quorate_raft::{
     BootstrapPlan, Connector, ForceNewClusterError, FoundCluster, InitialData, MemberNotAdded,
     Node, NodeOptions, NodeParts, PeerService, SelfRepair, StartError, bootstrap_plan,
-    check_others_stopped, find_cluster, find_members, find_replacement, force_new_cluster,
+    check_others_stopped, find_added, find_cluster, find_members, force_new_cluster,
     record_force_flag, rejoin_check,
 };
 use quorate_state::level::{ClusterVersion, Level, V0_2};
@@ -31,11 +31,6 @@ use super::initial::InitialMembership;
 /// A restarted member waits this many election timeouts for the other members to report which entries it must have. It
 /// may not vote without those entries; see `crates/raft/src/recovery/rejoin.rs`.
 const REJOIN_ELECTION_TIMEOUTS: u32 = 1;
-
-/// The timeout for [`find_replacement`] is the election timeout divided by this number. A member without data calls
-/// that function to find out whether it was added as a replacement. If so, the running cluster lists a new member with
-/// this member's URLs. The timeout is short because in a new cluster no member can respond yet.
-const REPLACEMENT_TIMEOUT_DIVISOR: u32 = 5;
 
 /// What is needed to start a member.
 pub struct Boot<P> {
@@ -92,6 +87,9 @@ pub enum BootError<E: std::error::Error + 'static> {
     /// The member must start again, to import a backup.
     #[error("a backup was restored while this member was waiting")]
     Restored,
+    /// The member must start again, because it already answers its peers under the ids from its flags.
+    #[error("a running cluster has added this member while it was waiting")]
+    Added,
     /// The member must set its files aside, and start again. They contain no write of a client.
     #[error(
         "this member was interrupted while its cluster formed, and the others have formed it again"
@@ -262,10 +260,7 @@ impl<P: MemberFiles> Boot<P> {
         if has_import {
             return Ok(initial);
         }
-        let replacement = find_replacement(connector, name, &listed, *identity);
-        let timeout = election_timeout / REPLACEMENT_TIMEOUT_DIVISOR;
-        let replacement = tokio::time::timeout(timeout, replacement).await;
-        Ok(replacement.ok().flatten().unwrap_or(initial))
+        Ok(find_added(connector, name, &listed, *identity).await.unwrap_or(initial))
     }
 
     /// Whether this member may help to form a cluster without data.
@@ -347,6 +342,19 @@ impl<P: MemberFiles> Boot<P> {
         }
     }
 
+    /// Completes once a running cluster has added this member, which has the flags for a new cluster.
+    async fn wait_until_added(&self) {
+        let listed = self.membership.peer_urls_by_name();
+        let name = &self.options.name;
+        loop {
+            tokio::time::sleep(self.options.election_timeout).await;
+            if find_added(&*self.connector, name, &listed, self.membership.identity).await.is_some()
+            {
+                return;
+            }
+        }
+    }
+
     /// Creates the files of a member that has no files yet. Fails if the member has run before. Also fails if the
     /// member has data to import, but its cluster is already running with other data. A new cluster starts with the
     /// newest data that any of its members has imported.
@@ -358,10 +366,13 @@ impl<P: MemberFiles> Boot<P> {
         service: &PeerService,
     ) -> Result<(), BootError<P::Error>> {
         let own = self.files.initial_data();
+        let may_be_added =
+            own.is_none() && !self.membership.joins && identity == self.membership.identity;
         let plan = tokio::select! {
             biased;
             () = self.wait_for_restore() => return Err(BootError::Restored),
             plan = self.plan(identity, members.clone(), peers, service) => plan,
+            () = Box::pin(self.wait_until_added()), if may_be_added => return Err(BootError::Added),
         };
         // The permission is used up even if the member turns out not to be new.
         self.files.forbid_forming().map_err(BootError::Files)?;

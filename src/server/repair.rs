@@ -82,6 +82,10 @@ impl<'c> Repair<'c> {
                     tracing::info!("{error}; restarting to import it");
                     Ok(ExitReason::Restart)
                 }
+                BootError::Added => {
+                    tracing::info!("{error}; restarting to join it");
+                    Ok(ExitReason::Restart)
+                }
                 error => Err(error),
             };
         }

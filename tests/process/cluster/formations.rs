@@ -12,8 +12,11 @@ use std::process::Command;
 use std::time::Duration;
 
 use quorate_proto::etcdserverpb::RangeRequest;
+use quorate_proto::quorate::operate::ReplaceRequest;
+use quorate_proto::quorate::operate::operate_client::OperateClient;
 use rustix::process::Signal;
 use support::client::{channel, get, kv, put, save};
+use support::cluster::status;
 use support::program::{output, quoratectl};
 use support::server::{Launch, MemberAddresses, Server, program_under_test};
 use support::skip::oracle;
@@ -25,6 +28,7 @@ use super::members::add;
 pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
 pub(super) const EXISTING: &str = "--initial-cluster-state=existing";
 pub(super) const ALONE: &str = "has never had another member";
+const BESIDE: &str = "forms no cluster beside the data at";
 const FAILED: &str = "a restore has failed or is incomplete";
 
 /// Three machines, and a snapshot with the key `saved`.
@@ -320,6 +324,73 @@ async fn restore_waits_while_a_listed_member_serves_alone() {
     }
     alone.kill().await;
     assert_serve(&mut members, &["saved"]).await;
+}
+
+/// Short timeouts, so that a new cluster soon stops waiting for a member that does not respond.
+const QUICK: [&str; 2] = ["--heartbeat-interval=30", "--election-timeout=300"];
+
+/// Waits until each of `members` has logged once more that it waits because of the data of `other`. The interval of
+/// that message exceeds the wait for a silent member.
+async fn assert_wait_beside(members: &[Server], other: &MemberAddresses) {
+    let text = format!("{BESIDE} {}", other.peer_url);
+    let counts = Vec::from_iter(members.iter().map(|member| member.lines(&text).len()));
+    for (member, count) in members.iter().zip(counts) {
+        until_true("it waits", async || member.lines(&text).len() > count).await;
+    }
+}
+
+/// Regression: the two new members formed an empty cluster, and kept the first one out.
+#[tokio::test]
+#[ignore = "slow"]
+async fn empty_members_wait_beside_data_until_they_are_added() {
+    let machines = Machines::new(&program_under_test()).await;
+    let mut first = machines.start_with(0, 0..1, &[]);
+    first.until_ready().await;
+    write(&first, "kept").await;
+    let mut added = [1, 2].map(|at| machines.start_with(at, 0..3, &QUICK));
+    assert_wait_beside(&added, &machines.all[0]).await;
+    assert_eq!(first.line("Choose a side"), None);
+
+    // The first member restarts with the new list, too.
+    stop(&mut first).await;
+    assert_wait_beside(&added, &machines.all[0]).await;
+    let mut first = machines.start_with(0, 0..3, &QUICK);
+    first.until_ready().await;
+    for at in 0..2 {
+        add(&first, &machines.all[at + 1], false).await.expect("it is added");
+        assert_serve(&mut added[at..=at], &["kept"]).await;
+    }
+}
+
+/// The member with data has the cluster id of the list, but another member id, and no leader.
+#[tokio::test]
+#[ignore = "slow"]
+async fn empty_members_wait_beside_a_replacement_until_it_is_wiped() {
+    let machines = Machines::new(&program_under_test()).await;
+    let start = |at| machines.start_with(at, 0..3, &QUICK);
+    let mut members = [0, 1, 2].map(start);
+    assert_serve(&mut members, &[]).await;
+    write(&members[0], "old").await;
+    let [first, second, third] = members;
+    let header = status(third.endpoint()).await.and_then(|status| status.header);
+    let id = header.expect("it responds").member_id;
+    drop(third);
+    machines.wipe(2);
+    let request = ReplaceRequest { id, peer_urls: vec![machines.all[2].peer_url.clone()] };
+    let mut operator = OperateClient::new(channel(first.endpoint(), TIMEOUT));
+    operator.replace(request).await.expect("it is replaced");
+    // The replacement's list yields another cluster id, as it does once the members have changed.
+    let mut replacement = [machines.start_with(2, 1..3, &QUICK)];
+    assert_serve(&mut replacement, &["old"]).await;
+
+    drop([first, second]);
+    (0..2).for_each(|at| machines.wipe(at));
+    let mut members = Vec::from([0, 1].map(start));
+    assert_wait_beside(&members, &machines.all[2]).await;
+    drop(replacement);
+    machines.wipe(2);
+    members.push(start(2));
+    assert_serve(&mut members, &[]).await;
 }
 
 /// Regression: after a failed restore, the members formed an empty cluster.

@@ -147,14 +147,11 @@ async fn replaced_member_returns_with_the_flags_of_a_new_cluster() {
     let id = id_of(&cluster.members[2]).await;
     let mut lost = cluster.members.remove(2);
     lost.kill().await;
-    let mut launch = lost.launched().clone();
+    let launch = lost.launched().clone();
     fs::remove_dir_all(&launch.data_dir).expect("remove the data");
     let request = ReplaceRequest { id, peer_urls: vec![launch.addresses.peer_url.clone()] };
     let channel = channel(cluster.members[0].endpoint(), TIMEOUT);
     OperateClient::new(channel).replace(request).await.expect("it is replaced");
-    // Raise the election timeout, because this member waits only a fraction of that timeout for the other members to
-    // respond.
-    launch.extra.push("--election-timeout=10000".to_owned());
     let mut back = Server::launch(launch);
     back.until_ready().await;
     assert_eq!(count(&back).await, 10);

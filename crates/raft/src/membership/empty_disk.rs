@@ -8,7 +8,8 @@
 //!
 //! Members of a new cluster have no log and respond that they are *blank*. If some members do not respond, the caller
 //! waits for a timeout and then accepts a majority of blank responses, because a new cluster may start while a minority
-//! of its members is missing.
+//! of its members is missing. A member that has shown data is not missing: even if it has other ids and refuses the
+//! request, no empty cluster is formed until it responds as blank.
 //!
 //! **Limit:** members that lost their data regard themselves as new if no member with data can be reached before the
 //! timeout. The cluster that they then form has a different incarnation id (the random id that a cluster gets when it
@@ -28,7 +29,7 @@
 //! base snapshot. Before a member decides, it takes into account every request that it has received. After it has
 //! decided, it reports its decision to every caller.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
 use std::io;
 use std::time::{Duration, Instant};
@@ -38,13 +39,14 @@ use quorate_base::limits;
 use quorate_proto::quorate::peer::Standing;
 use quorate_state::level::{Level, V0_6};
 use quorate_tasks::clock;
-use tonic::Status;
+use tonic::{Code, Status};
 
 use super::Membership;
+use super::join::{LogProbe, probe_log};
 use super::restore::{Answer, OtherCluster, ignore_other_clusters, is_left_over};
 use crate::log::LogStore;
 use crate::peers::bootstrap_plan::{BaseSnapshot, BootstrapPlan, BootstrapStatus};
-use crate::peers::{Peers, RemovedMembers, failure_reason};
+use crate::peers::{Peers, RemovedMembers, failure_reason, is_refusal_by_incarnation};
 
 /// The time, in election timeouts, for which blank members wait for a member that does not respond. After that, they
 /// start the cluster without the silent member. The wait is long, because that member may be the only one that still
@@ -109,6 +111,7 @@ pub async fn bootstrap_plan(
             peers.removed_members().set_removed();
             return None;
         }
+        survey.record_data(peers, &answers).await;
         let now = clock::now();
         let callers = bootstrap_status.callers();
         // A member that has restarted since it responded has drawn another id.
@@ -146,7 +149,11 @@ pub async fn bootstrap_plan(
             Finding::Undecided => {}
         }
         if survey.is_log_due(now, DOWN_ELECTION_TIMEOUTS * election_timeout) {
-            round.log_reason(max_wait.saturating_sub(waited), errors);
+            if round.has_other_data && round.count(Standing::Unsure) == 0 {
+                survey.log_other_data(peers);
+            } else {
+                round.log_reason(max_wait.saturating_sub(waited), errors);
+            }
         }
         tokio::time::sleep(limits::JOIN_RETRY).await;
     }
@@ -160,6 +167,8 @@ struct Survey<'a> {
     bases: BTreeMap<u64, Option<BaseSnapshot>>,
     /// Whether each member has last reported a failed restore. That still counts while it is stopped to repeat it.
     failed_restores: BTreeMap<u64, bool>,
+    /// The members whose last response has shown data. That still counts while they are silent, as during a restart.
+    with_data: BTreeSet<u64>,
     /// When a member was last added to `bases`; initially the start of the survey.
     since: Instant,
     logged_at: Option<Instant>,
@@ -173,6 +182,7 @@ impl<'a> Survey<'a> {
             others,
             bases: BTreeMap::new(),
             failed_restores: BTreeMap::new(),
+            with_data: BTreeSet::new(),
             since: clock::now(),
             logged_at: None,
             needs_majority: true,
@@ -196,6 +206,37 @@ impl<'a> Survey<'a> {
                 self.since = now;
             }
         }
+    }
+
+    /// Records which members have data, according to their `answers`. That does not matter to a member that a running
+    /// cluster expects. For one with imported data, `restore` decides.
+    async fn record_data(&mut self, peers: &Peers, answers: &[Result<Answer, Status>]) {
+        let is_new = answers.iter().flatten().any(|(standing, _)| *standing == Standing::New);
+        if self.own.is_some() || is_new {
+            return;
+        }
+        let checks = self.others.iter().zip(answers).map(|(id, answer)| log_of(peers, *id, answer));
+        for (other, log) in self.others.iter().zip(join_all(checks).await) {
+            match log {
+                LogProbe::NotBlank => self.with_data.insert(*other),
+                LogProbe::Blank => self.with_data.remove(other),
+                LogProbe::Silent => continue,
+            };
+        }
+    }
+
+    /// Names the members with data, and the ways out. Only the operator knows whether that data is wanted.
+    fn log_other_data(&self, peers: &Peers) {
+        let urls = |id: &u64| peers.urls(*id).unwrap_or_default().join(",");
+        let others = Vec::from_iter(self.with_data.iter().map(urls)).join(" and ");
+        let own = urls(&peers.member_id());
+        tracing::warn!(
+            "this member has no data, and forms no cluster beside the data at {others}. If that data is wanted, add \
+             this member to its cluster, which it then joins: quoratectl member add NAME --peer-urls={own}, or `member \
+             replace` for a lost machine. If that cluster has no majority, see \"Survive a lost majority\" in the \
+             runbook first. If the data is a leftover, stop its member, move its data directory aside, and start it \
+             again; if it stays down, restart this member"
+        );
     }
 
     /// How many election timeouts to wait for the members that are silent now.
@@ -222,6 +263,7 @@ impl<'a> Survey<'a> {
             answers,
             own: self.own,
             awaits_restore: self.own.is_none() && self.failed_restores.values().any(|it| *it),
+            has_other_data: !self.with_data.is_empty(),
             has_base,
             waits_for_silent,
             needs_majority,
@@ -258,6 +300,8 @@ struct Round<'a> {
     other_cluster: OtherCluster,
     /// Whether this member has no data, and a restore has failed on another one.
     awaits_restore: bool,
+    /// Whether this member has no data, and another one has shown the data of a cluster.
+    has_other_data: bool,
 }
 
 impl Round<'_> {
@@ -308,7 +352,7 @@ impl Round<'_> {
             return new_if(suffices(blank + 1), newest);
         }
         // This member may only follow such an owner.
-        if self.needs_base || self.awaits_restore {
+        if self.needs_base || self.awaits_restore || self.has_other_data {
             return Finding::Undecided;
         }
         // Another member has already decided to start without data.
@@ -387,6 +431,20 @@ impl Round<'_> {
                 "this member has no data; waiting for other members to report whether it is new"
             );
         }
+    }
+}
+
+/// What the `answer` of `member` shows about its data.
+async fn log_of(peers: &Peers, member: u64, answer: &Result<Answer, Status>) -> LogProbe {
+    match answer {
+        Ok((Standing::Blank, _)) => LogProbe::Blank,
+        Ok(_) => LogProbe::NotBlank,
+        Err(status) if is_refusal_by_incarnation(status) => LogProbe::NotBlank,
+        // The member has other ids. It may be a replacement, run an earlier release, or only have a wrong list.
+        Err(status) if status.code() == Code::FailedPrecondition => {
+            probe_log(peers.connector(), &peers.urls(member).unwrap_or_default()).await
+        }
+        Err(_) => LogProbe::Silent,
     }
 }
 
@@ -581,6 +639,20 @@ mod tests {
         let restored = [replies_with(Blank, adopted), SILENT];
         assert_eq!(joining(&blank), Finding::Undecided);
         assert_eq!(joining(&restored), Finding::New(Some(adopted)));
+    }
+
+    #[test]
+    fn other_data_prevents_an_empty_cluster_but_no_restore() {
+        let finding = |answers| {
+            Round { has_other_data: true, ..round(answers, None, false, false) }.finding()
+        };
+        let adopted = BaseSnapshot::adopted(OLD.id);
+        let blank = [replies(Blank), SILENT];
+        let restored = [replies_with(Blank, adopted), SILENT];
+        let running = [replies(New), SILENT];
+        assert_eq!(finding(&blank), Finding::Undecided);
+        assert_eq!(finding(&restored), Finding::New(Some(adopted)));
+        assert_eq!(finding(&running), EMPTY);
     }
 
     #[test]

@@ -72,11 +72,10 @@ pub async fn find_cluster(
     }
 }
 
-/// Checks, without retrying, whether this member was replaced after it had lost its data. That is the case if the
-/// running cluster lists a new member with this member's peer URLs, but with an id other than the one in `initial`. The
-/// check is needed because a replaced member may still be started with the flags for a new cluster. In a Kubernetes
-/// StatefulSet, it always is.
-pub async fn find_replacement(
+/// Checks, without retrying, whether a running cluster lists a new member with this member's peer URLs, but under other
+/// ids than `initial`. The check is needed because an added member or a replacement may be started with the flags for a
+/// new cluster. In a Kubernetes StatefulSet, it always is.
+pub async fn find_added(
     connector: &dyn Connector,
     name: &str,
     listed: &BTreeMap<String, Vec<String>>,
@@ -87,9 +86,8 @@ pub async fn find_replacement(
     else {
         return None;
     };
-    let is_other = cluster_id == initial.cluster_id && member_id != initial.member_id;
     let identity = Identity { cluster_id, member_id };
-    is_other.then(|| FoundCluster { identity, members: members.nodes() })
+    (identity != initial).then(|| FoundCluster { identity, members: members.nodes() })
 }
 
 /// Returns the members of the running cluster, for a member that has joined it but has not heard from a leader yet.

@@ -59,6 +59,7 @@ pub use connection::{
     Connector, PeerConnection, PeerError, TcpConnector, Transport, TransportError,
 };
 use distance::Distances;
+pub(crate) use formation::is_refusal_by_incarnation;
 use formation::{ForeignLeaders, ForeignVoters, Formation};
 pub(crate) use forwarding::Forwarder;
 use health::HealthExchange;

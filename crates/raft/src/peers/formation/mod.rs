@@ -47,6 +47,19 @@ impl fmt::Display for Formation {
 impl Formation {
     /// Why the member `me` refuses `caller`, which belongs to `other`. Both log this text, so it takes neither's side.
     pub(super) fn refusal(self, me: u64, caller: u64, other: Formation) -> Status {
+        let is_unformed = self.incarnation == 0 || other.incarnation == 0;
+        let advice = if is_unformed && self.cluster_id != other.cluster_id {
+            // Members without data are no side to choose, however many they are.
+            "One of them has not formed a cluster yet: check its --initial-cluster, and see its log"
+        } else {
+            &format!(
+                "Choose a side, usually the majority. Stop each member of the other side, {REMEDY}"
+            )
+        };
+        self.refusal_with(me, caller, other, advice)
+    }
+
+    fn refusal_with(self, me: u64, caller: u64, other: Formation, advice: &str) -> Status {
         let problem = if self.cluster_id == other.cluster_id {
             "a member belongs to another incarnation of this cluster"
         } else {
@@ -54,8 +67,7 @@ impl Formation {
             "etcdserver: cluster ID mismatch"
         };
         let mut status = Status::failed_precondition(format!(
-            "{problem}: member {caller:x} is in {other}, and member {me:x} in {self}. They exchange no data. Choose a \
-             side, usually the majority. Stop each member of the other side, {REMEDY}"
+            "{problem}: member {caller:x} is in {other}, and member {me:x} in {self}. They exchange no data. {advice}"
         ));
         status.metadata_mut().insert(CLUSTER_ID, self.cluster_id.into());
         status.metadata_mut().insert(INCARNATION, self.incarnation.into());
@@ -67,6 +79,12 @@ impl Formation {
         let number = |key: &str| headers.get(key)?.to_str().ok()?.parse().ok();
         Some(Formation { cluster_id: number(CLUSTER_ID)?, incarnation: number(INCARNATION)? })
     }
+}
+
+/// Whether `status` is the refusal by a member of another cluster that has been formed, and so has data.
+pub(crate) fn is_refusal_by_incarnation(status: &Status) -> bool {
+    let other = Formation::of_refusal(&status.metadata().clone().into_headers());
+    other.is_some_and(|other| other.incarnation != 0)
 }
 
 /// This member's voters, each with the other formation that has last called under its id or responded at its URLs.
