@@ -149,7 +149,7 @@ impl<P: MemberFiles> Boot<P> {
     ) -> Result<PreparedMember, BootError<P::Error>> {
         let election_timeout = self.options.election_timeout;
         let owner = self.files.owner();
-        let FoundCluster { identity, members } = self.identify().await?;
+        let cluster @ FoundCluster { identity, .. } = self.identify().await?;
         let peers = self.peers(identity);
         let service = PeerService::new(Arc::clone(&peers));
         let forms_alone = owner.is_none() && self.membership.forms_alone(identity);
@@ -164,10 +164,10 @@ impl<P: MemberFiles> Boot<P> {
         if let Some(serve) = serve.take_if(|_| owner.is_none()) {
             // The members of a new cluster query each other, so requests must be served before the files are created.
             serve(&service, &peers);
-            self.create_files(identity, &members, &peers, &service).await?;
+            self.create_files(identity, &cluster.members, &peers, &service).await?;
         }
         let cluster_version = self.files.cluster_version();
-        let files = open_files(self.files, identity, &peers, &service)?;
+        let files = open_files(self.files, &cluster, &peers, &service).await?;
         if let Some(serve) = serve {
             serve(&service, &peers);
             if files.are_unused() && self.membership.is_superseded(&peers, &self.connector).await {
@@ -222,7 +222,7 @@ impl<P: MemberFiles> Boot<P> {
     /// Determines the ids of this member and its cluster. The list of members is empty if the files have one.
     async fn identify(&self) -> Result<FoundCluster, BootError<P::Error>> {
         if let Some(identity) = self.files.owner() {
-            return Ok(FoundCluster { identity, members: BTreeMap::new() });
+            return Ok(FoundCluster::new(identity, BTreeMap::new()));
         }
         tokio::select! {
             biased;
@@ -239,7 +239,7 @@ impl<P: MemberFiles> Boot<P> {
         let listed = self.membership.peer_urls_by_name();
         let InitialMembership { identity, members, joins } = &self.membership;
         let election_timeout = self.options.election_timeout;
-        let initial = FoundCluster { identity: *identity, members: members.clone() };
+        let initial = FoundCluster::new(*identity, members.clone());
         let has_import = self.files.initial_data().is_some();
         if *joins || (self.repairs_itself && !has_import) {
             let repair = SelfRepair {
@@ -425,15 +425,16 @@ async fn rejoin<E: std::error::Error + 'static>(
     if peers.removed_members().is_removed() { Err(BootError::Removed) } else { Ok(()) }
 }
 
-/// Opens the files of `identity`, and makes their contents known to `peers` and `service`.
-fn open_files<P: MemberFiles>(
+/// Opens the files of this member of `cluster`, and makes their contents known to `peers` and `service`.
+async fn open_files<P: MemberFiles>(
     files: P,
-    identity: Identity,
+    cluster: &FoundCluster,
     peers: &Peers,
     service: &PeerService,
 ) -> Result<OpenedFiles, BootError<P::Error>> {
     publish_version(files.cluster_version(), peers, service);
-    let files = files.open(identity).map_err(BootError::Files)?;
+    let files = files.open(cluster.identity).map_err(BootError::Files)?;
+    cluster.record_learner(&files.log).await?;
     peers.removed_members().update(files.state.removed_members());
     service.set_log(files.log.clone());
     Ok(files)

@@ -1,7 +1,8 @@
 //! Answers requests for votes, and enables this member's own campaigns after a start.
 //!
 //! **Invariant:** a member votes only for candidates whose log reaches its *minimum log id*, and campaigns only once
-//! its own log does. `recovery/rejoin.rs` determines that id.
+//! its own log does. `recovery/rejoin.rs` determines that id. A member that has one, but an empty log, does not vote at
+//! all; see `membership/join.rs`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -51,11 +52,13 @@ impl Elections {
         self.engine.raft.pre_vote(request).await
     }
 
-    /// Refuses a candidate that lacks entries which may be committed.
+    /// Refuses a candidate that lacks entries which may be committed. A member that has joined, but has no entries yet,
+    /// cannot tell which those are.
     fn refuse_vote(&self, asked: &VoteRequest<TypeConfig>) -> Option<VoteResponse<TypeConfig>> {
         let log = &self.engine.replica.log;
-        let min_log_id =
-            log.min_log_id().filter(|min_log_id| !reaches(asked.last_log_id, *min_log_id))?;
+        let min_log_id = log
+            .min_log_id()
+            .filter(|id| log.last_log_id().is_none() || !reaches(asked.last_log_id, *id))?;
         let vote = log.saved_vote().unwrap_or_else(|| codec::vote_from_pb(pb::Vote::default()));
         Some(VoteResponse::new(vote, Some(min_log_id), false))
     }

@@ -2,6 +2,10 @@
 //!
 //! Both ids were chosen when the member was added, and cannot be derived from flags. So the member queries the other
 //! members listed in its flags, and finds itself in their membership by its own peer URLs.
+//!
+//! **Invariant:** a member that has joined as a learner grants no vote while its log is empty. Two machines with the
+//! same settings may both take the new id, and the one that the leader has not reached lacks what the other has
+//! acknowledged. A member is promoted only once it has entries, so its own vote is never missed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
@@ -16,8 +20,10 @@ use quorate_tasks::clock;
 use tonic::Code;
 
 use crate::codec;
+use crate::log::LogStore;
+use crate::options::StartError;
 use crate::peers::Connector;
-use crate::types::{MemberNode, StoredMembership};
+use crate::types::{LogId, MemberNode, StoredMembership};
 
 /// The member that wants to join was not added.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
@@ -35,6 +41,25 @@ pub struct FoundCluster {
     pub identity: Identity,
     /// All members, by id.
     pub members: BTreeMap<u64, MemberNode>,
+    /// The committed entry that lists this member as a learner, if it joins as one.
+    pub learner_entry: Option<LogId>,
+}
+
+impl FoundCluster {
+    /// The cluster of `members`, which the flags or the files describe.
+    pub fn new(identity: Identity, members: BTreeMap<u64, MemberNode>) -> FoundCluster {
+        FoundCluster { identity, members, learner_entry: None }
+    }
+
+    /// Makes the entry that lists a learner the minimum log id of its new `log`. That withholds its vote until it has
+    /// entries, also after a restart; see `election/votes.rs`.
+    ///
+    /// # Errors
+    /// If the log cannot be written.
+    pub async fn record_learner(&self, log: &LogStore) -> Result<(), StartError> {
+        let Some(entry) = self.learner_entry else { return Ok(()) };
+        log.raise_min_log_id(entry).await.map_err(|error| StartError(error.to_string()))
+    }
 }
 
 /// Finds the running cluster to which the member `name` was added. `listed` contains the peer URLs of
@@ -57,8 +82,7 @@ pub async fn find_cluster(
         let since = *responded_at.get_or_insert(now);
         let timeout = match members.find_member(connector, own).await {
             SearchResult::Found(member_id) => {
-                let identity = Identity { cluster_id, member_id };
-                return Ok(FoundCluster { identity, members: members.nodes() });
+                return Ok(members.cluster_of(Identity { cluster_id, member_id }));
             }
             // The change that adds this member may still be in progress.
             SearchResult::NotFound => 2 * election_timeout,
@@ -87,7 +111,7 @@ pub async fn find_added(
         return None;
     };
     let identity = Identity { cluster_id, member_id };
-    (identity != initial).then(|| FoundCluster { identity, members: members.nodes() })
+    (identity != initial).then(|| members.cluster_of(identity))
 }
 
 /// Returns the members of the running cluster, for a member that has joined it but has not heard from a leader yet.
@@ -208,6 +232,14 @@ enum SearchResult {
 impl Members {
     pub(super) fn nodes(&self) -> BTreeMap<u64, MemberNode> {
         self.membership.nodes().map(|(id, node)| (*id, node.clone())).collect()
+    }
+
+    /// The cluster as the member `identity` joins it.
+    pub(super) fn cluster_of(&self, identity: Identity) -> FoundCluster {
+        let is_learner = self.membership.voter_ids().all(|id| id != identity.member_id.0);
+        // A minimum log id with the index 0 is a marker.
+        let learner_entry = self.membership.log_id().filter(|entry| is_learner && entry.index > 0);
+        FoundCluster { identity, members: self.nodes(), learner_entry }
     }
 
     /// Whether the member `id` votes, or will once it has caught up.

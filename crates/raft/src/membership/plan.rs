@@ -236,7 +236,9 @@ impl MembershipView {
     /// Whether `id` is running, has the right data, and would not delay writes as a voter. The criterion is the absolute
     /// number of entries that it lacks. etcd instead allows a member to lack a tenth of the log, however long that is.
     pub(super) fn can_vote(&self, id: u64) -> bool {
-        let missing = self.matched.get(&id).map(|matched| self.last.saturating_sub(*matched));
+        // A member with an empty log grants no vote, however short the leader's log is.
+        let matched = self.matched.get(&id).filter(|matched| **matched > 0);
+        let missing = matched.map(|matched| self.last.saturating_sub(*matched));
         let missing_max = self.recent_entries.max(IN_FLIGHT_ENTRIES_MAX);
         self.started.contains(&id)
             && self.active.contains(&id)
@@ -492,6 +494,8 @@ mod tests {
         all.recent_entries = 1500;
         assert!(is_voter(&mut all, 1500), "the leader appends this many in the meantime");
         assert!(!is_voter(&mut all, 1501));
+        all.last = 5;
+        assert!(!is_voter(&mut all, 5), "its log is empty");
     }
 
     /// Regression: a member was replaced twice, and both new members became voters.

@@ -232,15 +232,14 @@ impl SelfRepair {
         })?;
         let member_id = members.member_at(&*self.connector, self.own_urls()).await;
         let member_id = member_id.ok_or_else(|| Obstacle::NotListed(self.own_urls().join(",")))?;
-        let nodes = members.nodes();
-        let node = &nodes[&member_id.0];
+        let cluster = members.cluster_of(Identity { cluster_id, member_id });
+        let node = &cluster.members[&member_id.0];
         let replacement = AddMember {
             peer_urls: node.peer_urls.clone(),
             is_learner: !members.is_voter(member_id.0),
             replaces: member_id.0,
             is_replica: node.is_replica,
         };
-        let cluster = FoundCluster { identity: Identity { cluster_id, member_id }, members: nodes };
         Ok(Listing { cluster, replacement })
     }
 

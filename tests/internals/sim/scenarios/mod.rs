@@ -800,6 +800,10 @@ pub(crate) const SCENARIOS: &[(&str, Scenario)] = &[
     ("three_disks_are_repaired_in_turn", self_repair::three_disks_are_repaired_in_turn),
     ("two_of_five_disks_are_repaired_at_once", self_repair::two_of_five_disks_are_repaired_at_once),
     ("two_wiped_members_form_no_cluster", self_repair::two_wiped_members_form_no_cluster),
+    (
+        "second_machine_with_one_id_grants_no_vote",
+        self_repair::second_machine_with_one_id_grants_no_vote,
+    ),
     ("keys_set_after_an_outage_keep_their_ttl", redis::keys_set_after_an_outage_keep_their_ttl),
     ("wrong_wall_clocks_move_no_lock", redis::wrong_wall_clocks_move_no_lock),
     ("corrected_time_survives_a_restart", redis::corrected_time_survives_a_restart),

@@ -14,7 +14,7 @@ use support::workload::ClusterClient;
 use tokio::time::sleep;
 
 use crate::sim::machines::host::{Crash, member_id};
-use crate::sim::machines::net::peer_urls;
+use crate::sim::machines::net::{Dialing, peer_urls};
 use crate::sim::operators::wait_signal;
 use crate::sim::plan::Plan;
 use crate::sim::run::{check_convergence, connection};
@@ -179,5 +179,38 @@ pub(crate) fn two_wiped_members_form_no_cluster(seed: u64) -> Vec<String> {
         if keys != Some(40) {
             cluster.violated(RULE, format!("{keys:?} keys of 40"));
         }
+    })
+}
+
+/// Two machines with the same settings take the id of one replacement, and the leader reaches only the first. The
+/// second, which has restarted since, then takes its place, beside a member that lacks a write.
+pub(crate) fn second_machine_with_one_id_grants_no_vote(seed: u64) -> Vec<String> {
+    run_scenario(seed, async |cluster| {
+        let leader = cluster.settled_leader().await;
+        let [lagging, twice] = [1, 2].map(|offset| (leader + offset) % 3);
+        let host = &cluster.hosts[twice];
+        let set_dialing = |dialing| {
+            for from in [leader, lagging] {
+                cluster.world.net.change(from, twice, |link| link.dialing = dialing);
+            }
+        };
+        set_dialing(Dialing::Fails);
+        cluster.wipe(&[twice]).await;
+        cluster.wait_for("it has joined", || host.is_up()).await;
+        let second_machine = host.copy();
+        set_dialing(Dialing::Works);
+        cluster.until_repaired().await;
+        cluster.settle().await;
+
+        cluster.hosts[lagging].crash(Crash::Kill).await;
+        cluster.put(leader, 1, 10).await;
+        cluster.hosts[leader].crash(Crash::Kill).await;
+        cluster.replace_disk(twice, async |_| host.restore(&second_machine)).await;
+        cluster.hosts[lagging].start().await;
+        sleep(20 * SECOND).await;
+        cluster.check(!cluster.hosts[lagging].leads(), RULE, "a member without the write leads");
+        cluster.hosts[leader].start().await;
+        check_convergence(&cluster.world, &cluster.hosts).await;
+        cluster.check(cluster.exists("k0").await, RULE, "k0 was acknowledged");
     })
 }
