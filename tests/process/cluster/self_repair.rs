@@ -11,6 +11,7 @@ use support::cluster::{Cluster, status};
 use support::ctl::stdout;
 use support::load::{Clients, Load};
 use support::program::quoratectl;
+use support::relay::Relay;
 use support::seed;
 use support::server::{Launch, MemberAddresses, Server, program_under_test};
 
@@ -259,6 +260,34 @@ async fn replica_waits_until_it_is_added_and_stays_a_replica() {
     let listed = ctl(&["--endpoints", voter.endpoint(), "member", "list"]);
     let learners: Vec<bool> = listed.lines().map(|line| line.ends_with("true")).collect();
     assert!(learners == [true, false] || learners == [false, true], "{listed}");
+}
+
+/// Regression: a second machine could not reach the first under their common name, and evicted it.
+#[tokio::test]
+#[ignore = "slow"]
+async fn second_machine_waits_while_the_first_responds_to_the_leader() {
+    let voter = Server::start_alone(&program_under_test());
+    let listener = MemberAddresses::free("twice");
+    let relay = Relay::start(&listener.peer_url, |_| Vec::new());
+    let addresses = MemberAddresses { peer_url: relay.url(), ..listener.clone() };
+    let all = [voter.launched().addresses.clone(), addresses.clone()];
+    let start = |at: &MemberAddresses| {
+        let own = MemberAddresses { client_url: at.client_url.clone(), ..addresses.clone() };
+        let listen = format!("--listen-peer-urls={}", at.peer_url);
+        Server::spawn(&program_under_test(), &own, &all, &[FLAG, &listen])
+    };
+    let add = ["member", "add", "twice", "--replica", "--peer-urls", &addresses.peer_url];
+    ctl(&[&["--endpoints", voter.endpoint()], &add[..]].concat());
+    let mut first = start(&listener);
+    first.until_ready().await;
+
+    // Only the leader's open connections still lead to the first machine.
+    relay.set_refusing(true);
+    let second = start(&MemberAddresses::free("twice"));
+    second.until_line("another process serves", TIMEOUT).await;
+    assert_eq!(second.line("replaces its former self"), None);
+    first.kill().await;
+    second.until_line("replaces its former self", TIMEOUT).await;
 }
 
 /// Regression: the member waited for a majority that no longer existed, and ignored SIGTERM.

@@ -424,6 +424,10 @@ pub struct MembersReply {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ChangeRequest {
+    /// The sender has no data, and replaces its former self. Refused as URL_IN_USE while that member responds. Releases
+    /// before level 7 ignore this.
+    #[prost(bool, tag = "5")]
+    pub is_self_repair: bool,
     #[prost(oneof = "change_request::Change", tags = "1, 2, 3, 4")]
     pub change: ::core::option::Option<change_request::Change>,
 }

@@ -22,7 +22,7 @@ use openraft::raft::Precondition;
 use quorate_base::identity::MemberId;
 use quorate_base::limits;
 use quorate_proto::quorate::peer::change_request::Change;
-use quorate_proto::quorate::peer::{AddMember, ChangeRefusal, ChangeReply};
+use quorate_proto::quorate::peer::{AddMember, ChangeRefusal, ChangeReply, ChangeRequest};
 use quorate_state::level::{V0_2, V0_3, V0_4, V0_8};
 use quorate_tasks::clock;
 
@@ -128,6 +128,23 @@ impl Membership {
         }
     }
 
+    /// Like [`Membership::change`], at the request of another member. A self-repair is refused while the member that it
+    /// would replace responds, or two machines with the same settings would evict each other forever. Followers check
+    /// that, too, because the member may be their leader.
+    pub(crate) async fn change_for_peer(
+        &self,
+        change: &Change,
+        is_self_repair: bool,
+    ) -> Result<ChangeReply, ChangeRefusal> {
+        if is_self_repair
+            && let Change::Add(AddMember { replaces, .. }) = change
+            && self.engine.peers.responds(*replaces).await
+        {
+            return Err(ChangeRefusal::UrlInUse);
+        }
+        self.change(change).await
+    }
+
     /// Performs `change`, or returns `None` if it must be retried. With `is_early`, transient refusals also return
     /// `None`.
     async fn try_change(
@@ -212,9 +229,10 @@ impl Membership {
             .leader()
             .filter(|_| !self.view.is_leader())
             .ok_or(ChangeRefusal::NotLeader)?;
+        let request = ChangeRequest { change: Some(change), is_self_repair: false };
         tokio::select! {
             biased;
-            answer = self.engine.peers.change_members(leader, change, timeout) => answer,
+            answer = self.engine.peers.change_members(leader, request, timeout) => answer,
             () = self.view.wait_other_leader(leader) => Err(ChangeRefusal::Unknown),
         }
     }

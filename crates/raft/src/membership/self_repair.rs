@@ -6,6 +6,7 @@
 //!
 //! **Invariants:**
 //! - The member takes an id only if an up-to-date member confirms that this id has never run; see `empty_disk`.
+//! - A member that responds to the leader is not replaced; see `changes`.
 //! - The member forms a cluster only if the operator has allowed it on this disk. The permission is lost with the disk,
 //!   so members that were wiped together wait. Joining a member with a restored backup needs no permission.
 
@@ -17,8 +18,8 @@ use futures_util::future::join_all;
 use quorate_base::identity::{Identity, MemberId};
 use quorate_base::limits;
 use quorate_proto::quorate::peer::change_request::Change;
-use quorate_proto::quorate::peer::{AddMember, ChangeRefusal, Standing};
-use quorate_state::level::Level;
+use quorate_proto::quorate::peer::{AddMember, ChangeRefusal, ChangeRequest, Standing};
+use quorate_state::level::{Level, V0_8};
 use quorate_tasks::clock;
 
 use super::join::{
@@ -70,7 +71,8 @@ enum Obstacle {
     )]
     NotListed(String),
     #[error(
-        "another process serves at this member's peer URL {0}; check --name and --initial-cluster"
+        "another process serves at this member's peer URL {0}; stop it if this machine takes its place, or else check \
+         --name and --initial-cluster"
     )]
     UrlServed(String),
     #[error("the leader has not replaced member {0}: {1:?}")]
@@ -260,22 +262,30 @@ impl SelfRepair {
                 Err(Obstacle::NoMajority)
             };
         }
-        // Check that the listed member is not running, or a second machine with a copy of its settings would evict it.
-        for url in &replacement.peer_urls {
+        // A second machine with a copy of the settings must not evict the listed member. The leader checks that, unless
+        // it runs an earlier release. Asking from here is less reliable, because the name may lead to this machine.
+        let mut with_log = answers.iter().flatten().filter(|(it, _)| *it != Standing::Blank);
+        let leader_checks = with_log.any(|(_, plan)| plan.level >= V0_8);
+        for url in replacement.peer_urls.iter().filter(|_| !leader_checks) {
             if has_leader(&*self.connector, url, identity.cluster_id.0).await {
                 return Err(Obstacle::UrlServed(url.clone()));
             }
         }
         let former = identity.member_id;
-        let added = request_change(&peers, Change::Add(replacement)).await;
-        let added = added.map_err(|refusal| Obstacle::NotReplaced(former, refusal))?;
+        let urls = replacement.peer_urls.join(",");
+        let added =
+            request_replacement(&peers, replacement).await.map_err(|refusal| match refusal {
+                ChangeRefusal::UrlInUse => Obstacle::UrlServed(urls),
+                refusal => Obstacle::NotReplaced(former, refusal),
+            })?;
         tracing::warn!(%former, new = %MemberId(added), "this member has lost its data, and replaces its former self");
         Ok(None)
     }
 }
 
-/// Sends `change` to all other members; only the leader executes it. Returns the id of the added member.
-async fn request_change(peers: &Peers, change: Change) -> Result<u64, ChangeRefusal> {
+/// Sends `replacement` to all other members; only the leader executes it. Returns the id of the added member.
+async fn request_replacement(peers: &Peers, replacement: AddMember) -> Result<u64, ChangeRefusal> {
+    let change = ChangeRequest { change: Some(Change::Add(replacement)), is_self_repair: true };
     let request = |other| peers.change_members(other, change.clone(), peers.timeouts().join());
     let mut refusal = ChangeRefusal::NotLeader;
     for answer in join_all(peers.others().into_iter().map(request)).await {

@@ -8,7 +8,6 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use quorate_base::config::SkipEntry;
 use quorate_base::limits;
-use quorate_proto::quorate::peer::change_request::Change;
 use quorate_proto::quorate::peer::peer_client::PeerClient;
 use quorate_proto::quorate::peer::{
     AwaitAppliedRequest, ChangeRefusal, ChangeReply, ChangeRequest, EntryFateReply,
@@ -98,6 +97,14 @@ impl Peers {
         let results = join_all(urls.map(|url| self.ping(&link, url, timeout))).await;
         let is_error = |status: tonic::Status| status.code() != Code::DeadlineExceeded;
         results.into_iter().all(|result| result.is_err_and(is_error))
+    }
+
+    /// Whether `target` responds under its id on the link for heartbeats, even if it is still starting.
+    pub(crate) async fn responds(&self, target: u64) -> bool {
+        let Ok(channel) = self.channel(target, Traffic::Control) else { return false };
+        let request =
+            self.request_within(self.timeouts().call(), target, EntryFateRequest::default());
+        PeerClient::new(channel).fate_of_entry(request).await.is_ok()
     }
 
     /// Makes a call that a running member of any release answers at once.
@@ -259,13 +266,13 @@ impl Peers {
     pub(crate) async fn change_members(
         &self,
         leader: u64,
-        change: Change,
+        request: ChangeRequest,
         timeout: Duration,
     ) -> Result<ChangeReply, ChangeRefusal> {
         let channel =
             self.channel(leader, Traffic::Requests).map_err(|_| ChangeRefusal::NotLeader)?;
         let mut client = PeerClient::new(channel);
-        let request = self.request_within(timeout, leader, ChangeRequest { change: Some(change) });
+        let request = self.request_within(timeout, leader, request);
         let reply = match client.change(request).await {
             Ok(reply) => reply.into_inner(),
             Err(status) if was_never_sent(&status) => return Err(ChangeRefusal::NotLeader),
