@@ -237,7 +237,7 @@ impl<P: MemberFiles> Boot<P> {
         let connector = &*self.connector;
         let name = &self.options.name;
         let listed = self.membership.peer_urls_by_name();
-        let InitialMembership { identity, members, joins } = &self.membership;
+        let InitialMembership { identity, members, joins, .. } = &self.membership;
         let election_timeout = self.options.election_timeout;
         let initial = FoundCluster::new(*identity, members.clone());
         let has_import = self.files.initial_data().is_some();

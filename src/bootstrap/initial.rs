@@ -9,7 +9,7 @@ use quorate_raft::codec::MembershipConfig;
 use quorate_raft::log::LogStore;
 use quorate_raft::peers::Peers;
 use quorate_raft::types::{MemberNode, StoredMembership};
-use quorate_raft::{Connector, find_members, is_superseded};
+use quorate_raft::{Connector, ListedUrls, MemberRecords, find_members, is_superseded};
 use quorate_tasks as tasks;
 
 /// The cluster as configured by flags. Used only while the member has no data.
@@ -21,12 +21,15 @@ pub struct InitialMembership {
     pub members: BTreeMap<u64, MemberNode>,
     /// Whether the member joins a running cluster, to which it was added.
     pub joins: bool,
+    /// The records of `--discovery-srv`, which may list other members by now.
+    pub records: Option<Arc<dyn MemberRecords>>,
 }
 
 impl InitialMembership {
     /// The peer URLs of the members, by name.
-    pub(crate) fn peer_urls_by_name(&self) -> BTreeMap<String, Vec<String>> {
-        self.members.values().map(|node| (node.name.clone(), node.peer_urls.clone())).collect()
+    pub(crate) fn peer_urls_by_name(&self) -> ListedUrls {
+        let initial = self.members.values().map(|node| (node.name.clone(), node.peer_urls.clone()));
+        ListedUrls { initial: initial.collect(), records: self.records.clone() }
     }
 
     /// Asks the members listed in the flags for the current membership, until one of them replies. This matters for a
@@ -40,7 +43,7 @@ impl InitialMembership {
     ) {
         let name = name.to_owned();
         let peer_urls_by_name = self.peer_urls_by_name();
-        if !self.joins || peer_urls_by_name.len() < 2 {
+        if !self.joins || self.members.len() < 2 {
             return;
         }
         let connector = Arc::clone(connector);
@@ -99,6 +102,11 @@ impl InitialMembership {
             (member.id.0, MemberNode { name: member.name, peer_urls, ..MemberNode::default() })
         });
         let identity = Identity { cluster_id: cluster.cluster_id(token), member_id };
-        Some(InitialMembership { identity, members: members.collect(), joins: false })
+        Some(InitialMembership {
+            identity,
+            members: members.collect(),
+            joins: false,
+            records: None,
+        })
     }
 }

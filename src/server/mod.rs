@@ -135,6 +135,7 @@ impl Server {
         }
         signals::handle_signals_as_pid_1();
         raise_file_limit();
+        let records = discovery::records(&config);
         tasks::block_on(&single_threaded()?, discovery::find_cluster(&mut config))?;
         let metrics = Metrics::new(METHODS, config.extensive_metrics, config.features.clone());
         metrics.describe_member(&config.name, &config.data_dir, config.wal_dir.as_deref());
@@ -153,7 +154,7 @@ impl Server {
         open::check_permissions(&config.data_dir);
         let membership = match &data_import {
             Some(data_import) => data_import.membership.clone(),
-            None => initial_membership(&config),
+            None => InitialMembership { records, ..initial_membership(&config) },
         };
         if data_dir.as_ref().is_ok_and(|dir| dir.identity().is_none()) && data_import.is_none() {
             config.check_bootstrap(&resolve::addresses)?;

@@ -26,6 +26,7 @@ pub(super) fn initial_membership(config: &Config) -> InitialMembership {
             identity: Identity { cluster_id: config.initial_cluster_id(), member_id: MemberId(0) },
             members: BTreeMap::new(),
             joins,
+            records: None,
         },
     }
 }

@@ -85,6 +85,7 @@ pub use membership::force_new_cluster::{
     ForceNewClusterError, check_others_stopped, force_new_cluster, record_force_flag,
 };
 pub use membership::join::{FoundCluster, MemberNotAdded, find_added, find_cluster, find_members};
+pub use membership::listed::{ListedUrls, MemberRecords, UrlsByName};
 pub use membership::majority::{Electorate, Outage};
 pub use membership::restore::is_superseded;
 pub use membership::self_repair::SelfRepair;

@@ -4,9 +4,19 @@
 mod records;
 mod registry;
 
+use std::sync::Arc;
+
 use quorate_base::config::{ClusterState, Config, ConfigError, Discovery, InitialCluster, Url};
 use quorate_base::data_dir;
-use quorate_dns_srv::Resolver;
+use quorate_raft::MemberRecords;
+
+use self::records::SrvRecords;
+
+/// The records in which a member can look for its cluster later, when other members than the initial ones may run. Call
+/// this before [`find_cluster`], which replaces the advertised URLs.
+pub(crate) fn records(config: &Config) -> Option<Arc<dyn MemberRecords>> {
+    Some(Arc::new(SrvRecords::of(config)?))
+}
 
 /// Fills in the initial cluster in `config`, if discovery is configured and the member has no data. A member with data
 /// keeps the cluster that it discovered at its first start.
@@ -23,7 +33,11 @@ pub(crate) async fn find_cluster(config: &mut Config) -> Result<(), ConfigError>
             // still needs this list of members.
             Some((token, cluster)) => {
                 config.initial_cluster_token = token;
-                adopt(config, cluster)
+                // A member that continues alone takes its URLs from the list, so those must be current.
+                let records = SrvRecords::of(config).filter(|_| config.force_new_cluster);
+                let current = records.and_then(|records| records.members().ok());
+                let current = current.filter(|current| current.peer_urls(&config.name).is_some());
+                adopt(config, current.unwrap_or(cluster))
             }
             None => {
                 if config.discovery.is_some() {
@@ -38,9 +52,8 @@ pub(crate) async fn find_cluster(config: &mut Config) -> Result<(), ConfigError>
         config.initial_cluster_token.clone_from(&registry.token);
     }
     let cluster = match discovery {
-        Discovery::Srv { domain, service_name } => {
-            let resolver = Resolver::of_system();
-            let cluster = records::members(&resolver, &domain, &service_name, config)?;
+        Discovery::Srv { domain, .. } => {
+            let cluster = SrvRecords::of(config).expect("the domain is set").members()?;
             if cluster.all_urls().any(Url::is_secure) && config.tls.peers.trusted_ca.is_none() {
                 // As in etcd, require peer certificates to be valid for the discovery domain. An attacker who forges
                 // DNS records can have a valid certificate for the host in those records, but not for the domain.

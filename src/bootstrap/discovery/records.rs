@@ -1,45 +1,93 @@
 //! `--discovery-srv`: finds the initial members in the SRV records of a domain.
 //!
 //! Each member looks up the whole list, and recognises its own record by the address. Member ids are computed from the
-//! URLs in the records, so that all members compute the same ids.
+//! URLs in the records, so that all members compute the same ids. For the same reason, a target that does not resolve
+//! stays in the list: its machine may not have booted yet.
 
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
 
-use quorate_base::config::{Config, ConfigError, InitialCluster, Scheme};
+use futures_util::future::BoxFuture;
+use quorate_base::config::{Config, ConfigError, Discovery, InitialCluster, Scheme, Url};
 use quorate_dns_srv::{Resolver, Service};
+use quorate_raft::{MemberRecords, UrlsByName};
+use quorate_tasks as tasks;
+use tokio::sync::oneshot;
 
-/// The members in the SRV records of `domain`. `suffix` is appended to the service names.
-///
-/// # Errors
-/// If no members are found, or this member's own peer URLs cannot be resolved.
-pub(crate) fn members(
-    resolver: &Resolver,
-    domain: &str,
-    suffix: &str,
-    config: &Config,
-) -> Result<InitialCluster, ConfigError> {
-    let own = config.initial_advertise_peer_urls.iter();
-    let own = own.map(|url| Ok((address(&url.host_port())?, url.scheme())));
-    let own: io::Result<Vec<(SocketAddr, Scheme)>> = own.collect();
-    let own = own.map_err(|error| ConfigError::Discovery(error.to_string()))?;
-    let suffix = if suffix.is_empty() { String::new() } else { format!("-{suffix}") };
-    let mut members = Vec::new();
-    let mut errors = Vec::new();
-    for (service, scheme) in [("etcd-server-ssl", Scheme::Https), ("etcd-server", Scheme::Http)] {
-        let service = format!("{service}{suffix}");
-        let found = resolver.services(&service, domain);
-        match found.and_then(|found| name_members(&found, scheme, &own, &config.name)) {
-            Ok(found) => members.extend(found),
-            Err(error) => {
-                errors.push(format!("error querying DNS SRV records for _{service} {error}"));
+/// The SRV records of a domain, and what this member needs to recognise its own.
+#[derive(Debug, Clone)]
+pub(super) struct SrvRecords {
+    resolver: Resolver,
+    domain: String,
+    /// Appended to the service names.
+    suffix: String,
+    name: String,
+    /// `--initial-advertise-peer-urls`, before the discovered URLs replace it.
+    own_urls: Vec<Url>,
+}
+
+impl SrvRecords {
+    /// `None` without `--discovery-srv`.
+    pub(super) fn of(config: &Config) -> Option<SrvRecords> {
+        let Some(Discovery::Srv { domain, service_name }) = &config.discovery else { return None };
+        Some(SrvRecords {
+            resolver: Resolver::of_system(),
+            domain: domain.clone(),
+            suffix: if service_name.is_empty() {
+                String::new()
+            } else {
+                format!("-{service_name}")
+            },
+            name: config.name.clone(),
+            own_urls: config.initial_advertise_peer_urls.clone(),
+        })
+    }
+
+    /// The members in the records. Blocks while it waits for the name servers.
+    ///
+    /// # Errors
+    /// If no members are found, or this member's own peer URLs cannot be resolved.
+    pub(super) fn members(&self) -> Result<InitialCluster, ConfigError> {
+        let own = self.own_urls.iter().map(|url| Ok((address(&url.host_port())?, url.scheme())));
+        let own: io::Result<Vec<(SocketAddr, Scheme)>> = own.collect();
+        let own = own.map_err(|error| ConfigError::Discovery(error.to_string()))?;
+        let mut members = Vec::new();
+        let mut errors = Vec::new();
+        for (service, scheme) in [("etcd-server-ssl", Scheme::Https), ("etcd-server", Scheme::Http)]
+        {
+            let service = format!("{service}{}", self.suffix);
+            let found = self.resolver.services(&service, &self.domain);
+            match found.and_then(|found| name_members(&found, scheme, &own, &self.name, address)) {
+                Ok(found) => members.extend(found),
+                Err(error) => {
+                    errors.push(format!("error querying DNS SRV records for _{service} {error}"));
+                }
             }
         }
+        if members.is_empty() {
+            return Err(ConfigError::Discovery(errors.join("\n")));
+        }
+        InitialCluster::parse(&members.join(",")).map_err(ConfigError::InitialCluster)
     }
-    if members.is_empty() {
-        return Err(ConfigError::Discovery(errors.join("\n")));
+}
+
+impl MemberRecords for SrvRecords {
+    fn look_up(&self) -> BoxFuture<'_, UrlsByName> {
+        let records = self.clone();
+        let (sender, receiver) = oneshot::channel();
+        // Not in the blocking pool, whose shutdown would wait for a silent name server.
+        drop(tasks::spawn_thread("discovery", move || {
+            // The caller may have given up.
+            sender.send(records.members()).ok();
+        }));
+        Box::pin(async {
+            let Ok(Ok(cluster)) = receiver.await else { return UrlsByName::new() };
+            let texts = |urls: &[Url]| urls.iter().map(|url| url.as_str().to_owned()).collect();
+            // The token affects only the ids.
+            let members = cluster.members("").into_iter();
+            members.map(|member| (member.name, texts(&member.peer_urls))).collect()
+        })
     }
-    InitialCluster::parse(&members.join(",")).map_err(ConfigError::InitialCluster)
 }
 
 /// Formats the services in `found` like `--initial-cluster`. This member appears under its own name. The other members
@@ -49,21 +97,21 @@ fn name_members(
     scheme: Scheme,
     own: &[(SocketAddr, Scheme)],
     name: &str,
+    resolve: impl Fn(&str) -> io::Result<SocketAddr>,
 ) -> Result<Vec<String>, String> {
     let mut members = Vec::new();
     let mut nameless = 0;
     let mut last_error = String::new();
     for Service { host, port, .. } in found {
         let host = host.trim_end_matches('.');
-        let at = match address(&format!("{host}:{port}")) {
-            Ok(at) => at,
-            Err(error) => {
-                last_error = error.to_string();
-                continue;
-            }
-        };
+        // The target "." means that the domain does not offer the service.
+        if host.is_empty() {
+            last_error = "the service is not available".to_owned();
+            continue;
+        }
+        let at = resolve(&format!("{host}:{port}")).ok();
         let url = format!("{scheme}://{host}:{port}");
-        let name = match own.iter().find(|(own, _)| *own == at) {
+        let name = match own.iter().find(|(own, _)| Some(*own) == at) {
             Some((_, expected)) if *expected != scheme => {
                 last_error = format!("{url} is this member, but it advertises {expected}");
                 continue;
@@ -114,7 +162,8 @@ mod tests {
         }
     }
 
-    fn cluster(flags: &str) -> Result<InitialCluster, ConfigError> {
+    /// Calls `look_up` with the records of a member that has `flags`.
+    fn with_records<T>(flags: &str, look_up: impl FnOnce(SrvRecords) -> T) -> T {
         let flags = format!("--discovery-srv=example.org {flags}");
         let flags = flags.split(' ').map(str::to_owned);
         let config = Config::from_env(flags, [("", ""); 0], |_| unreachable!("no --config-file"));
@@ -123,8 +172,32 @@ mod tests {
         let resolver = Resolver::at(socket.local_addr().unwrap());
         thread::scope(|scope| {
             scope.spawn(|| serve(&socket));
-            members(&resolver, "example.org", "", &config)
+            look_up(SrvRecords { resolver, ..SrvRecords::of(&config).unwrap() })
         })
+    }
+
+    fn cluster(flags: &str) -> Result<InitialCluster, ConfigError> {
+        with_records(flags, |records| records.members())
+    }
+
+    #[test]
+    fn later_lookup_finds_all_members_by_name() {
+        let runtime = crate::server::single_threaded().unwrap();
+        let found =
+            with_records("--name=a", |records| tasks::block_on(&runtime, records.look_up()));
+        assert_eq!(found["a"], ["http://localhost:2380"]);
+        assert_eq!(found["0"], ["http://localhost:2390"]);
+    }
+
+    /// Regression: the first machine to boot found only itself, and served alone.
+    #[test]
+    fn target_that_does_not_resolve_stays_in_the_list() {
+        let own = SocketAddr::from(([127, 0, 0, 1], 1));
+        let resolve = |at: &str| (at == "a:1").then_some(own).ok_or(io::ErrorKind::NotFound.into());
+        let found =
+            ["a.", "b.", "."].map(|host| Service { priority: 0, port: 1, host: host.into() });
+        let members = name_members(&found, Scheme::Http, &[(own, Scheme::Http)], "own", resolve);
+        assert_eq!(members.unwrap(), ["own=http://a:1", "0=http://b:1"]);
     }
 
     #[test]

@@ -88,7 +88,7 @@ pub(crate) fn find(config: &Config, tls: &Tls) -> Result<Option<DataImport>, Dat
         "found the data of an etcd"
     );
     Ok(Some(DataImport {
-        membership: InitialMembership { identity, members, joins: false },
+        membership: InitialMembership { identity, members, joins: false, records: None },
         initial_data,
         file,
         is_chosen: false,

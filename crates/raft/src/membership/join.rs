@@ -19,6 +19,7 @@ use quorate_proto::quorate::peer::peer_client::PeerClient;
 use quorate_tasks::clock;
 use tonic::Code;
 
+use super::listed::ListedUrls;
 use crate::codec;
 use crate::log::LogStore;
 use crate::options::StartError;
@@ -62,8 +63,8 @@ impl FoundCluster {
     }
 }
 
-/// Finds the running cluster to which the member `name` was added. `listed` contains the peer URLs of
-/// `--initial-cluster`, by name. Retries until a member responds.
+/// Finds the running cluster to which the member `name` was added. Retries until one of the `listed` members
+/// responds.
 ///
 /// # Errors
 /// If the member was not added. The error is returned only after a timeout, which gives a pending membership change
@@ -71,10 +72,10 @@ impl FoundCluster {
 pub async fn find_cluster(
     connector: &dyn Connector,
     name: &str,
-    listed: &BTreeMap<String, Vec<String>>,
+    listed: &ListedUrls,
     election_timeout: Duration,
 ) -> Result<FoundCluster, MemberNotAdded> {
-    let own: &[String] = listed.get(name).map_or(&[], Vec::as_slice);
+    let own: &[String] = listed.initial.get(name).map_or(&[], Vec::as_slice);
     let mut responded_at = None;
     loop {
         let (cluster_id, members) = newest_members(connector, name, listed).await;
@@ -102,12 +103,12 @@ pub async fn find_cluster(
 pub async fn find_added(
     connector: &dyn Connector,
     name: &str,
-    listed: &BTreeMap<String, Vec<String>>,
+    listed: &ListedUrls,
     initial: Identity,
 ) -> Option<FoundCluster> {
-    let (cluster_id, members) = request_newest(connector, &others(name, listed)).await.ok()?;
-    let SearchResult::Found(member_id) = members.find_member(connector, listed.get(name)?).await
-    else {
+    let urls = listed.current(name).await;
+    let (cluster_id, members) = request_newest(connector, &urls.others).await.ok()?;
+    let SearchResult::Found(member_id) = members.find_member(connector, &urls.own).await else {
         return None;
     };
     let identity = Identity { cluster_id, member_id };
@@ -119,7 +120,7 @@ pub async fn find_added(
 pub async fn find_members(
     connector: &dyn Connector,
     name: &str,
-    listed: &BTreeMap<String, Vec<String>>,
+    listed: &ListedUrls,
 ) -> BTreeMap<u64, MemberNode> {
     let (_, members) = newest_members(connector, name, listed).await;
     members.nodes()
@@ -129,11 +130,11 @@ pub async fn find_members(
 async fn newest_members(
     connector: &dyn Connector,
     name: &str,
-    listed: &BTreeMap<String, Vec<String>>,
+    listed: &ListedUrls,
 ) -> (ClusterId, Members) {
-    let urls = others(name, listed);
     let mut logged_at = clock::now();
     loop {
+        let urls = listed.current(name).await.others;
         let problem = match request_newest(connector, &urls).await {
             Ok(newest) => return newest,
             Err(problem) => problem,
@@ -146,12 +147,6 @@ async fn newest_members(
         }
         tokio::time::sleep(limits::JOIN_RETRY).await;
     }
-}
-
-/// The peer URLs that are `listed` for members other than `name`.
-pub(super) fn others<'a>(name: &str, listed: &'a BTreeMap<String, Vec<String>>) -> Vec<&'a str> {
-    let others = listed.iter().filter(|(other, _)| *other != name);
-    others.flat_map(|(_, urls)| urls).map(String::as_str).collect()
 }
 
 /// Why no member reports the current membership.
@@ -174,7 +169,7 @@ pub(super) enum NoMembership {
 /// know yet that a member was added.
 pub(super) async fn request_newest(
     connector: &dyn Connector,
-    urls: &[&str],
+    urls: &[String],
 ) -> Result<(ClusterId, Members), NoMembership> {
     let answers = join_all(urls.iter().map(|url| request_members(connector, url))).await;
     let (known, problems): (Vec<_>, Vec<_>) = answers.into_iter().partition(Result::is_ok);

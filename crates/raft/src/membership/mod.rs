@@ -3,6 +3,7 @@
 //! - `empty_disk`: whether a member without data is new or has lost its data
 //! - `restore`: what a restore does about the remains of an earlier cluster or an earlier restore
 //! - `join`: finds the running cluster that a new member belongs to
+//! - `listed`: the peer URLs at which it looks for that cluster
 //! - `self_repair`: a member that has lost its data replaces its old member id
 //! - `changes`: adds, promotes, replaces, updates and removes members
 //! - `plan`: whether such a change is safe, and its next step
@@ -18,6 +19,7 @@ pub(super) mod empty_disk;
 pub(super) mod fault_tolerance;
 pub(super) mod force_new_cluster;
 pub(super) mod join;
+pub(super) mod listed;
 pub(super) mod majority;
 mod plan;
 mod removal_check;

@@ -10,7 +10,6 @@
 //! - The member forms a cluster only if the operator has allowed it on this disk. The permission is lost with the disk,
 //!   so members that were wiped together wait. Joining a member with a restored backup needs no permission.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -22,9 +21,8 @@ use quorate_proto::quorate::peer::{AddMember, ChangeRefusal, ChangeRequest, Stan
 use quorate_state::level::{Level, V0_8};
 use quorate_tasks::clock;
 
-use super::join::{
-    FoundCluster, LogProbe, NoMembership, has_leader, others, probe_log, request_newest,
-};
+use super::join::{FoundCluster, LogProbe, NoMembership, has_leader, probe_log, request_newest};
+use super::listed::{CurrentUrls, ListedUrls};
 use crate::peers::{Connector, Peers};
 
 /// [`SelfRepair::settled_listing`] gives up once no listed member has responded this many times.
@@ -40,8 +38,8 @@ pub struct SelfRepair {
     pub known_level: Level,
     /// This member's name.
     pub name: String,
-    /// The peer URLs of `--initial-cluster`, by name.
-    pub listed: BTreeMap<String, Vec<String>>,
+    /// Where it looks for its cluster.
+    pub listed: ListedUrls,
 }
 
 /// Why the member cannot join yet.
@@ -218,22 +216,17 @@ impl SelfRepair {
         }
     }
 
-    fn own_urls(&self) -> &[String] {
-        self.listed.get(&self.name).map_or(&[], Vec::as_slice)
-    }
-
     /// Reads the membership. A member reports it only after a majority has confirmed that it is current.
     async fn listing(&self) -> Result<Listing, Obstacle> {
-        let newest = request_newest(&*self.connector, &others(&self.name, &self.listed)).await;
+        let CurrentUrls { own, others } = self.listed.current(&self.name).await;
+        let newest = request_newest(&*self.connector, &others).await;
         let (cluster_id, members) = newest.map_err(|problem| match problem {
-            NoMembership::Unreachable if self.listed.keys().all(|name| *name == self.name) => {
-                Obstacle::NoOthers
-            }
+            NoMembership::Unreachable if others.is_empty() => Obstacle::NoOthers,
             NoMembership::Unreachable => Obstacle::NoCluster,
             NoMembership::NoLeader => Obstacle::NoMajority,
         })?;
-        let member_id = members.member_at(&*self.connector, self.own_urls()).await;
-        let member_id = member_id.ok_or_else(|| Obstacle::NotListed(self.own_urls().join(",")))?;
+        let member_id = members.member_at(&*self.connector, &own).await;
+        let member_id = member_id.ok_or_else(|| Obstacle::NotListed(own.join(",")))?;
         let cluster = members.cluster_of(Identity { cluster_id, member_id });
         let node = &cluster.members[&member_id.0];
         let replacement = AddMember {

@@ -843,7 +843,7 @@ fn membership(plan: &Plan, number: usize, joins: bool) -> InitialMembership {
     let identity =
         Identity { cluster_id: ClusterId(CLUSTER_ID), member_id: MemberId(member_id(number)) };
     let listed = if joins { plan.members + plan.spares } else { plan.members };
-    InitialMembership { identity, members: (0..listed).map(node).collect(), joins }
+    InitialMembership { identity, members: (0..listed).map(node).collect(), joins, records: None }
 }
 
 fn open_log(
