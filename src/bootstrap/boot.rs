@@ -216,7 +216,11 @@ impl<P: MemberFiles> Boot<P> {
 
     fn peers(&self, identity: Identity) -> Arc<Peers> {
         let connector = Arc::clone(&self.connector);
-        Peers::new(self.known_level, identity, connector, Arc::clone(&self.metrics))
+        let peers = Peers::new(self.known_level, identity, connector, Arc::clone(&self.metrics));
+        let listed = self.membership.members.get(&self.membership.identity.member_id.0);
+        let urls = listed.map(|node| &node.peer_urls).into_iter().chain(&self.advertised_urls);
+        peers.set_configured_urls(urls.flatten().cloned().collect());
+        peers
     }
 
     /// Determines the ids of this member and its cluster. The list of members is empty if the files have one.

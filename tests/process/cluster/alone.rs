@@ -104,6 +104,24 @@ async fn serving_member_is_kept_out_once_another_cluster_adds_it() {
     assert_serve(&mut members[..1], &[]).await;
 }
 
+/// Regression: the member was kept out, because the outdated name of another cluster's member led to its address.
+#[tokio::test]
+#[ignore = "slow"]
+async fn call_to_another_name_stops_no_member() {
+    let machines = Machines::new(&program_under_test()).await;
+    let mut members = [0, 1].map(|at| machines.start_with(at, at..at + 1, &[]));
+    assert_serve(&mut members, &[]).await;
+    let mut outdated = machines.all[1].clone();
+    outdated.peer_url = outdated.peer_url.replace("127.0.0.1", "localhost");
+    add(&members[0], &outdated, false).await.expect("it is added");
+    members[1].until_line("another cluster has called this member by mistake", TIMEOUT).await;
+    for member in &members {
+        write(member, "served").await;
+    }
+    assert_serve(&mut members, &["served"]).await;
+    assert_eq!(members[1].line("move its data directory aside"), None);
+}
+
 /// The leader of a grown cluster of `machines.program` is its only member that still runs.
 pub(crate) async fn assert_forgotten_leader_stops_no_member(mut machines: Machines) {
     let mut members = make_last_lead(grow(&machines, &[]).await).await;

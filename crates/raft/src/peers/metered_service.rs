@@ -1,4 +1,5 @@
-//! Counts the bytes of the calls that other members make to this member, in both directions.
+//! Counts the bytes of the calls that other members make to this member, in both directions. Also marks the
+//! calls that were meant for another member, because only this layer sees their URI.
 
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -39,7 +40,8 @@ where
         self.service.poll_ready(context)
     }
 
-    fn call(&mut self, request: Request<B>) -> Self::Future {
+    fn call(&mut self, mut request: Request<B>) -> Self::Future {
+        self.peers.mark_if_misdirected(&mut request);
         let from = request.headers().get(FROM).and_then(|id| id.to_str().ok());
         let from = from.and_then(|id| u64::from_str_radix(id, 16).ok());
         let metrics = from.and_then(|from| self.peers.known_metrics_of(from));

@@ -39,8 +39,8 @@ pub(crate) mod wire;
 
 use std::collections::BTreeMap;
 use std::error::Error;
-use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, RwLock};
@@ -93,6 +93,8 @@ pub struct Peers {
     version: Arc<PeerVersion>,
     foreign_voters: Arc<ForeignVoters>,
     foreign_leaders: ForeignLeaders,
+    /// See [`Peers::set_configured_urls`].
+    configured_urls: OnceLock<Vec<String>>,
     /// See [`Peers::set_founder`].
     is_founder: AtomicBool,
     removed_members: Arc<RemovedMembers>,
@@ -127,6 +129,7 @@ impl Peers {
             version: Arc::new(PeerVersion::new(supported)),
             foreign_voters: Arc::default(),
             foreign_leaders: ForeignLeaders::default(),
+            configured_urls: OnceLock::new(),
             is_founder: AtomicBool::new(false),
             removed_members: Arc::new(RemovedMembers::new(member_id)),
             health: HealthExchange::default(),
@@ -482,6 +485,7 @@ impl Peers {
         metadata: &MetadataMap,
         is_leader: bool,
     ) -> Result<(), tonic::Status> {
+        self.check_address(from, cluster_id, metadata)?;
         let is_same_cluster = cluster_id == self.cluster_id;
         let incarnation = if is_same_cluster && self.is_of_lost_cluster(from) {
             self.version.set_foreign_member(from);

@@ -8,8 +8,10 @@
 //! - Its committed log contradicts that of its leader (the same type). Disks that were restored from copies of different
 //!   moments cause that within one formation.
 //!
-//! This file collects the evidence, and `exclusion` draws the conclusion.
+//! This file collects the evidence, `address` leaves out calls that were meant for another machine, and `exclusion` draws
+//! the conclusion.
 
+mod address;
 mod exclusion;
 
 use std::collections::BTreeMap;

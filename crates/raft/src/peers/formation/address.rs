@@ -1,0 +1,142 @@
+//! Whether a call was meant for this member.
+//!
+//! A call shows only where a name has led. When an address is reused, an unrelated cluster calls there until its cached
+//! name expires. Such a *misdirected* call is refused like any other, but is no evidence against this member.
+
+use std::net::IpAddr;
+
+use http::uri::Authority;
+use http::{HeaderValue, Request, Uri};
+use tonic::Status;
+use tonic::metadata::MetadataMap;
+
+use super::Formation;
+use crate::peers::{Peers, TO, incarnation_in};
+
+/// Marks a misdirected call for the service, which sees no URI. It is never sent.
+const MISDIRECTED: &str = "quorate-misdirected";
+
+impl Peers {
+    /// Sets the peer URLs that the flags give this member. They count beside those in its membership.
+    pub fn set_configured_urls(&self, urls: Vec<String>) {
+        self.configured_urls.get_or_init(|| urls);
+    }
+
+    /// Marks `request` if it has neither this member's id nor the authority of one of its peer URLs.
+    pub(in crate::peers) fn mark_if_misdirected<B>(&self, request: &mut Request<B>) {
+        let to = request.headers().get(TO).and_then(|id| id.to_str().ok());
+        if to.and_then(|id| u64::from_str_radix(id, 16).ok()) == Some(self.member_id) {
+            return;
+        }
+        let Some(called) = request.uri().authority() else { return };
+        let stored = self.urls(self.member_id).unwrap_or_default();
+        let mut own = stored.iter().chain(self.configured_urls.get().into_iter().flatten());
+        if !own.any(|url| is_address_of(called, url)) {
+            request.headers_mut().insert(MISDIRECTED, HeaderValue::from_static("1"));
+        }
+    }
+
+    /// Refuses the member `from` of `cluster_id` if its call is misdirected, and comes from another formation.
+    pub(in crate::peers) fn check_address(
+        &self,
+        from: u64,
+        cluster_id: u64,
+        metadata: &MetadataMap,
+    ) -> Result<(), Status> {
+        if !metadata.contains_key(MISDIRECTED) {
+            return Ok(());
+        }
+        let own = self.formation();
+        let other = Formation { cluster_id, incarnation: incarnation_in(metadata) };
+        let may_be_own = own.incarnation == 0 || other.incarnation == 0 || own == other;
+        if own.cluster_id == cluster_id && may_be_own && !self.is_of_lost_cluster(from) {
+            return Ok(());
+        }
+        let advice = "The call was meant for another peer URL, whose name may be outdated";
+        let refusal = own.refusal_with(self.member_id, from, other, advice);
+        let what = "another cluster has called this member by mistake";
+        self.log_problem(self.member_id, what, refusal.message());
+        Err(refusal)
+    }
+}
+
+/// Whether `called` is the host and the port of `url`.
+///
+/// Names are not resolved, because this member may have the same outdated answer as the caller. A call to an IP address
+/// has followed no name, and has arrived here. So that address counts as the one of a name in `url`.
+fn is_address_of(called: &Authority, url: &str) -> bool {
+    let Ok(url) = url.parse::<Uri>() else { return false };
+    let Some(own) = url.authority().filter(|own| own.port_u16() == called.port_u16()) else {
+        return false;
+    };
+    let address = |host: &str| host.trim_matches(['[', ']']).parse::<IpAddr>().ok();
+    match (address(called.host()), address(own.host())) {
+        (Some(called), Some(own)) => called == own,
+        (Some(_), None) => true,
+        (None, _) => called
+            .host()
+            .trim_end_matches('.')
+            .eq_ignore_ascii_case(own.host().trim_end_matches('.')),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use futures_util::FutureExt;
+    use quorate_base::identity::{ClusterId, Identity, MemberId};
+    use quorate_state::level::{ClusterVersion, LATEST, V0_2};
+
+    use super::*;
+    use crate::peers::TcpConnector;
+
+    #[test]
+    fn only_an_own_name_or_an_address_is_this_member() {
+        for (called, url, expected) in [
+            ("m1:2380", "https://m1:2380", true),
+            ("M1.:2380", "http://m1:2380", true),
+            ("10.0.0.1:2380", "http://m1:2380", true),
+            ("[::1]:2380", "http://[0::1]:2380", true),
+            ("m2:2380", "http://m1:2380", false),
+            ("m1:2381", "http://m1:2380", false),
+            ("m1:2380", "http://10.0.0.1:2380", false),
+            ("10.0.0.2:2380", "http://10.0.0.1:2380", false),
+        ] {
+            assert_eq!(is_address_of(&called.parse().unwrap(), url), expected, "{called} {url}");
+        }
+    }
+
+    fn member(cluster: u64, id: u64, incarnation: u64) -> Arc<Peers> {
+        let identity = Identity { cluster_id: ClusterId(cluster), member_id: MemberId(id) };
+        let peers = Peers::new(LATEST, identity, Arc::new(TcpConnector::default()), Arc::default());
+        peers.version().set_cluster_version(ClusterVersion { level: V0_2, incarnation });
+        peers
+    }
+
+    /// Whether the sole member 1 of cluster 1, whose host is `own`, is stopped when the leader `from` of another incarnation of
+    /// `cluster` calls `host`.
+    fn is_stopped_by(cluster: u64, from: u64, host: &str) -> bool {
+        let caller = member(cluster, from, 0xb);
+        let peers = member(1, 1, 0xa);
+        peers.set_voters([1].into_iter());
+        peers.set_configured_urls(vec!["http://own:2380".to_owned()]);
+        let mut request = Request::post(format!("http://{host}:2380/")).body(()).unwrap();
+        *request.headers_mut() = caller.request(3, ()).into_parts().0.into_headers();
+        // Without the level, the leader is taken to have a majority.
+        request.headers_mut().remove("quorate-knows-level");
+        peers.mark_if_misdirected(&mut request);
+        let metadata = MetadataMap::from_headers(request.into_parts().0.headers);
+        peers.check_leader(&metadata).expect_err("the call is refused");
+        peers.exclusion().is_some() || peers.version().foreign_member().now_or_never().is_some()
+    }
+
+    /// Clusters with the same relative names also have the same ids.
+    #[test]
+    fn misdirected_call_is_no_evidence() {
+        for (cluster, from) in [(2, 2), (2, 1), (1, 2)] {
+            assert!(is_stopped_by(cluster, from, "own"), "{cluster} {from}");
+            assert!(!is_stopped_by(cluster, from, "other"), "{cluster} {from}");
+        }
+    }
+}
