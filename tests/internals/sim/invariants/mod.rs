@@ -14,6 +14,7 @@ use crate::sim::machines::log::EventLog;
 mod applied_in_order;
 mod applied_is_durable;
 mod log_matching;
+mod no_false_alarm;
 mod one_leader_a_term;
 mod same_state;
 
@@ -42,6 +43,8 @@ struct Inner {
     one_leader: one_leader_a_term::OneLeaderATerm,
     same_state: same_state::SameState,
     log_matching: LogMatching,
+    /// The member whose data a scenario has changed.
+    altered: Option<usize>,
     commits: u64,
     installs: u64,
 }
@@ -53,7 +56,7 @@ impl Checks {
 
     /// Records a violation of `rule`. The text of the rule includes its source.
     pub(crate) fn violated(&self, rule: &str, what: impl std::fmt::Display) {
-        let text = format!("VIOLATION of {rule}: {what}");
+        let text = describe(rule, what);
         self.log.record("checks", &text);
         self.inner.lock().violations.push(text);
     }
@@ -65,9 +68,17 @@ impl Checks {
         inner.same_state = same_state::SameState::default();
     }
 
+    /// Allows the state of `member` to differ, and the members to report that.
+    pub(crate) fn expect_difference(&self, member: usize) {
+        self.inner.lock().altered = Some(member);
+    }
+
     /// The violations so far.
     pub(crate) fn violations(&self) -> Vec<String> {
-        self.inner.lock().violations.clone()
+        let inner = self.inner.lock();
+        let alarm = no_false_alarm::check(&self.log).filter(|_| inner.altered.is_none());
+        let alarm = alarm.map(|(rule, what)| describe(rule, what));
+        inner.violations.iter().cloned().chain(alarm).collect()
     }
 
     /// The number of entries applied, over all members.
@@ -98,10 +109,11 @@ impl Checks {
         traces::applied(member, commit.index);
         let mut inner = self.inner.lock();
         inner.commits += 1;
+        let is_altered = inner.altered == Some(member);
         let found = [
             inner.in_order.check(member, &commit),
             inner.one_leader.check(&commit),
-            inner.same_state.check(member, &commit),
+            if is_altered { None } else { inner.same_state.check(member, &commit) },
         ];
         drop(inner);
         for (rule, text) in found.into_iter().flatten() {
@@ -128,12 +140,17 @@ impl Checks {
 /// A rule with its source, and a description of the violation.
 type Violation = (&'static str, String);
 
+fn describe(rule: &str, what: impl std::fmt::Display) -> String {
+    format!("VIOLATION of {rule}: {what}")
+}
+
 /// Decodes the log position, clock and revision that a batch stores, see `crates/state/src/schema.rs`; `None` for
 /// writes that belong to no log entry.
 fn decode(batch: &Batch) -> Option<Commit<'_>> {
     let (_, value) = batch.writes.iter().find(|(key, _)| &**key == b"mposition")?;
     let (words, _) = value.as_ref()?.as_chunks::<8>();
-    let [index, term, leader, clock_ms, revision] = *words else { return None };
+    // From feature level 7 on, the digest follows.
+    let [index, term, leader, clock_ms, revision] = *words.first_chunk().expect("a whole position");
     Some(Commit {
         index: u64::from_be_bytes(index),
         term: u64::from_be_bytes(term),

@@ -3,6 +3,8 @@
 //! Source: Raft, figure 3, State Machine Safety: if a server has applied a log entry at a given index, no other server
 //! will ever apply a different one for the same index. Every member computes the same result for an entry, refusals
 //! included (crates/state/src/lib.rs). By induction, states at equal indexes are equal.
+//!
+//! The writes include the member's digest, so digests are compared at every index, too.
 
 use std::collections::BTreeMap;
 

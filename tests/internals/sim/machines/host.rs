@@ -489,6 +489,12 @@ impl Host {
         disk.tamper(name, |bytes| bytes[last] ^= 1);
     }
 
+    /// See [`SimStateDir::alter`].
+    pub(crate) fn alter(&self, value: &[u8]) {
+        assert!(!self.is_up(), "its disk is in use");
+        self.inner.lock().state_dir.alter(value);
+    }
+
     /// Deletes the newest log file of a stopped machine.
     pub(crate) fn lose_newest_segment(&self) {
         let disk = self.disk();
@@ -923,6 +929,7 @@ fn node_options(plan: &Plan, number: usize) -> NodeOptions {
         log_retained_bytes_max: plan.log_retained_bytes_max,
         strict_reconfig_check: true,
         is_preferred_leader: plan.preferred_leader == Some(number),
+        serves_diverged: false,
         skip_entry: None,
         learners_max: 1,
         state_options: Options { value_cache_bytes: plan.value_cache_bytes },

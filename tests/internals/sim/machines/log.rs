@@ -3,12 +3,13 @@
 
 use std::fmt;
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use quorate::clock;
 use quorate::tasks::Scope;
+use support::server::reports_difference;
 use tokio::time::Instant;
 use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::fmt::MakeWriter;
@@ -28,13 +29,15 @@ pub(crate) struct EventLog {
 struct Inner {
     start: Instant,
     text: Mutex<String>,
+    difference: OnceLock<String>,
 }
 
 impl EventLog {
     /// Creates a log that starts at the current simulated time.
     pub(crate) fn new() -> EventLog {
         let start = now();
-        EventLog { inner: Arc::new(Inner { start, text: Mutex::default() }) }
+        let inner = Inner { start, text: Mutex::default(), difference: OnceLock::new() };
+        EventLog { inner: Arc::new(inner) }
     }
 
     /// The start of the log.
@@ -61,6 +64,11 @@ impl EventLog {
     /// All lines so far.
     pub(crate) fn text(&self) -> String {
         self.inner.text.lock().clone()
+    }
+
+    /// The first line in which a member has reported that digests differ.
+    pub(crate) fn difference(&self) -> Option<&str> {
+        self.inner.difference.get().map(String::as_str)
     }
 
     /// Captures the log output of members on this thread while the guard lives.
@@ -92,6 +100,9 @@ impl io::Write for Line {
         let source = scope.as_ref().map_or("?", Scope::name);
         let text = bytes.utf8_chunks().map(|chunk| chunk.valid()).collect::<String>();
         self.0.record(source, text.trim_end());
+        if reports_difference(&text) {
+            self.0.inner.difference.get_or_init(|| format!("{source}: {}", text.trim()));
+        }
         Ok(bytes.len())
     }
 

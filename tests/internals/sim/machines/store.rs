@@ -108,6 +108,8 @@ pub(crate) struct SimStateDir {
     /// the disk, that is, records itself as the owner.
     cluster_version: Arc<Mutex<Option<ClusterVersion>>>,
     owner: Arc<Mutex<Option<Identity>>>,
+    /// Whether a real member would have the file DIVERGED.
+    has_diverged: Arc<AtomicBool>,
     checks: Arc<Checks>,
     member: usize,
 }
@@ -118,7 +120,9 @@ impl SimStateDir {
         let current = Arc::new(Mutex::new(Arc::new(volume)));
         let cluster_version = Arc::default();
         let owner = Arc::default();
-        SimStateDir { current, cluster_version, owner, checks: Arc::clone(checks), member }
+        let has_diverged = Arc::default();
+        let checks = Arc::clone(checks);
+        SimStateDir { current, cluster_version, owner, has_diverged, checks, member }
     }
 
     /// Opens the current state.
@@ -171,6 +175,21 @@ impl SimStateDir {
         self.current.lock().is_damaged.store(is_damaged, Ordering::Relaxed);
     }
 
+    /// Flips a bit of `value` in the stored revisions of a stopped member.
+    pub(crate) fn alter(&self, value: &[u8]) {
+        self.checks.expect_difference(self.member);
+        let mut current = self.current.lock();
+        for (key, record) in &mut current.disk.lock().durable {
+            let found = record.windows(value.len()).position(|bytes| bytes == value);
+            if let Some(at) = found.filter(|_| key.starts_with(b"r")) {
+                let mut altered = record.to_vec();
+                altered[at] ^= 1;
+                *record = altered.into();
+            }
+        }
+        *current = Arc::new(current.durable_copy());
+    }
+
     /// A separate copy of the durable files.
     pub(crate) fn durable_copy(&self) -> SimStateDir {
         let volume = self.current.lock().durable_copy();
@@ -181,6 +200,7 @@ impl SimStateDir {
             current,
             cluster_version,
             owner,
+            has_diverged: Arc::new(AtomicBool::new(self.has_diverged())),
             checks: Arc::clone(&self.checks),
             member: self.member,
         }
@@ -223,6 +243,15 @@ impl StateDir for SimStateDir {
 
     fn record_version(&self, cluster_version: ClusterVersion) -> Result<(), StorageError> {
         self.enter(cluster_version);
+        Ok(())
+    }
+
+    fn has_diverged(&self) -> bool {
+        self.has_diverged.load(Ordering::Relaxed)
+    }
+
+    fn set_diverged(&self, has_diverged: bool) -> Result<(), StorageError> {
+        self.has_diverged.store(has_diverged, Ordering::Relaxed);
         Ok(())
     }
 

@@ -5,6 +5,7 @@ mod connections;
 mod delivery;
 mod disks;
 mod distance;
+mod divergence;
 mod expiry;
 mod failover;
 mod formations;
@@ -870,6 +871,8 @@ pub(crate) const SCENARIOS: &[(&str, Scenario)] = &[
     ),
     ("slow_leader_hands_over_once", health::slow_leader_hands_over_once),
     ("damaged_leader_hands_over", health::damaged_leader_hands_over),
+    ("diverged_leader_steps_down_alone", divergence::diverged_leader_steps_down_alone),
+    ("diverged_member_is_found_while_it_lags", divergence::diverged_member_is_found_while_it_lags),
     ("killed_leader_is_replaced_at_once", failover::killed_leader_is_replaced_at_once),
     ("first_leader_is_lost", failover::first_leader_is_lost),
     ("leader_with_a_closed_port_hands_over", failover::leader_with_a_closed_port_hands_over),
