@@ -5,9 +5,10 @@
 # starts a cluster with its data and logs below DIR, and sets $endpoints, separated by commas. With $scheme=https the
 # members use TLS, as configured by the flags; $host is the host name in their URLs. With $redis=yes each member also
 # serves Redis clients, at $redis_urls; with $zookeeper=yes ZooKeeper clients, at $zookeeper_addresses; with
-# $dynamodb=yes DynamoDB clients, at $dynamodb_urls. The calling script must call stop_members at the end.
+# $dynamodb=yes DynamoDB clients, at $dynamodb_urls. The calling script must call stop_members at the end,
+# which fails the script if the members have found that their data differs.
 
-member_pids=()
+member_pids=() member_logs=()
 
 # With segments of the default size, each member would zero-fill 128 MiB.
 small_segments=--quorate-wal-segment-bytes=4194304
@@ -37,7 +38,7 @@ start_members() {
             --listen-client-urls="$client" --advertise-client-urls="$client" \
             --listen-peer-urls="$peer" --initial-advertise-peer-urls="$peer" "${api_flags[@]}" "$@" \
             >"$folder/m$number.log" 2>&1 &
-        member_pids+=($!)
+        member_pids+=($!) member_logs+=("$folder/m$number.log")
     done
     for number in $(seq 0 $((count - 1))); do
         until_ready "$folder/m$number.log" "${member_pids[number - count]}" || return 1
@@ -60,7 +61,9 @@ stop_members() {
     [ ${#member_pids[@]} -gt 0 ] || return 0
     kill "${member_pids[@]}" 2>/dev/null || true
     wait "${member_pids[@]}" 2>/dev/null || true
-    member_pids=()
+    local logs=("${member_logs[@]}")
+    member_pids=() member_logs=()
+    if grep -s 'members have different data' /dev/null "${logs[@]}" >&2; then exit 1; fi
 }
 
 # Prints $1 free ports, one per line, outside the range of ephemeral ports.

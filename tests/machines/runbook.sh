@@ -154,6 +154,9 @@ try() {
     operator "$check"
     for machine in $(names); do "$lab" reboot "$machine"; done
     operator "$check"
+    for machine in $(names); do
+        if "$lab" on "$machine" journalctl --unit=quorate | grep 'members have different data'; then return 1; fi
+    done
 }
 
 if [ $# -eq 0 ]; then

@@ -39,6 +39,11 @@ impl Cluster {
         Cluster { members }
     }
 
+    /// See [`Server::expect_difference`].
+    pub fn expect_difference(&mut self) {
+        self.members.iter_mut().for_each(Server::expect_difference);
+    }
+
     /// The client URLs of all members.
     pub fn endpoints(&self) -> Vec<String> {
         self.members.iter().map(|member| member.endpoint().to_owned()).collect()

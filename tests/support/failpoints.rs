@@ -57,6 +57,10 @@ pub const KNOBS: [&str; 9] = [
     "zero_estimates",
 ];
 
+/// Failpoints that make a member's `apply` differ from that of the others; `process/cluster/divergence/failpoints.rs`
+/// enables each.
+pub const BUGS: [&str; 2] = ["lease_lasts_longer", "misread_text"];
+
 /// Failpoints of a takeover from etcd, in order; `process/operations/takeover.rs` crashes a member at each.
 pub const TAKEOVER: [&str; 6] = [
     "switch_before_exchange",

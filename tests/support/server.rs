@@ -2,6 +2,9 @@
 //!
 //! The same code starts Quorate and a real etcd, because both accept the same flags and both print
 //! `ready to serve client requests` on stderr.
+//!
+//! Dropping a member fails the test if it has ever logged that members have different data. So every test with several
+//! members also checks for a nondeterministic `apply`, and for false alarms of the comparison.
 
 use std::ffi::OsString;
 use std::io::{BufRead, BufReader};
@@ -9,7 +12,7 @@ use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStderr, Command, ExitStatus, Stdio};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, TryRecvError, channel};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
 use quorate_tasks::clock;
@@ -28,6 +31,12 @@ pub const SMALL_SEGMENTS: (&str, &str) =
 /// The line on stderr after which a member serves clients.
 const READY_LINE: &str = "ready to serve client requests";
 
+/// What members log if the leader finds that their digests differ.
+pub const DISAGREEMENT: &str = "members have different data";
+
+/// What a member logs, and tells its clients, if its digest differs from that of a majority.
+pub const DIVERGED: &str = "the member's data differs from that of the majority";
+
 /// Timeout for a member to become ready.
 const READY_SECONDS_MAX: u64 = 60;
 
@@ -44,6 +53,11 @@ const POLL: Duration = Duration::from_millis(10);
 /// status 0 instead, which is also accepted.
 pub fn ended_well(status: ExitStatus) -> bool {
     status.success() || status.signal() == Some(Signal::TERM.as_raw())
+}
+
+/// Whether a member's log `line` reports that digests differ.
+pub fn reports_difference(line: &str) -> bool {
+    line.contains(DISAGREEMENT) || line.contains(DIVERGED)
 }
 
 /// The value of [`Launch::within`] for a member with `mib` of memory.
@@ -168,6 +182,9 @@ pub struct Server {
     child: Child,
     log: Arc<Mutex<Vec<String>>>,
     ready: Receiver<()>,
+    /// The first line that has reported different digests. Unlike `log`, it outlasts restarts.
+    difference: Arc<OnceLock<String>>,
+    expects_difference: bool,
     _scratch: Option<TempDir>,
 }
 
@@ -213,8 +230,14 @@ impl Server {
     pub fn launch(launch: Launch) -> Server {
         let log = Arc::new(Mutex::new(Vec::new()));
         let mut child = launch.spawn();
-        let ready = drain(&mut child, Arc::clone(&log));
-        Server { launch, child, log, ready, _scratch: None }
+        let difference = Arc::default();
+        let ready = drain(&mut child, Arc::clone(&log), Arc::clone(&difference));
+        Server { launch, child, log, ready, difference, expects_difference: false, _scratch: None }
+    }
+
+    /// Allows the member to log that members have different data.
+    pub fn expect_difference(&mut self) {
+        self.expects_difference = true;
     }
 
     /// Restarts the member after it has exited, with the same ports and data, and clears its log lines.
@@ -222,7 +245,13 @@ impl Server {
         assert!(self.ended().is_some(), "member {} still runs", self.launch.addresses.name);
         self.log = Arc::new(Mutex::new(Vec::new()));
         self.child = self.launch.spawn();
-        self.ready = drain(&mut self.child, Arc::clone(&self.log));
+        self.ready = drain(&mut self.child, Arc::clone(&self.log), Arc::clone(&self.difference));
+    }
+
+    /// As [`Server::restart`], with `extra` as the additional flags from now on.
+    pub fn restart_with(&mut self, extra: &[impl ToString]) {
+        self.launch.extra = extra.iter().map(ToString::to_string).collect();
+        self.restart();
     }
 
     /// As [`Server::restart`], with another program from now on.
@@ -371,22 +400,45 @@ impl Drop for Server {
         // Both calls fail only if the process has already exited.
         drop(self.child.kill());
         drop(self.child.wait());
+        // Wait for the last lines, but only briefly, because a child of the process may keep the pipe open.
+        while self.ready.recv_timeout(10 * POLL).is_ok() {}
+        let name = &self.launch.addresses.name;
+        if std::thread::panicking() {
+            // A second panic would abort the process. Show the log, because a difference may explain the failure.
+            if self.expects_difference || self.difference.get().is_some() {
+                eprintln!("the recent log of member {name}:\n{}", self.recent_log());
+            }
+        } else if let Some(line) = self.difference.get().filter(|_| !self.expects_difference) {
+            panic!("member {name} has reported an unexpected difference: {line}");
+        }
     }
 }
 
 /// Reads stderr to its end on a separate thread, so that the member never blocks on a full pipe, and sends one message
 /// when the member is ready. The channel closes when the member exits.
 #[expect(clippy::disallowed_methods, reason = "a test reads a pipe; the thread ends with the pipe")]
-fn drain(child: &mut Child, log: Arc<Mutex<Vec<String>>>) -> Receiver<()> {
+fn drain(
+    child: &mut Child,
+    log: Arc<Mutex<Vec<String>>>,
+    difference: Arc<OnceLock<String>>,
+) -> Receiver<()> {
     let stderr = child.stderr.take().expect("stderr is piped");
     let (sender, receiver) = channel();
-    std::thread::spawn(move || keep_newest_lines(stderr, &log, sender));
+    std::thread::spawn(move || keep_newest_lines(stderr, &log, &difference, sender));
     receiver
 }
 
 /// The body of [`drain`]'s thread.
-fn keep_newest_lines(stderr: ChildStderr, log: &Mutex<Vec<String>>, ready: Sender<()>) {
+fn keep_newest_lines(
+    stderr: ChildStderr,
+    log: &Mutex<Vec<String>>,
+    difference: &OnceLock<String>,
+    ready: Sender<()>,
+) {
     for line in BufReader::new(stderr).lines().map_while(Result::ok) {
+        if reports_difference(&line) {
+            difference.get_or_init(|| line.clone());
+        }
         let mut lines = log.lock().expect("the test thread does not panic while it reads");
         if lines.len() == LOG_LINES_MAX {
             lines.remove(0);

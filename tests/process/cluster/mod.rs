@@ -3,6 +3,7 @@
 pub(crate) mod alone;
 mod dialing;
 mod discovery;
+mod divergence;
 mod failover;
 mod faults;
 pub(crate) mod formations;

@@ -75,7 +75,7 @@ fn wipe(dir: &Path) {
 }
 
 /// The directories of damaged files in `dir`.
-fn kept(dir: &Path) -> Vec<PathBuf> {
+pub(super) fn kept(dir: &Path) -> Vec<PathBuf> {
     let paths = fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
     paths
         .filter(|path| path.file_name().unwrap().to_str().unwrap().starts_with("damaged-"))

@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
-use support::failpoints::{FAILPOINTS, KNOBS, TAKEOVER};
+use support::failpoints::{BUGS, FAILPOINTS, KNOBS, TAKEOVER};
 
 /// Collects the names of the failpoints in the sources below `dir`.
 fn collect(dir: &Path, names: &mut BTreeSet<String>) {
@@ -36,10 +36,10 @@ fn all_failpoints_are_listed() {
     for folder in ["src", "apis", "crates"] {
         collect(&support::repository().join(folder), &mut found);
     }
-    let listed = FAILPOINTS.iter().map(|point| point.name).chain(KNOBS).chain(TAKEOVER);
+    let listed = FAILPOINTS.iter().map(|point| point.name).chain(KNOBS).chain(BUGS).chain(TAKEOVER);
     let listed: BTreeSet<String> = listed.map(str::to_owned).collect();
     let missing: Vec<_> = found.symmetric_difference(&listed).collect();
     assert!(missing.is_empty(), "only in the code, or only in support/failpoints.rs: {missing:?}");
-    let count = FAILPOINTS.len() + KNOBS.len() + TAKEOVER.len();
+    let count = FAILPOINTS.len() + KNOBS.len() + BUGS.len() + TAKEOVER.len();
     assert_eq!(listed.len(), count, "a name is listed twice");
 }

@@ -280,5 +280,10 @@ impl Drop for Lab {
             // Waiting closes its input.
             namespace.wait().ok();
         }
+        for machine in MACHINES {
+            let log = self.log(machine, "quorate");
+            let report = log.lines().find(|line| support::server::reports_difference(line));
+            assert!(report.is_none() || thread::panicking(), "machine {machine}: {report:?}");
+        }
     }
 }
