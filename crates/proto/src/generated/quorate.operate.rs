@@ -555,6 +555,7 @@ pub struct CopySeal {
     /// The last revision of the source.
     #[prost(int64, tag = "1")]
     pub revision: i64,
+    /// An entry that has no URLs and needs no confirmation is not a member, but a note of quoratectl for a later run.
     #[prost(message, repeated, tag = "2")]
     pub members: ::prost::alloc::vec::Vec<SourceMember>,
     /// Whether the users or roles of the source differ from those of the copy. It stays set until the attempt ends.

@@ -165,7 +165,7 @@ pub struct DigestSample {
     #[prost(fixed64, tag = "2")]
     pub digest: u64,
 }
-/// What the leader asks and tells a follower about digests. See crates/raft/src/comparison/.
+/// What the leader asks and tells a follower about digests. See crates/raft/src/replica/comparison/.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Comparison {
     #[prost(uint64, tag = "1")]
