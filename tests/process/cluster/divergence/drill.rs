@@ -1,6 +1,7 @@
 //! A drill runs on copies of all volumes, and makes another change than the real cluster does meanwhile.
 //!
-//! Both sides end with the same term, leader and index. So Raft's comparison of log ids cannot tell their volumes apart.
+//! Both sides end with the same term, leader and index. The elections before that term may differ, so it fills more than
+//! half of each log. A leader's binary search for the last matching entry then cannot tell the volumes apart.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -25,7 +26,7 @@ use super::{TIMEOUT, api_flags, id, kill_all, status_of};
 /// The number of voters. Further members are learners.
 const VOTERS: usize = 3;
 
-/// The terms and entries by which each side advances. They leave room for a split vote and for background writes.
+/// The terms by which each side advances, and the entries that this may take. Both leave room for split votes.
 const TERMS: u64 = 5;
 const ENTRIES: u64 = 40;
 
@@ -123,7 +124,8 @@ impl Drill {
     pub(super) async fn run(mut cluster: Cluster, difference: Difference) -> Drill {
         cluster.expect_difference();
         let before = status_of(&cluster.members[cluster.leader().await]).await;
-        let (term, index) = (before.raft_term + TERMS, before.raft_index + ENTRIES);
+        let term = before.raft_term + TERMS;
+        let index = 2 * (before.raft_index + ENTRIES);
         kill_all(&mut cluster).await;
         for member in &cluster.members {
             copy(&member.launched().data_dir, &volume(member, Side::Real));
@@ -135,6 +137,7 @@ impl Drill {
                 member.until_ready().await;
             }
             advance_to_term(&cluster, term).await;
+            assert!(status_of(&cluster.members[0]).await.raft_index < index / 2);
             difference.write(&cluster.members[0], side).await;
             data.push(difference.read(&cluster.members[0]).await);
             advance_to_index(&cluster, term, index).await;
