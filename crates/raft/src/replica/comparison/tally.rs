@@ -2,7 +2,9 @@
 //!
 //! The leader's own digest counts no more than any other, because the leader may be the member that is wrong. So the
 //! followers have to be compared with each other, at one index. A *round* asks all of them about the index that the
-//! leader has last applied. It ends once a majority has given the same answer, or a voter can no longer answer.
+//! leader has last applied. It ends once a majority has given the same answer, or a voter can no longer answer. If the
+//! answers differ, and a voter that could decide has not got that far, the round goes back to that voter's index. It
+//! may never get further, because a member refuses the entries of a leader whose log contradicts its own.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -64,14 +66,33 @@ impl Tally {
 
     /// The index to ask about. Begins a round if none is open; `None` while the leader has no digest.
     pub(super) fn ask(&mut self, own: &History) -> Option<u64> {
-        if let Some(round) = &self.round {
-            return Some(round.index);
-        }
-        let DigestSample { index, digest } = own.newest()?;
+        let DigestSample { index, digest } = match &self.round {
+            None => own.newest()?,
+            Some(round) => match self.tie_breaking_index(round).and_then(|index| own.at(index)) {
+                Some(earlier) => earlier,
+                None => return Some(round.index),
+            },
+        };
         self.round = Some(Round { index, digests: BTreeMap::from([(self.leader, digest)]) });
         // A sole voter is a majority by itself.
         self.count();
         Some(index)
+    }
+
+    /// If the answers in `round` differ, the highest earlier index about which another voter could be asked.
+    fn tie_breaking_index(&self, round: &Round) -> Option<u64> {
+        let own = round.digests.get(&self.leader);
+        if round.digests.values().all(|digest| Some(digest) == own) {
+            return None;
+        }
+        let decided_index = self.agreement.as_ref().and_then(|it| it.sample).map(|it| it.index);
+        let voters = self.followers.iter().filter(|(id, _)| self.is_voter(**id));
+        let indexes = voters.map(|(_, follower)| follower.answered_index);
+        indexes.filter(|index| decided_index < Some(*index) && *index < round.index).max()
+    }
+
+    fn is_voter(&self, id: u64) -> bool {
+        self.voter_sets.iter().any(|voters| voters.contains(&id))
     }
 
     /// Records the `answer` of the follower `id`.
@@ -94,7 +115,7 @@ impl Tally {
             None => {}
         }
 
-        let is_voter = self.voter_sets.iter().any(|voters| voters.contains(&id));
+        let is_voter = self.is_voter(id);
         let Some(round) = self.round.as_mut().filter(|_| is_voter) else { return };
         if index == round.index {
             round.digests.insert(id, answer.digest);

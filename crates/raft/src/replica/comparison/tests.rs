@@ -125,6 +125,18 @@ fn voter_that_returns_decides_even_if_it_has_restarted_at_a_later_index() {
 }
 
 #[test]
+fn voter_that_is_stuck_at_an_earlier_index_decides() {
+    for (histories, wrong) in [([1, 0, 0], 1), ([0, 1, 0], 2)] {
+        let cluster = Cluster::new(3, &[&[1, 2, 3]]);
+        cluster.split(&histories);
+        cluster.apply(1, 21..=25, histories[0]);
+        cluster.apply(2, 21..=25, histories[1]);
+        cluster.beat(&[2, 3]);
+        assert_eq!(cluster.taken_out(), [wrong]);
+    }
+}
+
+#[test]
 fn learners_are_checked_but_do_not_count() {
     let cluster = Cluster::new(3, &[&[1]]);
     cluster.split(&[0, 1, 1]);
