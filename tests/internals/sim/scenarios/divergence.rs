@@ -11,7 +11,8 @@ use crate::sim::machines::host::Crash;
 use crate::sim::plan::Plan;
 use crate::sim::scenarios::{MS, SECOND, SimCluster, run_scenario_in};
 
-const FOUND: &str = "the member that differs is taken out (crates/raft/src/replica/comparison/mod.rs)";
+const FOUND: &str =
+    "the member that differs is taken out (crates/raft/src/replica/comparison/mod.rs)";
 const ONLY_VOTES: &str = "a diverged member only votes (crates/raft/src/health/divergence.rs)";
 
 const KEY: &str = "altered";
