@@ -76,9 +76,11 @@ impl Membership {
             return BTreeSet::new();
         }
         let changed_at = membership.log_id().map_or(0, |log_id| log_id.index);
+        let is_taken_out = |id: u64| peers.health().report_of(id).is_taken_out();
+        // A new member has copied the leader's data, so its vote would decide every dispute for the leader.
+        let is_undisputed = replica.comparison.dissenters().into_iter().all(is_taken_out);
         let is_verified = |id: u64| {
-            replica.comparison.is_equal_since(id, changed_at)
-                && !peers.health().report_of(id).is_taken_out()
+            is_undisputed && replica.comparison.is_equal_since(id, changed_at) && !is_taken_out(id)
         };
         membership.nodes().map(|(id, _)| *id).filter(|id| !is_verified(*id)).collect()
     }

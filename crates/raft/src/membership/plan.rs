@@ -21,6 +21,7 @@ pub(super) struct MembershipView {
     /// Members that have responded recently, plus this member.
     pub(super) active: BTreeSet<u64>,
     /// Members whose digest differs from the leader's, or has not been compared since the last change of the members.
+    /// All members, while it is open whether the leader's own data is right.
     pub(super) unverified: BTreeSet<u64>,
     /// The last log entry of each member.
     pub(super) matched: BTreeMap<u64, u64>,

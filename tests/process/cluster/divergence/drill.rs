@@ -152,6 +152,27 @@ impl Drill {
         Drill { cluster, difference, real, drill }
     }
 
+    /// Lets both sides run again, and the drill's side reach a later term. Their logs then contradict each other.
+    pub(super) async fn let_drill_continue(&mut self) {
+        let mut term = 0;
+        for side in [Side::Real, Side::Drill] {
+            (0..VOTERS).for_each(|at| self.start(at, side));
+            for member in &mut self.cluster.members {
+                member.until_ready().await;
+            }
+            let cluster = &mut self.cluster;
+            term = term.max(status_of(&cluster.members[cluster.leader().await]).await.raft_term);
+            term += TERMS;
+            advance_to_term(cluster, term).await;
+            let index = status_of(&cluster.members[0]).await.raft_index + ENTRIES;
+            advance_to_index(cluster, term, index).await;
+            kill_all(cluster).await;
+            for member in &cluster.members {
+                copy(&member.launched().data_dir, &volume(member, side));
+            }
+        }
+    }
+
     /// Starts the stopped member `at` with its volume of `side`, as the drill has left it.
     pub(super) fn start(&mut self, at: usize, side: Side) {
         self.start_with(at, side, &[]);

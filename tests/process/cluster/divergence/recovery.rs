@@ -3,10 +3,14 @@
 use std::fs;
 use std::path::PathBuf;
 
+use quorate_proto::etcdserverpb::cluster_client::ClusterClient;
+use quorate_proto::etcdserverpb::{MemberListRequest, MemberPromoteRequest};
 use support::client::{assert_same_data, channel, check_ready, kv, put};
 use support::cluster::Cluster;
 use support::ctl::ctl;
+use support::server::{DISAGREEMENT, Server};
 use support::wait::until_true;
+use tonic::Code;
 
 use super::drill::{Difference, Drill, Side};
 use super::{TIMEOUT, assert_others_serve, kill_all, restart_adding, until_taken_out};
@@ -26,6 +30,12 @@ async fn until_repaired(cluster: &Cluster) -> PathBuf {
     let [files]: [PathBuf; 1] = kept(&repaired.launched().data_dir).try_into().unwrap();
     assert!(files.join("member/DIVERGED").exists());
     files
+}
+
+/// Starts the stopped `member` without its data, so that it replaces itself.
+fn restart_empty(member: &mut Server) {
+    fs::remove_dir_all(&member.launched().data_dir).unwrap();
+    restart_adding(member, SELF_REPAIR);
 }
 
 /// Starts the stopped third member as a cluster of its own, which must have the real data.
@@ -91,5 +101,61 @@ async fn real_data_that_self_repair_has_set_aside_forms_a_new_cluster() {
     let current = drill.cluster.members[2].launched().data_dir.join("member");
     fs::remove_dir_all(&current).unwrap();
     fs::rename(files.join("member"), current).unwrap();
+    assert_recovers_real_data(&mut drill).await;
+}
+
+/// Regression: the comparison waited for the lost member, so its replacement stayed a learner.
+#[tokio::test]
+#[ignore = "slow"]
+async fn lost_member_is_replaced_while_another_one_is_taken_out() {
+    let mut drill = Drill::new(Difference::Value).await;
+    drill.start_first(&[Side::Real, Side::Real], &[]).await;
+    drill.start(2, Side::Drill);
+    until_taken_out(&drill.cluster.members[2]).await;
+    let leader = drill.cluster.leader().await;
+    let lost = &mut drill.cluster.members[1 - leader];
+    lost.kill().await;
+    restart_empty(lost);
+    lost.until_ready().await;
+    assert_others_serve(&drill.cluster, 2).await;
+    drill.assert_serves(1 - leader, Side::Real).await;
+}
+
+/// Regression: a wrong leader and its copy outvoted the only member with the real data.
+#[tokio::test]
+#[ignore = "slow"]
+async fn copy_of_a_leader_that_may_be_wrong_is_not_promoted() {
+    let mut drill = Drill::new(Difference::Value).await;
+    drill.start(0, Side::Real);
+    drill.start(2, Side::Drill);
+    for at in [0, 2] {
+        drill.cluster.members[at].until_ready().await;
+    }
+    drill.cluster.make_leader(2).await;
+    drill.cluster.members[2].until_line(DISAGREEMENT, TIMEOUT).await;
+    restart_empty(&mut drill.cluster.members[1]);
+
+    let client = ClusterClient::new(channel(drill.cluster.members[2].endpoint(), TIMEOUT));
+    let started_learner = async || {
+        let list = client.clone().member_list(MemberListRequest::default()).await.unwrap();
+        list.into_inner().members.into_iter().find(|it| it.is_learner && !it.name.is_empty())
+    };
+    until_true("the copy has caught up", async || started_learner().await.is_some()).await;
+    let id = started_learner().await.expect("it stays a learner").id;
+    let refusal = client.clone().member_promote(MemberPromoteRequest { id }).await.unwrap_err();
+    assert_eq!(refusal.code(), Code::FailedPrecondition, "{refusal}");
+    drill.assert_serves(0, Side::Real).await;
+}
+
+/// The copy has the newer log, so it wins the election, but the real member refuses its entries.
+#[tokio::test]
+#[ignore = "slow"]
+async fn real_data_is_recovered_beside_a_leader_whose_volume_had_other_elections() {
+    let mut drill = Drill::new(Difference::Value).await;
+    drill.let_drill_continue().await;
+    drill.start(0, Side::Drill);
+    drill.start(2, Side::Real);
+    drill.cluster.members[2].until_line("suspect the leader's disk", TIMEOUT).await;
+    kill_all(&mut drill.cluster).await;
     assert_recovers_real_data(&mut drill).await;
 }

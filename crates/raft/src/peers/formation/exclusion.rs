@@ -35,9 +35,10 @@ impl Peers {
         let Conflict { leader, index } = self.foreign_leaders.lasting_conflict(timeouts)?;
         Some(format!(
             "this member is kept out, because its committed entry {index} contradicts the log of the leader {leader:x}: \
-             were the disks restored from copies of different moments? To join the others, stop this member, move its \
-             data directory aside, and replace it: quoratectl member replace {:x} --peer-urls=URL tells how. Keep that \
-             directory, which may have the only copy of some writes",
+             were the disks restored from copies of different moments? If most members are kept out, suspect the \
+             leader's disk, and see \"Members have different data\" in docs/troubleshooting.md. Otherwise, to join the \
+             others, stop this member, move its data directory aside, and replace it: quoratectl member replace {:x} \
+             --peer-urls=URL tells how. Keep that directory, which may have the only copy of some writes",
             self.member_id
         ))
     }

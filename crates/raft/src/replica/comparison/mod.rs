@@ -107,7 +107,7 @@ impl Comparison {
     pub(crate) fn request_for(&self, follower: u64) -> Option<pb::Comparison> {
         let Inner { history, tally, .. } = &mut *self.inner.lock();
         let tally = tally.as_mut()?;
-        let asked_index = tally.ask(history)?;
+        let asked_index = tally.ask(follower, history)?;
         // Publish now instead of after each answer, because by now the others have usually answered, too.
         let disagreement = tally.disagreement();
         self.publish(disagreement.clone());
@@ -172,6 +172,11 @@ impl Comparison {
     /// On the leader, whether `follower` is known to have this member's digest at `index` or later.
     pub(crate) fn is_equal_since(&self, follower: u64, index: u64) -> bool {
         self.inner.lock().tally.as_ref().is_some_and(|tally| tally.is_equal_since(follower, index))
+    }
+
+    /// On the leader, the voters that differ from it, while no majority has shown who is right.
+    pub(crate) fn dissenters(&self) -> Vec<u64> {
+        self.inner.lock().tally.as_ref().map(Tally::dissenters).unwrap_or_default()
     }
 
     /// Whether this member has diverged, and must not serve.

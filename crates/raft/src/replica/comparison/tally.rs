@@ -29,6 +29,8 @@ pub(super) struct Tally {
 struct Round {
     index: u64,
     digests: BTreeMap<u64, u64>,
+    /// Whether a voter has answered that differs from the leader, at this index or an earlier one.
+    is_disputed: bool,
 }
 
 /// How a follower's answers compare with the leader's digests.
@@ -64,8 +66,15 @@ impl Tally {
         self.count();
     }
 
-    /// The index to ask about. Begins a round if none is open; `None` while the leader has no digest.
-    pub(super) fn ask(&mut self, own: &History) -> Option<u64> {
+    /// The index to ask the follower `id` about; `None` while the leader has no digest.
+    pub(super) fn ask(&mut self, id: u64, own: &History) -> Option<u64> {
+        let round_index = self.round_index(own)?;
+        // A round stays open while too few voters answer, and must not hold up the learner that replaces one of them.
+        if self.is_voter(id) { Some(round_index) } else { Some(own.newest()?.index) }
+    }
+
+    /// The index of the current round. Begins a round if none is open.
+    fn round_index(&mut self, own: &History) -> Option<u64> {
         let DigestSample { index, digest } = match &self.round {
             None => own.newest()?,
             Some(round) => match self.tie_breaking_index(round).and_then(|index| own.at(index)) {
@@ -73,16 +82,16 @@ impl Tally {
                 None => return Some(round.index),
             },
         };
-        self.round = Some(Round { index, digests: BTreeMap::from([(self.leader, digest)]) });
+        let digests = BTreeMap::from([(self.leader, digest)]);
+        self.round = Some(Round { index, digests, is_disputed: false });
         // A sole voter is a majority by itself.
         self.count();
         Some(index)
     }
 
-    /// If the answers in `round` differ, the highest earlier index about which another voter could be asked.
+    /// If `round` is disputed, the highest earlier index about which another voter could be asked.
     fn tie_breaking_index(&self, round: &Round) -> Option<u64> {
-        let own = round.digests.get(&self.leader);
-        if round.digests.values().all(|digest| Some(digest) == own) {
+        if !round.is_disputed {
             return None;
         }
         let decided_index = self.agreement.as_ref().and_then(|it| it.sample).map(|it| it.index);
@@ -115,8 +124,10 @@ impl Tally {
             None => {}
         }
 
+        let differs = follower.differing_index.is_some();
         let is_voter = self.is_voter(id);
         let Some(round) = self.round.as_mut().filter(|_| is_voter) else { return };
+        round.is_disputed |= differs;
         if index == round.index {
             round.digests.insert(id, answer.digest);
             self.count();
@@ -128,7 +139,7 @@ impl Tally {
 
     /// Ends the round if a majority has given the same answer.
     fn count(&mut self) {
-        let Some(Round { index, digests }) = &self.round else { return };
+        let Some(Round { index, digests, .. }) = &self.round else { return };
         for &digest in digests.values() {
             let members: Vec<u64> =
                 digests.keys().copied().filter(|id| digests[id] == digest).collect();
@@ -171,6 +182,13 @@ impl Tally {
         self.followers.get(&id).is_some_and(|follower| {
             follower.differing_index.is_none() && follower.equal_index >= Some(index)
         })
+    }
+
+    /// The voters that differ from the leader, while no majority has shown who is right.
+    pub(super) fn dissenters(&self) -> Vec<u64> {
+        let undecided = self.disagreement().filter(|it| !it.has_majority);
+        let members = undecided.into_iter().flat_map(|it| it.members);
+        members.filter(|id| *id != self.leader && self.is_voter(*id)).collect()
     }
 
     /// The members whose digests differ, if there are any.

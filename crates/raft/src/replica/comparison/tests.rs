@@ -137,12 +137,38 @@ fn voter_that_is_stuck_at_an_earlier_index_decides() {
 }
 
 #[test]
+fn leader_is_taken_out_although_no_follower_accepts_its_entries() {
+    let cluster = Cluster::new(3, &[&[1, 2, 3]]);
+    cluster.split(&[1, 0, 0]);
+    cluster.apply(1, 21..=25, 1);
+    cluster.apply(2, 21..=22, 0);
+    cluster.beat(&[2, 3]);
+    assert_eq!(cluster.taken_out(), [1]);
+}
+
+#[test]
 fn learners_are_checked_but_do_not_count() {
     let cluster = Cluster::new(3, &[&[1]]);
     cluster.split(&[0, 1, 1]);
     cluster.beat(&[2, 3]);
     assert_eq!(cluster.taken_out(), [2, 3]);
     assert!(!cluster.0[&1].is_equal_since(2, 1));
+}
+
+/// Regression: the learner was asked about the index of a round that could not end, and was never promoted.
+#[test]
+fn learner_is_compared_while_the_voters_cannot_decide() {
+    let cluster = Cluster::new(4, &[&[1, 2, 3]]);
+    cluster.split(&[0, 1, 0, 0]);
+    cluster.beat(&[2]);
+    cluster.apply(1, 21..=25, 0);
+    cluster.apply(4, 21..=25, 0);
+    cluster.beat(&[2, 4]);
+    assert!(cluster.0[&1].is_equal_since(4, 25));
+    assert_eq!(cluster.0[&1].dissenters(), [2]);
+
+    cluster.beat(&[2, 3, 4]);
+    assert_eq!(cluster.0[&1].dissenters(), [0; 0]);
 }
 
 #[test]
