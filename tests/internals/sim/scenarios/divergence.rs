@@ -96,7 +96,8 @@ pub(crate) fn diverged_member_is_found_while_it_lags(seed: u64) -> Vec<String> {
     run_scenario_in(
         Plan { snapshot_count: 10_000, ..Plan::without_faults(seed) },
         async |cluster| {
-            let (leader, wrong) = (0, 1);
+            let leader = 0;
+            let wrong = 1;
             cluster.alter_value(wrong).await;
             cluster.move_leader(leader).await;
             cluster.hosts[wrong].set_flush_time(300 * MS);

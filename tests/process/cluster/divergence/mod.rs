@@ -3,7 +3,7 @@
 //! - `drill`: makes volumes that differ, although their terms and indexes are equal
 //! - `taken_out`: a member that differs from the majority stops serving, and the others carry on
 //! - `reported`: differences that take no member out
-//! - `recovery`: self-repair, and the way back if the majority is the wrong side
+//! - `recovery`: replacing members, and recovering the real data if the majority is the wrong side
 //! - `failpoints`: bugs in one member's `apply`
 
 mod drill;

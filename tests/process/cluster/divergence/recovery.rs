@@ -1,4 +1,4 @@
-//! Self-repair replaces a member that is taken out. Its data is kept, because the majority may be the wrong side.
+//! Replacing members beside a difference. Their data is kept, because the majority may be the wrong side.
 
 use std::fs;
 use std::path::PathBuf;

@@ -39,7 +39,8 @@ fn serve(mut client: TcpStream, target: &str, version_response: &str) -> io::Res
         io::copy(&mut from, &mut to).ok();
         to.shutdown(Shutdown::Write).ok();
     };
-    let (from, to) = (client.try_clone()?, server.try_clone()?);
+    let from = client.try_clone()?;
+    let to = server.try_clone()?;
     quorate_tasks::spawn_thread("proxy", move || forward(from, to));
     forward(server, client);
     Ok(())
