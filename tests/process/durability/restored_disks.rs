@@ -110,6 +110,7 @@ async fn member_of_another_incarnation_is_refused() {
 #[ignore = "slow"]
 async fn member_whose_log_contradicts_the_leader_is_kept_out() {
     let mut cluster = Cluster::start(&program_under_test(), 3);
+    cluster.expect_difference();
     let newest = cluster.leader().await;
     let older = [(newest + 1) % 3, (newest + 2) % 3];
     let scratch = tempfile::tempdir().expect("a scratch directory");
@@ -134,7 +135,8 @@ async fn member_whose_log_contradicts_the_leader_is_kept_out() {
     for at in older {
         cluster.members[at].until_ready().await;
     }
-    cluster.members[newest].restart();
+    // Otherwise the digest would take it out first, whenever it has one for an index that the others have reached.
+    cluster.members[newest].restart_with(&["--quorate-serve-diverged".to_owned()]);
     let member = &cluster.members[newest];
     let reason = "kept out, because its committed entry";
     assert!(member.until_line(reason, TIMEOUT).await.contains("quoratectl member replace"));
