@@ -43,6 +43,28 @@ export function indented(json: string): string | undefined {
   return out;
 }
 
+/** Why `value` is not JSON; undefined if it is. */
+function jsonError(value: Bytes): string | undefined {
+  const text = toText(value);
+  if (text === undefined) {
+    return "It is not UTF-8";
+  }
+  try {
+    JSON.parse(text);
+    return undefined;
+  } catch (error) {
+    return (error as SyntaxError).message;
+  }
+}
+
+/**
+ * Why `after` is not JSON, if `before` is a JSON object or array. Other JSON, such as `10`, does not show that the
+ * readers of the key expect JSON.
+ */
+export function brokenJson(before: Bytes, after: Bytes): string | undefined {
+  return /^\s*[[{]/.test(before) && jsonError(before) === undefined ? jsonError(after) : undefined;
+}
+
 export interface Shown {
   text: string;
   format: "text" | "JSON" | "Kubernetes object" | "binary";

@@ -83,6 +83,7 @@ test("other files are refused with their line", async () => {
   const others = [
     "b:\n  c: 1", "b:\n- 1", "b: [1]", "b: &x 1", "b: *x", "b: >\n  x", "b: |+\n  x", "b: c\n  d", 'b: "c\n  d"',
     "b: c: d", "<<: x", "---\nb: 1", "B=1", 'B="x: y"', "b: {base64: true}", "b: {c: d}", "b: !include c",
+    'b: [\n  "c"\n]', 'b: {\n"c": 1\n}',
   ];
   for (const text of others) {
     await assert.rejects(parsed(`a: 1\n${text}\n`), /Line [23]: expected .*quoratectl import/, text);

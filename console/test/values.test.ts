@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { type Bytes, fromText } from "../src/bytes";
-import { difference, indented, shown } from "../src/values";
+import { brokenJson, difference, indented, shown } from "../src/values";
 
 test("JSON is indented and stays what it is", () => {
   const json = '{"id":12345678901234567890,"a":[1,{"b":"x, {y}: \\"z\\""}],"none":{ },"empty":[]}';
@@ -44,4 +44,13 @@ test("differences go by lines", () => {
     ({ value, added, removed }) => `${added ? "+" : removed ? "-" : ""}${value.trim()}`,
   );
   assert.deepEqual(lines, ['{\n  "a": 1,', '-"b": 2', '+"b": 3', "}"]);
+});
+
+test("only a value that replaces a JSON object or array must be JSON", () => {
+  const breaks = (before: string, after: string) => brokenJson(before as Bytes, after as Bytes) !== undefined;
+  for (const after of ['{"rate": 10,', "", "{'a': 1}", '"\xff"']) {
+    assert.ok(breaks('{"rate": 5}', after) && breaks("\n[1]", after), after);
+  }
+  assert.ok(!breaks("{}", "[]") && !breaks("{}", "5"));
+  assert.ok(!breaks("10", "10s") && !breaks("[section]", "[other]") && !breaks("", "{"));
 });

@@ -4,6 +4,7 @@ import { ApiError, changes, messageOf, pair, post, type RawPair } from "../api";
 import { abbreviated, type Bytes, EMPTY, toBase64 } from "../bytes";
 import { plural } from "../format";
 import { isBefore } from "../tree";
+import { brokenJson } from "../values";
 
 /** The limits of a transaction, as in `quoratectl import`. They are below the defaults of the server. */
 const TXN_KEYS_MAX = 100;
@@ -20,6 +21,8 @@ export interface Put {
   value: Bytes;
   /** The modification revision during the comparison, 0 if the key did not exist. */
   seen: number;
+  /** Whether the old value is JSON, and this one is not. */
+  breaksJson?: boolean;
 }
 
 export interface Plan {
@@ -103,7 +106,8 @@ export async function compare(
         kept.push({ key: put.key, value: EMPTY, seen: old.modRevision });
       } else {
         plan.created += old ? 0 : 1;
-        plan.puts.push({ ...put, seen: old?.modRevision ?? 0 });
+        const breaksJson = brokenJson(old?.value ?? EMPTY, put.value) !== undefined;
+        plan.puts.push({ ...put, seen: old?.modRevision ?? 0, breaksJson });
       }
     }
     progress(plan.unchanged + plan.puts.length);

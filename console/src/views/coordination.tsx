@@ -1,5 +1,4 @@
 /** Locks and elections with their waiting clients, the leases that expire next, and ZooKeeper's sessions. */
-import { useSignal } from "@preact/signals";
 import { useEffect } from "preact/hooks";
 import { post } from "../api";
 import { readable } from "../bytes";
@@ -11,7 +10,7 @@ import { readTenure } from "../tenure";
 import type { Sessions } from "../zookeeper";
 import { Careful } from "./edit";
 import { useLoaded } from "./loading";
-import { PageHeader, Section } from "./parts";
+import { PageHeader, Section, useShort } from "./parts";
 
 const SHOWN = 10;
 
@@ -87,24 +86,12 @@ function LockRow({ lock, hasTime }: { lock: Lock; hasTime: boolean }) {
   );
 }
 
-/** The first rows of a list, and a button for all of them. */
-function useShort<T>(all: T[]) {
-  const isLong = useSignal(false);
-  const more = all.length - SHOWN;
-  const button = more > 0 && (
-    <button type="button" onClick={() => (isLong.value = !isLong.value)}>
-      {isLong.value ? "Show fewer" : `Show ${format.count(more)} more`}
-    </button>
-  );
-  return { shown: isLong.value ? all : all.slice(0, SHOWN), button };
-}
-
 /** A user without a permission for all keys cannot know whether there are other locks and leases. */
 const qualifier = (): string => (user.value && user.value !== "root" ? " that you may read" : "");
 
 function LocksView() {
   const { locks = [], isComplete = true } = coordination.value ?? {};
-  const { shown, button } = useShort(locks);
+  const { shown, button } = useShort(locks, SHOWN);
   return (
     <Section id="locks" title="Locks and elections" command="quoratectl locks">
       {locks.length === 0 && (
@@ -155,7 +142,7 @@ function LeaseRow({ lease }: { lease: Lease }) {
 
 function LeasesView() {
   const { leases = [], leaseCount = 0, isComplete = true } = coordination.value ?? {};
-  const { shown, button } = useShort(leases);
+  const { shown, button } = useShort(leases, SHOWN);
   return (
     <Section id="leases" title="Leases" command="quoratectl lease list">
       <p class="faint">
@@ -176,7 +163,7 @@ function LeasesView() {
 }
 
 function SessionList({ count, sessions }: Sessions) {
-  const { shown, button } = useShort(sessions);
+  const { shown, button } = useShort(sessions, SHOWN);
   return (
     <>
       <p class="faint">

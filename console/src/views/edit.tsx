@@ -2,8 +2,10 @@
 import { useSignal } from "@preact/signals";
 import { useEffect, useRef } from "preact/hooks";
 import { change, messageOf, type Pair, read } from "../api";
-import { abbreviated, type Bytes, EMPTY, fieldText, fromText, toText } from "../bytes";
-import { SHOWN_MAX } from "../values";
+import { abbreviated, type Bytes, EMPTY, fieldText, fromText, readableText, toText } from "../bytes";
+import { sentence } from "../format";
+import { brokenJson, SHOWN_MAX } from "../values";
+import { RolloutLinks } from "./rollout";
 import { Difference } from "./value";
 
 const CONFLICT = "Another client has changed the key meanwhile. Nothing was saved.";
@@ -65,6 +67,8 @@ interface Draft {
   text: string;
   /** The line ending of the value. */
   lineEnd: string;
+  /** The value when editing began. */
+  original: Bytes;
   base: Pair | undefined;
   /** The concurrent change that made saving fail. */
   theirs?: Pair | undefined;
@@ -73,16 +77,19 @@ interface Draft {
 export function EditKey({ name, pair, newest }: EditProps) {
   const draft = useSignal<Draft | undefined>(undefined);
   const message = useSignal("");
+  const written = useSignal<{ key: Bytes }[] | undefined>(undefined);
   const text = pair.value.length <= SHOWN_MAX ? toText(pair.value) : undefined;
   const field = text === undefined ? undefined : fieldText(text);
 
   const save = async (value: Bytes | undefined, base: Pair | undefined) => {
+    written.value = undefined;
     try {
       const seen = base?.modRevision ?? 0;
       const isSaved = await change({ key: name, value, seen, keepsLease: Boolean(base?.lease) });
       message.value = isSaved ? (value === undefined ? "Deleted." : "Saved.") : CONFLICT;
       if (isSaved) {
         draft.value = undefined;
+        written.value = [{ key: name }];
       } else if (draft.value) {
         const theirs = await read(name);
         draft.value = { ...draft.value, base: theirs, theirs };
@@ -98,7 +105,10 @@ export function EditKey({ name, pair, newest }: EditProps) {
       ) : (
         <p class="buttons">
           {field && (
-            <button type="button" onClick={() => (draft.value = { ...field, base: newest })}>
+            <button
+              type="button"
+              onClick={() => (draft.value = { ...field, original: pair.value, base: newest })}
+            >
               Edit
             </button>
           )}
@@ -117,6 +127,7 @@ export function EditKey({ name, pair, newest }: EditProps) {
         </p>
       )}
       <p role="status">{message.value}</p>
+      {written.value && <RolloutLinks written={written.value} />}
     </div>
   );
 }
@@ -131,9 +142,24 @@ function DraftForm({ draft, change, save }: DraftProps) {
   const field = useRef<HTMLTextAreaElement>(null);
   useEffect(() => field.current?.focus(), []);
   const value = fromText(draft.text.replaceAll("\n", draft.lineEnd));
+  const jsonError = useSignal<string | undefined>(undefined);
   const submit = (event: SubmitEvent) => {
     event.preventDefault();
-    save(value, draft.base);
+    jsonError.value = brokenJson(draft.original, value) ?? brokenJson(draft.base?.value ?? EMPTY, value);
+    if (jsonError.value === undefined) {
+      save(value, draft.base);
+    }
+  };
+  const answer = (isSure: boolean) => {
+    jsonError.value = undefined;
+    field.current?.focus();
+    if (isSure) {
+      save(value, draft.base);
+    }
+  };
+  const edit = (text: string) => {
+    jsonError.value = undefined;
+    change({ ...draft, text });
   };
   return (
     <form onSubmit={submit}>
@@ -144,7 +170,7 @@ function DraftForm({ draft, change, save }: DraftProps) {
           rows={8}
           spellcheck={false}
           value={draft.text}
-          onInput={(event) => change({ ...draft, text: event.currentTarget.value })}
+          onInput={(event) => edit(event.currentTarget.value)}
         />
       </label>
       {draft.theirs && (
@@ -153,12 +179,20 @@ function DraftForm({ draft, change, save }: DraftProps) {
           <Difference before={draft.theirs.value} after={value} />
         </>
       )}
-      <p class="buttons">
-        <button type="submit">{draft.theirs ? "Save mine instead" : "Save"}</button>
-        <button type="button" onClick={() => change(undefined)}>
-          Cancel
-        </button>
-      </p>
+      {jsonError.value === undefined ? (
+        <p class="buttons">
+          <button type="submit">{draft.theirs ? "Save mine instead" : "Save"}</button>
+          <button type="button" onClick={() => change(undefined)}>
+            Cancel
+          </button>
+        </p>
+      ) : (
+        <Question
+          text="Save anyway"
+          question={`The old value is JSON, but the new one is not. ${sentence(readableText(jsonError.value))}`}
+          answer={answer}
+        />
+      )}
     </form>
   );
 }
@@ -166,6 +200,7 @@ function DraftForm({ draft, change, save }: DraftProps) {
 /** A form that creates a key. */
 export function NewKey({ created }: { created: (key: Bytes) => void }) {
   const message = useSignal("");
+  const written = useSignal<{ key: Bytes }[] | undefined>(undefined);
   const submit = async (event: SubmitEvent) => {
     event.preventDefault();
     const form = event.target as HTMLFormElement;
@@ -174,11 +209,13 @@ export function NewKey({ created }: { created: (key: Bytes) => void }) {
       fromText(String(fields.get("key"))),
       fromText(String(fields.get("value")).replaceAll("\r\n", "\n")),
     ];
+    written.value = undefined;
     try {
       const isSaved = key !== EMPTY && (await change({ key, value, seen: 0, keepsLease: false }));
       message.value = isSaved ? "Created." : "The key already exists.";
       if (isSaved) {
         form.reset();
+        written.value = [{ key }];
         created(key);
       }
     } catch (error) {
@@ -197,6 +234,7 @@ export function NewKey({ created }: { created: (key: Bytes) => void }) {
         </label>
         <button type="submit">Create</button>
         <span role="status">{message.value}</span>
+        {written.value && <RolloutLinks written={written.value} />}
       </form>
     </details>
   );

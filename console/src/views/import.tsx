@@ -13,6 +13,7 @@ import { isEditing, user } from "../cluster";
 import { count, plural, sentence } from "../format";
 import { apply, compare, type Outcome, type Plan, report, revisionCount } from "../transfer/import";
 import { parse } from "../transfer/parse";
+import { RolloutLinks } from "./rollout";
 
 /** The number of keys that a review lists. The others are only counted. */
 const KEYS_SHOWN_MAX = 100;
@@ -105,8 +106,15 @@ function statusOf(step: Step): string {
 
 function PlanView({ plan }: { plan: Plan }) {
   const [puts, revisions] = [plan.puts, revisionCount(plan)];
+  const broken = puts.filter((put) => put.breaksJson);
   return (
     <>
+      {broken[0] && (
+        <p role="alert" class="error">
+          This replaces JSON with something else in {plural(broken.length, "key")}, such as{" "}
+          {abbreviated(broken[0].key)}.
+        </p>
+      )}
       {revisions > 1 && (
         <p>This import takes {plural(revisions, "revision")}. Clients see the steps in between.</p>
       )}
@@ -153,6 +161,7 @@ function Dialog({ job, step }: { job: Job; step: Step }) {
       )}
       {plan && <PlanView plan={plan} />}
       {isPartial && report(step.plan, step.outcome).map((line) => <p key={line}>{line}</p>)}
+      {step.name === "ended" && step.outcome.written > 0 && <RolloutLinks written={step.plan.puts} />}
       <p class="buttons">
         {plan && (
           <button type="button" class="danger" disabled={!isEditing.value} onClick={() => confirm(job, plan)}>

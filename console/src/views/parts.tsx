@@ -1,7 +1,9 @@
 /** Small parts that several views share. */
+import { useSignal } from "@preact/signals";
 import type { ComponentChildren } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
 import { messageOf } from "../api";
+import { count } from "../format";
 
 /** A longer command, which has a very long name in it, is not shown. */
 const COMMAND_LENGTH_MAX = 4096;
@@ -88,6 +90,18 @@ export function Problem({ error }: { error: unknown }) {
       {messageOf(error)}
     </p>
   );
+}
+
+/** The first `length` rows of a list, and a button for all of them. */
+export function useShort<T>(all: T[], length: number) {
+  const isLong = useSignal(false);
+  const more = all.length - length;
+  const button = more > 0 && (
+    <button type="button" onClick={() => (isLong.value = !isLong.value)}>
+      {isLong.value ? "Show fewer" : `Show ${count(more)} more`}
+    </button>
+  );
+  return { shown: isLong.value ? all : all.slice(0, length), button };
 }
 
 interface DetailProps {

@@ -3,9 +3,10 @@ import { useSignal } from "@preact/signals";
 import { useEffect, useLayoutEffect, useRef } from "preact/hooks";
 import { abbreviated, readable } from "../bytes";
 import { count, plural, time } from "../format";
-import type { Scope } from "../history";
+import type { KeyChange, Scope } from "../history";
 import { apply, dryRun, endOfSecond, type Failure, failure, type Plan, type Target } from "../rollback";
 import { ChangeList } from "./change";
+import { RolloutLinks } from "./rollout";
 
 export function TimeForm({ review }: { review: (target: Target) => void }) {
   const submit = (event: SubmitEvent) => {
@@ -34,7 +35,7 @@ export function TimeForm({ review }: { review: (target: Target) => void }) {
 type Step =
   | { name: "comparing" }
   | { name: "review" | "applying"; plan: Plan }
-  | { name: "done"; revision: number; count: number }
+  | { name: "done"; revision: number; count: number; changes: KeyChange[] }
   | ({ name: "failed" } & Failure);
 
 function statusOf(step: Step): string {
@@ -78,7 +79,7 @@ export function Review({ scope, target, close }: ReviewProps) {
   const confirm = async (plan: Plan) => {
     state.value = { name: "applying", plan };
     try {
-      state.value = { name: "done", ...(await apply(scope, plan)) };
+      state.value = { name: "done", changes: plan.changes, ...(await apply(scope, plan)) };
     } catch (error) {
       state.value = { name: "failed", ...failure(error, true) };
     }
@@ -102,6 +103,7 @@ export function Review({ scope, target, close }: ReviewProps) {
       <p role="status" class={step.name === "failed" ? "error" : ""}>
         {statusOf(step)}
       </p>
+      {step.name === "done" && <RolloutLinks written={step.changes} />}
       {plan && <PlanView plan={plan} />}
       {plan?.siblings[0] && (
         <p role="alert" class="error">

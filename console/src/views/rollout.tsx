@@ -1,25 +1,49 @@
-/** Which machines have applied the settings of each prefix. */
+/** Which machines have applied the settings of each prefix, and whose turn it is. */
 import { useSignal } from "@preact/signals";
 import { useEffect } from "preact/hooks";
-import { abbreviated, type Bytes, readableText, shellWord } from "../bytes";
+import { abbreviated, type Bytes, readableText } from "../bytes";
 import { user } from "../cluster";
-import { count } from "../format";
-import { type Report, readReports, STATUSES } from "../rollout";
-import type { Loaded } from "./loading";
-import { PageHeader, Problem, Section } from "./parts";
+import { count, plural } from "../format";
+import {
+  followedPrefixes,
+  type Report,
+  type Rollout,
+  readRollouts,
+  rolloutCommand,
+  STATUSES,
+  type Turn,
+} from "../rollout";
+import { address, rest } from "../route";
+import { type Loaded, useLoaded } from "./loading";
+import { Command, PageHeader, Problem, Section, useShort } from "./parts";
 
 const POLL_MS = 2000;
-const SHOWN = 50;
+
+/** The lengths of the lists until the user asks for more. */
+const REPORTS_SHOWN = 50;
+const FAILURES_SHOWN = 3;
+const NAMES_SHOWN = 10;
+
+/** If a change concerns more rollouts, there is one link to all of them. */
+const LINKS_MAX = 3;
+
+const EVENTS: Record<Turn["state"], string> = {
+  applying: "is applying a change",
+  retrying: "has failed, and is trying again",
+  failed: "has failed in its turn",
+  lost: "has died, hangs or is cut off in its turn",
+  malformed: "is a malformed turn",
+};
 
 /** Polls the reports while the page is open. */
-function useReports(): Loaded<Report[]> {
-  const state = useSignal<Loaded<Report[]>>({});
+function useRollouts(): Loaded<Rollout[]> {
+  const state = useSignal<Loaded<Rollout[]>>({});
   useEffect(() => {
     let isOpen = true;
     const poll = async () => {
       if (isOpen) {
         const begun = performance.now();
-        state.value = await readReports(user.peek() ?? null).then(
+        state.value = await readRollouts(user.peek() ?? null).then(
           (value) => ({ value }),
           (error) => ({ error }),
         );
@@ -42,11 +66,76 @@ function summary(reports: Report[]): string {
   return parts.join(", ");
 }
 
-function PrefixView({ id, prefix, reports }: { id: string; prefix: Bytes; reports: Report[] }) {
-  const isLong = useSignal(false);
-  const command = `quoratectl rollout ${shellWord(prefix)}`;
+function Failure({ prefix, turn }: { prefix: Bytes; turn: Turn }) {
   return (
-    <Section id={id} title={abbreviated(prefix)} command={command} side={<span>{summary(reports)}</span>}>
+    <li class={turn.hasStoppedRollout ? "problem" : "retrying"}>
+      <p>
+        {turn.hasStoppedRollout && "The rollout has stopped: "}
+        <strong>{abbreviated(turn.name)}</strong> {EVENTS[turn.state]}.
+        {!turn.hasStoppedRollout && " No other machine gets a turn meanwhile."}
+      </p>
+      {turn.error && <p>{readableText(turn.error)}</p>}
+      {turn.hasStoppedRollout && (
+        <p>
+          Correct the settings, or give up on this machine:{" "}
+          <Command text={rolloutCommand(prefix, turn.name)} />
+        </p>
+      )}
+    </li>
+  );
+}
+
+function TurnsView({ prefix, turns, waiting }: Rollout) {
+  const stopped = turns.filter((turn) => turn.hasStoppedRollout);
+  const failures = useShort(
+    [...stopped, ...turns.filter((turn) => turn.state === "retrying")],
+    FAILURES_SHOWN,
+  );
+  const applying = turns.filter((turn) => turn.state === "applying");
+  const names = useShort(applying, NAMES_SHOWN);
+  return (
+    <div class="turns">
+      <ul>
+        {failures.shown.map((turn) => (
+          <Failure key={turn.slot} prefix={prefix} turn={turn} />
+        ))}
+      </ul>
+      {failures.button}
+      {applying.length > 0 && (
+        <p>
+          Applying a change: {names.shown.map(({ name }) => abbreviated(name)).join(", ")} {names.button}
+        </p>
+      )}
+      {waiting > 0 && <p>Waiting for a turn: {plural(waiting, "machine")}</p>}
+    </div>
+  );
+}
+
+function ReportRow({ name, status, revision, error, isGivenUp }: Report) {
+  return (
+    <tr>
+      <td class="wrapped identifier">
+        <span>{abbreviated(name)}</span>
+      </td>
+      <td>
+        <span class="pills">
+          <span class={`pill ${status === "rejected" || status === "gone" ? "bad" : ""}`}>{status}</span>
+          {isGivenUp && <span class="pill">given up</span>}
+        </span>
+      </td>
+      <td>{revision > 0 ? revision : "none"}</td>
+      <td class="wrapped">{readableText(error ?? "")}</td>
+    </tr>
+  );
+}
+
+function RolloutView({ id, rollout }: { id: string; rollout: Rollout }) {
+  const { prefix, reports } = rollout;
+  const { shown, button } = useShort(reports, REPORTS_SHOWN);
+  const side = <span>{summary(reports)}</span>;
+  return (
+    <Section id={id} title={abbreviated(prefix)} command={rolloutCommand(prefix)} side={side}>
+      <TurnsView {...rollout} />
       <table class="reports">
         <thead>
           <tr>
@@ -57,49 +146,62 @@ function PrefixView({ id, prefix, reports }: { id: string; prefix: Bytes; report
           </tr>
         </thead>
         <tbody>
-          {reports.slice(0, isLong.value ? undefined : SHOWN).map(({ name, status, revision, error }) => (
-            <tr key={name}>
-              <td>{abbreviated(name)}</td>
-              <td>
-                <span class={`pill ${status === "rejected" || status === "gone" ? "bad" : ""}`}>
-                  {status}
-                </span>
-              </td>
-              <td>{revision > 0 ? revision : "none"}</td>
-              <td>{readableText(error ?? "")}</td>
-            </tr>
+          {shown.map((report) => (
+            <ReportRow key={report.name} {...report} />
           ))}
         </tbody>
       </table>
-      {reports.length > SHOWN && (
-        <button type="button" onClick={() => (isLong.value = !isLong.value)}>
-          {isLong.value ? "Show fewer" : `Show ${count(reports.length - SHOWN)} more`}
-        </button>
-      )}
+      {button}
     </Section>
   );
 }
 
+/** All rollouts, or only that of the prefix in the address. */
 export function RolloutPage() {
-  const { value: reports, error } = useReports();
-  const prefixes = [...new Set(reports?.map(({ prefix }) => prefix))].sort();
+  const { value: all, error } = useRollouts();
+  const chosen = rest.value;
+  const rollouts = all?.filter(({ prefix }) => chosen === "" || prefix === chosen);
   return (
     <>
-      <PageHeader title="Rollouts" />
+      <PageHeader title="Rollouts">{chosen !== "" && <a href="#/rollouts">All prefixes</a>}</PageHeader>
       <Problem error={error} />
-      {reports?.length === 0 && (
-        <p class="empty">
-          There are no reports that you may read. With <code>quoratectl sync --report</code>, a machine
-          reports which settings it has applied.
+      {rollouts?.length === 0 && (
+        <p class="empty path">
+          There are no reports {chosen !== "" && `for ${abbreviated(chosen)} `}that you may read. With{" "}
+          <code>quoratectl sync --report</code>, a machine reports which settings it has applied.
         </p>
       )}
-      {prefixes.map((prefix, at) => (
-        <PrefixView
-          key={prefix}
-          id={`rollout-${at}`}
-          prefix={prefix}
-          reports={reports?.filter((report) => report.prefix === prefix) ?? []}
-        />
+      {rollouts?.map((rollout, at) => (
+        <RolloutView key={rollout.prefix} id={`rollout-${at}`} rollout={rollout} />
+      ))}
+    </>
+  );
+}
+
+/**
+ * Links to the rollouts that a write has started. `written` must keep its identity between renders. There are no links
+ * if the reports cannot be read, because the write has succeeded all the same.
+ */
+export function RolloutLinks({ written }: { written: { key: Bytes }[] }) {
+  const load = () =>
+    followedPrefixes(
+      user.peek() ?? null,
+      written.map(({ key }) => key),
+    );
+  const { value: prefixes = [] } = useLoaded(load, [written]);
+  if (prefixes.length > LINKS_MAX) {
+    return (
+      <p class="rollout-link">
+        <a href="#/rollouts">Follow the rollouts of {count(prefixes.length)} prefixes</a>
+      </p>
+    );
+  }
+  return (
+    <>
+      {prefixes.map((prefix) => (
+        <p key={prefix} class="rollout-link">
+          <a href={address("rollouts", prefix)}>Follow the rollout of {abbreviated(prefix) || "all keys"}</a>
+        </p>
       ))}
     </>
   );
