@@ -5,6 +5,7 @@
 //! - [`mod@format`]: the formats, and the names of their files
 //! - [`lookalike`]: tells `.env` from the formats that resemble it
 //! - [`yaml`], [`json`] and [`toml`]: parse text into a tree
+//! - [`flow`]: indents YAML's `[…]` and `{…}` for the parser
 //! - [`tree`]: that tree, and how it is flattened into keys
 //! - [`consul`]: the output of `consul kv export`
 //! - [`dotenv`]: `.env` files
@@ -15,6 +16,7 @@
 mod consul;
 mod dotenv;
 mod entries;
+mod flow;
 mod format;
 mod json;
 mod lookalike;
@@ -57,16 +59,30 @@ pub(super) fn parse(
     format: Option<FileFormat>,
     prefix: &[u8],
 ) -> Result<Entries, Problem> {
-    let text = normalize(text)?;
+    retry_indented(&normalize(text)?, |text| parse_normalized(text, path, format, prefix))
+}
+
+/// Calls `parse`, and if that fails, again with YAML's flow collections indented. The text is tried as it is first,
+/// because a failure as YAML is what identifies some `.env` and TOML files.
+fn retry_indented<T>(text: &str, parse: impl Fn(&str) -> Result<T, Problem>) -> Result<T, Problem> {
+    parse(text).or_else(|problem| parse(&flow::indent(text).ok_or(problem)?))
+}
+
+fn parse_normalized(
+    text: &str,
+    path: &Path,
+    format: Option<FileFormat>,
+    prefix: &[u8],
+) -> Result<Entries, Problem> {
     if let Some(format) = format {
-        return parse_as(format, &text, prefix);
+        return parse_as(format, text, prefix);
     }
     let named = FileFormat::of_path(path);
     let is_in_doubt = !matches!(named, Ok(None))
         && ![FileFormat::Yaml, FileFormat::Env].iter().any(|format| format.selects(path));
-    match named.and_then(|named| parse_detected(&text, named, prefix)) {
+    match named.and_then(|named| parse_detected(text, named, prefix)) {
         Err(problem) if is_in_doubt => {
-            let Some(mut entries) = parse_by_content(&text, path, prefix) else {
+            let Some(mut entries) = parse_by_content(text, path, prefix) else {
                 return Err(problem);
             };
             let warning = "read as YAML, JSON or .env; check the values, and add --format";
@@ -96,7 +112,7 @@ pub(super) fn parse_documents(
         Some(FileFormat::Properties) => properties::parse_documents(&text, prefix),
         Some(FileFormat::Yaml) => {
             let mut documents: Vec<Entries> = Vec::new();
-            for document in yaml::parse_all(&text)? {
+            for document in retry_indented(&text, yaml::parse_all)? {
                 let entries = documents
                     .last()
                     .map_or_else(|| Entries::new(prefix, text.len()), Entries::sequel);

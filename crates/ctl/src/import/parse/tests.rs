@@ -145,6 +145,55 @@ fn yaml_errors_name_the_line() {
     assert!(outcome_of("a: 1\n\0b: 2", "-", None, "").starts_with("line 2: found a NUL"));
 }
 
+/// The expected keys are those of PyYAML.
+#[test]
+fn flow_collections_need_no_indentation() {
+    check(&[
+        ("hosts: [\n  \"a\",\n  \"b\"\n]\n", "hosts/0=a | hosts/1=b"),
+        ("a: [\n'it''s ]',\nit's, \"\\\"]\"\n]\nb: 1", "a/0=it's ] | a/1=it's | a/2=\"] | b=1"),
+        (
+            "a: { # it's }\n# ]\n\"b\":\"}\", c: [\n[1],\n{d: e#f}\n]\n} # [",
+            "a/b=} | a/c/0/0=1 | a/c/1/d=e#f",
+        ),
+        (
+            "a:\n  - é: &x !!seq [\n\"b\"\n]\n    c: *x\n  - [\n  d\n  ]",
+            "a/0/c/0=b | a/0/é/0=b | a/1/0=d",
+        ),
+        ("a:\n  [\n\"b\nc\", d\n'e\n]", "a/0=b c | a/1=d 'e"),
+        ("b: {\n\"c\": 1,\n}\n---\nd: [\n'e'\n]", "b/c=1 | d/0=e"),
+    ]);
+    let files = [("-", "x: [\n'a'\n]\n---\nspring.config.activate.on-profile: p\nx: [\n'b'\n]")];
+    assert_eq!(with_profiles(&files, "p"), "x/0=b");
+}
+
+#[test]
+fn brackets_in_scalars_are_not_indented() {
+    check(&[
+        ("a: |\n  x: [\n\n  'y'\n  ]\nb: [\n'c'\n]", r"a=x: [\n\n'y'\n]\n | b/0=c"),
+        ("a: x\n  [y\nb: '\n  [' # {\nc[: [\n'd'\n]", "a=x [y | b= [ | c[/0=d"),
+    ]);
+}
+
+#[test]
+fn env_file_that_resembles_a_flow_collection_keeps_its_keys() {
+    check(&[("A=x: [\nB=y]", "A=x: [ | B=y]")]);
+}
+
+#[test]
+fn indentation_errors_name_the_remedy() {
+    let remedy = "or indent its lines more than its key";
+    let bracket = format!("invalid indentation; close the preceding `[` or `{{`, {remedy}");
+    let quote = format!("invalid indentation in quoted scalar; close the quote, {remedy}");
+    check(&[
+        ("a: [\n  'b',\nc: 1", &format!("line 3: {bracket}")),
+        ("a: [\n'b',\n---\n]", &format!("line 2: {bracket}")),
+        ("a: [\n'b'\n]\nc: 'd\ne: f'", &format!("line 4: {quote}")),
+        ("a: [\n'b'\n]\na: 1", "line 4: duplicate key a, first defined on line 1"),
+    ]);
+    let wide = format!("{}a: [{}]", " ".repeat(10_000), "\n".repeat(10_000));
+    assert_eq!(outcome_of(&wide, "-", None, ""), format!("line 10001: {bracket}"));
+}
+
 #[test]
 fn growth_and_depth_are_bounded() {
     let doubling = |first: &str, count: usize| {
@@ -490,6 +539,7 @@ fn fuzz_import_files() {
     let samples = [
         "a: &a {x: 1, y: [é, !!binary /w==]}\nb:\n  <<: *a\n  z: |\n    text\n---\nc: {base64: /w==}\n",
         "{\"a\": [1.5e3, true, {\"é\": \"\\ud83c\\udf89\\\\\"}], /* c */ \"b\": {}} // d\n",
+        "a:\n- b: [ # c\n'd', {\"é\":\"\\\"\"},\nf\n]\n  g: >\n    [\n",
         "[{\"key\": \"a/\", \"flags\": 1, \"value\": \"Yg==\"}]",
         "export A=\"é\\n\nb\" # c\nB='it'\\''s'\nC=${A} # d\n",
         "a.b = 0x1_f\nc = [1979-05-27 07:32:00Z, {d = '''é'''}]\n[[e]]\nf = true\n",

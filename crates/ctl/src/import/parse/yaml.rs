@@ -4,7 +4,7 @@ use std::collections::{HashMap, HashSet};
 use std::rc::Rc;
 
 use bytes::Bytes;
-use saphyr_parser::{Event, Marker, Parser, ScalarStyle, StrInput, Tag};
+use saphyr_parser::{Event, Marker, Parser, ScalarStyle, ScanError, StrInput, Tag};
 
 use super::entries::Problem;
 use super::spring;
@@ -95,7 +95,7 @@ impl<'t> Reader<'t> {
                 }
                 Ok(event)
             }
-            Some(Err(error)) => Err(Problem::new(error.marker().line(), error.info())),
+            Some(Err(error)) => Err(syntax_problem(&error)),
             None => Ok(Event::StreamEnd),
         }
     }
@@ -225,6 +225,20 @@ impl<'t> Reader<'t> {
             _ => None,
         };
         name.map(Rc::from).ok_or_else(|| Problem::new(node.line, "a key must be text"))
+    }
+}
+
+/// Adds the remedy to the parser's errors about indentation, whose cause is on an earlier line.
+fn syntax_problem(error: &ScanError) -> Problem {
+    let problem = Problem::new(error.marker().line(), error.info());
+    match error.info() {
+        "invalid indentation" | "invalid indentation in flow construct" => problem
+            .with_hint("close the preceding `[` or `{`, or indent its lines more than its key"),
+        // PyYAML accepts this, but then a forgotten quote turns the following keys into text.
+        "invalid indentation in quoted scalar" => {
+            problem.with_hint("close the quote, or indent its lines more than its key")
+        }
+        _ => problem,
     }
 }
 
