@@ -1,19 +1,44 @@
-//! Reports of which machine runs which version of the settings below a prefix.
+//! Reports of which machine runs which version of the settings below a prefix, and changes in turn.
 //!
-//! A [`Reporter`] writes them, [`Client::reports`](crate::Client::reports) reads them, and `quoratectl rollout` lists
-//! them. [`View::report`](crate::View::report) is the short way to a reporter.
+//! A [`Reporter`] writes the reports, [`Client::reports`](crate::Client::reports) reads them, and `quoratectl rollout`
+//! lists them. [`View::report`](crate::View::report) is the short way to a reporter. With [`Turns`], only a few
+//! reporters apply a change at a time, and a bad one stops at the first.
 //!
-//! Reports are ordinary keys, so they work with etcd, and any client can write them:
+//! Both use ordinary keys, so they work with etcd, and any client can take part. Each begins with
+//! `quorate-reports:PREFIX#`:
 //!
 //! | key | value |
 //! |---|---|
-//! | `quorate-reports:PREFIX#NAME/alive` | empty, with the reporter's lease |
-//! | `quorate-reports:PREFIX#NAME/record` | a [`Record`] as JSON, which remains until the reporter leaves or is forgotten |
+//! | `NAME/alive` | empty, with the reporter's lease |
+//! | `NAME/record` | a [`Record`] as JSON, which remains until the reporter leaves or is forgotten |
+//! | `NAME/given-up` | empty; see [`Client::give_up_on`](crate::Client::give_up_on) |
+//! | `/queue/REVISION-ID` | the name of a reporter that waits for its turn, with a lease |
+//! | `/turns/SLOT` | a [`Turn`] as JSON, which remains until its holder has succeeded |
+//! | `/turns/SLOT/alive` | empty, with the holder's lease |
+//! | `/proven` | the last [`Version`] that all have applied, as JSON |
+//! | `/urgent` | a [`Version`] that needs no turn, as JSON |
+//!
+//! - `record`, `reporter` and `report`: the format of reports, their writer, and their reader
+//! - `turn`: the format of the keys of turns
+//! - `turns`: the program's side of turns, and `demand`: what it asks of the background task
+//! - `participant`: that task, which takes, keeps and ends a turn
+//! - `queue`: who gets the next turn
+//! - `proven`: the settings with which a machine can start
+//! - `overrule`: what operators can do
 
+mod demand;
+mod overrule;
+mod participant;
+mod proven;
+mod queue;
 mod record;
 mod report;
 pub(crate) mod reporter;
+mod turn;
+mod turns;
 
 pub use record::{Record, Version};
 pub use report::{Report, Status};
 pub use reporter::Reporter;
+pub use turn::Turn;
+pub use turns::Turns;

@@ -20,6 +20,14 @@ pub struct Version {
     pub keys: u64,
 }
 
+impl Version {
+    /// Whether this is still the version of keys that were found to have the version `current`. If no key is newer,
+    /// only deletions can be missing.
+    pub fn is_same_as(self, current: Version) -> bool {
+        current.revision <= self.revision && current.keys == self.keys
+    }
+}
+
 /// What a reporter has last done.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
@@ -32,6 +40,8 @@ pub struct Record {
     pub error: Option<String>,
     /// Whether it will try the rejected version again shortly, so that the rejection is not final.
     pub is_retrying: bool,
+    /// Whether it applies changes in [turns](super::Turns).
+    pub takes_turns: bool,
 }
 
 impl Record {
@@ -51,6 +61,9 @@ impl Record {
         });
         if self.is_retrying {
             record["retrying"] = true.into();
+        }
+        if self.takes_turns {
+            record["turns"] = true.into();
         }
         record.to_string()
     }
@@ -74,7 +87,14 @@ impl Record {
             error => Some(shortened(error.as_str()?).to_owned()),
         };
         let is_retrying = error.is_some() && value["retrying"] == true;
-        Some(Record { revision: value["revision"].as_i64()?, seen, error, is_retrying })
+        let takes_turns = value["turns"] == true;
+        Some(Record {
+            revision: value["revision"].as_i64()?,
+            seen,
+            error,
+            is_retrying,
+            takes_turns,
+        })
     }
 }
 
@@ -82,21 +102,22 @@ fn incarnation(cluster: Option<ClusterId>) -> Option<String> {
     Some(format!("{:x}", cluster?.incarnation?))
 }
 
-fn shortened(error: &str) -> &str {
+pub(super) fn shortened(error: &str) -> &str {
     &error[..error.floor_char_boundary(ERROR_BYTES_MAX)]
 }
 
-/// The two keys of one reporter.
+/// The keys of one reporter.
 #[derive(Clone, Debug)]
 pub(super) struct Keys {
     pub(super) alive: Bytes,
     pub(super) record: Bytes,
+    pub(super) given_up: Bytes,
 }
 
 impl Keys {
     pub(super) fn of(prefix: &[u8], name: &str) -> Keys {
         let key = |end: &[u8]| Bytes::from([ROOT, prefix, b"#", name.as_bytes(), end].concat());
-        Keys { alive: key(b"/alive"), record: key(b"/record") }
+        Keys { alive: key(b"/alive"), record: key(b"/record"), given_up: key(b"/given-up") }
     }
 
     /// The prefix and the name in the key of a record; `None` for any other key.

@@ -1,11 +1,12 @@
 //! Reads reports, and compares them with the settings.
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 
 use bytes::Bytes;
 use quorate_proto::etcdserverpb::RangeRequest;
 
 use super::record::{Keys, ROOT, Record, Version};
+use super::turn::{self, Held, Turn};
 use crate::client::Client;
 use crate::error::Error;
 use crate::key_value::{KeyValue, bytes};
@@ -23,8 +24,14 @@ pub struct Report {
     pub name: String,
     /// Whether its lease still exists.
     pub is_alive: bool,
-    /// `None` if the record is malformed, or describes the history from before a restore.
+    /// `None` if the record is malformed, describes the history from before a restore, or was deleted during a turn.
     pub record: Option<Record>,
+    /// The turn that it holds.
+    pub turn: Option<Turn>,
+    /// Whether it waits for a turn.
+    pub is_waiting: bool,
+    /// Whether an operator has [given up](Client::give_up_on) on it.
+    pub is_given_up: bool,
 }
 
 /// Whether the settings have arrived at a reporter.
@@ -50,9 +57,7 @@ impl Report {
         let Some(Record { revision: applied, seen, error, .. }) = &self.record else {
             return Status::Behind;
         };
-        // If no key is newer than what the reporter has seen, only deletions can be missing.
-        let is_latest =
-            current.is_some_and(|it| it.revision <= seen.revision && it.keys == seen.keys);
+        let is_latest = current.is_some_and(|current| seen.is_same_as(current));
         if seen.revision < revision && !is_latest {
             return Status::Behind;
         }
@@ -91,18 +96,38 @@ impl Client {
     fn decode_reports(&self, kvs: &[KeyValue]) -> Vec<Report> {
         let leased: HashSet<&[u8]> =
             kvs.iter().filter(|kv| kv.lease != 0).map(|kv| &kv.key[..]).collect();
-        let report = |kv: &KeyValue| {
-            let (prefix, name) = Keys::split_record(&kv.key)?;
-            Some(Report {
+        let stored: HashSet<&[u8]> = kvs.iter().map(|kv| &kv.key[..]).collect();
+        let waiting: HashSet<_> = kvs.iter().filter_map(turn::waiter).collect();
+        let report = |prefix: &[u8], name: &str, record| {
+            let keys = Keys::of(prefix, name);
+            Report {
                 prefix: bytes(prefix),
                 name: name.to_owned(),
-                is_alive: leased.contains(&Keys::of(prefix, name).alive[..]),
-                // Within one history, a record is newer than the revision that it describes.
-                record: Record::decode(&kv.value, self.cluster())
-                    .filter(|it| it.seen.revision < kv.mod_revision),
-            })
+                is_alive: leased.contains(&keys.alive[..]),
+                record,
+                turn: None,
+                is_waiting: waiting.contains(&(prefix, name.as_bytes())),
+                is_given_up: stored.contains(&keys.given_up[..]),
+            }
         };
-        kvs.iter().filter_map(report).collect()
+        let mut reports = BTreeMap::new();
+        for kv in kvs {
+            let Some((prefix, name)) = Keys::split_record(&kv.key) else { continue };
+            // Within one history, a record is newer than the revision that it describes.
+            let record = Record::decode(&kv.value, self.cluster())
+                .filter(|it| it.seen.revision < kv.mod_revision);
+            reports.insert(kv.key.clone(), report(prefix, name, record));
+        }
+        // A turn outlasts the record of its holder.
+        for Held { prefix, name, turn, .. } in turn::all_held(kvs) {
+            let holder = reports.entry(Keys::of(&prefix, &name).record);
+            let holder = holder.or_insert_with(|| report(&prefix, &name, None));
+            // If namesakes hold several turns, the one that stops the rollout matters.
+            if !holder.turn.as_ref().is_some_and(Turn::has_stopped) {
+                holder.turn = Some(turn);
+            }
+        }
+        reports.into_values().collect()
     }
 
     /// Reads the current version of the keys that begin with `prefix`, without their values.
@@ -119,11 +144,13 @@ impl Client {
         Ok(version)
     }
 
-    /// Deletes the record of a reporter that is gone. Returns false, and deletes nothing, if it is alive.
+    /// Deletes the record of a reporter that is gone. Returns false, and deletes nothing, if it is alive. A turn
+    /// that it holds stays until [`Client::give_up_on`].
     pub async fn forget(&self, report: &Report) -> Result<bool, Error> {
         let keys = Keys::of(&report.prefix, &report.name);
         let txn =
             self.txn().when(Compare::lease(keys.alive).equals(0)).then(Op::delete(keys.record));
+        let txn = if report.is_given_up { txn.then(Op::delete(keys.given_up)) } else { txn };
         Ok(txn.commit().await?.succeeded)
     }
 }
@@ -137,8 +164,16 @@ mod tests {
         let status = |applied, seen, error: Option<&str>, wanted, keys| {
             let seen = Version { revision: seen, keys: 3 };
             let error = error.map(str::to_owned);
-            let record = Some(Record { revision: applied, seen, error, is_retrying: false });
-            let report = Report { prefix: "/".into(), name: "a".into(), is_alive: true, record };
+            let record = Some(Record { revision: applied, seen, error, ..Record::default() });
+            let report = Report {
+                prefix: "/".into(),
+                name: "a".into(),
+                is_alive: true,
+                record,
+                turn: None,
+                is_waiting: false,
+                is_given_up: false,
+            };
             report.status(wanted, Some(Version { revision: 7, keys }))
         };
         assert_eq!(status(7, 7, None, 9, 3), Status::Current);

@@ -9,6 +9,8 @@ use std::future::pending;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use bytes::Bytes;
+use parking_lot::Mutex;
 use tokio::sync::watch::{Receiver, Sender};
 use tokio::time::sleep;
 
@@ -22,13 +24,13 @@ use crate::txn::{Compare, Op, Txn};
 use crate::view::snapshot::Snapshot;
 
 /// A reporter that has died counts as gone after this time.
-const TTL: Duration = Duration::from_secs(10);
+pub(super) const TTL: Duration = Duration::from_secs(10);
 
 /// The interval at which the stored keys are compared with the record.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The pause after a failure, and the minimum time between two writes.
-const RETRY_PAUSE: Duration = Duration::from_secs(1);
+pub(super) const RETRY_PAUSE: Duration = Duration::from_secs(1);
 const WRITE_PAUSE: Duration = Duration::from_millis(100);
 
 const NAME_BYTES_MAX: usize = 255;
@@ -46,9 +48,26 @@ const NAME_BYTES_MAX: usize = 255;
 #[must_use = "dropping the reporter ends its reports"]
 pub struct Reporter {
     client: Client,
+    prefix: Bytes,
+    /// The present name, with its suffix.
+    listed_as: Arc<Mutex<String>>,
     latest: Sender<Latest>,
     ending: Arc<OnceLock<Ending>>,
     task: Task,
+}
+
+/// Who a reporter is.
+pub(super) struct Identity {
+    pub(super) client: Client,
+    pub(super) prefix: Bytes,
+    listed_as: Arc<Mutex<String>>,
+}
+
+impl Identity {
+    /// The name under which it is listed now.
+    pub(super) fn name(&self) -> String {
+        self.listed_as.lock().clone()
+    }
 }
 
 /// How the program has ended its reporter in order. A drop does not count, because a panic causes one, too.
@@ -94,10 +113,12 @@ impl Reporter {
         let latest = Sender::new(Latest { record: Record::blank(), incarnation: None });
         let feed = feed(latest.clone());
         let ending = Arc::new(OnceLock::new());
+        let listed_as = Arc::new(Mutex::new(name.to_owned()));
         let mut writer = Writer {
             client: client.clone(),
             prefix: prefix.to_vec(),
             name: name.to_owned(),
+            listed_as: Arc::clone(&listed_as),
             keys: Keys::of(prefix, name),
             has_suffix: false,
             latest: latest.subscribe(),
@@ -115,7 +136,15 @@ impl Reporter {
             }
             writer.finish(session).await
         });
-        Ok(Self { client: client.clone(), latest, ending, task })
+        let prefix = Bytes::copy_from_slice(prefix);
+        Ok(Self { client: client.clone(), prefix, listed_as, latest, ending, task })
+    }
+
+    /// Notes in all reports that this reporter takes turns.
+    pub(super) fn join_turns(&self) -> Identity {
+        self.latest.send_modify(|latest| latest.record.takes_turns = true);
+        let listed_as = Arc::clone(&self.listed_as);
+        Identity { client: self.client.clone(), prefix: self.prefix.clone(), listed_as }
     }
 
     /// Reports that the program now runs with `snapshot`, or why it cannot. Unlike a [`Version`], a snapshot knows its
@@ -182,7 +211,7 @@ pub(crate) fn update(
             Some(_) if differ(latest.incarnation, incarnation) => 0,
             Some(_) => latest.record.revision,
         };
-        let record = Record { revision, seen, error, is_retrying };
+        let record = Record { revision, seen, error, is_retrying, ..latest.record };
         std::mem::replace(latest, Latest { record, incarnation }) != *latest
     });
 }
@@ -218,6 +247,7 @@ struct Writer {
     prefix: Vec<u8>,
     /// The name without a suffix.
     name: String,
+    listed_as: Arc<Mutex<String>>,
     keys: Keys,
     has_suffix: bool,
     latest: Receiver<Latest>,
@@ -277,7 +307,8 @@ impl Writer {
         self.first_incarnation = self.first_incarnation.or(current);
         let latest = self.latest.borrow();
         if differ(latest.incarnation.or(self.first_incarnation), current) {
-            return Record::blank().encode(cluster);
+            return Record { takes_turns: latest.record.takes_turns, ..Record::blank() }
+                .encode(cluster);
         }
         latest.record.encode(cluster)
     }
@@ -302,6 +333,7 @@ impl Writer {
             true => format!("{}~{:04x}", self.name, fastrand::u16(..)),
         };
         self.keys = Keys::of(&self.prefix, &name);
+        *self.listed_as.lock() = name;
         self.written_at = None;
         let error = Error::Config(
             "another reporter has the same name, so this one adds a suffix".to_owned(),

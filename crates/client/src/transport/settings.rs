@@ -28,6 +28,8 @@ pub enum Notice<'a> {
     Retrying(&'a Error),
     /// A [`Reporter`](crate::rollout::Reporter) cannot store its report, and will try again.
     ReportFailed(&'a Error),
+    /// [`Turns`](crate::rollout::Turns) cannot read or write its keys, and will try again. Until then it grants no turn.
+    TurnFailed(&'a Error),
     /// An endpoint belongs to another cluster than the client's. It is not used while the client's cluster responds.
     OtherCluster {
         /// The endpoint as it was given.

@@ -1,0 +1,59 @@
+//! What a program tells the background task of its turns, and the task's permission to go ahead.
+
+use std::time::Instant;
+
+use super::record::Version;
+
+/// The state that both share. It holds only the latest of each kind, so the program never waits for the cluster.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Demand {
+    /// The turn that the program waits for.
+    pub(super) request: Option<Request>,
+    /// What the program is applying in its turn.
+    pub(super) attempt: Option<Attempt>,
+    /// The last outcome since the last attempt began.
+    pub(super) outcome: Option<Outcome>,
+    last_serial: u64,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Request {
+    pub(super) serial: u64,
+    pub(super) version: Version,
+    pub(super) is_granted: bool,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Attempt {
+    pub(super) version: Version,
+    pub(super) begun_at: Instant,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Outcome {
+    pub(super) serial: u64,
+    pub(super) version: Version,
+    /// `None` for a success.
+    pub(super) error: Option<String>,
+    pub(super) is_retrying: bool,
+}
+
+impl Demand {
+    /// Replaces the request, and returns the serial number of the new one.
+    pub(super) fn ask(&mut self, version: Version) -> u64 {
+        self.last_serial += 1;
+        self.request = Some(Request { serial: self.last_serial, version, is_granted: false });
+        self.last_serial
+    }
+
+    /// Replaces the outcome.
+    pub(super) fn conclude(&mut self, version: Version, error: Option<String>, is_retrying: bool) {
+        self.last_serial += 1;
+        self.outcome = Some(Outcome { serial: self.last_serial, version, error, is_retrying });
+    }
+
+    /// The request with that serial number, unless it was withdrawn or replaced.
+    pub(super) fn request_mut(&mut self, serial: u64) -> Option<&mut Request> {
+        self.request.as_mut().filter(|request| request.serial == serial)
+    }
+}
