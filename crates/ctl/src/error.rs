@@ -78,6 +78,8 @@ pub(crate) enum Error {
         text: String,
         /// Those reporters, and what the user can do.
         hint: String,
+        /// Whether a reporter has rejected the change, or has died in its turn with it.
+        is_rejected: bool,
     },
     /// The user interrupted a long-running command, or the server ended its watch.
     #[error("{0}")]

@@ -13,7 +13,7 @@ use quorate_client::{Builder, Failure, Notice};
 use quorate_proto::etcdserverpb::StatusResponse;
 use quorate_state::CopyError;
 use tokio::time::{sleep, timeout};
-use tonic::{Request, Response, Status};
+use tonic::{Code, Request, Response, Status};
 
 use super::clock::now;
 use super::credentials::{Credentials, credentials, needs_prompt};
@@ -26,6 +26,10 @@ use crate::hints;
 
 /// What a learner says to requests that only voters accept.
 const LEARNER: &str = "etcdserver: rpc not supported for learner";
+
+/// The remedy if the keys of turns are denied.
+pub(crate) const TURN_PERMISSION: &str =
+    "--max-parallel needs the permission to read and write the prefix quorate-reports:PREFIX";
 
 /// The pause between the attempts of [`Client::persistently`].
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
@@ -75,6 +79,11 @@ impl Client {
         Self::build(builder, flags, self.credentials.clone(), Some(&self.warnings))
     }
 
+    /// Creates a client with the same credentials and other limits.
+    pub(crate) fn with_flags(&self, flags: &GlobalFlags) -> Result<Self, Error> {
+        Self::build(builder(flags)?, flags, self.credentials.clone(), Some(&self.warnings))
+    }
+
     fn build(
         builder: Builder,
         flags: &GlobalFlags,
@@ -98,6 +107,7 @@ impl Client {
             Notice::ReportFailed(error) => observed.warn(&format!(
                 "cannot store the report below quorate-reports:, retrying: {error}"
             )),
+            Notice::TurnFailed(error) => observed.warn(&turn_failure(error)),
             Notice::OtherCluster { endpoint, own, other } => observed.warn(&format!(
                 "{endpoint} belongs to cluster {other}, but this command uses cluster {own}"
             )),
@@ -315,6 +325,12 @@ impl Client {
 /// Whether the member has said why it has no leader.
 fn names_cause(failure: &Failure) -> bool {
     failure.reason.strip_prefix(NO_LEADER).is_some_and(|cause| !cause.is_empty())
+}
+
+fn turn_failure(error: &quorate_client::Error) -> String {
+    let text = format!("keeping the files, because no turn can be taken or ended: {error}");
+    let is_denied = error.status().is_some_and(|status| status.code() == Code::PermissionDenied);
+    if is_denied { format!("{text}. {TURN_PERMISSION}") } else { text }
 }
 
 fn warn_of_retry(warnings: &Warnings, error: &quorate_client::Error) {

@@ -29,5 +29,5 @@ pub(crate) mod zookeeper;
 pub(crate) use quorate_client::raw::{Repeat, Session};
 
 pub(crate) use self::clock::now;
-pub(crate) use self::cluster::Client;
+pub(crate) use self::cluster::{Client, TURN_PERMISSION};
 pub(crate) use self::credentials::{needs_prompt, with_password};

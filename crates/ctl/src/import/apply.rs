@@ -6,6 +6,7 @@ use clap::Args;
 
 use super::batches::{Batches, Failure, conflict};
 use super::plan::{Goal, Plan, is_compacted};
+use super::revert::{Change, UndoOnFailureArgs};
 use crate::client::Client;
 use crate::commands::client_and_format;
 use crate::commands::keys::rollout::{Scope, WaitArgs, Written};
@@ -30,8 +31,6 @@ pub(super) struct ApplyArgs {
     /// Apply the changes without asking
     #[arg(long, short = 'y')]
     yes: bool,
-    #[command(flatten)]
-    wait: WaitArgs,
     /// Write revisions of up to 100 changes and 1 MiB, instead of one
     #[arg(long, hide_short_help = true)]
     split: bool,
@@ -45,23 +44,56 @@ pub(super) fn connect(command: &str, flags: &GlobalFlags) -> Result<Client, Erro
     }
 }
 
+/// What was done with a plan.
+#[must_use = "the reporters may have to be waited for"]
+pub(super) enum Applied<'p> {
+    DryRun,
+    Nothing(&'p Plan),
+    Changes(&'p Plan, Written),
+}
+
+impl Applied<'_> {
+    pub(super) async fn wait(&self, wait: &WaitArgs, client: &Client) -> Result<(), Error> {
+        match *self {
+            Applied::DryRun => Ok(()),
+            Applied::Nothing(plan) => wait.for_keys(client, plan.all_keys(), None).await,
+            Applied::Changes(plan, written) => {
+                let all = Scope::of_keys(plan.all_keys());
+                wait.for_changes(client, plan.changed_keys(), &all, written).await
+            }
+        }
+    }
+
+    pub(super) async fn wait_or_undo(
+        &self,
+        args: &UndoOnFailureArgs,
+        client: &Client,
+        flags: &GlobalFlags,
+    ) -> Result<(), Error> {
+        let waited = self.wait(&args.wait(), client).await;
+        let Applied::Changes(plan, Written::As(revision) | Written::UpTo(revision)) = *self else {
+            return waited;
+        };
+        args.conclude(waited, Change { differences: &plan.changes, revision }, client, flags).await
+    }
+}
+
 impl ApplyArgs {
     /// Applies a `plan` that has been shown. `goal` is its origin, unless the plan concerns only the keys that it writes.
-    pub(super) async fn apply(
+    pub(super) async fn apply<'p>(
         &self,
         client: &Client,
-        plan: &Plan,
+        plan: &'p Plan,
         goal: Option<&Goal>,
         out: &mut dyn Write,
-    ) -> Result<(), Error> {
+    ) -> Result<Applied<'p>, Error> {
         let batches = Batches::new(client, plan, self.split).await?;
         batches.warn(&plan.changes, self.split);
         if self.dry_run {
-            return Ok(());
+            return Ok(Applied::DryRun);
         }
-        let changed = plan.changed_keys();
-        if changed.is_empty() {
-            return self.wait.for_keys(client, plan.all_keys(), None).await;
+        if plan.changes.is_empty() {
+            return Ok(Applied::Nothing(plan));
         }
         if !self.yes {
             confirm_changes()?;
@@ -78,7 +110,7 @@ impl ApplyArgs {
             }
             Failure::Other(error) => error,
         })?;
-        writeln!(out, "Applied {}", counted(changed.len(), "change"))?;
+        writeln!(out, "Applied {}", counted(plan.changes.len(), "change"))?;
         out.flush()?;
         match batches.count() {
             1 => eprintln!("Stored as revision {revision}"),
@@ -87,10 +119,9 @@ impl ApplyArgs {
         if let Some(goal) = unguarded {
             verify(client, goal, revision).await?;
         }
-        let all = Scope::of_keys(plan.all_keys());
         let written =
             if batches.count() == 1 { Written::As(revision) } else { Written::UpTo(revision) };
-        self.wait.for_changes(client, changed, &all, written).await
+        Ok(Applied::Changes(plan, written))
     }
 
     /// Writes a plan that the cluster cannot guard completely. Compares once more just before, which covers the time

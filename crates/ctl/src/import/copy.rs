@@ -11,6 +11,7 @@ use clap::Args;
 use super::apply::{ApplyArgs, connect};
 use super::batches::with_room_for;
 use super::plan::Goal;
+use super::revert::UndoOnFailureArgs;
 use crate::client::with_password;
 use crate::commands::keys::path::directory_prefix;
 use crate::error::Error;
@@ -34,6 +35,8 @@ pub(crate) struct CopyArgs {
     prune: bool,
     #[command(flatten)]
     apply: ApplyArgs,
+    #[command(flatten)]
+    undo: UndoOnFailureArgs,
     /// The prefix to read
     #[arg(value_name = "FROM")]
     from: OsString,
@@ -72,5 +75,6 @@ pub(crate) async fn run(
     let goal = Goal { keys, prune: args.prune.then(|| to.into()) };
     let plan = goal.plan(&client).await?;
     plan.show(args.apply.keys_only, out)?;
-    args.apply.apply(&client, &plan, Some(&goal), out).await
+    let applied = args.apply.apply(&client, &plan, Some(&goal), out).await?;
+    applied.wait_or_undo(&args.undo, &client, flags).await
 }

@@ -5,6 +5,7 @@
 //! - [`plan`]: what an import changes
 //! - [`batches`]: the writes that apply these changes
 //! - [`apply`]: the steps from the confirmation to the wait for reporters
+//! - [`revert`]: takes them back if reporters reject them
 //! - [`copy`] and [`undo`]: the commands that apply other changes in the same way
 
 mod apply;
@@ -13,6 +14,7 @@ pub(crate) mod copy;
 mod document;
 mod parse;
 mod plan;
+pub(crate) mod revert;
 pub(crate) mod undo;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,6 +31,7 @@ use quorate_proto::etcdserverpb::RangeRequest;
 use self::apply::ApplyArgs;
 use self::parse::{FileFormat, Problem, profiles};
 use self::plan::Goal;
+use self::revert::UndoOnFailureArgs;
 use crate::client::range::key_range;
 use crate::commands::client_and_format;
 use crate::commands::keys::history::{Time, revision_at};
@@ -97,6 +100,8 @@ pub(crate) struct ImportArgs {
     profile: Vec<String>,
     #[command(flatten)]
     apply: ApplyArgs,
+    #[command(flatten)]
+    undo: UndoOnFailureArgs,
     /// Files, directories, or - for standard input
     #[arg(value_name = "FILE", required = true)]
     files: Vec<PathBuf>,
@@ -190,7 +195,8 @@ pub(crate) async fn import(
         list_ends.retain(|key| !key.starts_with(prefix));
     }
     plan::warn_of_removed_items(&client, &goal.keys, &list_ends).await?;
-    args.apply.apply(&client, &plan, Some(&goal), out).await
+    let applied = args.apply.apply(&client, &plan, Some(&goal), out).await?;
+    applied.wait_or_undo(&args.undo, &client, flags).await
 }
 
 /// Warns if all keys of the files had `prefix` already, as those of an export have.

@@ -14,6 +14,7 @@ use crate::client::Client;
 use crate::client::pages::read_keys;
 use crate::client::with_password;
 use crate::commands::keys::diff::{Comparison, Difference};
+use crate::commands::keys::rollout::WaitArgs;
 use crate::error::Error;
 use crate::flags::GlobalFlags;
 use crate::terminal::paint::{counted, readable};
@@ -36,6 +37,8 @@ pub(crate) struct UndoArgs {
     prefix: Option<OsString>,
     #[command(flatten)]
     apply: ApplyArgs,
+    #[command(flatten)]
+    wait: WaitArgs,
     /// The revision to take back
     #[arg(value_name = "REVISION", value_parser = value_parser!(i64).range(2..))]
     revision: i64,
@@ -56,7 +59,7 @@ pub(crate) async fn run(
     let restored = plan.changes.iter().flat_map(|change| &change.new);
     let restored = restored.map(|kv| (kv.key.clone(), kv.value.clone())).collect();
     let client = connect("undo", &with_room_for(&restored, flags))?;
-    args.apply.apply(&client, &plan, None, out).await
+    args.apply.apply(&client, &plan, None, out).await?.wait(&args.wait, &client).await
 }
 
 /// The changes that lead from the revision to the one before it.

@@ -21,10 +21,11 @@ use tokio::process::Command;
 
 use crate::client::Client;
 use crate::client::range::range;
-use crate::commands::keys::rollout::WaitArgs;
+use crate::commands::keys::diff::Difference;
 use crate::commands::{client_and_format, printer};
 use crate::error::Error;
 use crate::flags::GlobalFlags;
+use crate::import::revert::{Change, UndoOnFailureArgs};
 use crate::print::Output;
 use crate::terminal::paint::readable;
 
@@ -39,7 +40,7 @@ the last two cases your text is kept in a file. A missing key is created; an exi
 #[derive(Args, Clone, Debug)]
 pub(crate) struct EditArgs {
     #[command(flatten)]
-    wait: WaitArgs,
+    undo: UndoOnFailureArgs,
     /// Key to edit
     #[arg(value_name = "KEY")]
     arguments: Vec<OsString>,
@@ -80,15 +81,19 @@ pub(crate) async fn run(
     if text == value {
         fs::remove_file(&file)?;
         eprintln!("The text is unchanged; nothing was saved.");
-        return args.wait.for_keys(&client, [request.key], None).await;
+        return args.undo.wait().for_keys(&client, [request.key], None).await;
     }
+    let new =
+        KeyValue { key: request.key.clone(), value: text.clone().into(), ..KeyValue::default() };
+    let differences = &[Difference { old: old.clone(), new: Some(new) }];
     match save(&client, &request, old, text).await {
         Ok(Some(saved)) => {
             fs::remove_file(&file)?;
             printer(format, flags, out).print(&Output::Put(&saved))?;
             out.flush()?;
             let revision = saved.header.unwrap_or_default().revision;
-            args.wait.for_revision(&client, [request.key], revision).await
+            let waited = args.undo.wait().for_revision(&client, [request.key], revision).await;
+            args.undo.conclude(waited, Change { differences, revision }, &client, flags).await
         }
         Ok(None) => Err(Error::General(format!(
             "another client has changed {} meanwhile, so nothing was saved; your text is in {}",

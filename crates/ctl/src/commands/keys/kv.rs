@@ -15,17 +15,19 @@ use quorate_proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use quorate_proto::etcdserverpb::{
     CompactionRequest, DeleteRangeRequest, PutRequest, RangeRequest,
 };
+use quorate_proto::mvccpb::KeyValue;
 
 use crate::client::range::{bytes_of, key_range};
 use crate::client::{Client, Repeat};
+use crate::commands::keys::diff::Difference;
 use crate::commands::keys::history::{Time, revision_at};
 use crate::commands::keys::past::Source;
 use crate::commands::keys::path::warn_of_deleted_siblings;
-use crate::commands::keys::rollout::WaitArgs;
 use crate::commands::{client_and_format, printer, reader_and_format};
 use crate::error::Error;
 use crate::flags::{GlobalFlags, parse_int};
 use crate::go;
+use crate::import::revert::{Change, UndoOnFailureArgs};
 use crate::print::{Format, Output};
 
 /// Long help of `put`.
@@ -104,7 +106,7 @@ pub(crate) struct PutArgs {
     #[arg(long)]
     ignore_lease: bool,
     #[command(flatten)]
-    wait: WaitArgs,
+    undo: UndoOnFailureArgs,
     /// A key and its value
     #[arg(value_name = "KEY VALUE")]
     arguments: Vec<OsString>,
@@ -116,7 +118,7 @@ pub(crate) struct DelCommandArgs {
     #[command(flatten)]
     del: DelArgs,
     #[command(flatten)]
-    wait: WaitArgs,
+    undo: UndoOnFailureArgs,
 }
 
 /// Those that `del` also has in a transaction.
@@ -188,19 +190,26 @@ pub(crate) async fn put(
     flags: &GlobalFlags,
     out: &mut dyn Write,
 ) -> Result<(), Error> {
-    let request = put_request(args, &mut std::io::stdin().lock())?;
-    args.wait.check_value(&request.value)?;
+    let mut request = put_request(args, &mut std::io::stdin().lock())?;
+    request.prev_kv |= args.undo.is_set();
+    let wait = args.undo.wait();
+    wait.check_value(&request.value)?;
     let (client, format) = client_and_format(flags)?;
     let limit = client.response_bytes_max();
-    let response = client
+    let mut response = client
         .call_once(&request, |session, request| async move {
             KvClient::new(session.channel).max_decoding_message_size(limit).put(request).await
         })
         .await?;
+    let old = if args.prev_kv { response.prev_kv.clone() } else { response.prev_kv.take() };
     printer(format, flags, out).print(&Output::Put(&response))?;
     out.flush()?;
     let revision = response.header.unwrap_or_default().revision;
-    args.wait.for_revision(&client, [request.key], revision).await
+    let waited = wait.for_revision(&client, [request.key.clone()], revision).await;
+    let written = KeyValue { key: request.key, value: request.value, ..KeyValue::default() };
+    let new = if request.ignore_value { old.clone() } else { Some(written) };
+    let change = Change { differences: &[Difference { old, new }], revision };
+    args.undo.conclude(waited, change, &client, flags).await
 }
 
 /// Runs `del`.
@@ -209,11 +218,13 @@ pub(crate) async fn del(
     flags: &GlobalFlags,
     out: &mut dyn Write,
 ) -> Result<(), Error> {
-    args.del.arguments.iter().try_for_each(|key| args.wait.check_value(key.as_bytes()))?;
-    let request = delete_request(&args.del)?;
+    let wait = args.undo.wait();
+    args.del.arguments.iter().try_for_each(|key| wait.check_value(key.as_bytes()))?;
+    let mut request = delete_request(&args.del)?;
+    request.prev_kv |= args.undo.is_set();
     let (client, format) = client_and_format(flags)?;
     let limit = client.response_bytes_max();
-    let response = client
+    let mut response = client
         .call_once(&request, |session, request| async move {
             let mut kv = KvClient::new(session.channel).max_decoding_message_size(limit);
             kv.delete_range(request).await
@@ -224,10 +235,19 @@ pub(crate) async fn del(
     {
         warn_of_deleted_siblings(&client, &request, header.revision).await;
     }
+    let deleted = if args.del.prev_kv {
+        response.prev_kvs.clone()
+    } else {
+        std::mem::take(&mut response.prev_kvs)
+    };
     printer(format, flags, out).print(&Output::Delete(&response))?;
     out.flush()?;
     let revision = response.header.filter(|_| response.deleted > 0).map(|header| header.revision);
-    args.wait.for_deletion(&client, &request, revision).await
+    let waited = wait.for_deletion(&client, &request, revision).await;
+    let Some(revision) = revision else { return waited };
+    let differences =
+        Vec::from_iter(deleted.into_iter().map(|old| Difference { old: Some(old), new: None }));
+    args.undo.conclude(waited, Change { differences: &differences, revision }, &client, flags).await
 }
 
 /// Runs `compaction`.
@@ -479,7 +499,7 @@ mod tests {
     fn missing_value_is_read_from_standard_input() {
         let args = PutArgs {
             lease: "1f".to_owned(),
-            wait: WaitArgs::default(),
+            undo: UndoOnFailureArgs::default(),
             prev_kv: false,
             ignore_value: false,
             ignore_lease: false,

@@ -10,6 +10,7 @@ use std::os::unix::ffi::OsStrExt;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
 use clap::Args;
 use quorate_proto::mvccpb::Event;
 use quorate_proto::quorate::operate::history_client::HistoryClient;
@@ -27,9 +28,10 @@ use crate::commands::client_and_format;
 use crate::commands::keys::diff::{self, Difference};
 use crate::commands::keys::past::{is_refusal, note_if_compacted};
 use crate::commands::keys::path::{Siblings, shell_word};
-use crate::commands::keys::rollout::{Scope, WaitArgs, Written};
+use crate::commands::keys::rollout::{Scope, Written};
 use crate::error::Error;
 use crate::flags::GlobalFlags;
+use crate::import::revert::{Change, UndoOnFailureArgs};
 use crate::terminal::confirm_changes;
 use crate::terminal::paint::{counted, harmless_json, readable};
 
@@ -62,7 +64,7 @@ pub(crate) struct RollbackArgs {
     #[arg(long)]
     keys_only: bool,
     #[command(flatten)]
-    wait: WaitArgs,
+    undo: UndoOnFailureArgs,
     /// Only show what would change
     #[arg(long)]
     dry_run: bool,
@@ -119,7 +121,7 @@ pub(crate) async fn run(
         skips_purged: args.skip_purged,
     };
     let plan = rollback.send(&client, None).await?;
-    note_if_compacted(&client, key.clone(), revision).await?;
+    note_if_compacted(&client, key, revision).await?;
     if !is_json {
         if let Target::Time(time) = args.to {
             writeln!(out, "At {time}, the store was at revision {revision}")?;
@@ -129,7 +131,7 @@ pub(crate) async fn run(
     }
     let keys = plan.changes.iter().filter_map(|event| event.kv.as_ref()).map(|kv| &kv.key);
     let mut siblings = Siblings::of(args.prefix.as_bytes());
-    siblings.count(keys.clone().map(|key| &key[..])).warn_with(" For only that key, add --exact.");
+    siblings.count(keys.map(|key| &key[..])).warn_with(" For only that key, add --exact.");
     let mut written = None;
     if !args.dry_run && !plan.changes.is_empty() {
         if !args.yes {
@@ -150,15 +152,33 @@ pub(crate) async fn run(
         writeln!(out, "To undo: {}", undo.command_line())?;
     }
     out.flush()?;
-    match written {
-        _ if args.dry_run => Ok(()),
-        _ if args.exact => args.wait.for_keys(&client, [key], written).await,
-        Some(written) => {
-            let all = Scope::Prefix(args.prefix.as_bytes().to_vec().into());
-            args.wait.for_changes(&client, keys.cloned(), &all, Written::UpTo(written)).await
-        }
-        None => args.wait.for_prefix(&client, args.prefix.as_bytes()).await,
+    if args.dry_run {
+        return Ok(());
     }
+    wait(args, &client, &plan, written, flags).await
+}
+
+/// Waits for the reporters. `written` is the revision that has applied `plan`, unless that was empty.
+async fn wait(
+    args: &RollbackArgs,
+    client: &Client,
+    plan: &RollbackResponse,
+    written: Option<i64>,
+    flags: &GlobalFlags,
+) -> Result<(), Error> {
+    let wait = args.undo.wait();
+    let prefix = Bytes::copy_from_slice(args.prefix.as_bytes());
+    let waited = match written {
+        _ if args.exact => wait.for_keys(client, [prefix], written).await,
+        Some(written) => {
+            let keys = plan.changes.iter().filter_map(|event| Some(event.kv.as_ref()?.key.clone()));
+            wait.for_changes(client, keys, &Scope::Prefix(prefix), Written::UpTo(written)).await
+        }
+        None => wait.for_prefix(client, &prefix).await,
+    };
+    let Some(revision) = written else { return waited };
+    let differences = Vec::from_iter(plan.changes.iter().map(Difference::of_event));
+    args.undo.conclude(waited, Change { differences: &differences, revision }, client, flags).await
 }
 
 /// Whether `error` is a member's refusal, and not a timeout or a lost connection.

@@ -2,10 +2,15 @@
 //!
 //! - [`survey`]: reads the reports
 //! - [`wait`]: the flag `--wait` of this and other commands
+//! - [`poll`]: how long it waits
+//! - [`turns`]: describes changes in turn
 
+mod poll;
 mod survey;
+mod turns;
 mod wait;
 
+use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::future::ready;
 use std::io::Write;
@@ -13,11 +18,12 @@ use std::os::unix::ffi::OsStrExt;
 
 use clap::Args;
 use futures_util::{StreamExt, stream};
-use quorate_client::rollout::Status;
+use quorate_client::rollout::{Report, Status};
 use serde_json::{Value, json};
 
 pub(crate) use self::survey::Scope;
 use self::survey::{Row, Survey, is_denied, name_of};
+use self::turns::{describe_stops, how_to_overrule, state_of, whose_turn};
 pub(crate) use self::wait::{WaitArgs, Written};
 use super::path::directory_prefix;
 use crate::client::Client;
@@ -36,8 +42,13 @@ and its command has exited with 0. One that is gone stays in the list until it r
 `sync --leave`, an orderly stop removes it. Forgetting needs the permission to write the prefix quorate-reports:PREFIX. \
 `import`, `put`, `del`, `edit`, `copy`, `undo` and `rollback` wait for the reporters with --wait.
 
+With `sync --max-parallel`, a machine that fails or dies in its turn stops the rollout, until it succeeds with a later \
+change. --give-up continues without it: one that is gone is forgotten, and the failures of one that still runs stop \
+nothing until it succeeds again. --all-at-once overrules the turns for the current settings only.
+
   quoratectl rollout /app/
-  quoratectl rollout /app/ --forget=web3";
+  quoratectl rollout /app/ --forget=web3
+  quoratectl rollout /app/ --give-up=web1 --wait";
 
 /// At most this many reporters are being forgotten at a time.
 const FORGETS_IN_FLIGHT_MAX: usize = 32;
@@ -53,6 +64,12 @@ pub(crate) struct RolloutArgs {
     /// Remove all reporters that are gone
     #[arg(long)]
     forget_gone: bool,
+    /// Free the turn of this reporter, which will never succeed
+    #[arg(long, value_name = "NAME")]
+    give_up: Vec<String>,
+    /// Let all reporters apply the current settings now, without turns
+    #[arg(long)]
+    all_at_once: bool,
     /// The prefix of the settings; '' for all
     #[arg(value_name = "PREFIX")]
     prefix: OsString,
@@ -67,6 +84,12 @@ pub(crate) async fn run(
     let (client, format) = client_and_format(flags)?;
     let is_json = format.is_json()?;
     let scope = Scope::Prefix(directory_prefix(args.prefix.as_bytes()).into());
+    if !args.give_up.is_empty() {
+        give_up(&args.give_up, &client, &scope).await?;
+    }
+    if args.all_at_once {
+        skip_turns(&client, &scope).await?;
+    }
     if args.forget_gone || !args.forget.is_empty() {
         forget(args, &client, &scope).await?;
     }
@@ -83,43 +106,120 @@ pub(crate) async fn run(
         {
             writeln!(out, "{line}")?;
         }
+        let turn = whose_turn(&survey).map(|turn| format!("At present, {turn}"));
+        for line in turn.into_iter().chain(describe_stops(&survey)).chain(how_to_overrule(&survey))
+        {
+            writeln!(out, "{line}")?;
+        }
         writeln!(out, "{}", survey.summary())?;
     }
     waited
 }
 
-async fn forget(args: &RolloutArgs, client: &Client, scope: &Scope) -> Result<(), Error> {
+/// The reports that a command for `scope` may change. A reporter of a shorter prefix also follows other settings.
+async fn reports_within(client: &Client, scope: &Scope) -> Result<Vec<Report>, Error> {
     let mut reports = client.explained(scope.reports(client)).await?;
-    // A reporter of a shorter prefix also follows other settings.
     reports.retain(|report| report.prefix.starts_with(scope.prefix()));
-    for name in &args.forget {
-        let mut named = reports.iter().filter(|report| report.name == *name).peekable();
-        if named.peek().is_none() {
-            return Err(Error::General(format!("no reporter of this prefix is named {name:?}")));
+    Ok(reports)
+}
+
+fn named<'r>(reports: &'r [Report], name: &str) -> Result<Vec<&'r Report>, Error> {
+    let named = Vec::from_iter(reports.iter().filter(|report| report.name == name));
+    if named.is_empty() {
+        return Err(Error::General(format!("no reporter of this prefix is named {name:?}")));
+    }
+    Ok(named)
+}
+
+/// Explains the `result` of a write to the reports of `prefix`, which the user has asked for as `action`.
+async fn written<T>(
+    client: &Client,
+    action: &str,
+    prefix: &[u8],
+    result: Result<T, quorate_client::Error>,
+) -> Result<T, Error> {
+    match result {
+        Err(error) if is_denied(&error) => Err(Error::Hinted {
+            text: Error::from(error).to_string(),
+            hint: format!(
+                "{action} needs the permission to write the prefix quorate-reports:{}.",
+                readable(prefix)
+            ),
+        }),
+        result => client.explained(ready(result)).await,
+    }
+}
+
+async fn give_up(names: &[String], client: &Client, scope: &Scope) -> Result<(), Error> {
+    let reports = reports_within(client, scope).await?;
+    let mut chosen = Vec::new();
+    for name in names {
+        let count = chosen.len();
+        // One that is gone may have died just after its turn, and is forgotten all the same.
+        let is_in_the_way =
+            |report: &&Report| report.turn.is_some() || report.is_given_up || !report.is_alive;
+        chosen.extend(named(&reports, name)?.into_iter().filter(is_in_the_way));
+        if chosen.len() == count {
+            return Err(Error::General(format!(
+                "the reporter {name:?} holds no turn, so it stops nothing"
+            )));
         }
-        if named.all(|report| report.is_alive) {
+    }
+    for report in chosen {
+        written(client, "Giving up", &report.prefix, client.give_up_on(report).await).await?;
+        eprintln!(
+            "Gave up on {} for {}",
+            readable(report.name.as_bytes()),
+            readable(&report.prefix)
+        );
+    }
+    Ok(())
+}
+
+async fn skip_turns(client: &Client, scope: &Scope) -> Result<(), Error> {
+    let reports = reports_within(client, scope).await?;
+    let takes_turns = |report: &&Report| report.record.as_ref().is_some_and(|it| it.takes_turns);
+    let prefixes =
+        BTreeSet::from_iter(reports.iter().filter(takes_turns).map(|report| &report.prefix));
+    if prefixes.is_empty() {
+        return Err(Error::Hinted {
+            text: "no reporter of this prefix takes turns".to_owned(),
+            hint: "Name the whole prefix that `sync --max-parallel` follows. `quoratectl rollout ''` lists all.".to_owned(),
+        });
+    }
+    for prefix in prefixes {
+        written(client, "--all-at-once", prefix, client.skip_turns(prefix).await).await?;
+        eprintln!("The current settings of {} need no turn", readable(prefix));
+    }
+    Ok(())
+}
+
+async fn forget(args: &RolloutArgs, client: &Client, scope: &Scope) -> Result<(), Error> {
+    let mut reports = reports_within(client, scope).await?;
+    for name in &args.forget {
+        let named = named(&reports, name)?;
+        if named.iter().all(|report| report.is_alive) {
             return Err(Error::General(format!(
                 "the reporter {name:?} is not gone; stop it first"
             )));
         }
+        if named.iter().all(|report| report.is_alive || report.turn.is_some()) {
+            return Err(Error::Hinted {
+                text: format!(
+                    "the reporter {name:?} has died in its turn, so the settings may have killed it"
+                ),
+                hint: "Undo them first. --give-up then frees its turn, and forgets it.".to_owned(),
+            });
+        }
     }
+    // The list that follows says what to do about those with a turn.
+    reports.retain(|it| it.turn.is_none());
     reports.retain(|it| !it.is_alive && (args.forget_gone || args.forget.contains(&it.name)));
     let mut forgotten = 0;
     let forget = |report| async move { (report, client.forget(report).await) };
     let mut results = stream::iter(&reports).map(forget).buffer_unordered(FORGETS_IN_FLIGHT_MAX);
     while let Some((report, result)) = results.next().await {
-        if let Err(error) = &result
-            && is_denied(error)
-        {
-            return Err(Error::Hinted {
-                text: Error::from(error.clone()).to_string(),
-                hint: format!(
-                    "Forgetting needs the permission to write the prefix quorate-reports:{}.",
-                    readable(&report.prefix)
-                ),
-            });
-        }
-        forgotten += usize::from(client.explained(ready(result)).await?);
+        forgotten += usize::from(written(client, "Forgetting", &report.prefix, result).await?);
     }
     eprintln!("Forgot {}", counted(forgotten, "reporter"));
     Ok(())
@@ -132,7 +232,7 @@ fn revision(row: &Row) -> Option<i64> {
 
 fn cells(row: &Row) -> Vec<String> {
     vec![
-        readable(row.report.name.as_bytes()),
+        row.name(),
         readable(&row.report.prefix),
         name_of(row.status).to_owned(),
         revision(row).map_or("-".to_owned(), |revision| revision.to_string()),
@@ -148,5 +248,7 @@ fn describe(row: &Row) -> Value {
         "revision": revision(row),
         "error": row.report.record.as_ref().and_then(|record| record.error.as_ref()),
         "retrying": row.status == Status::Rejected && row.is_pending(),
+        "turn": state_of(&row.report),
+        "turn_error": row.report.turn.as_ref().and_then(|turn| turn.error.as_ref()),
     })
 }

@@ -5,7 +5,7 @@ use std::sync::Once;
 
 use bytes::Bytes;
 use quorate_client::raw::prefix_range;
-use quorate_client::rollout::{Report, Status};
+use quorate_client::rollout::{Report, Status, Turn};
 use quorate_client::{Client, Error};
 use quorate_proto::etcdserverpb::RangeRequest;
 use tonic::Code;
@@ -13,6 +13,9 @@ use tonic::Code;
 use crate::client::range::prefix_end;
 use crate::commands::keys::path::{common_prefix, shared_prefix};
 use crate::terminal::paint::readable;
+
+/// At most this many reporters of one kind are named. The others are counted.
+pub(super) const NAMED_MAX: usize = 20;
 
 /// The keys whose reporters are of interest.
 pub(crate) enum Scope {
@@ -128,17 +131,61 @@ pub(super) fn is_denied(error: &Error) -> bool {
 pub(super) struct Row {
     pub(super) report: Report,
     pub(super) status: Status,
+    /// Whether it holds a turn for settings that include the change in question.
+    pub(super) is_turn_for_change: bool,
 }
 
 impl Row {
+    /// The name, without control characters.
+    pub(super) fn name(&self) -> String {
+        readable(self.report.name.as_bytes())
+    }
+
+    /// Whether it has failed or died in a turn, for whichever change.
+    pub(super) fn has_stopped(&self) -> bool {
+        self.report.turn.as_ref().is_some_and(Turn::has_stopped)
+    }
+
+    /// Whether that has happened with the change in question. After an earlier one, it is about to try this.
+    pub(super) fn has_stopped_at_change(&self) -> bool {
+        self.has_stopped() && self.is_turn_for_change
+    }
+
+    /// Whether it has died in a turn, for whichever change.
+    pub(super) fn has_lost_turn(&self) -> bool {
+        self.report.turn.as_ref().is_some_and(|turn| !turn.is_alive)
+    }
+
+    pub(super) fn is_in_turn(&self) -> bool {
+        self.report.turn.is_some() && !self.has_stopped()
+    }
+
+    pub(super) fn takes_turns(&self) -> bool {
+        self.report.record.as_ref().is_some_and(|record| record.takes_turns)
+    }
+
+    /// Whether it has failed with settings that include `revision`, without having run that revision before.
+    pub(super) fn speaks_against(&self, revision: i64) -> bool {
+        let has_applied = self.report.record.as_ref().is_some_and(|it| it.revision >= revision);
+        let has_failed =
+            self.has_rejected(revision) || self.has_stopped_at_change() && !has_applied;
+        has_failed && !self.report.is_given_up
+    }
+
     /// Whether its final outcome is still to come.
     pub(super) fn is_pending(&self) -> bool {
         let is_retrying = self.report.record.as_ref().is_some_and(|record| record.is_retrying);
-        self.status == Status::Behind || self.status == Status::Rejected && is_retrying
+        match self.status {
+            Status::Current => false,
+            Status::Behind => true,
+            Status::Rejected => is_retrying,
+            // Its turn has a lease of its own, which is about to show whether it has died.
+            Status::Gone => self.is_in_turn(),
+        }
     }
 
     /// Whether it has rejected settings that include `revision`, even if it has exited since.
-    pub(super) fn has_rejected(&self, revision: i64) -> bool {
+    fn has_rejected(&self, revision: i64) -> bool {
         let record = self.report.record.as_ref();
         let has_error = record.is_some_and(|it| it.error.is_some() && it.seen.revision >= revision);
         self.status == Status::Rejected || self.status == Status::Gone && has_error
@@ -177,7 +224,8 @@ impl Survey {
         let mut rows = Vec::new();
         for report in scope.reports(client).await? {
             let status = |current| report.status(revision.unwrap_or(i64::MAX), current);
-            if status(None) == Status::Behind && !versions.contains_key(&report.prefix) {
+            let needs_version = status(None) == Status::Behind || report.turn.is_some();
+            if needs_version && !versions.contains_key(&report.prefix) {
                 let version = match client.version(&report.prefix).await {
                     // The writer of one key need not be permitted to read its neighbours.
                     Err(error) if is_denied(&error) && revision.is_some() => None,
@@ -185,8 +233,13 @@ impl Survey {
                 };
                 versions.insert(report.prefix.clone(), version);
             }
-            let status = status(versions.get(&report.prefix).copied().flatten());
-            rows.push(Row { report, status });
+            let current = versions.get(&report.prefix).copied().flatten();
+            let is_turn_for_change =
+                report.turn.as_ref().is_some_and(|Turn { version, .. }| {
+                    revision.is_some_and(|revision| revision <= version.revision)
+                        || current.is_some_and(|current| version.is_same_as(current))
+                });
+            rows.push(Row { status: status(current), report, is_turn_for_change });
         }
         Ok(Survey { rows })
     }

@@ -1,6 +1,4 @@
 //! `--wait`: waits until all reporters have applied a change.
-//!
-//! It polls, because a watch would have to handle failovers, compactions and restores for a few seconds of use.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -9,39 +7,37 @@ use bytes::Bytes;
 use clap::Args;
 use quorate_client::rollout::{Report, Status};
 use quorate_proto::etcdserverpb::{DeleteRangeRequest, RangeRequest};
-use tokio::time::{sleep, timeout};
 
-use super::survey::{Row, Scope, Survey, is_denied, name_of};
+use super::poll::until_settled;
+use super::survey::{NAMED_MAX, Row, Scope, Survey, is_denied, name_of};
+use super::turns::{describe_stops, how_to_overrule, whose_turn};
+use crate::client::Client;
 use crate::client::pages::Pages;
-use crate::client::{Client, now};
 use crate::commands::keys::path::shell_word;
 use crate::duration;
 use crate::error::Error;
 use crate::terminal::paint::{counted, readable};
-use crate::terminal::progress::StatusLine;
-
-/// The minimum pause between two reads of the reports.
-const POLL_PAUSE: Duration = Duration::from_millis(100);
-
-/// Without a terminal, progress is printed at most this often.
-const PRINT_INTERVAL: Duration = Duration::from_secs(1);
-
-/// At most this many reporters with the same status are named. The others are counted.
-const NAMED_MAX: usize = 20;
 
 /// The flags of all commands that can wait for reporters.
 #[derive(Args, Clone, Debug, Default)]
 pub(crate) struct WaitArgs {
-    /// Wait up to 1m, or --wait=DURATION, until all reporters have applied the change; otherwise exit with 78
-    #[arg(long, value_name = "DURATION", num_args = 0..=1, require_equals = true)]
-    #[arg(default_missing_value = "1m", value_parser = duration::parse)]
-    wait: Option<Duration>,
+    /// Wait until all reporters have applied the change, or exit with 78; up to 1m after the last turn, or --wait=DURATION
+    #[arg(long, value_name = "DURATION", num_args = 0..=1, require_equals = true, value_parser = duration::parse)]
+    wait: Option<Option<Duration>>,
     /// With --wait, only warn of reporters that are gone, although they may still run with old settings
     #[arg(long, requires = "wait", hide_short_help = true)]
     ignore_gone: bool,
+    /// Whether the command takes a rejected change back itself.
+    #[arg(skip)]
+    undoes: bool,
 }
 
 impl WaitArgs {
+    /// These flags for a command with `--undo-on-failure`, which implies `--wait`.
+    pub(crate) fn undoing(&self) -> WaitArgs {
+        WaitArgs { wait: Some(self.wait.flatten()), undoes: true, ..*self }
+    }
+
     fn is_set(&self) -> bool {
         self.wait.is_some()
     }
@@ -121,6 +117,11 @@ impl WaitArgs {
         self.wait(client, &Scope::Prefix(Bytes::copy_from_slice(prefix)), None, None).await
     }
 
+    /// The change may have killed a reporter that is gone in its turn, so that one is never ignored.
+    fn ignores(&self, row: &Row) -> bool {
+        self.ignore_gone && row.status == Status::Gone && !row.is_turn_for_change
+    }
+
     async fn wait(
         &self,
         client: &Client,
@@ -136,9 +137,10 @@ impl WaitArgs {
             // Fix the target now, or a slow reporter would never catch up with a busy prefix.
             None => ("the settings are stored".to_owned(), scope.revision(client).await),
         };
-        let failure = |reason: String, hint: String| Error::NotApplied {
+        let failure = |reason: String, hint: String, is_rejected| Error::NotApplied {
             text: format!("{stored}, but {reason}"),
             hint,
+            is_rejected,
         };
         let mut survey = Box::pin(until_settled(client, scope, revision, limit)).await;
         let fallback = fallback.filter(|_| survey.as_ref().is_ok_and(|it| it.rows.is_empty()));
@@ -150,33 +152,57 @@ impl WaitArgs {
                 true => "--wait needs the permission to read the settings and the prefix quorate-reports:.",
                 false => "`quoratectl rollout PREFIX --wait` tries again.",
             };
-            failure(format!("the reports cannot be read: {error}"), hint.to_owned())
+            failure(format!("the reports cannot be read: {error}"), hint.to_owned(), false)
         })?;
         if survey.rows.is_empty() {
             let hint = "Run `quoratectl sync` with --report, or call `View::report`.";
-            return Err(failure("no reporter follows these keys".to_owned(), hint.to_owned()));
+            return Err(failure(
+                "no reporter follows these keys".to_owned(),
+                hint.to_owned(),
+                false,
+            ));
         }
         let others = Vec::from_iter(survey.rows.iter().filter(|row| row.status != Status::Current));
         let current = survey.count(Status::Current);
-        let ignored = if self.ignore_gone { survey.count(Status::Gone) } else { 0 };
-        if current > 0 && others.len() == ignored {
+        if current > 0 && others.iter().all(|row| self.ignores(row)) {
             describe_all(&others).iter().for_each(|line| eprintln!("Warning: {line}"));
             warn_of_unfollowed(scope, &survey);
             eprintln!("Applied by {}", counted(current, "reporter"));
             return Ok(());
         }
-        let mut lines =
-            Vec::from_iter(describe_all(&others).iter().map(|line| format!("  {line}")));
-        if let Some(gone) = others.iter().find(|row| row.status == Status::Gone) {
-            lines.push(how_to_forget(&gone.report.prefix));
-        }
+        let mut lines = explain(&survey, &others);
         // The reporters of the fallback have not seen the change, so undoing it would not help them.
-        if let (Some(Written::As(revision)), None) = (written, fallback) {
-            lines.extend(Box::pin(how_to_undo(client, scope, &others, revision)).await);
+        let against =
+            |row: &&Row| fallback.is_none() && revision.is_some_and(|it| row.speaks_against(it));
+        let rejecting = Vec::from_iter(others.iter().copied().filter(against));
+        if !self.undoes || rejecting.is_empty() {
+            lines.extend(how_to_overrule(&survey));
         }
-        let all = counted(survey.rows.len(), "reporter");
-        Err(failure(format!("not applied by {} of {all}", others.len()), lines.join("\n")))
+        if let Some(Written::As(revision)) =
+            written.filter(|_| !self.undoes && !rejecting.is_empty())
+        {
+            lines.push(Box::pin(how_to_undo(client, scope, &rejecting, revision)).await);
+        }
+        let reason = format!(
+            "not applied by {} of {}",
+            others.len(),
+            counted(survey.rows.len(), "reporter")
+        );
+        Err(failure(reason, lines.join("\n"), !rejecting.is_empty()))
     }
+}
+
+/// Describes the `others`, which are not current, and why the rollout is not complete.
+fn explain(survey: &Survey, others: &[&Row]) -> Vec<String> {
+    let mut lines = Vec::from_iter(describe_all(others).iter().map(|line| format!("  {line}")));
+    lines.extend(whose_turn(survey).map(|turn| format!("At present, {turn}")));
+    lines.extend(describe_stops(survey));
+    if let Some(gone) =
+        others.iter().find(|row| row.status == Status::Gone && row.report.turn.is_none())
+    {
+        lines.push(how_to_forget(&gone.report.prefix));
+    }
+    lines
 }
 
 /// How a change was stored.
@@ -226,31 +252,21 @@ fn how_to_forget(prefix: &[u8]) -> String {
     )
 }
 
-/// How to take back `revision`, if that would help: if one of `rows` rejects it, and had not rejected the settings
-/// before it.
-async fn how_to_undo(
-    client: &Client,
-    scope: &Scope,
-    rows: &[&Row],
-    revision: i64,
-) -> Option<String> {
-    let rejecting = Vec::from_iter(rows.iter().filter(|row| row.has_rejected(revision)));
-    if rejecting.is_empty() {
-        return None;
-    }
+/// How to take back `revision`, unless all who are `rejecting` it had rejected the settings before it.
+async fn how_to_undo(client: &Client, scope: &Scope, rejecting: &[&Row], revision: i64) -> String {
     // Without the earlier reports, the change is the likeliest cause.
     let earlier = scope.reports_at(client, Some(revision - 1)).await.unwrap_or_default();
     let has_error = |report: &&Report| report.record.as_ref().is_some_and(|it| it.error.is_some());
     let earlier: HashSet<_> =
         earlier.iter().filter(has_error).map(|report| (&report.prefix, &report.name)).collect();
     if rejecting.iter().all(|row| earlier.contains(&(&row.report.prefix, &row.report.name))) {
-        return Some(format!(
+        return format!(
             "The settings were rejected before this change, too. To find the cause: quoratectl history {} --prefix",
             shell_word(&rejecting[0].report.prefix)
-        ));
+        );
     }
     // With the prefix, it also works after a compaction, and for a user who may read no other keys.
-    Some(format!("To undo: quoratectl undo {revision} --prefix={}", shell_word(scope.prefix())))
+    format!("To undo: quoratectl undo {revision} --prefix={}", shell_word(scope.prefix()))
 }
 
 /// A line for each of the first reporters with each status, and one for the rest.
@@ -267,49 +283,10 @@ fn describe_all(rows: &[&Row]) -> Vec<String> {
 }
 
 fn describe(row: &Row) -> String {
-    let line = format!("{}: {}", readable(row.report.name.as_bytes()), name_of(row.status));
+    let line = format!("{}: {}", row.name(), name_of(row.status));
     // The error of a reporter that is behind belongs to an earlier change.
     match row.error() {
         error if error.is_empty() || row.status == Status::Behind => line,
         error => format!("{line}: {error}"),
     }
-}
-
-/// Reads the reports until no reporter is behind or retrying, or `limit` has passed, and shows the progress.
-async fn until_settled(
-    client: &Client,
-    scope: &Scope,
-    revision: Option<i64>,
-    limit: Duration,
-) -> Result<Survey, quorate_client::Error> {
-    let line = StatusLine::new();
-    let mut printed = String::new();
-    let mut print_at = now();
-    let mut latest = Survey::take(client, scope, revision).await;
-    let poll = async {
-        let mut pause = POLL_PAUSE;
-        loop {
-            match &latest {
-                Ok(survey) if survey.rows.iter().any(Row::is_pending) => {
-                    let progress = format!("Waiting: {}", survey.summary());
-                    line.report(|| progress.clone());
-                    if !line.is_shown() && progress != printed && now() >= print_at {
-                        eprintln!("{progress}");
-                        printed = progress;
-                        print_at = now() + PRINT_INTERVAL;
-                    }
-                }
-                Err(error) if error.is_temporary() || error.is_compacted() => {}
-                _ => return,
-            }
-            sleep(pause).await;
-            let begun = now();
-            latest = Survey::take(client, scope, revision).await;
-            // Leave the cluster at least half of the time for the reporters.
-            pause = POLL_PAUSE.max(begun.elapsed());
-        }
-    };
-    timeout(limit, poll).await.ok();
-    line.clear();
-    latest
 }

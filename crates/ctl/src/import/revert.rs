@@ -1,0 +1,142 @@
+//! `--undo-on-failure`: takes a command's own change back if its wait fails by a rejection.
+//!
+//! The command keeps the earlier values, because a long rollout can outlast the history. Like `undo`, this reverts all
+//! keys or none: a mix with another writer's change would be settings that neither has chosen.
+
+use clap::Args;
+use quorate_proto::mvccpb::KeyValue;
+
+use super::batches::{Batches, Failure, conflict, with_room_for};
+use super::plan::Plan;
+use crate::client::Client;
+use crate::client::pages::read_keys;
+use crate::commands::keys::diff::Difference;
+use crate::commands::keys::rollout::WaitArgs;
+use crate::error::Error;
+use crate::flags::GlobalFlags;
+use crate::terminal::paint::{counted, readable};
+
+/// The flags of the commands that write and wait, except for `undo`.
+#[derive(Args, Clone, Debug, Default)]
+pub(crate) struct UndoOnFailureArgs {
+    #[command(flatten)]
+    wait: WaitArgs,
+    /// Wait, and take the change back if a reporter rejects it or dies in its turn; still exits with 78
+    #[arg(long)]
+    undo_on_failure: bool,
+}
+
+/// What a command has written.
+pub(crate) struct Change<'a> {
+    /// The new states need only their keys and values.
+    pub(crate) differences: &'a [Difference],
+    /// The last revision of the command.
+    pub(crate) revision: i64,
+}
+
+impl UndoOnFailureArgs {
+    /// Whether the command has to keep the earlier state of the keys that it changes.
+    pub(crate) fn is_set(&self) -> bool {
+        self.undo_on_failure
+    }
+
+    /// The flags of the wait.
+    pub(crate) fn wait(&self) -> WaitArgs {
+        if self.undo_on_failure { self.wait.undoing() } else { self.wait.clone() }
+    }
+
+    /// Passes on the result of the wait for `change`. If that was rejected, first undoes it and waits again.
+    pub(crate) async fn conclude(
+        &self,
+        waited: Result<(), Error>,
+        change: Change<'_>,
+        client: &Client,
+        flags: &GlobalFlags,
+    ) -> Result<(), Error> {
+        let (text, hint, is_rejected) = match waited {
+            Err(Error::NotApplied { text, hint, is_rejected }) if self.undo_on_failure => {
+                (text, hint, is_rejected)
+            }
+            waited => return waited,
+        };
+        if !is_rejected {
+            let hint = format!(
+                "{hint}\nThe change was not undone, because no reporter is known to have failed with it."
+            );
+            return Err(Error::NotApplied { text, hint, is_rejected });
+        }
+        eprintln!("{hint}\nUndoing the change");
+        let (text, hint) = match Box::pin(revert(client, &change, flags)).await {
+            Ok(Some((plan, revision))) => {
+                let waited = self.wait().for_revision(client, plan.changed_keys(), revision).await;
+                let hint = match waited {
+                    Ok(()) => "All reporters have the earlier settings again.".to_owned(),
+                    Err(error) => {
+                        format!("After that, {error}\n{}", error.hint().unwrap_or_default())
+                    }
+                };
+                (format!("{text}; it was undone as revision {revision}"), hint)
+            }
+            Ok(None) => (
+                format!("{text}; it has changed no value that can be undone"),
+                HISTORY_HINT.to_owned(),
+            ),
+            Err(error) => {
+                (format!("{text}; undoing it has failed: {error}"), HISTORY_HINT.to_owned())
+            }
+        };
+        Err(Error::NotApplied { text, hint, is_rejected })
+    }
+}
+
+const HISTORY_HINT: &str = "`quoratectl history PREFIX --prefix` shows the changes, and `quoratectl rollback` returns to a revision.";
+
+/// Writes the earlier states, and returns them with their revision; `None` if there is nothing to write.
+async fn revert(
+    client: &Client,
+    change: &Change<'_>,
+    flags: &GlobalFlags,
+) -> Result<Option<(Plan, i64)>, Error> {
+    let plan = reverse(client, change).await?;
+    if plan.changes.is_empty() {
+        return Ok(None);
+    }
+    // Deletions take room, too.
+    let sizes = plan.changes.iter().flat_map(|it| it.new.as_ref().or(it.old.as_ref()));
+    let sizes = sizes.map(|kv| (kv.key.clone(), kv.value.clone())).collect();
+    let client = client.with_flags(&with_room_for(&sizes, flags))?;
+    match Batches::new(&client, &plan, false).await?.apply(&client).await {
+        Ok(revision) => Ok(Some((plan, revision))),
+        Err(Failure::Outdated) => Err(conflict()),
+        Err(Failure::Other(error)) => Err(error),
+    }
+}
+
+/// The changes from the current state of the keys to their earlier one. Fails if another client has written one of
+/// them, even with the same value.
+async fn reverse(client: &Client, change: &Change<'_>) -> Result<Plan, Error> {
+    let value = |kv: &Option<KeyValue>| kv.as_ref().map(|kv| kv.value.clone());
+    let differences =
+        Vec::from_iter(change.differences.iter().filter(|it| value(&it.old) != value(&it.new)));
+    let keys = Vec::from_iter(differences.iter().map(|it| it.key().to_vec().into()));
+    let mut plan = Plan::default();
+    let mut foreign = Vec::new();
+    for (difference, now) in differences.into_iter().zip(read_keys(client, &keys).await?) {
+        let lease_now = now.as_ref().map_or(0, |kv| kv.lease);
+        if difference.old.as_ref().is_some_and(|old| old.lease != lease_now) {
+            eprintln!("Left alone because of a lease: {}", readable(difference.key()));
+        } else if value(&now) != value(&difference.new)
+            || now.as_ref().is_some_and(|kv| kv.mod_revision > change.revision)
+        {
+            foreign.push(difference.key());
+        } else {
+            plan.changes.push(Difference { old: now, new: difference.old.clone() });
+        }
+    }
+    let Some(first) = foreign.first() else { return Ok(plan) };
+    Err(Error::General(format!(
+        "another client has changed {} since, such as {}, so nothing was changed",
+        counted(foreign.len(), "key"),
+        readable(first)
+    )))
+}
