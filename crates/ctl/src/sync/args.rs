@@ -1,10 +1,11 @@
 //! The command line of `sync`.
 
 use std::ffi::OsString;
+use std::num::NonZeroUsize;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::Args;
+use clap::{ArgGroup, Args};
 
 use super::command::Runner;
 use super::directory::Layout;
@@ -12,8 +13,12 @@ use crate::duration;
 
 const SERVICE_EXEC_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// The time that a turn gets for writing the files, beyond the timeouts of its commands.
+const TURN_MARGIN: Duration = Duration::from_secs(10);
+
 /// Flags and arguments of `sync`.
 #[derive(Args, Clone, Debug)]
+#[command(group(ArgGroup::new("reporting").args(["report", "max_parallel"]).multiple(true)))]
 pub(crate) struct SyncArgs {
     /// Use the settings for a service: --layout=volume --latest --exec-timeout=1m
     #[arg(long)]
@@ -21,8 +26,11 @@ pub(crate) struct SyncArgs {
     /// Tell `rollout` and --wait what was applied or rejected, under the host name or --report=NAME
     #[arg(long, value_name = "NAME", num_args = 0..=1, require_equals = true, conflicts_with = "once")]
     report: Option<Option<String>>,
+    /// Apply a change on at most N machines at a time, and stop at the first failure; implies --report and --latest
+    #[arg(long, value_name = "N", value_parser = parse_max_parallel)]
+    pub(super) max_parallel: Option<NonZeroUsize>,
     /// Remove the report on SIGTERM or SIGINT, unless it is a rejection; for machines that come and go
-    #[arg(long, requires = "report")]
+    #[arg(long, requires = "reporting", conflicts_with = "once")]
     pub(super) leave: bool,
     /// Write the current revision, run the command, and exit
     #[arg(long)]
@@ -33,7 +41,7 @@ pub(crate) struct SyncArgs {
     /// A shell command that must accept the new files in $QUORATE_SYNC_DIRECTORY before the switch
     #[arg(long, value_name = "COMMAND")]
     pub(super) check: Option<OsString>,
-    /// Kill the check or the command after this time, such as 30s; by default there is no limit
+    /// Kill the check or the command after this time, such as 30s; 1m with --service or --max-parallel, otherwise none
     #[arg(long, value_name = "DURATION", value_parser = duration::parse, hide_short_help = true)]
     exec_timeout: Option<Duration>,
     /// Whether DIRECTORY is a symbolic link (link, the default) or a real directory (volume)
@@ -58,7 +66,7 @@ pub(crate) struct SyncArgs {
 
 impl SyncArgs {
     pub(super) fn is_latest(&self) -> bool {
-        self.latest || self.service
+        self.latest || self.service || self.max_parallel.is_some()
     }
 
     pub(super) fn layout(&self) -> Layout {
@@ -68,15 +76,32 @@ impl SyncArgs {
     /// The name under which to report; `None` without `--report`.
     pub(super) fn reporter_name(&self) -> Option<String> {
         let host_name = || rustix::system::uname().nodename().to_string_lossy().into_owned();
-        self.report.clone().map(|name| name.unwrap_or_else(host_name))
+        self.reports().then(|| self.report.clone().flatten().unwrap_or_else(host_name))
+    }
+
+    fn reports(&self) -> bool {
+        self.report.is_some() || self.max_parallel.is_some() && !self.once
+    }
+
+    /// The time after which a turn counts as hung, although no command was killed.
+    pub(super) fn turn_time_limit(&self) -> Duration {
+        let commands = if self.check.is_some() { 2 } else { 1 };
+        let limit =
+            |timeout: Duration| timeout.saturating_mul(commands).saturating_add(TURN_MARGIN);
+        self.runner().timeout.map_or(SERVICE_EXEC_TIMEOUT, limit)
     }
 
     pub(super) fn runner(&self) -> Runner {
-        let timeout = self.exec_timeout.or(self.service.then_some(SERVICE_EXEC_TIMEOUT));
+        let is_service = self.service || self.max_parallel.is_some();
+        let timeout = self.exec_timeout.or(is_service.then_some(SERVICE_EXEC_TIMEOUT));
         let timeout = timeout.filter(|timeout| !timeout.is_zero());
         let has_groups = timeout.is_some() || self.check.is_some();
-        Runner { timeout, has_groups, keeps_output: self.report.is_some() }
+        Runner { timeout, has_groups, keeps_output: self.reports() }
     }
+}
+
+fn parse_max_parallel(text: &str) -> Result<NonZeroUsize, String> {
+    text.parse().map_err(|_| "want a number of machines from 1, such as 2".to_owned())
 }
 
 fn parse_mode(text: &str) -> Result<u32, String> {

@@ -36,6 +36,19 @@ pub(super) struct Failure {
 }
 
 impl Failure {
+    /// Whether the command was killed after its timeout.
+    pub(super) fn is_timeout(&self) -> bool {
+        self.error.exit_code() == TIMED_OUT
+    }
+
+    /// The error, and the output if there is one.
+    pub(super) fn reason(&self) -> String {
+        match self {
+            Failure { error, output } if output.is_empty() => error.to_string(),
+            Failure { error, output } => format!("{error}: {output}"),
+        }
+    }
+
     /// Names the `step` and its `revision` in the error.
     pub(super) fn of(self, step: &str, revision: i64) -> Failure {
         let text = format!("the {step} failed at revision {revision}: {}", self.error);

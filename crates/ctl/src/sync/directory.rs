@@ -5,7 +5,7 @@
 //! which is reused for a later revision. Only the spare's changed files need to be replaced. If there is no spare, a
 //! new generation has to be built, which means creating a hard link for each file.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use std::{fs, io};
@@ -101,6 +101,21 @@ impl Directory {
         let Some(target) = self.link.target()? else { return Ok(None) };
         let paths = disk::leaves(&target, &[])?;
         Ok((!paths.is_empty()).then(|| (Label::of(&target).unwrap_or_default(), paths)))
+    }
+
+    /// The label and the contents of the files that an earlier process has left, even if there are none; `None` if the
+    /// directory is new. What is not a readable file is left out.
+    pub(super) fn inherited(&self) -> io::Result<Option<(Label, BTreeMap<String, Vec<u8>>)>> {
+        let Some(target) = self.link.target()?.filter(|target| disk::is_directory(target)) else {
+            return Ok(None);
+        };
+        let read = |path: String| {
+            let file = target.join(&path);
+            let is_file = fs::symlink_metadata(&file).is_ok_and(|metadata| metadata.is_file());
+            Some((path, is_file.then(|| fs::read(file))?.ok()?))
+        };
+        let contents = disk::leaves(&target, &[])?.into_iter().filter_map(read).collect();
+        Ok(Some((Label::of(&target).unwrap_or_default(), contents)))
     }
 
     /// Writes `files` to a generation that readers do not see yet. Returns `None` if the current one has these files,

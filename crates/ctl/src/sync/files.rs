@@ -97,6 +97,16 @@ impl Files {
         self.values.keys().cloned().collect()
     }
 
+    /// The files of `keys`, with the same prefix and layout as these.
+    pub(super) fn of_keys<'k>(&self, keys: impl Iterator<Item = &'k KeyValue>) -> Files {
+        let valid =
+            |kv: &KeyValue| Some((self.path_of(&kv.key).ok()?.to_owned(), kv.value.clone()));
+        Files {
+            values: keys.filter_map(valid).collect(),
+            ..Files::new(&self.prefix, self.reserved)
+        }
+    }
+
     /// Applies the changes of one revision, in their order.
     pub(super) fn apply(&mut self, changes: impl IntoIterator<Item = Change>) -> Skipped {
         let mut skipped = Vec::new();
@@ -167,7 +177,8 @@ impl Files {
         Ok(path)
     }
 
-    fn key_of(&self, path: &str) -> Bytes {
+    /// The key of the file at `path`.
+    pub(super) fn key_of(&self, path: &str) -> Bytes {
         [&self.prefix, path.as_bytes()].concat().into()
     }
 }

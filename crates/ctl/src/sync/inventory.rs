@@ -4,6 +4,7 @@ use std::collections::HashMap;
 
 use quorate_client::rollout::Version;
 
+use super::files::Files;
 use super::source::{Keys, Update};
 
 /// All keys with the prefix, including those that cannot be files.
@@ -39,8 +40,8 @@ impl Inventory {
         Version { revision: self.changed_at, keys: self.leases.len() as u64 }
     }
 
-    /// The keys without a lease.
-    pub(super) fn settings(&self) -> impl Iterator<Item = &[u8]> {
-        self.leases.iter().filter(|(_, lease)| **lease == 0).map(|(key, _)| &key[..])
+    /// Whether a key without a lease has a valid path in `files`.
+    pub(super) fn has_settings(&self, files: &Files) -> bool {
+        self.leases.iter().any(|(key, lease)| *lease == 0 && files.accepts(key))
     }
 }

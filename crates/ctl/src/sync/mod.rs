@@ -2,6 +2,11 @@
 //!
 //! - [`args`]: the command line
 //! - [`syncer`]: the steps of an update
+//! - [`guard`]: keeps an empty prefix from deleting the files
+//! - [`report`]: tells the cluster the outcome
+//! - [`turn`]: waits for the turn of `--max-parallel`
+//! - [`start`]: the settings with which such a machine starts
+//! - [`proof`]: the files with which its command has last succeeded
 //! - [`source`]: the revisions of the prefix
 //! - [`files`]: maps keys to files
 //! - [`inventory`]: the leases and the version of those keys
@@ -21,19 +26,24 @@ mod disk;
 mod drift;
 mod files;
 mod generation;
+mod guard;
 mod inventory;
 mod link;
+mod proof;
 mod provenance;
+mod report;
 mod source;
+mod start;
 mod syncer;
 #[cfg(test)]
 mod tests;
+mod turn;
 mod volume;
 
 use std::io::Write;
 use std::os::unix::ffi::OsStrExt;
 
-use quorate_client::rollout::Reporter;
+use quorate_client::rollout::{Reporter, Turns};
 use rustix::fs::Mode;
 use rustix::process::umask;
 
@@ -41,8 +51,10 @@ pub(crate) use self::args::SyncArgs;
 use self::directory::Directory;
 use self::files::Files;
 use self::provenance::Provenance;
+use self::report::Reports;
 use self::source::Source;
 use self::syncer::{Progress, Syncer};
+use self::turn::TurnTaker;
 use crate::commands::client_and_format;
 use crate::commands::keys::path::directory_prefix;
 use crate::error::Error;
@@ -64,7 +76,11 @@ check has the same variables, with the directory of the new files.
 With --report, a revision counts as applied once its files are written and COMMAND has exited with 0. So let COMMAND \
 fail unless the service has accepted the files; a signal alone does not show that.
 
-  quoratectl sync /app/ /etc/app/config --service --report -- /usr/local/bin/reload-and-verify-app";
+With --max-parallel, the machines of PREFIX apply a change in turns, and one that fails or dies in its turn stops the \
+rollout. A machine starts with the last proven settings, and so does --once, which takes no turn. COMMAND does not run \
+if it has last succeeded with the same files. `quoratectl rollout` shows the turns.
+
+  quoratectl sync /app/ /etc/app/config --service --max-parallel=1 -- /usr/local/bin/reload-and-verify-app";
 
 #[allow(clippy::useless_conversion, reason = "a mode has 16 bits on macOS")]
 fn default_mode() -> u32 {
@@ -87,13 +103,19 @@ pub(crate) async fn run(
     let mode = args.mode.unwrap_or_else(default_mode);
     let directory = Directory::open(&args.directory, args.layout(), mode)?;
     let reporter = args.reporter_name().map(|name| Reporter::new(&client, &prefix, &name));
+    let reporter = reporter.transpose()?;
+    let turns = reporter.as_ref().zip(args.max_parallel).map(|(reporter, max_parallel)| {
+        TurnTaker::new(Turns::new(reporter, max_parallel, args.turn_time_limit()))
+    });
     let mut syncer = Syncer {
         args,
+        client: &client,
         source: Source::new(&client, &prefix, args.is_latest()),
         files: Files::new(&prefix, args.layout().reserved()),
         provenance: Provenance::read(directory.store()),
         directory,
-        reporter: reporter.transpose()?,
+        reports: reporter.map(Reports::new),
+        turns,
         progress: Progress::default(),
         is_json,
         out,

@@ -23,10 +23,11 @@ use super::files::Files;
 use super::generation::Label;
 use crate::client::pages::Pages;
 use crate::client::{Client, Repeat, Session, now};
+use crate::commands::keys::past;
 use crate::error::Error;
 
 /// The pause after a failed attempt to connect.
-const RETRY_PAUSE: Duration = Duration::from_millis(500);
+pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
 /// The pause after a watch has ended, so that a member that ends every watch does not cause a busy loop.
 const BREAK_PAUSE: Duration = Duration::from_millis(100);
@@ -35,12 +36,14 @@ const BREAK_PAUSE: Duration = Duration::from_millis(100);
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A step to another revision.
+#[derive(Clone)]
 pub(super) struct Update {
     pub(super) label: Label,
     pub(super) keys: Keys,
 }
 
 /// The keys of an update.
+#[derive(Clone)]
 pub(super) enum Keys {
     /// All keys that exist, and the incarnation of their cluster if it has one.
     All { keys: BTreeMap<Bytes, KeyValue>, incarnation: Option<u64> },
@@ -97,6 +100,41 @@ impl<'a> Source<'a> {
             Err(error) if is_revision_missing(&error) => Ok(None),
             result => Ok(Some(result?.1)),
         }
+    }
+
+    /// Reads the [last proven settings](quorate_client::Client::proven_revision) of the cluster that `newest` is from;
+    /// `None` if there are none, or they are no longer in the history.
+    pub(super) async fn proven(&self, newest: &Update) -> Result<Option<Update>, Error> {
+        let revision = self.client.explained(self.client.proven_revision(&self.key)).await?;
+        let Some(revision) = revision else { return Ok(None) };
+        let keys = match self.past(revision).await? {
+            None => self.retained(revision).await?,
+            keys => keys,
+        };
+        let incarnation = self.incarnation();
+        let label = Label { revision, ..newest.label };
+        Ok(keys.map(|keys| Update { label, keys: Keys::All { keys, incarnation } }))
+    }
+
+    /// Like [`Source::past`], from the history that a retention rule keeps.
+    async fn retained(&self, revision: i64) -> Result<Option<BTreeMap<Bytes, KeyValue>>, Error> {
+        let mut pages = past::Source::Retained.pages(self.client, self.request(revision));
+        let mut keys = BTreeMap::new();
+        loop {
+            match pages.next().await {
+                Ok(Some(page)) => keys.extend(page.into_iter().map(|kv| (kv.key.clone(), kv))),
+                Ok(None) => return Ok(Some(keys)),
+                // It was compacted, purged or evicted.
+                Err(Error::Rpc(status)) if status.code() == Code::OutOfRange => return Ok(None),
+                Err(error) if past::is_unsupported(&error) => return Ok(None),
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    /// Makes `update`, which [`Source::next`] has just returned, the next one again.
+    pub(super) fn put_back(&mut self, update: Update) {
+        self.pending.push_front(update);
     }
 
     /// Waits for the next update, or returns `None` after `deadline`. The deadline does not interrupt a read, which
@@ -268,14 +306,17 @@ impl<'a> Source<'a> {
 
     /// Reads the keys at `revision`, or at the current revision if it is 0. Also returns the revision that was read.
     async fn read(&self, revision: i64) -> Result<(i64, BTreeMap<Bytes, KeyValue>), Error> {
-        let (key, range_end) = (self.key.clone(), self.range_end.clone());
-        let request = RangeRequest { key, range_end, revision, ..RangeRequest::default() };
-        let mut pages = Pages::new(self.client, request);
+        let mut pages = Pages::new(self.client, self.request(revision));
         let mut keys = BTreeMap::new();
         while let Some(page) = pages.next().await? {
             keys.extend(page.into_iter().map(|kv| (kv.key.clone(), kv)));
         }
         Ok((pages.revision(), keys))
+    }
+
+    fn request(&self, revision: i64) -> RangeRequest {
+        let (key, range_end) = (self.key.clone(), self.range_end.clone());
+        RangeRequest { key, range_end, revision, ..RangeRequest::default() }
     }
 }
 
@@ -285,7 +326,7 @@ fn is_revision_missing(error: &Error) -> bool {
 }
 
 /// Whether the cluster refuses the client itself, for example because of a wrong password or a missing permission.
-fn is_permanent(error: &Error) -> bool {
+pub(super) fn is_permanent(error: &Error) -> bool {
     match error {
         Error::Connection(error) => is_permanent(error),
         Error::Rpc(status) => matches!(

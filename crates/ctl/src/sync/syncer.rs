@@ -1,13 +1,14 @@
-//! Takes each update through its steps: the guard against an empty state, the check, the switch, the command, and the
-//! report.
+//! Takes each update through its steps: the turn, the guard against an empty state, the check, the switch, the command,
+//! and the report.
 
 use std::ffi::OsString;
+use std::future::pending;
 use std::io::Write;
 use std::path::Path;
 use std::pin::pin;
 use std::time::{Duration, Instant};
 
-use quorate_client::rollout::{Reporter, Version};
+use quorate_client::rollout::Version;
 use serde_json::json;
 use tokio::time::{sleep_until, timeout};
 
@@ -17,10 +18,15 @@ use super::directory::Directory;
 use super::drift::DriftCheck;
 use super::files::Files;
 use super::generation::{self, Label};
+use super::guard::{Guard, Objection};
 use super::inventory::Inventory;
+use super::proof::Proof;
 use super::provenance::Provenance;
+use super::report::{LEAVE_TIMEOUT, Reports};
 use super::source::{Keys, Source, Update};
-use crate::client::now;
+use super::start::{Chooser, Origin, Start};
+use super::turn::TurnTaker;
+use crate::client::{Client, now};
 use crate::error::Error;
 use crate::terminal::paint::{counted, readable};
 
@@ -31,23 +37,41 @@ const COMMAND_PATIENCE: Duration = Duration::from_secs(10);
 const RETRY_PAUSE_MIN: Duration = Duration::from_secs(1);
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(30);
 
-/// An exit waits this long for the last report.
-const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// With `--leave`, it waits long enough for an election, because a report that remains fails all later waits.
-const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
-
 /// A rejection is final, and so fails a wait, once this many attempts in a row have failed.
 const FAILURES_MAX: u32 = 3;
 
 /// Why the directory stays at its revision.
 enum Refusal {
-    /// The prefix has no settings, and the cluster's history does not show that the files' keys were deleted.
-    Empty(Error),
-    /// The prefix has no settings, and that history could not be read.
-    Unavailable(Error),
-    /// The check failed.
+    Guard(Objection),
     Check(Failure),
+}
+
+/// What ends a wait of the loop.
+enum Event {
+    Update(Update),
+    /// The last update may be applied now.
+    Turn,
+    Timer,
+}
+
+/// When a failed step is tried again.
+#[derive(Clone, Copy)]
+struct Retry {
+    at: Option<Instant>,
+    pause: Duration,
+}
+
+impl Retry {
+    const NONE: Retry = Retry { at: None, pause: RETRY_PAUSE_MIN };
+
+    fn after_attempt(self, needs_retry: bool) -> Retry {
+        match needs_retry {
+            true => {
+                Retry { at: Some(now() + self.pause), pause: RETRY_PAUSE_MAX.min(self.pause * 2) }
+            }
+            false => Retry::NONE,
+        }
+    }
 }
 
 /// How far the directory and the command have followed the updates.
@@ -59,6 +83,12 @@ pub(super) struct Progress {
     is_continuous: bool,
     /// Whether the last update runs the command even if no file changes.
     is_forced: bool,
+    /// Whether the last update was made from the files in the directory.
+    is_inherited: bool,
+    /// Whether an earlier process has run the check and the command for the last update.
+    is_proven: bool,
+    /// The version of the published files.
+    published: Version,
     /// The revision for which the command has yet to run.
     unannounced: Option<i64>,
     inventory: Inventory,
@@ -66,94 +96,164 @@ pub(super) struct Progress {
     refusal: Option<Failure>,
     /// Why the last run of the command has failed.
     command_failure: Option<Failure>,
+    /// How many runs of the command in a row have failed.
+    command_failures: u32,
     /// A key that the last update has written, but that has no file.
     skipped: Option<Failure>,
     /// How many attempts in a row at the last update have failed and called for a retry.
     failures: u32,
-    reported: Option<Reported>,
-}
-
-/// What tells one report from another. It lacks the output of a command, which may have a time or a temporary path, or
-/// each retry would add a revision.
-#[derive(PartialEq)]
-struct Reported {
-    version: Version,
-    incarnation: Option<u64>,
-    error: Option<String>,
-    is_retrying: bool,
 }
 
 /// A running `sync`.
 pub(super) struct Syncer<'a> {
     pub(super) args: &'a SyncArgs,
+    pub(super) client: &'a Client,
     pub(super) source: Source<'a>,
     pub(super) files: Files,
     pub(super) directory: Directory,
     pub(super) progress: Progress,
     pub(super) provenance: Provenance,
-    pub(super) reporter: Option<Reporter>,
+    pub(super) reports: Option<Reports>,
+    pub(super) turns: Option<TurnTaker>,
     pub(super) is_json: bool,
     pub(super) out: &'a mut dyn Write,
 }
 
 impl Syncer<'_> {
-    /// Publishes the current revision, and runs the command.
+    /// Publishes the current revision, or with `--max-parallel` the last proven one, and runs the command.
     pub(super) async fn once(&mut self) -> Result<(), Error> {
-        let update = self.source.current().await?;
-        self.apply(update);
+        let newest = self.source.current().await?;
+        if self.args.max_parallel.is_none() {
+            self.apply(newest);
+        } else if Box::pin(self.apply_start(&newest)).await? != Origin::Newest {
+            eprintln!("The newest settings are left out, because they are not proven yet.");
+        }
         match self.publish().await? {
-            Err(Refusal::Empty(error) | Refusal::Unavailable(error)) => Err(error),
-            Err(Refusal::Check(failure)) => Err(failure.error),
-            Ok(()) => {
-                let revision = self.progress.label.revision;
-                self.run(&self.args.command, revision, self.directory.path())
-                    .await
-                    .map_err(|it| it.error)
+            Err(Refusal::Guard(Objection::Empty(error) | Objection::Unavailable(error))) => {
+                Err(error)
             }
+            Err(Refusal::Check(failure)) => Err(failure.error),
+            // Without a command, nothing is proven, and a `sync` that follows has to run its own.
+            Ok(()) if self.progress.is_proven || self.args.command.is_empty() => Ok(()),
+            Ok(()) => self.run_command(self.progress.label.revision).await?.map_err(|it| it.error),
         }
     }
 
     /// Publishes one update after another. Returns only on an error.
     pub(super) async fn follow(&mut self) -> Result<(), Error> {
+        let mut retry =
+            if self.turns.is_some() { Box::pin(self.start()).await? } else { Retry::NONE };
         let mut drift_check = DriftCheck::new();
-        let mut retry_at: Option<Instant> = None;
-        let mut pause = RETRY_PAUSE_MIN;
         loop {
-            let wake_at = retry_at.into_iter().fold(drift_check.due_at(), Instant::min);
-            let update = self.next(wake_at).await?;
+            let wake_at = retry.at.into_iter().fold(drift_check.due_at(), Instant::min);
+            let event = self.next(wake_at).await?;
             // The check comes first, because the next revision shares the unchanged files.
             let needs_reload = drift_check.run(&mut self.directory, &self.files)?;
             if needs_reload {
                 self.progress.unannounced = self.directory.revision();
             }
-            if let Some(update) = update {
-                self.apply(update);
-                pause = RETRY_PAUSE_MIN;
-            } else if !needs_reload && retry_at.is_none_or(|time| now() < time) {
-                continue;
+            let is_due = needs_reload || retry.at.is_some_and(|time| time <= now());
+            let has_turn = matches!(event, Event::Turn);
+            match event {
+                Event::Update(update) => {
+                    self.apply(update);
+                    retry.pause = RETRY_PAUSE_MIN;
+                }
+                Event::Timer if !is_due => continue,
+                Event::Timer | Event::Turn => {}
             }
-            retry_at = self.advance().await?.then(|| now() + pause);
-            pause = retry_at.map_or(RETRY_PAUSE_MIN, |_| RETRY_PAUSE_MAX.min(pause * 2));
+            retry = match self.needs_turn() && !has_turn {
+                true => self.await_turn(retry, is_due).await?,
+                false => retry.after_attempt(self.advance().await?),
+            };
             // Yield to the runtime. During a backlog this loop might otherwise never suspend, and would starve signal
             // handling and the connection.
             tokio::task::yield_now().await;
         }
     }
 
+    /// Applies the last proven settings, without a turn. Newer ones follow after a success or a final failure.
+    async fn start(&mut self) -> Result<Retry, Error> {
+        let newest = loop {
+            if let Some(update) = self.source.next(&self.files, now() + RETRY_PAUSE_MAX).await? {
+                break update;
+            }
+        };
+        let origin = self.apply_start(&newest).await?;
+        let mut retry = Retry::NONE.after_attempt(self.advance().await?);
+        while let Some(time) = retry.at.filter(|_| self.is_retrying(self.progress.failures)) {
+            sleep_until(time.into()).await;
+            retry = retry.after_attempt(self.advance().await?);
+        }
+        if origin != Origin::Newest {
+            self.source.put_back(newest);
+        }
+        Ok(retry)
+    }
+
+    /// Makes the settings with which `--max-parallel` starts the last update.
+    async fn apply_start(&mut self, newest: &Update) -> Result<Origin, Error> {
+        let chooser = Chooser {
+            client: self.client,
+            source: &self.source,
+            directory: &self.directory,
+            files: &self.files,
+            is_once: self.args.once,
+        };
+        let Start { update, origin, is_proven } = chooser.choose(newest).await?;
+        self.apply(update);
+        self.progress.is_inherited = origin == Origin::Directory;
+        self.progress.is_proven = is_proven;
+        Ok(origin)
+    }
+
+    fn needs_turn(&self) -> bool {
+        self.turns.is_some() && !(self.directory.has_published() && self.files.changed().is_empty())
+    }
+
+    /// Asks for a turn for the last update. If a run of the command for the published files `is_due`, does that first.
+    async fn await_turn(&mut self, mut retry: Retry, is_due: bool) -> Result<Retry, Error> {
+        let reruns = is_due && self.progress.unannounced.is_some();
+        if reruns {
+            // A turn that came now could not be used.
+            self.turns.iter_mut().for_each(TurnTaker::withdraw);
+            self.announce().await?;
+            retry = retry.after_attempt(self.progress.unannounced.is_some());
+        } else if is_due {
+            retry.at = None;
+        }
+        let is_retrying = self.is_retrying(self.progress.command_failures);
+        let turns = self.turns.as_mut().expect("only a machine with turns needs one");
+        if reruns {
+            turns.conclude(
+                self.progress.published,
+                self.progress.command_failure.as_ref(),
+                is_retrying,
+            );
+        }
+        // A machine that has failed gets changes first. So one that has only stumbled after a repair must not ask yet.
+        match is_retrying && !turns.is_on_trial() {
+            true => turns.withdraw(),
+            false => turns.request(self.progress.inventory.version()),
+        }
+        Ok(retry)
+    }
+
     /// Takes the last update through the steps that it still lacks. Returns whether one of them should be retried.
     async fn advance(&mut self) -> Result<bool, Error> {
+        self.turns.iter_mut().for_each(TurnTaker::withdraw);
         let is_first = !self.directory.has_published();
         let (refusal, needs_retry) = match self.publish().await? {
             Ok(()) => (None, false),
-            Err(Refusal::Empty(error)) => (Some(error.into()), false),
-            Err(Refusal::Unavailable(error)) => (Some(error.into()), true),
+            Err(Refusal::Guard(Objection::Empty(error))) => (Some(error.into()), false),
+            Err(Refusal::Guard(Objection::Unavailable(error))) => (Some(error.into()), true),
             Err(Refusal::Check(failure)) => (Some(failure), self.args.is_latest()),
         };
         if let Some(Failure { error, .. }) = &refusal {
             eprintln!("Warning: keeping the files: {error}");
         }
         self.progress.refusal = refusal;
-        self.announce().await;
+        self.announce().await?;
         let needs_retry = needs_retry || self.progress.unannounced.is_some();
         self.progress.failures =
             if needs_retry { self.progress.failures.saturating_add(1) } else { 0 };
@@ -164,72 +264,78 @@ impl Syncer<'_> {
         Ok(needs_retry)
     }
 
-    /// Hands the outcome of the last update to the reporter, which writes it in the background.
+    /// Whether the last of that many `failures` in a row is not final yet. In a turn a hang is, because all others wait.
+    fn is_retrying(&self, failures: u32) -> bool {
+        let Progress { refusal, command_failure, .. } = &self.progress;
+        let has_hung = refusal.iter().chain(command_failure).any(Failure::is_timeout);
+        (1..FAILURES_MAX).contains(&failures) && !(has_hung && self.turns.is_some())
+    }
+
+    /// Passes on the outcome of the last update.
     fn report(&mut self) {
-        let Some(reporter) = &self.reporter else { return };
-        let Progress { inventory, refusal, command_failure, skipped, failures, reported, .. } =
-            &mut self.progress;
-        let incarnation = inventory.incarnation;
-        // The cluster was restored after this update was read. The next update replaces it.
-        if incarnation.zip(self.source.incarnation()).is_some_and(|(old, new)| old != new) {
+        let is_retrying = self.is_retrying(self.progress.failures);
+        let Progress { inventory, refusal, command_failure, skipped, is_inherited, .. } =
+            &self.progress;
+        let failure = refusal.as_ref().or(command_failure.as_ref());
+        // A skipped key does not keep the turn, because the command has accepted the files without it.
+        if let Some(turns) = &mut self.turns {
+            turns.conclude(inventory.version(), failure, is_retrying);
+        }
+        // If the cluster was restored after this update was read, the next update replaces it.
+        let incarnations = inventory.incarnation.zip(self.source.incarnation());
+        if *is_inherited || incarnations.is_some_and(|(old, new)| old != new) {
             return;
         }
-        let version = inventory.version();
-        let failure = refusal.as_ref().or(command_failure.as_ref()).or(skipped.as_ref());
-        let error = failure.map(|failure| failure.error.to_string());
-        let is_retrying = (1..FAILURES_MAX).contains(failures);
-        if reported.replace(Reported { version, incarnation, error, is_retrying }) == *reported {
-            return;
-        }
-        let reason = match failure {
-            None => return reporter.applied(version),
-            Some(Failure { error, output }) if output.is_empty() => error.to_string(),
-            Some(Failure { error, output }) => format!("{error}: {output}"),
-        };
-        if is_retrying {
-            reporter.retrying(version, reason);
-        } else {
-            reporter.rejected(version, reason);
+        if let Some(reports) = &mut self.reports {
+            reports.report(inventory, failure.or(skipped.as_ref()), is_retrying);
         }
     }
 
     /// Reports that `sync` exits, and why if `error` is the cause.
     pub(super) async fn close(self, error: Option<&Error>) {
-        let Some(reporter) = self.reporter else { return };
-        if let Some(error) = error {
-            reporter.rejected(self.progress.inventory.version(), error);
-        }
-        if error.is_some() || !self.args.leave {
-            // Otherwise the lease expires.
-            timeout(CLOSE_TIMEOUT, reporter.close()).await.ok();
-            return;
-        }
-        let error = match timeout(LEAVE_TIMEOUT, reporter.leave()).await {
-            Ok(Ok(())) => return,
-            Ok(Err(error)) => error.into(),
-            Err(_) => Error::Deadline,
+        let close_turns = async {
+            let Some(turns) = self.turns else { return };
+            // A turn that remains after a success stops the rollout, so wait as long as for leaving.
+            timeout(LEAVE_TIMEOUT, turns.close()).await.ok();
         };
-        eprintln!("Warning: the report may remain, and then counts as gone: {error}");
+        let close_reports = async {
+            let Some(reports) = self.reports else { return };
+            reports.close(self.progress.inventory.version(), error, self.args.leave).await;
+        };
+        tokio::join!(close_turns, close_reports);
     }
 
-    /// Waits until there is an update or it is `wake_at`, and the directory can accept a revision. Meanwhile,
+    /// Waits until there is an update or a turn or it is `wake_at`, and the directory can accept a revision. Meanwhile,
     /// expires the generations whose grace period is over.
-    async fn next(&mut self, wake_at: Instant) -> Result<Option<Update>, Error> {
-        let mut update = Box::pin(self.source.next(&self.files, wake_at));
+    async fn next(&mut self, wake_at: Instant) -> Result<Event, Error> {
+        let turn = async {
+            let Some(turns) = &mut self.turns else { return pending().await };
+            turns.granted().await;
+        };
+        let mut event = Box::pin(async {
+            tokio::select! {
+                // A busy prefix always has an update, which would replace the request for a turn.
+                biased;
+                () = turn => Ok(Event::Turn),
+                update = self.source.next(&self.files, wake_at) => Ok(update?.map_or(Event::Timer, Event::Update)),
+            }
+        });
         while let Some(expiry) = self.directory.next_expiry() {
             tokio::select! {
                 biased;
                 () = sleep_until(expiry.into()) => self.directory.expire(&self.files)?,
-                update = &mut update, if !self.directory.is_full(&self.files) => return update,
+                event = &mut event, if !self.directory.is_full(&self.files) => return event,
             }
         }
-        update.await
+        event.await
     }
 
     fn apply(&mut self, update: Update) {
         let is_watched = matches!(update.keys, Keys::Changed(_));
         self.progress.label = update.label;
         self.progress.failures = 0;
+        self.progress.is_inherited = false;
+        self.progress.is_proven = false;
         self.progress.is_continuous &= is_watched;
         self.progress.is_forced = is_watched && !self.args.is_latest();
         self.progress.inventory.apply(&update);
@@ -252,29 +358,36 @@ impl Syncer<'_> {
 
     /// Switches the directory to the last update, unless it is there already. The outer error is fatal.
     async fn publish(&mut self) -> Result<Result<(), Refusal>, Error> {
-        if let Some(refusal) = Box::pin(self.guard_files()).await? {
-            return Ok(Err(refusal));
+        if let Some(objection) = Box::pin(self.guard_files()).await? {
+            return Ok(Err(Refusal::Guard(objection)));
         }
         let label @ Label { revision, .. } = self.progress.label;
         let is_first = !self.directory.has_published();
         let changed = self.files.changed().len();
         let is_new = is_first || changed > 0;
+        let is_unproven = is_new && !self.progress.is_proven;
         if let Some(staged) = self.directory.stage(label, &self.files)? {
-            if is_new && let Err(error) = self.check(revision, &staged.path).await {
-                generation::delete(&staged.path)?;
-                return Ok(Err(Refusal::Check(error)));
+            if is_unproven {
+                if let Err(error) = self.check(revision, &staged.path).await {
+                    generation::delete(&staged.path)?;
+                    return Ok(Err(Refusal::Check(error)));
+                }
+                Proof::delete(self.directory.store())?;
             }
             self.directory.switch(staged, &mut self.files)?;
         }
-        let provenance = Provenance {
-            incarnation: self.progress.inventory.incarnation,
-            lacks_settings: !self.has_settings(),
-            is_orphaned: false,
-        };
-        self.provenance.set(provenance, self.directory.store())?;
+        if !self.progress.is_inherited {
+            let provenance = Provenance {
+                incarnation: self.progress.inventory.incarnation,
+                lacks_settings: !self.progress.inventory.has_settings(&self.files),
+                is_orphaned: false,
+            };
+            self.provenance.set(provenance, self.directory.store())?;
+        }
+        self.progress.published = self.progress.inventory.version();
         self.progress.is_continuous = true;
         if std::mem::take(&mut self.progress.is_forced) || is_new {
-            self.progress.unannounced = Some(revision);
+            self.progress.unannounced = Some(revision).filter(|_| !self.progress.is_proven);
             if self.is_json {
                 writeln!(self.out, "{}", json!({ "revision": revision, "changed": changed }))?;
             } else {
@@ -286,48 +399,19 @@ impl Syncer<'_> {
         Ok(Ok(()))
     }
 
-    fn has_settings(&self) -> bool {
-        self.progress.inventory.settings().any(|key| self.files.accepts(key))
-    }
-
-    /// Refuses to replace files by a state without settings, unless that state follows from theirs.
-    async fn guard_files(&mut self) -> Result<Option<Refusal>, Error> {
-        let Provenance { incarnation, lacks_settings, is_orphaned } = self.provenance;
-        let has_content = if lacks_settings { self.files.len() > 0 } else { self.has_settings() };
-        if has_content || self.progress.is_continuous || self.args.allow_empty {
+    async fn guard_files(&mut self) -> Result<Option<Objection>, Error> {
+        if self.progress.is_continuous || self.progress.is_inherited || self.args.allow_empty {
             return Ok(None);
         }
-        let Some((label, paths)) = self.directory.published()? else { return Ok(None) };
-        let is_same_source = label.source == self.progress.label.source;
-        let incarnations = incarnation.zip(self.progress.inventory.incarnation);
-        let is_formed_again = incarnations.is_some_and(|(old, new)| old != new);
-        let reason = if label.source.is_some() && !is_same_source {
-            "the files come from another cluster or prefix"
-        } else if label.revision > self.progress.label.revision {
-            "the cluster is at an earlier revision than the files"
-        } else {
-            // A cluster that has lost its data can have its former id, so look for the files in its history.
-            match self.source.past(label.revision).await {
-                Ok(Some(keys)) if !is_orphaned && self.files.stem_from(keys.values(), &paths) => {
-                    return Ok(None);
-                }
-                Ok(None) if is_same_source && !is_orphaned && !is_formed_again => return Ok(None),
-                Ok(_) => "the cluster's history does not have the files",
-                Err(error) => return Ok(Some(Refusal::Unavailable(error))),
-            }
+        let guard = Guard {
+            prefix: &self.args.prefix,
+            source: &self.source,
+            directory: &self.directory,
+            label: self.progress.label,
+            files: &self.files,
+            inventory: &self.progress.inventory,
         };
-        if is_same_source {
-            self.provenance
-                .set(Provenance { is_orphaned: true, ..self.provenance }, self.directory.store())?;
-        }
-        let state = if self.files.len() == 0 { "is empty" } else { "has only keys with a lease" };
-        Ok(Some(Refusal::Empty(Error::General(format!(
-            "the prefix {} {state}, and {reason}. Check the prefix and the endpoints, or pass --allow-empty to \
-             delete {} in {}",
-            self.args.prefix.display(),
-            counted(paths.len(), "file"),
-            self.directory.path().display()
-        )))))
+        guard.check(&mut self.provenance).await
     }
 
     async fn check(&self, revision: i64, staged: &Path) -> Result<(), Failure> {
@@ -337,15 +421,29 @@ impl Syncer<'_> {
     }
 
     /// Runs the command if it is due. With `--latest`, it stays due until it succeeds.
-    async fn announce(&mut self) {
-        let Some(revision) = self.progress.unannounced.take() else { return };
-        let result = self.run(&self.args.command, revision, self.directory.path()).await;
+    async fn announce(&mut self) -> Result<(), Error> {
+        let Some(revision) = self.progress.unannounced.take() else { return Ok(()) };
+        let result = self.run_command(revision).await?;
         self.progress.command_failure = result.err().map(|failure| failure.of("command", revision));
-        if let Some(Failure { error, .. }) = &self.progress.command_failure {
-            let sequel = if self.args.is_latest() { "; it will be retried" } else { "" };
-            eprintln!("Warning: {error}{sequel}");
-            self.progress.unannounced = self.args.is_latest().then_some(revision);
+        let Some(Failure { error, .. }) = &self.progress.command_failure else {
+            self.progress.command_failures = 0;
+            return Ok(());
+        };
+        let sequel = if self.args.is_latest() { "; it will be retried" } else { "" };
+        eprintln!("Warning: {error}{sequel}");
+        self.progress.command_failures = self.progress.command_failures.saturating_add(1);
+        self.progress.unannounced = self.args.is_latest().then_some(revision);
+        Ok(())
+    }
+
+    /// Runs the command for the published files. The outer error is fatal.
+    async fn run_command(&self, revision: i64) -> Result<Result<(), Failure>, Error> {
+        Proof::delete(self.directory.store())?;
+        let result = self.run(&self.args.command, revision, self.directory.path()).await;
+        if result.is_ok() && self.args.max_parallel.is_some() {
+            Proof::of(&self.files.as_published()).write(self.directory.store())?;
         }
+        Ok(result)
     }
 
     async fn run(
