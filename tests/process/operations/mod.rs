@@ -20,3 +20,4 @@ mod runbook;
 mod sync;
 mod takeover;
 mod transfer;
+mod turns;

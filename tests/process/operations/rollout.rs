@@ -18,7 +18,7 @@ use support::wait::{block_until, until};
 use crate::client::setup::{connect, programs};
 
 /// A `sync --report` of `/app/`. Dropping it sends SIGKILL.
-struct Machine(Child);
+pub(super) struct Machine(pub(super) Child);
 
 impl Machine {
     fn start(at: &str, home: &Path, name: &str, flags: &[&str]) -> Machine {

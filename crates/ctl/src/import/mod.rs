@@ -397,6 +397,7 @@ mod tests {
                 format,
                 prune: None,
                 apply: ApplyArgs::default(),
+                undo: UndoOnFailureArgs::default(),
                 files,
             };
             Ok(read_all(&args, &mut Vec::new())

@@ -1,0 +1,160 @@
+//! The settings with which a machine starts, and to which it repairs its files.
+
+use std::fs;
+
+use rustix::process::Signal;
+use support::ctl::command_line;
+use support::program::output;
+use support::wait::block_until;
+
+use super::fleet::Fleet;
+use crate::client::setup::programs;
+use crate::operations::rollout::Machine;
+
+/// Stops the rollout with a bad value, and returns the machine that has it.
+fn stop_rollout(fleet: &Fleet) -> String {
+    fleet.not_applied("put /app/v bad --wait");
+    fleet.until_having("bad", 1).remove(0)
+}
+
+/// The one of two machines that is not `victim`.
+fn other_than(victim: &str) -> &'static str {
+    if victim == "m0" { "m1" } else { "m0" }
+}
+
+#[test]
+fn new_machine_starts_with_the_last_completed_rollout() {
+    for program in programs() {
+        let mut fleet = Fleet::of(&program, 2, 1);
+        fleet.ctl("put /app/v good --wait");
+        // The settings are older than the history, as they usually are.
+        fleet.until_proven("good");
+        fleet.compact();
+        let victim = stop_rollout(&fleet);
+        fleet.start("new", &[]);
+        fleet.until_turns("waiting", 2);
+        assert_eq!(fleet.read("new/v"), "good");
+        assert_eq!(fleet.once_in_new_directory().0, "good");
+        assert_eq!(fleet.having("bad"), [victim]);
+        fleet.ctl("put /app/v better --wait");
+    }
+}
+
+#[test]
+fn change_that_follows_a_rollout_at_once_does_not_keep_it_from_being_proven() {
+    let fleet = Fleet::new(3, 2);
+    fleet.ctl("put /app/v good --wait");
+    fleet.not_applied("put /app/v bad --wait");
+    fleet.until_proven("good");
+}
+
+#[test]
+fn only_a_machine_without_files_and_history_takes_the_newest() {
+    let mut fleet = Fleet::new(2, 1);
+    fleet.ctl("retention set /app/ --keep=1h");
+    fleet.ctl("put /app/v good --wait");
+    fleet.until_proven("good");
+    let other = other_than(&stop_rollout(&fleet));
+    fleet.compact();
+    assert_eq!(fleet.once_in_new_directory().0, "good", "the rule has kept it");
+
+    fleet.ctl("retention purge /app/ --prefix --yes");
+    fleet.compact();
+    let (value, printed) = fleet.once_in_new_directory();
+    assert!(value == "bad" && printed.contains("Warning: starting with the newest"), "{printed}");
+
+    fleet.stop(other, Signal::TERM);
+    output(fleet.sync(other).arg("--once"));
+    fleet.take_runs();
+    fleet.start(other, &[]);
+    fleet.until_turns("waiting", 1);
+    assert_eq!(fleet.read(&format!("{other}/v")), "good");
+    assert!(
+        !fleet.take_runs().contains(&format!("{other}=good")),
+        "its command has succeeded with these"
+    );
+}
+
+#[test]
+fn restart_runs_no_command_and_then_takes_a_turn_for_what_it_has_missed() {
+    let mut fleet = Fleet::new(2, 1);
+    fleet.stop("m0", Signal::TERM);
+    fleet.start("m0", &[]);
+    fleet.until_listed("2 current");
+    assert_eq!(fleet.take_runs(), [""; 0]);
+
+    fleet.stop("m0", Signal::TERM);
+    fleet.ctl("put /app/v good --wait --ignore-gone");
+    fleet.set("hold-good", true);
+    fleet.start("m0", &[]);
+    assert_eq!(fleet.until_turns("applying", 1), ["m0"]);
+    fleet.set("hold-good", false);
+    fleet.until_listed("2 current");
+}
+
+#[test]
+fn once_follows_completed_rollouts_and_leaves_the_proof_to_the_command() {
+    let mut fleet = Fleet::new(1, 1);
+    output(fleet.sync("pod").arg("--once"));
+    fleet.ctl("put /app/v good --wait");
+    fleet.until_proven("good");
+    output(fleet.sync("pod").arg("--once"));
+    assert_eq!(fleet.read("pod/v"), "good");
+    fleet.start("pod", &[]);
+    fleet.until_listed("2 current");
+    assert_eq!(fleet.take_runs(), ["m0=good", "pod=good"]);
+}
+
+#[test]
+#[ignore = "slow"]
+fn edited_files_are_repaired_to_the_proven_settings() {
+    let mut fleet = Fleet::new(2, 1);
+    let other = other_than(&stop_rollout(&fleet));
+    let file = format!("{other}/v");
+    let until_repaired = |fleet: &Fleet| {
+        let run = format!("{other}=first\n");
+        block_until("the command runs", || fleet.read("runs").contains(&run).then_some(()));
+        assert_eq!(fleet.read(&file), "first");
+        fleet.until_turns("waiting", 1);
+        assert!(!fleet.take_runs().contains(&format!("{other}=bad")));
+    };
+    fs::write(fleet.path(&file), "edited").unwrap();
+    until_repaired(&fleet);
+
+    fleet.stop(other, Signal::TERM);
+    fs::write(fleet.path(&file), "edited").unwrap();
+    fleet.start(other, &[]);
+    until_repaired(&fleet);
+}
+
+#[test]
+fn machine_that_fails_at_its_start_gets_later_changes_first_but_not_the_bad_one() {
+    let mut fleet = Fleet::new(2, 1);
+    let victim = stop_rollout(&fleet);
+    fleet.set("broken-new", true);
+    fleet.start("new", &[]);
+    fleet.until_turns("failed", 2);
+    // Its retry succeeds with the settings that it has.
+    fleet.set("broken-new", false);
+    fleet.until_turns("waiting", 2);
+    assert_eq!(fleet.having("bad"), [victim]);
+
+    fleet.ctl("put /app/v good --wait");
+    fleet.until_proven("good");
+    fleet.set("broken-late", true);
+    fleet.start("late", &[]);
+    fleet.until_turns("failed", 1);
+    assert!(fleet.not_applied("put /app/v better --wait").contains("stopped at late"));
+    assert_eq!(fleet.having("better"), ["late"]);
+}
+
+#[test]
+fn mistyped_prefix_does_not_empty_the_directory() {
+    let mut fleet = Fleet::new(1, 1);
+    fleet.stop("m0", Signal::TERM);
+    let line = "sync /typo/ m0 --service --max-parallel=1 --report=m0";
+    let mut sync = command_line(fleet.server.endpoint(), line);
+    let _machine = Machine(sync.current_dir(fleet.path("")).spawn().unwrap());
+    block_until("it refuses", || fleet.ctl("rollout /typo/").contains("is empty").then_some(()));
+    assert_eq!(fleet.read("m0/v"), "first");
+}

@@ -1,0 +1,88 @@
+//! `--undo-on-failure`.
+
+use std::fs;
+use std::process::Stdio;
+
+use support::ctl::{command_line, try_ctl};
+
+use super::fleet::Fleet;
+use crate::client::setup::programs;
+
+#[test]
+fn every_command_that_writes_undoes_its_rejected_change() {
+    for program in programs() {
+        let fleet = Fleet::of(&program, 2, 1);
+        let file = fleet.path("app.yaml");
+        fs::write(&file, "{v: bad, added: 1}").unwrap();
+        fleet.ctl("put /app/kept 1 --wait");
+        fleet.ctl("put /staging/v bad");
+        let import = format!("import {} --prefix=/app/ --prune=/app/ --yes", file.display());
+        for line in ["put /app/v bad --wait", &import, "copy /staging/ /app/ --yes"] {
+            let error = fleet.not_applied(&format!("{line} --undo-on-failure"));
+            assert!(error.contains("it was undone") && !error.contains("To undo"), "{error}");
+            assert_eq!(["v", "kept", "added"].map(|key| fleet.stored(key)), ["first", "1", ""]);
+            assert_eq!(fleet.having("first").len(), 2, "it has waited for the undo");
+        }
+        let mut edit = command_line(fleet.server.endpoint(), "edit /app/v --undo-on-failure");
+        assert_eq!(edit.env("VISUAL", "echo bad >").output().unwrap().status.code(), Some(78));
+        assert_eq!(fleet.stored("v"), "first");
+        assert_eq!(fleet.ctl("put /app/v good --undo-on-failure").lines().next(), Some("OK"));
+    }
+}
+
+#[test]
+fn deletion_and_rollback_are_undone_even_after_a_compaction() {
+    let fleet = Fleet::new(2, 1);
+    fleet.not_applied("put /app/v bad --wait");
+    let bad = fleet.revision();
+    fleet.ctl("put /app/v good --wait");
+    assert!(
+        fleet
+            .not_applied(&format!("rollback /app/ --to={bad} --yes --undo-on-failure"))
+            .contains("was undone")
+    );
+    assert_eq!(fleet.stored("v"), "good");
+
+    fleet.ctl("put /app/kept 1 --wait");
+    fleet.set("hold-", true);
+    let mut del = command_line(fleet.server.endpoint(), "del /app/v --undo-on-failure");
+    let del = del.stdout(Stdio::piped()).spawn().unwrap();
+    let victim = &fleet.until_having("", 1)[0];
+    fleet.compact();
+    fleet.set(&format!("broken-{victim}"), true);
+    fleet.set("hold-", false);
+    let output = del.wait_with_output().unwrap();
+    assert_eq!((output.status.code(), &output.stdout[..]), (Some(78), &b"1\n"[..]));
+    assert_eq!(fleet.stored("v"), "good");
+}
+
+#[test]
+fn change_of_another_writer_is_never_undone() {
+    let fleet = Fleet::new(2, 1);
+    for (other_change, expected) in [("put /app/other 1", "first"), ("put /app/v bad", "bad")] {
+        fleet.set("hold-bad", true);
+        let mut put = command_line(fleet.server.endpoint(), "put /app/v bad --undo-on-failure");
+        let mut put = put.stdout(Stdio::null()).spawn().unwrap();
+        fleet.until_having("bad", 1);
+        fleet.ctl(other_change);
+        fleet.set("hold-bad", false);
+        assert_eq!(put.wait().unwrap().code(), Some(78));
+        assert_eq!([fleet.stored("v"), fleet.stored("other")], [expected, "1"]);
+    }
+}
+
+#[test]
+fn timeout_undoes_nothing_and_undo_has_no_such_flag() {
+    let fleet = Fleet::new(1, 1);
+    fleet.set("hold-slow", true);
+    assert!(
+        fleet.not_applied("put /app/v slow --wait=1s --undo-on-failure").contains("was not undone")
+    );
+    assert_eq!(fleet.stored("v"), "slow");
+    fleet.set("hold-slow", false);
+    assert!(
+        try_ctl(fleet.server.endpoint(), "undo 2 --undo-on-failure")
+            .unwrap_err()
+            .contains("unknown flag")
+    );
+}
