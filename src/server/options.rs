@@ -93,6 +93,7 @@ pub(super) fn node_options(config: &Config) -> NodeOptions {
         learners_max: config.max_learners,
         is_preferred_leader: config.preferred_leaders.contains(&config.name),
         serves_diverged: config.serves_diverged,
+        creates_watch_rule: config.creates_watch_rule,
         skip_entry: config.skip_entry.clone(),
         state_options: open::state_options(config),
     }

@@ -26,6 +26,8 @@ pub struct NodeOptions {
     pub is_preferred_leader: bool,
     /// `--quorate-serve-diverged`.
     pub serves_diverged: bool,
+    /// `--quorate-initial-watch-rule`.
+    pub creates_watch_rule: bool,
     /// `--quorate-skip-entry`.
     pub skip_entry: Option<SkipEntry>,
     /// Options for opening the state.
@@ -99,6 +101,7 @@ mod tests {
                 learners_max: 1,
                 is_preferred_leader: false,
                 serves_diverged: false,
+                creates_watch_rule: false,
                 skip_entry: None,
                 state_options: Options { value_cache_bytes: 0 },
             };

@@ -127,7 +127,12 @@ mod tests {
     use super::*;
 
     fn raise_to(level: u32) -> Proposal {
-        let raise = RaiseLevel { level, release: "9.1.0".to_owned(), incarnation: 5 };
+        let raise = RaiseLevel {
+            level,
+            release: "9.1.0".to_owned(),
+            incarnation: 5,
+            ..RaiseLevel::default()
+        };
         let command = Command::from(Body::RaiseLevel(raise));
         let group = Group { commands: vec![command], ..Group::default() };
         Proposal { time_unix_ms: 7, groups: vec![group], ..Proposal::default() }

@@ -11,7 +11,7 @@ use super::schema;
 use super::{RequestError, State};
 use crate::digest::Subject;
 use crate::kv::write::PendingWrites;
-use crate::level::{ClusterVersion, Level, V0_3, V0_6, V0_7};
+use crate::level::{ClusterVersion, Level, V0_3, V0_6, V0_7, V0_8};
 use quorate_proto::quorate::command::{Cluster, HoldLevel, PublishMember, RaiseLevel};
 
 impl State {
@@ -54,6 +54,7 @@ impl State {
     ) -> Response {
         let after = self.version_after_raise(raise);
         if after != self.cluster_version() {
+            let is_formed = self.level() == Level(0);
             self.cluster.level = after.level.0;
             self.cluster.incarnation = after.incarnation;
             self.models.set_level(after.level);
@@ -62,6 +63,9 @@ impl State {
             }
             if after.level >= V0_7 {
                 self.serve_retained_watches(pending);
+            }
+            if raise.creates_watch_rule && is_formed && after.level >= V0_8 {
+                self.create_watch_rule(pending);
             }
             self.store_cluster(pending);
         }

@@ -17,8 +17,9 @@ use crate::error::RequestError;
 use crate::kv::count::NewPair;
 use crate::kv::write::{Changes, PendingWrites, WriteTxn};
 use crate::kv::{bulk, check, rollback, txn};
-use crate::level::{Level, V0_2, V0_3, V0_4, V0_5, V0_6, V0_7};
+use crate::level::{Level, V0_2, V0_3, V0_4, V0_5, V0_6, V0_7, V0_8};
 use crate::response::{OpResult, Response};
+use crate::retention::keeps_history;
 use crate::{KeyRange, State};
 
 /// The API through which a client has sent a command.
@@ -141,6 +142,9 @@ pub fn properties(command: &Body) -> CommandProperties {
         }
         Body::Retention(it) if matches!(it.change, Some(Change::Forget(_))) => {
             CommandProperties { changes_data: true, ..since(V0_7) }
+        }
+        Body::Retention(it) if matches!(&it.change, Some(Change::Set(rule)) if !keeps_history(rule)) => {
+            CommandProperties { changes_data: true, ..since(V0_8) }
         }
         Body::QueueCall(_) | Body::Retention(_) => {
             CommandProperties { changes_data: true, ..since(V0_5) }

@@ -67,7 +67,11 @@ pub const LEVELS: &[(&str, &str)] = &[
         "0.7.0",
         "watches start from retained history; copies of other clusters; no lease expires under the alarm CORRUPT",
     ),
-    ("0.8.0", "members compare a digest of what they have applied"),
+    (
+        "0.8.0",
+        "members compare a digest of what they have applied; rules that only protect watches; a purge forgets the \
+         names of deleted keys",
+    ),
 ];
 
 /// The latest feature level, which this release supports.

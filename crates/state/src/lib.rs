@@ -109,8 +109,8 @@ pub use response::{
     Repeated, Response, RollbackResult, TxnOpResult, TxnResult,
 };
 pub use retention::{
-    RETENTION_BUCKET, RETENTION_BYTES_DEFAULT, Replay, Replayed, TOMBSTONE_BYTES, Trim,
-    plan_eviction, plan_forgetting, plan_trim,
+    RETENTION_BUCKET, RETENTION_BYTES_DEFAULT, RETENTION_KEY_BYTES_MAX, Replay, Replayed,
+    TOMBSTONE_BYTES, Trim, keeps_history, last_deletion, plan_eviction, plan_forgetting, plan_trim,
 };
 pub use revision::{Position, Revision};
 pub use snapshot::export::{Export, RecordSizes, SizesStep};

@@ -243,7 +243,12 @@ fn messages_of_level_1(lines: &mut Lines) {
         had_force_flag: false,
     };
     lines.message("stored_vote", &stored);
-    let raise = RaiseLevel { level: 1, release: "0.2.0".into(), incarnation: 1 << 63 };
+    let raise = RaiseLevel {
+        level: 1,
+        release: "0.2.0".into(),
+        incarnation: 1 << 63,
+        ..RaiseLevel::default()
+    };
     let hold = HoldLevel { target: "3.6.0".into() };
     lines.message("command_raise_level", &Command::from(Body::RaiseLevel(raise)));
     lines.message("command_hold_level", &Command::from(Body::HoldLevel(hold)));

@@ -164,6 +164,8 @@ pub struct Config {
     pub corruption_checks: CorruptionChecks,
     /// `--auto-compaction-mode` and `--auto-compaction-retention`.
     pub auto_compaction: AutoCompaction,
+    /// `--quorate-initial-watch-rule`: whether an empty cluster gets a rule that protects watches when it is formed.
+    pub creates_watch_rule: bool,
     /// `--auth-token`, `--auth-token-ttl` and `--bcrypt-cost`.
     pub auth: AuthFlags,
     /// `--grpc-keepalive-interval`: the time after which an idle client is pinged; zero disables pings.
@@ -340,6 +342,7 @@ impl Config {
             preferred_leaders: names(&values.text("quorate-preferred-leaders")),
             self_repair: values.bool("quorate-self-repair"),
             serves_diverged: values.bool("quorate-serve-diverged"),
+            creates_watch_rule: values.bool("quorate-initial-watch-rule"),
             max_learners: usize::try_from(values.int("max-learners")).unwrap_or(0),
             force_new_cluster: values.bool("force-new-cluster"),
             skip_entry: SkipEntry::parse(&values.text("quorate-skip-entry"))?,

@@ -273,6 +273,7 @@ const QUORATE: &[Flag] = &[
     flag("quorate-dynamodb-stream-bytes", Uint, "0", Works, "Maximum size of DynamoDB streams; 0 means that only the disk limits it."),
     flag("quorate-preferred-leaders", Text, "", Works, "Names of the members that should lead while they are healthy, as m1,m2."),
     flag("quorate-self-repair", Bool, "false", Works, "Replace this member if its data is lost or damaged. A new cluster then needs `quoratectl member init`."),
+    flag("quorate-initial-watch-rule", Bool, "false", Works, "When an empty cluster is formed, create a retention rule with which quiet watches of all keys outlive compaction."),
     flag("quorate-serve-diverged", Bool, "false", Works, "Keep serving if this member's data differs from that of the majority, and only report it."),
     flag("quorate-skip-entry", Text, "", Works, "Skip a command that crashes the members; they log the value to use."),
     flag("quorate-audit-log", Text, "", Works, "File that gets a JSON line for each write through this member."),

@@ -12,10 +12,10 @@ use quorate_proto::quorate::command::retention_change::{self, Change, Evict, Pur
 use quorate_proto::quorate::operate::{
     ListChangesRequest, Moment, PurgeRequest, RetentionRule, RetentionStatus,
 };
-use quorate_state::level::{V0_6, V0_7};
+use quorate_state::level::{V0_6, V0_7, V0_8};
 use quorate_state::{
-    Access, KeyRange, RequestError, TOMBSTONE_BYTES, Trim, plan_eviction, plan_forgetting,
-    plan_trim,
+    Access, KeyRange, RequestError, TOMBSTONE_BYTES, Trim, keeps_history, last_deletion,
+    plan_eviction, plan_forgetting, plan_trim,
 };
 use quorate_tasks::clock;
 
@@ -62,7 +62,8 @@ impl KeyHistory {
         Ok(list)
     }
 
-    /// Purges the history of a range before its last change, and returns the revision of that change.
+    /// Purges the history of a range before its last change, and returns the revision of that change. From feature level
+    /// 7 on, this includes the tombstones that a rule keeps for watches.
     ///
     /// # Errors
     /// If the range has no history; see also [`KeyHistory::change_retention`].
@@ -74,11 +75,31 @@ impl KeyHistory {
     ) -> Result<i64, Error> {
         let newest = ListChangesRequest { key, range_end, limit: 1, ..Default::default() };
         let last = self.list_changes(client, newest.clone(), memory).await?.changes.pop();
+        let last = last.map(|it| Moment { revision: it.revision, time_unix_ms: it.time_unix_ms });
+        let last_deletion = self.last_deletion(&newest).await?;
+        // The history lacks a deletion of which only the tombstone is left.
+        let deleted =
+            (last_deletion > 0).then_some(Moment { revision: last_deletion, time_unix_ms: 0 });
+        let last = deleted.into_iter().chain(last).max_by_key(|it| it.revision);
         let last = last.ok_or(RequestError::KeyNotFound)?;
-        let oldest = Some(Moment { revision: last.revision, time_unix_ms: last.time_unix_ms });
-        let purge = Purge { key: newest.key, range_end: newest.range_end, oldest };
+        let ListChangesRequest { key, range_end, .. } = newest;
+        let purge = Purge { key, range_end, oldest: Some(last), last_deletion };
         self.change_retention(client, Change::Purge(purge)).await?;
         Ok(last.revision)
+    }
+
+    /// The last revision whose tombstone a purge of `range` has to forget; 0 for none.
+    async fn last_deletion(self: &Arc<Self>, range: &ListChangesRequest) -> Result<i64, Error> {
+        if self.node.level() < V0_8 {
+            return Ok(0);
+        }
+        let history = Arc::clone(self);
+        let ListChangesRequest { key, range_end, .. } = range.clone();
+        let scan = move || {
+            let lock = || history.reads.blocking_state();
+            Ok::<_, Error>(last_deletion(&lock, &key, &range_end))
+        };
+        run_blocking(scan).await
     }
 
     /// A revision at which the keys of `range` were as at `unix_ms`.
@@ -108,9 +129,11 @@ impl KeyHistory {
                 Some(state) => (state.compact_revision(), state.retention_rules().to_vec()),
                 None => continue,
             };
-            let Some(period) = current.1.iter().map(|rule| rule.keep_seconds).min() else {
-                continue;
+            // Nothing expires under a watch rule, so its periodic check only repeats one that has failed.
+            let period_of = |rule: &RetentionRule| {
+                if keeps_history(rule) { rule.keep_seconds } else { u64::MAX }
             };
+            let Some(period) = current.1.iter().map(period_of).min() else { continue };
             let interval = (period / CHECKS_PER_PERIOD).clamp(CHECK_SECONDS_MIN, CHECK_SECONDS_MAX);
             let is_due =
                 current != checked || clock::now() >= checked_at + Duration::from_secs(interval);
@@ -250,11 +273,9 @@ impl KeyHistory {
     }
 }
 
-/// The first keys and prefixes of `ranges`, for the log.
+/// The first of `ranges`, for the log.
 fn names_of(ranges: &[Purge]) -> String {
-    let name = |range: &Purge| {
-        format!("{}{}", range.key.escape_ascii(), if range.range_end.is_empty() { "" } else { "*" })
-    };
+    let name = |range: &Purge| KeyRange::new(&range.key, &range.range_end).to_string();
     let mut names = Vec::from_iter(ranges.iter().take(RANGES_LOGGED).map(name));
     if ranges.len() > RANGES_LOGGED {
         names.push(format!("and {} more", ranges.len() - RANGES_LOGGED));

@@ -265,6 +265,9 @@ pub mod retention_change {
         pub range_end: ::prost::bytes::Bytes,
         #[prost(message, optional, tag = "3")]
         pub oldest: ::core::option::Option<super::super::operate::Moment>,
+        /// From level 7 on, and only in a user's purge: the tombstones up to this revision are forgotten. 0 for none.
+        #[prost(int64, tag = "4")]
+        pub last_deletion: i64,
     }
     /// Removes history that exceeds the size of a rule, unless the rule has changed since the leader planned that.
     #[derive(Clone, PartialEq, ::prost::Message)]
@@ -306,6 +309,10 @@ pub struct StoredRetention {
     /// Only in backups: their compact revision.
     #[prost(int64, tag = "3")]
     pub compact_revision: i64,
+    /// Only in backups with rules that keep no history: the encoded table. Releases before 0.8.0 do not know such rules,
+    /// and read the fields above, which omit them.
+    #[prost(bytes = "bytes", tag = "4")]
+    pub complete: ::prost::bytes::Bytes,
 }
 /// Nested message and enum types in `StoredRetention`.
 pub mod stored_retention {
@@ -314,7 +321,7 @@ pub mod stored_retention {
     pub struct Span {
         #[prost(bytes = "bytes", tag = "1")]
         pub start: ::prost::bytes::Bytes,
-        /// The oldest state that is retained; missing if no rule applies.
+        /// The oldest state that is retained; missing if no rule applies, or one that keeps no history.
         #[prost(message, optional, tag = "2")]
         pub oldest: ::core::option::Option<super::super::operate::Moment>,
         /// The states before this one are purged.
@@ -443,6 +450,9 @@ pub struct RaiseLevel {
     /// Chosen at random. Becomes the incarnation id of a cluster that has none.
     #[prost(fixed64, tag = "3")]
     pub incarnation: u64,
+    /// If the level rises from 0 to at least 7: creates a retention rule for all keys that keeps no history.
+    #[prost(bool, tag = "4")]
+    pub creates_watch_rule: bool,
 }
 /// Holds the feature level, so that a new release can be tried and reverted.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -119,7 +119,8 @@ pub struct RetentionRule {
     /// At most 512 bytes. Empty for all keys.
     #[prost(bytes = "bytes", tag = "1")]
     pub prefix: ::prost::bytes::Bytes,
-    /// For how long a version is kept after it was overwritten or deleted. At least 1.
+    /// For how long a version is kept after it was overwritten or deleted. With 0, which needs feature level 7, the
+    /// rule keeps no versions, and only lets watches resume that have missed nothing.
     #[prost(uint64, tag = "2")]
     pub keep_seconds: u64,
     /// The maximum size of the versions that only this rule keeps. Beyond it, the keys that use the most space lose their

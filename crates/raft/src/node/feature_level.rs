@@ -159,7 +159,12 @@ impl LevelRaiser {
         let deadline = clock::now() + self.node.engine.election_timeout();
         let Some(time_unix_ms) = self.node.clocks.wait_timestamp_ms(deadline).await else { return };
         let release = level::release_of(level).to_owned();
-        let raise = RaiseLevel { level: level.0, release, incarnation: fastrand::u64(1..) };
+        // The rule is part of this entry, so no failover can lose it, or create it again after root has deleted it.
+        let creates_watch_rule = self.node.engine.options.creates_watch_rule
+            && level >= level::V0_8
+            && self.is_new_cluster().await;
+        let incarnation = fastrand::u64(1..);
+        let raise = RaiseLevel { level: level.0, release, incarnation, creates_watch_rule };
         let command = Command::from(Body::RaiseLevel(raise));
         // No caller waits for the result. The default epoch is 0, which no proposer uses.
         let group = Group {

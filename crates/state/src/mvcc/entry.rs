@@ -203,6 +203,12 @@ impl Entry {
         self.version_at(main).filter(KeyVersion::is_live)
     }
 
+    /// Whether all versions up to revision `main` are writes. False if there is none.
+    pub(super) fn is_undeleted_until(&self, main: i64) -> bool {
+        let first = self.older().first().unwrap_or(&self.last);
+        self.live_at(main).is_some_and(|it| it.create_revision == first.create_revision)
+    }
+
     /// The encoded pair of the latest version, if it is cached. Marks it as read, which delays its eviction.
     pub(crate) fn cached(&self) -> Option<&[u8]> {
         let Tail::Cached { kv, is_read } = &self.tail else { return None };

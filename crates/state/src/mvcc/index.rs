@@ -252,7 +252,11 @@ impl Index {
                 dropped(version);
             };
             let mut count = 0;
-            let kept = retention.kept(entry.key(), main);
+            let mut kept = retention.kept(entry.key(), main);
+            if kept.tombstones_from < kept.oldest && entry.is_undeleted_until(kept.oldest) {
+                // There is no tombstone to spare, so the versions of a busy key can be removed in steps.
+                kept.tombstones_from = kept.oldest;
+            }
             let mut compacted = entry.compact(kept.lowest(), budget, |version| {
                 count += 1;
                 dropped(version);

@@ -11,9 +11,10 @@ use bytes::Bytes;
 use quorate_proto::quorate::command::retention_change::Purge;
 use quorate_proto::quorate::operate::RetentionRule;
 
-use super::table::{KEY_BYTES_MAX, prefix_end};
+use super::table::{KEY_BYTES_MAX, shared_len};
 use super::trim::{Newest, Period, Retained, scan};
 use crate::State;
+use crate::kv::key_range::prefix_end;
 use crate::kv::key_scan::KeyScan;
 
 /// A group holds at least this fraction of the bytes, so there are at most this many.
@@ -59,7 +60,7 @@ impl GroupFinder {
     pub(super) fn add(&mut self, key: &[u8], bytes: u64) {
         let key = &key[..key.len().min(KEY_BYTES_MAX)];
         if key != self.key {
-            let shared = key.iter().zip(&self.key).take_while(|(one, other)| one == other).count();
+            let shared = shared_len(key, &self.key);
             self.leave_from(shared + 1);
             key.clone_into(&mut self.key);
         }
@@ -151,7 +152,7 @@ pub fn plan_eviction<S: Deref<Target = State>>(
         let mut newest = Newest::within(size);
         visit_all(&group, &mut |_, version| newest.add(version));
         let oldest = Some(newest.oldest(&lock())?);
-        Some(Purge { key: group.key, range_end: group.range_end, oldest })
+        Some(Purge { key: group.key, range_end: group.range_end, oldest, last_deletion: 0 })
     };
     groups.into_iter().filter(|group| group.bytes > size).filter_map(cut).collect()
 }

@@ -4,16 +4,21 @@
 //! their stamps, because the deletion after a compaction spares them. In etcd's API, only watches see them, from
 //! level 6 on. All other calls refuse revisions below the compact revision.
 //!
+//! From level 7 on, a rule may have no period. Such a *watch rule* keeps no versions, only the tombstones that show
+//! whether a watch has missed something.
+//!
 //! The replicated state consists of the rules, and of the oldest retained revision for each span of keys. That revision
 //! only rises, and only through the log. So all members can read the same history, however far they are with deleting.
 //!
 //! - `table`: the rules and spans. `trim`: finds the history that exceeds a rule's period or size.
 //! - `evict`: chooses the keys that lose history if the size is exceeded.
 //! - `replay`: the events for a watch. `tombstones`: bounds what is kept to find the gaps among them.
+//! - `quiet`: the prefixes that keep their tombstones when the keys around them forget theirs.
 //!
 //! **Invariant:** from the oldest retained revision of a key on, all its versions without a lease exist.
 
 mod evict;
+mod quiet;
 mod replay;
 #[cfg(test)]
 mod replay_tests;
@@ -22,6 +27,8 @@ mod table;
 mod tests;
 mod tombstones;
 mod trim;
+#[cfg(test)]
+mod watch_rule_tests;
 
 use std::sync::Arc;
 
@@ -31,14 +38,14 @@ use quorate_proto::quorate::operate::{Moment, RetentionRule};
 
 use crate::digest::Subject;
 use crate::kv::write::PendingWrites;
-use crate::level::{V0_6, V0_7};
+use crate::level::{V0_6, V0_7, V0_8};
 use crate::{KeyRange, Pin, RequestError, Response, State, schema};
 pub use evict::plan_eviction;
 pub use replay::{Replay, Replayed};
 use table::Horizon;
-pub use table::RETENTION_BYTES_DEFAULT;
 pub(crate) use table::Retention;
-pub use tombstones::{TOMBSTONE_BYTES, plan_forgetting};
+pub use table::{KEY_BYTES_MAX as RETENTION_KEY_BYTES_MAX, RETENTION_BYTES_DEFAULT, keeps_history};
+pub use tombstones::{TOMBSTONE_BYTES, last_deletion, plan_forgetting};
 pub use trim::{Trim, plan_trim};
 
 /// The bucket of a backup that has the result of [`State::export_retention`]. etcd and earlier releases ignore it.
@@ -89,19 +96,26 @@ impl State {
         let compact_revision = self.compact_revision();
         let mut changed = Retention::clone(&self.retention);
         match &change.change {
+            Some(Change::Set(rule)) if !keeps_history(rule) && self.level() < V0_8 => {
+                return Err(RequestError::RetentionInvalid);
+            }
             Some(Change::Set(rule)) => {
-                let oldest = self.oldest_moment();
-                // Revisions from etcd have no stamps. Without this moment, no time would select the current state once
-                // it has been overwritten.
-                let now = Moment { revision: self.revision, time_unix_ms: self.time_of_day_ms };
-                let lacks_time = oldest.time_unix_ms == 0 && self.level() >= V0_6;
-                changed.set(rule, oldest, lacks_time.then_some(now))?;
+                changed.set(rule)?;
+                self.follow_rules(&mut changed);
+            }
+            Some(Change::Delete(prefix)) => {
+                changed.delete(prefix)?;
+                self.follow_rules(&mut changed);
             }
             Some(Change::Evict(evict)) => changed.evict(evict),
             Some(Change::Forget(forget)) => changed.forget(forget, compact_revision),
-            Some(Change::Delete(prefix)) => changed.delete(prefix)?,
             Some(Change::Trim(trim)) => changed.trim(trim),
-            Some(Change::Purge(purge)) => changed.purge(purge)?,
+            Some(Change::Purge(purge)) => {
+                changed.purge(purge)?;
+                if self.level() >= V0_8 && (1..=self.revision).contains(&purge.last_deletion) {
+                    changed.forget_purged(purge);
+                }
+            }
             None => return Err(RequestError::RetentionInvalid),
         }
         if self.level() >= V0_7 {
@@ -114,6 +128,23 @@ impl State {
         }
         self.store_retention(changed, pending);
         Ok(Response::Cluster)
+    }
+
+    /// Adapts the spans of `changed` to its new rules.
+    fn follow_rules(&self, changed: &mut Retention) {
+        let oldest = self.oldest_moment();
+        // Revisions from etcd have no stamps. Without this moment, no time would select the current state once it has
+        // been overwritten.
+        let now = Moment { revision: self.revision, time_unix_ms: self.time_of_day_ms };
+        let lacks_time = oldest.time_unix_ms == 0 && self.level() >= V0_6;
+        changed.follow_rules(oldest, lacks_time.then_some(now));
+    }
+
+    /// Gives a new cluster a watch rule for all keys.
+    pub(crate) fn create_watch_rule(&mut self, pending: &mut PendingWrites) {
+        debug_assert!(self.retention_rules().is_empty(), "level 0 has no rules");
+        let change = RetentionChange { change: Some(Change::Set(RetentionRule::default())) };
+        self.change_retention(&change, pending).expect("the first rule is valid, and fits");
     }
 
     /// Lets the existing rules serve watches, once the cluster has reached feature level 6. The history that is already

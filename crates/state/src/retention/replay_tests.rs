@@ -11,14 +11,15 @@ use quorate_proto::quorate::command::command::Body;
 use quorate_proto::quorate::command::retention_change::Evict;
 use quorate_proto::quorate::command::{Command, RaiseLevel};
 
-use super::table::prefix_end;
-use super::tests::{change, evictions, purge, restored, set, trims};
+use super::tests::{change, evictions, purge, purge_with_name, restored, set, trims};
 use super::*;
+use crate::kv::key_range::prefix_end;
+use crate::level::Level;
 use crate::mvcc::record::{self, Pair};
 use crate::testing::{OPTIONS, delete, own, put};
 use crate::{Event, EventKind, HistoryLimits, Import, ImportOptions};
 
-fn grant() -> Command {
+pub(super) fn grant() -> Command {
     Body::LeaseGrant(LeaseGrantRequest { id: 1, ttl: 9999 }).into()
 }
 
@@ -26,22 +27,26 @@ fn revoke() -> Command {
     Body::LeaseRevoke(LeaseRevokeRequest { id: 1 }).into()
 }
 
-fn put_leased(key: &str) -> Command {
+pub(super) fn put_leased(key: &str) -> Command {
     Body::Put(PutRequest { key: key.to_owned().into(), lease: 1, ..Default::default() }).into()
 }
 
 fn raise() -> Command {
-    own(Body::RaiseLevel(RaiseLevel { level: V0_7.0, ..Default::default() }))
+    raise_to(V0_7)
 }
 
-fn compact_all(state: &mut State) {
+fn raise_to(level: Level) -> Command {
+    own(Body::RaiseLevel(RaiseLevel { level: level.0, ..Default::default() }))
+}
+
+pub(super) fn compact_all(state: &mut State) {
     state.run_at(1000, &[put("~", ""), put("~", "")]);
     state.request_compaction(state.revision());
     state.finish_compaction(100);
 }
 
 /// The changes with which the leader would forget tombstones.
-fn forgettings(state: &State, bytes_kept: u64) -> Vec<Command> {
+pub(super) fn forgettings(state: &State, bytes_kept: u64) -> Vec<Command> {
     let forget = |rule: &RetentionRule| {
         let ranges = plan_forgetting(&|| state, rule, bytes_kept, false);
         let rule = Some(rule.clone());
@@ -95,7 +100,12 @@ impl Watch {
 }
 
 /// The revisions of the events that a watch gets from the retained history; `None` if it is canceled.
-fn revisions(state: &State, keys: &'static str, start: i64, with_prev: bool) -> Option<Vec<i64>> {
+pub(super) fn revisions(
+    state: &State,
+    keys: &'static str,
+    start: i64,
+    with_prev: bool,
+) -> Option<Vec<i64>> {
     let events = Watch { keys, start, with_prev }.replay(state, false)?;
     Some(events.iter().map(|event| event.revision.main).collect())
 }
@@ -261,10 +271,11 @@ fn random_commands(rng: &mut fastrand::Rng, state: &State, unix_ms: u64) -> Vec<
         31..35 => random_txn(rng, key, other),
         35 => return vec![revoke(), grant()],
         36..43 => own(Body::Compact(CompactionRequest { revision, physical: false })),
+        43 | 44 if state.level() >= V0_8 => set(prefix, 0, 0),
         43..48 => set(prefix, rng.u64(1..100), rng.u64(..9000)),
         48 => change(Change::Delete(prefix.into())),
-        49 => purge(key, revision),
-        50..53 => raise(),
+        49 => purge_with_name(key, revision, rng.choice([0, revision]).unwrap()),
+        50..53 => raise_to(rng.choice([V0_7, V0_8]).unwrap()),
         53 => return evictions(state, unix_ms),
         54..57 => return forgettings(state, rng.u64(..200)),
         _ => return trims(state, unix_ms),
@@ -279,6 +290,9 @@ struct Model {
     has_level: bool,
     /// The compact revision at which a rule began to serve each element of [`WATCHED`].
     served_from: BTreeMap<&'static str, i64>,
+    /// The rules that keep no history, and the compact revision at which one of them was last in effect.
+    watch_rules: BTreeSet<Vec<u8>>,
+    unretained: i64,
     /// The highest revision in a command that forgets tombstones, and in one that removes history.
     forgotten: i64,
     removed: i64,
@@ -287,17 +301,33 @@ struct Model {
 impl Model {
     fn note(&mut self, command: &Command, compact_revision: i64) {
         let newest = |it: &Evict| it.ranges.iter().map(|it| it.oldest.unwrap().revision).max();
+        if !self.watch_rules.is_empty() {
+            self.unretained = compact_revision;
+        }
         match &command.body {
             Some(Body::RaiseLevel(_)) => self.has_level = true,
             Some(Body::Retention(it)) => match it.change.as_ref().unwrap() {
-                Change::Set(rule) => _ = self.rules.insert(rule.prefix.to_vec()),
-                Change::Delete(prefix) => _ = self.rules.remove(&prefix[..]),
+                Change::Set(rule) => {
+                    self.rules.insert(rule.prefix.to_vec());
+                    self.watch_rules.remove(&rule.prefix[..]);
+                    if !keeps_history(rule) {
+                        self.watch_rules.insert(rule.prefix.to_vec());
+                        self.unretained = compact_revision;
+                    }
+                }
+                Change::Delete(prefix) => {
+                    self.rules.remove(&prefix[..]);
+                    self.watch_rules.remove(&prefix[..]);
+                }
                 Change::Forget(it) => self.forgotten = self.forgotten.max(newest(it).unwrap()),
                 Change::Evict(it) => self.removed = self.removed.max(newest(it).unwrap_or(0)),
                 Change::Trim(it) => {
                     self.removed = self.removed.max(it.oldest.unwrap_or_default().revision)
                 }
-                Change::Purge(it) => self.removed = self.removed.max(it.oldest.unwrap().revision),
+                Change::Purge(it) => {
+                    self.removed = self.removed.max(it.oldest.unwrap().revision);
+                    self.forgotten = self.forgotten.max(it.last_deletion + 1);
+                }
             },
             _ => {}
         }
@@ -330,6 +360,7 @@ impl Model {
         let events = self.events(watch, compact_revision, true);
         let pairs = || events.iter().flat_map(|it| [Some(&it.kv), it.prev_kv.as_ref()]).flatten();
         let is_retained = watch.start > self.removed.max(*served_from).max(self.forgotten)
+            && watch.start > self.unretained
             && pairs().all(|kv| Pair::decode(kv).unwrap().lease == 0);
         is_retained || events.is_empty() && watch.start >= self.forgotten.max(*served_from)
     }

@@ -2,7 +2,8 @@
 //!
 //! The keyspace is divided into spans, at the bounds of every rule and every purged or evicted range. The keys before the first
 //! span are not retained. A span keeps its oldest revision when another rule takes it over, so nested rules can come
-//! and go without promising history that was never kept.
+//! and go without promising history that was never kept. Under a *watch rule*, which has no period, a span has no
+//! oldest revision, and keeps only its tombstones.
 
 use bytes::Bytes;
 use prost::Message;
@@ -12,6 +13,7 @@ use quorate_proto::quorate::command::stored_retention::Span;
 use quorate_proto::quorate::operate::{Moment, RetentionRule};
 use quorate_storage::{Backend, StorageError};
 
+use crate::kv::key_range::prefix_end;
 use crate::mvcc::entry::Kept;
 use crate::schema::{self, damaged};
 use crate::{KeyRange, RequestError};
@@ -19,7 +21,12 @@ use crate::{KeyRange, RequestError};
 /// These limits bound the size of the table, which is stored as one value. The texts of the refusals state them.
 const RULES_MAX: usize = 256;
 const SPANS_MAX: usize = 4 * RULES_MAX;
-pub(super) const KEY_BYTES_MAX: usize = 512;
+/// The longest prefix of a rule, and the longest bound of a purged range.
+pub const KEY_BYTES_MAX: usize = 512;
+
+/// Once the keys differ this often in how far their tombstones reach back, a purge must not add to that. Such spans do
+/// not expire, and would otherwise fill the table.
+const PURGE_BOUNDS_MAX: usize = SPANS_MAX / 8;
 
 /// The size of a rule that names none.
 pub const RETENTION_BYTES_DEFAULT: u64 = 64 << 20;
@@ -54,14 +61,6 @@ impl Horizon {
     /// The oldest revision whose state is complete; 0 if all are.
     pub(crate) fn complete_from(self) -> i64 {
         Some(self.oldest.max(self.purged)).filter(|revision| *revision > 1).unwrap_or(0)
-    }
-}
-
-/// The `range_end` of a request for all keys that begin with `prefix`.
-pub(super) fn prefix_end(prefix: &[u8]) -> Vec<u8> {
-    match prefix.iter().rposition(|byte| *byte < u8::MAX) {
-        Some(at) => [&prefix[..at], &[prefix[at] + 1]].concat(),
-        None => vec![0],
     }
 }
 
@@ -103,6 +102,16 @@ fn advance(moment: &mut Option<Moment>, to: Option<Moment>) {
     }
 }
 
+/// Whether `rule` keeps past versions. Otherwise it is a watch rule, which needs feature level 7.
+pub fn keeps_history(rule: &RetentionRule) -> bool {
+    rule.keep_seconds > 0
+}
+
+/// The number of bytes with which both keys begin.
+pub(super) fn shared_len(one: &[u8], other: &[u8]) -> usize {
+    one.iter().zip(other).take_while(|(one, other)| one == other).count()
+}
+
 /// The rule with the longest prefix of `key`.
 fn rule_of<'r>(rules: &'r [RetentionRule], key: &[u8]) -> Option<&'r RetentionRule> {
     rules.iter().rfind(|rule| key.starts_with(&rule.prefix))
@@ -116,7 +125,10 @@ impl Retention {
 
     /// `None` if `encoded` is malformed.
     pub(crate) fn decode(encoded: &[u8]) -> Option<Retention> {
-        let stored = StoredRetention::decode(encoded).ok()?;
+        let mut stored = StoredRetention::decode(encoded).ok()?;
+        if !stored.complete.is_empty() {
+            stored = StoredRetention::decode(stored.complete).ok()?;
+        }
         let is_sound = stored.spans.is_sorted_by(|one, next| one.start < next.start)
             && stored.spans.iter().all(|span| oldest(span, 1) == 1)
             && stored
@@ -133,7 +145,22 @@ impl Retention {
 
     /// The value for a backup.
     pub(super) fn exported(&self, compact_revision: i64) -> Option<Vec<u8>> {
-        Retention(StoredRetention { compact_revision, ..self.0.clone() }).stored()
+        let mut table = Retention(StoredRetention { compact_revision, ..self.0.clone() });
+        let complete = table.stored()?;
+        if !self.has_watch_rule() {
+            return Some(complete);
+        }
+        // Earlier releases can restore the file, so give them a table that they understand.
+        table.0.rules.retain(keeps_history);
+        table.follow_rules(Moment { revision: compact_revision.max(1), time_unix_ms: 0 }, None);
+        // The table only shrinks, so it fits.
+        table.simplify(compact_revision).ok();
+        Some(StoredRetention { complete: complete.into(), ..table.0 }.encode_to_vec())
+    }
+
+    /// Whether a rule keeps no history, which needs feature level 7.
+    pub(crate) fn has_watch_rule(&self) -> bool {
+        !self.0.rules.iter().all(keeps_history)
     }
 
     /// Adapts the table to the backup that it was read from. If an etcd has compacted the file since it was exported,
@@ -157,8 +184,11 @@ impl Retention {
 
     /// Lets watches start from `compact_revision` on, wherever a rule applies that does not serve watches yet.
     pub(crate) fn serve_watches(&mut self, compact_revision: i64) {
-        for span in self.0.spans.iter_mut().filter(|it| it.oldest.is_some() && it.watch_from == 0) {
-            watch_from(span, compact_revision);
+        let StoredRetention { rules, spans, .. } = &mut self.0;
+        for span in spans.iter_mut().filter(|span| span.watch_from == 0) {
+            if rule_of(rules, &span.start).is_some() {
+                watch_from(span, compact_revision);
+            }
         }
     }
 
@@ -248,12 +278,16 @@ impl Retention {
     /// How many more ranges can forget their tombstones. Their spans do not expire, so they get only half of the room
     /// for evictions.
     pub(super) fn room_for_forgetting(&self) -> usize {
+        ((SPANS_MAX / 4).saturating_sub(self.tombstone_bounds()) / 2).min(self.room_for_evictions())
+    }
+
+    /// The number of spans that have forgotten more or fewer tombstones than the span before them.
+    fn tombstone_bounds(&self) -> usize {
         let is_bound = |pair: &&[Span]| {
             pair[0].watch_from == pair[1].watch_from
                 && pair[0].tombstones_from != pair[1].tombstones_from
         };
-        let used = self.0.spans.windows(2).filter(is_bound).count();
-        ((SPANS_MAX / 4).saturating_sub(used) / 2).min(self.room_for_evictions())
+        self.0.spans.windows(2).filter(is_bound).count()
     }
 
     /// The revision before which the states of `key` are purged; 0 if none are.
@@ -301,26 +335,19 @@ impl Retention {
         &mut self.0.spans[first..end]
     }
 
-    /// Adds or replaces a rule. The history of keys that had no rule starts at `oldest`. If that has no time,
-    /// `first_timed` is a later moment that has one.
-    pub(super) fn set(
-        &mut self,
-        rule: &RetentionRule,
-        oldest: Moment,
-        first_timed: Option<Moment>,
-    ) -> Result<(), RequestError> {
-        if rule.keep_seconds == 0 || rule.prefix.len() > KEY_BYTES_MAX {
+    /// Adds or replaces a rule. [`Retention::follow_rules`] must be called afterwards.
+    pub(super) fn set(&mut self, rule: &RetentionRule) -> Result<(), RequestError> {
+        if rule.prefix.len() > KEY_BYTES_MAX {
             return Err(RequestError::RetentionInvalid);
         }
-        for span in self.split(KeyRange::new(&rule.prefix, &prefix_end(&rule.prefix))) {
-            if span.oldest.is_none() {
-                span.oldest = Some(oldest);
-                span.first_timed = first_timed;
-            }
-        }
+        self.split(KeyRange::new(&rule.prefix, &prefix_end(&rule.prefix)));
         // Copy the prefix, which shares the memory of its log entry.
         let prefix = Bytes::copy_from_slice(&rule.prefix);
-        let bytes_max = if rule.bytes_max == 0 { RETENTION_BYTES_DEFAULT } else { rule.bytes_max };
+        let bytes_max = match rule.bytes_max {
+            _ if !keeps_history(rule) => 0,
+            0 => RETENTION_BYTES_DEFAULT,
+            bytes => bytes,
+        };
         let rules = &mut self.0.rules;
         rules.retain(|other| other.prefix != prefix);
         let at = rules.partition_point(|other| other.prefix < prefix);
@@ -328,16 +355,32 @@ impl Retention {
         Ok(())
     }
 
+    /// Deletes a rule. [`Retention::follow_rules`] must be called afterwards.
     pub(super) fn delete(&mut self, prefix: &[u8]) -> Result<(), RequestError> {
-        let StoredRetention { rules, spans, .. } = &mut self.0;
-        let at = rules.iter().position(|rule| rule.prefix == prefix);
-        rules.remove(at.ok_or(RequestError::RetentionNotFound)?);
-        for span in spans.iter_mut().filter(|span| rule_of(rules, &span.start).is_none()) {
-            span.oldest = None;
-            span.watch_from = 0;
-            span.tombstones_from = 0;
-        }
+        let at = self.0.rules.iter().position(|rule| rule.prefix == prefix);
+        self.0.rules.remove(at.ok_or(RequestError::RetentionNotFound)?);
         Ok(())
+    }
+
+    /// Makes each span keep what its rule asks for. The history of keys that had none starts at `oldest`. If that has
+    /// no time, `first_timed` is a later moment that has one.
+    pub(super) fn follow_rules(&mut self, oldest: Moment, first_timed: Option<Moment>) {
+        let StoredRetention { rules, spans, .. } = &mut self.0;
+        for span in spans {
+            match rule_of(rules, &span.start) {
+                None => {
+                    span.oldest = None;
+                    span.watch_from = 0;
+                    span.tombstones_from = 0;
+                }
+                Some(rule) if !keeps_history(rule) => span.oldest = None,
+                Some(_) if span.oldest.is_none() => {
+                    span.oldest = Some(oldest);
+                    span.first_timed = first_timed;
+                }
+                Some(_) => {}
+            }
+        }
     }
 
     pub(super) fn trim(&mut self, trim: &Trim) {
@@ -357,6 +400,44 @@ impl Retention {
             purge_span(span, purge.oldest, false);
         }
         Ok(())
+    }
+
+    /// Gives up the tombstones in the range of `purge`, up to its last deletion, because they show the names of keys.
+    pub(super) fn forget_purged(&mut self, purge: &Purge) {
+        let bounds_max = self.tombstone_bounds().max(PURGE_BOUNDS_MAX);
+        let spans = self.split(KeyRange::new(&purge.key, &purge.range_end));
+        for span in spans.iter_mut().filter(|span| span.watch_from > 0) {
+            span.tombstones_from = span.tombstones_from.max(purge.last_deletion + 1);
+        }
+        while self.tombstone_bounds() > bounds_max {
+            self.forget_narrowest();
+        }
+    }
+
+    /// Removes a bound: the keys that share the longest prefix forget as much as a neighbour has. This usually fills
+    /// the gap between two purged keys, so that watches elsewhere are not affected.
+    fn forget_narrowest(&mut self) {
+        let is_alike = |one: &Span, next: &Span| {
+            one.watch_from == next.watch_from && one.tombstones_from == next.tombstones_from
+        };
+        let spans = &mut self.0.spans;
+        let mut end = 0;
+        let candidates = spans.chunk_by(is_alike).filter_map(|run| {
+            let start = end;
+            end += run.len();
+            let after = spans.get(end);
+            let neighbours = spans[..start].last().into_iter().chain(after);
+            let revision = neighbours
+                .filter(|it| it.watch_from == run[0].watch_from)
+                .map(|it| it.tombstones_from)
+                .filter(|revision| *revision > run[0].tombstones_from)
+                .min()?;
+            let shared = after.map_or(0, |after| shared_len(&run[0].start, &after.start));
+            Some((shared, start..end, revision))
+        });
+        let narrowest = candidates.max_by_key(|(shared, ..)| *shared);
+        let (_, run, revision) = narrowest.expect("one side of a bound has forgotten less");
+        spans[run].iter_mut().for_each(|span| span.tombstones_from = revision);
     }
 
     pub(super) fn evict(&mut self, evict: &Evict) {

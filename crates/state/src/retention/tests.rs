@@ -7,8 +7,8 @@ use quorate_proto::quorate::command::{Command, Rollback, retention_change};
 use quorate_proto::quorate::operate::ListChangesRequest;
 use quorate_storage::memory::Memory;
 
-use super::table::prefix_end;
 use super::*;
+use crate::kv::key_range::prefix_end;
 use crate::testing::{OPTIONS, by, delete, own, put};
 use crate::{
     CompactStep, Export, HashJob, Import, ImportOptions, RecordSizes, SizeLimit, SizesStep,
@@ -26,11 +26,17 @@ pub(super) fn set(prefix: &'static str, keep_seconds: u64, bytes_max: u64) -> Co
 }
 
 pub(super) fn purge(key: &'static str, revision: i64) -> Command {
+    purge_with_name(key, revision, 0)
+}
+
+/// A purge that also forgets the tombstones up to `last_deletion`.
+pub(super) fn purge_with_name(key: &'static str, revision: i64, last_deletion: i64) -> Command {
     let oldest = Some(Moment { revision, time_unix_ms: 0 });
     change(Change::Purge(retention_change::Purge {
         key: key.into(),
         range_end: Bytes::new(),
         oldest,
+        last_deletion,
     }))
 }
 

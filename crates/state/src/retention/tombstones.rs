@@ -5,63 +5,195 @@
 //!
 //! Like an [eviction](super::evict), this affects only the groups of keys that hold most of them. So the addresses of
 //! one service can come and go forever, while a watch of another service stays valid.
+//! A wide group spares the [quiet](super::quiet) prefixes within it.
 
 use std::cmp::Reverse;
 use std::convert::Infallible;
 use std::ops::Deref;
 
-use quorate_proto::quorate::command::retention_change::Purge;
+use bytes::Bytes;
+use quorate_proto::quorate::command::retention_change::{Evict, Purge};
 use quorate_proto::quorate::operate::{Moment, RetentionRule};
 
+use super::Retention;
 use super::evict::{GROUPS_MAX, Group, GroupFinder};
+use super::quiet::{QuietFinder, ranges_around};
 use super::trim::{Newest, Retained, VERSION_OVERHEAD_BYTES};
 use crate::State;
 use crate::kv::key_scan::KeyScan;
+use crate::mvcc::entry::Entry;
 
 /// The size of the newest tombstones that each rule keeps. Older ones are forgotten once there are twice as many.
 pub const TOMBSTONE_BYTES: u64 = 1 << 20;
 
-/// Visits the tombstones in `group` that `rule` keeps only for watches, in key order. Calls `lock` for each step.
-fn scan<S: Deref<Target = State>>(
+/// The revision of the last deletion in the range of a request whose tombstone is left; 0 if there is none. Calls
+/// `lock` for each step.
+pub fn last_deletion<S: Deref<Target = State>>(
     lock: &impl Fn() -> S,
-    rule: &RetentionRule,
-    group: &Group,
-    mut visit: impl FnMut(&[u8], Retained),
-) {
-    let mut keys = KeyScan::new(&group.key, &group.range_end);
+    key: &[u8],
+    range_end: &[u8],
+) -> i64 {
+    let mut last = 0;
+    let mut keys = KeyScan::new(key, range_end);
     while !keys.is_done() {
         let state = lock();
         let main = state.compact_revision();
         let Ok(()) = keys.step(&state.index, |entry| {
-            if !entry.has_garbage() || !state.retention.applies(rule, entry.key()) {
-                return Ok::<_, Infallible>(1);
-            }
             let kept = state.retention.kept(entry.key(), main);
-            let versions = entry.versions_from(kept.tombstones_from);
             let mut work = 1;
-            for (at, version) in versions.take_while(|(_, it)| it.main < main) {
+            for (at, version) in entry.versions_from(last) {
                 work += 1;
-                if !version.is_live()
-                    && entry.is_kept(at, main, kept)
-                    && !entry.survives(at, main, kept.oldest)
-                {
-                    let bytes = u64::from(version.len) + VERSION_OVERHEAD_BYTES;
-                    visit(entry.key(), Retained { end: version.main, bytes });
+                if !version.is_live() && entry.is_kept(at, main, kept) {
+                    last = version.main;
                 }
             }
-            Ok(work)
+            Ok::<_, Infallible>(work)
         });
+    }
+    last
+}
+
+/// What a scan finds of a key.
+#[derive(Debug, Clone, Copy)]
+enum Finding {
+    /// A tombstone that is kept only for watches.
+    Tombstone(Retained),
+    /// The key exists, and was last written at this revision.
+    Live(i64),
+}
+
+/// Chooses what a rule forgets.
+struct Planner<'p, L> {
+    lock: &'p L,
+    rule: &'p RetentionRule,
+    /// The table as it will be once the ranges that were chosen so far have forgotten their tombstones.
+    table: Retention,
+    compact_revision: i64,
+}
+
+impl<S: Deref<Target = State>, L: Fn() -> S> Planner<'_, L> {
+    /// Visits the keys of `group`, in order. Locks the state for each step.
+    fn scan(&self, group: &Group, mut visit: impl FnMut(&[u8], Finding)) {
+        let mut keys = KeyScan::new(&group.key, &group.range_end);
+        while !keys.is_done() {
+            let Ok(()) = keys.step(&(self.lock)().index, |entry| {
+                let work = self.visit_tombstones(entry, &mut visit);
+                if entry.latest().is_live() {
+                    visit(entry.key(), Finding::Live(entry.latest().main));
+                }
+                Ok::<_, Infallible>(1 + work)
+            });
+        }
+    }
+
+    /// Returns how many versions were examined.
+    fn visit_tombstones(&self, entry: &Entry, visit: &mut impl FnMut(&[u8], Finding)) -> usize {
+        let main = self.compact_revision;
+        if !entry.has_garbage() || !self.table.applies(self.rule, entry.key()) {
+            return 0;
+        }
+        let kept = self.table.kept(entry.key(), main);
+        let versions = entry.versions_from(kept.tombstones_from);
+        let mut examined = 0;
+        for (at, version) in versions.take_while(|(_, it)| it.main < main) {
+            examined += 1;
+            if !version.is_live()
+                && entry.is_kept(at, main, kept)
+                && !entry.survives(at, main, kept.oldest)
+            {
+                let bytes = u64::from(version.len) + VERSION_OVERHEAD_BYTES;
+                visit(entry.key(), Finding::Tombstone(Retained { end: version.main, bytes }));
+            }
+        }
+        examined
+    }
+
+    /// Visits the tombstones of `group` up to revision `until`.
+    fn scan_tombstones(&self, group: &Group, until: i64, mut visit: impl FnMut(&[u8], Retained)) {
+        self.scan(group, |key, finding| match finding {
+            Finding::Tombstone(tombstone) if tombstone.end <= until => visit(key, tombstone),
+            _ => {}
+        });
+    }
+
+    /// The prefixes of `group` that should keep their tombstones up to revision `last`, the most deserving first. They
+    /// have at most `bytes_max` of them.
+    fn quiet_prefixes(&self, group: &Group, last: i64, bytes_max: u64) -> Vec<Group> {
+        let mut finder = QuietFinder::new(group.key.len(), bytes_max);
+        self.scan(group, |key, finding| match finding {
+            Finding::Tombstone(it) if it.end <= last => finder.add_tombstone(key, it.bytes),
+            Finding::Live(written) if written <= last && self.table.applies(self.rule, key) => {
+                finder.add_unchanged(key);
+            }
+            _ => {}
+        });
+        finder.finish()
+    }
+
+    /// The table after `ranges` have forgotten their tombstones.
+    fn table_after(&self, ranges: &[Purge]) -> Retention {
+        let mut table = self.table.clone();
+        let forget = Evict { rule: Some(self.rule.clone()), ranges: ranges.to_vec() };
+        table.forget(&forget, self.compact_revision);
+        // A table that is too large has no room, which the caller notices.
+        table.simplify(self.compact_revision).ok();
+        table
+    }
+
+    /// Adds ranges to `plan` with which `group` forgets its tombstones up to revision `until`, except for at most
+    /// `spared_bytes_max`. Returns the size that this frees.
+    fn forget(
+        &mut self,
+        group: &Group,
+        until: i64,
+        spared_bytes_max: u64,
+        plan: &mut Vec<Purge>,
+    ) -> u64 {
+        // Forget no further than the group's own last tombstone. A watch of the whole group has seen that event.
+        let mut last = 0;
+        let mut bytes = 0;
+        self.scan_tombstones(group, until, |_, tombstone| {
+            last = last.max(tombstone.end);
+            bytes += tombstone.bytes;
+        });
+        if bytes == 0 {
+            return 0;
+        }
+        let oldest = Some(Moment { revision: last + 1, time_unix_ms: 0 });
+        let around = |spared: &[Group]| {
+            let range = |(key, range_end): (Bytes, Bytes)| Purge {
+                key,
+                range_end,
+                oldest,
+                last_deletion: 0,
+            };
+            Vec::from_iter(ranges_around(group, spared).into_iter().map(range))
+        };
+        let mut spared = self.quiet_prefixes(group, last, spared_bytes_max.min(bytes / 2));
+        // The quiet prefixes need spans, too. Leave half of the room to other groups.
+        let room_min = self.table_after(&around(&[])).room_for_forgetting().div_ceil(2).max(1);
+        while !spared.is_empty()
+            && self.table_after(&around(&spared)).room_for_forgetting() < room_min
+        {
+            spared.truncate(spared.len() / 2);
+        }
+        let ranges = around(&spared);
+        self.table = self.table_after(&ranges);
+        plan.extend(ranges);
+        bytes.saturating_sub(spared.iter().map(|prefix| prefix.bytes).sum())
     }
 }
 
 /// Shortens the prefix of `group` to its last separator, such as `/services/web/` for `/services/web/694d`. Otherwise,
-/// keys that end in a growing id would need new spans forever.
+/// keys that end in a growing id would need new spans forever. One letter or digit always stays, so that names such as
+/// `lock17` and `/lock17` do not stand for all keys.
 fn widen(group: Group, rule: &RetentionRule) -> Group {
     if group.range_end.is_empty() {
         return group;
     }
     let separator = group.key.iter().rposition(u8::is_ascii_punctuation);
-    let len = separator.map_or(0, |at| at + 1).max(rule.prefix.len());
+    let first_letter = group.key.iter().position(|byte| !byte.is_ascii_punctuation());
+    let len = separator.max(first_letter).map_or(0, |at| at + 1).max(rule.prefix.len());
     Group::of_prefix(&group.key[..len], group.bytes)
 }
 
@@ -76,49 +208,40 @@ pub fn plan_forgetting<S: Deref<Target = State>>(
     bytes_kept: u64,
     is_last: bool,
 ) -> Vec<Purge> {
+    let mut planner = {
+        let state = lock();
+        let table = Retention::clone(&state.retention);
+        Planner { lock, rule, table, compact_revision: state.compact_revision() }
+    };
     let all = Group::of_prefix(&rule.prefix, 0);
     let mut newest = Newest::within(bytes_kept);
     let mut total = 0;
-    scan(lock, rule, &all, |_, tombstone| {
+    planner.scan_tombstones(&all, i64::MAX, |_, tombstone| {
         total += tombstone.bytes;
         newest.add(tombstone);
     });
     if total <= 2 * bytes_kept {
         return Vec::new();
     }
-    let visit_old = |group: &Group, visit: &mut dyn FnMut(&[u8], Retained)| {
-        scan(lock, rule, group, |key, tombstone| {
-            if tombstone.end <= newest.trimmed {
-                visit(key, tombstone);
-            }
-        });
-    };
     let old_bytes = total - newest.bytes;
-    let groups_max = lock().retention.room_for_forgetting().min(GROUPS_MAX) as u64;
+    let groups_max = planner.table.room_for_forgetting().min(GROUPS_MAX) as u64;
     let mut groups = if is_last || groups_max == 0 {
         vec![all]
     } else {
         let mut finder = GroupFinder::new(old_bytes.div_ceil(groups_max));
-        visit_old(&all, &mut |key, tombstone| finder.add(key, tombstone.bytes));
+        planner.scan_tombstones(&all, newest.trimmed, |key, it| finder.add(key, it.bytes));
         Vec::from_iter(finder.finish().into_iter().map(|group| widen(group, rule)))
     };
     // Begin with the narrowest groups. A wide one includes quiet keys, so it is taken only if they do not suffice.
     groups.sort_by_key(|group| (Reverse(group.key.len()), group.key.clone()));
     groups.dedup_by(|one, other| one.key == other.key && one.range_end == other.range_end);
-    let mut ranges = Vec::new();
-    let mut freed = 0;
+    let mut plan = Vec::new();
+    let mut left = old_bytes;
     for group in groups {
-        // Forget no further than the group's own last tombstone. A watch of the whole group has seen that event.
-        let mut last = 0;
-        visit_old(&group, &mut |_, tombstone| {
-            last = last.max(tombstone.end);
-            freed += tombstone.bytes;
-        });
-        let oldest = Some(Moment { revision: last + 1, time_unix_ms: 0 });
-        ranges.push(Purge { key: group.key, range_end: group.range_end, oldest });
-        if freed >= old_bytes / 2 {
+        left -= planner.forget(&group, newest.trimmed, bytes_kept / 2, &mut plan).min(left);
+        if left <= bytes_kept.min(old_bytes / 2) {
             break;
         }
     }
-    ranges
+    plan
 }

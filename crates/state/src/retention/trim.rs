@@ -9,8 +9,9 @@ use std::ops::Deref;
 
 use quorate_proto::quorate::operate::{Moment, RetentionRule, RetentionStatus};
 
-use super::table::prefix_end;
+use super::table::keeps_history;
 use crate::State;
+use crate::kv::key_range::prefix_end;
 use crate::kv::key_scan::KeyScan;
 use crate::mvcc::entry::Entry;
 
@@ -149,6 +150,11 @@ pub fn plan_trim<S: Deref<Target = State>>(
     rule: RetentionRule,
     unix_ms: u64,
 ) -> Trim {
+    if !keeps_history(&rule) {
+        let oldest = Some(lock().oldest_moment());
+        let status = RetentionStatus { rule: Some(rule), bytes: 0, oldest };
+        return Trim { oldest: None, is_early: false, status };
+    }
     let mut newest = Newest::within(rule.bytes_max);
     let keys = KeyScan::new(&rule.prefix, &prefix_end(&rule.prefix));
     scan(lock, &rule, keys, |_, _, version| newest.add(version));

@@ -14,7 +14,7 @@ use crate::compact::COMPACT_REVISION_NONE;
 use crate::kv::event::EventKind;
 use crate::lease::LEASE_TTL_SECONDS_MAX;
 use crate::lease::{self, expiry_ms};
-use crate::level::{self, Level, UnsupportedLevel, V0_2, V0_4, V0_5, V0_7};
+use crate::level::{self, Level, UnsupportedLevel, V0_2, V0_4, V0_5, V0_7, V0_8};
 use crate::mvcc::record::{Pair, Record};
 use crate::records::Layout;
 use crate::response::LeaseInfo;
@@ -277,6 +277,9 @@ impl<'a> Import<'a> {
         let malformed = || ImportError::Malformed("the retention rules are malformed".into());
         self.retention = Retention::decode(encoded).ok_or_else(malformed)?;
         self.level = self.level.max(if self.retention.serves_watches() { V0_7 } else { V0_5 });
+        if self.retention.has_watch_rule() {
+            self.level = self.level.max(V0_8);
+        }
         Ok(())
     }
 

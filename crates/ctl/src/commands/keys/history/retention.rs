@@ -11,7 +11,9 @@ use quorate_proto::quorate::operate::retention_client::RetentionClient;
 use quorate_proto::quorate::operate::{
     DeleteRetentionRequest, ListRetentionRequest, PurgeRequest, RetentionRule, RetentionStatus,
 };
-use quorate_state::{RETENTION_BYTES_DEFAULT, RequestError};
+use quorate_state::{
+    RETENTION_BYTES_DEFAULT, RETENTION_KEY_BYTES_MAX, RequestError, keeps_history,
+};
 use serde_json::{Value, json};
 
 use super::time::{Time, age_ms};
@@ -32,6 +34,7 @@ Keeps the past versions and deletions of a prefix through compactions, with thei
 A watch within the prefix outlives compactions, unless it has missed an event that is not kept. These commands need the role root.
 
   quoratectl retention set /app/ --keep=30d
+  quoratectl retention set '' --watches-only
   quoratectl retention list
   quoratectl retention purge /app/db/password";
 
@@ -56,7 +59,11 @@ pub(crate) enum RetentionCommand {
         prefix: OsString,
         /// How long to keep a version after it was overwritten or deleted, such as 30d or 12h
         #[arg(long, value_name = "DURATION", value_parser = parse_period)]
-        keep: u64,
+        #[arg(required_unless_present = "watches_only")]
+        keep: Option<u64>,
+        /// Keep no values, only the names of recently deleted keys, so that quiet watches outlive compaction
+        #[arg(long, conflicts_with_all = ["keep", "max_bytes"])]
+        watches_only: bool,
         /// Beyond this size, such as 500MB, the keys that use the most lose history; for a new rule, 64MiB by default
         #[arg(long, value_name = "SIZE", value_parser = parse_size)]
         max_bytes: Option<u64>,
@@ -75,7 +82,7 @@ pub(crate) enum RetentionCommand {
         #[arg(long, short = 'y')]
         yes: bool,
     },
-    /// Remove all past versions of a key, such as a leaked secret
+    /// Remove all past versions of a key, such as a leaked secret, and its name if it is deleted
     Purge(PurgeArgs),
 }
 
@@ -157,14 +164,12 @@ async fn execute(command: &RetentionCommand, client: &Client) -> Result<(String,
             ));
         }
         RetentionCommand::List => {}
-        RetentionCommand::Set { prefix, keep, max_bytes, yes } => {
+        RetentionCommand::Set { prefix, keep, max_bytes, yes, .. } => {
             let bytes_max = max_bytes.or(rule_of(prefix).map(|rule| rule.bytes_max)).unwrap_or(0);
-            let rule = RetentionRule { prefix: bytes_of(prefix), keep_seconds: *keep, bytes_max };
+            let keep_seconds = keep.unwrap_or(0);
+            let rule = RetentionRule { prefix: bytes_of(prefix), keep_seconds, bytes_max };
             confirm_loss(covering(&rules, &rule.prefix).next(), Some(&rule), *yes)?;
-            let call = |session: Session, request| async move {
-                RetentionClient::new(session.channel).set(request).await
-            };
-            client.call(Repeat::Safe, &rule, call).await?;
+            set(client, &rule).await?;
             rules = list(client).await?;
             rules.retain(|it| it.rule.as_ref().is_some_and(|it| it.prefix == rule.prefix));
         }
@@ -195,6 +200,24 @@ async fn execute(command: &RetentionCommand, client: &Client) -> Result<(String,
     Ok((lines.join("\n"), values.into()))
 }
 
+async fn set(client: &Client, rule: &RetentionRule) -> Result<(), Error> {
+    let call = |session: Session, request| async move {
+        RetentionClient::new(session.channel).set(request).await
+    };
+    let Err(error) = client.call(Repeat::Safe, rule, call).await else { return Ok(()) };
+    // Earlier releases refuse a rule without a period in the same words as too long a prefix.
+    let is_too_old = is_unsupported(&error)
+        || is_refusal(&error, RequestError::RetentionInvalid)
+            && rule.prefix.len() <= RETENTION_KEY_BYTES_MAX;
+    if keeps_history(rule) || !is_too_old {
+        return Err(error);
+    }
+    Err(Error::Hinted {
+        text: "--watches-only needs Quorate 0.8.0 or later on all members".to_owned(),
+        hint: "Until then, --keep=1h protects watches, too, and also keeps the values.".to_owned(),
+    })
+}
+
 /// The rules whose prefixes include `prefix`, from the longest.
 fn covering<'r>(
     rules: &'r [RetentionStatus],
@@ -210,6 +233,13 @@ fn confirm_loss(
     yes: bool,
 ) -> Result<(), Error> {
     let Some(old) = old else { return Ok(()) };
+    if !keeps_history(old) {
+        if new.is_none() {
+            eprintln!("Warning: quiet watches of these keys no longer outlive compaction.");
+        }
+        return Ok(());
+    }
+    let new = new.filter(|new| keeps_history(new));
     let size = |rule: &RetentionRule| match rule.bytes_max {
         0 => RETENTION_BYTES_DEFAULT,
         bytes => bytes,
@@ -241,19 +271,24 @@ fn describe(RetentionStatus { rule, bytes, oldest }: RetentionStatus) -> (String
     let (rule, oldest) = (rule.unwrap_or_default(), oldest.unwrap_or_default());
     let name = readable(&rule.prefix);
     let time = (oldest.time_unix_ms > 0).then(|| Time { unix_ms: oldest.time_unix_ms }.to_string());
-    let line = format!(
-        "{}: keeps {}, uses {} of {}, reaches back to revision {}{}",
-        if name.is_empty() { "All keys" } else { &name },
-        in_units(rule.keep_seconds, &PERIOD_UNITS),
-        crate::go::format_bytes(bytes),
-        in_units(rule.bytes_max, &SIZE_UNITS),
-        oldest.revision,
-        time.as_ref().map(|time| format!(" ({time})")).unwrap_or_default(),
-    );
+    let keys = if name.is_empty() { "All keys" } else { &name };
+    let line = if keeps_history(&rule) {
+        format!(
+            "{keys}: keeps {}, uses {} of {}, reaches back to revision {}{}",
+            in_units(rule.keep_seconds, &PERIOD_UNITS),
+            crate::go::format_bytes(bytes),
+            in_units(rule.bytes_max, &SIZE_UNITS),
+            oldest.revision,
+            time.as_ref().map(|time| format!(" ({time})")).unwrap_or_default(),
+        )
+    } else {
+        format!("{keys}: protects quiet watches, keeps no history")
+    };
     let value = json!({
         "prefix": STANDARD.encode(&rule.prefix),
         "name": name,
         "keep_seconds": rule.keep_seconds,
+        "watches_only": !keeps_history(&rule),
         "bytes": bytes,
         "max_bytes": rule.bytes_max,
         "oldest_revision": oldest.revision,
@@ -267,6 +302,7 @@ async fn purge(args: &PurgeArgs, client: &Client) -> Result<(String, Value), Err
     let keys = if args.prefix { format!("the keys that begin with {name:?}") } else { name };
     if args.prefix && !args.yes {
         eprintln!("This removes all past versions of {keys}, and cannot be undone.");
+        eprintln!("Watches among them from before their last deletion can no longer resume.");
         confirm_changes()?;
     }
     let (key, range_end) = key_range(&args.key_or_prefix, None, args.prefix, false);
