@@ -111,7 +111,7 @@ impl Client {
         self.note.as_deref()
     }
 
-    pub(super) fn address(&self) -> Option<IpAddr> {
+    pub(crate) fn address(&self) -> Option<IpAddr> {
         self.address
     }
 

@@ -11,7 +11,8 @@ use super::Api;
 /// Many clients do not report this, so the log may be the only sign that a program has stopped following its keys.
 pub(super) const WATCH_COMPACTED: Remedy = Remedy::logged(
     "a watch was canceled as compacted",
-    "its program must read the keys again, or be restarted; `quoratectl retention set` lets quiet watches resume",
+    "its program must read the keys again, or be restarted; \
+     quiet watches resume under a rule: see `quoratectl retention --help`",
 );
 
 /// The refusals of etcd's API.

@@ -296,7 +296,7 @@ impl WatchHandler {
                 let header = Some(self.api.member.reads.header(revision));
                 self.respond(WatchResponse { header, watch_id, ..Default::default() });
             }
-            Delivery::Compacted { watch_id, compact_revision, is_too_large } => {
+            Delivery::Compacted { watch_id, compact_revision, is_too_large, keys } => {
                 let mut cancel_reason = String::new();
                 if is_too_large {
                     cancel_reason = format!(
@@ -304,9 +304,10 @@ impl WatchHandler {
                         compact_revision - 1
                     );
                     // Log it, too, because etcd's clients report only a compaction.
-                    tracing::warn!("canceled a watcher: {cancel_reason}");
+                    tracing::warn!(keys = %keys.range(), "canceled a watcher: {cancel_reason}");
                 } else {
-                    self.api.member.writes.refusals.log("etcd", &WATCH_COMPACTED);
+                    let Api { member, client, .. } = &self.api;
+                    member.writes.refusals.log_keys("etcd", &WATCH_COMPACTED, client, keys.range());
                 }
                 // As in etcd: the header has no revision.
                 let header = Some(self.api.member.reads.header(0));

@@ -1,6 +1,7 @@
 //! What a watch stream yields: events, progress notifications and cancellations.
 
 use super::event::{Events, SharedEvent};
+use super::group::Keys;
 
 /// An item of a watch stream.
 #[derive(Debug, Clone)]
@@ -34,6 +35,8 @@ pub enum Delivery {
         compact_revision: i64,
         /// Whether the cause is the size of the revision before `compact_revision`.
         is_too_large: bool,
+        /// What the watcher has watched. Boxed, so that other deliveries stay small.
+        keys: Box<Keys>,
     },
 }
 

@@ -510,11 +510,12 @@ impl Registry {
         watcher.is_canceled = true;
         let watch_id = watcher.id;
         let stream = watcher.stream;
+        let keys = Box::new(watcher.keys.clone());
         let watcher = Some(watcher.at(slot));
         self.push(
             stream,
             watcher,
-            Delivery::Compacted { watch_id, compact_revision, is_too_large },
+            Delivery::Compacted { watch_id, compact_revision, is_too_large, keys },
         );
     }
 

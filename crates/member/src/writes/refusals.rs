@@ -3,18 +3,26 @@
 //! Each front end has a table of [`Remedy`], and applies it to the errors that it sends. The texts are not extended
 //! where they arise, because a script can store an error, so all releases must compute the same one in `apply`.
 //!
-//! **Invariant:** only the texts of a table are logged. A script can return any error, so the rest may be a secret.
+//! **Invariant:** of an error, only the text in a table is logged. A script can return any error, so the rest may be
+//! a secret.
 
 use std::collections::HashMap;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use quorate_state::{Caller, KeyRange};
 use quorate_tasks::clock;
 
 use super::limits::HistoryUsage;
+use crate::Client;
 
 /// Each warning is logged at most this often, because clients repeat refused requests.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+
+/// A warning that names keys is logged for this many different ranges and clients in each interval. The others are
+/// only counted.
+const SUBJECTS_MAX: usize = 20;
 
 /// Longer errors are not searched. They come from scripts, or quote a request.
 const ERROR_BYTES_MAX: usize = 1024;
@@ -56,7 +64,10 @@ pub struct Refusals(Mutex<HashMap<(&'static str, &'static str), Occurrences>>);
 #[derive(Debug, Default)]
 struct Occurrences {
     unlogged: u64,
+    /// The start of the current interval.
     logged_at: Option<Instant>,
+    /// Hashes of what the warnings of that interval were about.
+    subjects: Vec<u64>,
 }
 
 impl Refusals {
@@ -77,19 +88,52 @@ impl Refusals {
         }
     }
 
+    /// Like [`Refusals::log`], but names the keys and the client. A client that repeats its request hides no other.
+    pub fn log_keys(
+        &self,
+        api: &'static str,
+        remedy: &Remedy,
+        client: &Client,
+        keys: KeyRange<'_>,
+    ) {
+        let user = match client.caller() {
+            Caller::User { name, .. } => Some(&**name),
+            Caller::Anonymous | Caller::Member => None,
+        };
+        let address = client.address();
+        let subject = BuildHasherDefault::<DefaultHasher>::new().hash_one((keys, user, address));
+        let due =
+            self.0.lock().entry((api, remedy.error)).or_default().count(clock::now(), subject);
+        let Some(refused) = due else { return };
+        tracing::warn!(
+            api,
+            refused,
+            %keys,
+            user,
+            address = address.map(tracing::field::display),
+            "refused a request: {}; {}",
+            remedy.error,
+            remedy.advice
+        );
+    }
+
     /// Counts an occurrence of `topic`. If a warning about it is due, returns the occurrences since the last one.
     pub fn count(&self, api: &'static str, topic: &'static str) -> Option<u64> {
-        self.0.lock().entry((api, topic)).or_default().count(clock::now())
+        self.0.lock().entry((api, topic)).or_default().count(clock::now(), 0)
     }
 }
 
 impl Occurrences {
-    fn count(&mut self, now: Instant) -> Option<u64> {
+    fn count(&mut self, now: Instant, subject: u64) -> Option<u64> {
         self.unlogged += 1;
-        if self.logged_at.is_some_and(|at| now < at + WARNING_INTERVAL) {
+        if self.logged_at.is_none_or(|at| now >= at + WARNING_INTERVAL) {
+            self.logged_at = Some(now);
+            self.subjects.clear();
+        }
+        if self.subjects.len() == SUBJECTS_MAX || self.subjects.contains(&subject) {
             return None;
         }
-        self.logged_at = Some(now);
+        self.subjects.push(subject);
         Some(std::mem::take(&mut self.unlogged))
     }
 }
@@ -142,8 +186,17 @@ mod tests {
     fn warning_is_due_once_per_interval_and_counts_the_rest() {
         let began = clock::now();
         let mut occurrences = Occurrences::default();
-        let due = [0, 1, 59, 60, 61].map(|at| occurrences.count(began + Duration::from_secs(at)));
+        let due =
+            [0, 1, 59, 60, 61].map(|at| occurrences.count(began + Duration::from_secs(at), 0));
         assert_eq!(due, [Some(1), None, None, Some(3), None]);
+    }
+
+    #[test]
+    fn each_subject_is_logged_once_up_to_a_limit() {
+        let now = clock::now();
+        let mut occurrences = Occurrences::default();
+        assert_eq!([1, 1, 2].map(|it| occurrences.count(now, it)), [Some(1), None, Some(2)]);
+        assert_eq!((0..99).filter_map(|it| occurrences.count(now, it)).count(), SUBJECTS_MAX - 2);
     }
 
     #[test]
