@@ -152,7 +152,7 @@ impl Demo {
         // The samples write every second, so the history needs a limit.
         command.arg("--auto-compaction-retention=1h");
         // As in new installations.
-        command.arg("--quorate-command-time-limit=3s");
+        command.args(["--quorate-command-time-limit=3s", "--quorate-initial-watch-rule=true"]);
         // With the default size, the members would preallocate 384 MiB of the temporary directory.
         command.arg("--quorate-wal-segment-bytes=4194304");
         // Use a separate process group, so that only the demo receives Ctrl-C. The demo then stops its members.

@@ -12,6 +12,7 @@ use crate::manifests::parse;
 
 const RETENTION: &str = "ETCD_AUTO_COMPACTION_RETENTION";
 const TIME_LIMIT: &str = "ETCD_QUORATE_COMMAND_TIME_LIMIT";
+const WATCH_RULE: &str = "ETCD_QUORATE_INITIAL_WATCH_RULE";
 
 /// The rest of the first line of `text` that has `before`.
 fn after<'a>(text: &'a str, before: &str) -> &'a str {
@@ -19,14 +20,14 @@ fn after<'a>(text: &'a str, before: &str) -> &'a str {
     rest.lines().next().unwrap()
 }
 
-fn from_variables(retention: &str, time_limit: &str) -> Config {
-    let pairs = [(RETENTION, retention), (TIME_LIMIT, time_limit)];
+fn from_variables(retention: &str, time_limit: &str, watch_rule: &str) -> Config {
+    let pairs = [(RETENTION, retention), (TIME_LIMIT, time_limit), (WATCH_RULE, watch_rule)];
     parse(&[], &pairs.map(|(name, value)| (name.to_owned(), value.to_owned())))
 }
 
 fn from_file(file: &str) -> Config {
     let value = |name| after(file, &format!("\n{name}="));
-    from_variables(value(RETENTION), value(TIME_LIMIT))
+    from_variables(value(RETENTION), value(TIME_LIMIT), value(WATCH_RULE))
 }
 
 /// Runs the package's `postinst` in `dir`, which stands for the machine, and returns the settings afterwards.
@@ -43,7 +44,7 @@ fn install_package(dir: &TempDir, previous_version: &str) -> String {
 }
 
 #[test]
-fn all_ways_to_install_keep_an_hour_and_allow_three_seconds() {
+fn all_ways_to_install_keep_an_hour_allow_three_seconds_and_protect_watches() {
     let mut ways = vec![("package", from_file(&install_package(&TempDir::new().unwrap(), "")))];
     let runbook = text("../docs/operations.md");
     let files = runbook.split("<<END").filter_map(|rest| Some(rest.split_once("\nEND\n")?.0));
@@ -55,32 +56,43 @@ fn all_ways_to_install_keep_an_hour_and_allow_three_seconds() {
     let flags = list(&manifest, "args:").join("\n");
     let time_limit = after(&manifest, &format!("{{name: {TIME_LIMIT}, value: "));
     let retention = after(&flags, "--auto-compaction-retention=");
-    ways.push(("manifest", from_variables(retention, time_limit.trim_end_matches('}'))));
+    let watch_rule =
+        |yaml| after(yaml, &format!("{{name: {WATCH_RULE}, value: ")).trim_matches(['"', '}']);
+    let time_limit = time_limit.trim_end_matches('}');
+    ways.push(("manifest", from_variables(retention, time_limit, watch_rule(&manifest))));
 
     // `tests/interop/helm/test_chart.py` checks that the members get these values.
     let values = "helm/quorate/values.yaml";
     let helpers = "helm/quorate/templates/_helpers.tpl";
     let [values, helpers] = [values, helpers].map(text);
     let time_limit = after(&helpers, "{{- if .Release.IsInstall -}}\n");
-    ways.push(("chart", from_variables(after(&values, "autoCompactionRetention: "), time_limit)));
+    let members = text("helm/quorate/templates/statefulset.yaml");
+    let retention = after(&values, "autoCompactionRetention: ");
+    ways.push(("chart", from_variables(retention, time_limit, watch_rule(&members))));
 
     let demo = text("../src/demo/mod.rs");
     let value = |flag| after(&demo, flag).split('"').next().unwrap();
-    let flags = ["--auto-compaction-retention=", "--quorate-command-time-limit="];
-    ways.push(("demo", from_variables(value(flags[0]), value(flags[1]))));
+    let retention = value("--auto-compaction-retention=");
+    let time_limit = value("--quorate-command-time-limit=");
+    let watch_rule = value("--quorate-initial-watch-rule=");
+    ways.push(("demo", from_variables(retention, time_limit, watch_rule)));
 
     assert_eq!(ways.len(), 9);
-    let limits = |config: &Config| (config.auto_compaction, config.command_time_limit);
+    let limits = |config: &Config| {
+        (config.auto_compaction, config.command_time_limit, config.creates_watch_rule)
+    };
     for (way, config) in &ways {
-        assert_eq!(limits(config), limits(&from_variables("1h", "3s")), "{way}");
+        assert_eq!(limits(config), limits(&from_variables("1h", "3s", "true")), "{way}");
     }
-    let defaults = from_variables("0", &format!("{:?}", quorate::limits::COMMAND_TIME_DEFAULT));
+    let defaults =
+        from_variables("0", &format!("{:?}", quorate::limits::COMMAND_TIME_DEFAULT), "false");
     assert_eq!(limits(&parse(&[], &[])), limits(&defaults));
 }
 
 #[test]
 fn package_adds_no_limits_to_an_existing_member() {
-    let has_limits = |settings: &str| settings.contains(RETENTION) || settings.contains(TIME_LIMIT);
+    let has_limits =
+        |settings: &str| [RETENTION, TIME_LIMIT, WATCH_RULE].iter().any(|it| settings.contains(it));
     let upgraded = TempDir::new().unwrap();
     fs::create_dir_all(upgraded.path().join("etc/default")).unwrap();
     fs::write(upgraded.path().join("etc/default/quorate"), "ETCD_NAME=m1\n").unwrap();

@@ -206,6 +206,19 @@ class Rendering(unittest.TestCase):
         self.assertEqual(limits({"extraArgs": ["--quorate-command-time-limit=9s"]}), [])
         self.assertNotIn(name, helm({}, "template", "db", str(CHART), "--is-upgrade"))
 
+    def test_watch_rule_comes_with_compaction_as_a_variable(self) -> None:
+        name = "ETCD_QUORATE_INITIAL_WATCH_RULE"
+
+        def settings(values: Object) -> list[str]:
+            container = container_of(Release.render("db", values).one("StatefulSet"))
+            return [it["value"] for it in container["env"] if it["name"] == name]
+
+        self.assertEqual(settings({}), ["true"])
+        self.assertEqual(settings({"extraEnv": [{"name": name, "value": "false"}]}), ["false"])
+        self.assertEqual(settings({"extraArgs": ["--quorate-initial-watch-rule=false"]}), [])
+        for never in [0, "0", "0s"]:
+            self.assertEqual(settings({"autoCompactionRetention": never}), [])
+
     def test_members_are_recognized_by_name_unless_the_user_has_other_settings(self) -> None:
         skip = "--peer-skip-client-san-verification=true"
         allow = "--peer-cert-allowed-hostname=db-quorate-0.db-quorate"

@@ -50,6 +50,7 @@ pub(super) fn set_up_etcd(operator: &Operator) {
     for action in actions(section(SET_UP_PLAIN)) {
         let Action::Shell(code) = action else { continue };
         let code = code.replace("quorate", "etcd").replace("etcdctl", "quoratectl");
+        let code = code.replace("ETCD_QUORATE_INITIAL_WATCH_RULE=true\n", "");
         operator.lab.run(&code.replace("ETCD_QUORATE_COMMAND_TIME_LIMIT=3s\nETCD_CORS=none\n", ""));
     }
 }

@@ -119,6 +119,7 @@ impl Lab {
         let write = "printf '%s\\n' ETCD_NAME=$MACHINE ETCD_DATA_DIR=/var/lib/quorate/data \
             ETCD_LISTEN_CLIENT_URLS=http://$ADDRESS:2379 ETCD_LISTEN_PEER_URLS=http://$ADDRESS:2380 \
             ETCD_AUTO_COMPACTION_RETENTION=1h ETCD_QUORATE_COMMAND_TIME_LIMIT=3s \
+            ETCD_QUORATE_INITIAL_WATCH_RULE=true \
             ETCD_ADVERTISE_CLIENT_URLS=http://localhost:2379 >/etc/default/quorate";
         self.on(machine, write);
     }
