@@ -17,7 +17,7 @@ use tokio::sync::mpsc;
 use super::event::{Batch, SharedEvent};
 use super::feed::Recent;
 use super::group::{Keys, WatcherGroup};
-use super::hub::{Hub, Inner};
+use super::hub::{Hub, Inner, Registry};
 use super::request::WatchOptions;
 use super::watcher::{Source, WatcherRef};
 
@@ -113,6 +113,22 @@ impl HistoryRead {
     }
 }
 
+/// The watcher at whose revision a read from the storage starts.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum ReadStart {
+    /// The one that is furthest behind. It joins the others as it reaches them, and they share the later reads.
+    Lowest,
+    /// The one that is least behind. It may need only one previous pair, and should not wait for a long replay.
+    Highest,
+    /// The one at the front of the queue. It would starve if new watchers kept arriving at both ends.
+    LongestWaiting,
+}
+
+impl ReadStart {
+    pub(super) const TURNS: [ReadStart; 3] =
+        [ReadStart::Lowest, ReadStart::Highest, ReadStart::LongestWaiting];
+}
+
 /// A read for a group of watchers.
 #[derive(Debug)]
 pub(super) struct ReadPlan {
@@ -197,16 +213,16 @@ impl Hub {
         let mut reader = Reader::new();
         // A replay scans a whole range, so it must not hold up the watchers that are only a little behind.
         let mut replayer = Reader::new();
-        let mut highest_first = false;
+        let mut turns = ReadStart::TURNS;
         loop {
             while self.with(Inner::catch_up_recent) {
                 // Yield, so that the streams can send their queued events before they get more.
                 tokio::task::yield_now().await;
             }
             if !reader.is_busy
-                && let Some(plan) = self.with(|inner| inner.plan_read(highest_first))
+                && let Some(plan) = self.with(|inner| inner.plan_read(turns[0]))
             {
-                highest_first = !highest_first;
+                turns.rotate_left(1);
                 let source = Arc::clone(&source);
                 reader.start(move || {
                     let read = plan.read(&*source);
@@ -237,27 +253,31 @@ impl Hub {
     }
 }
 
+impl Registry {
+    /// The lowest next revision of the watchers that may share a step with `front`. Those that are further behind
+    /// may once, which usually serves all of them with one read.
+    pub(super) fn lowest_companion(&self, front: u32) -> i64 {
+        if self.unsynced.is_passed_over(front) { self.watcher(front).next } else { i64::MIN }
+    }
+}
+
 impl Inner {
     /// Delivers the next chunk of the window to unsynced watchers. Returns true if there may be more to do.
     pub(super) fn catch_up_recent(&mut self) -> bool {
         let first = self.feed.first();
         let registry = &mut self.registry;
-        let mut slots = Vec::new();
-        let mut from = i64::MAX;
-        for &slot in &registry.unsynced {
-            let watcher = registry.watcher(slot);
+        let is_ready = |slot: &u32| {
+            let watcher = registry.watcher(*slot);
             let is_here = watcher.next >= first && watcher.source == Source::Window;
-            if is_here && registry.has_room(slot) && registry.can_catch_up(slot) {
-                from = from.min(watcher.next);
-                slots.push(slot);
-                if slots.len() == WATCH_CHUNK_WATCHERS_MAX {
-                    break;
-                }
-            }
-        }
-        if slots.is_empty() {
-            return false;
-        }
+            is_here && registry.has_room(*slot) && registry.can_catch_up(*slot)
+        };
+        let mut ready = registry.unsynced.iter().filter(is_ready).peekable();
+        let Some(&front) = ready.peek() else { return false };
+        let lowest = registry.lowest_companion(front);
+        let companions = ready.filter(|slot| registry.watcher(*slot).next >= lowest);
+        let slots = Vec::from_iter(companions.take(WATCH_CHUNK_WATCHERS_MAX));
+        let from = slots.iter().map(|slot| registry.watcher(*slot).next).fold(i64::MAX, i64::min);
+        registry.unsynced.note_step(front);
         let bytes_max = limits::WATCH_CHUNK_BYTES_MAX;
         let end = registry.next.max(from);
         // The window may have advanced since `first` was read. In that case, the watchers must read from the storage.
@@ -268,33 +288,35 @@ impl Inner {
 
     /// Plans a read from the storage for watchers that the window cannot serve.
     ///
-    /// The caller toggles `highest_first`, so reads alternate between the watcher that is furthest behind and the
-    /// watcher that is least behind. That way, a watcher that needs only one previous pair from the storage does not
-    /// wait for another watcher's long replay.
-    pub(super) fn plan_read(&mut self, highest_first: bool) -> Option<ReadPlan> {
+    /// The caller rotates through [`ReadStart::TURNS`].
+    pub(super) fn plan_read(&mut self, start: ReadStart) -> Option<ReadPlan> {
         let first = self.feed.first();
         let registry = &self.registry;
-        let needs = |slot: &&u32| {
-            let watcher = registry.watcher(**slot);
+        let needs = |slot: &u32| {
+            let watcher = registry.watcher(*slot);
             let is_gone = match watcher.source {
                 Source::Window => watcher.next < first,
                 Source::Storage => true,
                 Source::Retained => false,
             };
-            is_gone && registry.has_room(**slot) && registry.can_catch_up(**slot)
+            is_gone && registry.has_room(*slot) && registry.can_catch_up(*slot)
         };
         let slots = || registry.unsynced.iter().filter(needs);
-        let nexts = slots().map(|slot| registry.watcher(*slot).next);
-        let from = if highest_first { nexts.max() } else { nexts.min() }?;
+        let mut nexts = slots().map(|slot| registry.watcher(slot).next);
+        let from = match start {
+            ReadStart::Lowest => nexts.min(),
+            ReadStart::Highest => nexts.max(),
+            ReadStart::LongestWaiting => nexts.next(),
+        }?;
         let recent = self.feed.recent(from, registry.next, limits::WATCH_CHUNK_BYTES_MAX);
         let recent = recent.filter(|recent| recent.next > from);
         let mut plan = ReadPlan { from, watchers: Vec::new(), watched: Vec::new(), recent };
         let reach = from.saturating_add(limits::WATCH_CHUNK_EVENTS_MAX as i64);
-        let at_start = || slots().filter(|slot| registry.watcher(**slot).next == from);
+        let at_start = || slots().filter(|slot| registry.watcher(*slot).next == from);
         let later =
-            slots().filter(|slot| (from + 1..reach).contains(&registry.watcher(**slot).next));
-        let count = WATCH_CHUNK_WATCHERS_MAX >> registry.watcher(*at_start().next()?).splits;
-        for &slot in at_start().chain(later).take(count) {
+            slots().filter(|slot| (from + 1..reach).contains(&registry.watcher(*slot).next));
+        let count = WATCH_CHUNK_WATCHERS_MAX >> registry.watcher(at_start().next()?).splits;
+        for slot in at_start().chain(later).take(count) {
             let watcher = registry.watcher(slot);
             plan.watchers.push(watcher.at(slot));
             plan.watched.push((watcher.keys.clone(), watcher.options));
@@ -405,7 +427,9 @@ impl Inner {
         if !events.is_empty() && !registry.has_room(slot) {
             return;
         }
+        debug_assert!(registry.unsynced.contains(slot), "only an unsynced watcher is behind");
         registry.watcher_mut(slot).next = end;
+        registry.unsynced.push_back(slot);
         registry.add_past_events(slot, events);
         registry.sync_if_caught_up(slot);
     }

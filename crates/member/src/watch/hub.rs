@@ -18,6 +18,7 @@ use super::event::{Batch, Events, SharedEvent};
 use super::feed::{Counters, Feed, FeedUpdate};
 use super::group::WatcherGroup;
 use super::request::{CreateError, Created, Revisions, WatchRequest};
+use super::unsynced::Unsynced;
 use super::watcher::{Source, StreamSlot, Watcher, WatcherRef};
 
 /// The maximum number of watch ids per stream that stay reserved after a compaction has canceled their watchers.
@@ -48,7 +49,7 @@ pub(super) struct Registry {
     streams: Vec<Option<Stream>>,
     free_streams: Vec<StreamSlot>,
     /// Slots of the unsynced watchers.
-    pub(super) unsynced: BTreeSet<u32>,
+    pub(super) unsynced: Unsynced,
     /// Synced watchers have received all events below this revision.
     pub(super) next: i64,
     /// When `next` reaches this revision, the catch-up task is woken. It is the highest [`Watcher::next_at_creation`]
@@ -101,7 +102,7 @@ impl Hub {
             free_watchers: Vec::new(),
             streams: Vec::new(),
             free_streams: Vec::new(),
-            unsynced: BTreeSet::new(),
+            unsynced: Unsynced::default(),
             next: 0,
             awaited_next: 0,
             progress: Vec::new(),
@@ -135,9 +136,9 @@ impl Hub {
     pub fn needs_history(&self, oldest: i64, revision: i64, with_blocked: bool) -> bool {
         let inner = self.inner.lock();
         let registry = &inner.registry;
-        let is_needed = |slot: &u32| {
-            let is_behind = (oldest..=revision).contains(&registry.watcher(*slot).next);
-            is_behind && (with_blocked || registry.has_room(*slot))
+        let is_needed = |slot: u32| {
+            let is_behind = (oldest..=revision).contains(&registry.watcher(slot).next);
+            is_behind && (with_blocked || registry.has_room(slot))
         };
         let is_late = !registry.is_idle() && registry.next <= revision;
         is_late || registry.unsynced.iter().any(is_needed)
@@ -404,7 +405,7 @@ impl Registry {
     /// The slots of those `watchers` that still exist and are unsynced.
     pub(super) fn still_unsynced(&self, watchers: &[WatcherRef]) -> Vec<u32> {
         let slots = watchers.iter().filter(|it| self.exists(**it)).map(|it| it.slot);
-        slots.filter(|slot| self.unsynced.contains(slot)).collect()
+        slots.filter(|slot| self.unsynced.contains(*slot)).collect()
     }
 
     pub(super) fn watcher(&self, slot: u32) -> &Watcher {
@@ -471,7 +472,7 @@ impl Registry {
         watcher.is_synced = false;
         watcher.next = next;
         let stream = watcher.stream;
-        self.unsynced.insert(slot);
+        self.unsynced.push_back(slot);
         self.stream_mut(stream).unsynced += 1;
         self.counters.slow_watchers.fetch_add(1, Relaxed);
         self.has_work |= !self.stream(stream).is_blocked;
@@ -487,7 +488,7 @@ impl Registry {
     }
 
     fn remove_unsynced(&mut self, slot: u32) -> bool {
-        if !self.unsynced.remove(&slot) {
+        if !self.unsynced.remove(slot) {
             return false;
         }
         let stream = self.watcher(slot).stream;

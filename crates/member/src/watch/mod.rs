@@ -28,7 +28,7 @@
 //! - From its start revision on, a watcher receives every event in its range exactly once, in the order of revisions,
 //!   and all events of a revision in one delivery, until it is canceled or compaction overtakes it. It is also
 //!   canceled if its events of one revision do not fit into memory.
-//! - A slow stream delays nothing else.
+//! - A slow stream delays nothing else, and no unsynced watcher starves because others keep arriving.
 //! - The cost of an event does not depend on the number of watchers that do not match it.
 //! - The memory of everything that is queued for a stream or a thread is bounded.
 //!
@@ -39,7 +39,7 @@
 //! | `group`, `interval` | finding the watchers of a key |
 //! | `watcher` | one watcher |
 //! | `hub` | the watchers of one worker thread |
-//! | `catch_up` | unsynced watchers |
+//! | `unsynced`, `catch_up` | the order of unsynced watchers, and their past events |
 //! | `replay` | unsynced watchers whose next revision is compacted |
 //! | `stream` | a client's watch stream |
 //! | `request`, `delivery` | what goes into a stream, and what comes out |
@@ -58,6 +58,7 @@ mod queue;
 mod replay;
 mod request;
 mod stream;
+mod unsynced;
 mod watcher;
 
 #[cfg(test)]

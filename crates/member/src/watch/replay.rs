@@ -29,7 +29,7 @@ pub(super) struct ReplayGroup {
     watchers: Vec<WatcherRef>,
 }
 
-/// The reads for a number of watchers.
+/// The reads for a number of watchers, beginning with the group of the one that has waited longest.
 #[derive(Debug)]
 pub(super) struct ReplayPlan(Vec<ReplayGroup>);
 
@@ -65,21 +65,28 @@ impl Inner {
             let is_compacted = registry.watcher(*slot).source == Source::Retained;
             is_compacted && registry.has_room(*slot) && registry.can_catch_up(*slot)
         };
-        let slots = registry.unsynced.iter().copied().filter(is_ready);
-        let mut groups = BTreeMap::new();
-        for slot in slots.take(WATCH_CHUNK_WATCHERS_MAX) {
+        let mut groups = Vec::new();
+        let mut positions = BTreeMap::new();
+        for slot in registry.unsynced.iter().filter(is_ready).take(WATCH_CHUNK_WATCHERS_MAX) {
             let watcher = registry.watcher(slot);
             let with_prev = watcher.options.prev_kv;
-            let group = groups.entry((&watcher.keys, with_prev)).or_insert_with(|| ReplayGroup {
-                keys: watcher.keys.clone(),
-                with_prev,
-                from: watcher.next,
-                watchers: Vec::new(),
+            let (at, lowest) = *positions.entry((&watcher.keys, with_prev)).or_insert_with(|| {
+                let keys = watcher.keys.clone();
+                groups.push(ReplayGroup {
+                    keys,
+                    with_prev,
+                    from: watcher.next,
+                    watchers: Vec::new(),
+                });
+                (groups.len() - 1, registry.lowest_companion(slot))
             });
-            group.from = group.from.min(watcher.next);
-            group.watchers.push(watcher.at(slot));
+            if watcher.next >= lowest {
+                let group = &mut groups[at];
+                group.from = group.from.min(watcher.next);
+                group.watchers.push(watcher.at(slot));
+            }
         }
-        (!groups.is_empty()).then(|| ReplayPlan(groups.into_values().collect()))
+        (!groups.is_empty()).then_some(ReplayPlan(groups))
     }
 
     pub(super) fn take_replays(&mut self, reads: Vec<(ReplayGroup, HistoryRead)>) {
@@ -92,6 +99,7 @@ impl Inner {
     fn take_replay(&mut self, group: &ReplayGroup, read: HistoryRead) {
         let registry = &mut self.registry;
         let mut slots = registry.still_unsynced(&group.watchers);
+        slots.iter().for_each(|slot| registry.unsynced.note_step(*slot));
         match read {
             HistoryRead::Chunk { events, next, compact } => {
                 assert!(next > group.from, "a chunk must advance its watchers");

@@ -1,6 +1,7 @@
 //! Tests of hub, streams and catch-up together, with an in-memory state.
 
 mod compaction;
+mod fairness;
 mod random;
 mod replay;
 
@@ -21,6 +22,7 @@ use quorate_state::{
 use quorate_storage::StorageError;
 use quorate_storage::memory::Memory;
 
+use super::catch_up::ReadStart;
 use super::catch_up::{HistoryRead, HistorySource};
 use super::*;
 
@@ -174,7 +176,7 @@ impl Member {
 
     /// Catches up as far as possible, like the hub's loop.
     fn catch_up(&self) {
-        let mut highest_first = false;
+        let mut turns = ReadStart::TURNS;
         loop {
             while self.hub.with(hub::Inner::catch_up_recent) {}
             if let Some(plan) = self.hub.with(hub::Inner::plan_replay) {
@@ -182,8 +184,8 @@ impl Member {
                 self.hub.with(|inner| inner.take_replays(reads));
                 continue;
             }
-            let Some(plan) = self.hub.with(|inner| inner.plan_read(highest_first)) else { return };
-            highest_first = !highest_first;
+            let Some(plan) = self.hub.with(|inner| inner.plan_read(turns[0])) else { return };
+            turns.rotate_left(1);
             let read = plan.read(self).unwrap();
             self.hub.with(|inner| inner.take_read(&plan, read));
         }

@@ -14,7 +14,7 @@ use super::{Member, delete, deliveries, hub};
 use crate::watch::{Delivery, Keys, WatchRequest, WatchStream};
 
 /// A member that retains the keys that begin with `a`, and has the lease 1.
-fn retaining(window_bytes: usize) -> Arc<Member> {
+pub(super) fn retaining(window_bytes: usize) -> Arc<Member> {
     let member = Member::new(window_bytes, 0);
     let rule = RetentionRule { prefix: "a".into(), keep_seconds: 60, bytes_max: 0 };
     member.apply(vec![
@@ -26,19 +26,19 @@ fn retaining(window_bytes: usize) -> Arc<Member> {
 }
 
 impl Member {
-    fn put_leased(&self, key: &'static str) {
+    pub(super) fn put_leased(&self, key: &'static str) {
         let put = PutRequest { key: key.into(), lease: 1, ..Default::default() };
         self.change(vec![Body::Put(put)]);
     }
 
-    fn compact_all(&self) -> i64 {
+    pub(super) fn compact_all(&self) -> i64 {
         let last = self.put("z", "");
         self.compact(last);
         self.delete_history();
         last
     }
 
-    fn resume(&self, stream: &WatchStream, key: &str, start: i64) -> i64 {
+    pub(super) fn resume(&self, stream: &WatchStream, key: &str, start: i64) -> i64 {
         let request = WatchRequest::new(Keys::new(key.as_bytes(), b""), start);
         stream.create(request.with_prev_kv(true).with_replay(true), self.now()).unwrap().id
     }
