@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# Checks that unchanged programs with etcd's Go client keep watching across compactions and rolling restarts:
+# Checks that unchanged programs with etcd's Go client and Node's etcd3 keep watching across compactions and rolling
+# restarts of a new installation:
 #
 #   tests/interop/compaction.sh DIR
 #
@@ -22,10 +23,15 @@ fi
 
 scratch=$(mktemp -d)
 trap 'rm -rf "$scratch"' EXIT
+cp tests/interop/node/{package.json,package-lock.json,connect.js,standby.js} "$scratch"
+if ! (cd "$scratch" && npm ci --silent --no-audit --no-fund --ignore-scripts); then
+    tests/report.sh skipped 'interop compaction: cannot install the packages of package-lock.json'
+    exit
+fi
 go -C tests/interop/go build -o "$scratch/compaction" ./compaction
 mapfile -t ports < <(free_ports 6)
 if ! "$scratch/compaction" "$programs" "$scratch" "${ports[@]}"; then
     tail -n 10 "$scratch"/*.log >&2
     exit 1
 fi
-tests/report.sh ran 5
+tests/report.sh ran 6

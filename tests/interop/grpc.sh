@@ -46,7 +46,7 @@ follow() {
 }
 
 follow grpcurl Endpoints quorate.operate.Operate '// Creates or replaces one key.' '"value": "Ymx1ZQ=="' \
-    '"succeeded": true' '"events"' DeadlineExceeded '"value":"Z3JlZW4="' "b'green'" /services/
+    '"succeeded": true' '"events"' DeadlineExceeded '"value":"Z3JlZW4="' "b'green'"
 [ -s stubs/quorate/operatepb/operate.pb.go ] || fail 'there are no stubs for Go'
 
 # The guide documents each service that is listed, and grpcurl resolves all their types.

@@ -43,7 +43,7 @@ pub fn variables(compose: &str) -> BTreeMap<String, Vec<(String, String)>> {
         }
         let Some((name, value)) = line.trim().split_once(": ") else { continue };
         if name.starts_with("ETCD_") {
-            let pair = (name.to_owned(), value.to_owned());
+            let pair = (name.to_owned(), value.trim_matches('"').to_owned());
             match &service {
                 None => common.push(pair),
                 Some(service) => {

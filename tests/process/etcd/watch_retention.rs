@@ -1,5 +1,6 @@
 //! Watches within a retention rule outlive compaction: on every member, after restarts and snapshots.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use futures_util::future::{join, join_all};
@@ -16,7 +17,10 @@ use support::ctl::ctl;
 use support::server::{Server, program_under_test};
 use support::watch::{Watch, create};
 
+use crate::operations::copy::Trial;
+
 const TIMEOUT: Duration = Duration::from_secs(60);
+const WATCH_RULE: &str = "--quorate-initial-watch-rule";
 
 /// Writes two revisions of an unrelated key, compacts at the second, and returns it.
 pub(crate) fn compact(endpoints: &str) -> i64 {
@@ -121,6 +125,142 @@ async fn leader_forgets_old_deletions_only_where_they_are_many() {
     assert_eq!(resume(at, "/services/db/", 4).await, Some(vec![]));
     assert_eq!(resume(at, "/services/web/quiet/", 4).await, None);
     assert_eq!(resume(at, "/services/web/quiet/", last - 100).await, Some(vec![]));
+}
+
+/// Takes and releases the locks with these `numbers`, every second one with `lease`. Their names have no common
+/// directory, or one that they share with a watched prefix.
+async fn take_locks(endpoint: &str, numbers: Range<u32>, lease: i64) {
+    let name = |number: u32| match number % 5 {
+        0 => format!("/locks/{number}/694d"),
+        1 => format!("lock{number}/694d"),
+        2 => format!("{:08x}/694d", number.wrapping_mul(0x9e37_79b1)),
+        3 => format!("election/job{number}/694d"),
+        _ => format!("services/lock-{number}"),
+    };
+    let take = |number| {
+        let lease = if number % 2 == 0 { lease } else { 0 };
+        Request::RequestPut(PutRequest { lease, ..put(name(number), "") })
+    };
+    let release = |number| {
+        let key = name(number).into();
+        Request::RequestDeleteRange(DeleteRangeRequest { key, ..Default::default() })
+    };
+    let mut kv = kv(channel(endpoint, TIMEOUT));
+    for first in numbers.step_by(125) {
+        for request in [&take as &dyn Fn(u32) -> Request, &release] {
+            let op = |number| RequestOp { request: Some(request(number)) };
+            let success = (first..first + 125).map(op).collect();
+            kv.txn(TxnRequest { success, ..TxnRequest::default() }).await.unwrap();
+        }
+    }
+}
+
+/// Waits until the member at `endpoint` has forgotten the deletions in `prefix` from revision `start`.
+async fn until_forgotten(endpoint: &str, prefix: &str, start: i64) {
+    let forgotten = async { while resume(endpoint, prefix, start).await.is_some() {} };
+    tokio::time::timeout(TIMEOUT, forgotten).await.expect("the tombstones are bounded");
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn new_installation_protects_quiet_watches_beside_100_000_locks() {
+    let mut cluster = Cluster::start_with(&program_under_test(), 3, &[WATCH_RULE]);
+    let at = cluster.members[0].endpoint().to_owned();
+    let grant = LeaseGrantRequest { id: 0, ttl: 900 };
+    let lease = LeaseClient::new(channel(&at, TIMEOUT)).lease_grant(grant).await.unwrap();
+    let lease = lease.into_inner().id;
+    come_and_go(&at, "services/web/", 3).await;
+    let mut start = 0;
+    for key in ["services/web/10.0.0.1:80", "election/scheduler/1", "election/scheduler/2"] {
+        let request = PutRequest { lease, ..put(key, "") };
+        let written = kv(channel(&at, TIMEOUT)).put(request).await.unwrap();
+        start = revision(&written.into_inner().header) + 1;
+    }
+    let mut first = start;
+    for numbers in [0..50_000, 50_000..100_000] {
+        take_locks(&at, numbers, lease).await;
+        let last = compact(&at);
+        // No key ever had this prefix, so only forgetting cancels its watch.
+        until_forgotten(&at, "services/lock-unused/", first).await;
+        first = last;
+    }
+    for member in &mut cluster.members {
+        member.kill().await;
+        member.restart();
+        member.until_ready().await;
+    }
+    for endpoint in cluster.endpoints() {
+        for prefix in ["services/web/", "election/scheduler/", "/services/unused/"] {
+            assert_eq!(resume(&endpoint, prefix, start).await, Some(vec![]), "{prefix}");
+        }
+        assert_eq!(resume(&endpoint, "election/", start).await, None);
+    }
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn root_deletes_the_initial_rule_for_good_and_can_set_it_again() {
+    let mut cluster = Cluster::start_with(&program_under_test(), 1, &[WATCH_RULE]);
+    let member = &mut cluster.members[0];
+    let at = member.endpoint().to_owned();
+    let listed = "All keys: protects quiet watches, keeps no history";
+    assert_eq!(ctl(&at, "retention list").trim(), listed);
+    // `ctl` splits its line at each space, so this passes an empty prefix.
+    ctl(&at, "retention delete  --yes");
+    member.kill().await;
+    member.restart();
+    member.until_ready().await;
+    assert!(ctl(&at, "retention list").starts_with("No retention rules"));
+
+    let last = compact(&at);
+    for prefix in ["one/", "other/"] {
+        assert_eq!(resume(&at, prefix, 1).await, None);
+        let line = member.until_line(&format!("{prefix}*"), TIMEOUT).await;
+        assert!(line.contains("a watch was canceled as compacted"), "{line}");
+    }
+    assert_eq!(ctl(&at, "retention set  --watches-only").trim(), listed);
+    compact(&at);
+    assert_eq!(resume(&at, "one/", last).await, Some(vec![]));
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn purge_forgets_a_name_that_has_no_history_any_more() {
+    let cluster = Cluster::start_with(&program_under_test(), 1, &[WATCH_RULE]);
+    let at = cluster.members[0].endpoint();
+    for line in ["put /app/tokens/tok-4f9a1c x", "del /app/tokens/tok-4f9a1c"] {
+        ctl(at, line);
+    }
+    compact(at);
+    let dir = tempfile::tempdir().unwrap();
+    let is_in_backup = || {
+        let file = dir.path().join("snapshot.db");
+        ctl(at, &format!("snapshot save {}", file.display()));
+        std::fs::read(file).unwrap().windows(10).any(|it| it == b"tok-4f9a1c")
+    };
+    assert!(is_in_backup());
+    ctl(at, "retention purge /app/tokens/ --prefix --yes");
+    assert!(!is_in_backup());
+    assert_eq!(resume(at, "/app/", 3).await, None);
+    assert_eq!(resume(at, "/app/", 4).await, Some(vec![]));
+}
+
+#[test]
+#[ignore = "slow"]
+fn copy_has_the_rules_of_its_source_whatever_its_own_setting() {
+    for (source_flags, copy_flags) in [(&[WATCH_RULE][..], &[][..]), (&[], &[WATCH_RULE])] {
+        let source = Cluster::start_with(&program_under_test(), 1, source_flags);
+        let trial = Trial::of(source, copy_flags);
+        for line in ["put gone x", "del gone", "put other x"] {
+            ctl(&trial.from(), line);
+        }
+        // The copy must have the events before the source compacts them.
+        trial.migrate("compare").unwrap();
+        ctl(&trial.from(), "compaction 4 --physical");
+        let compared = trial.migrate("compare").unwrap();
+        assert!(compared.contains("Both sides are equal"), "{compared}");
+        assert!(!compared.contains("retention"), "{compared}");
+    }
 }
 
 /// Resumes 2,000 watchers on connections of their own, while a client puts. Returns the latencies of those puts.

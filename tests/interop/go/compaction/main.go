@@ -1,17 +1,24 @@
-// Unchanged programs with etcd's Go client follow a prefix that has a retention rule across compactions and rolling
-// restarts. tests/interop/compaction.sh runs this:
+// Unchanged programs with etcd's Go client and Node's etcd3 follow their keys across compactions and rolling restarts
+// of a new installation, with only its initial rule. tests/interop/compaction.sh runs this:
 //
 //	compaction PROGRAMS DIR PORT...
+//
+// DIR contains standby.js with its packages, and gets the data of the members.
 //
 // None of the programs asks for progress notifications or reads again, so each resumes at a compacted revision.
 package main
 
 import (
+	"bufio"
 	"context"
 	"errors"
 	"fmt"
 	"net"
 	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"syscall"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -28,12 +35,14 @@ import (
 )
 
 const (
-	service  = "services/orders"
+	service  = "services/web"
 	election = "/elections/reports"
 	// Longer than the run, so that no lease expires by accident.
 	ttlSeconds = 900
 	// Each round has compactions and a rolling restart.
 	rounds, compactionsPerRound = 2, 3
+	// So many locks come and go in each round.
+	locksPerRound = 50_000
 )
 
 // A program that has begun to watch. verify changes what it follows, and checks what it sees.
@@ -61,9 +70,6 @@ func passes() bool {
 	r := &run{ctx: ctx, cluster: startCluster(os.Args[1], os.Args[2], os.Args[3:])}
 	defer r.cluster.stop()
 	r.cluster.ctl("endpoint", "health")
-	for _, prefix := range []string{"/quiet/", "/changed/", service + "/", election + "/"} {
-		r.cluster.ctl("retention", "set", prefix, "--keep=30d")
-	}
 	r.operator = r.connect()
 
 	programs := []program{
@@ -71,15 +77,20 @@ func passes() bool {
 		{"a watch with earlier events", r.plainWatch("/changed/", true)},
 		{"the gRPC resolver", r.nameResolver()},
 		{"a standby in Campaign", r.standby()},
-		{"a watch without a rule is canceled", r.watchWithoutRule()},
+		{"a standby and an observer of Node's etcd3", r.nodeStandby()},
+		{"a watch that has missed a value is canceled", r.lateWatch()},
 	}
+	// Node has two watchers, and the late watch has none yet.
 	r.cluster.awaitWatchers(len(programs))
-	for range rounds {
+	for round := range rounds {
+		before := r.put("/busy/counter", "0")
+		r.locksComeAndGo(round * locksPerRound)
 		for range compactionsPerRound {
 			r.candidateComesAndGoes()
 			r.put("/busy/counter", "1")
 			must(r.operator.Compact(ctx, r.put("/busy/counter", "2"), clientv3.WithCompactPhysical()))
 		}
+		r.awaitForgotten(before)
 		r.cluster.restart()
 		// A write through an old connection could fail with an unknown outcome.
 		r.operator = r.connect()
@@ -146,10 +157,11 @@ func (r *run) plainWatch(prefix string, hasEarlierEvents bool) func() error {
 	return func() error { return change("last") }
 }
 
-func (r *run) watchWithoutRule() func() error {
-	watch := r.watch("/plain/")
+func (r *run) lateWatch() func() error {
+	missed := r.put("/plain/port", "first")
+	r.put("/plain/port", "last")
 	return func() error {
-		r.put("/plain/port", "last")
+		watch := r.operator.Watch(r.ctx, "/plain/", clientv3.WithPrefix(), clientv3.WithRev(missed))
 		if err := expectPut(watch, "last"); !errors.Is(err, rpctypes.ErrCompacted) {
 			return fmt.Errorf("not canceled as compacted: %v", err)
 		}
@@ -243,4 +255,59 @@ func (r *run) candidateComesAndGoes() {
 		panic("the third candidate was elected")
 	}
 	check(session.Close())
+}
+
+// The leader of the election "scheduler" leaves, and standby.js must notice that.
+func (r *run) nodeStandby() func() error {
+	lease := must(r.operator.Grant(r.ctx, ttlSeconds)).ID
+	must(r.operator.Put(r.ctx, "election/scheduler/1", "leader", clientv3.WithLease(lease)))
+	script := filepath.Join(r.cluster.dir, "standby.js")
+	node := exec.CommandContext(r.ctx, "node", script, strings.Join(r.cluster.endpoints, ","))
+	node.Stderr = os.Stderr
+	node.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	lines := bufio.NewScanner(must(node.StdoutPipe()))
+	check(node.Start())
+	expect := func(line string) error {
+		defer time.AfterFunc(waitMax, func() { _ = node.Process.Kill() }).Stop()
+		if !lines.Scan() || lines.Text() != line {
+			return fmt.Errorf("got %q instead of %q", lines.Text(), line)
+		}
+		return nil
+	}
+	check(expect("waiting"))
+	return func() error {
+		must(r.operator.Revoke(r.ctx, lease))
+		return errors.Join(expect("took over"), node.Wait())
+	}
+}
+
+// Creates and deletes keys, every second one with a lease. Their names have no common directory, or one that they
+// share with a watched prefix.
+func (r *run) locksComeAndGo(first int) {
+	names := []string{"/locks/%d/694d", "lock%d/694d", "%x/694d", "election/job%d/694d", "services/lock-%d"}
+	leases := []clientv3.LeaseID{clientv3.NoLease, must(r.operator.Grant(r.ctx, ttlSeconds)).ID}
+	var puts, deletions []clientv3.Op
+	for number := first; number < first+locksPerRound; number++ {
+		key := fmt.Sprintf(names[number%len(names)], uint32(number)*0x9e3779b1)
+		puts = append(puts, clientv3.OpPut(key, "", clientv3.WithLease(leases[number%2])))
+		deletions = append(deletions, clientv3.OpDelete(key))
+		if len(puts) == 125 {
+			must(r.operator.Txn(r.ctx).Then(puts...).Commit())
+			must(r.operator.Txn(r.ctx).Then(deletions...).Commit())
+			puts, deletions = nil, nil
+		}
+	}
+}
+
+// Waits until the leader has forgotten the deletions of locks after revision. Only that cancels a watch of unused keys.
+func (r *run) awaitForgotten(revision int64) {
+	check(eventually(func(ctx context.Context) error {
+		ctx, cancel := context.WithTimeout(ctx, time.Second)
+		defer cancel()
+		response := <-r.operator.Watch(ctx, "services/lock-unused/", clientv3.WithPrefix(), clientv3.WithRev(revision))
+		if !errors.Is(response.Err(), rpctypes.ErrCompacted) {
+			return errors.New("the tombstones of the locks are still there")
+		}
+		return nil
+	}))
 }
