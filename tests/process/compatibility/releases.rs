@@ -481,9 +481,7 @@ mod since_0_4 {
             assert!(!operator.run("list URL").contains("gap"));
             if operator.program != quoratectl() {
                 let error = operator.error("verify URL --identity=key");
-                let names_level = error.contains(&format!("is of level {}", level::LATEST));
-                // Releases before 0.8.0 may first read the applied position, which includes the digest.
-                assert!(names_level || error.contains("position is malformed"), "{error}");
+                assert!(error.contains(&format!("is of level {}", level::LATEST)), "{error}");
                 operator.program = quoratectl().to_owned();
             }
             let (member, _) = operator.restore("--identity=key --keep-revision").await;
