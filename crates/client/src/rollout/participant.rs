@@ -6,6 +6,7 @@
 //!
 //! A program that fails outside a turn, as at its start, takes an *extra* turn, which needs no slot but counts like one.
 //! It then gets later changes first, like any that has failed, but not the change that has already failed on others.
+//! Until it gets one, the turn ends with its lease: a machine that dies outside a turn must block no other.
 //! Urgent changes are applied in extra turns, too, so that their failures are known.
 //!
 //! The task has a lease only while it waits or holds a turn. So keys that a restore brings back expire, and an idle
@@ -212,6 +213,10 @@ impl Participant {
         }
         let turns = all_held(&listing.kvs);
         self.held = turns.iter().find(|held| held.id == self.id).cloned();
+        if self.held.is_none() {
+            // A failure may have vanished with its lease.
+            self.recorded = 0;
+        }
         let inherited = turns.into_iter().find(|held| match &self.inheritance {
             Inheritance::Unknown => held.name == self.own.name(),
             Inheritance::From(id) => held.id == *id,
@@ -250,7 +255,8 @@ impl Participant {
         }
         let mut turn = Turn { version, error, is_retrying, is_alive: true };
         let Some(held) = self.held.clone() else {
-            self.store(new_turn(self.keys.extra(&self.id), turn)).await?;
+            let extra = new_turn(self.keys.extra(&self.id), turn);
+            self.store(Held { ends_with_lease: true, ..extra }).await?;
             return Ok(self.leave_queue().await?);
         };
         if !self.concerns_turn(version).await? {
@@ -317,7 +323,7 @@ impl Participant {
             held.turn.version = version;
             held.turn.is_retrying = held.turn.error.is_some();
         }
-        self.store(held).await?;
+        self.store(Held { ends_with_lease: false, ..held }).await?;
         Ok(self.grant(request))
     }
 
@@ -362,7 +368,11 @@ impl Participant {
     }
 
     fn grant(&self, request: Request) -> Wake {
-        debug_assert!(self.held.as_ref().is_some_and(|held| held.turn.version == request.version));
+        debug_assert!(
+            self.held
+                .as_ref()
+                .is_some_and(|held| held.turn.version == request.version && !held.ends_with_lease)
+        );
         self.demand.send_if_modified(|demand| {
             demand.request_mut(request.serial).map(|request| request.is_granted = true).is_some()
         });
@@ -403,7 +413,8 @@ impl Participant {
         if self.held.as_ref() == Some(&held) {
             return Ok(txn.commit().await?.succeeded.then_some(held));
         }
-        let txn = txn.then(Op::put(&held.key, held.encode()));
+        let turn_lease = if held.ends_with_lease { lease } else { 0 };
+        let txn = txn.then(Op::put_with_lease(&held.key, held.encode(), turn_lease));
         let result = txn.then(Op::put_with_lease(held.alive_key(), "", lease)).commit().await?;
         if held.mod_revision == 0 {
             held.create_revision = result.revision;

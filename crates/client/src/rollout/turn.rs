@@ -55,6 +55,8 @@ pub(super) struct Held {
     pub(super) turn: Turn,
     /// The lease of the key that shows the holder to be alive; 0 without that key.
     pub(super) lease: i64,
+    /// Whether the turn itself has that lease, because it only records a failure outside a turn.
+    pub(super) ends_with_lease: bool,
     /// Both are 0 until the turn is stored.
     pub(super) create_revision: i64,
     pub(super) mod_revision: i64,
@@ -86,6 +88,7 @@ impl Held {
                 is_alive: lease != 0,
             },
             lease,
+            ends_with_lease: kv.lease != 0,
             create_revision: kv.create_revision,
             mod_revision: kv.mod_revision,
         }

@@ -149,6 +149,16 @@ fn machine_that_fails_at_its_start_gets_later_changes_first_but_not_the_bad_one(
 }
 
 #[test]
+fn machine_that_fails_at_its_start_and_ends_blocks_no_other() {
+    let mut fleet = Fleet::new(2, 1);
+    fleet.set("broken-pod", true);
+    fleet.start("pod", &[]);
+    fleet.until_turns("failed", 1);
+    fleet.stop("pod", Signal::TERM);
+    fleet.ctl("put /app/v good --wait --ignore-gone");
+}
+
+#[test]
 fn mistyped_prefix_does_not_empty_the_directory() {
     let mut fleet = Fleet::new(1, 1);
     fleet.stop("m0", Signal::TERM);
