@@ -12,7 +12,7 @@
 #   kubernetes.sh on NODE COMMAND...     runs a command on a node, such as `ctr --namespace=k8s.io tasks ls`
 #
 # Each node has its own network, mounts, processes and host name, and local volumes of the default class. The image
-# busybox:test has a shell. Needs root and cgroup v1; see sandbox.sh.
+# busybox:test has a shell, and app:test also the quoratectl on the PATH. Needs root and cgroup v1; see sandbox.sh.
 set -euo pipefail
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 # shellcheck source=tests/containers/sandbox.sh
@@ -104,13 +104,13 @@ EOF
     printf 'nameserver %s\nsearch cluster.local\noptions ndots:5\n' $control_plane >/etc/resolv.conf
 }
 
-# Writes the image busybox:test, which also serves as the pause image of every pod.
-write_busybox_image() {
-    local image=$sandbox/busybox name digest
+# Writes the image $1:test, with a shell and the programs $2... busybox:test also serves as the pause image of every pod.
+write_image() {
+    local image=$sandbox/$1 name digest
     mkdir -p "$image"/files/{bin,tmp}
-    cp "$(command -v busybox)" "$image/files/bin/"
+    cp "$(command -v busybox)" "${@:2}" "$image/files/bin/"
     # If the machine already had a busybox, it may be linked dynamically.
-    for name in $(ldd "$image/files/bin/busybox" 2>/dev/null | grep -o '/[^ ]*'); do
+    for name in $(ldd "$image"/files/bin/* 2>/dev/null | grep -v ':$' | grep -o '/[^ ]*'); do
         install -D "$name" "$image/files$name"
     done
     for name in $(busybox --list); do [ "$name" = busybox ] || ln -s busybox "$image/files/bin/$name"; done
@@ -121,8 +121,8 @@ write_busybox_image() {
  "config": {"Cmd": ["sh", "-c", "trap exit TERM; sleep 2147483647 & wait"], "Env": ["PATH=/bin"]},
  "rootfs": {"type": "layers", "diff_ids": ["sha256:$digest"]}}
 EOF
-    echo '[{"Config": "config.json", "RepoTags": ["busybox:test"], "Layers": ["layer.tar"]}]' >"$image/manifest.json"
-    tar -C "$image" -cf "$sandbox/images/busybox.tar" manifest.json config.json layer.tar
+    printf '[{"Config": "config.json", "RepoTags": ["%s:test"], "Layers": ["layer.tar"]}]' "$1" >"$image/manifest.json"
+    tar -C "$image" -cf "$sandbox/images/$1.tar" manifest.json config.json layer.tar
 }
 
 configure_node() {
@@ -236,7 +236,8 @@ start_cluster() {
     export KUBECONFIG=$sandbox/kubeconfig
     mkdir "$sandbox/images"
     ln -s "$1" "$sandbox/images/given.tar"
-    write_busybox_image
+    write_image busybox
+    write_image app "$(command -v quoratectl)"
     output=$(write_kubeconfig 2>&1) || fail "$output"
     start_control_plane
     start_dns

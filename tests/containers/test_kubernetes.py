@@ -440,7 +440,9 @@ class OtherReleases(Case):
             "--from-literal=ETCDCTL_ENDPOINTS=http://quorate-client:2379"
         )
         (manifest,) = blocks("docs/guide-configuration.md", "In a pod", "yaml")
-        shell("kubectl apply -f -", manifest.replace("image: app\n", "image: busybox:test\n"))
+        # This service runs any settings that have a host.
+        manifest = manifest.replace("appctl runs /config", "test -s /config/db/host")
+        shell("kubectl apply -f -", manifest.replace("image: app\n", "image: app:test\n"))
         await_rollout("deployment/app")
 
         def assert_delivered(host: str) -> None:

@@ -236,15 +236,23 @@ fn pod_of_the_guide_follows_a_change_and_leaves() {
         let words = rest.split_once(']').unwrap().0.replace(", ", " ");
         command_line(at, &words.replace("/config", volume.path().to_str().unwrap()))
     });
+    // This service has loaded a file as soon as it exists.
+    let (_, script) = guide.split_once("args: [--, sh, -c, '").unwrap();
+    let script =
+        script.split_once('\'').unwrap().0.replace("/config", volume.path().to_str().unwrap());
+    let script = format!("appctl() {{ test -s $2/a; }}; {script}");
     ctl(at, "put /app/a 1");
     output(&mut containers.next().unwrap());
     assert_eq!(fs::read(volume.path().join("a")).unwrap(), b"1");
-    let sidecar = Machine(containers.next().unwrap().stdout(Stdio::null()).spawn().unwrap());
+    let mut sidecar = containers.next().unwrap();
+    let sidecar =
+        Machine(sidecar.args(["--", "sh", "-c", &script]).stdout(Stdio::null()).spawn().unwrap());
     until_listed(at, "1 current");
     ctl(at, "put /app/a 2 --wait");
     assert_eq!(fs::read(volume.path().join("a")).unwrap(), b"2");
     sidecar.stop(Signal::TERM);
-    assert_eq!(ctl(at, "get quorate-reports: --prefix"), "");
+    let left = ctl(at, "get quorate-reports: --prefix --keys-only");
+    assert_eq!(left.trim(), "quorate-reports:/app/#/proven");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
