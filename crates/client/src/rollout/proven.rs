@@ -145,10 +145,13 @@ async fn have_others_applied(own: &Identity, version: Version) -> Result<bool, E
         let is_other = report.prefix == own.prefix && report.name != name;
         let counts = is_other && report.is_alive && !report.is_given_up;
         let record = report.record.as_ref().filter(|record| counts && record.takes_turns);
-        record.is_some_and(|record| {
-            record.revision != version.revision
-                && report.status(i64::MAX, current) != Status::Current
-        })
+        let has_these_settings = match report.status(i64::MAX, current) {
+            Status::Current => true,
+            // It has accepted them, and only objects to a part, as `sync` does to a key that cannot be a file.
+            Status::Rejected => report.turn.is_none(),
+            Status::Behind | Status::Gone => false,
+        };
+        record.is_some_and(|record| record.revision != version.revision && !has_these_settings)
     };
     for pause in COMPARISON_PAUSES_MS {
         sleep(Duration::from_millis(pause)).await;

@@ -45,6 +45,9 @@ impl Layout {
     }
 }
 
+/// The content of each file, by its relative path.
+pub(super) type Contents = BTreeMap<String, Vec<u8>>;
+
 /// A generation in its grace period.
 struct Retired {
     until: Instant,
@@ -105,7 +108,7 @@ impl Directory {
 
     /// The label and the contents of the files that an earlier process has left, even if there are none; `None` if the
     /// directory is new. What is not a readable file is left out.
-    pub(super) fn inherited(&self) -> io::Result<Option<(Label, BTreeMap<String, Vec<u8>>)>> {
+    pub(super) fn inherited(&self) -> io::Result<Option<(Label, Contents)>> {
         let Some(target) = self.link.target()?.filter(|target| disk::is_directory(target)) else {
             return Ok(None);
         };

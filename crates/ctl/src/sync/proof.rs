@@ -1,6 +1,8 @@
 //! Remembers across a restart with which files the command has last succeeded, for `--max-parallel`.
 //!
-//! The proof is not flushed. A power loss restarts the service, too, and a lost proof only makes the command run.
+//! A proof is not flushed. A power loss restarts the service, too, and a lost proof only makes the command run. An empty
+//! file in its place says that a turn has brought files with which the command has not succeeded. That is flushed, because
+//! they may be what stops the machine.
 
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -8,6 +10,7 @@ use std::path::Path;
 
 use sha2::{Digest, Sha256};
 
+use super::disk::fsync;
 use super::files::Files;
 use crate::error::at;
 
@@ -31,7 +34,7 @@ impl Proof {
     }
 
     pub(super) fn read(store: &Path) -> Option<Proof> {
-        fs::read(store.join(FILE)).ok().map(Proof)
+        fs::read(store.join(FILE)).ok().filter(|hash| !hash.is_empty()).map(Proof)
     }
 
     pub(super) fn write(&self, store: &Path) -> io::Result<()> {
@@ -44,11 +47,20 @@ impl Proof {
     }
 
     /// Call this before the service may see other files, because it then needs the command even to return to these.
-    pub(super) fn delete(store: &Path) -> io::Result<()> {
+    pub(super) fn revoke(store: &Path) -> io::Result<()> {
         let path = store.join(FILE);
-        match fs::remove_file(&path) {
-            Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
-            result => result.map_err(at(&path)),
-        }
+        Proof::read(store).map_or(Ok(()), |_| fs::remove_file(&path).map_err(at(&path)))
     }
+}
+
+/// Records that the files are about to change in a turn. That lasts until the next proof.
+pub(super) fn begin_trial(store: &Path) -> io::Result<()> {
+    let path = store.join(FILE);
+    fs::write(&path, "").map_err(at(&path))?;
+    fsync(&path)
+}
+
+/// Whether the command has not succeeded since [`begin_trial`].
+pub(super) fn is_on_trial(store: &Path) -> bool {
+    fs::read(store.join(FILE)).is_ok_and(|hash| hash.is_empty())
 }

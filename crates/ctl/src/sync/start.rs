@@ -4,7 +4,8 @@
 //! 1. its files, if its command has last succeeded with them. `--once` prefers the next if they are newer, because it
 //!    never takes a turn;
 //! 2. the settings of the last completed rollout, from the cluster's history;
-//! 3. its files, whatever they are;
+//! 3. its files, unless they are those of a turn without a success. They may have killed it, and would do so again before
+//!    it could get the remedy;
 //! 4. the newest settings, with a warning.
 
 use std::collections::BTreeMap;
@@ -15,7 +16,7 @@ use tokio::time::sleep;
 
 use super::directory::Directory;
 use super::files::Files;
-use super::proof::Proof;
+use super::proof::{self, Proof};
 use super::source::{Keys, RETRY_PAUSE, Source, Update, is_permanent};
 use crate::client::{Client, TURN_PERMISSION};
 use crate::error::Error;
@@ -38,6 +39,13 @@ pub(super) enum Origin {
     History,
     /// The files in the directory. Nothing is known about their keys.
     Directory,
+}
+
+/// What the cluster says about the last proven settings.
+enum Lookup {
+    Found(Update),
+    Missing,
+    Denied,
 }
 
 /// What the choice depends on.
@@ -76,11 +84,14 @@ impl Chooser<'_> {
                     && own.label.revision > proven.label.revision
             })
         };
-        let proven = self.read_proven(newest, own.is_some()).await?;
-        Ok(match (proven.filter(|proven| !(is_intact && is_outdated(proven))), &own) {
-            (Some(proven), _) => start(&proven, Origin::History),
-            (None, Some(own)) => start(own, Origin::Directory),
-            (None, None) => {
+        let is_on_trial = proof::is_on_trial(self.directory.store());
+        Ok(match (self.look_up(newest, own.is_some()).await?, &own) {
+            (Lookup::Found(proven), _) if !(is_intact && is_outdated(&proven)) => {
+                start(&proven, Origin::History)
+            }
+            (Lookup::Found(_) | Lookup::Denied, Some(own)) => start(own, Origin::Directory),
+            (Lookup::Missing, Some(own)) if !is_on_trial => start(own, Origin::Directory),
+            _ => {
                 eprintln!(
                     "Warning: starting with the newest settings, which may be unproven, because neither the directory \
                      nor the history has proven ones"
@@ -92,10 +103,10 @@ impl Chooser<'_> {
 
     /// Reads the last proven settings. Without an answer, the newest are no way out, so this keeps trying unless the
     /// access is refused and there are files to start with.
-    async fn read_proven(&self, newest: &Update, has_files: bool) -> Result<Option<Update>, Error> {
+    async fn look_up(&self, newest: &Update, has_files: bool) -> Result<Lookup, Error> {
         loop {
             let error = match Box::pin(self.source.proven(newest)).await {
-                Ok(proven) => return Ok(proven),
+                Ok(proven) => return Ok(proven.map_or(Lookup::Missing, Lookup::Found)),
                 Err(error) => error,
             };
             let mut text = format!("cannot find the last proven settings: {error}");
@@ -103,7 +114,7 @@ impl Chooser<'_> {
                 text = format!("{text}. {TURN_PERMISSION}");
                 if has_files {
                     self.client.warn(&format!("keeping the files: {text}"));
-                    return Ok(None);
+                    return Ok(Lookup::Denied);
                 }
                 if self.is_once {
                     return Err(Error::General(text));

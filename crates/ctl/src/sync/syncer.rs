@@ -20,7 +20,7 @@ use super::files::Files;
 use super::generation::{self, Label};
 use super::guard::{Guard, Objection};
 use super::inventory::Inventory;
-use super::proof::Proof;
+use super::proof::{self, Proof};
 use super::provenance::Provenance;
 use super::report::{LEAVE_TIMEOUT, Reports};
 use super::source::{Keys, Source, Update};
@@ -372,7 +372,10 @@ impl Syncer<'_> {
                     generation::delete(&staged.path)?;
                     return Ok(Err(Refusal::Check(error)));
                 }
-                Proof::delete(self.directory.store())?;
+                match self.turns.as_ref().is_some_and(TurnTaker::is_on_trial) {
+                    true => proof::begin_trial(self.directory.store())?,
+                    false => Proof::revoke(self.directory.store())?,
+                }
             }
             self.directory.switch(staged, &mut self.files)?;
         }
@@ -438,7 +441,7 @@ impl Syncer<'_> {
 
     /// Runs the command for the published files. The outer error is fatal.
     async fn run_command(&self, revision: i64) -> Result<Result<(), Failure>, Error> {
-        Proof::delete(self.directory.store())?;
+        Proof::revoke(self.directory.store())?;
         let result = self.run(&self.args.command, revision, self.directory.path()).await;
         if result.is_ok() && self.args.max_parallel.is_some() {
             Proof::of(&self.files.as_published()).write(self.directory.store())?;

@@ -159,6 +159,29 @@ fn machine_that_fails_at_its_start_and_ends_blocks_no_other() {
 }
 
 #[test]
+fn machine_without_history_does_not_start_again_with_the_files_that_have_killed_it() {
+    let mut fleet = Fleet::new(2, 1);
+    fleet.ctl("put /app/v fatal");
+    let victim = &fleet.until_having("fatal", 1)[0];
+    fleet.stop(victim, Signal::KILL);
+    fleet.ctl("put /app/v good");
+    fleet.compact();
+    output(fleet.sync(victim).arg("--once"));
+    assert_eq!(fleet.read(&format!("{victim}/v")), "good");
+}
+
+#[test]
+fn key_that_cannot_be_a_file_does_not_keep_the_others_from_being_proven() {
+    let fleet = Fleet::new(2, 1);
+    fs::write(fleet.path("app.json"), r#"{"/app/v": "good", "/app/../x": "1"}"#).unwrap();
+    let error =
+        fleet.not_applied(&format!("import {} --yes --wait", fleet.path("app.json").display()));
+    assert!(error.contains("skipping the key"), "{error}");
+    fleet.until_having("good", 2);
+    block_until("it is proven", || (fleet.once_in_new_directory().0 == "good").then_some(()));
+}
+
+#[test]
 fn mistyped_prefix_does_not_empty_the_directory() {
     let mut fleet = Fleet::new(1, 1);
     fleet.stop("m0", Signal::TERM);
