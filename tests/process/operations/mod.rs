@@ -21,3 +21,4 @@ mod sync;
 mod takeover;
 mod transfer;
 mod turns;
+mod turns_random;

@@ -1,0 +1,171 @@
+//! Checks the invariant of turns against the journal and the machines' files. It reads neither reports nor turns.
+//!
+//! Each line of the journal is one of these:
+//!
+//! | line | written | when |
+//! |---|---|---|
+//! | `checked MACHINE PID SETTINGS` | by the check | before it accepts or rejects |
+//! | `began MACHINE PID SETTINGS` | by the command | at its start |
+//! | `succeeded MACHINE PID SETTINGS` | by the command | before it exits with 0 |
+//! | `started MACHINE PID` | for `sync` | before it runs |
+//! | `writing SETTINGS`, `giving-up MACHINE`, `compacting` | by the test | before its request |
+//! | `complete` | by the test | once all machines are current |
+//! | `# TEXT` | by the test | as a comment |
+//!
+//! So a machine counts for a shorter time than its turn lasts, and no delay can cause a false alarm.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The values of `port` that start with these words fail on every machine; see `machine.sh`.
+pub(super) const BAD_KINDS: [&str; 3] = ["rejected", "failing", "fatal"];
+
+/// A broken rule, with the machines that exceed the limit together.
+#[derive(Debug, PartialEq)]
+pub(super) enum Violation {
+    /// They run settings that have failed or are unproven on them.
+    Unproven(Vec<String>),
+    /// A bad value has reached their checks before it was replaced, so a failure has not stopped the rollout.
+    Spread(Vec<String>),
+}
+
+#[derive(Default)]
+struct Machine {
+    /// The process id of its latest `sync`.
+    pid: String,
+    /// Whether no command of that process has succeeded yet.
+    is_starting: bool,
+    /// The settings with which its command has last succeeded.
+    proven: Option<String>,
+    /// Whether a command has begun since then, other than to start with proven settings.
+    is_unproven: bool,
+    /// Whether `sync` has warned that it starts with the newest settings.
+    has_warned: bool,
+    /// Whether the bad value that is being rolled out has reached its check.
+    has_seen_bad_value: bool,
+}
+
+/// The state of all machines that have not been given up, as far as the journal has been read.
+#[derive(Default)]
+pub(super) struct Checker {
+    parallel_max: usize,
+    machines: BTreeMap<String, Machine>,
+    /// The settings with which any command has succeeded.
+    proven: BTreeSet<String>,
+    /// Whether the history may lack the last settings that all machines have applied.
+    may_lack_history: bool,
+    /// The stored value of `port`, if it is bad and has never been replaced. A value that returns is not followed,
+    /// because a late check may belong to its earlier rollout.
+    bad_value: Option<String>,
+    written_ports: BTreeSet<String>,
+    /// What has been found so far.
+    pub(super) violations: Vec<Violation>,
+}
+
+fn port_of(settings: &str) -> &str {
+    settings.split(',').find_map(|setting| setting.strip_prefix("port=")).unwrap_or_default()
+}
+
+impl Checker {
+    pub(super) fn new(parallel_max: usize) -> Checker {
+        Checker { parallel_max, may_lack_history: true, ..Checker::default() }
+    }
+
+    /// Notes that the machine has warned that it starts with the newest settings.
+    pub(super) fn note_warning(&mut self, name: &str) {
+        self.machines.entry(name.to_owned()).or_default().has_warned = true;
+    }
+
+    /// Applies the next line of the journal, and checks the rules.
+    pub(super) fn read(&mut self, line: &str) {
+        match *line.split(' ').collect::<Vec<_>>() {
+            ["#", ..] => {}
+            ["writing", settings] => self.note_write(port_of(settings)),
+            ["giving-up", name] => drop(self.machines.remove(name)),
+            ["compacting"] => self.may_lack_history = true,
+            ["complete"] => self.may_lack_history = false,
+            ["started", name, pid] => {
+                let machine = self.machines.entry(name.to_owned()).or_default();
+                pid.clone_into(&mut machine.pid);
+                machine.is_starting = true;
+            }
+            [event, name, pid, settings] => self.note_event(event, name, pid, settings),
+            _ => panic!("the journal has the line {line:?}"),
+        }
+        self.limit(Violation::Unproven, |_, machine| machine.is_unproven);
+        self.limit(Violation::Spread, |_, machine| machine.has_seen_bad_value);
+    }
+
+    fn note_write(&mut self, port: &str) {
+        if self.bad_value.as_deref() == Some(port) {
+            return;
+        }
+        let is_new = self.written_ports.insert(port.to_owned());
+        let is_bad = BAD_KINDS.iter().any(|kind| port.starts_with(kind));
+        self.bad_value = (is_new && is_bad).then(|| port.to_owned());
+        self.machines.values_mut().for_each(|machine| machine.has_seen_bad_value = false);
+    }
+
+    fn note_event(&mut self, event: &str, name: &str, pid: &str, settings: &str) {
+        if event == "succeeded" {
+            self.proven.insert(settings.to_owned());
+        }
+        // A command can outlive its `sync`. What it records after the next start or a give-up says nothing about them.
+        let Some(machine) = self.machines.get_mut(name).filter(|it| it.pid == pid) else { return };
+        match event {
+            "checked" => {
+                machine.has_seen_bad_value |= self.bad_value.as_deref() == Some(port_of(settings));
+            }
+            "began" => {
+                machine.is_unproven = !(machine.is_starting && self.proven.contains(settings));
+            }
+            "succeeded" => {
+                machine.proven = Some(settings.to_owned());
+                machine.is_unproven = false;
+                machine.is_starting = false;
+            }
+            _ => panic!("the journal has the event {event:?}"),
+        }
+    }
+
+    /// Checks the settings in each machine's files, which also shows those for which no command has begun. All
+    /// machines must have had these files at one moment, at which the journal ended with the last line that was read.
+    pub(super) fn check_files(&mut self, files: &BTreeMap<String, String>) {
+        let proven = self.proven.clone();
+        self.limit(Violation::Unproven, |name, machine| {
+            let Some(settings) = files.get(name) else { return machine.is_unproven };
+            let is_safe_start = machine.is_starting && proven.contains(settings);
+            machine.is_unproven || (machine.proven.as_ref() != Some(settings) && !is_safe_start)
+        });
+    }
+
+    /// Records a violation if more machines count than may have a turn.
+    fn limit(
+        &mut self,
+        violation: fn(Vec<String>) -> Violation,
+        counts: impl Fn(&str, &Machine) -> bool,
+    ) {
+        // The invariant's only exception: a machine with neither files nor history takes the newest settings.
+        let is_exempt =
+            |it: &Machine| it.proven.is_none() && self.may_lack_history && it.has_warned;
+        let counted = self.machines.iter().filter(|(name, it)| counts(name, it) && !is_exempt(it));
+        let names: Vec<String> = counted.map(|(name, _)| name.clone()).collect();
+        if names.len() <= self.parallel_max {
+            return;
+        }
+        let violation = violation(names);
+        if !self.violations.contains(&violation) {
+            self.violations.push(violation);
+        }
+    }
+
+    /// Whether the machine's last command has failed or is still running, except at a start with proven settings.
+    pub(super) fn is_unproven(&self, name: &str) -> bool {
+        self.machines.get(name).is_some_and(|machine| machine.is_unproven)
+    }
+
+    /// Whether the machine's last command has succeeded, and with these settings.
+    pub(super) fn runs(&self, name: &str, settings: &str) -> bool {
+        let machine = self.machines.get(name);
+        machine.is_some_and(|it| !it.is_unproven && it.proven.as_deref() == Some(settings))
+    }
+}
