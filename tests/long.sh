@@ -103,7 +103,7 @@ step_restore() {
 step_strict() {
     export QUORATE_STRICT=1
     run --test-threads=1 --success-output=immediate durability::crash:: cluster::replacement:: \
-        election::random_faults:: etcd::lease::busy:: rollout::many_reporters
+        election::random_faults:: etcd::lease::busy:: rollout::many_reporters turns_scale::
     tests/interop/move.sh "$programs" full
     tests/releases.sh --last rolling_upgrade_can_be_reverted
 }

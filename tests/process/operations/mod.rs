@@ -22,3 +22,4 @@ mod takeover;
 mod transfer;
 mod turns;
 mod turns_random;
+mod turns_scale;
