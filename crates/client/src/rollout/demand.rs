@@ -29,13 +29,15 @@ pub(super) struct Attempt {
     pub(super) begun_at: Instant,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Outcome {
     pub(super) serial: u64,
     pub(super) version: Version,
     /// `None` for a success.
     pub(super) error: Option<String>,
     pub(super) is_retrying: bool,
+    /// The incarnation of the cluster, if it was known. After a restore, the version means other settings.
+    pub(super) incarnation: Option<u64>,
 }
 
 impl Demand {
@@ -46,10 +48,10 @@ impl Demand {
         self.last_serial
     }
 
-    /// Replaces the outcome.
-    pub(super) fn conclude(&mut self, version: Version, error: Option<String>, is_retrying: bool) {
+    /// Replaces the outcome, and gives it its serial number.
+    pub(super) fn conclude(&mut self, outcome: Outcome) {
         self.last_serial += 1;
-        self.outcome = Some(Outcome { serial: self.last_serial, version, error, is_retrying });
+        self.outcome = Some(Outcome { serial: self.last_serial, ..outcome });
     }
 
     /// The request with that serial number, unless it was withdrawn or replaced.

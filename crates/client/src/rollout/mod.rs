@@ -18,6 +18,19 @@
 //! | `/proven` | the last [`Version`] that all have applied, as JSON |
 //! | `/urgent` | a [`Version`] that needs no turn, as JSON |
 //!
+//! To take part in turns, a program has `"turns": true` in its record, draws a random `ID` at its start, and follows
+//! these steps:
+//!
+//! 1. It queues. `REVISION` is that of the oldest change that it lacks, in 19 digits.
+//! 2. It waits until all turns are alive and free of errors, and they and the places that sort before its own are fewer
+//!    than its limit N. Then one transaction creates an absent `SLOT` below N with its `alive`, and deletes the place.
+//! 3. It applies the settings as they are at that revision or later. After a failure it stores the error in the turn,
+//!    and tries later changes at once. After a success it deletes both keys.
+//! 4. If it then finds neither turns nor places, and all records name its version, it stores that as proven.
+//!
+//! Two kinds of turns have the `SLOT` `~ID`, and are not limited: those for the urgent version, and those that only mark a
+//! failure outside a turn. A mark has the lease, and its program queues with the `REVISION` 0.
+//!
 //! - `record`, `reporter` and `report`: the format of reports, their writer, and their reader
 //! - `turn`: the format of the keys of turns
 //! - `turns`: the program's side of turns, and `demand`: what it asks of the background task

@@ -4,10 +4,8 @@
 //! used is deleted only after a success, or if an operator has given up on it. Every write of the turn compares its
 //! revision. After a conflict, an error or a restore, the task reads all turns again.
 //!
-//! A program that fails outside a turn, as at its start, takes an *extra* turn, which needs no slot but counts like one.
-//! It then gets later changes first, like any that has failed, but not the change that has already failed on others.
-//! Until it gets one, the turn ends with its lease: a machine that dies outside a turn must block no other.
-//! Urgent changes are applied in extra turns, too, so that their failures are known.
+//! A program that fails outside a turn, as at its start, stores a *mark*. It stops the others like a failed turn, but ends
+//! with its lease. The program still needs a slot for a change, because it may have recovered, but goes first in the queue.
 //!
 //! The task has a lease only while it waits or holds a turn. So keys that a restore brings back expire, and an idle
 //! participant sends nothing.
@@ -28,7 +26,7 @@ use super::demand::{Demand, Outcome, Request};
 use super::proven::{self, find_version};
 use super::queue::{Move, Situation};
 use super::record::{Keys, Version};
-use super::reporter::{Identity, RETRY_PAUSE, TTL, incarnation};
+use super::reporter::{Identity, RETRY_PAUSE, TTL, differ, incarnation};
 use super::turn::{Held, SharedKeys, Turn, all_held, is_urgent};
 use crate::clock::{now, uptime};
 use crate::coordination::LeaseSession;
@@ -209,12 +207,14 @@ impl Participant {
         if std::mem::replace(&mut self.incarnation, incarnation(client)) != self.incarnation {
             // The backup may have an earlier turn of this machine, or lack the present one.
             self.inheritance = Inheritance::Unknown;
-            self.recorded = 0;
+            self.proof = None;
         }
         let turns = all_held(&listing.kvs);
         self.held = turns.iter().find(|held| held.id == self.id).cloned();
-        if self.held.is_none() {
-            // A failure may have vanished with its lease.
+        if self.held.is_none()
+            && self.changes.borrow().outcome.as_ref().is_some_and(|it| it.error.is_some())
+        {
+            // Store the failure again, because it may have vanished with its lease or in a restore.
             self.recorded = 0;
         }
         let inherited = turns.into_iter().find(|held| match &self.inheritance {
@@ -241,11 +241,11 @@ impl Participant {
     }
 
     async fn record(&mut self, outcome: Outcome) -> Result<(), Interruption> {
-        let Outcome { version, error, is_retrying, .. } = outcome;
+        let Outcome { version, error, is_retrying, .. } = outcome.clone();
         self.proof = None;
         let given_up = Keys::of(&self.own.prefix, &self.own.name()).given_up;
         if error.is_none() {
-            return self.record_success(version, given_up).await;
+            return self.record_success(&outcome, given_up).await;
         }
         if self.own.client.get(given_up).await?.is_some() {
             return match self.held {
@@ -255,9 +255,8 @@ impl Participant {
         }
         let mut turn = Turn { version, error, is_retrying, is_alive: true };
         let Some(held) = self.held.clone() else {
-            let extra = new_turn(self.keys.extra(&self.id), turn);
-            self.store(Held { ends_with_lease: true, ..extra }).await?;
-            return Ok(self.leave_queue().await?);
+            let key = self.keys.extra(&self.id);
+            return self.store(Held { key, turn, is_mark: true, ..Held::default() }).await;
         };
         if !self.concerns_turn(version).await? {
             turn.version = held.turn.version;
@@ -271,10 +270,13 @@ impl Participant {
 
     async fn record_success(
         &mut self,
-        version: Version,
+        success: &Outcome,
         given_up: Bytes,
     ) -> Result<(), Interruption> {
-        if !self.concerns_turn(version).await? {
+        let version = success.version;
+        if !self.concerns_turn(version).await?
+            || differ(success.incarnation, incarnation(&self.own.client))
+        {
             return Ok(());
         }
         // Without a turn, all may succeed at the same moment, and no settings have changed. So there is no hurry.
@@ -296,7 +298,8 @@ impl Participant {
     /// Keeps trying, because the last waiter may die, or be given up on, after all others are done.
     async fn record_proof(&mut self) -> Result<(), Error> {
         let Some(proof) = self.proof.filter(|proof| proof.due_at <= now()) else { return Ok(()) };
-        let is_settled = Box::pin(proven::record(&self.own, proof.version)).await?;
+        let is_settled =
+            Box::pin(proven::record(&self.own, proof.version, self.incarnation)).await?;
         self.proof = (!is_settled).then(|| Proof { due_at: next_proof_time(), ..proof });
         Ok(())
     }
@@ -304,33 +307,30 @@ impl Participant {
     /// Takes the next step towards a grant of `request`.
     async fn seek(&mut self, request: Request) -> Result<Wake, Interruption> {
         let Request { version, .. } = request;
-        let Some(mut held) = self.held.clone() else { return self.queue_up(request).await };
-        if !held.is_extra() {
-            if !self.is_fresh(version, &held).await? {
-                return Ok(Wake::Poll);
-            }
-        } else if !is_urgent(self.own.client.get(self.keys.urgent()).await?.as_ref(), version) {
-            if held.turn.error.is_none() {
-                // It was taken for an urgent change, which a later one has replaced.
-                self.release(self.own.client.txn()).await?;
-                return Ok(Wake::Now);
-            }
-            if self.has_failed_on_others(version, &held).await? {
-                return Ok(Wake::Poll);
-            }
+        // A marked program needs no slot to try again what it has failed with.
+        let held = self.held.clone().filter(|held| !held.is_mark || held.turn.version == version);
+        let Some(mut held) = held else { return self.queue_up(request).await };
+        if held.is_extra() && held.turn.error.is_none() {
+            // It was taken for an urgent change, which a later one has replaced.
+            self.release(self.own.client.txn()).await?;
+            return Ok(Wake::Now);
+        }
+        if !held.is_extra() && !self.is_fresh(version, &held).await? {
+            return Ok(Wake::Poll);
         }
         if held.turn.version != version {
             held.turn.version = version;
             held.turn.is_retrying = held.turn.error.is_some();
         }
-        self.store(Held { ends_with_lease: false, ..held }).await?;
+        self.store(held).await?;
         Ok(self.grant(request))
     }
 
     async fn queue_up(&mut self, request: Request) -> Result<Wake, Interruption> {
         let lease = self.lease().await?;
-        let since = *self.waits_since.get_or_insert(request.version.revision);
-        let place = self.keys.place(since, &self.id);
+        let since = *self.waits_since.get_or_insert(request.version.revision.max(1));
+        let is_marked = self.held.is_some();
+        let place = self.keys.place(if is_marked { 0 } else { since }, &self.id);
         if self.place.as_ref().is_some_and(|(key, _)| *key != place) {
             self.leave_queue().await?;
         }
@@ -342,7 +342,7 @@ impl Participant {
         let situation = Situation::read(txn, &self.keys, &place, self.max_parallel).await?;
         let is_urgent = is_urgent(situation.urgent.as_ref(), request.version);
         let after_read = |watch: WatchBuilder| watch.from_revision(situation.revision + 1);
-        let (key, mut claim) = match situation.next_move(&self.keys) {
+        let (key, claim) = match situation.next_move(&self.keys, is_marked) {
             _ if is_urgent => (self.keys.extra(&self.id), client.txn()),
             _ if !situation.has_place => {
                 self.place = None;
@@ -356,23 +356,42 @@ impl Participant {
                 return Ok(Wake::Events(watches.map(after_read).into()));
             }
         };
-        claim = claim.then(Op::delete(&place));
-        let turn = Turn { version: request.version, ..Turn::default() };
-        let Some(held) = self.write(new_turn(key, turn), claim).await? else {
+        let Some(held) = self.claim(key, request.version, claim.then(Op::delete(&place))).await?
+        else {
             return Ok(Wake::Now);
         };
-        self.place = None;
-        self.held = Some(held.clone());
         let may_apply = is_urgent || self.is_fresh(request.version, &held).await?;
         Ok(if may_apply { self.grant(request) } else { Wake::Poll })
     }
 
+    /// Commits `txn` with a new turn at `key`, which replaces the mark if there is one. Returns `None` after a conflict.
+    async fn claim(
+        &mut self,
+        key: Bytes,
+        version: Version,
+        mut txn: Txn,
+    ) -> Result<Option<Held>, Error> {
+        let mark = self.held.clone().unwrap_or_default();
+        let turn = Turn { version, is_retrying: mark.is_mark, ..mark.turn.clone() };
+        let mut held = Held { key, turn, ..Held::default() };
+        if held.key == mark.key {
+            held.mod_revision = mark.mod_revision;
+        } else if mark.is_mark {
+            txn = txn.then(Op::delete(&mark.key)).then(Op::delete(mark.alive_key()));
+        }
+        let claimed = self.write(held, txn).await?;
+        match &claimed {
+            Some(held) => {
+                self.held = Some(held.clone());
+                self.place = None;
+            }
+            None => self.is_certain = !mark.is_mark,
+        }
+        Ok(claimed)
+    }
+
     fn grant(&self, request: Request) -> Wake {
-        debug_assert!(
-            self.held
-                .as_ref()
-                .is_some_and(|held| held.turn.version == request.version && !held.ends_with_lease)
-        );
+        debug_assert!(self.held.as_ref().is_some_and(|held| held.turn.version == request.version));
         self.demand.send_if_modified(|demand| {
             demand.request_mut(request.serial).map(|request| request.is_granted = true).is_some()
         });
@@ -386,15 +405,6 @@ impl Participant {
 
     async fn is_current(&self, version: Version) -> Result<bool, Error> {
         Ok(find_version(&self.own.client, &self.own.prefix, version, 0).await?.is_some())
-    }
-
-    /// Whether `version` had stopped the rollout without this machine, which holds the turn `extra`.
-    async fn has_failed_on_others(&self, version: Version, extra: &Held) -> Result<bool, Error> {
-        if version == extra.turn.version || version.revision > extra.create_revision {
-            return Ok(false);
-        }
-        let slots = self.own.client.get_range(self.keys.turns(), self.keys.extra("")).await?;
-        Ok(all_held(&slots.kvs).iter().any(|held| held.turn.is_blocking()))
     }
 
     /// Makes `held` the stored turn. If it is that already, only checks that it was not freed.
@@ -413,7 +423,7 @@ impl Participant {
         if self.held.as_ref() == Some(&held) {
             return Ok(txn.commit().await?.succeeded.then_some(held));
         }
-        let turn_lease = if held.ends_with_lease { lease } else { 0 };
+        let turn_lease = if held.is_mark { lease } else { 0 };
         let txn = txn.then(Op::put_with_lease(&held.key, held.encode(), turn_lease));
         let result = txn.then(Op::put_with_lease(held.alive_key(), "", lease)).commit().await?;
         if held.mod_revision == 0 {
@@ -481,14 +491,14 @@ impl Participant {
             if let Some(attempt) =
                 demand.attempt.filter(|it| it.begun_at.elapsed() >= self.time_limit)
             {
-                demand.conclude(attempt.version, Some(error), false);
+                demand.conclude(Outcome {
+                    version: attempt.version,
+                    error: Some(error),
+                    ..Outcome::default()
+                });
             }
         });
     }
-}
-
-fn new_turn(key: Bytes, turn: Turn) -> Held {
-    Held { key, turn, ..Held::default() }
 }
 
 /// The time is random, so that the first participant stores the proof and the others only read it.

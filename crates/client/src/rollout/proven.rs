@@ -11,13 +11,14 @@ use tokio::time::sleep;
 
 use super::record::Version;
 use super::report::{Report, Status};
-use super::reporter::Identity;
+use super::reporter::{Identity, differ, incarnation};
 use super::turn::{SharedKeys, decode_version, encode_version};
 use crate::client::Client;
 use crate::error::Error;
-use crate::key_value::bytes;
+use crate::key_value::{KeyValue, bytes};
+use crate::kv::Swap;
 use crate::range::prefix_range;
-use crate::txn::{Compare, Op};
+use crate::txn::Op;
 
 /// The pauses before the comparisons of the reports, which are written a moment after their turns have ended.
 const COMPARISON_PAUSES_MS: [u64; 4] = [0, 50, 150, 400];
@@ -70,8 +71,11 @@ pub(super) async fn find_version(
     };
     // The count ignores the filter.
     let found = client.range(&newer).await?;
-    let is_same = found.kvs.is_empty() && found.count.unsigned_abs() == version.keys;
     let current = found.header.unwrap_or_default().revision;
+    // A version from the future is one that a restore has lost.
+    let is_same = found.kvs.is_empty()
+        && found.count.unsigned_abs() == version.keys
+        && version.revision <= current;
     Ok(is_same.then_some(if revision == 0 { current } else { revision }))
 }
 
@@ -96,8 +100,12 @@ async fn oldest_revision(
 }
 
 /// Stores `version`, with which `own` has succeeded, as proven if all others have, too. Returns false if that may still
-/// happen, so that it should be tried again.
-pub(super) async fn record(own: &Identity, version: Version) -> Result<bool, Error> {
+/// happen, so that it should be tried again. `history` is the incarnation to which the version belongs.
+pub(super) async fn record(
+    own: &Identity,
+    version: Version,
+    history: Option<u64>,
+) -> Result<bool, Error> {
     let Identity { client, prefix, .. } = own;
     let keys = SharedKeys::of(prefix);
     let any_below = |prefix: &[u8]| {
@@ -113,7 +121,9 @@ pub(super) async fn record(own: &Identity, version: Version) -> Result<bool, Err
     let read = read.then(any_below(&keys.turns())).then(any_below(&keys.queue())).commit().await?;
     let stored = read.kvs().find(|kv| kv.key == keys.proven());
     let proven = stored.and_then(decode_version);
-    if proven.is_some_and(|proven| proven.is_same_as(version)) {
+    if differ(history, incarnation(client))
+        || proven.is_some_and(|proven| proven.is_same_as(version))
+    {
         return Ok(true);
     }
     if proven.is_some() && read.kvs().any(|kv| kv.key != keys.proven()) {
@@ -129,10 +139,31 @@ pub(super) async fn record(own: &Identity, version: Version) -> Result<bool, Err
     if proven.is_some() && !have_others_applied(own, version).await? {
         return Ok(false);
     }
-    let is_unchanged =
-        Compare::mod_revision(keys.proven()).equals(stored.map_or(0, |kv| kv.mod_revision));
-    let write = client.txn().when(is_unchanged).then(Op::put(keys.proven(), encode_version(exact)));
-    Ok(write.commit().await?.succeeded)
+    replace(client, &keys, stored, exact, history).await
+}
+
+/// Replaces `stored` with `version` of the incarnation `history`. Returns false after a conflict.
+///
+/// A write is retried until it reaches a cluster, which may have been restored meanwhile, and have the same `stored`. So
+/// the first write changes only the revision of the key. The second depends on that, which no earlier backup has.
+async fn replace(
+    client: &Client,
+    keys: &SharedKeys,
+    stored: Option<&KeyValue>,
+    version: Version,
+    history: Option<u64>,
+) -> Result<bool, Error> {
+    let (mod_revision, value) = stored.map_or((0, &[][..]), |kv| (kv.mod_revision, &kv.value));
+    let Swap::Done { revision } =
+        client.compare_and_swap(keys.proven(), mod_revision, value).await?
+    else {
+        return Ok(false);
+    };
+    if differ(history, incarnation(client)) {
+        return Ok(true);
+    }
+    let swap = client.compare_and_swap(keys.proven(), revision, encode_version(version)).await?;
+    Ok(matches!(swap, Swap::Done { .. }))
 }
 
 /// Whether every other live participant has applied `version`. An empty queue does not show that, because a slow one may
@@ -144,18 +175,22 @@ async fn have_others_applied(own: &Identity, version: Version) -> Result<bool, E
     let lacks_it = |report: &Report| {
         let is_other = report.prefix == own.prefix && report.name != name;
         let counts = is_other && report.is_alive && !report.is_given_up;
-        let record = report.record.as_ref().filter(|record| counts && record.takes_turns);
         let has_these_settings = match report.status(i64::MAX, current) {
             Status::Current => true,
             // It has accepted them, and only objects to a part, as `sync` does to a key that cannot be a file.
             Status::Rejected => report.turn.is_none(),
             Status::Behind | Status::Gone => false,
         };
-        record.is_some_and(|record| record.revision != version.revision && !has_these_settings)
+        // Without a record, it has not reported since a restore.
+        let may_lack = report
+            .record
+            .as_ref()
+            .is_none_or(|it| it.takes_turns && it.revision != version.revision);
+        counts && may_lack && !has_these_settings
     };
     for pause in COMPARISON_PAUSES_MS {
         sleep(Duration::from_millis(pause)).await;
-        if !own.client.reports(&own.prefix).await?.iter().any(lacks_it) {
+        if !own.client.reports([&own.prefix[..], b"#"].concat()).await?.iter().any(lacks_it) {
             return Ok(true);
         }
     }

@@ -12,7 +12,7 @@ use quorate_proto::etcdserverpb::RangeRequest;
 use quorate_proto::etcdserverpb::range_request::SortOrder;
 use quorate_proto::etcdserverpb::request_op::Request;
 
-use super::turn::{Held, SharedKeys, all_held};
+use super::turn::{Held, SharedKeys, Turn, all_held};
 use crate::error::Error;
 use crate::key_value::KeyValue;
 use crate::txn::{Op, OpResult, Txn};
@@ -82,10 +82,13 @@ impl Situation {
         })
     }
 
-    pub(super) fn next_move(&self, keys: &SharedKeys) -> Move {
+    /// A waiter that `has_failed` outside a turn goes before the others. So it heeds neither such failures nor retries.
+    pub(super) fn next_move(&self, keys: &SharedKeys, has_failed: bool) -> Move {
         let rank = self.ahead.len();
-        let is_blocked = self.turns.iter().any(|held| held.turn.is_blocking());
-        if !is_blocked && self.turns.len() + rank < self.max_parallel {
+        let turns = self.turns.iter().filter(|held| !(has_failed && held.is_mark));
+        let blocks = if has_failed { Turn::has_stopped } else { Turn::is_blocking };
+        let is_blocked = turns.clone().any(|held| blocks(&held.turn));
+        if !is_blocked && turns.count() + rank < self.max_parallel {
             // Leave the first free slots to those ahead, so that simultaneous claims do not collide.
             let slots = (0..self.max_parallel).map(|number| keys.slot(number));
             let mut free = slots.filter(|slot| self.turns.iter().all(|held| held.key != slot));
@@ -100,7 +103,6 @@ impl Situation {
 
 #[cfg(test)]
 mod tests {
-    use super::super::turn::Turn;
     use super::*;
 
     #[test]
@@ -121,7 +123,7 @@ mod tests {
                 turns: slots.iter().map(held).collect(),
                 max_parallel: 4,
             };
-            situation.next_move(&keys)
+            situation.next_move(&keys, false)
         };
         assert_eq!(next(0, &[0, 2], &running), Move::Claim(keys.slot(1)));
         assert_eq!(next(1, &[0, 2], &running), Move::Claim(keys.slot(3)));

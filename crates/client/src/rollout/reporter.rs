@@ -222,7 +222,7 @@ pub(crate) fn incarnation(client: &Client) -> Option<u64> {
 }
 
 /// Whether two incarnations are known to differ.
-fn differ(one: Option<u64>, other: Option<u64>) -> bool {
+pub(super) fn differ(one: Option<u64>, other: Option<u64>) -> bool {
     one.zip(other).is_some_and(|(one, other)| one != other)
 }
 

@@ -55,8 +55,8 @@ pub(super) struct Held {
     pub(super) turn: Turn,
     /// The lease of the key that shows the holder to be alive; 0 without that key.
     pub(super) lease: i64,
-    /// Whether the turn itself has that lease, because it only records a failure outside a turn.
-    pub(super) ends_with_lease: bool,
+    /// Whether it only marks a failure outside a turn. A mark has that lease, too.
+    pub(super) is_mark: bool,
     /// Both are 0 until the turn is stored.
     pub(super) create_revision: i64,
     pub(super) mod_revision: i64,
@@ -88,7 +88,7 @@ impl Held {
                 is_alive: lease != 0,
             },
             lease,
-            ends_with_lease: kv.lease != 0,
+            is_mark: kv.lease != 0,
             create_revision: kv.create_revision,
             mod_revision: kv.mod_revision,
         }
@@ -112,7 +112,7 @@ impl Held {
         [&self.key, ALIVE].concat().into()
     }
 
-    /// Whether it was taken without waiting for a slot: for an urgent change, or by a failure outside a turn.
+    /// Whether it has no slot, as a mark and the turn for an urgent change.
     pub(super) fn is_extra(&self) -> bool {
         split(&self.key, TURNS).is_some_and(|(_, slot)| slot.first() == Some(&EXTRA))
     }

@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use tokio::sync::watch::Sender;
 
-use super::demand::{Attempt, Demand};
+use super::demand::{Attempt, Demand, Outcome};
 use super::participant::Participant;
 use super::record::Version;
-use super::reporter::Reporter;
+use super::reporter::{Reporter, incarnation};
+use crate::client::Client;
 use crate::clock::now;
 use crate::coordination::task::Task;
 use crate::error::Error;
@@ -30,6 +31,7 @@ use crate::error::Error;
 #[derive(Debug)]
 #[must_use = "dropping it in a turn stops the rollout"]
 pub struct Turns {
+    client: Client,
     demand: Sender<Demand>,
     task: Task,
 }
@@ -39,9 +41,10 @@ impl Turns {
     /// attempt that takes longer than `time_limit` counts as failed until it succeeds.
     pub fn new(reporter: &Reporter, max_parallel: NonZeroUsize, time_limit: Duration) -> Turns {
         let demand = Sender::new(Demand::default());
-        let participant =
-            Participant::new(reporter.join_turns(), &demand, max_parallel, time_limit);
-        Turns { demand, task: Task::spawn(|stop| participant.run(stop)) }
+        let own = reporter.join_turns();
+        let client = own.client.clone();
+        let participant = Participant::new(own, &demand, max_parallel, time_limit);
+        Turns { client, demand, task: Task::spawn(|stop| participant.run(stop)) }
     }
 
     /// Waits until the program may apply `version`.
@@ -60,7 +63,8 @@ impl Turns {
         self.finish(version, None, false);
     }
 
-    /// Says that the program cannot use `version`. That stops the rollout, even if it was not in its turn.
+    /// Says that the program cannot use `version`. That stops the rollout; if it was not in its turn, only for as long
+    /// as it runs.
     pub fn failed(&self, version: Version, reason: impl Display) {
         self.finish(version, Some(reason.to_string()), false);
     }
@@ -71,9 +75,16 @@ impl Turns {
     }
 
     fn finish(&self, version: Version, error: Option<String>, is_retrying: bool) {
+        let incarnation = incarnation(&self.client);
         self.demand.send_modify(|demand| {
             demand.attempt = None;
-            demand.conclude(version, error, is_retrying);
+            demand.conclude(Outcome {
+                version,
+                error,
+                is_retrying,
+                incarnation,
+                ..Outcome::default()
+            });
         });
     }
 
