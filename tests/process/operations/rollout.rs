@@ -27,7 +27,7 @@ impl Machine {
     }
 
     /// Sends `signal`, and waits for an orderly exit.
-    fn stop(mut self, signal: Signal) {
+    pub(super) fn stop(mut self, signal: Signal) {
         kill_process(Pid::from_child(&self.0), signal).unwrap();
         assert!(block_until("sync exits", || self.0.try_wait().unwrap()).success());
     }
@@ -416,7 +416,7 @@ fn wait_outlasts_a_check_and_a_command_that_fail_once() {
 }
 
 /// Saves a snapshot, runs `lose`, and restores the snapshot with higher revisions.
-async fn restore_after(server: &mut Server, lose: impl AsyncFnOnce()) {
+pub(super) async fn restore_after(server: &mut Server, lose: impl AsyncFnOnce()) {
     let launch = server.launched().clone();
     let folder = tempfile::tempdir().unwrap();
     let backup = folder.path().join("backup.db");

@@ -1,10 +1,14 @@
 //! `--undo-on-failure`: takes a command's own change back if its wait fails by a rejection.
 //!
 //! The command keeps the earlier values, because a long rollout can outlast the history. Like `undo`, this reverts all
-//! keys or none: a mix with another writer's change would be settings that neither has chosen.
+//! keys or none: a mix with another writer's change would be settings that neither has chosen. Only deleted keys that had
+//! a lease stay deleted, because they belong to running clients. If another client creates a deleted key and deletes it
+//! again, that leaves no trace, and the key is restored.
 
 use clap::Args;
+use quorate_client::{Compare, Op};
 use quorate_proto::mvccpb::KeyValue;
+use tonic::Code;
 
 use super::batches::{Batches, Failure, conflict, with_room_for};
 use super::plan::Plan;
@@ -22,7 +26,7 @@ pub(crate) struct UndoOnFailureArgs {
     #[command(flatten)]
     wait: WaitArgs,
     /// Wait, and take the change back if a reporter rejects it or dies in its turn; still exits with 78
-    #[arg(long)]
+    #[arg(long, group = "waiting")]
     undo_on_failure: bool,
 }
 
@@ -61,7 +65,8 @@ impl UndoOnFailureArgs {
         };
         if !is_rejected {
             let hint = format!(
-                "{hint}\nThe change was not undone, because no reporter is known to have failed with it."
+                "{hint}\nThe change was not undone. Only a rejection of it, or a death in a turn with it, causes that, and not on \
+                 a machine that was given up on."
             );
             return Err(Error::NotApplied { text, hint, is_rejected });
         }
@@ -101,6 +106,12 @@ async fn revert(
     if plan.changes.is_empty() {
         return Ok(None);
     }
+    if let [Difference { old: Some(now), new: Some(earlier) }] = &plan.changes[..]
+        && now.lease != earlier.lease
+    {
+        let revision = restore_with_lease(client, now, earlier).await?;
+        return Ok(Some((plan, revision)));
+    }
     // Deletions take room, too.
     let sizes = plan.changes.iter().flat_map(|it| it.new.as_ref().or(it.old.as_ref()));
     let sizes = sizes.map(|kv| (kv.key.clone(), kv.value.clone())).collect();
@@ -110,6 +121,24 @@ async fn revert(
         Err(Failure::Outdated) => Err(conflict()),
         Err(Failure::Other(error)) => Err(error),
     }
+}
+
+/// Undoes a `put` that has replaced the lease of its key, which no other command does. If the earlier lease has ended
+/// meanwhile, the key would be gone, too.
+async fn restore_with_lease(
+    client: &Client,
+    now: &KeyValue,
+    earlier: &KeyValue,
+) -> Result<i64, Error> {
+    let is_unchanged = Compare::mod_revision(&now.key).equals(now.mod_revision);
+    let write = |operation| client.txn().when(is_unchanged.clone()).then(operation).commit();
+    let written = match write(Op::put_with_lease(&now.key, &earlier.value, earlier.lease)).await {
+        Err(error) if error.status().is_some_and(|status| status.code() == Code::NotFound) => {
+            write(Op::delete(&now.key)).await?
+        }
+        written => written?,
+    };
+    written.succeeded.then_some(written.revision).ok_or_else(conflict)
 }
 
 /// The changes from the current state of the keys to their earlier one. Fails if another client has written one of
@@ -122,8 +151,7 @@ async fn reverse(client: &Client, change: &Change<'_>) -> Result<Plan, Error> {
     let mut plan = Plan::default();
     let mut foreign = Vec::new();
     for (difference, now) in differences.into_iter().zip(read_keys(client, &keys).await?) {
-        let lease_now = now.as_ref().map_or(0, |kv| kv.lease);
-        if difference.old.as_ref().is_some_and(|old| old.lease != lease_now) {
+        if difference.new.is_none() && difference.old.as_ref().is_some_and(|old| old.lease != 0) {
             eprintln!("Left alone because of a lease: {}", readable(difference.key()));
         } else if value(&now) != value(&difference.new)
             || now.as_ref().is_some_and(|kv| kv.mod_revision > change.revision)

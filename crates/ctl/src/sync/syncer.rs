@@ -126,7 +126,10 @@ impl Syncer<'_> {
         if self.args.max_parallel.is_none() {
             self.apply(newest);
         } else if Box::pin(self.apply_start(&newest)).await? != Origin::Newest {
-            eprintln!("The newest settings are left out, because they are not proven yet.");
+            eprintln!(
+                "The newest settings are left out, because no rollout has proven them yet. `quoratectl rollout PREFIX \
+                 --all-at-once` overrules that."
+            );
         }
         match self.publish().await? {
             Err(Refusal::Guard(Objection::Empty(error) | Objection::Unavailable(error))) => {
@@ -277,16 +280,16 @@ impl Syncer<'_> {
         let Progress { inventory, refusal, command_failure, skipped, is_inherited, .. } =
             &self.progress;
         let failure = refusal.as_ref().or(command_failure.as_ref());
+        // If the cluster was restored after this update was read, the next update replaces it.
+        if inventory.incarnation.zip(self.source.incarnation()).is_some_and(|(old, new)| old != new)
+        {
+            return;
+        }
         // A skipped key does not keep the turn, because the command has accepted the files without it.
         if let Some(turns) = &mut self.turns {
             turns.conclude(inventory.version(), failure, is_retrying);
         }
-        // If the cluster was restored after this update was read, the next update replaces it.
-        let incarnations = inventory.incarnation.zip(self.source.incarnation());
-        if *is_inherited || incarnations.is_some_and(|(old, new)| old != new) {
-            return;
-        }
-        if let Some(reports) = &mut self.reports {
+        if let Some(reports) = self.reports.as_mut().filter(|_| !is_inherited) {
             reports.report(inventory, failure.or(skipped.as_ref()), is_retrying);
         }
     }
@@ -333,7 +336,10 @@ impl Syncer<'_> {
     fn apply(&mut self, update: Update) {
         let is_watched = matches!(update.keys, Keys::Changed(_));
         self.progress.label = update.label;
-        self.progress.failures = 0;
+        // In a turn, a busy prefix must not keep a failure from becoming final, or no wait would end.
+        if self.turns.is_none() || !self.is_retrying(self.progress.failures) {
+            self.progress.failures = 0;
+        }
         self.progress.is_inherited = false;
         self.progress.is_proven = false;
         self.progress.is_continuous &= is_watched;

@@ -3,13 +3,13 @@
 use std::fs;
 
 use rustix::process::Signal;
-use support::ctl::command_line;
+use support::ctl::{command_line, ctl};
 use support::program::output;
 use support::wait::block_until;
 
 use super::fleet::Fleet;
 use crate::client::setup::programs;
-use crate::operations::rollout::Machine;
+use crate::operations::rollout::{Machine, restore_after};
 
 /// Stops the rollout with a bad value, and returns the machine that has it.
 fn stop_rollout(fleet: &Fleet) -> String {
@@ -156,6 +156,60 @@ fn machine_that_fails_at_its_start_and_ends_blocks_no_other() {
     fleet.until_turns("failed", 1);
     fleet.stop("pod", Signal::TERM);
     fleet.ctl("put /app/v good --wait --ignore-gone");
+
+    // Unlike the command, the check is tried again only with the permission of the turns.
+    let mut sync = fleet.sync("picky");
+    let sync = sync.args(["--report=picky", "--check=echo >> checks; exit 124"]);
+    let picky = Machine(sync.spawn().unwrap());
+    block_until("it has retried", || (fleet.read("checks").len() > 1).then_some(()));
+    picky.stop(Signal::TERM);
+    fleet.ctl("put /app/v better --undo-on-failure --ignore-gone");
+}
+
+/// Regression: all of them got the next change at once, although they had only been waiting for their retry.
+#[test]
+fn machines_that_have_failed_at_their_start_still_take_turns() {
+    let mut fleet = Fleet::new(1, 1);
+    for name in ["a", "b", "c"] {
+        fleet.set(&format!("broken-{name}"), true);
+        fleet.start(name, &[]);
+    }
+    fleet.until_turns("failed", 3);
+    fleet.not_applied("put /app/v bad --wait");
+    fleet.not_applied("put /app/unrelated 1 --wait");
+    let victims = fleet.having("bad");
+    assert!(victims.len() == 1 && victims != ["m0"], "{victims:?}");
+    ["a", "b", "c"].into_iter().for_each(|name| fleet.set(&format!("broken-{name}"), false));
+    fleet.ctl("put /app/v good --wait");
+}
+
+#[test]
+fn operator_can_release_settings_for_once_while_no_machine_runs() {
+    let mut fleet = Fleet::new(0, 1);
+    fleet.start("m0", &["--leave"]);
+    fleet.until_proven("first");
+    fleet.stop("m0", Signal::TERM);
+    fleet.ctl("put /app/v good");
+    let (value, printed) = fleet.once_in_new_directory();
+    assert!(value == "first" && printed.contains("--all-at-once"), "{printed}");
+    fleet.ctl("rollout /app/ --all-at-once");
+    assert_eq!(fleet.once_in_new_directory().0, "good");
+}
+
+/// Regression: a success from the lost history counted for the restored settings, and made them the proven ones.
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[ignore = "slow"]
+async fn restore_brings_back_the_stop_and_the_proven_settings() {
+    let mut fleet = Fleet::new(1, 1);
+    fleet.ctl("retention set /app/ --keep=1h");
+    stop_rollout(&fleet);
+    let at = fleet.server.endpoint().to_owned();
+    restore_after(&mut fleet.server, async || drop(ctl(&at, "put /app/v lost --wait"))).await;
+    fleet.until_having("bad", 1);
+    fleet.until_listed("0 current, 1 rejected");
+    assert_eq!(fleet.until_turns("failed", 1), ["m0"]);
+    assert_eq!(fleet.once_in_new_directory().0, "first");
+    fleet.ctl("put /app/v good --wait");
 }
 
 #[test]

@@ -4,9 +4,11 @@ use std::fs;
 use std::process::Stdio;
 
 use support::ctl::{command_line, try_ctl};
+use support::program::quoratectl;
 
 use super::fleet::Fleet;
 use crate::client::setup::programs;
+use crate::operations::rollout::Machine;
 
 #[test]
 fn every_command_that_writes_undoes_its_rejected_change() {
@@ -69,6 +71,35 @@ fn change_of_another_writer_is_never_undone() {
         assert_eq!(put.wait().unwrap().code(), Some(78));
         assert_eq!([fleet.stored("v"), fleet.stored("other")], [expected, "1"]);
     }
+}
+
+#[test]
+fn put_that_has_replaced_a_lease_is_undone_with_it() {
+    let fleet = Fleet::new(1, 1);
+    let granted = fleet.ctl("lease grant 600");
+    let lease = granted.split(' ').nth(1).unwrap();
+    let is_leased = || fleet.ctl(&format!("lease timetolive {lease} --keys")).contains("/app/v");
+    fleet.not_applied(&format!("put /app/v bad --lease={lease} --undo-on-failure"));
+    assert!(fleet.stored("v") == "first" && !is_leased());
+    fleet.ctl(&format!("put /app/v leased --lease={lease} --wait"));
+    fleet.not_applied("put /app/v bad --undo-on-failure");
+    assert!(fleet.stored("v") == "leased" && is_leased());
+}
+
+/// Regression: each change gave the machine three new attempts, so the wait never saw a final rejection.
+#[test]
+fn rejection_becomes_final_on_a_busy_prefix() {
+    let fleet = Fleet::new(0, 1);
+    let script =
+        r#"[ "$(cat web/v)" != bad ] || { "$0" --endpoints="$1" put /app/busy $$; exit 1; }"#;
+    let mut sync = fleet.sync("web");
+    sync.args(["--", "sh", "-c", script]).arg(quoratectl()).arg(fleet.server.endpoint());
+    let _machine = Machine(sync.stdout(Stdio::null()).spawn().unwrap());
+    fleet.until_listed("1 current");
+    assert!(
+        fleet.not_applied("put /app/v bad --wait=50s --undo-on-failure").contains("it was undone")
+    );
+    fleet.until_listed("1 current");
 }
 
 #[test]

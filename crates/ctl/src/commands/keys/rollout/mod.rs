@@ -43,8 +43,8 @@ and its command has exited with 0. One that is gone stays in the list until it r
 `import`, `put`, `del`, `edit`, `copy`, `undo` and `rollback` wait for the reporters with --wait.
 
 With `sync --max-parallel`, a machine that fails or dies in its turn stops the rollout, until it succeeds with a later \
-change. --give-up continues without it: one that is gone is forgotten, and the failures of one that still runs stop \
-nothing until it succeeds again. --all-at-once overrules the turns for the current settings only.
+change. --give-up passes the same settings on to the next machine, so undo bad ones first. It forgets a machine that \
+is gone; the failures of one that still runs stop nothing until it succeeds again. --all-at-once overrules the turns for the current settings only.
 
   quoratectl rollout /app/
   quoratectl rollout /app/ --forget=web3
@@ -179,13 +179,18 @@ async fn give_up(names: &[String], client: &Client, scope: &Scope) -> Result<(),
 async fn skip_turns(client: &Client, scope: &Scope) -> Result<(), Error> {
     let reports = reports_within(client, scope).await?;
     let takes_turns = |report: &&Report| report.record.as_ref().is_some_and(|it| it.takes_turns);
-    let prefixes =
-        BTreeSet::from_iter(reports.iter().filter(takes_turns).map(|report| &report.prefix));
+    let mut prefixes =
+        BTreeSet::from_iter(reports.iter().filter(takes_turns).map(|it| &it.prefix[..]));
     if prefixes.is_empty() {
-        return Err(Error::Hinted {
-            text: "no reporter of this prefix takes turns".to_owned(),
-            hint: "Name the whole prefix that `sync --max-parallel` follows. `quoratectl rollout ''` lists all.".to_owned(),
-        });
+        // `sync --once` heeds this even while no reporter runs.
+        let is_known = client.explained(client.proven_revision(scope.prefix())).await?.is_some();
+        if !is_known && !client.explained(scope.reports(client)).await?.is_empty() {
+            return Err(Error::Hinted {
+                text: "no reporter of this prefix takes turns".to_owned(),
+                hint: "Name the whole prefix that `sync --max-parallel` follows. `quoratectl rollout ''` lists all.".to_owned(),
+            });
+        }
+        prefixes.insert(scope.prefix());
     }
     for prefix in prefixes {
         written(client, "--all-at-once", prefix, client.skip_turns(prefix).await).await?;

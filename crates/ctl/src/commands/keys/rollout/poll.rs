@@ -112,9 +112,17 @@ pub(super) async fn until_settled(
     let mut latest = Survey::take(client, scope, revision).await;
     let mut deadline = Deadline::new(limit, now());
     let mut pause = POLL_PAUSE;
+    let mut has_seen_stop = false;
     loop {
         match &latest {
-            Ok(survey) if is_held_up_by(survey, Row::has_stopped_at_change) => break,
+            Ok(survey) if is_held_up_by(survey, Row::has_stopped_at_change) => {
+                // A turn can show a failure a moment before the report does. Read once more for the full picture.
+                let lags =
+                    survey.rows.iter().any(|row| row.has_stopped_at_change() && row.is_pending());
+                if !lags || std::mem::replace(&mut has_seen_stop, true) {
+                    break;
+                }
+            }
             Ok(survey) if survey.rows.iter().any(Row::is_pending) => {
                 deadline.observe(survey, now());
                 pause = pause.max(pause_for_participants(survey));

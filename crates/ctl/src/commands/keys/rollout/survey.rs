@@ -143,7 +143,9 @@ impl Row {
 
     /// Whether it has failed or died in a turn, for whichever change.
     pub(super) fn has_stopped(&self) -> bool {
-        self.report.turn.as_ref().is_some_and(Turn::has_stopped)
+        // The turn may not show that yet, or on a busy prefix may show the next attempt already.
+        let has_rejected = self.status == Status::Rejected && !self.is_retrying();
+        self.report.turn.as_ref().is_some_and(|turn| turn.has_stopped() || has_rejected)
     }
 
     /// Whether that has happened with the change in question. After an earlier one, it is about to try this.
@@ -172,13 +174,16 @@ impl Row {
         has_failed && !self.report.is_given_up
     }
 
+    fn is_retrying(&self) -> bool {
+        self.report.record.as_ref().is_some_and(|record| record.is_retrying)
+    }
+
     /// Whether its final outcome is still to come.
     pub(super) fn is_pending(&self) -> bool {
-        let is_retrying = self.report.record.as_ref().is_some_and(|record| record.is_retrying);
         match self.status {
             Status::Current => false,
             Status::Behind => true,
-            Status::Rejected => is_retrying,
+            Status::Rejected => self.is_retrying(),
             // Its turn has a lease of its own, which is about to show whether it has died.
             Status::Gone => self.is_in_turn(),
         }
@@ -194,6 +199,7 @@ impl Row {
     /// The last error as one line, without control characters; empty if there is none.
     pub(super) fn error(&self) -> String {
         let error = self.report.record.as_ref().and_then(|record| record.error.as_ref());
+        let error = error.or_else(|| self.report.turn.as_ref()?.error.as_ref());
         error.map(|error| readable(error.as_bytes())).unwrap_or_default()
     }
 }

@@ -48,7 +48,10 @@ pub(super) fn how_to_overrule(survey: &Survey) -> Vec<String> {
     let mut lines = Vec::new();
     if let Some(Row { report, .. }) = stops.first() {
         let give_up = format!("--give-up={}", shell_word(report.name.as_bytes()));
-        lines.push(format!("To give up on a machine: {}", command(&report.prefix, &give_up)));
+        lines.push(format!(
+            "If the fault is the machine's, and the next may get these settings: {}",
+            command(&report.prefix, &give_up)
+        ));
     }
     let prefixes = BTreeSet::from_iter(stops.iter().map(|row| &row.report.prefix));
     for prefix in prefixes.into_iter().take(NAMED_MAX) {
@@ -62,11 +65,11 @@ pub(super) fn how_to_overrule(survey: &Survey) -> Vec<String> {
 
 fn describe_stop(row: &Row) -> String {
     let error = row.report.turn.as_ref().and_then(|turn| turn.error.as_ref());
-    let error = error.map(|error| readable(error.as_bytes()));
-    let reason = match error {
+    let reason = match error.map(|error| readable(error.as_bytes())) {
         Some(error) if row.has_lost_turn() => format!("it is gone, and had failed: {error}"),
         Some(error) => error,
-        None => "it has died, hung or lost contact in its turn".to_owned(),
+        None if row.has_lost_turn() => "it has died, hung or lost contact in its turn".to_owned(),
+        None => row.error(),
     };
     format!(
         "The rollout of {} has stopped at {}: {reason}",

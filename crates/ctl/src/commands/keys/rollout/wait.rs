@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::time::Duration;
 
 use bytes::Bytes;
-use clap::Args;
+use clap::{ArgGroup, Args};
 use quorate_client::rollout::{Report, Status};
 use quorate_proto::etcdserverpb::{DeleteRangeRequest, RangeRequest};
 
@@ -20,12 +20,14 @@ use crate::terminal::paint::{counted, readable};
 
 /// The flags of all commands that can wait for reporters.
 #[derive(Args, Clone, Debug, Default)]
+#[command(group(ArgGroup::new("waiting").multiple(true)))]
 pub(crate) struct WaitArgs {
-    /// Wait until all reporters have applied the change, or exit with 78; up to 1m after the last turn, or --wait=DURATION
+    /// Wait until all reporters have applied the change, or exit with 78; for 1m, longer while machines take turns, or --wait=DURATION
     #[arg(long, value_name = "DURATION", num_args = 0..=1, require_equals = true, value_parser = duration::parse)]
+    #[arg(group = "waiting")]
     wait: Option<Option<Duration>>,
     /// With --wait, only warn of reporters that are gone, although they may still run with old settings
-    #[arg(long, requires = "wait", hide_short_help = true)]
+    #[arg(long, requires = "waiting", hide_short_help = true)]
     ignore_gone: bool,
     /// Whether the command takes a rejected change back itself.
     #[arg(skip)]
@@ -175,19 +177,19 @@ impl WaitArgs {
         let against =
             |row: &&Row| fallback.is_none() && revision.is_some_and(|it| row.speaks_against(it));
         let rejecting = Vec::from_iter(others.iter().copied().filter(against));
-        if !self.undoes || rejecting.is_empty() {
+        let undoes = self.undoes && written.is_some() && !rejecting.is_empty();
+        if !undoes {
             lines.extend(how_to_overrule(&survey));
         }
-        if let Some(Written::As(revision)) =
-            written.filter(|_| !self.undoes && !rejecting.is_empty())
-        {
+        // Scripts take this from the end of the error.
+        if let Some(Written::As(revision)) = written.filter(|_| !undoes && !rejecting.is_empty()) {
             lines.push(Box::pin(how_to_undo(client, scope, &rejecting, revision)).await);
         }
-        let reason = format!(
-            "not applied by {} of {}",
-            others.len(),
-            counted(survey.rows.len(), "reporter")
-        );
+        if self.undoes && written.is_none() {
+            lines.push("This command has changed nothing, so it has nothing to undo.".to_owned());
+        }
+        let all = counted(survey.rows.len(), "reporter");
+        let reason = format!("not applied by {} of {all}", others.len());
         Err(failure(reason, lines.join("\n"), !rejecting.is_empty()))
     }
 }
