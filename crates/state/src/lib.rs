@@ -110,7 +110,7 @@ pub use response::{
 };
 pub use retention::{
     RETENTION_BUCKET, RETENTION_BYTES_DEFAULT, RETENTION_KEY_BYTES_MAX, Replay, Replayed,
-    TOMBSTONE_BYTES, Trim, keeps_history, last_deletion, plan_eviction, plan_forgetting, plan_trim,
+    TOMBSTONE_BYTES, Trim, keeps_history, plan_eviction, plan_forgetting, plan_purge, plan_trim,
 };
 pub use revision::{Position, Revision};
 pub use snapshot::export::{Export, RecordSizes, SizesStep};

@@ -10,12 +10,13 @@ use quorate_proto::quorate::command::RetentionChange;
 use quorate_proto::quorate::command::command::Body;
 use quorate_proto::quorate::command::retention_change::{self, Change, Evict, Purge};
 use quorate_proto::quorate::operate::{
-    ListChangesRequest, Moment, PurgeRequest, RetentionRule, RetentionStatus,
+    ForgottenDeletions, ListChangesRequest, Moment, PurgeRequest, PurgeResponse, RetentionRule,
+    RetentionStatus,
 };
 use quorate_state::level::{V0_6, V0_7, V0_8};
 use quorate_state::{
-    Access, KeyRange, RequestError, TOMBSTONE_BYTES, Trim, keeps_history, last_deletion,
-    plan_eviction, plan_forgetting, plan_trim,
+    Access, KeyRange, RequestError, TOMBSTONE_BYTES, Trim, keeps_history, plan_eviction,
+    plan_forgetting, plan_purge, plan_trim,
 };
 use quorate_tasks::clock;
 
@@ -62,8 +63,8 @@ impl KeyHistory {
         Ok(list)
     }
 
-    /// Purges the history of a range before its last change, and returns the revision of that change. From feature level
-    /// 7 on, this includes the tombstones that a rule keeps for watches.
+    /// Purges the history of a range before its last change. From feature level 7 on, this includes the tombstones that a
+    /// rule keeps for watches. The response has no header.
     ///
     /// # Errors
     /// If the range has no history; see also [`KeyHistory::change_retention`].
@@ -72,34 +73,36 @@ impl KeyHistory {
         client: &Client,
         PurgeRequest { key, range_end }: PurgeRequest,
         memory: &mut Charge,
-    ) -> Result<i64, Error> {
+    ) -> Result<PurgeResponse, Error> {
         let newest = ListChangesRequest { key, range_end, limit: 1, ..Default::default() };
         let last = self.list_changes(client, newest.clone(), memory).await?.changes.pop();
         let last = last.map(|it| Moment { revision: it.revision, time_unix_ms: it.time_unix_ms });
-        let last_deletion = self.last_deletion(&newest).await?;
+        let forgotten = self.plan_purge(&newest).await?;
         // The history lacks a deletion of which only the tombstone is left.
-        let deleted =
-            (last_deletion > 0).then_some(Moment { revision: last_deletion, time_unix_ms: 0 });
-        let last = deleted.into_iter().chain(last).max_by_key(|it| it.revision);
-        let last = last.ok_or(RequestError::KeyNotFound)?;
+        let revision = last.map(|it| it.revision).max(forgotten.as_ref().map(|it| it.revision));
+        let revision = revision.ok_or(RequestError::KeyNotFound)?;
         let ListChangesRequest { key, range_end, .. } = newest;
-        let purge = Purge { key, range_end, oldest: Some(last), last_deletion };
+        let purge = Purge { key, range_end, oldest: last, forgotten: forgotten.clone() };
         self.change_retention(client, Change::Purge(purge)).await?;
-        Ok(last.revision)
+        let is_compacted = revision <= self.reads.revisions().compact;
+        Ok(PurgeResponse { header: None, revision, is_compacted, forgotten })
     }
 
-    /// The last revision whose tombstone a purge of `range` has to forget; 0 for none.
-    async fn last_deletion(self: &Arc<Self>, range: &ListChangesRequest) -> Result<i64, Error> {
+    /// Finds the deletions that a purge of `range` has to forget, on a blocking thread.
+    async fn plan_purge(
+        self: &Arc<Self>,
+        range: &ListChangesRequest,
+    ) -> Result<Option<ForgottenDeletions>, Error> {
         if self.node.level() < V0_8 {
-            return Ok(0);
+            return Ok(None);
         }
         let history = Arc::clone(self);
         let ListChangesRequest { key, range_end, .. } = range.clone();
-        let scan = move || {
+        let plan = move || {
             let lock = || history.reads.blocking_state();
-            Ok::<_, Error>(last_deletion(&lock, &key, &range_end))
+            Ok::<_, Error>(plan_purge(&lock, &key, &range_end))
         };
-        run_blocking(scan).await
+        run_blocking(plan).await
     }
 
     /// A revision at which the keys of `range` were as at `unix_ms`.

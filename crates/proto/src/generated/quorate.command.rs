@@ -265,9 +265,9 @@ pub mod retention_change {
         pub range_end: ::prost::bytes::Bytes,
         #[prost(message, optional, tag = "3")]
         pub oldest: ::core::option::Option<super::super::operate::Moment>,
-        /// From level 7 on, and only in a user's purge: the tombstones up to this revision are forgotten. 0 for none.
-        #[prost(int64, tag = "4")]
-        pub last_deletion: i64,
+        /// From level 7 on, and only in a user's purge. The prefix includes the range.
+        #[prost(message, optional, tag = "4")]
+        pub forgotten: ::core::option::Option<super::super::operate::ForgottenDeletions>,
     }
     /// Removes history that exceeds the size of a rule, unless the rule has changed since the leader planned that.
     #[derive(Clone, PartialEq, ::prost::Message)]

@@ -175,7 +175,7 @@ pub struct PurgeRequest {
     #[prost(bytes = "bytes", tag = "2")]
     pub range_end: ::prost::bytes::Bytes,
 }
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PurgeResponse {
     #[prost(message, optional, tag = "1")]
     pub header: ::core::option::Option<super::super::etcdserverpb::ResponseHeader>,
@@ -185,6 +185,19 @@ pub struct PurgeResponse {
     /// Whether that revision is compacted. If not, etcd's API still serves the purged versions.
     #[prost(bool, tag = "3")]
     pub is_compacted: bool,
+    /// Missing if a rule remembered no deletion in the range, and below feature level 7.
+    #[prost(message, optional, tag = "4")]
+    pub forgotten: ::core::option::Option<ForgottenDeletions>,
+}
+/// The deletions that a purge forgets, because they show the names of keys. Once they are compacted, a watch that
+/// overlaps the prefix may not resume from `revision` or earlier.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ForgottenDeletions {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub prefix: ::prost::bytes::Bytes,
+    /// The last deletion in the purged range.
+    #[prost(int64, tag = "2")]
+    pub revision: i64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RangeAtRequest {

@@ -128,6 +128,7 @@ impl State {
         let value = schema::encode_compact(revision, compaction.finished);
         pending.metadata.put(COMPACT, value);
         pending.digest.add_number(Subject::Compaction, revision.cast_unsigned());
+        self.drop_obsolete_purges(pending);
         Ok(())
     }
 

@@ -3,7 +3,7 @@
 //! The space may be used by one large key, or by thousands of small ones such as `/app/jobs/…`. The table has no room
 //! for a span for each. So the history is taken from *groups*: the keys or longest prefixes that each hold a given
 //! fraction of all bytes. The largest groups are cut to one common size, oldest versions first. Keys outside the groups
-//! lose nothing.
+//! lose nothing. If the table has too little room, the groups get wider, and neighbouring keys lose history, too.
 
 use std::ops::Deref;
 
@@ -152,7 +152,7 @@ pub fn plan_eviction<S: Deref<Target = State>>(
         let mut newest = Newest::within(size);
         visit_all(&group, &mut |_, version| newest.add(version));
         let oldest = Some(newest.oldest(&lock())?);
-        Some(Purge { key: group.key, range_end: group.range_end, oldest, last_deletion: 0 })
+        Some(Purge { key: group.key, range_end: group.range_end, oldest, forgotten: None })
     };
     groups.into_iter().filter(|group| group.bytes > size).filter_map(cut).collect()
 }

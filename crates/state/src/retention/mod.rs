@@ -14,10 +14,12 @@
 //! - `evict`: chooses the keys that lose history if the size is exceeded.
 //! - `replay`: the events for a watch. `tombstones`: bounds what is kept to find the gaps among them.
 //! - `quiet`: the prefixes that keep their tombstones when the keys around them forget theirs.
+//! - `names`: the tombstones that a purge forgets.
 //!
 //! **Invariant:** from the oldest retained revision of a key on, all its versions without a lease exist.
 
 mod evict;
+mod names;
 mod quiet;
 mod replay;
 #[cfg(test)]
@@ -41,11 +43,12 @@ use crate::kv::write::PendingWrites;
 use crate::level::{V0_6, V0_7, V0_8};
 use crate::{KeyRange, Pin, RequestError, Response, State, schema};
 pub use evict::plan_eviction;
+pub use names::plan_purge;
 pub use replay::{Replay, Replayed};
 use table::Horizon;
 pub(crate) use table::Retention;
 pub use table::{KEY_BYTES_MAX as RETENTION_KEY_BYTES_MAX, RETENTION_BYTES_DEFAULT, keeps_history};
-pub use tombstones::{TOMBSTONE_BYTES, last_deletion, plan_forgetting};
+pub use tombstones::{TOMBSTONE_BYTES, plan_forgetting};
 pub use trim::{Trim, plan_trim};
 
 /// The bucket of a backup that has the result of [`State::export_retention`]. etcd and earlier releases ignore it.
@@ -112,8 +115,11 @@ impl State {
             Some(Change::Trim(trim)) => changed.trim(trim),
             Some(Change::Purge(purge)) => {
                 changed.purge(purge)?;
-                if self.level() >= V0_8 && (1..=self.revision).contains(&purge.last_deletion) {
-                    changed.forget_purged(purge);
+                if let Some(forgotten) = &purge.forgotten
+                    && self.level() >= V0_8
+                    && (1..=self.revision).contains(&forgotten.revision)
+                {
+                    changed.forget_purged(KeyRange::new(&purge.key, &purge.range_end), forgotten);
                 }
             }
             None => return Err(RequestError::RetentionInvalid),
@@ -155,6 +161,18 @@ impl State {
         }
         let mut changed = Retention::clone(&self.retention);
         changed.serve_watches(self.compact_revision());
+        self.store_retention(changed, pending);
+    }
+
+    /// Drops the purges that a compaction has made obsolete, because their spans spell the purged keys.
+    pub(crate) fn drop_obsolete_purges(&mut self, pending: &mut PendingWrites) {
+        let compact_revision = self.compact_revision();
+        if self.level() < V0_8 || !self.retention.has_obsolete_purge(compact_revision) {
+            return;
+        }
+        let mut changed = Retention::clone(&self.retention);
+        // The table only shrinks, so it fits.
+        changed.simplify(compact_revision).ok();
         self.store_retention(changed, pending);
     }
 

@@ -274,7 +274,10 @@ fn random_commands(rng: &mut fastrand::Rng, state: &State, unix_ms: u64) -> Vec<
         43 | 44 if state.level() >= V0_8 => set(prefix, 0, 0),
         43..48 => set(prefix, rng.u64(1..100), rng.u64(..9000)),
         48 => change(Change::Delete(prefix.into())),
-        49 => purge_with_name(key, revision, rng.choice([0, revision]).unwrap()),
+        49 => {
+            let forgotten = plan_purge(&|| state, key.as_bytes(), b"").filter(|_| rng.bool());
+            purge_with_name(key, revision, forgotten)
+        }
         50..53 => raise_to(rng.choice([V0_7, V0_8]).unwrap()),
         53 => return evictions(state, unix_ms),
         54..57 => return forgettings(state, rng.u64(..200)),
@@ -326,7 +329,8 @@ impl Model {
                 }
                 Change::Purge(it) => {
                     self.removed = self.removed.max(it.oldest.unwrap().revision);
-                    self.forgotten = self.forgotten.max(it.last_deletion + 1);
+                    let forgotten = it.forgotten.as_ref().map_or(0, |it| it.revision + 1);
+                    self.forgotten = self.forgotten.max(forgotten);
                 }
             },
             _ => {}

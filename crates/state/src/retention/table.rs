@@ -10,7 +10,7 @@ use prost::Message;
 use quorate_proto::quorate::command::StoredRetention;
 use quorate_proto::quorate::command::retention_change::{Evict, Purge, Trim};
 use quorate_proto::quorate::command::stored_retention::Span;
-use quorate_proto::quorate::operate::{Moment, RetentionRule};
+use quorate_proto::quorate::operate::{ForgottenDeletions, Moment, RetentionRule};
 use quorate_storage::{Backend, StorageError};
 
 use crate::kv::key_range::prefix_end;
@@ -20,13 +20,9 @@ use crate::{KeyRange, RequestError};
 
 /// These limits bound the size of the table, which is stored as one value. The texts of the refusals state them.
 const RULES_MAX: usize = 256;
-const SPANS_MAX: usize = 4 * RULES_MAX;
+pub(super) const SPANS_MAX: usize = 4 * RULES_MAX;
 /// The longest prefix of a rule, and the longest bound of a purged range.
 pub const KEY_BYTES_MAX: usize = 512;
-
-/// Once the keys differ this often in how far their tombstones reach back, a purge must not add to that. Such spans do
-/// not expire, and would otherwise fill the table.
-const PURGE_BOUNDS_MAX: usize = SPANS_MAX / 8;
 
 /// The size of a rule that names none.
 pub const RETENTION_BYTES_DEFAULT: u64 = 64 << 20;
@@ -216,9 +212,14 @@ impl Retention {
         &self.0.rules
     }
 
+    /// The rule that applies to `key`.
+    pub(super) fn rule_for(&self, key: &[u8]) -> Option<&RetentionRule> {
+        rule_of(&self.0.rules, key)
+    }
+
     /// Whether `rule` is the one that applies to `key`.
     pub(super) fn applies(&self, rule: &RetentionRule, key: &[u8]) -> bool {
-        rule_of(&self.0.rules, key) == Some(rule)
+        self.rule_for(key) == Some(rule)
     }
 
     /// The number of spans that start at or before `key`.
@@ -270,6 +271,17 @@ impl Retention {
         self.spans_of_rule(rule).filter_map(evicted)
     }
 
+    /// The moments up to which a user or the size of `rule` has removed the history of some keys.
+    pub(super) fn purges(&self, rule: &RetentionRule) -> impl Iterator<Item = Moment> {
+        self.spans_of_rule(rule).filter_map(|span| span.purged)
+    }
+
+    /// Whether [`Retention::simplify`] would drop a purge.
+    pub(super) fn has_obsolete_purge(&self, compact_revision: i64) -> bool {
+        let is_obsolete = |span| (1..=oldest(span, compact_revision)).contains(&purged(span));
+        self.0.spans.iter().any(is_obsolete)
+    }
+
     /// How many more ranges can be evicted. Each may add two spans, and half of all spans are left to users.
     pub(super) fn room_for_evictions(&self) -> usize {
         (SPANS_MAX / 2).saturating_sub(self.0.spans.len()) / 2
@@ -278,16 +290,17 @@ impl Retention {
     /// How many more ranges can forget their tombstones. Their spans do not expire, so they get only half of the room
     /// for evictions.
     pub(super) fn room_for_forgetting(&self) -> usize {
-        ((SPANS_MAX / 4).saturating_sub(self.tombstone_bounds()) / 2).min(self.room_for_evictions())
+        let bounds = self.tombstone_bounds().count();
+        ((SPANS_MAX / 4).saturating_sub(bounds) / 2).min(self.room_for_evictions())
     }
 
-    /// The number of spans that have forgotten more or fewer tombstones than the span before them.
-    fn tombstone_bounds(&self) -> usize {
+    /// The starts of the spans that have forgotten more or fewer tombstones than the span before them.
+    pub(super) fn tombstone_bounds(&self) -> impl Iterator<Item = &[u8]> {
         let is_bound = |pair: &&[Span]| {
             pair[0].watch_from == pair[1].watch_from
                 && pair[0].tombstones_from != pair[1].tombstones_from
         };
-        self.0.spans.windows(2).filter(is_bound).count()
+        self.0.spans.windows(2).filter(is_bound).map(|pair| &pair[1].start[..])
     }
 
     /// The revision before which the states of `key` are purged; 0 if none are.
@@ -402,42 +415,18 @@ impl Retention {
         Ok(())
     }
 
-    /// Gives up the tombstones in the range of `purge`, up to its last deletion, because they show the names of keys.
-    pub(super) fn forget_purged(&mut self, purge: &Purge) {
-        let bounds_max = self.tombstone_bounds().max(PURGE_BOUNDS_MAX);
-        let spans = self.split(KeyRange::new(&purge.key, &purge.range_end));
-        for span in spans.iter_mut().filter(|span| span.watch_from > 0) {
-            span.tombstones_from = span.tombstones_from.max(purge.last_deletion + 1);
+    /// Gives up the tombstones in `forgotten`, but only under the rules that apply to a part of `purged`.
+    pub(super) fn forget_purged(&mut self, purged: KeyRange<'_>, forgotten: &ForgottenDeletions) {
+        let rules = self.0.rules.clone();
+        let affected = self.spans_of(purged).flatten().filter_map(|it| rule_of(&rules, &it.start));
+        let affected = Vec::from_iter(affected);
+        let ForgottenDeletions { prefix, revision } = forgotten;
+        for span in self.split(KeyRange::new(prefix, &prefix_end(prefix))) {
+            let rule = rule_of(&rules, &span.start);
+            if span.watch_from > 0 && rule.is_some_and(|rule| affected.contains(&rule)) {
+                span.tombstones_from = span.tombstones_from.max(revision + 1);
+            }
         }
-        while self.tombstone_bounds() > bounds_max {
-            self.forget_narrowest();
-        }
-    }
-
-    /// Removes a bound: the keys that share the longest prefix forget as much as a neighbour has. This usually fills
-    /// the gap between two purged keys, so that watches elsewhere are not affected.
-    fn forget_narrowest(&mut self) {
-        let is_alike = |one: &Span, next: &Span| {
-            one.watch_from == next.watch_from && one.tombstones_from == next.tombstones_from
-        };
-        let spans = &mut self.0.spans;
-        let mut end = 0;
-        let candidates = spans.chunk_by(is_alike).filter_map(|run| {
-            let start = end;
-            end += run.len();
-            let after = spans.get(end);
-            let neighbours = spans[..start].last().into_iter().chain(after);
-            let revision = neighbours
-                .filter(|it| it.watch_from == run[0].watch_from)
-                .map(|it| it.tombstones_from)
-                .filter(|revision| *revision > run[0].tombstones_from)
-                .min()?;
-            let shared = after.map_or(0, |after| shared_len(&run[0].start, &after.start));
-            Some((shared, start..end, revision))
-        });
-        let narrowest = candidates.max_by_key(|(shared, ..)| *shared);
-        let (_, run, revision) = narrowest.expect("one side of a bound has forgotten less");
-        spans[run].iter_mut().for_each(|span| span.tombstones_from = revision);
     }
 
     pub(super) fn evict(&mut self, evict: &Evict) {

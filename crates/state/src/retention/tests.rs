@@ -4,7 +4,7 @@ use bytes::Bytes;
 use quorate_proto::etcdserverpb::{CompactionRequest, LeaseGrantRequest, PutRequest, RangeRequest};
 use quorate_proto::quorate::command::command::Body;
 use quorate_proto::quorate::command::{Command, Rollback, retention_change};
-use quorate_proto::quorate::operate::ListChangesRequest;
+use quorate_proto::quorate::operate::{ForgottenDeletions, ListChangesRequest};
 use quorate_storage::memory::Memory;
 
 use super::*;
@@ -26,17 +26,21 @@ pub(super) fn set(prefix: &'static str, keep_seconds: u64, bytes_max: u64) -> Co
 }
 
 pub(super) fn purge(key: &'static str, revision: i64) -> Command {
-    purge_with_name(key, revision, 0)
+    purge_with_name(key, revision, None)
 }
 
-/// A purge that also forgets the tombstones up to `last_deletion`.
-pub(super) fn purge_with_name(key: &'static str, revision: i64, last_deletion: i64) -> Command {
+/// A purge that also forgets tombstones.
+pub(super) fn purge_with_name(
+    key: &str,
+    revision: i64,
+    forgotten: Option<ForgottenDeletions>,
+) -> Command {
     let oldest = Some(Moment { revision, time_unix_ms: 0 });
     change(Change::Purge(retention_change::Purge {
-        key: key.into(),
+        key: key.to_owned().into(),
         range_end: Bytes::new(),
         oldest,
-        last_deletion,
+        forgotten,
     }))
 }
 

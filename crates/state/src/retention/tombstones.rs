@@ -5,7 +5,11 @@
 //!
 //! Like an [eviction](super::evict), this affects only the groups of keys that hold most of them. So the addresses of
 //! one service can come and go forever, while a watch of another service stays valid.
-//! A wide group spares the [quiet](super::quiet) prefixes within it.
+//! A wide group spares the [quiet](super::quiet) prefixes within it, up to 64 of them.
+//!
+//! A rule keeps at least the newest 1 MiB of tombstones, or 8,000 keys of 50 bytes, and forgets beyond 2 MiB. The groups
+//! get wider, up to the whole rule, if over 32 prefixes share the deletions. They also do once the cluster has over 64
+//! prefixes that have forgotten some, or over 190 rules, purged ranges and such prefixes together.
 
 use std::cmp::Reverse;
 use std::convert::Infallible;
@@ -25,33 +29,6 @@ use crate::mvcc::entry::Entry;
 
 /// The size of the newest tombstones that each rule keeps. Older ones are forgotten once there are twice as many.
 pub const TOMBSTONE_BYTES: u64 = 1 << 20;
-
-/// The revision of the last deletion in the range of a request whose tombstone is left; 0 if there is none. Calls
-/// `lock` for each step.
-pub fn last_deletion<S: Deref<Target = State>>(
-    lock: &impl Fn() -> S,
-    key: &[u8],
-    range_end: &[u8],
-) -> i64 {
-    let mut last = 0;
-    let mut keys = KeyScan::new(key, range_end);
-    while !keys.is_done() {
-        let state = lock();
-        let main = state.compact_revision();
-        let Ok(()) = keys.step(&state.index, |entry| {
-            let kept = state.retention.kept(entry.key(), main);
-            let mut work = 1;
-            for (at, version) in entry.versions_from(last) {
-                work += 1;
-                if !version.is_live() && entry.is_kept(at, main, kept) {
-                    last = version.main;
-                }
-            }
-            Ok::<_, Infallible>(work)
-        });
-    }
-    last
-}
 
 /// What a scan finds of a key.
 #[derive(Debug, Clone, Copy)]
@@ -165,7 +142,7 @@ impl<S: Deref<Target = State>, L: Fn() -> S> Planner<'_, L> {
                 key,
                 range_end,
                 oldest,
-                last_deletion: 0,
+                forgotten: None,
             };
             Vec::from_iter(ranges_around(group, spared).into_iter().map(range))
         };

@@ -1,7 +1,9 @@
 //! Finds the retained history that exceeds the period or the size of its rule.
 //!
 //! The leader scans the index in steps, and proposes the result. So applying a compaction or a trim costs the same
-//! however much is retained. Only versions that a compaction would have removed count.
+//! however much is retained. Only versions that a compaction would have removed count, each with its key, its value
+//! and about 80 bytes. It scans after each compaction, and every ten minutes or hundredth of the period, whichever is
+//! shorter.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -13,6 +15,7 @@ use super::table::keeps_history;
 use crate::State;
 use crate::kv::key_range::prefix_end;
 use crate::kv::key_scan::KeyScan;
+use crate::level::V0_8;
 use crate::mvcc::entry::Entry;
 
 /// What a version takes besides its pair: its place in the index, and its stamp.
@@ -170,8 +173,10 @@ pub fn plan_trim<S: Deref<Target = State>>(
     let first_kept = newest.by_end.keys().next().copied().unwrap_or(i64::MAX);
     let is_over =
         |it: &Moment| (1..=period.start_ms).contains(&it.time_unix_ms) && it.revision < first_kept;
-    let evictions = state.retention.evictions(&rule).filter(is_over);
-    let oldest = evictions.chain(newest.oldest(state)).max_by_key(|it| it.revision);
+    // From level 7 on, the same goes for a user's purges, whose spans spell the purged keys.
+    let purges = state.retention.purges(&rule).filter(|_| state.level() >= V0_8);
+    let expired = state.retention.evictions(&rule).chain(purges).filter(is_over);
+    let oldest = expired.chain(newest.oldest(state)).max_by_key(|it| it.revision);
 
     let before = state.retention.oldest_of_rule(&rule);
     let after = oldest.filter(|it| it.revision > before.revision).unwrap_or(before);

@@ -2,11 +2,12 @@
 
 use prost::Message;
 use quorate_proto::quorate::command::command::Body;
+use quorate_proto::quorate::command::retention_change::Purge;
 use quorate_proto::quorate::command::{Command, RaiseLevel, StoredRetention};
 use quorate_storage::memory::Memory;
 
 use super::replay_tests::{compact_all, forgettings, grant, put_leased, revisions};
-use super::tests::{change, purge_with_name, restored, set};
+use super::tests::{change, purge_with_name, restored, set, trims};
 use super::*;
 use crate::level::Level;
 use crate::testing::{OPTIONS, delete, own, put};
@@ -33,6 +34,26 @@ fn installed() -> State {
 fn has_record_of(state: &State, text: &str) -> bool {
     let records = state.stored("r");
     records.iter().any(|(_, record)| record.windows(text.len()).any(|it| it == text.as_bytes()))
+}
+
+/// Whether `text` is anywhere in the storage.
+fn stores(state: &State, text: &str) -> bool {
+    let mut parts = state.stored("").into_iter().flat_map(|(key, value)| [key, value]);
+    parts.any(|part| part.windows(text.len()).any(|it| it == text.as_bytes()))
+}
+
+/// Writes, deletes and purges `key`. Returns the prefix whose deletions are forgotten.
+fn leak_and_purge(state: &mut State, key: &str) -> String {
+    state.run_at(1, &[put(key, ""), delete(key)]);
+    let forgotten = plan_purge(&|| &*state, key.as_bytes(), b"").unwrap();
+    let prefix = forgotten.prefix.escape_ascii().to_string();
+    let applied = state.run_at(1, &[purge_with_name(key, state.revision(), Some(forgotten))]);
+    assert!(applied[0].outcome.is_ok(), "{key}");
+    prefix
+}
+
+fn scrambled(number: u32) -> u32 {
+    number.wrapping_mul(0x9e37_79b1)
 }
 
 #[test]
@@ -99,9 +120,6 @@ fn history_follows_the_rule_with_the_longest_prefix() {
 /// Regression: keys without a common directory made the whole rule forget its tombstones.
 #[test]
 fn quiet_watches_outlive_locks_of_any_name() {
-    fn scrambled(number: u32) -> u32 {
-        number.wrapping_mul(0x9e37_79b1)
-    }
     let names: [fn(u32) -> String; 8] = [
         |number| format!("/locks/{number}/694d"),
         |number| format!("lock{number}/694d"),
@@ -143,34 +161,117 @@ fn quiet_watches_outlive_locks_of_any_name() {
 fn purge_forgets_the_name_from_level_7_on() {
     for (level, is_left) in [(V0_7, true), (V0_8, false)] {
         let mut state = State::at_level(level);
-        state.run_at(1, &[set("a/", 60, 0), put("a/token", ""), delete("a/token")]);
-        assert_eq!(last_deletion(&|| &state, b"a/", b"a0"), 3);
-        state.run(purge_with_name("a/token", 3, 3));
+        state.run_at(1, &[set("a/", 60, 0)]);
+        leak_and_purge(&mut state, "a/token");
         compact_all(&mut state);
         assert_eq!(has_record_of(&state, "a/token"), is_left);
-        assert_eq!(last_deletion(&|| &state, b"a/", b"a0") > 0, is_left);
+        assert_eq!(plan_purge(&|| &state, b"a/", b"a0").is_some(), is_left);
         assert_eq!(revisions(&state, "a/*", 3, false).is_some(), is_left);
         assert_eq!(revisions(&state, "a/*", 4, true), Some(vec![]));
         assert_eq!(revisions(&state, "a/other/*", 1, true), Some(vec![]));
     }
 }
 
+/// Regression: the bounds of spans spelled the name for good.
 #[test]
-fn purged_names_do_not_fill_the_table() {
+fn purged_name_is_nowhere_after_a_compaction() {
+    for key in ["/app/tokens/tok-4f9a1c", "/4f9a1c", "4f9a1c@example.com", "id:4f9a1c", "/4f9a1c/"]
+    {
+        let mut state = installed();
+        leak_and_purge(&mut state, key);
+        compact_all(&mut state);
+        assert!(!stores(&state, "4f9a1c"), "{key}");
+        assert_eq!(revisions(&state, "/app/conf/*", 1, true), Some(vec![]), "{key}");
+    }
+}
+
+#[test]
+fn purged_name_expires_with_the_period_of_its_rule_from_level_7_on() {
+    for (level, is_left) in [(V0_7, true), (V0_8, false)] {
+        let mut state = State::at_level(level);
+        state.run_at(1, &[set("a/", 60, 0), put("a/token", ""), delete("a/token")]);
+        let purge = Purge {
+            key: "a/token".into(),
+            oldest: Some(Moment { revision: 3, time_unix_ms: 1 }),
+            forgotten: plan_purge(&|| &state, b"a/token", b""),
+            ..Purge::default()
+        };
+        state.run_at(1, &[change(Change::Purge(purge))]);
+        compact_all(&mut state);
+        state.run_at(59_000, &trims(&state, 59_000));
+        assert_eq!(state.retention.purged(b"a/token"), 3);
+        state.run_at(62_000, &trims(&state, 62_000));
+        state.finish_compaction(100);
+        assert_eq!(stores(&state, "token"), is_left);
+    }
+}
+
+#[test]
+fn purges_in_one_directory_cost_two_bounds() {
     let mut state = installed();
-    state.run_at(1, &[put("s/web/1", "")]);
-    for number in 0..700_u32 {
-        let key = &*format!("s/tokens/{:x}", number.wrapping_mul(0x9e37_79b1)).leak();
-        state.run_at(1, &[put(key, ""), delete(key)]);
-        let applied = state.run_at(1, &[purge_with_name(key, state.revision(), state.revision())]);
-        assert!(applied[0].outcome.is_ok(), "purge {number}");
-        if number % 50 == 49 {
+    state.run_at(1, &[set("s/tokens/own/", 0, 0), put("s/web/1", "")]);
+    for number in 1..=300 {
+        let prefix = leak_and_purge(&mut state, &format!("s/tokens/{:08x}", scrambled(number)));
+        assert_eq!(prefix, if number == 1 { "s/tokens/9" } else { "s/tokens/" });
+        if number % 50 == 0 {
             compact_all(&mut state);
         }
     }
     assert!(!has_record_of(&state, "tokens"));
-    assert!(state.retention.room_for_forgetting() >= 64);
-    assert_eq!(revisions(&state, "s/web/*", 3, true), Some(vec![]));
+    for keys in ["s/web/*", "s/tokens/own/*"] {
+        assert_eq!(revisions(&state, keys, 3, true), Some(vec![]), "{keys}");
+    }
+    state.run(change(Change::Delete("s/tokens/own/".into())));
+    leak_and_purge(&mut state, "s/tokens/other");
+    leak_and_purge(&mut state, "s/tokens/last");
+    assert_eq!(Vec::from_iter(state.retention.tombstone_bounds()), [b"s/tokens/", b"s/tokens0"]);
+}
+
+/// Regression: from the 65th purge on, each canceled the watch of a neighbour.
+#[test]
+fn purges_cancel_only_the_watches_that_they_name() {
+    let mut state = installed();
+    let mut prefixes = Vec::new();
+    for service in 0..400 {
+        prefixes.push(leak_and_purge(&mut state, &format!("/svc/s{service:03}/secret")));
+        compact_all(&mut state);
+        assert!(state.retention.room_for_forgetting() >= 31);
+        if service == 90 || service == 399 {
+            for other in 0..400 {
+                let keys = &*format!("/svc/s{other:03}/conf/*").leak();
+                let is_named = prefixes.iter().any(|prefix| keys.starts_with(prefix));
+                assert_eq!(revisions(&state, keys, 1, true).is_none(), is_named, "{keys}");
+                assert!(!is_named || service > 90, "{keys}");
+            }
+        }
+    }
+    assert_eq!(revisions(&state, "/app/*", 1, true), Some(vec![]));
+}
+
+/// Regression: purges made room for their bounds by giving up the quiet prefixes of other directories.
+#[test]
+fn purges_leave_the_quiet_prefixes_of_other_directories() {
+    let mut state = installed();
+    let directories = ["/locks/", "/jobs/", "/sessions/"];
+    let quiet = directories.map(|it| ('g'..='z').map(move |name| format!("{it}{name}x/")));
+    let quiet = Vec::from_iter(quiet.into_iter().flatten());
+    state.run_at(1, &Vec::from_iter(quiet.iter().map(|it| put(&format!("{it}k"), ""))));
+    let start = state.revision() + 1;
+    for number in 0..3000 {
+        let key = format!("{}{:08x}", directories[number as usize % 3], scrambled(number));
+        state.run_at(1, &[put(&key, ""), delete(&key)]);
+    }
+    compact_all(&mut state);
+    (0..7).for_each(|_| drop(state.run_at(1, &forgettings(&state, BYTES_KEPT))));
+    for number in 0..200 {
+        let prefix = leak_and_purge(&mut state, &format!("/u/{:08x}", scrambled(number)));
+        assert!(prefix.starts_with("/u/"), "{prefix}");
+    }
+    compact_all(&mut state);
+    for prefix in quiet {
+        let keys = &*format!("{prefix}*").leak();
+        assert_eq!(revisions(&state, keys, start, true), Some(vec![]), "{keys}");
+    }
 }
 
 #[test]

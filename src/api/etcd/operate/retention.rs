@@ -42,9 +42,8 @@ impl Api {
                 grpc::encode(&ListRetentionResponse { header: header(), rules })
             }
             Method::Purge => {
-                let revision = member.history.purge(client, grpc::decode(message)?, memory).await?;
-                let is_compacted = revision <= member.reads.revisions().compact;
-                grpc::encode(&PurgeResponse { header: header(), revision, is_compacted })
+                let purged = member.history.purge(client, grpc::decode(message)?, memory).await?;
+                grpc::encode(&PurgeResponse { header: header(), ..purged })
             }
             Method::RetainedRange => {
                 let request = grpc::decode(message)?;
