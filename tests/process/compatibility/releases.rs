@@ -564,6 +564,25 @@ mod since_0_6 {
     }
 }
 
+/// The tests with release 0.7.0.
+mod since_0_7 {
+    use super::*;
+
+    #[tokio::test]
+    #[ignore = "it needs another release: tests/releases.sh runs it"]
+    async fn purge_warns_that_names_stay_below_level_7() {
+        let (old, _) = releases("old", "QUORATE_OLD_SERVER");
+        let cluster = Cluster::start(&old.program, 1);
+        until_level(&cluster, level::V0_7).await;
+        let at = cluster.members[0].endpoint();
+        for line in ["retention set /app/ --keep=1d", "put /app/token x", "del /app/token"] {
+            ctl(at, line);
+        }
+        let printed = support::ctl::try_ctl(at, "retention purge /app/token").unwrap();
+        assert!(printed.contains("the names of deleted keys stay"), "{printed}");
+    }
+}
+
 /// The tests with the next release.
 mod next {
     use super::*;

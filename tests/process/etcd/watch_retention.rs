@@ -13,7 +13,7 @@ use quorate_tasks::clock;
 use serde_json::Value;
 use support::client::{channel, get, kv, put, revision};
 use support::cluster::Cluster;
-use support::ctl::ctl;
+use support::ctl::{ctl, try_ctl};
 use support::server::{Server, program_under_test};
 use support::watch::{Watch, create};
 
@@ -239,10 +239,37 @@ async fn purge_forgets_a_name_that_has_no_history_any_more() {
         std::fs::read(file).unwrap().windows(10).any(|it| it == b"tok-4f9a1c")
     };
     assert!(is_in_backup());
-    ctl(at, "retention purge /app/tokens/ --prefix --yes");
+    let printed = try_ctl(at, "retention purge /app/tokens/tok-4f9a1c").unwrap();
+    let warning = "begin with \"/app/tokens/t\" may no longer resume from revision 3";
+    assert!(printed.contains(warning) && !printed.contains("feature level"), "{printed}");
     assert!(!is_in_backup());
     assert_eq!(resume(at, "/app/", 3).await, None);
     assert_eq!(resume(at, "/app/", 4).await, Some(vec![]));
+
+    // The same before the deletion is compacted, and for a prefix that is the name.
+    for flags in ["", " --prefix --yes"] {
+        ctl(at, "put /app/tokens/tok-4f9a1c x");
+        ctl(at, "del /app/tokens/tok-4f9a1c");
+        let printed = try_ctl(at, &format!("retention purge /app/tokens/tok-4f9a1c{flags}"));
+        assert!(printed.unwrap().contains("may no longer resume"));
+        compact(at);
+        assert!(!is_in_backup());
+    }
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn retention_commands_say_what_stays_and_what_ends() {
+    let cluster = Cluster::start_with(&program_under_test(), 1, &[WATCH_RULE]);
+    let at = cluster.members[0].endpoint();
+    assert!(try_ctl(at, "retention set /app/").unwrap_err().contains("--watches-only"));
+    for line in ["retention set  --keep=30d", "put /app/token x", "del /app/token"] {
+        ctl(at, line);
+    }
+    let printed = try_ctl(at, "retention purge /app/token").unwrap();
+    assert!(printed.contains("--keep=30d has passed"), "{printed}");
+    let printed = try_ctl(at, "retention delete  --yes").unwrap();
+    assert!(printed.contains("no longer outlive compaction"), "{printed}");
 }
 
 #[test]

@@ -6,11 +6,14 @@ use std::os::unix::ffi::OsStrExt;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use clap::{Args, Subcommand};
+use clap::{ArgGroup, Args, Subcommand};
+use quorate_proto::quorate::operate::operate_client::OperateClient;
 use quorate_proto::quorate::operate::retention_client::RetentionClient;
 use quorate_proto::quorate::operate::{
-    DeleteRetentionRequest, ListRetentionRequest, PurgeRequest, RetentionRule, RetentionStatus,
+    CopyStatusRequest, DeleteRetentionRequest, ForgottenDeletions, ListRetentionRequest,
+    PurgeRequest, PurgeResponse, RetentionRule, RetentionStatus,
 };
+use quorate_state::level::V0_8;
 use quorate_state::{
     RETENTION_BYTES_DEFAULT, RETENTION_KEY_BYTES_MAX, RequestError, keeps_history,
 };
@@ -53,16 +56,16 @@ const SIZE_UNITS: [(&str, u64); 7] = [
 #[derive(Subcommand, Clone, Debug)]
 pub(crate) enum RetentionCommand {
     /// Add or change the rule for a prefix
+    #[command(group(ArgGroup::new("kind").required(true).args(["keep", "watches_only"])))]
     Set {
         /// The keys that begin with this; '' for all
         #[arg(value_name = "PREFIX")]
         prefix: OsString,
         /// How long to keep a version after it was overwritten or deleted, such as 30d or 12h
         #[arg(long, value_name = "DURATION", value_parser = parse_period)]
-        #[arg(required_unless_present = "watches_only")]
         keep: Option<u64>,
         /// Keep no values, only the names of recently deleted keys, so that quiet watches outlive compaction
-        #[arg(long, conflicts_with_all = ["keep", "max_bytes"])]
+        #[arg(long, conflicts_with = "max_bytes")]
         watches_only: bool,
         /// Beyond this size, such as 500MB, the keys that use the most lose history; for a new rule, 64MiB by default
         #[arg(long, value_name = "SIZE", value_parser = parse_size)]
@@ -194,7 +197,7 @@ async fn execute(command: &RetentionCommand, client: &Client) -> Result<(String,
                 json!({ "deleted": name }),
             ));
         }
-        RetentionCommand::Purge(args) => return purge(args, client).await,
+        RetentionCommand::Purge(args) => return purge(args, &rules, client).await,
     }
     let (lines, values): (Vec<_>, Vec<_>) = rules.into_iter().map(describe).unzip();
     Ok((lines.join("\n"), values.into()))
@@ -233,10 +236,12 @@ fn confirm_loss(
     yes: bool,
 ) -> Result<(), Error> {
     let Some(old) = old else { return Ok(()) };
+    if new.is_none() {
+        eprintln!(
+            "Warning: quiet watches of these keys will no longer outlive compaction. A rule with --watches-only protects them."
+        );
+    }
     if !keeps_history(old) {
-        if new.is_none() {
-            eprintln!("Warning: quiet watches of these keys no longer outlive compaction.");
-        }
         return Ok(());
     }
     let new = new.filter(|new| keeps_history(new));
@@ -297,13 +302,27 @@ fn describe(RetentionStatus { rule, bytes, oldest }: RetentionStatus) -> (String
     (line, value)
 }
 
-async fn purge(args: &PurgeArgs, client: &Client) -> Result<(String, Value), Error> {
+async fn purge(
+    args: &PurgeArgs,
+    rules: &[RetentionStatus],
+    client: &Client,
+) -> Result<(String, Value), Error> {
     let name = readable(args.key_or_prefix.as_bytes());
     let keys = if args.prefix { format!("the keys that begin with {name:?}") } else { name };
     if args.prefix && !args.yes {
         eprintln!("This removes all past versions of {keys}, and cannot be undone.");
-        eprintln!("Watches among them from before their last deletion can no longer resume.");
+        eprintln!(
+            "If some of them were deleted, it can also cancel quiet watches in their directory."
+        );
         confirm_changes()?;
+    }
+    let rules = purged_rules(args, rules);
+    if !rules.is_empty() && !forgets_names(client).await? {
+        eprintln!(
+            "Warning: below feature level 7, the names of deleted keys stay in the store and in new backups. Upgrade all \
+             members to Quorate 0.8.0 and purge again. Or delete the rules that cover the keys, compact, and set the \
+             rules again, which gives up their history."
+        );
     }
     let (key, range_end) = key_range(&args.key_or_prefix, None, args.prefix, false);
     let call = |session: Session, request| async move {
@@ -315,19 +334,64 @@ async fn purge(args: &PurgeArgs, client: &Client) -> Result<(String, Value), Err
         }
         purged => purged?,
     };
-    let revision = purged.revision;
+    warn_after_purge(&purged, &rules);
+    let PurgeResponse { revision, is_compacted, forgotten, .. } = purged;
+    let text = format!(
+        "Purged the history of {keys} before revision {revision}. Current values are not affected."
+    );
+    let forgotten = forgotten.map(|ForgottenDeletions { prefix, revision }| {
+        json!({ "prefix": STANDARD.encode(&prefix), "name": readable(&prefix), "revision": revision })
+    });
+    Ok((text, json!({ "revision": revision, "compacted": is_compacted, "forgotten": forgotten })))
+}
+
+/// The rules that apply to some of the purged keys.
+fn purged_rules<'r>(args: &PurgeArgs, rules: &'r [RetentionStatus]) -> Vec<&'r RetentionRule> {
+    let key = args.key_or_prefix.as_bytes();
+    let is_nested = |rule: &&RetentionRule| args.prefix && rule.prefix.starts_with(key);
+    let nested = rules.iter().flat_map(|it| &it.rule).filter(is_nested);
+    covering(rules, key).take(1).chain(nested).collect()
+}
+
+/// Whether the cluster's feature level lets a purge forget the names of deleted keys.
+async fn forgets_names(client: &Client) -> Result<bool, Error> {
+    let call = |session: Session, request| async move {
+        OperateClient::new(session.channel).copy_status(request).await
+    };
+    match client.call(Repeat::Safe, &CopyStatusRequest {}, call).await {
+        Err(error) if is_unsupported(&error) => Ok(false),
+        status => Ok(status?.feature_level >= V0_8.0),
+    }
+}
+
+/// Says what a purge under `rules` leaves behind, and which watches it affects.
+fn warn_after_purge(purged: &PurgeResponse, rules: &[&RetentionRule]) {
     if !purged.is_compacted {
         eprintln!(
-            "Warning: `get --rev` and watches show the old values until you run `quoratectl compaction {revision}`."
+            "Warning: `get --rev` and watches show the old values until you run `quoratectl compaction {}`.",
+            purged.revision
+        );
+    }
+    if let Some(ForgottenDeletions { prefix, revision }) = &purged.forgotten {
+        let keys = match readable(prefix) {
+            name if name.is_empty() => "all keys".to_owned(),
+            name => format!("the keys that begin with {name:?}"),
+        };
+        eprintln!(
+            "Warning: watches of {keys} may no longer resume from revision {revision} or earlier. Restart the programs \
+             that do not recover from a canceled watch."
+        );
+        let period = rules.iter().map(|rule| rule.keep_seconds).max().filter(|it| *it > 0);
+        let and_expired = period.map_or(String::new(), |seconds| {
+            format!(", and the rule's --keep={} has passed", in_units(seconds, &PERIOD_UNITS))
+        });
+        eprintln!(
+            "Warning: new backups can contain a purged name until a revision after {revision} is compacted{and_expired}."
         );
     }
     eprintln!(
         "Warning: the members' logs, unused space in their files, and backups keep copies. Replace a leaked secret."
     );
-    let text = format!(
-        "Purged the history of {keys} before revision {revision}. Current values are not affected."
-    );
-    Ok((text, json!({ "revision": revision, "compacted": purged.is_compacted })))
 }
 
 #[cfg(test)]
