@@ -7,6 +7,8 @@
 //! From level 7 on, a rule may have no period. Such a *watch rule* keeps no versions, only the tombstones that show
 //! whether a watch has missed something.
 //!
+//! The history lacks the writes with a lease. So after a return to etcd, the `version` of a key that had some can fall.
+//!
 //! The replicated state consists of the rules, and of the oldest retained revision for each span of keys. That revision
 //! only rises, and only through the log. So all members can read the same history, however far they are with deleting.
 //!
