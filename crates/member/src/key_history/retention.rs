@@ -10,7 +10,7 @@ use quorate_proto::quorate::command::RetentionChange;
 use quorate_proto::quorate::command::command::Body;
 use quorate_proto::quorate::command::retention_change::{self, Change, Evict, Purge};
 use quorate_proto::quorate::operate::{
-    ForgottenDeletions, ListChangesRequest, Moment, PurgeRequest, PurgeResponse, RetentionRule,
+    ForgottenDeletions, ListChangesRequest, Moment, PurgeRequest, PurgeResult, RetentionRule,
     RetentionStatus,
 };
 use quorate_state::level::{V0_6, V0_7, V0_8};
@@ -73,7 +73,7 @@ impl KeyHistory {
         client: &Client,
         PurgeRequest { key, range_end }: PurgeRequest,
         memory: &mut Charge,
-    ) -> Result<PurgeResponse, Error> {
+    ) -> Result<PurgeResult, Error> {
         let newest = ListChangesRequest { key, range_end, limit: 1, ..Default::default() };
         let last = self.list_changes(client, newest.clone(), memory).await?.changes.pop();
         let last = last.map(|it| Moment { revision: it.revision, time_unix_ms: it.time_unix_ms });
@@ -85,7 +85,7 @@ impl KeyHistory {
         let purge = Purge { key, range_end, oldest: last, forgotten: forgotten.clone() };
         self.change_retention(client, Change::Purge(purge)).await?;
         let is_compacted = revision <= self.reads.revisions().compact;
-        Ok(PurgeResponse { header: None, revision, is_compacted, forgotten })
+        Ok(PurgeResult { header: None, revision, is_compacted, forgotten })
     }
 
     /// Finds the deletions that a purge of `range` has to forget, on a blocking thread.

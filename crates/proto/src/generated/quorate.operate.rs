@@ -175,7 +175,7 @@ pub struct PurgeRequest {
     #[prost(bytes = "bytes", tag = "2")]
     pub range_end: ::prost::bytes::Bytes,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PurgeResponse {
     #[prost(message, optional, tag = "1")]
     pub header: ::core::option::Option<super::super::etcdserverpb::ResponseHeader>,
@@ -183,6 +183,17 @@ pub struct PurgeResponse {
     #[prost(int64, tag = "2")]
     pub revision: i64,
     /// Whether that revision is compacted. If not, etcd's API still serves the purged versions.
+    #[prost(bool, tag = "3")]
+    pub is_compacted: bool,
+}
+/// What Purge really sends. It extends PurgeResponse as a message of its own, because a new field there would break Rust
+/// programs that build or destructure that one.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PurgeResult {
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<super::super::etcdserverpb::ResponseHeader>,
+    #[prost(int64, tag = "2")]
+    pub revision: i64,
     #[prost(bool, tag = "3")]
     pub is_compacted: bool,
     /// Missing if a rule remembered no deletion in the range, and below feature level 7.

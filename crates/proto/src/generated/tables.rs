@@ -576,6 +576,11 @@ static QUORATE_OPERATE_PURGERESPONSE: Message = Message { name: "quorate.operate
     Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(&ETCDSERVERPB_RESPONSEHEADER), is_repeated: false, oneof: "" },
     Field { number: 2, name: "revision", json_name: "revision", kind: Kind::Int64, is_repeated: false, oneof: "" },
     Field { number: 3, name: "is_compacted", json_name: "isCompacted", kind: Kind::Bool, is_repeated: false, oneof: "" },
+] };
+static QUORATE_OPERATE_PURGERESULT: Message = Message { name: "quorate.operate.PurgeResult", fields: &[
+    Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(&ETCDSERVERPB_RESPONSEHEADER), is_repeated: false, oneof: "" },
+    Field { number: 2, name: "revision", json_name: "revision", kind: Kind::Int64, is_repeated: false, oneof: "" },
+    Field { number: 3, name: "is_compacted", json_name: "isCompacted", kind: Kind::Bool, is_repeated: false, oneof: "" },
     Field { number: 4, name: "forgotten", json_name: "forgotten", kind: Kind::Message(&QUORATE_OPERATE_FORGOTTENDELETIONS), is_repeated: false, oneof: "" },
 ] };
 static QUORATE_OPERATE_FORGOTTENDELETIONS: Message = Message { name: "quorate.operate.ForgottenDeletions", fields: &[

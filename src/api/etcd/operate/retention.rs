@@ -5,7 +5,7 @@ use quorate_base::memory::Charge;
 use quorate_grpc::{self as grpc, Status};
 use quorate_proto::quorate::command::retention_change::Change;
 use quorate_proto::quorate::operate::{
-    DeleteRetentionRequest, ListRetentionRequest, ListRetentionResponse, PurgeResponse,
+    DeleteRetentionRequest, ListRetentionRequest, ListRetentionResponse, PurgeResult,
     RangeAtRequest, RetentionResponse, RevisionAtResponse,
 };
 use quorate_state::{KeyRange, SizeLimit};
@@ -43,7 +43,7 @@ impl Api {
             }
             Method::Purge => {
                 let purged = member.history.purge(client, grpc::decode(message)?, memory).await?;
-                grpc::encode(&PurgeResponse { header: header(), ..purged })
+                grpc::encode(&PurgeResult { header: header(), ..purged })
             }
             Method::RetainedRange => {
                 let request = grpc::decode(message)?;

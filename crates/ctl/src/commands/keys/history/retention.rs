@@ -7,17 +7,21 @@ use std::os::unix::ffi::OsStrExt;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use clap::{ArgGroup, Args, Subcommand};
+use http::uri::PathAndQuery;
 use quorate_proto::quorate::operate::operate_client::OperateClient;
 use quorate_proto::quorate::operate::retention_client::RetentionClient;
 use quorate_proto::quorate::operate::{
     CopyStatusRequest, DeleteRetentionRequest, ForgottenDeletions, ListRetentionRequest,
-    PurgeRequest, PurgeResponse, RetentionRule, RetentionStatus,
+    PurgeRequest, PurgeResult, RetentionRule, RetentionStatus,
 };
 use quorate_state::level::V0_8;
 use quorate_state::{
     RETENTION_BYTES_DEFAULT, RETENTION_KEY_BYTES_MAX, RequestError, keeps_history,
 };
 use serde_json::{Value, json};
+use tonic::Status;
+use tonic::client::Grpc;
+use tonic_prost::ProstCodec;
 
 use super::time::{Time, age_ms};
 use crate::client::range::{bytes_of, key_range};
@@ -326,16 +330,21 @@ async fn purge(
     }
     let (key, range_end) = key_range(&args.key_or_prefix, None, args.prefix, false);
     let call = |session: Session, request| async move {
-        RetentionClient::new(session.channel).purge(request).await
+        // The generated client would drop the field that a `PurgeResponse` lacks.
+        let mut grpc = Grpc::new(session.channel);
+        grpc.ready().await.map_err(|error| Status::unavailable(error.to_string()))?;
+        let path = PathAndQuery::from_static("/quorate.operate.Retention/Purge");
+        grpc.unary(request, path, ProstCodec::default()).await
     };
-    let purged = match client.call(Repeat::Safe, &PurgeRequest { key, range_end }, call).await {
-        Err(error) if is_refusal(&error, RequestError::KeyNotFound) => {
-            return Err(Error::General(format!("there is no history of {keys}")));
-        }
-        purged => purged?,
-    };
+    let purged: PurgeResult =
+        match client.call(Repeat::Safe, &PurgeRequest { key, range_end }, call).await {
+            Err(error) if is_refusal(&error, RequestError::KeyNotFound) => {
+                return Err(Error::General(format!("there is no history of {keys}")));
+            }
+            purged => purged?,
+        };
     warn_after_purge(&purged, &rules);
-    let PurgeResponse { revision, is_compacted, forgotten, .. } = purged;
+    let PurgeResult { revision, is_compacted, forgotten, .. } = purged;
     let text = format!(
         "Purged the history of {keys} before revision {revision}. Current values are not affected."
     );
@@ -365,7 +374,7 @@ async fn forgets_names(client: &Client) -> Result<bool, Error> {
 }
 
 /// Says what a purge under `rules` leaves behind, and which watches it affects.
-fn warn_after_purge(purged: &PurgeResponse, rules: &[&RetentionRule]) {
+fn warn_after_purge(purged: &PurgeResult, rules: &[&RetentionRule]) {
     if !purged.is_compacted {
         eprintln!(
             "Warning: `get --rev` and watches show the old values until you run `quoratectl compaction {}`.",
