@@ -7,8 +7,7 @@
 //! A program that fails outside a turn, as at its start, stores a *mark*. It stops the others like a failed turn, but ends
 //! with its lease. The program still needs a slot for a change, because it may have recovered, but goes first in the queue.
 //!
-//! The task has a lease only while it waits or holds a turn. So keys that a restore brings back expire, and an idle
-//! participant sends nothing.
+//! The task uses the lease of the reporter. One of its own would double the renewals of a fleet during each rollout.
 
 use std::convert::Infallible;
 use std::future::pending;
@@ -29,7 +28,6 @@ use super::record::{Keys, Version};
 use super::reporter::{Identity, RETRY_PAUSE, TTL, differ, incarnation};
 use super::turn::{Held, SharedKeys, Turn, all_held, is_urgent};
 use crate::clock::{now, uptime};
-use crate::coordination::LeaseSession;
 use crate::coordination::task::Stop;
 use crate::error::Error;
 use crate::transport::settings::Notice;
@@ -55,7 +53,7 @@ impl From<Error> for Interruption {
     }
 }
 
-/// What causes the next step, besides the program and the loss of the lease.
+/// What causes the next step, besides the program and a change of the lease.
 enum Wake {
     Now,
     Poll,
@@ -86,7 +84,6 @@ pub(super) struct Participant {
     time_limit: Duration,
     demand: Sender<Demand>,
     changes: Receiver<Demand>,
-    session: Option<LeaseSession>,
     held: Option<Held>,
     /// Whether `held` is known to agree with the store.
     is_certain: bool,
@@ -118,7 +115,6 @@ impl Participant {
             time_limit,
             demand: demand.clone(),
             changes: demand.subscribe(),
-            session: None,
             held: None,
             is_certain: false,
             incarnation: None,
@@ -140,12 +136,15 @@ impl Participant {
         }
         self.demand.send_modify(|demand| demand.request = None);
         self.is_certain = false;
-        let stepped = match Box::pin(self.step()).await {
-            Err(Interruption::Failed(error)) => Err(error),
-            Err(Interruption::Outdated) | Ok(_) => Ok(()),
-        };
-        let Some(session) = self.session else { return stepped };
-        stepped.and(session.revoke().await)
+        if let Err(Interruption::Failed(error)) = Box::pin(self.step()).await {
+            return Err(error);
+        }
+        // The reporter may keep its lease, so show here that a turn has lost its holder.
+        let Some(held) = self.held else { return Ok(()) };
+        let txn =
+            self.own.client.txn().when(Compare::mod_revision(&held.key).equals(held.mod_revision));
+        let txn = if held.is_mark { txn.then(Op::delete(&held.key)) } else { txn };
+        txn.then(Op::delete(held.alive_key())).commit().await.map(drop)
     }
 
     async fn follow_demand(&mut self) -> Infallible {
@@ -164,16 +163,13 @@ impl Participant {
 
     async fn step(&mut self) -> Result<Wake, Interruption> {
         let demand = self.changes.borrow_and_update().clone();
+        let lease = *self.own.lease.borrow_and_update();
         if let Some(wake) = self.find_own_turn().await? {
             return Ok(wake);
         }
-        // The old lease is revoked only after the turn has a new one, or its holder would count as dead in between.
-        let lost = self.session.take_if(|session| session.is_lost());
-        let lease = self.session.as_ref().map(LeaseSession::id);
         if let Some(held) = self.held.clone().filter(|held| Some(held.lease) != lease) {
             self.store(held).await?;
         }
-        drop(lost);
         if demand.request.is_none() {
             self.leave_queue().await?;
         }
@@ -186,9 +182,6 @@ impl Participant {
         if is_idle && self.held.as_ref().is_some_and(|held| held.turn.error.is_none()) {
             // The request was withdrawn before the program has used the turn.
             self.release(self.own.client.txn()).await?;
-        }
-        if is_idle && self.held.is_none() {
-            self.session = None;
         }
         self.record_proof().await?;
         match demand.request {
@@ -204,11 +197,17 @@ impl Participant {
             return Ok(None);
         }
         let listing = client.get_prefix(self.keys.turns()).await?;
-        if std::mem::replace(&mut self.incarnation, incarnation(client)) != self.incarnation {
+        if differ(self.incarnation, incarnation(client)) {
+            // The lease of a restored place may be the present one, so that it would never expire.
+            let places = client.get_prefix(self.keys.queue()).await?.kvs;
+            for place in places.iter().filter(|kv| kv.key.ends_with(self.id.as_bytes())) {
+                client.delete(&place.key).await?;
+            }
             // The backup may have an earlier turn of this machine, or lack the present one.
             self.inheritance = Inheritance::Unknown;
             self.proof = None;
         }
+        self.incarnation = incarnation(client);
         let turns = all_held(&listing.kvs);
         self.held = turns.iter().find(|held| held.id == self.id).cloned();
         if self.held.is_none()
@@ -454,11 +453,14 @@ impl Participant {
         Ok(())
     }
 
-    async fn lease(&mut self) -> Result<i64, Error> {
-        if let Some(session) = &self.session {
-            return Ok(session.id());
-        }
-        Ok(self.session.insert(LeaseSession::new(&self.own.client, TTL).await?).id())
+    /// Waits until the reporter has a lease.
+    async fn lease(&self) -> Result<i64, Error> {
+        let mut changes = self.own.lease.clone();
+        let granted = async {
+            let lease = changes.wait_for(Option::is_some).await.ok().and_then(|lease| *lease);
+            lease.ok_or(Error::LeaseExpired)
+        };
+        self.own.client.within_timeout(granted).await
     }
 
     async fn wait(&mut self, wake: Wake) {
@@ -475,11 +477,10 @@ impl Participant {
         let attempt = attempt.filter(|_| outcome.is_none());
         let overdue_at = attempt.and_then(|attempt| attempt.begun_at.checked_add(self.time_limit));
         let mut events = FuturesUnordered::from_iter(watches.into_iter().map(first_event));
-        let session = self.session.as_ref().filter(|_| self.is_certain);
         tokio::select! {
             _ = self.changes.changed() => {}
             Some(()) = events.next() => {}
-            Some(_) = async { Some(session?.lost().await) } => {}
+            Ok(()) = self.own.lease.changed() => {}
             () = until(wake_at) => {}
             () = until(overdue_at) => self.fail_overdue_attempt(),
         }

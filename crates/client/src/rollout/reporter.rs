@@ -51,6 +51,7 @@ pub struct Reporter {
     prefix: Bytes,
     /// The present name, with its suffix.
     listed_as: Arc<Mutex<String>>,
+    lease: Receiver<Option<i64>>,
     latest: Sender<Latest>,
     ending: Arc<OnceLock<Ending>>,
     task: Task,
@@ -61,6 +62,8 @@ pub(super) struct Identity {
     pub(super) client: Client,
     pub(super) prefix: Bytes,
     listed_as: Arc<Mutex<String>>,
+    /// Its lease, while it has one.
+    pub(super) lease: Receiver<Option<i64>>,
 }
 
 impl Identity {
@@ -119,6 +122,7 @@ impl Reporter {
             prefix: prefix.to_vec(),
             name: name.to_owned(),
             listed_as: Arc::clone(&listed_as),
+            lease: Sender::new(None),
             keys: Keys::of(prefix, name),
             has_suffix: false,
             latest: latest.subscribe(),
@@ -126,6 +130,7 @@ impl Reporter {
             written_at: None,
             ending: Arc::clone(&ending),
         };
+        let lease = writer.lease.subscribe();
         let task = Task::spawn(|stop| async move {
             let mut session = None;
             tokio::select! {
@@ -137,14 +142,19 @@ impl Reporter {
             writer.finish(session).await
         });
         let prefix = Bytes::copy_from_slice(prefix);
-        Ok(Self { client: client.clone(), prefix, listed_as, latest, ending, task })
+        Ok(Self { client: client.clone(), prefix, listed_as, lease, latest, ending, task })
     }
 
     /// Notes in all reports that this reporter takes turns.
     pub(super) fn join_turns(&self) -> Identity {
         self.latest.send_modify(|latest| latest.record.takes_turns = true);
         let listed_as = Arc::clone(&self.listed_as);
-        Identity { client: self.client.clone(), prefix: self.prefix.clone(), listed_as }
+        Identity {
+            client: self.client.clone(),
+            prefix: self.prefix.clone(),
+            listed_as,
+            lease: self.lease.clone(),
+        }
     }
 
     /// Reports that the program now runs with `snapshot`, or why it cannot. Unlike a [`Version`], a snapshot knows its
@@ -248,6 +258,7 @@ struct Writer {
     /// The name without a suffix.
     name: String,
     listed_as: Arc<Mutex<String>>,
+    lease: Sender<Option<i64>>,
     keys: Keys,
     has_suffix: bool,
     latest: Receiver<Latest>,
@@ -271,12 +282,15 @@ impl Writer {
 
     /// Reports until the lease is lost or a write fails.
     async fn report(&mut self, session: &mut Option<LeaseSession>) -> Result<(), Error> {
-        session.take_if(|session| session.is_lost());
+        if session.take_if(|session| session.is_lost()).is_some() {
+            self.lease.send_replace(None);
+        }
         let session = match session {
             Some(session) => session,
             None => session.insert(LeaseSession::new(&self.client, TTL).await?),
         };
         let lease = session.id();
+        self.lease.send_if_modified(|known| known.replace(lease) != Some(lease));
         // The first write takes the name over, because the lease of a killed predecessor may still have it.
         self.written_at = Some(self.write(lease).commit().await?.revision);
         loop {

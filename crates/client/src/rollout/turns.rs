@@ -37,7 +37,7 @@ pub struct Turns {
 }
 
 impl Turns {
-    /// Takes part under the name of `reporter`. It gets a turn only while fewer than `max_parallel` others have one. An
+    /// Takes part with the name and the lease of `reporter`, which must outlive this. It gets a turn only while fewer than `max_parallel` others have one. An
     /// attempt that takes longer than `time_limit` counts as failed until it succeeds.
     pub fn new(reporter: &Reporter, max_parallel: NonZeroUsize, time_limit: Duration) -> Turns {
         let demand = Sender::new(Demand::default());

@@ -27,6 +27,9 @@ use crate::hints;
 /// What a learner says to requests that only voters accept.
 const LEARNER: &str = "etcdserver: rpc not supported for learner";
 
+/// The probe timeout of [`Client::for_fleet`]. Leases do not depend on it, because renewals change their member sooner.
+const FLEET_PROBE_TIMEOUT: Duration = Duration::from_secs(3);
+
 /// The remedy if the keys of turns are denied.
 pub(crate) const TURN_PERMISSION: &str =
     "--max-parallel needs the permission to read and write the prefix quorate-reports:PREFIX";
@@ -62,6 +65,12 @@ impl Client {
     /// repair a cluster without a majority.
     pub(crate) fn for_repair(flags: &GlobalFlags) -> Result<Self, Error> {
         Self::configured(builder(flags)?.wait_for_leader(false), flags)
+    }
+
+    /// Like [`Client::new`], for a program of which thousands may wake at the same moment. If all left a member that is
+    /// slow for a second because of that, their new connections would overload it for good.
+    pub(crate) fn for_fleet(flags: &GlobalFlags) -> Result<Self, Error> {
+        Self::configured(builder(flags)?.probe_timeout(FLEET_PROBE_TIMEOUT), flags)
     }
 
     fn configured(builder: Builder, flags: &GlobalFlags) -> Result<Self, Error> {

@@ -55,10 +55,11 @@ use self::report::Reports;
 use self::source::Source;
 use self::syncer::{Progress, Syncer};
 use self::turn::TurnTaker;
-use crate::commands::client_and_format;
+use crate::client::Client;
 use crate::commands::keys::path::directory_prefix;
 use crate::error::Error;
 use crate::flags::GlobalFlags;
+use crate::print::Format;
 use crate::terminal::signals::Signals;
 
 /// Long help of `sync`.
@@ -97,7 +98,9 @@ pub(crate) async fn run(
     out: &mut dyn Write,
 ) -> Result<(), Error> {
     crate::local::check(&args.directory)?;
-    let (client, format) = client_and_format(flags)?;
+    let format = Format::parse(&flags.write_out)?;
+    let client =
+        if args.max_parallel.is_some() { Client::for_fleet(flags) } else { Client::new(flags) }?;
     let is_json = format.is_json()?;
     let prefix = directory_prefix(args.prefix.as_bytes());
     let mode = args.mode.unwrap_or_else(default_mode);

@@ -296,16 +296,13 @@ impl Syncer<'_> {
 
     /// Reports that `sync` exits, and why if `error` is the cause.
     pub(super) async fn close(self, error: Option<&Error>) {
-        let close_turns = async {
-            let Some(turns) = self.turns else { return };
+        if let Some(turns) = self.turns {
             // A turn that remains after a success stops the rollout, so wait as long as for leaving.
             timeout(LEAVE_TIMEOUT, turns.close()).await.ok();
-        };
-        let close_reports = async {
-            let Some(reports) = self.reports else { return };
+        }
+        if let Some(reports) = self.reports {
             reports.close(self.progress.inventory.version(), error, self.args.leave).await;
-        };
-        tokio::join!(close_turns, close_reports);
+        }
     }
 
     /// Waits until there is an update or a turn or it is `wake_at`, and the directory can accept a revision. Meanwhile,

@@ -116,14 +116,17 @@ pub(super) async fn until_settled(
     loop {
         match &latest {
             Ok(survey) if is_held_up_by(survey, Row::has_stopped_at_change) => {
-                // A turn can show a failure a moment before the report does. Read once more for the full picture.
+                // A turn can show a failure a moment before the report does, and a holder that replaces its lease seems dead
+                // for a moment. Read once more for the full picture.
+                let may_change = |row: &Row| row.is_pending() || row.has_lost_turn();
                 let lags =
-                    survey.rows.iter().any(|row| row.has_stopped_at_change() && row.is_pending());
+                    survey.rows.iter().any(|row| row.has_stopped_at_change() && may_change(row));
                 if !lags || std::mem::replace(&mut has_seen_stop, true) {
                     break;
                 }
             }
             Ok(survey) if survey.rows.iter().any(Row::is_pending) => {
+                has_seen_stop = false;
                 deadline.observe(survey, now());
                 pause = pause.max(pause_for_participants(survey));
                 let turn = whose_turn(survey).map(|turn| format!("; {turn}")).unwrap_or_default();

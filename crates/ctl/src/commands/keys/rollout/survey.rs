@@ -181,11 +181,9 @@ impl Row {
     /// Whether its final outcome is still to come.
     pub(super) fn is_pending(&self) -> bool {
         match self.status {
-            Status::Current => false,
             Status::Behind => true,
             Status::Rejected => self.is_retrying(),
-            // Its turn has a lease of its own, which is about to show whether it has died.
-            Status::Gone => self.is_in_turn(),
+            Status::Current | Status::Gone => false,
         }
     }
 
