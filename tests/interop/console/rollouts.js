@@ -9,7 +9,7 @@ const REPORTS = "quorate-reports:rollout/#";
 const LONG_ERROR = "nginx: [emerg] invalid number of arguments in /etc/nginx/conf.d/site.conf:12 ".repeat(6);
 
 const remove = (key) => call("kv/deleterange", { key: base64(key) });
-const valueOf = async (key) => atob((await call("kv/range", { key: base64(key) })).kvs[0].value);
+const storedValue = async (key) => atob((await call("kv/range", { key: base64(key) })).kvs[0].value);
 
 const turn = (slot, name, changes = {}) =>
   put(`${REPORTS}/turns/${slot}`, JSON.stringify({ name, id: "9f", seen_revision: 1, seen_keys: 1, ...changes }));
@@ -40,11 +40,11 @@ async function edits(page) {
   await checkLooks(page, "1440-broken-json");
   await button(page, "Cancel").click();
   assert.equal(await page.getByLabel("New value").inputValue(), '{"rate": 10,');
-  assert.equal(await valueOf("rollout/a"), '{"rate": 5}');
+  assert.equal(await storedValue("rollout/a"), '{"rate": 5}');
   await button(page, "Save").click();
   await button(page, "Save anyway").click();
   await follow(page).waitFor();
-  assert.equal(await valueOf("rollout/a"), '{"rate": 10,');
+  assert.equal(await storedValue("rollout/a"), '{"rate": 10,');
 
   const dialog = page.getByRole("dialog");
   await page.getByText('+ {"rate": 10,').waitFor();

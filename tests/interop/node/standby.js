@@ -1,6 +1,5 @@
 // A standby and an observer in the election "scheduler", for go/compaction: node standby.js http://HOST:PORT,...
 // Prints "waiting", and "took over" once both have noticed that the leader has left.
-'use strict';
 
 const assert = require('node:assert/strict');
 const { once } = require('node:events');
