@@ -39,6 +39,9 @@ const ABORTED: i32 = 6;
 /// machine. After this many writes, the timeout no longer restarts.
 const WRITES_MAX: usize = 20_000;
 
+/// The clients that write keys which are never deleted.
+const PUTTERS: usize = 4;
+
 /// Leases granted in [`Scenario::Leases`].
 const LEASES: i64 = 200;
 
@@ -54,7 +57,7 @@ struct Stage {
 }
 
 impl Stage {
-    fn new(scenario: Scenario, mut rng: Rng) -> Stage {
+    fn new(scenario: Scenario, putters: usize, mut rng: Rng) -> Stage {
         let count = if matches!(scenario, Scenario::Receiver | Scenario::Sender | Scenario::Deposed)
         {
             3
@@ -64,7 +67,7 @@ impl Stage {
         let mut cluster = Cluster::new(count, &mut rng);
         let counter =
             (scenario == Scenario::Redis).then(|| Counter::of(&mut cluster.members[0].launch));
-        let clients = Clients { putters: 4, counters: 2 };
+        let clients = Clients { putters, counters: 2 };
         let load = Load::new(cluster.endpoints(), clients, rng.u64(..));
         let churn = Churn::new(cluster.endpoints());
         let stopped = Cell::new(false);
@@ -436,7 +439,9 @@ async fn set(stage: &mut Stage, point: &Failpoint) -> Vec<usize> {
 
 /// Crashes a member at `point`, restarts all members, and checks their data.
 async fn crash_and_check(point: &Failpoint, seed: u64) {
-    let mut stage = Stage::new(point.scenario, Rng::with_seed(seed));
+    // Leaves become sparse only if the churn outweighs the keys that stay, even where its large Txns are slow.
+    let putters = if point.name.starts_with("pack_") { 1 } else { PUTTERS };
+    let mut stage = Stage::new(point.scenario, putters, Rng::with_seed(seed));
     let armed = set(&mut stage, point).await;
     let lost = stage.crash(&armed, point, Loss::draw).await;
     let all = stage.all();
@@ -503,7 +508,7 @@ async fn failpoints_of_one_of_three_members() {
 #[tokio::test]
 #[cfg_attr(not(feature = "failpoints"), ignore = "it needs the feature failpoints")]
 async fn log_is_purged_only_after_the_state_is_durable() {
-    let mut stage = Stage::new(Scenario::First, Rng::with_seed(seed()));
+    let mut stage = Stage::new(Scenario::First, PUTTERS, Rng::with_seed(seed()));
     for _ in 0..2 {
         let never_flushed = ("FAILPOINTS".into(), "state_before_flush=pause".into());
         stage.cluster.members[0].launch.environment.push(never_flushed);
