@@ -4,6 +4,7 @@
 #   tests/long.sh gate       before landing a change to raft, wal, state or storage
 #   tests/long.sh            all other steps, which takes hours: before a release
 #   tests/long.sh STEP...    only these
+#   tests/long.sh --list     prints the steps of a plain run, one in each line
 #
 #   gate        the slow unit tests of wal, storage and state, 200 fresh seeds of the simulation, failpoints, power loss,
 #               three minutes of the lifecycle, and a rolling upgrade from the last release
@@ -21,9 +22,9 @@
 #   fuzz        random input for every decoder, 30 seconds each
 #   sanitizers  the tests of scripts and their fuzzer, with Lua under ASan and UBSan
 #   clients     real clients, applications of Redis libraries, and kube-apiserver; the move from etcd at full size
-#   docker      README's `docker run` and Compose, under a real Docker; needs root
-#   kubernetes  the Helm sections of the manual, with lost nodes, in a real Kubernetes; needs root. QUORATE_PARTS
-#               selects tests by name; see tests/containers/run.sh
+#   docker      README's `docker run` and Compose, under a real Docker; needs root, and is skipped without cgroup v1
+#   kubernetes  the Helm sections of the manual, with lost nodes, in a real Kubernetes; needs the same.
+#               QUORATE_PARTS selects tests by name; see tests/containers/run.sh
 #   install     the archive, the package and `cargo install --git` each run the guides; `cargo package` works
 #   machines    the package, the runbook, the unit of `sync` and kubeadm's migration on booted machines; needs root
 #   mutants     every planted bug is detected
@@ -167,10 +168,13 @@ if [ "${1:-}" = --inner ]; then
     "step_$2"
     exit
 fi
-steps=("$@")
-[ ${#steps[@]} -gt 0 ] ||
-    steps=(slow sim model faults lifecycle runbook restore strict isolation fuzz sanitizers clients docker
-        kubernetes install machines mutants releases platforms)
+steps=(slow sim model faults lifecycle runbook restore strict isolation fuzz sanitizers clients docker kubernetes
+    install machines mutants releases platforms)
+if [ "${1:-}" = --list ]; then
+    printf '%s\n' "${steps[@]}"
+    exit
+fi
+[ $# -eq 0 ] || steps=("$@")
 for step in "${steps[@]}"; do
     declare -F "step_$step" >/dev/null || { say "unknown step '$step'; see the header comment of this script"; exit 2; }
 done
@@ -180,6 +184,11 @@ trap 'rm -f "$QUORATE_REPORT"' EXIT
 summary=()
 status=0
 for step in "${steps[@]}"; do
+    if [[ $step =~ ^(docker|kubernetes)$ && ! -d /sys/fs/cgroup/memory ]]; then
+        summary+=("$step: skipped, because this machine lacks cgroup v1; see docs/testing.md")
+        say "${summary[-1]}"
+        continue
+    fi
     began=$SECONDS outcome=passed
     : >"$QUORATE_REPORT"
     timeout --kill-after=30 "$step_seconds_max" "${BASH_SOURCE[0]}" --inner "$step" || outcome=FAILED
