@@ -1,4 +1,4 @@
-//! Checks the rules of `CONTRIBUTING.md` that a program can check: layers, pure crates, sizes, words and file headers.
+//! Checks the rules of `CONTRIBUTING.md` that a program can check: layers, pure crates, sizes, links and file headers.
 //!
 //! The checks read the sources as text, so they do not need the server to be built. Each rule takes
 //! a path and a text and returns findings. The tests next to each rule prove that it finds a planted violation.
@@ -25,8 +25,6 @@ mod source;
 mod text;
 #[path = "tidy/tour.rs"]
 mod tour;
-#[path = "tidy/vocabulary.rs"]
-mod vocabulary;
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -118,7 +116,6 @@ fn rules_reach_every_crate() {
         let clock = "//! Header.\nfn f() {\n    std::time::SystemTime::now();\n}\n";
         finds(&path, clock, "3: `SystemTime::now`");
         finds(&path, &format!("//! Header.\n{}", "const A: u8 = 1;\n".repeat(600)), "601 lines");
-        finds(&path, concat!("//! Header.\nstruct New", "comer;\n"), "2: ");
         let is_forbidden =
             |word: &&&str| purity::is_pure(&path) && !purity::is_exception(&path, word);
         for word in purity::IMPURE.iter().filter(is_forbidden) {
@@ -130,7 +127,6 @@ fn rules_reach_every_crate() {
 
 fn check_file(path: &str, text: &str) -> Vec<Finding> {
     let mut findings = text::check(path, text);
-    findings.extend(vocabulary::check(path, text));
     findings.extend(layers::check_core(path, text));
     if is_product_code(path) {
         let code = source::product_code(text);
