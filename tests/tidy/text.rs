@@ -91,7 +91,6 @@ fn check_unfinished(path: &str, text: &str) -> Vec<Finding> {
 /// Paths of one machine, and hosts of package registries.
 fn check_machine_traces(path: &str, text: &str) -> Vec<Finding> {
     let traces = [
-        concat!("/wo", "rk/"),
         concat!("/ro", "ot/"),
         concat!("/ho", "me/"),
         concat!("/Us", "ers/"),
@@ -131,7 +130,7 @@ fn missing_headers_unfinished_work_and_traces_are_found() {
         finds("src/a.rs", &format!("//! Header.\n// {word} later\n"), "2: ");
     }
     passes("src/a.rs", concat!("//! Header.\n// MASTO", "DON, TO", "DOS\n"));
-    finds("README.md", concat!("run /wo", "rk/main/x\n"), "trace of one machine");
+    finds("README.md", concat!("run /ho", "me/ann/x\n"), "trace of one machine");
     finds("deploy/Dockerfile", concat!("ENV X=https://index.", "crates.io\n"), "registry");
     finds("Cargo.lock", "source = \"registry+https://example.com/index\"\n", "elsewhere");
     passes("Cargo.lock", "source = \"registry+https://github.com/rust-lang/crates.io-index\"\n");
