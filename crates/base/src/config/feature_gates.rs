@@ -42,7 +42,7 @@ pub(super) const GATES: [Gate; 11] = [
     alpha("InitialCorruptCheck", None),
     alpha("LeaseCheckpoint", TTLS),
     alpha("LeaseCheckpointPersist", TTLS),
-    alpha("PriorityRequest", Some("leases never wait behind writes")),
+    alpha("PriorityRequest", Some("revocations always overtake queued writes")),
     alpha("SetMemberLocalAddr", Some("the operating system selects the address")),
     alpha("StopGRPCServiceOnDefrag", Some("defragmentation blocks neither reads nor writes")),
     beta("TxnModeWriteWithSharedBuffer", Some("there is no bbolt file")),

@@ -428,7 +428,7 @@ fn flags_without_effect_cause_warnings() {
             "--max-wals has no effect: the log is purged automatically up to the last checkpoint",
             "--proxy has no effect: etcd 3.6 removed the v2 proxy",
             "--unsafe-no-fsync has no effect: Quorate always syncs its log",
-            "the feature gate PriorityRequest has no effect: leases never wait behind writes",
+            "the feature gate PriorityRequest has no effect: revocations always overtake queued writes",
         ]
     );
 }
