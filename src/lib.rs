@@ -57,6 +57,9 @@
 //! | What expires a lease? | `Lessor::expire_leases` proposes it, `WriteTxn::expire_lease` applies it |
 //! | What expires a ZooKeeper session? | `server/src/service/upkeep.rs` and `model/src/tree/apply.rs` in `apis/zookeeper/` |
 //! | How does a DynamoDB condition reach the log? | in parsed form; see the header comment of `apis/dynamodb/model/src/lib.rs` |
+//! | How does a compaction free disk space? | `compact/` in `crates/state`, `maintenance/` in `crates/member` |
+//! | When does the feature level rise? | `node/feature_level.rs` in `crates/raft` |
+//! | What happens on SIGTERM? | see the header comment of `src/server/mod.rs` |
 //! | How do I add an RPC or a Redis command? | see `CONTRIBUTING.md` |
 //!
 //! # Invariants

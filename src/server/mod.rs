@@ -8,6 +8,14 @@
 //!
 //! Each worker thread has a single-threaded runtime and its own share of the client connections. A request stays on
 //! its worker; only batches of commands and replies move between worker threads and the raft thread.
+//!
+//! A signal such as SIGTERM stops the member in these steps, which `shut_down` runs:
+//!
+//! 1. Client connections are told to close, and get a moment to do so.
+//! 2. New writes are refused, and those in progress are completed.
+//! 3. A leader hands over, which may take up to 1.5 election timeouts.
+//! 4. Raft stops.
+//! 5. The connections get another moment to send their last responses, and the audit log is closed.
 
 use std::process::ExitCode;
 use std::sync::Arc;
