@@ -8,6 +8,9 @@
 //! - It asks the others in `--initial-cluster`, if there are any. Such a list alone proves nothing, because it may name
 //!   future or former members. The request is for the page `/members`, which etcd and all releases serve without a
 //!   leader.
+//!
+//! It waits for three election timeouts after an import or an interrupted first start, and for half of one after a
+//! restart. With an empty disk it waits for two heartbeats, unless its peer URL is the default.
 
 use std::io;
 use std::net::SocketAddr;

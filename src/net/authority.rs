@@ -8,6 +8,8 @@
 //! The replacement is harmless: only `--host-whitelist` reads `:authority`, and no whitelist contains the replacement
 //! value.
 //!
+//! This small HPACK parser avoids a patched copy of h2, which would have 600 to 800 kB.
+//!
 //! **Invariant:** a replacement has the same length as the original, both encoded and decoded. Frame lengths depend on
 //! the encoded length, and the HPACK tables of both sides (RFC 7541) depend on the decoded length.
 

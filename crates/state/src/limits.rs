@@ -6,6 +6,9 @@
 //! etcd's history may take what etcd's data leaves of their share, and at least one headroom (see `shares`). New keys
 //! of locks may exceed that by two headrooms. Their updates, and small keys of other leases, may exceed it by at most
 //! one.
+//!
+//! In the history, an update counts as 48 bytes, or as 96 if its pair exceeds 512 bytes. A deleted key counts as its
+//! length plus 112 bytes, or as 96 once it is created again.
 
 pub use quorate_proto::quorate::command::Limits;
 

@@ -3,6 +3,10 @@
 //! A single scan finds the versions of every key and the keys of every lease, and caches pairs until the memory limit
 //! is reached. It reads no value file. After a crash, the only recovery needed is to undo a partly stored log entry.
 //! Everything else is derived from the committed data.
+//!
+//! Loading needs additional memory: 2 bytes for each stored revision of a key, 8 for a znode, 24 for each member of the
+//! largest sorted set, and about 60 for a deleted record that is still on disk. Nothing is loaded twice, so a full
+//! share can be loaded even if one object holds it.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;

@@ -4,6 +4,8 @@
 //! largest API is full first, while the others can still grow. Their growth shrinks its share, which makes a cache
 //! evict.
 //!
+//! A cache evicts for another API until that API has four times as much data.
+//!
 //! etcd's history counts with etcd's data, so it too may take whatever is not used otherwise.
 //!
 //! A headroom is 1/32 of the memory for data, at most 64 MiB, and no share is smaller than that. Locks may exceed a

@@ -18,6 +18,10 @@
 //! | `/proven` | the last [`Version`] that all have applied, as JSON |
 //! | `/urgent` | a [`Version`] that needs no turn, as JSON |
 //!
+//! A turn's JSON has `name`, `id`, `seen_revision`, `seen_keys`, `error` and `retrying`. That of a version has
+//! `revision` and `keys`. A record may have an `incarnation`, by which readers ignore it after a restore has brought it
+//! back.
+//!
 //! To take part in turns, a program has `"turns": true` in its record, draws a random `ID` at its start, and follows
 //! these steps:
 //!

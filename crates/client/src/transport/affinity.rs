@@ -2,6 +2,9 @@
 //!
 //! Each new connection asks its member for the cluster, so requests cost nothing.
 //!
+//! That also works with etcd. Behind a load balancer that mixes two clusters, a reconnect can reach another member than
+//! its check did.
+//!
 //! **Invariant:** the client moves to another cluster only if no endpoint responds for its own.
 
 use std::io;

@@ -2,6 +2,9 @@
 //!
 //! The first also guards the keys that the import leaves as they are. Only `GuardedBulk` can do that completely: a Txn
 //! has too few conditions, and one on a range sees leased keys but no deletions.
+//!
+//! If an import takes several revisions, or the cluster lacks `GuardedBulk` and there are over 100 keys, it compares
+//! the keys again just before and after it writes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

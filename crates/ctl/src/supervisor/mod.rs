@@ -11,6 +11,10 @@
 //! remaining processes and kills them. If the watchdog is suspended, a kernel timer kills the watchdog just before the
 //! deadline, and the program is then killed in the same way. The lock is released only after all processes are gone.
 //!
+//! If both `quoratectl` and the watchdog are killed or stopped, the tripwire still kills the program's process group,
+//! and a group that the main process has created. If `/bin/sh` is missing, or a script at a terminal has started
+//! `quoratectl`, only the main process is killed.
+//!
 //! - [`health`]: checks the program
 //! - [`watchdog`]: the program's parent
 //! - [`launcher`]: the process that becomes the program

@@ -1,5 +1,8 @@
 //! Keeps a prefix without settings from deleting the files, unless that state follows from theirs. A mistyped prefix and
 //! a cluster that has lost its data look empty, too.
+//!
+//! The files are deleted only if they came from this prefix and cluster, and its history has their keys at their
+//! revision, or no longer reaches back that far.
 
 use std::ffi::OsStr;
 

@@ -5,7 +5,7 @@
 //! replaces the state meanwhile, the read starts again.
 //!
 //! A read reserves memory as its response grows. If a reservation fails, the read drops what it has collected, waits
-//! for memory, and starts again.
+//! for memory, and starts again. Reads that waited with half a response could deadlock.
 
 use std::sync::Arc;
 

@@ -6,6 +6,9 @@
 //! 1. into the free memory of the voter that has the least, and
 //! 2. into this member's memory, less its reserve and the reservations of other writes in flight.
 //!
+//! The free memory follows from the resident size of the process, because the configured limits of the data models may
+//! together exceed the machine. So memory that the allocator keeps counts as used.
+//!
 //! A write that may fit later waits in `memory_queue`. One that cannot is refused with [`Error::NoMemory`].
 //!
 //! A write waits for at most 7/8 of the request timeout. The waiting writes may take 96 MiB or a quarter of the

@@ -9,6 +9,9 @@
 //! - It gives a head start to better successors, and to the target of a transfer.
 //! - After a stall of its own, it first gives the leader time to be heard.
 //! - It requests none once it has diverged and is taken out.
+//!
+//! So with a leader that hangs, an election begins after 1 to 1.2 election timeouts, or after 1.3 if the best
+//! successors have failed, too.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

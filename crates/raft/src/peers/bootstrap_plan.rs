@@ -1,4 +1,8 @@
 //! How a new cluster starts: empty, or with existing data (a base snapshot).
+//!
+//! A restored cluster draws its incarnation before it has a log. So even the first vote carries that id, and no feature
+//! level is needed. A member that alone finished its import before a power failure may hold an id that the others never
+//! use; it sets its files aside and joins them.
 
 use std::collections::BTreeMap;
 

@@ -6,6 +6,15 @@
 //! The file is not flushed. What it records has happened, but it is complete only as long as the page cache lives. So
 //! it also names its *origin*: the boot of the machine, and the file itself. If the origin has changed, the member may
 //! have applied any entry that is in its log at that time.
+//!
+//! | bytes | meaning |
+//! |---|---|
+//! | 0 to 7 | the highest index that was applied, little-endian |
+//! | 8 to 15 | the index up to which entries may have been applied without a record |
+//! | 16 to 127 | the origin as text: the kernel's boot id, and the file's inode number and time of creation |
+//!
+//! The applying thread writes each index itself, because another thread would add a wake-up to every write. That blocks
+//! if the file system is frozen, so entries move off the raft thread after a slow write.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read};

@@ -1,6 +1,9 @@
 //! The first events of a revision that is too large for one log entry.
 //!
 //! Readers must see a revision as a whole, so its events are only collected until the last ones arrive.
+//!
+//! A deletion can have millions of events, which neither `quoratectl` nor a log entry can hold. The members need
+//! memory for its keys until the last part arrives.
 
 use std::ops::ControlFlow;
 

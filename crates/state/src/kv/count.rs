@@ -8,6 +8,8 @@
 //! One that does not fit is refused after at most 10 ms of compares. Its other compares count as if they all ran and
 //! selected the more expensive branch. The cheaper branches must together fit the limit, too; see `Forecast` in `txn`.
 //!
+//! Large pairs count once for each KiB, and pairs on disk eight times.
+//!
 //! **Invariant:** a key that was deleted at or before the compact revision counts for nothing, because members remove
 //! such keys at different times.
 

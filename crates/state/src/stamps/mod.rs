@@ -3,6 +3,9 @@
 //! Stamps are stored separately from the records, so that pairs and their hashes stay the same as in etcd. All stamps
 //! are also kept in memory, in encoded blocks.
 //!
+//! Inside the records, a stamp would also be repeated for every key of its revision. Separate blocks cost a write for
+//! each entry, and differ between members during a compaction.
+//!
 //! - `block`: the encoding. `load`: reads the stamps at startup.
 //!
 //! **Invariant:** a stamp exists as long as a record of its revision does. So a compaction keeps the stamps of the

@@ -1,4 +1,7 @@
 //! Tells the member's queue which commands may take long, and which scripts are in fact brief, like those of locks.
+//!
+//! The check of a script's text protects against accidents, and can be deceived. So the queue pipelines no script for a
+//! while after a slow entry.
 
 use std::collections::BTreeMap;
 

@@ -1,6 +1,9 @@
 //! The memory of the tree, and what a request counts against the limits of its log entry.
 //!
 //! Time and records are counted before a request runs. Growth beyond the share is found afterwards, and undone.
+//!
+//! Sessions and their first 16 small ephemeral nodes may use the whole allowance for locks, containers half of it, and
+//! empty persistent nodes a quarter.
 
 use quorate_data_model::{Cost, Exceeded, Priority};
 

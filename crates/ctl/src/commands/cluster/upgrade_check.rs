@@ -1,6 +1,9 @@
 //! `member check-rollout`: whether a rolling restart would keep the majority. The Helm chart runs it as a hook.
 //!
 //! It reads only `/readyz` and `/metrics`, so on the metrics port it needs neither a certificate nor a login.
+//!
+//! It is a job, because a rollback renders no templates. It cannot see what an upgrade changes, so it assumes that all
+//! pods restart.
 
 use std::io::{self, Write};
 use std::time::Duration;

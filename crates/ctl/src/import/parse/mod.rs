@@ -2,6 +2,10 @@
 //!
 //! This file detects the format.
 //!
+//! The last known extension counts, in any letter case. `.toml` and `.properties` decide the format. Among YAML, JSON
+//! and `.env`, the content decides, and the name breaks ties. A file that cannot be read in the format of its name, but
+//! as one of these three, is read so with a warning.
+//!
 //! - [`mod@format`]: the formats, and the names of their files
 //! - [`lookalike`]: tells `.env` from the formats that resemble it
 //! - [`yaml`], [`json`] and [`toml`]: parse text into a tree

@@ -2,6 +2,9 @@
 //!
 //! Spring compares names in a relaxed way, so `server.port` overrides `server: {port: …}`. An overridden key keeps its
 //! first spelling, so that it is the same in all profiles. A list replaces an earlier one as a whole.
+//!
+//! Later documents and files override earlier ones, and the files of a profile come last. Otherwise `application.*`
+//! comes first, and `.properties` after YAML.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};

@@ -5,6 +5,9 @@
 //!
 //! So followers forward such keep-alives at the ticks of the cluster clock, which all members share. The leader waits a
 //! moment longer, and then writes one entry for all.
+//!
+//! A keep-alive waits only if those of other clients are arriving, and if its connection follows a timer (see
+//! `rhythm`). Its lease must have a TTL of at least 5 s, of which at least a third is left.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,13 @@
 //! Lanes: classes of commands that do not wait for each other in the queue.
+//!
+//! Lanes are throttled by the *backlog*: the data that a member has applied, but not yet written to its storage.
+//! Followers report theirs with each heartbeat.
+//!
+//! | backlog | small writes | writes above 16 KiB, and slow scripts |
+//! |---|---|---|
+//! | from 8 MiB | 4 MiB/s | 256 KiB/s |
+//! | from 12 MiB | 256 KiB/s | 256 KiB/s |
+//! | 16 MiB | wait | wait |
 
 use quorate_base::limits;
 

@@ -268,7 +268,7 @@ fn burst_of_txns_does_not_make_the_state_busy() {
     }
 }
 
-/// The rates are those of `docs/limits.md`.
+/// The rates are those in the header of `lane.rs`.
 #[tokio::test(start_paused = true)]
 async fn backlog_limits_the_rate_of_writes() {
     for (backlog_mib, value_kib, kib_per_second) in [(8, 8, 4096), (12, 4, 256), (8, 32, 256)] {

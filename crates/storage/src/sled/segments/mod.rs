@@ -16,6 +16,10 @@
 //! All keys in a segment have the same first byte.
 //!
 //! The space of removed pairs is reclaimed by copying the live pairs to a new file; `merge` decides when.
+//!
+//! The files may take twice the size of their content. Long records are split into pieces of 512 bytes, because free
+//! space is estimated from the number of removed pairs. Each removed piece adds 16 bytes to a catalog entry that every
+//! flush rewrites.
 
 mod catalog;
 mod changes;

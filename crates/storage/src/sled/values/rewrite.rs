@@ -3,6 +3,9 @@
 //! Normally, nothing is rewritten until a third of all bytes are dead. Then the file with the largest share of dead
 //! bytes is rewritten. So the files take at most 1.5 times the space of their live values, and at most two bytes are
 //! moved for each byte that is freed. If disk space is short, files with fewer dead values are rewritten as well.
+//!
+//! With less than 256 MiB free beyond the reserve, or for `Defragment`, a file is rewritten if a quarter of it is dead.
+//! On a full disk, a sixteenth suffices. No file is rewritten while a snapshot of the files is sent.
 
 use std::cmp::Reverse;
 
