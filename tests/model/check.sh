@@ -3,6 +3,22 @@
 #
 #   tests/model/check.sh                          all checks
 #   tests/model/check.sh CONFIGURATION [VARIANT]  one search; prints its counterexample, and fails if there is one
+#
+# These properties must hold in every state, while messages are delayed or lost and elections happen at any moment:
+#
+#   durable            any member that could win an election has every entry that a client may have seen
+#   fresh_read         each kind of read round returns an index that covers those entries
+#   electable          some member could win an election
+#   lease_lasts        no leader expires a lease before the time that its client was promised
+#   revocation_holds   a leader renews no lease from memory once a client may have seen a revocation in its log
+#
+# As in the server, a membership change takes one entry if every majority of the old voters intersects every majority of
+# the new ones. Other changes pass through a joint membership. The searches cover both kinds, two changes in a row, and
+# competing changes by two leaders.
+#
+# The model omits snapshots, feature levels, forgotten votes, clock drift, a new leader's limit on its clock, changes
+# that affect only learners, and renewals that are answered before they are applied. The last three variants below show
+# known limits of early commits and leases.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 # shellcheck source=tests/tools.sh

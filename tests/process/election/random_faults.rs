@@ -1,4 +1,6 @@
 //! Five candidates compete to run a program while random faults hit candidates, leases and members.
+//!
+//! `QUORATE_ELECTION_FAULTS` sets the number of faults.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};

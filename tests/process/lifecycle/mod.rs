@@ -1,5 +1,17 @@
 //! The lifecycle test: services start once, and must keep working while an operator applies the procedures of
-//! `docs/operations.md` in random order. `docs/testing.md` lists the checks and the variables.
+//! `docs/operations.md` in random order.
+//!
+//! The cluster has TLS and users, and half of the services know only the address of an HAProxy. After each step, and
+//! during each fault, the operator changes settings and deposes the leaders. Every service must catch up in time.
+//! Elected programs must not overlap, tokens must grow, transactions must be seen whole, and increments must count
+//! once. Restores that ignore the runbook's precautions relax the first two rules. No service may exit, except a
+//! candidate with 75.
+//!
+//! | variable | meaning |
+//! |---|---|
+//! | `QUORATE_LIFECYCLE_MINUTES` | the length of the test (3); 0 runs each step once, in about seven minutes |
+//! | `QUORATE_LIFECYCLE_STEPS` | only these comma-separated steps, in this order; once, unless the minutes are set |
+//! | `QUORATE_RECOVERY_SECONDS` | the time that the services have to catch up (20) |
 //!
 //! - [`steps`]: the procedures and faults. A new one is a function and a row of `STEPS`
 //! - [`operator`]: what steps are made of, and the check that follows each

@@ -2,7 +2,7 @@
 //! `tests/machines/runbook.sh` runs them on Debian machines with systemd.
 //!
 //! - [`chapters`]: each chapter on new machines
-//! - [`sequence`]: the chapters in random order on the same machines. `docs/testing.md` lists its variables
+//! - [`sequence`]: the chapters in random order on the same machines
 //! - [`mount_points`]: the procedures on machines whose data has a disk of its own
 //! - [`steps`]: the procedures and slips of that sequence. A new one is a function and a row of `STEPS`
 //! - [`operator`]: follows a chapter, and knows which members and keys there should be

@@ -2,6 +2,15 @@
 //!
 //! A seed determines the steps, the part of each machine, and the reboots, but not the timing. With an
 //! even seed, the data directories are mount points.
+//!
+//! After each section and each mistake, the members that serve must be one cluster with the acknowledged or restored
+//! keys. Every other member must log what to do. After each step, the users must still apply, and the member lists must
+//! be current.
+//!
+//! | variable | meaning |
+//! |---|---|
+//! | `QUORATE_RUNBOOK_MINUTES` | the length of the test; it takes a new seed and new machines every 16 steps |
+//! | `QUORATE_RUNBOOK_STEPS` | only these comma-separated steps, in this order |
 
 use std::env;
 use std::time::Duration;
