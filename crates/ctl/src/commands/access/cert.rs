@@ -32,10 +32,12 @@ use crate::terminal::paint::counted;
 const INIT_HELP: &str = "\
 Creates a certificate authority, and certificates for members, clients and Kubernetes.
 
-Each MEMBER is a name and the addresses at which clients and other members reach it. If neither members nor clients \
-are named, there is one certificate for this machine. Run it again to add members or clients: the CA and all \
-existing certificates are kept. With --renew, those that are named are replaced, and the others are listed.
+Pass the hosts of --quorate-members, or for each member a name and the addresses at which clients and other members \
+reach it. If neither members nor clients are named, there is one certificate for this machine. Run it again to add \
+members or clients: the CA and all existing certificates are kept. With --renew, those that are named are replaced, \
+and the others are listed.
 
+  quoratectl cert init m1.example.com,m2.example.com,m3.example.com
   quoratectl cert init m1=10.0.0.1 m2=10.0.0.2 m3=10.0.0.3,m3.example.com
   quoratectl cert init --kubernetes=default
   quoratectl cert init --client=alice --renew";
@@ -95,7 +97,7 @@ struct InitArgs {
     /// Replace existing certificates
     #[arg(long)]
     renew: bool,
-    /// Members, each as NAME=ADDRESS[,ADDRESS...]
+    /// Members, as HOST[,HOST...] or each as NAME=ADDRESS[,ADDRESS...]
     #[arg(value_name = "MEMBER")]
     members: Vec<String>,
 }
@@ -150,6 +152,7 @@ pub(crate) fn run(args: &CertArgs, out: &mut dyn Write) -> Result<(), Error> {
     let ca_pem = fs::read_to_string(ca_path)?;
     for certificate in &wanted {
         let directory = args.dir.join(&certificate.name);
+        warn_of_hosts(certificate, &directory, args.renew);
         if !args.renew && exists(&directory.join("tls.crt"), &directory.join("tls.key"))? {
             writeln!(out, "{} exists and is kept", directory.display())?;
             continue;
@@ -182,6 +185,65 @@ pub(crate) fn run(args: &CertArgs, out: &mut dyn Write) -> Result<(), Error> {
         list_others(&args.dir, &wanted, out)?;
     }
     next_steps(args, out)
+}
+
+/// Warns of wildcards, and of hosts for which the certificate in `directory` is not valid although the user may expect
+/// it: new ones if it is kept, and old ones if it `is_renewed`.
+fn warn_of_hosts(wanted: &Wanted, directory: &Path, is_renewed: bool) {
+    let dir = directory.display();
+    if let Some(wildcard) = wanted.hosts.iter().find(|host| host.starts_with("*.")) {
+        eprintln!(
+            "Warning: {dir}: members accept {wildcard} from each other only if their addresses have reverse DNS \
+             records in that domain. Otherwise, name each host"
+        );
+    }
+    let existing = CertificateDer::from_pem_file(directory.join("tls.crt")).ok();
+    let Some(existing) = existing.and_then(|der| CertificateInfo::read(&der)) else { return };
+    let addresses = existing.addresses.iter().map(ToString::to_string);
+    let existing: Vec<String> = existing.dns_names.iter().cloned().chain(addresses).collect();
+    let (expected, actual) =
+        if is_renewed { (&existing, &wanted.hosts) } else { (&wanted.hosts, &existing) };
+    let is_missing = |host: &&str| {
+        Some(*host) != short_name(&wanted.name)
+            && !actual.iter().any(|other| other.eq_ignore_ascii_case(host))
+    };
+    let missing: Vec<&str> = expected.iter().map(String::as_str).filter(is_missing).collect();
+    if missing.is_empty() || wanted.hosts.is_empty() {
+        return;
+    }
+    let missing = missing.join(",");
+    if is_renewed {
+        eprintln!(
+            "Warning: {dir}: the new certificate is not valid for {missing}. If that is still in use, renew it as \
+             NAME=ADDRESS,... with all addresses"
+        );
+    } else {
+        eprintln!(
+            "Warning: {dir}: the certificate is not valid for {missing}; --renew replaces it"
+        );
+    }
+}
+
+/// The first label of a host name that has several.
+fn short_name(host: &str) -> Option<&str> {
+    let (first, _) = host.split_once('.')?;
+    first.bytes().any(|byte| byte.is_ascii_alphabetic()).then_some(first)
+}
+
+/// The arguments for members, with each list of hosts split up.
+fn members(args: &InitArgs) -> Vec<&str> {
+    let mut members = Vec::new();
+    for argument in &args.members {
+        // Earlier releases gave a list one certificate, in a directory of that name. It can still be renewed.
+        let is_list = argument.contains(',')
+            && !argument.contains('=')
+            && !args.dir.join(argument).join("tls.crt").exists();
+        match is_list {
+            true => members.extend(argument.split(',').map(str::trim).filter(|it| !it.is_empty())),
+            false => members.push(argument.as_str()),
+        }
+    }
+    members
 }
 
 /// The days until a certificate expires, rounded up; `None` if the file is not a certificate.
@@ -241,11 +303,15 @@ fn list_others(dir: &Path, renewed: &[Wanted], out: &mut dyn Write) -> Result<()
 fn wanted(args: &InitArgs) -> Result<Vec<Wanted>, Error> {
     let mut wanted = Vec::new();
     let local = ["localhost", "127.0.0.1", "::1"].map(str::to_owned);
-    for member in &args.members {
+    for member in members(args) {
         let (name, hosts) = member.split_once('=').unwrap_or((member, member));
         check_name(name)?;
         let hosts = hosts.split(',').filter(|host| !host.trim().is_empty());
         let mut hosts = hosts.map(host).collect::<Result<Vec<String>, Error>>()?;
+        if !member.contains(['=', ',']) {
+            let short = hosts.first().and_then(|listed| host(short_name(listed)?).ok());
+            hosts.extend(short);
+        }
         // Add the member's name, which is often its host name, and the loopback addresses.
         hosts.extend(host(name).ok().into_iter().chain(local.clone()));
         let mut seen = BTreeSet::new();
@@ -525,6 +591,31 @@ mod tests {
         assert_ne!(first, read("m1/tls.crt"));
         fs::remove_file(dir.path().join("ca.key")).unwrap();
         assert!(init(dir.path(), &["m3=10.0.0.3"]).unwrap_err().contains("ca.key"));
+    }
+
+    #[test]
+    fn list_of_hosts_gets_one_certificate_each() {
+        let dir = tempfile::tempdir().unwrap();
+        let text = init(dir.path(), &["m1.example.com, m2,10.0.0.3,", "m4=a.b,c"]).unwrap();
+        for line in [
+            "/m1.example.com: for m1.example.com, m1, localhost,",
+            "/m2: for m2, localhost,",
+            "/10.0.0.3: for 10.0.0.3, localhost,",
+            "/m4: for a.b, c, m4, localhost,",
+            "/root: for a client",
+        ] {
+            assert!(text.contains(line), "{line}: {text}");
+        }
+        let text = init(dir.path(), &["m1.example.com,m2,m5"]).unwrap();
+        assert_eq!(text.matches("exists and is kept").count(), 3, "{text}");
+        assert!(text.contains("/m5: for m5,"), "{text}");
+    }
+
+    #[test]
+    fn shared_certificate_of_an_earlier_release_is_renewed() {
+        let dir = tempfile::tempdir().unwrap();
+        init(dir.path(), &["a,b=a,b"]).unwrap();
+        assert!(init(dir.path(), &["a,b", "--renew"]).unwrap().contains("/a,b: for a, b,"));
     }
 
     #[test]
