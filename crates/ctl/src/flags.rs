@@ -306,7 +306,7 @@ fn flag_before_verb(command: &Command, word: &str) -> (bool, bool) {
 const ENVIRONMENT_PREFIXES: [&str; 2] = ["QUORATECTL_", "ETCDCTL_"];
 
 /// Variables that set no global flag, but cause no warning about an unknown variable. The names omit the prefix.
-const ENVIRONMENT_IGNORED: [&str; 4] = ["API", "BIN", "WATCH_KEY", "WATCH_RANGE_END"];
+const ENVIRONMENT_IGNORED: [&str; 5] = ["API", "BIN", "SETTINGS", "WATCH_KEY", "WATCH_RANGE_END"];
 
 /// Environment variables that are valid UTF-8.
 pub(crate) fn environment() -> Vec<(String, String)> {

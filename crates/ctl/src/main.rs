@@ -252,7 +252,7 @@ fn main() -> ExitCode {
     let mut out = BufWriter::new(io::stdout().lock());
     let parsed = parse(&mut out);
     if parsed.is_err() {
-        snapshot::target::mark_if_restore(&Vec::from_iter(std::env::args_os()));
+        backup::mark_if_restore(&Vec::from_iter(std::env::args_os()));
     }
     let result = parsed.and_then(|cli| cli.map_or(Ok(()), |cli| run(cli, &mut out)));
     let result = result.and_then(|()| Ok(out.flush()?));

@@ -11,6 +11,7 @@ mod debug;
 mod demo;
 mod deploy;
 mod history;
+mod machine;
 mod migrate;
 mod operator;
 mod pages;

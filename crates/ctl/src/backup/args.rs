@@ -72,6 +72,9 @@ pub(super) struct RunArgs {
     /// Also serve /metrics and /readyz of --continuous over HTTP, such as at 0.0.0.0:2381
     #[arg(long, value_name = "IP:PORT", requires = "kind")]
     pub(super) listen_metrics: Option<SocketAddr>,
+    /// Whether each line of output is JSON.
+    #[arg(skip)]
+    pub(super) is_json: bool,
 }
 
 /// The values of `--mode`.

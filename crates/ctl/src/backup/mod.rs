@@ -4,6 +4,7 @@
 //! - [`schedule`]: `run`, which saves snapshots
 //! - [`continuous`]: `run --continuous`, which saves bases and the log
 //! - [`restore`]: the command `restore`
+//! - [`destination`]: the directory that it writes to
 //! - [`verify`]: the command `verify`
 //! - [`catalog`]: the names of the objects, and which of them depend on each other
 //! - [`labels`]: the objects that record owners and parents
@@ -25,6 +26,7 @@ mod args;
 mod catalog;
 mod claims;
 mod continuous;
+mod destination;
 mod frames;
 mod history;
 mod http;
@@ -45,6 +47,8 @@ use std::io::Write;
 use std::path::PathBuf;
 
 use clap::{ArgMatches, Args, Subcommand};
+
+pub(crate) use self::destination::mark_if_restore;
 
 use self::args::RunArgs;
 use self::catalog::Catalog;
@@ -75,6 +79,9 @@ enum BackupVerb {
     /// Restore into a temporary directory, and compare hashes
     Verify(verify::VerifyArgs),
     /// Create the data directory of a member of a new cluster, with the newest state or an earlier one
+    ///
+    /// Without --initial-cluster, the member takes the list from its settings. On a machine whose settings have
+    /// ETCD_QUORATE_MEMBERS, or that lists several members and has no data, the default is that member's data directory.
     Restore(Box<restore::RestoreArgs>),
 }
 
@@ -90,14 +97,20 @@ pub(crate) async fn run(
     flags: &GlobalFlags,
     out: &mut dyn Write,
 ) -> Result<(), Error> {
+    // Any other format gives text, because scripts may have set one for all commands.
+    let is_json = flags.write_out == "json";
     match &args.verb {
-        BackupVerb::Run(args) => Box::pin(save(&args.clone().resolve_mode()?, flags, out)).await,
+        BackupVerb::Run(args) => {
+            let args = RunArgs { is_json, ..args.clone().resolve_mode()? };
+            Box::pin(save(&args, flags, out)).await
+        }
         BackupVerb::List { location } => {
             let store = Store::open(Location::parse(location)?, None)?;
-            Ok(plan::describe(&blocking(move || Catalog::read_existing(&store)).await?, out)?)
+            let catalog = blocking(move || Catalog::read_existing(&store)).await?;
+            Ok(plan::describe(&catalog, is_json, out)?)
         }
-        BackupVerb::Verify(args) => verify::run(args, out).await,
-        BackupVerb::Restore(args) => restore::restore(args, out).await,
+        BackupVerb::Verify(args) => verify::run(args, is_json, out).await,
+        BackupVerb::Restore(args) => restore::restore(args, is_json, out).await,
     }
 }
 

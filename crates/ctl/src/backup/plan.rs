@@ -4,6 +4,8 @@
 
 use std::io::{self, Write};
 
+use serde_json::json;
+
 use super::catalog::{Base, Catalog, Owner, Segment, Snapshot, Span};
 use super::history::{Histories, History};
 use super::labels::Id;
@@ -190,14 +192,25 @@ fn cause(broken: &Span<'_>) -> String {
     format!("{} lacks the base or the log up to entry {}", broken.chain, broken.after)
 }
 
-/// Writes a table of the times that can be restored, and of the gaps between them.
-pub(super) fn describe(catalog: &Catalog, out: &mut dyn Write) -> io::Result<()> {
-    let (spans, histories) = (catalog.spans(), Histories::of(catalog));
-    let are_several = histories.0.len() > 1 + usize::from(histories.shares_unowned());
-    let of = |id: Id| if are_several { format!(" in history {id}") } else { String::new() };
-    let row = |kind: &str, from: u64, to: u64, details: String| {
-        let time = |unix_ms| Time { unix_ms }.to_string();
-        vec![kind.to_owned(), time(from), time(to), details]
+/// A time that can be restored, or a gap.
+struct Period {
+    kind: &'static str,
+    from: Time,
+    to: Time,
+    details: String,
+    /// `None` for a gap.
+    history: Option<Id>,
+}
+
+/// The times that can be restored, and the gaps between them, in order.
+fn periods(catalog: &Catalog) -> Vec<Period> {
+    let spans = catalog.spans();
+    let row = |kind, from: u64, to: u64, details| Period {
+        kind,
+        from: Time { unix_ms: from },
+        to: Time { unix_ms: to },
+        details,
+        history: None,
     };
     let mut rows = Vec::new();
     let mut covered: Vec<_> =
@@ -212,22 +225,57 @@ pub(super) fn describe(catalog: &Catalog, out: &mut dyn Write) -> io::Result<()>
             };
             rows.push(row("gap", last.end.unix_ms, start.unix_ms, details));
         }
-        let details = format!("revisions {} to {}", start.revision, span.end.revision)
-            + &of(Owner::history_of(span.chain));
-        rows.push(row("continuous", start.unix_ms, span.end.unix_ms, details));
+        let details = format!("revisions {} to {}", start.revision, span.end.revision);
+        let history = Some(Owner::history_of(span.chain));
+        rows.push(Period {
+            history,
+            ..row("continuous", start.unix_ms, span.end.unix_ms, details)
+        });
         last = last.filter(|last| last.end.unix_ms > span.end.unix_ms).or(Some(span));
     }
     if let Some(broken) = spans.last().filter(|span| span.bases.is_empty()) {
         let from = last.map_or(broken.segments[0].end.unix_ms, |last| last.end.unix_ms);
         rows.push(row("gap", from, broken.end.unix_ms, cause(broken)));
     }
-    let snapshot = |it: &Snapshot| {
-        row("snapshot", it.unix_ms, it.unix_ms, it.name.clone() + &of(it.history()))
+    let snapshot = |it: &Snapshot| Period {
+        history: Some(it.history()),
+        ..row("snapshot", it.unix_ms, it.unix_ms, it.name.clone())
     };
     rows.extend(catalog.snapshots.iter().map(snapshot));
-    rows.sort_by(|a, b| a[1..3].cmp(&b[1..3]));
-    let lines = aligned(&["KIND", "FROM", "TO", "DETAILS"], &rows, &[0, 1, 2, 3]);
-    lines.iter().try_for_each(|line| writeln!(out, "{line}"))?;
+    rows.sort_by_key(|row| (row.from.unix_ms, row.to.unix_ms));
+    rows
+}
+
+/// Runs `backup list`.
+pub(super) fn describe(catalog: &Catalog, is_json: bool, out: &mut dyn Write) -> io::Result<()> {
+    let histories = Histories::of(catalog);
+    let are_several = histories.0.len() > 1 + usize::from(histories.shares_unowned());
+    let periods = periods(catalog).into_iter();
+    if is_json {
+        let periods = periods.map(|it| {
+            json!({
+                "kind": it.kind,
+                "from": it.from.to_string(),
+                "to": it.to.to_string(),
+                "details": it.details,
+                "history": it.history.map(|id| id.to_string()),
+            })
+        });
+        writeln!(out, "{}", json!({ "changed": false, "periods": Vec::from_iter(periods) }))?;
+    } else {
+        let rows = periods.map(|Period { kind, from, to, details, history }| {
+            let of = history.filter(|_| are_several).map(|id| format!(" in history {id}"));
+            vec![
+                kind.to_owned(),
+                from.to_string(),
+                to.to_string(),
+                details + &of.unwrap_or_default(),
+            ]
+        });
+        let lines =
+            aligned(&["KIND", "FROM", "TO", "DETAILS"], &Vec::from_iter(rows), &[0, 1, 2, 3]);
+        lines.iter().try_for_each(|line| writeln!(out, "{line}"))?;
+    }
     // Scripts read the table, so the rest goes to standard error.
     out.flush()?;
     for history in histories.0.iter().filter(|_| are_several) {
@@ -321,7 +369,7 @@ mod tests {
         assert!(selected("a:1-4", Target::Newest).unwrap_err().contains("lacks the base"));
         let mut out = Vec::new();
         let objects = "a:b1 a:1-4 a:6-9 a:b8 b:b20 b:20-25 c:b21 c:21-22 b:27-29";
-        describe(&Catalog::of(names(objects)), &mut out).unwrap();
+        describe(&Catalog::of(names(objects)), false, &mut out).unwrap();
         let text = String::from_utf8(out).unwrap().replace("1970-01-01T00:00:", "");
         let gaps = text.lines().filter_map(|line| line.strip_prefix("gap"));
         let gaps: Vec<_> =

@@ -8,10 +8,12 @@ use std::time::Duration;
 use clap::Args;
 use quorate_etcd_files::packed::Writer;
 use quorate_state::ModelKind;
+use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
 use super::age::Identity;
 use super::catalog::{Catalog, Point, Snapshot};
+use super::destination::DestinationArgs;
 use super::history::Histories;
 use super::labels::Id;
 use super::listing::parse_lag;
@@ -82,6 +84,8 @@ pub(super) struct RestoreArgs {
     moment: MomentArgs,
     #[command(flatten)]
     options: RestoreOptions,
+    #[command(flatten)]
+    destination: DestinationArgs,
     /// Keep the revision and the history. Clients that have seen later revisions must be restarted
     #[arg(long, conflicts_with = "bump_revision")]
     keep_revision: bool,
@@ -111,6 +115,18 @@ pub(super) struct Fetched {
 impl Fetched {
     pub(super) fn is_snapshot(&self) -> bool {
         self.source.position.is_none()
+    }
+
+    /// The result for `-w json`.
+    pub(super) fn to_json(&self, has_changed: bool) -> Value {
+        json!({
+            "changed": has_changed,
+            "revision": self.status.store_revision,
+            "keys": self.status.keys,
+            "last_write": self.time.to_string(),
+            "last_write_exact": self.is_time_exact,
+            "history": self.source.history.map(|id| Id(id).to_string()),
+        })
     }
 }
 
@@ -314,14 +330,24 @@ fn fetch_state(
 }
 
 /// Runs `backup restore`.
-pub(super) async fn restore(args: &RestoreArgs, out: &mut dyn Write) -> Result<(), Error> {
-    let RestoreArgs { moment, options, keep_revision } = args.clone();
+pub(super) async fn restore(
+    args: &RestoreArgs,
+    is_json: bool,
+    out: &mut dyn Write,
+) -> Result<(), Error> {
+    let RestoreArgs { moment, options, destination, keep_revision } = args.clone();
+    let is_prepared = destination.prepare;
+    let destination = destination.resolve(options)?;
     let restored = blocking(move || {
+        let options = &destination.options;
         let mut report = Vec::new();
-        restore::create(&options, |dir| {
+        let mut result = Value::Null;
+        restore::create(options, |dir| {
+            destination.check_log()?;
             let store = moment.open().map_err(|error| moment.unless_expected(error))?;
             let fetched = moment.fetch(&store, dir, Purpose::Restore);
             let fetched = fetched.map_err(|error| moment.unless_expected(error))?;
+            result = fetched.to_json(true);
             report = fetched.report;
             let catalog = Catalog::read_newest(&store)?;
             let histories = Histories::of(&catalog);
@@ -345,13 +371,21 @@ pub(super) async fn restore(args: &RestoreArgs, out: &mut dyn Write) -> Result<(
                      --bump-revision={bump_revision} --mark-compacted"
                 )?;
             }
+            result["bump_revision"] = bump_revision.into();
             Ok(Source { bump_revision, ..fetched.source })
         })?;
+        let data_dir = options.data_dir().display().to_string();
+        if is_json {
+            result["data_dir"] = data_dir.into();
+            result["members"] = options.members().into();
+            result["prepared"] = is_prepared.into();
+            return Ok(format!("{result}\n").into_bytes());
+        }
+        writeln!(report, "Restored to {data_dir}")?;
+        destination.write_next_step(&mut report)?;
         Ok(report)
     });
-    out.write_all(&restored.await?)?;
-    writeln!(out, "Restored to {}", args.options.data_dir().display())?;
-    Ok(args.options.write_next_step(out)?)
+    Ok(out.write_all(&restored.await?)?)
 }
 
 /// The revisions that the clusters of all histories have reached. May download a snapshot into `dir`.

@@ -11,6 +11,7 @@ use std::{fs, io};
 
 use quorate_etcd_files::packed::DatabaseFile;
 use quorate_etcd_files::read::Source;
+use serde_json::json;
 
 use super::args::RunArgs;
 use super::catalog::{self, Catalog};
@@ -164,7 +165,12 @@ async fn save(
         format!("{}/{}", store.location, blocking(uploaded).await?)
     };
     let status = &verified.status;
-    writeln!(out, "Saved {saved}: revision {}, {}", status.revision, status.contents())?;
+    if args.is_json {
+        let line = json!({ "changed": true, "saved": saved, "revision": status.revision, "keys": status.keys });
+        writeln!(out, "{line}")?;
+    } else {
+        writeln!(out, "Saved {saved}: revision {}, {}", status.revision, status.contents())?;
+    }
     Ok(claim)
 }
 

@@ -43,14 +43,18 @@ pub(super) struct VerifyArgs {
 }
 
 /// Runs `backup verify`.
-pub(super) async fn run(args: &VerifyArgs, out: &mut dyn Write) -> Result<(), Error> {
+pub(super) async fn run(
+    args: &VerifyArgs,
+    is_json: bool,
+    out: &mut dyn Write,
+) -> Result<(), Error> {
     args.metrics_dir.iter().try_for_each(local::check)?;
     // Handle signals, so that the unencrypted copy is removed.
     let mut signals = Signals::install()?;
     let verified = async {
         let scratch = scratch_dir()?;
         let (args, dir) = (args.clone(), scratch.path().to_owned());
-        blocking(move || verify(&args, &dir)).await
+        blocking(move || verify(&args, &dir, is_json)).await
     };
     let report = tokio::select! {
         report = verified => report,
@@ -62,7 +66,7 @@ pub(super) async fn run(args: &VerifyArgs, out: &mut dyn Write) -> Result<(), Er
     recorded
 }
 
-fn verify(args: &VerifyArgs, dir: &Path) -> Result<Vec<u8>, Error> {
+fn verify(args: &VerifyArgs, dir: &Path, is_json: bool) -> Result<Vec<u8>, Error> {
     let (store, mut report) = (args.moment.open()?, Vec::new());
     if args.all {
         let catalog = Catalog::read_existing(&store)?
@@ -99,6 +103,9 @@ fn verify(args: &VerifyArgs, dir: &Path) -> Result<Vec<u8>, Error> {
             return Err(Error::General(text));
         }
         eprintln!("Warning: {text}; set that flag to suit the interval between snapshots");
+    }
+    if is_json {
+        return Ok(format!("{}\n", fetched.to_json(false)).into_bytes());
     }
     Ok([report, fetched.report].concat())
 }

@@ -262,7 +262,8 @@ impl Line {
                 "user" => Source::Users,
                 "lease" => Source::Leases,
                 "prune" | "prefix" => Source::Keys,
-                "cacert" | "cert" | "key" | "tls-dir" | "data-dir" | "dir" => Source::Files,
+                "cacert" | "cert" | "key" | "tls-dir" | "data-dir" | "wal-dir" | "settings"
+                | "dir" => Source::Files,
                 _ => Source::Nothing,
             };
         }

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use prost::Message;
 use quorate_proto::quorate::operate::{ReadStateRequest, StatePart};
+use serde_json::json;
 use tokio::sync::mpsc;
 use tokio::time::sleep;
 use tonic::{Request, Streaming};
@@ -121,7 +122,13 @@ impl Uploader<'_> {
         let base = match intact.filter(is_recent) {
             Some(at) => {
                 if self.restorable.borrow().is_none() {
-                    writeln!(out, "Continuing {}/{}", self.store.location, place.chain)?;
+                    let chain = format!("{}/{}", self.store.location, place.chain);
+                    match self.args.is_json {
+                        true => {
+                            writeln!(out, "{}", json!({ "changed": false, "continuing": chain }))?
+                        }
+                        false => writeln!(out, "Continuing {chain}")?,
+                    }
                 }
                 at
             }
@@ -134,7 +141,13 @@ impl Uploader<'_> {
                 let allowed_at = now() + delay.min(self.args.every);
                 *replacements =
                     Replacements { chain: Some(Rc::clone(&place.chain)), delay, allowed_at };
-                writeln!(out, "Saved {}/{name}: revision {}", self.store.location, at.revision)?;
+                let saved = format!("{}/{name}", self.store.location);
+                if self.args.is_json {
+                    let line = json!({ "changed": true, "saved": saved, "revision": at.revision });
+                    writeln!(out, "{line}")?;
+                } else {
+                    writeln!(out, "Saved {saved}: revision {}", at.revision)?;
+                }
                 at
             }
         };

@@ -21,6 +21,7 @@ use quorate_proto::quorate::operate::{AddReplicaRequest, ReplaceRequest};
 
 use super::upgrade_check::{self, UpgradeCheckArgs};
 use crate::client::{Client, Repeat};
+use crate::commands::data::machine;
 use crate::commands::keys::kv::is_serializable;
 use crate::commands::{client_and_format, printer, reader_and_format};
 use crate::error::Error;
@@ -87,6 +88,8 @@ enum MemberVerb {
         arguments: Vec<String>,
     },
     /// Check that restarting the members one by one would keep the majority
+    // The alias keeps the meaning that an abbreviation had before `continue-alone` existed.
+    #[command(alias = "c")]
     CheckRollout(UpgradeCheckArgs),
     /// Replace a member with a new one, and wait until the new one is a voter
     Replace {
@@ -109,6 +112,10 @@ enum MemberVerb {
         #[arg(long, value_name = "DIR")]
         data_dir: PathBuf,
     },
+    /// Set the data of this machine's stopped member aside, and put a prepared restore in its place
+    Reset(machine::reset::ResetArgs),
+    /// Keep a copy of the data of this machine's stopped member, and let its next start form a cluster of one
+    ContinueAlone(machine::settings::MachineArgs),
 }
 
 /// Runs `member`.
@@ -177,6 +184,8 @@ pub(crate) async fn run(
             let response = call.await?;
             (format, changed("promoted in", request.id, response.header, response.members))
         }
+        MemberVerb::Reset(args) => return machine::reset::run(args, flags, out),
+        MemberVerb::ContinueAlone(args) => return machine::continue_alone::run(args, flags, out),
     };
     printer(format, flags, out).print(&Output::MemberChange(&change))
 }

@@ -24,8 +24,8 @@ const SAMPLE_KEYS: i64 = 16;
 const OTHER_COMMAND_WAIT: Duration = Duration::from_secs(1);
 
 /// The way out if a copy cannot continue.
-pub(super) const NEW_COPY: &str = "Make a new copy: stop its members, empty their data directories, and restore a new \
-                                   snapshot of the source with `quoratectl snapshot restore --copy`.";
+pub(super) const NEW_COPY: &str = "Make a new copy: stop its members, run `quoratectl member reset` for each, and \
+                                   restore a new snapshot of the source with `quoratectl snapshot restore --copy`.";
 
 /// The way out if a copy is lost during a switch.
 pub(super) const LOST_COPY: &str = "If a copy that has fenced the source is lost for good before it has opened, make sure \

@@ -69,17 +69,24 @@ impl Members {
             && self.joined.iter().all(|name| names.contains(name.as_str()))
     }
 
-    /// Warns if `cluster` has other members.
-    pub(super) fn warn_unless(&self, cluster: &str) {
+    /// Warns if `cluster` has other members. If it `is_fallback`, a list in the member's settings replaces it.
+    pub(super) fn warn_unless(&self, cluster: &str, is_fallback: bool) {
         if self.match_list(cluster) {
             return;
         }
         let voters = self.voters.iter().map(|(url, name)| format!("{name}={url}"));
         let joined = self.joined.iter().map(|name| format!(" later {name}"));
         let saved: Vec<String> = voters.chain(joined).collect();
+        let advice = match is_fallback {
+            true => {
+                "The restored cluster has only one, unless the settings of that member list others"
+            }
+            false => {
+                "Unless you intend that, restore again with all of today's members in --initial-cluster"
+            }
+        };
         eprintln!(
-            "Warning: the backup had other members: {}. Unless you intend that, restore again with all of today's \
-             members in --initial-cluster",
+            "Warning: the backup had other members: {}. {advice}",
             saved.join(",").escape_debug()
         );
     }

@@ -23,7 +23,7 @@ use crate::local::{check_space, create_private};
 use crate::terminal::progress::byte_bar;
 
 /// Where a member without settings listens for the others.
-const DEFAULT_PEER_URL: &str = "http://localhost:2380";
+pub(crate) const DEFAULT_PEER_URL: &str = "http://localhost:2380";
 
 /// Maximum of `--bump-revision`. Revisions are positive 64-bit integers, and this limit leaves room for the snapshot's
 /// revisions and for all later writes.
@@ -46,26 +46,26 @@ pub(super) struct RestoreArgs {
 }
 
 /// The flags that `snapshot restore` and `backup restore` share.
-#[derive(Args, Clone, Debug)]
+#[derive(Args, Clone, Debug, Default)]
 pub(crate) struct RestoreOptions {
     /// The data directory to create
     #[arg(long, default_value = "")]
-    data_dir: String,
-    /// Ignored: pass the same flag to the member
+    pub(crate) data_dir: String,
+    /// Nothing is written there: pass the same flag to the member
     #[arg(long, default_value = "", hide = true)]
-    wal_dir: String,
-    /// Name of this member
-    #[arg(long, default_value = "default")]
-    name: String,
+    pub(crate) wal_dir: String,
+    /// Name of this member; if omitted, `default`
+    #[arg(long)]
+    pub(crate) name: Option<String>,
     /// All members of the new cluster, as name=URL, separated by commas
     #[arg(long, default_value = "")]
-    initial_cluster: String,
+    pub(crate) initial_cluster: String,
     /// Distinguishes this cluster from others with the same members
     #[arg(long, default_value = "etcd-cluster")]
     initial_cluster_token: String,
     /// URLs at which the other members reach this one, separated by commas
     #[arg(long, default_value = DEFAULT_PEER_URL)]
-    initial_advertise_peer_urls: String,
+    pub(crate) initial_advertise_peer_urls: String,
     /// Accept a file without a checksum, such as a copy of etcd's database
     #[arg(long)]
     skip_hash_check: bool,
@@ -78,6 +78,15 @@ pub(crate) struct RestoreOptions {
     /// Ignored
     #[arg(long, default_value = "0", value_parser = parse_int, hide = true)]
     initial_memory_map_size: i64,
+    /// Whether the member's settings replace the name and the members, if they have a list.
+    #[arg(skip)]
+    pub(crate) members_from_settings: bool,
+    /// The directory that the settings of this machine have chosen.
+    #[arg(skip)]
+    pub(crate) machine_dir: Option<PathBuf>,
+    /// The members that those settings list.
+    #[arg(skip)]
+    pub(crate) machine_members: Option<String>,
 }
 
 /// Describes the data that the member will import.
@@ -100,30 +109,47 @@ pub(crate) struct Source {
 impl RestoreOptions {
     /// The data directory to create.
     pub(crate) fn data_dir(&self) -> PathBuf {
-        match self.data_dir.as_str() {
-            "" => PathBuf::from(format!("{}.etcd", self.name)),
-            dir => PathBuf::from(dir),
+        match (&self.machine_dir, self.data_dir.as_str()) {
+            (Some(dir), _) => dir.clone(),
+            (None, "") => PathBuf::from(format!("{}.etcd", self.name())),
+            (None, dir) => PathBuf::from(dir),
         }
+    }
+
+    fn name(&self) -> &str {
+        self.name.as_deref().unwrap_or("default")
+    }
+
+    /// The members that the restored cluster is known to get.
+    pub(crate) fn members(&self) -> String {
+        self.machine_members.clone().unwrap_or_else(|| self.cluster())
     }
 
     /// The members of the new cluster. As in etcdutl, the default is this member alone.
     fn cluster(&self) -> String {
         match self.initial_cluster.as_str() {
-            "" => format!("{}={DEFAULT_PEER_URL}", self.name),
+            "" => format!("{}={DEFAULT_PEER_URL}", self.name()),
             cluster => cluster.to_owned(),
         }
     }
 
     /// Tells the user which members the cluster has, and how to start the restored one.
     pub(crate) fn write_next_step(&self, out: &mut dyn Write) -> io::Result<()> {
-        let name = &self.name;
+        let name = self.name();
         let data_dir = self.data_dir();
-        writeln!(out, "Members of the restored cluster: {}", self.cluster())?;
+        writeln!(out, "Members of the restored cluster: {}", self.members())?;
+        if data_dir.ends_with(target::PREPARED) {
+            return writeln!(
+                out,
+                "Next, stop all members, run `quoratectl member reset` on each machine, and start them. Until then, the \
+                 old data is unchanged."
+            );
+        }
         if target::is_temporary(&data_dir) {
             return writeln!(
                 out,
-                "Next, set the old data of all members aside, move {} into the data directory of {name}, and start the \
-                 members. See \"Start with the restored data\" in docs/operations.md.",
+                "Next, set the old data of all members aside with `quoratectl member reset`, move {} into the data \
+                 directory of {name}, and start the members.",
                 data_dir.join("restore").display()
             );
         }
@@ -211,15 +237,17 @@ pub(crate) fn create(
     }
     let cluster = args.cluster();
     let advertised = &args.initial_advertise_peer_urls;
-    advertised::check(&args.name, &cluster, advertised).map_err(Error::General)?;
-    let part = target::prepare(&data_dir)?;
+    advertised::check(args.name(), &cluster, advertised).map_err(Error::General)?;
+    let part = target::prepare(&data_dir, args.machine_dir.is_some())?;
     let restored = fetch(&part).and_then(|source| {
         // The member needs as much again for the import.
         check_space(&part, size_of_files(&part)?)?;
         let members = source.members.map_or_else(|| Members::of_file(&part.join("db")), Ok)?;
-        members.warn_unless(&cluster);
+        if args.machine_members.is_none() {
+            members.warn_unless(&cluster, args.members_from_settings);
+        }
         let mut plan = json!({
-            "name": args.name,
+            "name": args.name(),
             "initial-cluster": cluster,
             "initial-cluster-token": args.initial_cluster_token,
             "mark-compacted": source.bump_revision > 0,
@@ -231,6 +259,9 @@ pub(crate) fn create(
         match source.is_copy {
             true => plan["copy"] = true.into(),
             false => plan["bump-revision"] = source.bump_revision.into(),
+        }
+        if args.members_from_settings {
+            plan["members-from-settings"] = true.into();
         }
         let mut file = create_private(&part.join("restore.json"))?;
         writeln!(file, "{plan:#}")?;

@@ -18,17 +18,23 @@ use rustix::process::{getegid, geteuid};
 use crate::error::{Error, at};
 
 /// The directory of a restore that has not succeeded. The server checks for the same name.
-pub(super) const PART: &str = "restore.part";
+pub(crate) const PART: &str = "restore.part";
+
+/// The directory of a restore that has succeeded. The member imports it, unless it has data.
+pub(crate) const RESTORED: &str = "restore";
+
+/// The directory of `--prepare` in a data directory. It is laid out like a data directory, but no member reads it.
+pub(crate) const PREPARED: &str = "restore.new";
 
 /// Paths in a data directory that show data: of a member, of an etcd, or of a finished restore.
-const DATA: [&str; 3] = ["member/IDENTITY", "member/snap", "restore"];
+const DATA: [&str; 3] = ["member/IDENTITY", "member/snap", RESTORED];
 
 /// What a waiting member leaves in its data directory: its lock, and the certificates of `--auto-tls`.
 const WAITING: [&str; 2] = ["member", "fixtures"];
 
-/// Whether `data_dir` only holds a restore until the old data is set aside. The runbook restores into `restore.new`
-/// inside the member's data directory; that of earlier releases appended `.new` to the directory's name.
-pub(super) fn is_temporary(data_dir: &Path) -> bool {
+/// Whether `data_dir` only holds a restore until the old data is set aside: it is [`PREPARED`], or has the suffix `.new`
+/// as in the runbook of earlier releases.
+pub(crate) fn is_temporary(data_dir: &Path) -> bool {
     data_dir.extension().is_some_and(|extension| extension == "new")
 }
 
@@ -36,7 +42,7 @@ pub(super) fn is_temporary(data_dir: &Path) -> bool {
 fn is_ignored(name: &OsStr) -> bool {
     // The root of a file system can have hidden directories, such as `.snapshot` or `.zfs`.
     let belongs_to_file_system = name == "lost+found" || name.as_bytes().starts_with(b".");
-    belongs_to_file_system || is_set_aside(name) || name == "restore.new"
+    belongs_to_file_system || is_set_aside(name) || name == PREPARED
 }
 
 /// Whether an entry of a data directory holds a member's earlier data.
@@ -44,14 +50,15 @@ fn is_set_aside(name: &OsStr) -> bool {
     ["old-", "damaged-"].iter().any(|prefix| name.as_bytes().starts_with(prefix.as_bytes()))
 }
 
-fn has_data(data_dir: &Path) -> bool {
+/// Whether `data_dir` has the data of a member, of an etcd, or of a finished restore.
+pub(crate) fn has_data(data_dir: &Path) -> bool {
     let has_log =
         fs::read_dir(data_dir.join("member/wal")).is_ok_and(|mut log| log.next().is_some());
     has_log || DATA.iter().any(|path| data_dir.join(path).exists())
 }
 
 /// Durably records in `data_dir` that a restore has begun. Leaves a directory with data unchanged.
-pub(super) fn mark(data_dir: &Path) -> Result<(), Error> {
+pub(crate) fn mark(data_dir: &Path) -> Result<(), Error> {
     crate::local::check(data_dir)?;
     if has_data(data_dir) {
         return Ok(());
@@ -75,6 +82,20 @@ pub(super) fn mark(data_dir: &Path) -> Result<(), Error> {
     Ok(())
 }
 
+/// Like [`mark`], for the directory [`PREPARED`]. An earlier restore becomes the mark, so that a failure cannot leave it
+/// to be mistaken for the new one.
+pub(crate) fn mark_again(prepared: &Path) -> Result<(), Error> {
+    // The service owns the data directory. It must not make root write to another one.
+    if prepared.is_symlink() {
+        return Err(at(prepared)(io::ErrorKind::NotADirectory.into()).into());
+    }
+    let earlier = prepared.join(RESTORED);
+    if earlier.exists() {
+        fs::rename(&earlier, prepared.join(PART)).map_err(at(&earlier))?;
+    }
+    mark(prepared)
+}
+
 /// Adds what `chown` needs to an error of the file system.
 fn unusable(data_dir: &Path, error: &Error) -> io::Error {
     let path = std::path::absolute(data_dir).unwrap_or_else(|_| data_dir.to_owned());
@@ -86,26 +107,18 @@ fn unusable(data_dir: &Path, error: &Error) -> io::Error {
     ))
 }
 
-/// Calls [`mark`] if `arguments`, which could not be parsed, ask for a restore into a named directory.
-pub(crate) fn mark_if_restore(arguments: &[OsString]) {
-    if let Some(data_dir) = named_in(arguments) {
-        // The error in the arguments is the one to report.
-        mark(data_dir).ok();
-    }
-}
-
-fn named_in(arguments: &[OsString]) -> Option<&Path> {
-    let group = arguments.iter().position(|word| word == "snapshot" || word == "backup")?;
-    arguments[group..].iter().find(|word| *word == "restore")?;
+/// The last value of `flag` in `arguments` that could not be parsed, unless it is empty.
+pub(crate) fn value_in<'a>(arguments: &'a [OsString], flag: &str) -> Option<&'a OsStr> {
     let value = arguments.windows(2).rev().find_map(|pair| match pair[1].as_bytes() {
-        word if pair[0] == "--data-dir" && !word.starts_with(b"-") => Some(word),
-        word => word.strip_prefix(b"--data-dir="),
+        word if pair[0] == flag && !word.starts_with(b"-") => Some(word),
+        word => word.strip_prefix(flag.as_bytes())?.strip_prefix(b"="),
     })?;
-    (!value.is_empty()).then(|| Path::new(OsStr::from_bytes(value)))
+    (!value.is_empty()).then(|| OsStr::from_bytes(value))
 }
 
-/// Checks that the marked `data_dir` is unused, and returns the empty directory to restore into.
-pub(super) fn prepare(data_dir: &Path) -> Result<PathBuf, Error> {
+/// Checks that the marked `data_dir` is unused, and returns the empty directory to restore into. If the settings show that
+/// it `is_members`, it is no mistyped path, so it may have other files, such as a log directory.
+pub(super) fn prepare(data_dir: &Path, is_members: bool) -> Result<PathBuf, Error> {
     let has_waited = data_dir.join("member/LOCK").exists();
     let is_expected = |name: &OsStr| {
         name == PART || is_ignored(name) || (has_waited && WAITING.iter().any(|it| name == *it))
@@ -113,12 +126,20 @@ pub(super) fn prepare(data_dir: &Path) -> Result<PathBuf, Error> {
     let has_others = fs::read_dir(data_dir).is_ok_and(|mut entries| {
         !entries.all(|it| it.is_ok_and(|it| is_expected(&it.file_name())))
     });
-    if has_data(data_dir) || has_others {
+    if has_data(data_dir) || (has_others && !is_members) {
+        let hint = if data_dir.join(RESTORED).exists() {
+            "It has a restore already. To discard that, stop its member, and run `quoratectl member reset \
+             --discard-restore`."
+        } else if !has_data(data_dir) {
+            "Choose another directory, or move its contents elsewhere; lost+found and old-* can stay."
+        } else if is_members {
+            "Add --prepare to restore beside the data. `quoratectl member reset` then sets that aside."
+        } else {
+            "Choose another directory. Or stop its member, and set the data aside with `quoratectl member reset`."
+        };
         return Err(Error::Hinted {
             text: format!("data-dir {:?} not empty or could not be read", data_dir.display()),
-            hint: "Choose another directory. Or stop its member, and move its contents into a subdirectory whose name \
-                   starts with `old-`; lost+found can stay."
-                .to_owned(),
+            hint: hint.to_owned(),
         });
     }
     let part = data_dir.join(PART);
@@ -145,7 +166,7 @@ pub(super) fn finish(data_dir: &Path, restored: Result<(), Error>) -> Result<(),
     if let Some(owner) = owner_for(data_dir) {
         chown_recursive(&part, owner)?;
     }
-    fs::rename(&part, data_dir.join("restore"))?;
+    fs::rename(&part, data_dir.join(RESTORED))?;
     Ok(File::open(data_dir)?.sync_all()?)
 }
 

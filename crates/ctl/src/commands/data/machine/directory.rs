@@ -1,0 +1,145 @@
+//! An open directory, and operations on its entries.
+//!
+//! Root runs these in directories that the service may write to. So they follow no symbolic link, and new files get the
+//! owner of their directory.
+
+use std::ffi::{OsStr, OsString};
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::{MetadataExt, fchown};
+use std::path::{Path, PathBuf};
+
+use rustix::fs::{AtFlags, FileType, Mode, OFlags};
+use rustix::io::Errno;
+
+use crate::error::at;
+
+/// An open directory.
+pub(super) struct Directory {
+    file: File,
+    pub(super) path: PathBuf,
+}
+
+/// Turns "not found" into `None`.
+pub(super) fn if_exists<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+/// The names in the directory `path`; none if it does not exist.
+pub(super) fn names_in(path: &Path) -> io::Result<Vec<OsString>> {
+    let entries = if_exists(fs::read_dir(path).map_err(at(path)))?;
+    entries.into_iter().flatten().map(|entry| Ok(entry?.file_name())).collect()
+}
+
+impl Directory {
+    /// Opens a path that the operator has named, which may be a symbolic link.
+    pub(super) fn open(path: &Path) -> io::Result<Directory> {
+        let file = rustix::fs::open(path, OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty());
+        let file = file.map_err(|errno| at(path)(errno.into()))?.into();
+        Ok(Directory { file, path: path.to_owned() })
+    }
+
+    fn error(&self, name: &OsStr, errno: Errno) -> io::Error {
+        let path = self.path.join(name);
+        if [Errno::LOOP, Errno::NOTDIR].contains(&errno) && path.is_symlink() {
+            return at(&path)(io::Error::other("this command follows no symbolic link"));
+        }
+        at(&path)(errno.into())
+    }
+
+    fn open_entry(&self, name: &OsStr, flags: OFlags) -> io::Result<File> {
+        // Without `NONBLOCK`, opening a named pipe would hang.
+        let flags = flags | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
+        let file = rustix::fs::openat(&self.file, name, flags, Mode::RUSR | Mode::WUSR);
+        Ok(file.map_err(|errno| self.error(name, errno))?.into())
+    }
+
+    /// Opens a file for reading.
+    pub(super) fn file(&self, name: impl AsRef<OsStr>) -> io::Result<File> {
+        self.open_entry(name.as_ref(), OFlags::RDONLY)
+    }
+
+    /// Opens a subdirectory.
+    pub(super) fn child(&self, name: impl AsRef<OsStr>) -> io::Result<Directory> {
+        let file = self.open_entry(name.as_ref(), OFlags::DIRECTORY)?;
+        Ok(Directory { file, path: self.path.join(name.as_ref()) })
+    }
+
+    /// Creates a file that does not exist yet. It is durable after [`Directory::sync`].
+    pub(super) fn create_file(&self, name: impl AsRef<OsStr>) -> io::Result<File> {
+        let file =
+            self.open_entry(name.as_ref(), OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL)?;
+        self.pass_owner_to(&file)?;
+        Ok(file)
+    }
+
+    /// Durably creates a subdirectory, unless it exists.
+    pub(super) fn create_child(&self, name: impl AsRef<OsStr>) -> io::Result<Directory> {
+        let name = name.as_ref();
+        match rustix::fs::mkdirat(&self.file, name, Mode::RWXU) {
+            Ok(()) | Err(Errno::EXIST) => {}
+            Err(errno) => return Err(self.error(name, errno)),
+        }
+        let child = self.child(name)?;
+        self.pass_owner_to(&child.file)?;
+        self.sync()?;
+        Ok(child)
+    }
+
+    fn pass_owner_to(&self, file: &File) -> io::Result<()> {
+        let owner = self.file.metadata()?;
+        if !rustix::process::geteuid().is_root() || (owner.uid(), owner.gid()) == (0, 0) {
+            return Ok(());
+        }
+        fchown(file, Some(owner.uid()), Some(owner.gid())).map_err(at(&self.path))
+    }
+
+    /// Makes the names in the directory durable.
+    pub(super) fn sync(&self) -> io::Result<()> {
+        self.file.sync_all().map_err(at(&self.path))
+    }
+
+    /// Removes a file, if it exists.
+    pub(super) fn remove_file(&self, name: &str) -> io::Result<()> {
+        let removed = rustix::fs::unlinkat(&self.file, name, AtFlags::empty());
+        if_exists(removed.map_err(|errno| self.error(name.as_ref(), errno))).map(drop)
+    }
+
+    /// Durably moves an entry to `target`.
+    pub(super) fn move_to(&self, name: impl AsRef<OsStr>, target: &Directory) -> io::Result<()> {
+        let name = name.as_ref();
+        rustix::fs::renameat(&self.file, name, &target.file, name)
+            .map_err(|errno| self.error(name, errno))?;
+        target.sync()?;
+        self.sync()
+    }
+
+    /// Durably copies an entry to `target`, with everything in it.
+    pub(super) fn copy_to(&self, name: &OsStr, target: &Directory) -> io::Result<()> {
+        let path = self.path.join(name);
+        let status = rustix::fs::statat(&self.file, name, AtFlags::SYMLINK_NOFOLLOW);
+        match FileType::from_raw_mode(status.map_err(|errno| self.error(name, errno))?.st_mode) {
+            FileType::Directory => {
+                let source = self.child(name)?;
+                let copy = target.create_child(name)?;
+                names_in(&path)?.iter().try_for_each(|name| source.copy_to(name, &copy))
+            }
+            FileType::RegularFile => {
+                let mut copy = target.create_file(name)?;
+                let copied = io::copy(&mut self.file(name)?, &mut copy);
+                copied.and_then(|_| copy.sync_all()).map_err(at(&target.path.join(name)))?;
+                target.sync()
+            }
+            _ => {
+                eprintln!(
+                    "Warning: {} is not a regular file, so the copy lacks it",
+                    path.display()
+                );
+                Ok(())
+            }
+        }
+    }
+}

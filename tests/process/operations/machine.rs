@@ -1,0 +1,355 @@
+//! The commands that run on a member's machine, and find its settings: `member reset`, `member continue-alone` and
+//! `backup restore`.
+
+use std::fs;
+use std::os::unix::fs::{MetadataExt, chown, symlink};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use serde_json::Value;
+use support::cluster::Cluster;
+use support::ctl::{ctl, stdout};
+use support::program::quoratectl;
+use support::server::{Launch, MemberAddresses, Server, program_under_test};
+use tempfile::TempDir;
+
+const DEADLINE: Duration = Duration::from_secs(60);
+
+/// A directory with `data`, `log`, and the file `settings` that names them.
+struct Machine {
+    root: TempDir,
+}
+
+impl Machine {
+    fn new(more_settings: &str) -> Machine {
+        let machine = Machine { root: TempDir::new().unwrap() };
+        let root = machine.root.path().display();
+        let text =
+            format!("ETCD_DATA_DIR={root}/data\nETCD_WAL_DIR=\"{root}/log\"\n{more_settings}\n");
+        machine.write("settings", &text);
+        machine
+    }
+
+    /// A machine with files that resemble those of a stopped member.
+    fn with_data(more_settings: &str) -> Machine {
+        let machine = Machine::new(more_settings);
+        for path in ["data/member/IDENTITY", "data/member/LOCK", "log/IDENTITY", "log/wal/1.wal"] {
+            machine.write(path, "log outside\n");
+        }
+        machine
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.root.path().join(name)
+    }
+
+    fn write(&self, name: &str, text: &str) {
+        fs::create_dir_all(self.path(name).parent().unwrap()).unwrap();
+        fs::write(self.path(name), text).unwrap();
+    }
+
+    /// The sorted names in a directory, without the time in those of old data.
+    fn names(&self, dir: &str) -> Vec<String> {
+        let entries = fs::read_dir(self.path(dir)).unwrap();
+        let names = entries.map(|entry| entry.unwrap().file_name().into_string().unwrap());
+        let mut names: Vec<String> =
+            names.map(|name| if name.starts_with("old-2") { "old".into() } else { name }).collect();
+        names.sort();
+        names
+    }
+
+    fn command(&self, line: &str) -> Command {
+        let mut command = Command::new(quoratectl());
+        command.env_clear().env("QUORATECTL_SETTINGS", self.path("settings"));
+        command.current_dir(self.root.path()).args(line.split(' '));
+        command
+    }
+
+    fn json(&self, line: &str) -> Value {
+        serde_json::from_str(&stdout(self.command(line).arg("-w=json"))).unwrap()
+    }
+
+    fn assert_fails(&self, line: &str, reason: &str) {
+        let output = self.command(line).output().unwrap();
+        let error = String::from_utf8(output.stderr).unwrap();
+        assert!(!output.status.success() && error.contains(reason), "{line}: {error}");
+    }
+
+    fn launch(
+        &self,
+        addresses: &MemberAddresses,
+        all: &[MemberAddresses],
+        flags: &[&str],
+    ) -> Server {
+        let mut launch = Launch::alone(&program_under_test(), &self.path("data"), flags);
+        launch.extra.push(format!("--wal-dir={}", self.path("log").display()));
+        Server::launch(Launch { addresses: addresses.clone(), all: all.to_vec(), ..launch })
+    }
+
+    /// Writes `k=saved`, and saves a snapshot to the directory `backup`.
+    fn back_up(&self, server: &Server) {
+        let endpoint = server.endpoint();
+        ctl(endpoint, "put k saved");
+        let line =
+            format!("--endpoints={endpoint} --command-timeout=60s backup run --once --dir=backup");
+        assert_eq!(self.json(&line)["changed"], true);
+    }
+}
+
+fn value(server: &Server) -> String {
+    ctl(server.endpoint(), "get k --print-value-only").trim().to_owned()
+}
+
+fn first_path(paths: &Value) -> &Path {
+    Path::new(paths[0].as_str().unwrap())
+}
+
+#[tokio::test]
+async fn prepared_restore_replaces_the_data_only_at_a_reset() {
+    let all = [MemberAddresses::free("a")];
+    let machine =
+        Machine::new(&format!("ETCD_NAME=a\nETCD_INITIAL_ADVERTISE_PEER_URLS={}", all[0].peer_url));
+    let mut server = machine.launch(&all[0], &all, &[]);
+    server.until_ready().await;
+    machine.back_up(&server);
+    ctl(server.endpoint(), "put k later");
+    assert_eq!(machine.json("backup list backup")["periods"][0]["kind"], "snapshot");
+    assert_eq!(machine.json("backup verify backup")["keys"], 1);
+    assert_eq!(machine.json("backup restore backup --prepare")["prepared"], true);
+    machine.assert_fails("member reset", "is running");
+    machine.assert_fails("member continue-alone", "is running");
+    server.kill().await;
+
+    // No failure leaves the earlier restore to be mistaken for the new one.
+    for mistake in ["missing --prepare", "backup --prepare --tiem=1", "backup --prepar"] {
+        machine.assert_fails(&format!("backup restore {mistake}"), "");
+        machine.assert_fails("member reset", "has failed");
+        machine.json("backup restore backup --prepare");
+    }
+    server.restart();
+    server.until_ready().await;
+    assert_eq!(value(&server), "later");
+    server.kill().await;
+
+    machine.json("backup restore backup --prepare");
+    for has_changed in [true, false] {
+        let result = machine.json("member reset");
+        assert!(result["changed"] == has_changed && result["restore_in_place"] == true, "{result}");
+        assert_eq!(machine.names("data"), ["old", "restore"]);
+    }
+    server.restart();
+    server.until_ready().await;
+    assert_eq!(value(&server), "saved");
+    assert!(ctl(server.endpoint(), "member list").contains(&all[0].peer_url));
+}
+
+#[test]
+fn restore_uses_the_machines_directory_only_for_a_cluster() {
+    let source = Machine::new("");
+    source.back_up(&Server::start_alone(&program_under_test()));
+    let restore = format!("backup restore {}", source.path("backup").display());
+    let hosts = "ETCD_QUORATE_MEMBERS=a,b,c";
+    let list = "ETCD_INITIAL_CLUSTER=a=http://127.0.0.1:1,b=http://127.0.0.1:2";
+    for (machine, flags, dir) in [
+        (Machine::new(hosts), "", "data"),
+        (Machine::new(list), "", "data"),
+        (Machine::new(""), "", "default.etcd"),
+        (Machine::with_data(list), "", "default.etcd"),
+        (Machine::new(hosts), " --name=x", "x.etcd"),
+        (Machine::with_data(hosts), " --data-dir=drill", "drill"),
+    ] {
+        let printed = stdout(&mut machine.command(&format!("{restore}{flags}")));
+        assert_eq!(printed.contains("localhost:2380"), dir != "data", "{printed}");
+        let plan = fs::read_to_string(machine.path(dir).join("restore/restore.json")).unwrap();
+        assert!(plan.contains(r#""members-from-settings": true"#), "{plan}");
+    }
+
+    let machine = Machine::with_data(hosts);
+    machine.assert_fails(&restore, "--prepare");
+    fs::remove_dir_all(machine.path("data")).unwrap();
+    machine.assert_fails(&restore, "log directory");
+    machine.json("member reset");
+    machine.write("data/notes", "");
+    machine.json(&restore);
+    machine.assert_fails(&restore, "--discard-restore");
+    assert_eq!(machine.json("member reset --discard-restore")["restore_in_place"], false);
+
+    let machine = Machine::new(hosts);
+    machine.assert_fails("snapshot restore --tiem=1", "unknown flag");
+    assert!(!machine.path("data").exists());
+    machine.assert_fails(&format!("{restore} --tiem=1"), "unknown flag");
+    assert_eq!(machine.names("data"), ["restore.part"]);
+}
+
+#[test]
+fn reset_moves_only_the_members_files() {
+    let machine = Machine::with_data("");
+    for path in ["data/lost+found/a", "log/lost+found/a", "data/backup.key", "data/restore/db"] {
+        machine.write(path, "");
+    }
+    machine.write("empty", "");
+    machine.assert_fails("member reset --settings=empty", "no data directory");
+    machine.assert_fails("member reset --settings=missing", "cannot read");
+    machine.assert_fails("member reset --settings=empty --data-dir=data", "--wal-dir");
+    let result = machine.json("member reset --data-dir=data");
+    assert!(machine.root.path().join(first_path(&result["set_aside"])).join("member").exists());
+    assert_eq!(machine.names("data"), ["backup.key", "lost+found", "old"]);
+    assert_eq!(machine.names("log"), ["lost+found", "old"]);
+    assert_eq!(machine.json("member reset")["changed"], false);
+    assert_eq!(Machine::new("").json("member reset")["changed"], false);
+}
+
+#[test]
+fn reset_recognises_damaged_data_and_that_of_etcd() {
+    for (path, is_data) in [
+        ("data/member/wal/1.wal", true),
+        ("data/member/state/state-1/CHECKPOINT", true),
+        ("data/member/snap/db", true),
+        ("log/0-0.wal", true),
+        ("log/wal/1.wal", true),
+        ("data/member/state/CURRENT", false),
+        ("data/restore.part/db", false),
+        ("log/LOCK", false),
+    ] {
+        let machine = Machine::new("");
+        machine.write(path, "");
+        assert_eq!(machine.json("member reset")["changed"], is_data, "{path}");
+        assert_eq!(machine.path(path).exists(), !is_data, "{path}");
+    }
+}
+
+#[test]
+fn reset_finds_a_log_inside_the_data_directory() {
+    for log in ["data", "data/log", "data/member/log"] {
+        let machine = Machine::new("");
+        let segment = format!("{log}/wal/1.wal");
+        for path in ["data/member/IDENTITY", &segment] {
+            machine.write(path, "log outside\n");
+        }
+        machine.json(&format!("member reset --wal-dir={log}"));
+        assert!(!machine.path(&segment).exists() && !machine.path("data/member").exists(), "{log}");
+    }
+}
+
+#[test]
+fn interrupted_reset_is_completed() {
+    let steps = [
+        ("log/IDENTITY", "log/old-1"),
+        ("log/wal", "log/old-2"),
+        ("data/member", "data/old-1"),
+        ("data/restore.new/restore", "data/restore"),
+    ];
+    for done in 0..=steps.len() {
+        let machine = Machine::with_data("");
+        machine.write("data/restore.new/restore/restore.json", "{}");
+        fs::create_dir(machine.path("data/restore.part")).unwrap();
+        for (from, to) in &steps[..done] {
+            fs::rename(machine.path(from), machine.path(to)).unwrap();
+        }
+        machine.json("member reset");
+        let mut names = [machine.names("data"), machine.names("log")].concat();
+        names.retain(|name| !name.starts_with("old"));
+        assert_eq!(names, ["restore"], "after {done} steps");
+    }
+}
+
+#[tokio::test]
+async fn reset_member_without_self_repair_waits() {
+    let machine =
+        Machine::with_data("ETCD_INITIAL_CLUSTER=a=http://127.0.0.1:1,b=http://127.0.0.1:2");
+    machine.json("member reset");
+    assert_eq!(machine.json("member reset")["changed"], false);
+    let all = [MemberAddresses::free("a"), MemberAddresses::free("b")];
+    machine.launch(&all[0], &all, &[]).until_line("forms no empty cluster", DEADLINE).await;
+}
+
+#[test]
+fn symbolic_links_in_the_data_directory_are_not_followed() {
+    for (link, line) in [
+        ("data/member/LOCK", "member reset"),
+        ("data/restore.new", "member reset"),
+        ("data/restore.new", "backup restore backup --prepare"),
+        ("data/member/CONTINUE_ALONE", "member continue-alone"),
+    ] {
+        let machine = Machine::with_data("");
+        machine.write("other/restore/restore.json", "");
+        fs::remove_file(machine.path(link)).ok();
+        symlink(machine.path("other"), machine.path(link)).unwrap();
+        machine.assert_fails(line, link);
+        assert_eq!(machine.names("other"), ["restore"]);
+    }
+}
+
+#[test]
+fn continue_alone_keeps_one_copy_for_the_owner() {
+    Machine::new("").assert_fails("member continue-alone", "no data");
+    let machine = Machine::with_data("");
+    machine.write("data/old-incomplete/member/IDENTITY", "");
+    for dir in ["data", "data/member"] {
+        // Only root can do this.
+        chown(machine.path(dir), Some(12345), Some(12345)).ok();
+    }
+    let result = machine.json("member continue-alone");
+    assert_eq!(machine.json("member continue-alone")["changed"], false);
+    assert_eq!(machine.names("data"), ["member", "old"]);
+    let copy = first_path(&result["copies"]);
+    assert_eq!(fs::read(copy.join("member/IDENTITY")).unwrap(), b"log outside\n");
+    assert!(!copy.join("member/CONTINUE_ALONE").exists());
+    assert!(machine.path("log").join(copy.file_name().unwrap()).join("wal/1.wal").exists());
+    let owner = |path: &Path| path.metadata().unwrap().uid();
+    for path in [copy, &copy.join("member/IDENTITY"), &machine.path("data/member/CONTINUE_ALONE")] {
+        assert_eq!(owner(path), owner(&machine.path("data")), "{}", path.display());
+    }
+}
+
+#[test]
+fn doubtful_certificates_cause_warnings() {
+    let machine = Machine::new("");
+    for (line, warning) in [
+        ("all=*.example.com", Some("reverse DNS")),
+        ("m1=10.0.0.1", None),
+        ("m1,m2", None),
+        ("m1=10.0.0.1,m1.example.com", Some("not valid for m1.example.com")),
+        ("m1,m2 --renew", Some("not valid for 10.0.0.1")),
+    ] {
+        let output = machine.command(&format!("cert init {line}")).output().unwrap();
+        let text = String::from_utf8(output.stderr).unwrap();
+        assert!(warning.map_or(text.is_empty(), |it| text.contains(it)), "{line}: {text}");
+    }
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn survivor_continues_alone_once() {
+    let mut cluster = Cluster::start(&program_under_test(), 2);
+    ctl(cluster.members[0].endpoint(), "put k saved");
+    for member in &mut cluster.members {
+        member.kill().await;
+    }
+    let survivor = &mut cluster.members[0];
+    let data_dir = survivor.launched().data_dir.clone();
+    Machine::new("").json(&format!("member continue-alone --data-dir={}", data_dir.display()));
+    survivor.restart();
+    survivor.until_ready().await;
+    assert_eq!(value(survivor), "saved");
+    assert_eq!(ctl(survivor.endpoint(), "member list").lines().count(), 1);
+    assert!(!data_dir.join("member/CONTINUE_ALONE").exists());
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn one_restore_starts_all_waiting_members() {
+    let all = ["a", "b", "c"].map(MemberAddresses::free);
+    let list = all.each_ref().map(|it| format!("{}={}", it.name, it.peer_url)).join(",");
+    let machines = [(); 3].map(|()| Machine::new(&format!("ETCD_INITIAL_CLUSTER={list}")));
+    machines[0].back_up(&Server::start_alone(&program_under_test()));
+    let mut members =
+        [0, 1, 2].map(|at| machines[at].launch(&all[at], &all, &["--quorate-self-repair"]));
+    members[0].until_line("this member has no data, and waits", DEADLINE).await;
+    assert_eq!(machines[0].json("backup restore backup")["members"], list);
+    for member in &mut members {
+        member.until_ready().await;
+        assert_eq!(value(member), "saved");
+    }
+}
