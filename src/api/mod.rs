@@ -3,7 +3,7 @@
 //!
 //! - `etcd`: etcd's gRPC services, with the JSON gateway. They use the framing of `crates/grpc`.
 //! - `http`: health, metrics and other pages.
-//! - `phase`: what a member serves before it is ready.
+//! - `phase`: what a member serves before it is ready. `waiting`: what it serves before it belongs to a cluster.
 //! - The front ends for Redis, ZooKeeper and DynamoDB clients are crates in `apis/`.
 //!
 //! **Invariant:** of another front end, only its `service` may be used, as the console and the operators' RPCs do.
@@ -12,6 +12,7 @@
 pub mod etcd;
 pub mod http;
 pub(crate) mod phase;
+pub(crate) mod waiting;
 
 pub use quorate_dynamodb_server as dynamodb;
 pub use quorate_grpc as grpc;

@@ -32,6 +32,11 @@ use super::initial::InitialMembership;
 /// may not vote without those entries; see `crates/raft/src/recovery/rejoin.rs`.
 const REJOIN_ELECTION_TIMEOUTS: u32 = 1;
 
+/// Why a member waits after a restore has begun.
+const UNFINISHED_RESTORE: &str = "a restore has failed or is incomplete, or the data was reset, so this member forms \
+    no empty cluster. Repeat `quoratectl backup restore` or `snapshot restore`, or stop the member and put its old data \
+    back in place. To start without data, run `quoratectl member init --data-dir=DIR`";
+
 /// What is needed to start a member.
 pub struct Boot<P> {
     /// Its files.
@@ -54,6 +59,10 @@ pub struct Boot<P> {
     pub node_options: NodeOptions,
     /// `--force-new-cluster`: the majority is lost, and the member continues alone.
     pub forces_new_cluster: bool,
+    /// Whether that applies only to this start, so that it cannot have been left in the settings.
+    pub is_forced_once: bool,
+    /// Whether `--quorate-members` lacks this machine. The member then keeps the name and the client URLs in its data.
+    pub is_unlisted: bool,
     /// `--initial-advertise-peer-urls`, sorted, if it is set. A member that is forced to continue alone takes them.
     pub advertised_urls: Option<Vec<String>>,
     /// `--quorate-self-repair`: a member without data replaces its old member id, and forms no cluster unless allowed
@@ -165,6 +174,7 @@ impl<P: MemberFiles> Boot<P> {
             // The members of a new cluster query each other, so requests must be served before the files are created.
             serve(&service, &peers);
             self.create_files(identity, &cluster.members, &peers, &service).await?;
+            self.membership.waiting.end();
         }
         let cluster_version = self.files.cluster_version();
         let files = open_files(self.files, &cluster, &peers, &service).await?;
@@ -183,10 +193,16 @@ impl<P: MemberFiles> Boot<P> {
         let is_restart = owner.is_some() || files.log.has_seen_term();
         // As in etcd, the flag has no effect on a member without data.
         if self.forces_new_cluster && !files.are_empty() {
+            if self.is_forced_once {
+                record_force_flag(&files.log, false).await?;
+            }
             let urls = self.advertised_urls.as_deref();
             form_new_cluster(&peers, &*self.connector, &files, urls, election_timeout).await?;
         }
-        record_force_flag(&files.log, self.forces_new_cluster).await?;
+        record_force_flag(&files.log, self.forces_new_cluster && !self.is_forced_once).await?;
+        if self.is_unlisted {
+            keep_published(&mut self.options, &files, identity);
+        }
         if is_restart {
             self.membership.detect_stale_disk(&peers, &files.log, identity);
         }
@@ -270,7 +286,11 @@ impl<P: MemberFiles> Boot<P> {
     /// Whether this member may help to form a cluster without data.
     fn may_form(&self) -> bool {
         let needs_permission = self.repairs_itself || self.files.has_unfinished_restore();
-        !self.membership.joins && (!needs_permission || self.files.may_form_cluster())
+        // A restore that has begun since the request withdraws its permission, as it deletes the file of the other.
+        let is_requested =
+            self.membership.waiting.may_form() && !self.files.has_unfinished_restore();
+        !self.membership.joins
+            && (!needs_permission || is_requested || self.files.may_form_cluster())
     }
 
     /// Whether a restore has failed here, and the operator has not given it up.
@@ -284,11 +304,7 @@ impl<P: MemberFiles> Boot<P> {
         while !self.files.has_new_restore() {
             if clock::now() >= log_at && self.awaits_restore() {
                 log_at = clock::now() + limits::JOIN_LOG_INTERVAL;
-                tracing::warn!(
-                    "a restore has failed or is incomplete, so this member forms no empty cluster. Repeat `quoratectl \
-                     backup restore` or `snapshot restore`, or stop the member and put its old data directory in place \
-                     of this one. To start without data, run `quoratectl member init --data-dir=DIR`"
-                );
+                tracing::warn!("{UNFINISHED_RESTORE}");
             }
             tokio::time::sleep(limits::JOIN_RETRY).await;
         }
@@ -307,14 +323,15 @@ impl<P: MemberFiles> Boot<P> {
         let election_timeout = self.options.election_timeout;
         let base = self.files.initial_data();
         let is_chosen = self.files.is_data_chosen();
+        let waiting = &self.membership.waiting;
         loop {
             let needs_base = base.is_none() && !self.may_form();
             service.bootstrap_status().set_awaits_restore(needs_base && self.awaits_restore());
             let data =
                 InitialData { base, is_forced: self.forces_new_cluster, is_chosen, needs_base };
-            // The operator may give up a restore, and run `member init` instead.
-            let permitted = async {
-                while !self.may_form() {
+            // The operator may give up a restore and run `member init` instead, and an attempt to do that may end.
+            let permission_changed = async {
+                while self.may_form() != needs_base {
                     tokio::time::sleep(limits::JOIN_RETRY).await;
                 }
             };
@@ -323,9 +340,9 @@ impl<P: MemberFiles> Boot<P> {
                 members.keys().copied().filter(|id| *id != identity.member_id.0).collect();
             let current = tokio::select! {
                 biased;
-                plan = bootstrap_plan(peers, service.bootstrap_status(), data, &others, election_timeout) => return plan,
+                plan = bootstrap_plan(peers, service.bootstrap_status(), data, &others, election_timeout, waiting) => return plan,
                 current = self.wait_for_new_members(&members), if joins => current,
-                () = permitted, if needs_base && !joins => continue,
+                () = permission_changed, if base.is_none() && !joins => continue,
             };
             members.extend(current);
         }
@@ -413,6 +430,14 @@ impl<P: MemberFiles> Boot<P> {
     }
 }
 
+/// Takes the name and the client URLs that the member `identity` has last published, if it has.
+fn keep_published(options: &mut MemberOptions, files: &OpenedFiles, identity: Identity) {
+    if let Some(published) = files.state.members().get(&identity.member_id.0) {
+        options.name.clone_from(&published.name);
+        options.client_urls.clone_from(&published.client_urls);
+    }
+}
+
 /// Learns from the other members which entries this member must have, or that it was removed.
 async fn rejoin<E: std::error::Error + 'static>(
     peers: &Peers,
@@ -479,6 +504,11 @@ impl PreparedMember {
     /// Whether its data directory was empty.
     pub fn is_new(&self) -> bool {
         self.is_new
+    }
+
+    /// Whether it is an initial member of an empty cluster, and has never heard from a leader.
+    pub fn is_forming(&self) -> bool {
+        self.forms && self.files.are_unused()
     }
 
     /// The log.

@@ -9,7 +9,7 @@ use quorate_raft::codec::MembershipConfig;
 use quorate_raft::log::LogStore;
 use quorate_raft::peers::Peers;
 use quorate_raft::types::{MemberNode, StoredMembership};
-use quorate_raft::{Connector, ListedUrls, MemberRecords, find_members, is_superseded};
+use quorate_raft::{Connector, ListedUrls, MemberRecords, Waiting, find_members, is_superseded};
 use quorate_tasks as tasks;
 
 /// The cluster as configured by flags. Used only while the member has no data.
@@ -23,13 +23,16 @@ pub struct InitialMembership {
     pub joins: bool,
     /// The records of `--discovery-srv`, which may list other members by now.
     pub records: Option<Arc<dyn MemberRecords>>,
+    /// The member's wait for its cluster.
+    pub waiting: Arc<Waiting>,
 }
 
 impl InitialMembership {
     /// The peer URLs of the members, by name.
     pub(crate) fn peer_urls_by_name(&self) -> ListedUrls {
         let initial = self.members.values().map(|node| (node.name.clone(), node.peer_urls.clone()));
-        ListedUrls { initial: initial.collect(), records: self.records.clone() }
+        let waiting = Arc::clone(&self.waiting);
+        ListedUrls { initial: initial.collect(), records: self.records.clone(), waiting }
     }
 
     /// Asks the members listed in the flags for the current membership, until one of them replies. This matters for a
@@ -107,6 +110,7 @@ impl InitialMembership {
             members: members.collect(),
             joins: false,
             records: None,
+            waiting: Arc::default(),
         })
     }
 }

@@ -21,8 +21,8 @@ use quorate_raft::types::MemberNode;
 #[error(
     "the data in {path} has never had another member than {stored}, but --initial-cluster lists {listed}: this member \
      would serve a second cluster. Nothing was changed. To keep this cluster of one and its writes, list only this \
-     member until `quoratectl member add` has added another. To join the others instead, move its data directory aside. \
-     If a restore has just left out --initial-cluster, repeat it with that list"
+     member until `quoratectl member add` has added another. To join the others instead, run `quoratectl member reset`. \
+     If a restore has just left out --initial-cluster, run `member reset --discard-restore`, and repeat it with that list"
 )]
 pub struct SecondCluster {
     path: PathBuf,

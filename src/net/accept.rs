@@ -155,7 +155,7 @@ impl Dispatcher {
         !is_full
     }
 
-    fn dispatch(&self, turn: usize, connection: Connection) {
+    pub(super) fn dispatch(&self, turn: usize, connection: Connection) {
         // Fails only while the member is stopping. The connection is then closed.
         drop(self.workers[turn % self.workers.len()].send(connection));
     }
@@ -176,24 +176,51 @@ pub(super) async fn accept_all(
     tls_acceptor: Option<Arc<TlsAcceptor>>,
     arrivals: mpsc::UnboundedSender<(DetachedSocket, SocketAddr)>,
 ) {
+    // Sending fails only if the connections are no longer served.
+    let on_accept = move |arrival, from, _user| drop(arrivals.send((arrival, from)));
+    accept_below(peer_limit(process_limit()), listener, tls_acceptor, on_accept).await;
+}
+
+/// Like [`accept_all`], for the connections of clients while there are no worker threads.
+pub(super) async fn accept_clients(
+    listener: Listener,
+    protocol: Protocol,
+    tls_acceptor: Option<Arc<TlsAcceptor>>,
+    connections: mpsc::UnboundedSender<Connection>,
+) {
+    let on_accept = move |arrival, from, user| {
+        drop(connections.send(Connection { arrival, protocol, from, user }))
+    };
+    accept_below(client_limit(process_limit()), listener, tls_acceptor, on_accept).await;
+}
+
+/// Accepts connections whose file descriptors are below `descriptor_limit`, and closes the others.
+async fn accept_below(
+    descriptor_limit: u64,
+    listener: Listener,
+    tls_acceptor: Option<Arc<TlsAcceptor>>,
+    on_accept: impl Fn(DetachedSocket, SocketAddr, Option<CommonName>) + Clone + Send + 'static,
+) {
     let Listener { bound, policy, .. } = listener;
     let acceptor = match bound.into_acceptor() {
         Ok(acceptor) => acceptor,
         Err(error) => return tracing::error!(%error, "cannot accept connections"),
     };
-    let descriptor_limit = peer_limit(process_limit());
     loop {
         let (stream, from) = acceptor.next().await;
         if stream.as_raw_fd() as u64 >= descriptor_limit {
             continue;
         }
-        let arrivals = arrivals.clone();
-        // Sending fails only if the connections are no longer served.
         if let (Some(policy), Some(tls_acceptor)) = (&policy, &tls_acceptor) {
-            let on_accept = move |arrival, _user| drop(arrivals.send((arrival, from)));
-            tls_acceptor.accept(stream, from, policy, Box::new(on_accept));
+            let on_accept = on_accept.clone();
+            tls_acceptor.accept(
+                stream,
+                from,
+                policy,
+                Box::new(move |arrival, user| on_accept(arrival, from, user)),
+            );
         } else if let Ok(stream) = stream.into_std() {
-            drop(arrivals.send((DetachedSocket::plain(stream), from)));
+            on_accept(DetachedSocket::plain(stream), from, None);
         }
     }
 }

@@ -161,6 +161,11 @@ fn redis_endpoints(advertised: &[Url], bound: &[Listener], host: &str) -> Vec<Re
 }
 
 impl Listeners {
+    /// What the ports in [`Listeners::clients`] serve.
+    pub(crate) fn client_port(&self) -> Port {
+        if self.http.is_empty() { Port::Clients } else { Port::Grpc }
+    }
+
     /// Binds all configured URLs. As in etcd, etcd clients can connect at once, and wait while the member starts.
     /// Clients of other protocols are refused until [`Listener::listen`], so that they try another member.
     pub(crate) fn bind(config: &Config, tls: &Tls) -> Result<Listeners, ListenError> {

@@ -16,6 +16,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto;
 use quorate_base::tls::DetachedSocket;
+use quorate_raft::Waiting;
 use quorate_tasks as tasks;
 use tokio::runtime::Builder;
 use tokio::sync::{Notify, mpsc, oneshot};
@@ -36,9 +37,10 @@ const LAST_REQUESTS_PAUSE: Duration = Duration::from_secs(1);
 pub(crate) fn serve(
     listeners: &[Listener],
     tls_acceptor: Option<&Arc<TlsAcceptor>>,
+    waiting: &Arc<Waiting>,
 ) -> oneshot::Sender<()> {
     let (stop, stopped) = oneshot::channel();
-    if let Err(error) = start(listeners, tls_acceptor.cloned(), stopped) {
+    if let Err(error) = start(listeners, tls_acceptor.cloned(), Arc::clone(waiting), stopped) {
         tracing::error!(%error, "cannot respond to health checks before the member has started");
     }
     stop
@@ -49,6 +51,7 @@ pub(crate) fn serve(
 fn start(
     listeners: &[Listener],
     tls_acceptor: Option<Arc<TlsAcceptor>>,
+    waiting: Arc<Waiting>,
     stopped: oneshot::Receiver<()>,
 ) -> io::Result<()> {
     let listeners = listeners.iter().map(Listener::try_clone).collect::<io::Result<Vec<_>>>()?;
@@ -72,19 +75,22 @@ fn start(
             // Dropping the runtime closes the connections that are still open.
             tokio::select! {
                 () = accepting => {}
-                () = respond_all(arrivals) => {}
+                () = respond_all(arrivals, &waiting) => {}
             }
         });
     });
     Ok(())
 }
 
-async fn respond_all(mut arrivals: mpsc::UnboundedReceiver<(DetachedSocket, SocketAddr)>) {
+async fn respond_all(
+    mut arrivals: mpsc::UnboundedReceiver<(DetachedSocket, SocketAddr)>,
+    waiting: &Waiting,
+) {
     let mut connections = FuturesUnordered::new();
     loop {
         tokio::select! {
             Some((arrival, _)) = arrivals.recv() => {
-                connections.push(tokio::time::timeout(CONNECTION_TIMEOUT, respond(arrival)));
+                connections.push(tokio::time::timeout(CONNECTION_TIMEOUT, respond(arrival, waiting.reason())));
             }
             Some(_) = connections.next() => {}
             else => return,
@@ -93,7 +99,7 @@ async fn respond_all(mut arrivals: mpsc::UnboundedReceiver<(DetachedSocket, Sock
 }
 
 /// Serves one request. The next request needs a new connection, and by then the member may have started.
-async fn respond(arrival: DetachedSocket) {
+async fn respond(arrival: DetachedSocket, waits_for: Option<Arc<str>>) {
     let Ok(mut socket) = arrival.attach() else { return };
     if !connection::sends_in_time(&mut socket).await {
         return;
@@ -102,8 +108,9 @@ async fn respond(arrival: DetachedSocket) {
     let sender = Arc::clone(&responded);
     let service = service_fn(move |request: Request<Incoming>| {
         let sender = Arc::clone(&sender);
+        let waits_for = waits_for.clone();
         async move {
-            let response = plain::starting(&request).await;
+            let response = plain::starting(&request, waits_for.as_deref()).await;
             sender.notify_one();
             Ok::<_, Infallible>(response)
         }

@@ -20,6 +20,7 @@ use super::notify;
 use crate::api::phase::{Phase, Restriction};
 use crate::net::accept::Dispatcher;
 use crate::net::listen::{Listener, Protocol};
+use crate::net::waiting::WaitingPorts;
 
 /// Clients wait at least this long for a starting member, even if the election timeout is short.
 const START_TIME: Duration = Duration::from_secs(2);
@@ -33,6 +34,8 @@ const CATCHING_UP: &str = "waiting for a leader, or catching up with it";
 pub(super) struct ClientPorts<'a> {
     member: &'a Member,
     dispatcher: Arc<Dispatcher>,
+    /// What responds on etcd's ports until they open.
+    waiting: WaitingPorts,
     /// The ports that accept no connections yet.
     listeners: Vec<(Protocol, Vec<Listener>)>,
     /// The tasks that accept connections on the ports of the other APIs.
@@ -46,11 +49,20 @@ impl<'a> ClientPorts<'a> {
     pub(super) fn new(
         member: &'a Member,
         dispatcher: Arc<Dispatcher>,
+        waiting: WaitingPorts,
         listeners: Vec<(Protocol, Vec<Listener>)>,
         phase: &'a watch::Sender<Phase>,
         is_new: bool,
     ) -> Self {
-        ClientPorts { member, dispatcher, listeners, other_apis: Vec::new(), phase, is_new }
+        ClientPorts {
+            member,
+            dispatcher,
+            waiting,
+            listeners,
+            other_apis: Vec::new(),
+            phase,
+            is_new,
+        }
     }
 
     /// Serves all clients once the cluster knows this member's client URLs, and only its status once it has diverged.
@@ -105,6 +117,7 @@ impl<'a> ClientPorts<'a> {
 
     /// Starts to accept connections on the ports whose protocol `is_served`.
     fn accept(&mut self, is_served: fn(Protocol) -> bool) {
+        self.waiting.hand_over(&self.dispatcher);
         for (protocol, listeners) in self.listeners.extract_if(.., |port| is_served(port.0)) {
             if let Some(clients) = protocol.other_clients() {
                 listeners.iter().filter_map(Listener::address).for_each(|address| {

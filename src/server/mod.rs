@@ -23,7 +23,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use quorate_base::config::{self, Config};
-use quorate_base::data_dir::DataDir;
+use quorate_base::data_dir::{self, DataDir};
 use quorate_base::memory::Account;
 use quorate_base::metrics::Metrics;
 use quorate_base::tls::{Tls, TlsError};
@@ -43,10 +43,12 @@ use crate::api::etcd::METHODS;
 use crate::api::http::Port;
 use crate::api::http::console::timeline;
 use crate::api::phase::Phase;
+use crate::api::waiting::WaitingApi;
 use crate::bootstrap::import::DataImport;
 use crate::bootstrap::open::DiskFiles;
 use crate::bootstrap::{
-    Boot, BootError, InitialMembership, ListedMembers, OpenError, discovery, import, open, resolve,
+    Boot, BootError, InitialMembership, ListedMembers, OpenError, PreparedMember, discovery,
+    import, open, resolve,
 };
 use crate::net::accept::Dispatcher;
 use crate::net::connection::{self, Services};
@@ -54,6 +56,7 @@ use crate::net::handshake::TlsAcceptor;
 use crate::net::listen::{self, ListenError, Listener, Protocol};
 use crate::net::peers::{self, MemberCell};
 use crate::net::starting;
+use crate::net::waiting::WaitingPorts;
 
 mod auth;
 mod clients;
@@ -62,6 +65,7 @@ mod notify;
 mod options;
 mod repair;
 pub mod signals;
+mod waiting;
 
 pub use auth::AuthSetupError;
 use clients::ClientPorts;
@@ -143,6 +147,8 @@ impl Server {
         }
         signals::handle_signals_as_pid_1();
         raise_file_limit();
+        config.is_forced_once = data_dir::continues_alone(&config.data_dir);
+        config.force_new_cluster |= config.is_forced_once;
         let records = discovery::records(&config);
         tasks::block_on(&single_threaded()?, discovery::find_cluster(&mut config))?;
         let metrics = Metrics::new(METHODS, config.extensive_metrics, config.features.clone());
@@ -159,6 +165,10 @@ impl Server {
             Err(error) if is_repairable && repair::may_help(&error) => Err(error),
             opened => Ok(opened?),
         };
+        if let Some(data_dir) = data_dir.as_ref().ok().filter(|_| config.is_forced_once) {
+            // Use the request up first. If it outlived a refusal, it could take effect during some later outage.
+            data_dir.forbid_continuing_alone().map_err(OpenError::from)?;
+        }
         open::check_permissions(&config.data_dir);
         let membership = match &data_import {
             Some(data_import) => data_import.membership.clone(),
@@ -181,18 +191,26 @@ impl Server {
     }
 
     async fn run_on_raft_thread(self, workers: usize) -> Result<ExitReason, ServerError> {
-        let Server { config, membership, data_dir, data_import, listeners, metrics, tls } = self;
+        let Server { config, membership, data_dir, data_import, mut listeners, metrics, tls } =
+            self;
         let mut signals =
             Signals::during_start(data_import.is_some()).map_err(ServerError::Runtime)?;
         tls.watch_files();
         let tls_acceptor = start_tls_acceptor(&tls, workers, &metrics)?;
-        let (on_fatal, mut failed) = fatal_errors();
+        let (on_fatal, failed) = fatal_errors();
         let timeouts = Timeouts { election: config.election_timeout };
         let listed = ListedMembers::new(&config, tls.calls.clone(), timeouts);
         let connector = Arc::new(TcpConnector::new(tls.calls, timeouts));
         let owner = data_dir.as_ref().ok().and_then(DataDir::identity);
         let repair = Repair::new(&config, &membership, Arc::clone(&connector), owner);
-        let starting = starting::serve(&listeners.metrics, tls_acceptor.as_ref());
+        let api = Arc::new(WaitingApi::new(
+            &config,
+            membership.identity,
+            Arc::clone(&membership.waiting),
+        ));
+        let starting = starting::serve(&listeners.metrics, tls_acceptor.as_ref(), &api.waiting);
+        let waiting_ports = WaitingPorts::serve(&listeners, tls_acceptor.clone(), Arc::clone(&api));
+        let waiting_ports = waiting_ports.map_err(ServerError::Runtime)?;
         let data_dir = match data_dir.map_err(BootError::Files) {
             Ok(data_dir) => data_dir,
             Err(error) => return Ok(repair.after_failure(error, signals).await?),
@@ -205,51 +223,88 @@ impl Server {
         let boot =
             Boot { listed, ..boot(files, membership, connector, workers, Arc::new(on_fatal))? };
         let cell = MemberCell::default();
+        let peer_ports = std::mem::take(&mut listeners.peers);
         let serve = |service: &_, peers: &Arc<_>| {
-            peers::serve(listeners.peers, tls_acceptor.as_ref(), service, peers, &cell);
+            peers::serve(peer_ports, tls_acceptor.as_ref(), service, peers, &cell);
         };
         let prepared = tokio::select! {
-            prepared = notify::while_preparing(boot.prepare(serve), owner.is_some()) => prepared,
+            prepared = Box::pin(boot.prepare(serve)) => prepared,
+            never = notify::report_wait(&api.waiting, config.self_repair) => match never {},
+            () = waiting::until_listed(&config), if owner.is_none() => return Ok(ExitReason::Restart),
             signal = Signals::first_of(&mut signals) => return Ok(ExitReason::Signal(signal)),
         };
         let prepared = match prepared {
             Ok(prepared) => prepared,
             Err(error) => return Ok(repair.after_failure(error, signals).await?),
         };
-        let is_new = prepared.is_new();
-        let (member, worker_threads) = Box::pin(prepared.start()).await?;
-        cell.get_or_init(|| Arc::clone(&member));
-        listen::set_redis_addresses(&member, &config, [&listeners.redis, &listeners.sentinel]);
-
-        let stop = watch::Sender::new(false);
-        let (ready, published) = oneshot::channel();
-        let phase = &watch::Sender::new(Phase::Starting);
-        let threads = WorkerThreads { config: &config, member: &member, metrics: &metrics, phase };
-        let dispatcher = threads.start(tls_acceptor, worker_threads, &stop.subscribe(), ready)?;
-        accept_metrics(&dispatcher, listeners.metrics, starting);
-        let http_port = if listeners.http.is_empty() { Port::Clients } else { Port::Grpc };
-        let listeners = vec![
-            (Protocol::Http(http_port), listeners.clients),
-            (Protocol::Http(Port::Http), listeners.http),
-            (Protocol::Redis(RedisPort::Commands), listeners.redis),
-            (Protocol::Redis(RedisPort::Sentinel), listeners.sentinel),
-            (Protocol::ZooKeeper, listeners.zookeeper),
-            (Protocol::Http(Port::ZooKeeperAdmin), listeners.zookeeper_admin),
-            (Protocol::Http(Port::DynamoDb), listeners.dynamodb),
-        ];
-        let ports = ClientPorts::new(&member, dispatcher, listeners, phase, is_new);
-        let mut signals = signals.map_or_else(Signals::new, Ok).map_err(ServerError::Runtime)?;
-        let reason = tokio::select! {
-            reason = ports.serve(published) => reason,
-            reason = Box::pin(repair.until_removed(&member)) => reason,
-            other = member.cluster.wait_lost_cluster() => data_lost(&member, other),
-            () = repair.until_replaceable(member.node()) => ExitReason::Restart,
-            signal = signals.first() => ExitReason::Signal(signal),
-            reason = failure(&mut failed) => exit_at_once(&reason),
-        };
-        shut_down(&member, &stop, leader_transfer_timeout(&config)).await;
-        Ok(reason)
+        let ports = Ports { listeners, tls_acceptor, cell, starting, waiting_ports, api };
+        let stops = Stops { repair, signals, failed };
+        Box::pin(serve_member(&config, &metrics, prepared, ports, stops)).await
     }
+}
+
+/// The ports of a member that is about to start, and what has served them so far.
+struct Ports {
+    listeners: listen::Listeners,
+    tls_acceptor: Option<Arc<TlsAcceptor>>,
+    /// Gives the member to the peer ports.
+    cell: MemberCell,
+    /// Keeps the temporary server on the metrics ports running.
+    starting: oneshot::Sender<()>,
+    waiting_ports: WaitingPorts,
+    api: Arc<WaitingApi>,
+}
+
+/// What can stop a running member.
+struct Stops<'c> {
+    repair: Repair<'c>,
+    signals: Option<Signals>,
+    failed: watch::Receiver<Option<String>>,
+}
+
+/// Starts the `prepared` member, serves clients until it has to stop, and shuts it down.
+async fn serve_member(
+    config: &Config,
+    metrics: &Arc<Metrics>,
+    prepared: PreparedMember,
+    Ports { listeners, tls_acceptor, cell, starting, waiting_ports, api }: Ports,
+    Stops { repair, signals, mut failed }: Stops<'_>,
+) -> Result<ExitReason, ServerError> {
+    let is_new = prepared.is_new();
+    let needs_init = config.self_repair && prepared.is_forming();
+    let (member, worker_threads) = Box::pin(prepared.start()).await?;
+    cell.get_or_init(|| Arc::clone(&member));
+    listen::set_redis_addresses(&member, config, [&listeners.redis, &listeners.sentinel]);
+
+    let stop = watch::Sender::new(false);
+    let (ready, published) = oneshot::channel();
+    let phase = &watch::Sender::new(Phase::Starting);
+    let threads = WorkerThreads { config, member: &member, metrics, phase };
+    let dispatcher = threads.start(tls_acceptor, worker_threads, &stop.subscribe(), ready)?;
+    let client_port = listeners.client_port();
+    accept_metrics(&dispatcher, listeners.metrics, starting);
+    let listeners = vec![
+        (Protocol::Http(client_port), listeners.clients),
+        (Protocol::Http(Port::Http), listeners.http),
+        (Protocol::Redis(RedisPort::Commands), listeners.redis),
+        (Protocol::Redis(RedisPort::Sentinel), listeners.sentinel),
+        (Protocol::ZooKeeper, listeners.zookeeper),
+        (Protocol::Http(Port::ZooKeeperAdmin), listeners.zookeeper_admin),
+        (Protocol::Http(Port::DynamoDb), listeners.dynamodb),
+    ];
+    let ports = ClientPorts::new(&member, dispatcher, waiting_ports, listeners, phase, is_new);
+    let mut signals = signals.map_or_else(Signals::new, Ok).map_err(ServerError::Runtime)?;
+    let reason = tokio::select! {
+        reason = ports.serve(published) => reason,
+        never = waiting::explain_formation(member.node(), &api), if needs_init => match never {},
+        reason = Box::pin(repair.until_removed(&member)) => reason,
+        other = member.cluster.wait_lost_cluster() => data_lost(&member, other),
+        () = repair.until_replaceable(member.node()) => ExitReason::Restart,
+        signal = signals.first() => ExitReason::Signal(signal),
+        reason = failure(&mut failed) => exit_at_once(&reason),
+    };
+    shut_down(&member, &stop, leader_transfer_timeout(config)).await;
+    Ok(reason)
 }
 
 /// Collects what is needed to start the member that has `files`.
@@ -275,6 +330,8 @@ fn boot(
         front_ends: options::front_ends(config, workers),
         node_options: node_options(config),
         forces_new_cluster: config.force_new_cluster,
+        is_forced_once: config.is_forced_once,
+        is_unlisted: config.is_unlisted(),
         advertised_urls: options::advertised_urls(config),
         repairs_itself: config.self_repair,
         on_fatal,

@@ -2,6 +2,7 @@
 //!
 //! systemd passes the path of a datagram socket in `NOTIFY_SOCKET`. Without that variable, nothing is sent.
 
+use std::convert::Infallible;
 use std::env;
 use std::ffi::OsStr;
 use std::io;
@@ -9,28 +10,51 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::time::Duration;
 
-use quorate_raft::{Node, Problem};
+use quorate_raft::{Node, Problem, Waiting};
 
 /// A shorter wait is part of an ordinary start, and is not reported.
 const WAIT_MIN: Duration = Duration::from_secs(2);
+
+/// A shorter wait may be one for an election. The start then lasts until the member votes, so that a rollout can rely on
+/// that.
+const OPERATOR_WAIT_MIN: Duration = Duration::from_secs(5);
 
 /// Sets the line that `systemctl status` shows.
 pub(super) fn status(text: &str) {
     notify(&format!("STATUS={text}"));
 }
 
-/// Runs `prepare`, and reports what it waits for if it takes long.
-pub(super) async fn while_preparing<T>(prepare: impl Future<Output = T>, has_data: bool) -> T {
-    let mut prepare = Box::pin(prepare);
-    if let Ok(prepared) = tokio::time::timeout(WAIT_MIN, &mut prepare).await {
-        return prepared;
+/// Reports what the start waits for, if it takes long. Never returns.
+///
+/// With `waits_for_operator`, a long wait also ends the unit's start. Otherwise it would block the boot, or the
+/// provisioning run whose next step ends the wait.
+pub(super) async fn report_wait(waiting: &Waiting, waits_for_operator: bool) -> Infallible {
+    let show_reasons = async {
+        tokio::time::sleep(WAIT_MIN).await;
+        let mut reasons = waiting.watch();
+        loop {
+            status(
+                reasons
+                    .borrow_and_update()
+                    .as_deref()
+                    .unwrap_or("checking the data, and asking the other members about it"),
+            );
+            // Cannot fail, because `waiting` has the sender.
+            reasons.changed().await.ok();
+        }
+    };
+    let end_start = async {
+        waiting.until(true).await;
+        let is_short = tokio::time::timeout(OPERATOR_WAIT_MIN, waiting.until(false)).await.is_ok();
+        if waits_for_operator && !is_short {
+            notify("READY=1");
+        }
+        std::future::pending().await
+    };
+    tokio::select! {
+        never = show_reasons => never,
+        never = end_start => never,
     }
-    status(if has_data {
-        "checking the data, and asking the other members about it"
-    } else {
-        "not in a cluster yet: waiting for other members, a restore or `quoratectl member init`; the log says which"
-    });
-    prepare.await
 }
 
 /// Reports that the member serves clients, and from then on its health.

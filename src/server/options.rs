@@ -27,16 +27,18 @@ pub(super) fn initial_membership(config: &Config) -> InitialMembership {
             members: BTreeMap::new(),
             joins,
             records: None,
+            waiting: Arc::default(),
         },
     }
 }
 
-/// The sorted `--initial-advertise-peer-urls`; `None` for the default, which says nothing about this machine.
+/// The sorted `--initial-advertise-peer-urls`; `None` for the default, which says nothing about this machine, and
+/// for a guess.
 pub(super) fn advertised_urls(config: &Config) -> Option<Vec<String>> {
     let urls = config.initial_advertise_peer_urls.iter();
     let mut urls: Vec<String> = urls.map(|url| url.as_str().to_owned()).collect();
     urls.sort_unstable();
-    (urls != ["http://localhost:2380"]).then_some(urls)
+    (urls != ["http://localhost:2380"] && !config.is_unlisted()).then_some(urls)
 }
 
 pub(super) fn member_options(

@@ -62,7 +62,7 @@ impl<'c> Repair<'c> {
 
     fn is_on(&self) -> bool {
         // `--force-new-cluster` declares that no other member can help.
-        self.config.self_repair && !self.config.force_new_cluster
+        self.config.self_repair && (!self.config.force_new_cluster || self.config.is_forced_once)
     }
 
     /// Sets the files aside and requests a restart, if that removes the cause of `error`.
@@ -85,6 +85,12 @@ impl<'c> Repair<'c> {
                 BootError::Added => {
                     tracing::info!("{error}; restarting to join it");
                     Ok(ExitReason::Restart)
+                }
+                BootError::Force(_) if self.config.is_forced_once => {
+                    tracing::error!(
+                        "`quoratectl member continue-alone` is refused; the next start is an ordinary one"
+                    );
+                    Err(error)
                 }
                 error => Err(error),
             };
@@ -120,7 +126,10 @@ impl<'c> Repair<'c> {
         &self,
         data_dir: DataDir,
     ) -> Result<Option<DataDir>, BootError<OpenError>> {
-        if !self.may_replace_diverged() || !Box::pin(self.cluster.has_majority()).await {
+        if self.config.force_new_cluster
+            || !self.may_replace_diverged()
+            || !Box::pin(self.cluster.has_majority()).await
+        {
             return Ok(Some(data_dir));
         }
         // Release the lock.
@@ -139,13 +148,15 @@ impl<'c> Repair<'c> {
         let owners = match (error, self.owner) {
             // This needs no self-repair, because the member has acknowledged nothing, and keeps its id.
             (BootError::Superseded, _) => return true,
-            _ if !self.is_on() => return false,
+            _ if !self.is_on() || self.config.force_new_cluster => return false,
             (BootError::Files(error), _) if error.is_damage() => {
                 tracing::error!(%error, "the data is damaged; self-repair replaces this member");
                 notify::status(
                     "the data is damaged; self-repair waits for a majority of the other members",
                 );
-                self.cluster.wait_for_majority().await;
+                // A failure only hides this process from `quoratectl member reset`.
+                let _lock = data_dir::lock_damaged(&self.config.data_dir);
+                self.cluster.wait_for_majority(Some(&self.cluster.listed.waiting)).await;
                 return true;
             }
             // A volume that was missing at an earlier start returns with the files of a former self.
@@ -217,7 +228,7 @@ impl<'c> Repair<'c> {
             return std::future::pending().await;
         }
         // Restart only if the next start will find the others, or the member would restart again and again.
-        self.cluster.wait_for_majority().await;
+        self.cluster.wait_for_majority(None).await;
         tracing::error!(
             "the data has diverged, and the other members have a majority; restarting for self-repair"
         );
@@ -237,8 +248,8 @@ async fn removed() -> ExitCode {
     tracing::warn!("the member has been permanently removed from the cluster");
     tracing::warn!("the data-dir used by this member must be removed");
     tracing::warn!(
-        "to use this machine again, move its data directory aside, and add it as a new member. Keep that directory if \
-         the cluster was continued with --force-new-cluster: it may have the only copy of some writes"
+        "to use this machine again, run `quoratectl member reset`, start the member, and add it. Keep the old data if the \
+         cluster was continued from one member: it may have the only copy of some writes"
     );
     tokio::time::sleep(REMOVED_PAUSE).await;
     ExitCode::SUCCESS

@@ -5,6 +5,7 @@
 //!                   IDENTITY      format, feature level, cluster id, member id, incarnation, log location
 //!                   DISCOVERED    the initial cluster, if the member found it by discovery
 //!                   INIT          from `quoratectl member init`: allows forming a cluster with self-repair
+//!                   CONTINUE_ALONE    from `quoratectl member continue-alone`: forces a new cluster at the next start
 //!                   DIVERGED      the data differs from that of the majority
 //!                   REPLAYING     the command that is being replayed, or in which the last replay crashed
 //!                   APPLIED       the last entry that was ever applied
@@ -43,7 +44,9 @@ pub use error::DataDirError;
 use error::at;
 use files::{create_synced, create_unsynced, lock, replace_file, sync, writable_ancestors};
 pub use placeholder::has_placeholder;
-pub use self_repair::{has_diverged, has_diverged_copy, set_aside};
+pub use self_repair::{
+    continues_alone, find_set_aside, has_diverged, has_diverged_copy, lock_damaged, set_aside,
+};
 
 use quorate_state::level::{self, ClusterVersion, Level, UnsupportedLevel};
 

@@ -4,6 +4,10 @@
 //! attempts overlap, as in RFC 8305: each gets a head start, and the first that succeeds is used.
 //!
 //! **Invariant:** every address is tried within the first half of the time limit.
+//!
+//! [`hosts`] parses the lists of hosts that members and `quoratectl` connect to.
+
+pub mod hosts;
 
 use std::io;
 use std::net::SocketAddr;

@@ -28,6 +28,7 @@ impl From<Error> for Status {
             | Error::Stopped => Code::Unavailable,
             Error::Canceled => Code::Cancelled,
             Error::TimeoutNoLeader => Code::DeadlineExceeded,
+            Error::Members(ChangeRefusal::MembersChanged) => Code::Aborted,
             Error::Members(ChangeRefusal::NotFound) => Code::NotFound,
             // etcd's `rpctypes` declares this error with another code, but the etcd server sends it as Unknown.
             Error::Members(ChangeRefusal::NotEnoughStarted) => Code::Unknown,

@@ -110,6 +110,8 @@ fn refusal_text(refusal: ChangeRefusal) -> &'static str {
         }
         ChangeRefusal::IsReplica => "a read replica never votes: remove it, and add a new member",
         ChangeRefusal::TooManyReplicas => "too many read replicas in cluster",
+        ChangeRefusal::MembersChanged => "the members have changed since this change was planned",
+        ChangeRefusal::UrlUnreachable => "no member of this cluster responds at the new peer URL",
         ChangeRefusal::BeingReplaced => {
             "another new member replaces this one already: remove that one first, or replace it"
         }

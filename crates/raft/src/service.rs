@@ -451,9 +451,13 @@ impl Peer for PeerService {
         request: Request<ChangeRequest>,
     ) -> Result<Response<ChangeReply>, Status> {
         let (_, running) = self.check(&request)?;
-        let ChangeRequest { change, is_self_repair } = request.into_inner();
+        let ChangeRequest { change, is_self_repair, expected_members } = request.into_inner();
         let change = change.ok_or_else(|| Status::invalid_argument("no change"))?;
-        let reply = running.node.membership.change_for_peer(&change, is_self_repair).await;
+        let reply = running
+            .node
+            .membership
+            .change_for_peer(&change, &expected_members, is_self_repair)
+            .await;
         let refused = |refusal: ChangeRefusal| ChangeReply {
             refusal: refusal.into(),
             ..ChangeReply::default()

@@ -23,7 +23,7 @@ use crate::api::phase::Restriction;
 
 impl Api {
     /// As in etcd: headers of this service have no revision.
-    fn cluster_header(&self) -> Option<ResponseHeader> {
+    pub(super) fn cluster_header(&self) -> Option<ResponseHeader> {
         Some(self.member.reads.header(0))
     }
 
@@ -110,8 +110,17 @@ impl Api {
     /// Makes `change` through the leader, then waits until this member has applied it, so that the client's next
     /// request sees it. A removed member does not wait, because it receives no further entries.
     async fn change_members(&self, change: Change) -> Result<ChangeReply, Error> {
+        self.change_members_if(change, Vec::new()).await
+    }
+
+    /// Like [`Api::change_members`], but only if the members have the ids in `expected`, unless that is empty.
+    pub(super) async fn change_members_if(
+        &self,
+        change: Change,
+        expected: Vec<u64>,
+    ) -> Result<ChangeReply, Error> {
         let is_own_removal = change == Change::Remove(self.member.identity().member_id.0);
-        let reply = self.member.cluster.change_members_as(&self.client, change).await?;
+        let reply = self.member.cluster.change_members_as(&self.client, change, expected).await?;
         if !is_own_removal && !self.member.node().is_leader() {
             let applied = self.member.reads.barrier(self.client.worker());
             // The change is committed, so it is reported as a success even if the wait fails.
@@ -164,7 +173,7 @@ impl Api {
 }
 
 /// Parses URLs and returns them in the format that flags use.
-fn peer_urls(texts: &[String]) -> Result<Vec<String>, Status> {
+pub(super) fn peer_urls(texts: &[String]) -> Result<Vec<String>, Status> {
     let parsed: Result<Vec<Url>, _> = texts.iter().map(|text| Url::parse(text)).collect();
     match parsed {
         Ok(urls) if !urls.is_empty() => {

@@ -102,6 +102,11 @@ methods! {
     ReadState            ServerStream Root       Ignored     Usual  Never      false   "quorate.operate.Operate" "ReadState" [],
     CopyStatus           Unary        Root       Ignored     Usual  Never      false   "quorate.operate.Operate" "CopyStatus" [],
     ChangeCopy           Unary        Root       Ignored     Import Never      false   "quorate.operate.Operate" "ChangeCopy" [],
+    Describe             Unary        Public     Ignored     Usual  Always     true    "quorate.operate.Membership" "Describe" [],
+    Init                 Unary        Root       Ignored     Usual  Never      false   "quorate.operate.Membership" "Init" [],
+    Introduce            Unary        Root       Ignored     Usual  Never      false   "quorate.operate.Membership" "Introduce" [],
+    Roster               Unary        Root       Ignored     Usual  Never      true    "quorate.operate.Membership" "Roster" [],
+    GuardedChange        Unary        Root       Ignored     Usual  Never      false   "quorate.operate.Membership" "Change" [],
     Authenticate         Unary        Public     Ignored     Usual  Always     false   "etcdserverpb.Auth" "Authenticate" ["auth/authenticate"],
     AuthStatus           Unary        PerRequest Ignored     Usual  Never      false   "etcdserverpb.Auth" "AuthStatus" ["auth/status"],
     AuthEnable           Unary        PerRequest Ignored     Usual  Never      false   "etcdserverpb.Auth" "AuthEnable" ["auth/enable"],
@@ -263,6 +268,13 @@ macro_rules! retention {
     };
 }
 
+/// A pattern for the methods of the Membership service.
+macro_rules! membership {
+    () => {
+        Method::Describe | Method::Init | Method::Introduce | Method::Roster | Method::GuardedChange
+    };
+}
+
 impl Api {
     /// Handles a unary call. Returns the response message with its gRPC length prefix.
     ///
@@ -298,6 +310,7 @@ impl Api {
             retention!() => Box::pin(self.retention(method, message, memory)).await,
             Method::Import => Box::pin(self.import(V0_5, message, memory)).await,
             Method::GuardedImport => Box::pin(self.import(V0_6, message, memory)).await,
+            membership!() => Box::pin(self.membership(method, message)).await,
             Method::Features => self.features(message),
             Method::Outlook => self.fault_tolerance(message),
             Method::AddReplica => Box::pin(self.add_replica(message)).await,

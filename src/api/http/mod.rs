@@ -28,7 +28,7 @@ use quorate_grpc::Body;
 use quorate_member::{Member, Worker};
 use serde::Serialize;
 
-pub(crate) use pages::{serves, starting};
+pub(crate) use pages::{serves, starting, while_waiting};
 
 /// Content type of plain text.
 pub(crate) const TEXT: &str = "text/plain; charset=utf-8";

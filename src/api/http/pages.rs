@@ -47,7 +47,7 @@ impl Pages {
             }
             "/health" | "/version" | "/debug/vars" => not_allowed(),
             path => match probes::checks_for(path) {
-                Some(checks) if is_get => probes::handle(Some(self), request, checks).await,
+                Some(checks) if is_get => probes::handle(Ok(self), request, checks).await,
                 Some(_) => not_allowed(),
                 None => not_found(),
             },
@@ -99,21 +99,37 @@ impl Pages {
 }
 
 /// Serves the pages at `--listen-metrics-urls` while the member starts. `/livez` succeeds, and the other health pages
-/// report that there is no leader. etcd does the same while it waits for its cluster.
-pub(crate) async fn starting(request: &Request<Incoming>) -> Response<Body> {
+/// report that there is no leader. etcd does the same while it waits for its cluster. They add what the member
+/// `waits_for`, if that is known.
+pub(crate) async fn starting(
+    request: &Request<Incoming>,
+    waits_for: Option<&str>,
+) -> Response<Body> {
     let is_get = request.method() == Method::GET;
+    let reason = waits_for.unwrap_or("the member is starting");
     match request.uri().path() {
-        "/metrics" => error(StatusCode::SERVICE_UNAVAILABLE, "the member is starting"),
+        "/metrics" => error(StatusCode::SERVICE_UNAVAILABLE, reason),
         "/health" if is_get => {
             let needs_leader = !has_parameter(request, "serializable=true");
-            health_page(needs_leader.then_some(NO_LEADER))
+            let failure = waits_for.map_or(NO_LEADER.to_owned(), |it| format!("{NO_LEADER}: {it}"));
+            health_page(needs_leader.then_some(&failure))
         }
         "/health" => not_allowed(),
         path => match probes::checks_for(path) {
-            Some(checks) if is_get => probes::handle(None, request, checks).await,
+            Some(checks) if is_get => probes::handle(Err(reason), request, checks).await,
             Some(_) => not_allowed(),
             None => not_found(),
         },
+    }
+}
+
+/// Like [`starting`], at the client ports of a member that waits for `reason`. Their other paths exist, but cannot be
+/// served yet.
+pub(crate) async fn while_waiting(request: &Request<Incoming>, reason: &str) -> Response<Body> {
+    let response = starting(request, Some(reason)).await;
+    match response.status() {
+        StatusCode::NOT_FOUND => error(StatusCode::SERVICE_UNAVAILABLE, reason),
+        _ => response,
     }
 }
 

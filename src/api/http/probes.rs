@@ -39,14 +39,13 @@ impl Check {
         }
     }
 
-    /// Runs the check. While the member starts, `pages` is `None`. In that case only the linearizable read fails, as it
-    /// does on an etcd member without a leader.
-    async fn run(self, pages: Option<&Pages>) -> Result<(), String> {
-        let Some(Pages { member, worker, .. }) = pages else {
-            return match self {
-                Check::LinearizableRead => Err("the member is starting".to_owned()),
-                Check::DataCorruption | Check::SerializableRead | Check::NonLearner => Ok(()),
-            };
+    /// Runs the check. While the member starts, `pages` is the reason why there are none. In that case only the
+    /// linearizable read fails, as it does on an etcd member without a leader.
+    async fn run(self, pages: Result<&Pages, &str>) -> Result<(), String> {
+        let Pages { member, worker, .. } = match pages {
+            Ok(pages) => pages,
+            Err(reason) if self == Check::LinearizableRead => return Err(reason.to_owned()),
+            Err(_) => return Ok(()),
         };
         let absent = |problem: Problem| {
             if member.node().health.status().has(problem) {
@@ -105,7 +104,7 @@ pub(super) fn checks_for(path: &str) -> Option<&'static [Check]> {
 
 /// Runs `checks`, as modified by the query of `request`.
 pub(super) async fn handle(
-    pages: Option<&Pages>,
+    pages: Result<&Pages, &str>,
     request: &Request<Incoming>,
     checks: &[Check],
 ) -> Response<Body> {

@@ -88,7 +88,13 @@ pub(crate) fn find(config: &Config, tls: &Tls) -> Result<Option<DataImport>, Dat
         "found the data of an etcd"
     );
     Ok(Some(DataImport {
-        membership: InitialMembership { identity, members, joins: false, records: None },
+        membership: InitialMembership {
+            identity,
+            members,
+            joins: false,
+            records: None,
+            waiting: std::sync::Arc::default(),
+        },
         initial_data,
         file,
         is_chosen: false,

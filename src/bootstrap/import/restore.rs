@@ -33,6 +33,10 @@ struct RestoreOptions {
     name: String,
     initial_cluster: String,
     initial_cluster_token: String,
+    /// Whether the command was given no list. The three fields above then describe a single member, which counts only if
+    /// the settings describe no cluster.
+    #[serde(default)]
+    members_from_settings: bool,
     /// Missing for a copy, so that earlier releases refuse the file instead of starting a cluster that accepts writes.
     #[serde(default)]
     bump_revision: i64,
@@ -84,19 +88,17 @@ pub(crate) fn find(config: &Config) -> Result<Option<DataImport>, DataImportErro
     };
     let options: RestoreOptions =
         serde_json::from_str(&text).map_err(|error| DataImportError::new(&path, error))?;
-    let cluster = InitialCluster::parse(&options.initial_cluster);
-    let cluster = cluster.map_err(|error| DataImportError::new(&path, error))?;
-    let Some(membership) =
-        InitialMembership::from_flags(&cluster, &options.initial_cluster_token, &options.name)
-    else {
-        let reason = format!("the member {} is not in the initial cluster", options.name);
+    let (cluster, token, name) =
+        members_of(&options, config).map_err(|reason| DataImportError::new(&path, reason))?;
+    let Some(membership) = InitialMembership::from_flags(&cluster, token, name) else {
+        let reason = format!("the member {name} is not in the initial cluster");
         return Err(DataImportError::new(&path, reason));
     };
     check_restored(config, &membership.members)
         .map_err(|error| DataImportError::new(&dir, error))?;
     // Skip the check for a member without peers, which works with any peer URL.
     if membership.members.len() > 1 && !config.force_new_cluster {
-        let restored = cluster.peer_urls(&options.name).unwrap_or_default();
+        let restored = cluster.peer_urls(name).unwrap_or_default();
         check_schemes(restored, config).map_err(|reason| DataImportError::new(&path, reason))?;
     }
     let RestoreOptions { bump_revision, mark_compacted, copy, sha256, position, history, .. } =
@@ -132,6 +134,27 @@ pub(crate) fn find(config: &Config) -> Result<Option<DataImport>, DataImportErro
         tail: LogTail::default(),
         cleanup: Cleanup::Delete(dir),
     }))
+}
+
+/// The members of the restored cluster, its token, and the name of this member.
+fn members_of<'a>(
+    options: &'a RestoreOptions,
+    config: &'a Config,
+) -> Result<(InitialCluster, &'a str, &'a str), String> {
+    let token = &config.initial_cluster_token;
+    let lists_several =
+        config.initial_cluster.members(token).len() > 1 && !config.force_new_cluster;
+    if !options.members_from_settings || !(lists_several || config.members.is_some()) {
+        let cluster =
+            InitialCluster::parse(&options.initial_cluster).map_err(|error| error.to_string())?;
+        return Ok((cluster, &options.initial_cluster_token, &options.name));
+    }
+    if config.is_unlisted() {
+        return Err("the restored cluster gets the members of --quorate-members, which lacks this machine. Correct the \
+                    list, and start the member again"
+            .to_owned());
+    }
+    Ok((config.initial_cluster.clone(), token, &config.name))
 }
 
 /// Refuses the `restored` peer URLs if they and this member's listeners disagree on TLS, so that no peer could connect.

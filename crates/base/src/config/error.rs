@@ -18,6 +18,8 @@ pub enum ConfigError {
     NotAFlag(String),
     #[error("invalid value {text:?} for {key}: {reason}")]
     EnvValue { key: String, text: String, reason: String },
+    #[error("invalid --quorate-members: {0}")]
+    Members(String),
     #[error("the value of {0} is not UTF-8")]
     EnvEncoding(String),
     // etcd's text has one closing parenthesis too many. It is kept, because tools may search for the text.

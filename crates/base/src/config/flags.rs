@@ -169,7 +169,11 @@ impl Values {
     /// Applies the flags in [`PACKAGED_FLAGS`]. If the user has set any of these flags, none of them is applied.
     pub(super) fn fill_from_package(&mut self, flags: &OsStr) -> Result<(), ConfigExit> {
         let words = flags.to_str().unwrap_or_default().split_whitespace().map(OsString::from);
-        let packaged = Self::from_args(words)?;
+        let mut packaged = Self::from_args(words)?;
+        if self.is_given("quorate-members") {
+            // The package's URLs are for a single member, and would override those that follow from the list.
+            packaged.given.retain(|name, _| !name.ends_with("-urls"));
+        }
         if packaged.given.keys().all(|name| !self.given.contains_key(name)) {
             self.given.extend(packaged.given);
         }
@@ -202,6 +206,25 @@ impl Values {
                 self.given.insert(flag, Value::Text(dir.join(file).display().to_string()));
             }
         }
+    }
+
+    /// Sets a flag to a value that follows from `--quorate-members`.
+    pub(super) fn set(&mut self, name: &str, text: &str) -> Result<(), ConfigError> {
+        let flag = known(name);
+        let value = values::parse(flag.kind, text);
+        let value = value.map_err(|error| ConfigError::Members(format!("--{name}: {error}")))?;
+        self.given.insert(flag.name, value);
+        Ok(())
+    }
+
+    /// Like [`Values::set`], unless the flag is set already. An empty value counts as unset.
+    pub(super) fn set_default(&mut self, name: &str, text: &str) -> Result<(), ConfigError> {
+        let is_set = self.given.get(name).is_some_and(|value| !value.to_string().is_empty());
+        if is_set { Ok(()) } else { self.set(name, text) }
+    }
+
+    pub(super) fn warn(&mut self, warning: String) {
+        self.warnings.push(warning);
     }
 
     /// Takes the ports and settings of ZooKeeper clients from the text of a `zoo.cfg`. Flags take precedence.

@@ -13,7 +13,7 @@
 //!
 //! **Invariant:** parsing has no side effects. It accesses no file, clock, socket or global. It never exits the
 //! process, but returns the output and the exit code in [`ConfigExit`]. To read the `--config-file`, it calls a
-//! function that the caller provides.
+//! function that the caller provides. Only `--quorate-members` asks the [`Machine`] for its name and its addresses.
 //!
 //! Checks that apply only to a member without data are in [`Config::check_bootstrap`]: as in etcd, a restart ignores
 //! the flags about the initial cluster.
@@ -26,7 +26,7 @@
 //! | `syntax/` | values in Go's syntax, and `--config-file` |
 //! | `feature_gates` | `--feature-gates` |
 //! | `url`, `cluster`, `advertised_urls` | URLs; `--initial-cluster`, and its comparison with the advertised URLs |
-//! | `discovery` | the alternatives to `--initial-cluster` |
+//! | `members`, `discovery` | the alternatives to `--initial-cluster` |
 //! | `tls`, `auth`, `apis/`, `log`, `maintenance` | groups of related flags |
 //! | `error`, `help` | errors; the output of `--help` and `--version` |
 
@@ -42,6 +42,7 @@ mod flags;
 mod help;
 mod log;
 mod maintenance;
+mod members;
 mod skip_entry;
 mod syntax;
 mod table;
@@ -60,6 +61,7 @@ pub use auth::{AuthFlags, AuthToken};
 pub use cluster::{InitialCluster, InitialMember};
 pub use discovery::{Discovery, DiscoveryCluster};
 pub use error::{ConfigError, ConfigExit};
+pub use members::{HostList, Machine, ThisMachine};
 pub use skip_entry::SkipEntry;
 pub use tls::{KeyPair, TlsInfo, TlsSettings, TlsVersion};
 pub use url::{Scheme, Url, UrlError};
@@ -122,6 +124,8 @@ pub struct Config {
     /// Whether `--initial-cluster` was given. Only then do the flags identify this member. The advertised URLs are not
     /// enough, because the member's id also depends on the cluster's token.
     pub has_explicit_identity: bool,
+    /// `--quorate-members`. The other fields already have the values that follow from it.
+    pub members: Option<HostList>,
     /// How a member without data finds the initial cluster, if not by `--initial-cluster`.
     pub discovery: Option<Discovery>,
     /// `--initial-cluster-state`.
@@ -146,6 +150,8 @@ pub struct Config {
     pub max_learners: usize,
     /// `--force-new-cluster`: whether to continue as a cluster of one member with the existing data.
     pub force_new_cluster: bool,
+    /// Whether that was asked for by `quoratectl member continue-alone`, and so applies only to this start.
+    pub is_forced_once: bool,
     /// `--quorate-skip-entry`: which commands of a log entry are skipped, because applying them crashes members.
     pub skip_entry: Option<SkipEntry>,
     /// `--snapshot-count`: the number of log entries between snapshots, never 0.
@@ -252,6 +258,16 @@ impl Config {
         A: Into<OsString>,
         E: Into<OsString>,
     {
+        Self::for_machine(&ThisMachine, args, env, read)
+    }
+
+    /// Like [`Config::from_env`], on `machine`.
+    fn for_machine<A: Into<OsString>, E: Into<OsString>>(
+        machine: &dyn Machine,
+        args: impl IntoIterator<Item = A>,
+        env: impl IntoIterator<Item = (E, E)>,
+        read: impl Fn(&Path) -> io::Result<String>,
+    ) -> Result<Parsed, ConfigExit> {
         let mut args = args.into_iter().map(Into::into).peekable();
         if let Some(word) = args.peek().and_then(|word: &OsString| word.to_str())
             && matches!(word, "gateway" | "grpc-proxy")
@@ -289,8 +305,9 @@ impl Config {
                 accepts,
             })?;
         }
+        let members = members::fill(&mut values, machine)?;
         values.check_support()?;
-        let mut config = Self::from_values(&values)?;
+        let mut config = Self::from_values(&values, members)?;
         let mut warnings = values.into_warnings();
         config.check(&mut warnings)?;
         Ok(Parsed { config, warnings, file })
@@ -301,13 +318,18 @@ impl Config {
         self.initial_cluster.cluster_id(&self.initial_cluster_token)
     }
 
+    /// Whether `--quorate-members` lacks this machine, so that the member's name and URLs are only a guess.
+    pub fn is_unlisted(&self) -> bool {
+        self.members.as_ref().is_some_and(|list| list.lacks_machine)
+    }
+
     /// Whether this member may have to connect to others over TLS, according to its flags.
     pub fn uses_tls_for_peers(&self) -> bool {
         let mut urls = self.initial_cluster.all_urls().chain(&self.initial_advertise_peer_urls);
         self.tls.peers.is_set() || urls.any(Url::is_secure)
     }
 
-    fn from_values(values: &Values) -> Result<Self, ConfigError> {
+    fn from_values(values: &Values, members: Option<HostList>) -> Result<Self, ConfigError> {
         let name = values.text("name");
         let initial_advertise_peer_urls = values.urls("initial-advertise-peer-urls");
         let initial_cluster = initial_cluster(values, &name, &initial_advertise_peer_urls)?;
@@ -332,6 +354,7 @@ impl Config {
             initial_advertise_peer_urls,
             initial_cluster,
             has_explicit_identity: values.is_given("initial-cluster"),
+            members,
             discovery: Discovery::of(values)?,
             initial_cluster_state: ClusterState::from_flag(&values.text("initial-cluster-state")),
             initial_cluster_token: values.text("initial-cluster-token"),
@@ -345,6 +368,7 @@ impl Config {
             creates_watch_rule: values.bool("quorate-initial-watch-rule"),
             max_learners: usize::try_from(values.int("max-learners")).unwrap_or(0),
             force_new_cluster: values.bool("force-new-cluster"),
+            is_forced_once: false,
             skip_entry: SkipEntry::parse(&values.text("quorate-skip-entry"))?,
             // As in etcd, if 0 makes no sense for a flag, it selects the flag's default.
             snapshot_count: nonzero(values.uint("snapshot-count"), SNAPSHOT_COUNT_DEFAULT),

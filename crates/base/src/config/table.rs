@@ -248,6 +248,7 @@ const UNSAFE: &[Flag] = &[
 
 #[rustfmt::skip]
 const QUORATE: &[Flag] = &[
+    flag("quorate-members", Text, "", Works, "The hosts of the cluster, separated by commas. Sets this member's name and URLs, the initial cluster and self-repair. Other flags take precedence."),
     flag("quorate-tls-dir", Text, "", Works, "Directory with ca.crt, tls.crt and tls.key, for mutual TLS with clients and members. Other TLS flags take precedence."),
     flag("quorate-value-cache-bytes", Uint, "67108864", Works, "Size of the cache for recent values. If not set, a sixteenth of the available memory, up to 8 GiB."),
     flag("quorate-client-memory-bytes", Uint, "0", Works, "Memory for the requests, responses and watches of clients; 0 means a third of the available memory."),

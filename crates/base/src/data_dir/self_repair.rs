@@ -1,5 +1,5 @@
-//! What self-repair keeps in the data directory: the permission to form a cluster, the mark of a divergence, and
-//! the files that were set aside.
+//! What repairs keep in the data directory: the permissions to form a cluster and to continue alone, the mark of a
+//! divergence, and the files that were set aside.
 //!
 //! ```text
 //! <data-dir>/damaged-<time>/member/          damaged or diverged files, which are never deleted
@@ -17,10 +17,16 @@ use super::{DataDir, DataDirError, IDENTITY, at};
 /// An empty file that `quoratectl member init` creates.
 const INIT: &str = "INIT";
 
+/// An empty file that `quoratectl member continue-alone` creates.
+const CONTINUE_ALONE: &str = "CONTINUE_ALONE";
+
 /// An empty file, so that it can be created on a full disk. It moves with the data when that is set aside.
 const DIVERGED: &str = "DIVERGED";
 
 const SET_ASIDE_PREFIX: &str = "damaged-";
+
+/// The same for files that the operator has set aside, as with `quoratectl member reset`.
+const RESET_PREFIX: &str = "old-";
 
 impl DataDir {
     /// Whether the operator has allowed this member to form a cluster.
@@ -31,6 +37,11 @@ impl DataDir {
     /// Withdraws that permission.
     pub fn forbid_forming(&self) -> Result<(), DataDirError> {
         self.remove_mark(INIT)
+    }
+
+    /// Uses up the permission to continue alone.
+    pub fn forbid_continuing_alone(&self) -> Result<(), DataDirError> {
+        self.remove_mark(CONTINUE_ALONE)
     }
 
     /// Whether the data is marked as differing from that of the majority.
@@ -58,6 +69,21 @@ impl DataDir {
     }
 }
 
+/// Whether the operator has asked the member in `data_dir` to continue alone at its next start.
+pub fn continues_alone(data_dir: &Path) -> bool {
+    data_dir.join("member").join(CONTINUE_ALONE).exists()
+}
+
+/// A subdirectory of `dir` with files that self-repair or the operator has set aside.
+pub fn find_set_aside(dir: &Path) -> Option<PathBuf> {
+    let mut entries = fs::read_dir(dir).into_iter().flatten().flatten();
+    let found = entries.find(|entry| {
+        let name = entry.file_name();
+        [SET_ASIDE_PREFIX, RESET_PREFIX].iter().any(|it| name.to_string_lossy().starts_with(it))
+    });
+    found.map(|entry| entry.path())
+}
+
 /// Like [`DataDir::has_diverged`], for a directory that may be locked.
 pub fn has_diverged(data_dir: &Path) -> bool {
     data_dir.join("member").join(DIVERGED).exists()
@@ -69,6 +95,11 @@ pub fn has_diverged_copy(data_dir: &Path) -> bool {
         entry.file_name().to_string_lossy().starts_with(SET_ASIDE_PREFIX)
             && has_diverged(&entry.path())
     })
+}
+
+/// Locks a data directory that cannot be opened, so that `quoratectl` sees that its member runs.
+pub fn lock_damaged(data_dir: &Path) -> Result<fs::File, DataDirError> {
+    lock(&data_dir.join("member"))
 }
 
 /// Moves the files of a member into a new subdirectory, so that its next start finds no data. Returns the subdirectory

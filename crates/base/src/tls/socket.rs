@@ -5,7 +5,7 @@
 //! [`DetachedSocket`] is a connection that can move between threads; a [`Socket`] belongs to a single thread.
 
 use std::cell::RefCell;
-use std::io::{self, IoSlice};
+use std::io::{self, IoSlice, Read};
 use std::net::TcpStream as StdStream;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -93,6 +93,34 @@ impl DetachedSocket {
         let shown = tls.get_ref().1.peer_certificates().and_then(<[_]>::first);
         let holder = shown.and_then(|certificate| CertificateInfo::read(certificate));
         Ok((Established(tls), holder))
+    }
+
+    /// The first bytes that have arrived, about `bytes_max` at most. Does not wait, and later reads return them again.
+    ///
+    /// # Errors
+    /// If the connection has failed, or the client is known to have closed it.
+    pub fn peek(&mut self, bytes_max: usize) -> io::Result<Vec<u8>> {
+        let arrived = |result: io::Result<usize>| match result {
+            Ok(0) => Err(io::Error::from(io::ErrorKind::UnexpectedEof)),
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(0),
+            result => result,
+        };
+        let mut bytes = vec![0; bytes_max];
+        let Some(tls) = &mut self.tls else {
+            let count = arrived(self.stream.peek(&mut bytes))?;
+            bytes.truncate(count);
+            return Ok(bytes);
+        };
+        let connection = tls.stream.get_mut().1;
+        while tls.buffered.len() < bytes_max {
+            let count = arrived(connection.reader().read(&mut bytes))?;
+            tls.buffered.extend_from_slice(&bytes[..count]);
+            if count == 0 && arrived(connection.read_tls(&mut self.stream))? == 0 {
+                break;
+            }
+            connection.process_new_packets().map_err(io::Error::other)?;
+        }
+        Ok(tls.buffered.clone())
     }
 
     /// Registers the connection with the runtime of the current thread.

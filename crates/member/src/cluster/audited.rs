@@ -13,7 +13,7 @@ use crate::{Client, Cluster, Error};
 
 impl Cluster {
     /// Like [`Cluster::change_members`], but also records that `client` made the change. Dropping the future cancels
-    /// neither the change nor its record.
+    /// neither the change nor its record. Unless `expected` is empty, the members must have these ids.
     ///
     /// # Errors
     /// See [`Cluster::change_members`].
@@ -21,6 +21,7 @@ impl Cluster {
         self: &Arc<Self>,
         client: &Client,
         change: MemberChange,
+        expected: Vec<u64>,
     ) -> Result<ChangeReply, Error> {
         let recorder = self.audit.recorder(client);
         let mut record = self.member_record(&change);
@@ -28,7 +29,7 @@ impl Cluster {
         let cluster = Arc::clone(self);
         let changed = tasks::spawn("change-members", async move {
             let is_addition = matches!(change, MemberChange::Add(_));
-            let result = cluster.change_members(change).await;
+            let result = cluster.change_members_if(change, &expected).await;
             match &result {
                 Ok(reply) if is_addition => _ = record.details.id("added-peer-id", reply.added),
                 Ok(_) => {}

@@ -94,6 +94,15 @@ impl Cluster {
     /// # Errors
     /// If the change was refused or timed out. After a timeout, the change may still take effect.
     pub async fn change_members(&self, change: Change) -> Result<ChangeReply, Error> {
+        self.change_members_if(change, &[]).await
+    }
+
+    /// Like [`Cluster::change_members`], but only if the members have the ids in `expected`, unless that is empty.
+    async fn change_members_if(
+        &self,
+        change: Change,
+        expected: &[u64],
+    ) -> Result<ChangeReply, Error> {
         let begun = clock::now();
         let deadline = begun + self.options.request_timeout;
         let before: Vec<u64> = self.members().iter().map(|member| member.id).collect();
@@ -115,15 +124,20 @@ impl Cluster {
                 return Err(if has_leader { Error::Timeout } else { Error::TimeoutNoLeader });
             }
             let answer = if self.node.is_leader() {
-                let changing = tokio::time::timeout(left, self.node.membership.change(&change));
+                let changing =
+                    tokio::time::timeout(left, self.node.membership.change(&change, expected));
                 changing.await.unwrap_or(Err(ChangeRefusal::Unknown))
             } else {
-                self.node.membership.forward_change(change.clone(), left).await
+                self.node.membership.forward_change(change.clone(), expected, left).await
             };
             match answer {
                 Ok(reply) => return Ok(reply),
                 Err(ChangeRefusal::NotLeader) => {}
                 Err(ChangeRefusal::Unknown) => may_have_succeeded = true,
+                // The earlier attempt may be what has changed the members.
+                Err(ChangeRefusal::MembersChanged) if may_have_succeeded => {
+                    return Err(Error::Timeout);
+                }
                 Err(refusal) if may_have_succeeded && is_already_done(&change, refusal) => {
                     let members = self.members();
                     match change_origin(&change, &before, &members) {

@@ -428,6 +428,9 @@ pub struct ChangeRequest {
     /// before level 7 ignore this.
     #[prost(bool, tag = "5")]
     pub is_self_repair: bool,
+    /// Unless it is empty, the change is refused if the ids of the members differ. From level 7 on.
+    #[prost(fixed64, repeated, tag = "6")]
+    pub expected_members: ::prost::alloc::vec::Vec<u64>,
     #[prost(oneof = "change_request::Change", tags = "1, 2, 3, 4")]
     pub change: ::core::option::Option<change_request::Change>,
 }
@@ -802,6 +805,9 @@ pub enum ChangeRefusal {
     IsReplica = 12,
     /// From level 3 on.
     TooManyReplicas = 13,
+    /// These two only answer a request with expected members.
+    MembersChanged = 14,
+    UrlUnreachable = 15,
 }
 impl ChangeRefusal {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -824,6 +830,8 @@ impl ChangeRefusal {
             Self::BeingReplaced => "CHANGE_REFUSAL_BEING_REPLACED",
             Self::IsReplica => "CHANGE_REFUSAL_IS_REPLICA",
             Self::TooManyReplicas => "CHANGE_REFUSAL_TOO_MANY_REPLICAS",
+            Self::MembersChanged => "CHANGE_REFUSAL_MEMBERS_CHANGED",
+            Self::UrlUnreachable => "CHANGE_REFUSAL_URL_UNREACHABLE",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -843,6 +851,8 @@ impl ChangeRefusal {
             "CHANGE_REFUSAL_BEING_REPLACED" => Some(Self::BeingReplaced),
             "CHANGE_REFUSAL_IS_REPLICA" => Some(Self::IsReplica),
             "CHANGE_REFUSAL_TOO_MANY_REPLICAS" => Some(Self::TooManyReplicas),
+            "CHANGE_REFUSAL_MEMBERS_CHANGED" => Some(Self::MembersChanged),
+            "CHANGE_REFUSAL_URL_UNREACHABLE" => Some(Self::UrlUnreachable),
             _ => None,
         }
     }

@@ -690,6 +690,58 @@ static QUORATE_OPERATE_REPLACEREQUEST: Message = Message { name: "quorate.operat
     Field { number: 1, name: "id", json_name: "id", kind: Kind::Uint64, is_repeated: false, oneof: "" },
     Field { number: 2, name: "peer_urls", json_name: "peerUrls", kind: Kind::String, is_repeated: true, oneof: "" },
 ] };
+static QUORATE_OPERATE_DESCRIBEREQUEST: Message = Message { name: "quorate.operate.DescribeRequest", fields: &[
+] };
+static QUORATE_OPERATE_DESCRIBERESPONSE: Message = Message { name: "quorate.operate.DescribeResponse", fields: &[
+    Field { number: 1, name: "waiting", json_name: "waiting", kind: Kind::Message(&QUORATE_OPERATE_WAITINGMEMBER), is_repeated: false, oneof: "" },
+] };
+static QUORATE_OPERATE_WAITINGMEMBER: Message = Message { name: "quorate.operate.WaitingMember", fields: &[
+    Field { number: 1, name: "reason", json_name: "reason", kind: Kind::String, is_repeated: false, oneof: "" },
+    Field { number: 2, name: "cluster_id", json_name: "clusterId", kind: Kind::Uint64, is_repeated: false, oneof: "" },
+    Field { number: 3, name: "member_id", json_name: "memberId", kind: Kind::Uint64, is_repeated: false, oneof: "" },
+    Field { number: 4, name: "members", json_name: "members", kind: Kind::Message(&ETCDSERVERPB_MEMBER), is_repeated: true, oneof: "" },
+    Field { number: 5, name: "init_obstacle", json_name: "initObstacle", kind: Kind::String, is_repeated: false, oneof: "" },
+    Field { number: 6, name: "join_obstacle", json_name: "joinObstacle", kind: Kind::String, is_repeated: false, oneof: "" },
+    Field { number: 7, name: "is_listed", json_name: "isListed", kind: Kind::Bool, is_repeated: false, oneof: "" },
+] };
+static QUORATE_OPERATE_INITREQUEST: Message = Message { name: "quorate.operate.InitRequest", fields: &[
+    Field { number: 1, name: "cluster_id", json_name: "clusterId", kind: Kind::Uint64, is_repeated: false, oneof: "" },
+] };
+static QUORATE_OPERATE_INITRESPONSE: Message = Message { name: "quorate.operate.InitResponse", fields: &[
+] };
+static QUORATE_OPERATE_INTRODUCEREQUEST: Message = Message { name: "quorate.operate.IntroduceRequest", fields: &[
+    Field { number: 1, name: "peer_urls", json_name: "peerUrls", kind: Kind::String, is_repeated: true, oneof: "" },
+] };
+static QUORATE_OPERATE_INTRODUCERESPONSE: Message = Message { name: "quorate.operate.IntroduceResponse", fields: &[
+] };
+static QUORATE_OPERATE_ROSTERREQUEST: Message = Message { name: "quorate.operate.RosterRequest", fields: &[
+] };
+static QUORATE_OPERATE_ROSTERRESPONSE: Message = Message { name: "quorate.operate.RosterResponse", fields: &[
+    Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(&ETCDSERVERPB_RESPONSEHEADER), is_repeated: false, oneof: "" },
+    Field { number: 2, name: "incarnation", json_name: "incarnation", kind: Kind::Uint64, is_repeated: false, oneof: "" },
+    Field { number: 3, name: "members", json_name: "members", kind: Kind::Message(&QUORATE_OPERATE_ROSTERMEMBER), is_repeated: true, oneof: "" },
+    Field { number: 4, name: "is_leader", json_name: "isLeader", kind: Kind::Bool, is_repeated: false, oneof: "" },
+    Field { number: 5, name: "configured_peer_urls", json_name: "configuredPeerUrls", kind: Kind::String, is_repeated: true, oneof: "" },
+] };
+static QUORATE_OPERATE_ROSTERMEMBER: Message = Message { name: "quorate.operate.RosterMember", fields: &[
+    Field { number: 1, name: "id", json_name: "id", kind: Kind::Uint64, is_repeated: false, oneof: "" },
+    Field { number: 2, name: "name", json_name: "name", kind: Kind::String, is_repeated: false, oneof: "" },
+    Field { number: 3, name: "peer_urls", json_name: "peerUrls", kind: Kind::String, is_repeated: true, oneof: "" },
+    Field { number: 4, name: "client_urls", json_name: "clientUrls", kind: Kind::String, is_repeated: true, oneof: "" },
+    Field { number: 5, name: "role", json_name: "role", kind: Kind::Enum(&[("VOTER", 0), ("JOINING", 1), ("LEARNER", 2), ("REPLICA", 3)]), is_repeated: false, oneof: "" },
+    Field { number: 6, name: "replaces", json_name: "replaces", kind: Kind::Uint64, is_repeated: false, oneof: "" },
+    Field { number: 7, name: "is_present", json_name: "isPresent", kind: Kind::Bool, is_repeated: false, oneof: "" },
+] };
+static QUORATE_OPERATE_GUARDEDCHANGEREQUEST: Message = Message { name: "quorate.operate.GuardedChangeRequest", fields: &[
+    Field { number: 1, name: "expected_members", json_name: "expectedMembers", kind: Kind::Uint64, is_repeated: true, oneof: "" },
+    Field { number: 2, name: "add", json_name: "add", kind: Kind::Message(&QUORATE_OPERATE_REPLACEREQUEST), is_repeated: false, oneof: "quorate.operate.GuardedChangeRequest.change" },
+    Field { number: 3, name: "remove", json_name: "remove", kind: Kind::Uint64, is_repeated: false, oneof: "quorate.operate.GuardedChangeRequest.change" },
+    Field { number: 4, name: "promote", json_name: "promote", kind: Kind::Uint64, is_repeated: false, oneof: "quorate.operate.GuardedChangeRequest.change" },
+    Field { number: 5, name: "update", json_name: "update", kind: Kind::Message(&ETCDSERVERPB_MEMBERUPDATEREQUEST), is_repeated: false, oneof: "quorate.operate.GuardedChangeRequest.change" },
+] };
+static QUORATE_OPERATE_GUARDEDCHANGERESPONSE: Message = Message { name: "quorate.operate.GuardedChangeResponse", fields: &[
+    Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(&ETCDSERVERPB_RESPONSEHEADER), is_repeated: false, oneof: "" },
+] };
 static QUORATE_OPERATE_LOGCURSOR: Message = Message { name: "quorate.operate.LogCursor", fields: &[
     Field { number: 1, name: "incarnation", json_name: "incarnation", kind: Kind::Uint64, is_repeated: false, oneof: "" },
     Field { number: 2, name: "index", json_name: "index", kind: Kind::Uint64, is_repeated: false, oneof: "" },
@@ -831,6 +883,11 @@ pub static METHODS: &[Method] = &[
     Method { path: "/v3electionpb.Election/Leader", request: &V3ELECTIONPB_LEADERREQUEST, answer: &V3ELECTIONPB_LEADERRESPONSE, takes_stream: false, answers_stream: false },
     Method { path: "/v3electionpb.Election/Observe", request: &V3ELECTIONPB_LEADERREQUEST, answer: &V3ELECTIONPB_LEADERRESPONSE, takes_stream: false, answers_stream: true },
     Method { path: "/v3electionpb.Election/Resign", request: &V3ELECTIONPB_RESIGNREQUEST, answer: &V3ELECTIONPB_RESIGNRESPONSE, takes_stream: false, answers_stream: false },
+    Method { path: "/quorate.operate.Membership/Describe", request: &QUORATE_OPERATE_DESCRIBEREQUEST, answer: &QUORATE_OPERATE_DESCRIBERESPONSE, takes_stream: false, answers_stream: false },
+    Method { path: "/quorate.operate.Membership/Init", request: &QUORATE_OPERATE_INITREQUEST, answer: &QUORATE_OPERATE_INITRESPONSE, takes_stream: false, answers_stream: false },
+    Method { path: "/quorate.operate.Membership/Introduce", request: &QUORATE_OPERATE_INTRODUCEREQUEST, answer: &QUORATE_OPERATE_INTRODUCERESPONSE, takes_stream: false, answers_stream: false },
+    Method { path: "/quorate.operate.Membership/Roster", request: &QUORATE_OPERATE_ROSTERREQUEST, answer: &QUORATE_OPERATE_ROSTERRESPONSE, takes_stream: false, answers_stream: false },
+    Method { path: "/quorate.operate.Membership/Change", request: &QUORATE_OPERATE_GUARDEDCHANGEREQUEST, answer: &QUORATE_OPERATE_GUARDEDCHANGERESPONSE, takes_stream: false, answers_stream: false },
     Method { path: "/quorate.operate.History/List", request: &QUORATE_OPERATE_LISTCHANGESREQUEST, answer: &QUORATE_OPERATE_LISTCHANGESRESPONSE, takes_stream: false, answers_stream: false },
     Method { path: "/quorate.operate.History/RevisionAt", request: &QUORATE_OPERATE_REVISIONATREQUEST, answer: &QUORATE_OPERATE_REVISIONATRESPONSE, takes_stream: false, answers_stream: false },
     Method { path: "/quorate.operate.History/Rollback", request: &QUORATE_OPERATE_ROLLBACKREQUEST, answer: &QUORATE_OPERATE_ROLLBACKRESPONSE, takes_stream: false, answers_stream: false },
@@ -892,10 +949,14 @@ impl Described for crate::quorate::operate::CopyStatusRequest { const TABLE: Opt
 impl Described for crate::quorate::operate::CreateAccessKeyRequest { const TABLE: Option<&'static Message> = Some(&QUORATE_OPERATE_CREATEACCESSKEYREQUEST); }
 impl Described for crate::quorate::operate::DeleteAccessKeyRequest { const TABLE: Option<&'static Message> = Some(&QUORATE_OPERATE_DELETEACCESSKEYREQUEST); }
 impl Described for crate::quorate::operate::DeleteRetentionRequest { const TABLE: Option<&'static Message> = Some(&QUORATE_OPERATE_DELETERETENTIONREQUEST); }
+impl Described for crate::quorate::operate::DescribeRequest { const TABLE: Option<&'static Message> = Some(&QUORATE_OPERATE_DESCRIBEREQUEST); }
 impl Described for crate::quorate::operate::FeaturesRequest { const TABLE: Option<&'static Message> = Some(&QUORATE_OPERATE_FEATURESREQUEST); }
 impl Described for crate::quorate::operate::FlagsRequest { const TABLE: Option<&'static Message> = Some(&QUORATE_OPERATE_FLAGSREQUEST); }
+impl Described for crate::quorate::operate::GuardedChangeRequest { const TABLE: Option<&'static Message> = Some(&QUORATE_OPERATE_GUARDEDCHANGEREQUEST); }
 impl Described for crate::quorate::operate::GuardedImportRequest { const TABLE: Option<&'static Message> = Some(&QUORATE_OPERATE_GUARDEDIMPORTREQUEST); }
 impl Described for crate::quorate::operate::ImportRequest { const TABLE: Option<&'static Message> = Some(&QUORATE_OPERATE_IMPORTREQUEST); }
+impl Described for crate::quorate::operate::InitRequest { const TABLE: Option<&'static Message> = Some(&QUORATE_OPERATE_INITREQUEST); }
+impl Described for crate::quorate::operate::IntroduceRequest { const TABLE: Option<&'static Message> = Some(&QUORATE_OPERATE_INTRODUCEREQUEST); }
 impl Described for crate::quorate::operate::ListAccessKeysRequest { const TABLE: Option<&'static Message> = Some(&QUORATE_OPERATE_LISTACCESSKEYSREQUEST); }
 impl Described for crate::quorate::operate::ListChangesRequest { const TABLE: Option<&'static Message> = Some(&QUORATE_OPERATE_LISTCHANGESREQUEST); }
 impl Described for crate::quorate::operate::ListRateLimitsRequest { const TABLE: Option<&'static Message> = Some(&QUORATE_OPERATE_LISTRATELIMITSREQUEST); }
@@ -909,6 +970,7 @@ impl Described for crate::quorate::operate::ReplaceRequest { const TABLE: Option
 impl Described for crate::quorate::operate::RetentionRule { const TABLE: Option<&'static Message> = Some(&QUORATE_OPERATE_RETENTIONRULE); }
 impl Described for crate::quorate::operate::RevisionAtRequest { const TABLE: Option<&'static Message> = Some(&QUORATE_OPERATE_REVISIONATREQUEST); }
 impl Described for crate::quorate::operate::RollbackRequest { const TABLE: Option<&'static Message> = Some(&QUORATE_OPERATE_ROLLBACKREQUEST); }
+impl Described for crate::quorate::operate::RosterRequest { const TABLE: Option<&'static Message> = Some(&QUORATE_OPERATE_ROSTERREQUEST); }
 impl Described for crate::quorate::operate::SetRateLimitRequest { const TABLE: Option<&'static Message> = Some(&QUORATE_OPERATE_SETRATELIMITREQUEST); }
 impl Described for crate::v3electionpb::CampaignRequest { const TABLE: Option<&'static Message> = Some(&V3ELECTIONPB_CAMPAIGNREQUEST); }
 impl Described for crate::v3electionpb::LeaderRequest { const TABLE: Option<&'static Message> = Some(&V3ELECTIONPB_LEADERREQUEST); }

@@ -28,6 +28,7 @@ use quorate_tasks::clock;
 
 use super::Membership;
 use super::append_rate::AppendRate;
+use super::join::has_leader;
 use super::plan::{MembershipView, Plan, Step};
 use crate::engine::Engine;
 use crate::replica::member_list::list_members;
@@ -111,11 +112,21 @@ impl Membership {
         }
     }
 
-    /// Performs `change` if this member leads.
+    /// Performs `change` if this member leads, and the members have the ids in `expected`, unless that is empty.
     ///
     /// # Errors
     /// See [`ChangeRefusal`]. The membership is unchanged after every error except `Unknown`.
-    pub async fn change(&self, change: &Change) -> Result<ChangeReply, ChangeRefusal> {
+    pub async fn change(
+        &self,
+        change: &Change,
+        expected: &[u64],
+    ) -> Result<ChangeReply, ChangeRefusal> {
+        // etcd's API trusts the operator with new URLs. A tool that moves all members must not cut them off in turn.
+        if let Change::Move(moved) = change
+            && !expected.is_empty()
+        {
+            self.check_reachable(&moved.peer_urls).await?;
+        }
         let mut append_rate = self.changing.lock().await;
         let started_at = clock::now();
         loop {
@@ -123,11 +134,24 @@ impl Membership {
             // leader needs responses from the other members.
             let is_early =
                 clock::now().saturating_duration_since(started_at) < self.engine.election_timeout();
-            if let Some(reply) = self.try_change(change, &mut append_rate, is_early).await? {
+            if let Some(reply) =
+                self.try_change(change, expected, &mut append_rate, is_early).await?
+            {
                 return Ok(reply);
             }
             tokio::time::sleep(limits::MEMBERS_POLL).await;
         }
+    }
+
+    /// Checks that a member of this cluster responds at each of `urls`.
+    async fn check_reachable(&self, urls: &[String]) -> Result<(), ChangeRefusal> {
+        let peers = &self.engine.peers;
+        for url in urls {
+            if !has_leader(peers.connector(), url, peers.cluster_id()).await {
+                return Err(ChangeRefusal::UrlUnreachable);
+            }
+        }
+        Ok(())
     }
 
     /// Like [`Membership::change`], at the request of another member. A self-repair is refused while the member that it
@@ -136,6 +160,7 @@ impl Membership {
     pub(crate) async fn change_for_peer(
         &self,
         change: &Change,
+        expected: &[u64],
         is_self_repair: bool,
     ) -> Result<ChangeReply, ChangeRefusal> {
         if is_self_repair
@@ -144,7 +169,7 @@ impl Membership {
         {
             return Err(ChangeRefusal::UrlInUse);
         }
-        self.change(change).await
+        self.change(change, expected).await
     }
 
     /// Performs `change`, or returns `None` if it must be retried. With `is_early`, transient refusals also return
@@ -152,6 +177,7 @@ impl Membership {
     async fn try_change(
         &self,
         change: &Change,
+        expected: &[u64],
         append_rate: &mut AppendRate,
         is_early: bool,
     ) -> Result<Option<ChangeReply>, ChangeRefusal> {
@@ -171,6 +197,7 @@ impl Membership {
             return Ok(None);
         }
         let view = self.membership_view(&seen, append_rate).await;
+        view.check_expected(expected)?;
         match view.check(change, self.engine.member_id, self.engine.options.strict_reconfig_check) {
             // A new leader may not have heard from the other members yet.
             Err(ChangeRefusal::Unhealthy | ChangeRefusal::LearnerNotReady) if is_early => {
@@ -224,6 +251,7 @@ impl Membership {
     pub async fn forward_change(
         &self,
         change: Change,
+        expected: &[u64],
         timeout: Duration,
     ) -> Result<ChangeReply, ChangeRefusal> {
         let leader = self
@@ -231,7 +259,9 @@ impl Membership {
             .leader()
             .filter(|_| !self.view.is_leader())
             .ok_or(ChangeRefusal::NotLeader)?;
-        let request = ChangeRequest { change: Some(change), is_self_repair: false };
+        let expected_members = expected.to_vec();
+        let request =
+            ChangeRequest { change: Some(change), is_self_repair: false, expected_members };
         tokio::select! {
             biased;
             answer = self.engine.peers.change_members(leader, request, timeout) => answer,

@@ -44,6 +44,7 @@ use tonic::{Code, Status};
 use super::Membership;
 use super::join::{LogProbe, probe_log};
 use super::restore::{Answer, OtherCluster, ignore_other_clusters, is_left_over};
+use super::waiting::Waiting;
 use crate::log::LogStore;
 use crate::peers::bootstrap_plan::{BaseSnapshot, BootstrapPlan, BootstrapStatus};
 use crate::peers::{Peers, RemovedMembers, failure_reason, is_refusal_by_incarnation};
@@ -87,13 +88,14 @@ pub struct InitialData {
 /// Determines how this member starts. The member has no data except perhaps its [`InitialData`], and its cluster
 /// consists of itself and `others`. Returns `None` if the member has run before or was removed, or if the cluster is
 /// going ahead without this member's base snapshot. Repeats its requests until the result is certain, and publishes the
-/// result in `bootstrap_status`.
+/// result in `bootstrap_status`. `waiting` learns why it takes long.
 pub async fn bootstrap_plan(
     peers: &Peers,
     bootstrap_status: &BootstrapStatus,
     InitialData { base: own, is_forced, is_chosen, needs_base }: InitialData,
     others: &[u64],
     election_timeout: Duration,
+    waiting: &Waiting,
 ) -> Option<BootstrapPlan> {
     bootstrap_status.set_base(own);
     let mut survey = Survey::new(own, others);
@@ -149,11 +151,10 @@ pub async fn bootstrap_plan(
             Finding::Undecided => {}
         }
         if survey.is_log_due(now, DOWN_ELECTION_TIMEOUTS * election_timeout) {
-            if round.has_other_data && round.count(Standing::Unsure) == 0 {
-                survey.log_other_data(peers);
-            } else {
-                round.log_reason(max_wait.saturating_sub(waited), errors);
-            }
+            waiting.set_reason(&match round.has_other_data && round.count(Standing::Unsure) == 0 {
+                true => survey.log_other_data(peers),
+                false => round.log_reason(max_wait.saturating_sub(waited), errors),
+            });
         }
         tokio::time::sleep(limits::JOIN_RETRY).await;
     }
@@ -225,18 +226,21 @@ impl<'a> Survey<'a> {
         }
     }
 
-    /// Names the members with data, and the ways out. Only the operator knows whether that data is wanted.
-    fn log_other_data(&self, peers: &Peers) {
+    /// Names the members with data, and the ways out. Only the operator knows whether that data is wanted. Returns the
+    /// message.
+    fn log_other_data(&self, peers: &Peers) -> String {
         let urls = |id: &u64| peers.urls(*id).unwrap_or_default().join(",");
         let others = Vec::from_iter(self.with_data.iter().map(urls)).join(" and ");
         let own = urls(&peers.member_id());
-        tracing::warn!(
+        let reason = format!(
             "this member has no data, and forms no cluster beside the data at {others}. If that data is wanted, add \
              this member to its cluster, which it then joins: quoratectl member add NAME --peer-urls={own}, or `member \
              replace` for a lost machine. If that cluster has no majority, see \"Survive a lost majority\" in the \
              runbook first. If the data is a leftover, stop its member, move its data directory aside, and start it \
              again; if it stays down, restart this member"
         );
+        tracing::warn!("{reason}");
+        reason
     }
 
     /// How many election timeouts to wait for the members that are silent now.
@@ -383,54 +387,45 @@ impl Round<'_> {
         BootstrapPlan { level, base, begins_empty: base.is_none(), ..BootstrapPlan::default() }
     }
 
-    /// Logs why the member does not start. `left` is the remaining time to wait for silent members, and `error` has the
-    /// reasons why they are silent.
-    fn log_reason(&self, left: Duration, error: Option<String>) {
+    /// Logs and returns why the member does not start. `left` is the remaining time to wait for silent members, and
+    /// `error` has the reasons why they are silent.
+    fn log_reason(&self, left: Duration, error: Option<String>) -> String {
         let silent = self.answers.iter().filter(|answer| answer.is_none()).count();
         let unsure = self.count(Standing::Unsure);
         let after_timeout = Round { waits_for_silent: false, ..*self };
+        let is_newer =
+            |base: BaseSnapshot| self.own.is_none_or(|own| base.position() > own.position());
+        let reason;
         if matches!(after_timeout.finding(), Finding::New(_)) {
-            let seconds_left = left.as_secs() + 1;
-            tracing::warn!(
-                silent,
-                seconds_left,
-                error,
-                "other members of the new cluster cannot be reached; it will start without them soon"
-            );
+            reason = "other members of the new cluster cannot be reached; it will start without them soon";
+            tracing::warn!(silent, seconds_left = left.as_secs() + 1, error, "{reason}");
         } else if self.other_cluster != OtherCluster::Absent {
-            tracing::warn!(
-                error,
-                "this member waits with its imported data, because a listed member has other data"
-            );
-        } else if self
-            .bases()
-            .any(|base| self.own.is_none_or(|own| base.position() > own.position()))
-        {
-            tracing::info!(
-                "another member has newer data, which becomes the state of the cluster; waiting"
-            );
+            reason =
+                "this member waits with its imported data, because a listed member has other data";
+            tracing::warn!(error, "{reason}");
+        } else if self.bases().any(is_newer) {
+            reason =
+                "another member has newer data, which becomes the state of the cluster; waiting";
+            tracing::info!("{reason}");
         } else if self.has_base {
+            reason = "the cluster starts with existing data, and waits for all members, or for a majority that has such \
+                      data. Start the missing members. If one still runs with older data, stop it and move its data \
+                      directory aside";
             let with_data = self.bases().count() + usize::from(self.own.is_some());
-            tracing::warn!(
-                silent,
-                with_data,
-                error,
-                "the cluster starts with existing data, and waits for all members, or for a majority that has such data. \
-                 Start the missing members. If one still runs with older data, stop it and move its data directory aside"
-            );
+            tracing::warn!(silent, with_data, error, "{reason}");
         } else if self.awaits_restore {
-            tracing::warn!(
-                "this member has no data, and waits because a restore has failed or is incomplete on another member; \
-                 see the log of that member"
-            );
+            reason = "this member has no data, and waits because a restore has failed or is incomplete on another \
+                      member; see the log of that member";
+            tracing::warn!("{reason}");
+        } else if self.needs_base && unsure == 0 {
+            reason = "this member has no data, and waits for a running cluster, a restore or `quoratectl member init`";
+            tracing::warn!(silent, error, "{reason}");
         } else {
-            tracing::warn!(
-                silent,
-                unsure,
-                error,
-                "this member has no data; waiting for other members to report whether it is new"
-            );
+            reason =
+                "this member has no data; waiting for other members to report whether it is new";
+            tracing::warn!(silent, unsure, error, "{reason}");
         }
+        error.map_or_else(|| reason.to_owned(), |error| format!("{reason} ({error})"))
     }
 }
 

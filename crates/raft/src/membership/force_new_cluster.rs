@@ -219,8 +219,8 @@ pub async fn force_new_cluster(
     tracing::warn!(
         others,
         last = last.map(|last| last.index),
-        "this member now forms a cluster of its own, and the other members are removed. Start it without \
-         --force-new-cluster before you add members, or its next start is refused"
+        "this member now forms a cluster of its own, and the other members are removed. If its settings have \
+         --force-new-cluster, remove that before you add members, or its next start is refused"
     );
     Ok(())
 }

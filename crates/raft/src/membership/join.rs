@@ -78,7 +78,7 @@ pub async fn find_cluster(
     let own: &[String] = listed.initial.get(name).map_or(&[], Vec::as_slice);
     let mut responded_at = None;
     loop {
-        let (cluster_id, members) = newest_members(connector, name, listed).await;
+        let (cluster_id, members) = newest_members(connector, name, listed, true).await;
         let now = clock::now();
         let since = *responded_at.get_or_insert(now);
         let timeout = match members.find_member(connector, own).await {
@@ -122,15 +122,17 @@ pub async fn find_members(
     name: &str,
     listed: &ListedUrls,
 ) -> BTreeMap<u64, MemberNode> {
-    let (_, members) = newest_members(connector, name, listed).await;
+    let (_, members) = newest_members(connector, name, listed, false).await;
     members.nodes()
 }
 
 /// Returns the newest membership known to the `listed` members other than `name`. Retries until one of them responds.
+/// `reports` is whether the member's start waits for that.
 async fn newest_members(
     connector: &dyn Connector,
     name: &str,
     listed: &ListedUrls,
+    reports: bool,
 ) -> (ClusterId, Members) {
     let mut logged_at = clock::now();
     loop {
@@ -144,6 +146,11 @@ async fn newest_members(
             logged_at = now;
             let urls = urls.join(",");
             tracing::warn!(urls, "{problem}; retrying");
+            if reports {
+                listed
+                    .waiting
+                    .set_reason(&format!("this member has no data, and waits: {problem}"));
+            }
         }
         tokio::time::sleep(limits::JOIN_RETRY).await;
     }
@@ -158,9 +165,9 @@ pub(super) enum NoMembership {
     Unreachable,
     #[error(
         "the members at the listed peer URLs have no leader. Start the members that are down; during a restore, start \
-         the restored one, and move the old data of all others aside. \
-         Only if the cluster cannot regain a majority, start the member with the newest data once \
-         with --force-new-cluster, and add this member again"
+         the restored one, and run `quoratectl member reset` on all others. Only if the cluster cannot regain a \
+         majority, run `quoratectl member continue-alone` on the member with the newest data, or start it once with \
+         --force-new-cluster, and add this member again"
     )]
     NoLeader,
 }
@@ -196,7 +203,9 @@ pub(super) async fn request_members(
         Ok(Ok(reply)) => reply.into_inner(),
         // The member itself sent this error: for a network error, `source()` would return the cause.
         Ok(Err(status)) if status.code() == Code::Unavailable && status.source().is_none() => {
-            return Err(NoMembership::NoLeader);
+            // A member that only waits itself is no sign of a cluster.
+            let has_data = status.message() != STARTING_BLANK;
+            return Err(if has_data { NoMembership::NoLeader } else { unreachable });
         }
         _ => return Err(unreachable),
     };
@@ -235,6 +244,19 @@ impl Members {
         // A minimum log id with the index 0 is a marker.
         let learner_entry = self.membership.log_id().filter(|entry| is_learner && entry.index > 0);
         FoundCluster { identity, members: self.nodes(), learner_entry }
+    }
+
+    /// A voter that does not respond, by its id and its peer URLs.
+    pub(super) async fn silent_voter(
+        &self,
+        connector: &dyn Connector,
+    ) -> Option<(MemberId, String)> {
+        let voters = Vec::from_iter(self.membership.nodes().filter(|(id, _)| self.is_voter(**id)));
+        let logs =
+            join_all(voters.iter().map(|(_, node)| probe_log(connector, &node.peer_urls))).await;
+        let ((id, node), _) =
+            voters.into_iter().zip(logs).find(|(_, log)| *log == LogProbe::Silent)?;
+        Some((MemberId(*id), node.peer_urls.join(",")))
     }
 
     /// Whether the member `id` votes, or will once it has caught up.

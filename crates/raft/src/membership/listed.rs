@@ -1,13 +1,16 @@
 //! The peer URLs at which a member without usable data looks for its cluster.
 //!
 //! They come from `--initial-cluster` or from discovery. DNS records change with the members, so they are looked up again
-//! for each attempt. The ids of a new cluster always follow from the first list.
+//! for each attempt. `quoratectl member apply` can introduce further ones. The ids of a new cluster always follow
+//! from the first list.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
+
+use super::waiting::Waiting;
 
 /// Peer URLs, by the name of their member.
 pub type UrlsByName = BTreeMap<String, Vec<String>>;
@@ -25,6 +28,8 @@ pub struct ListedUrls {
     pub initial: UrlsByName,
     /// Where to find the current members, if anywhere.
     pub records: Option<Arc<dyn MemberRecords>>,
+    /// Has the introduced URLs, and learns why the search goes on.
+    pub waiting: Arc<Waiting>,
 }
 
 /// The result of [`ListedUrls::current`].
@@ -43,8 +48,10 @@ impl ListedUrls {
         };
         let own = found.get(name).or(self.initial.get(name)).cloned().unwrap_or_default();
         let others = self.initial.iter().chain(&found).filter(|(other, _)| *other != name);
+        let introduced = self.waiting.introduced_urls();
         let mut seen = BTreeSet::from_iter(&own);
-        let others = others.flat_map(|(_, urls)| urls).filter(|url| seen.insert(*url));
+        let others = others.flat_map(|(_, urls)| urls).chain(&introduced);
+        let others = others.filter(|url| seen.insert(*url));
         CurrentUrls { others: others.cloned().collect(), own }
     }
 }
@@ -68,7 +75,8 @@ mod tests {
     async fn records_add_to_the_initial_members() {
         let current = async |records| {
             let initial = urls(&[("0", "b"), ("1", "c"), ("own", "a")]);
-            let listed = ListedUrls { initial, records: Some(Arc::new(urls(records))) };
+            let records = Some(Arc::new(urls(records)) as _);
+            let listed = ListedUrls { initial, records, waiting: Arc::default() };
             let CurrentUrls { own, others } = listed.current("own").await;
             format!("{} {}", own.concat(), others.concat())
         };

@@ -4,6 +4,7 @@
 //! - `restore`: what a restore does about the remains of an earlier cluster or an earlier restore
 //! - `join`: finds the running cluster that a new member belongs to
 //! - `listed`: the peer URLs at which it looks for that cluster
+//! - `waiting`: why it waits meanwhile, and what its operator has told it
 //! - `self_repair`: a member that has lost its data replaces its old member id
 //! - `changes`: adds, promotes, replaces, updates and removes members
 //! - `plan`: whether such a change is safe, and its next step
@@ -25,6 +26,7 @@ mod plan;
 mod removal_check;
 pub(super) mod restore;
 pub(super) mod self_repair;
+pub(super) mod waiting;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

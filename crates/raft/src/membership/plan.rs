@@ -71,6 +71,12 @@ impl MembershipView {
         started > (voters.len() + others) / 2
     }
 
+    /// Refuses a change that was planned for other members than the current ones. An empty list expects nothing.
+    pub(super) fn check_expected(&self, expected: &[u64]) -> Result<(), ChangeRefusal> {
+        let is_current = self.nodes.keys().eq(BTreeSet::from_iter(expected));
+        if expected.is_empty() || is_current { Ok(()) } else { Err(ChangeRefusal::MembersChanged) }
+    }
+
     /// Runs etcd's quorum safety checks, in etcd's order. Without `is_strict`, it only checks that a learner is ready
     /// for promotion, and that a read replica is neither promoted nor replaced by another kind of member.
     pub(super) fn check(

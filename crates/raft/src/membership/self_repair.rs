@@ -23,10 +23,14 @@ use quorate_tasks::clock;
 
 use super::join::{FoundCluster, LogProbe, NoMembership, has_leader, probe_log, request_newest};
 use super::listed::{CurrentUrls, ListedUrls};
+use super::waiting::Waiting;
 use crate::peers::{Connector, Peers};
 
 /// [`SelfRepair::settled_listing`] gives up once no listed member has responded this many times.
 const UNANSWERED_MAX: usize = 3;
+
+/// The interval at which a member that the cluster does not list asks again. It may do so for months.
+const SPARE_POLL: Duration = Duration::from_secs(1);
 
 const RESTORED_POLL: Duration = Duration::from_millis(500);
 
@@ -46,31 +50,35 @@ pub struct SelfRepair {
 #[derive(Debug, thiserror::Error)]
 enum Obstacle {
     #[error(
-        "no other member of --initial-cluster is running. If the cluster is new, run `quoratectl member init \
-         --data-dir=DIR` once for every member. If all members have lost their data, restore a backup on one of them, \
-         and start it; this member then joins without `member init`"
+        "no other listed member is running with data. If the cluster is new, run `quoratectl member init`. If all members \
+         have lost their data, restore a backup on one of them; this member then joins without `member init`"
     )]
     NoCluster,
     #[error(
-        "--initial-cluster lists no other member. If the cluster has others, add them to the list and restart this \
-         member. Only if the cluster is new, run `quoratectl member init --data-dir=DIR`. If its only member has lost \
-         its data, restore a backup"
+        "its settings list no other member. If the cluster has others, add them to the list and restart this member. \
+         Only if the cluster is new, run `quoratectl member init`. If its only member has lost its data, restore a backup"
     )]
     NoOthers,
     #[error(
-        "the other members have no majority. If you are restoring a backup, start the restored member with the same \
-         --initial-cluster and --initial-cluster-token, and move the data of all others aside. Otherwise, if \
-         they cannot regain a majority, start the one with the newest data once with --force-new-cluster, and add this \
-         member again"
+        "the other members have no majority. Start those that are down. During a restore, give the restored member the \
+         same list and token as this one, and run `quoratectl member reset` on all others. Only if they cannot regain a \
+         majority, run `quoratectl member continue-alone` on the one with the newest data, and add this member again"
     )]
     NoMajority,
     #[error(
-        "the cluster has no member with the peer URLs {0}; add it: quoratectl member add NAME --peer-urls={0}"
+        "the cluster has no member with the peer URLs {0}; add it with `quoratectl member apply`, or: quoratectl member \
+         add NAME --peer-urls={0}"
     )]
     NotListed(String),
     #[error(
+        "the cluster has no member with the peer URLs {own}, and its voter at {silent_urls} does not respond. If this \
+         machine takes its place, run `quoratectl member apply` with the new list, or: quoratectl member replace {silent} \
+         --peer-urls={own}"
+    )]
+    NotListedBesideSilent { own: String, silent: MemberId, silent_urls: String },
+    #[error(
         "another process serves at this member's peer URL {0}; stop it if this machine takes its place, or else check \
-         --name and --initial-cluster"
+         this member's name and its list of members"
     )]
     UrlServed(String),
     #[error("the leader has not replaced member {0}: {1:?}")]
@@ -88,7 +96,8 @@ impl SelfRepair {
     /// Waits until the running cluster lists a member that has this member's URLs and has never run. Requests a
     /// replacement if the listed member has run. Returns `None` if no cluster is running and `may_form` returns true.
     pub async fn join(&self, may_form: impl Fn() -> bool) -> Option<FoundCluster> {
-        let mut log = WaitLog::new("this member has no data, and waits");
+        let mut log =
+            WaitLog::new("this member has no data, and waits", Some(&self.listed.waiting));
         loop {
             let joined = match self.listing().await {
                 Ok(listing) => self.take_place(listing).await,
@@ -96,12 +105,16 @@ impl SelfRepair {
                 Err(Obstacle::NoCluster | Obstacle::NoMajority) if may_form() => return None,
                 Err(obstacle) => Err(obstacle),
             };
+            let is_spare = matches!(
+                joined,
+                Err(Obstacle::NotListed(_) | Obstacle::NotListedBesideSilent { .. })
+            );
             match joined {
                 Ok(Some(cluster)) => return Some(cluster),
                 Ok(None) => {}
                 Err(obstacle) => log.report(&obstacle),
             }
-            tokio::time::sleep(limits::JOIN_RETRY).await;
+            tokio::time::sleep(if is_spare { SPARE_POLL } else { limits::JOIN_RETRY }).await;
         }
     }
 
@@ -153,8 +166,10 @@ impl SelfRepair {
     }
 
     /// Waits until the other members have a majority and list this member, so that its damaged data is not needed.
-    pub async fn wait_for_majority(&self) {
-        let mut log = WaitLog::new("this member leaves its damaged data in place, and waits");
+    /// `waiting` learns the reason.
+    pub async fn wait_for_majority(&self, waiting: Option<&Waiting>) {
+        let mut log =
+            WaitLog::new("this member leaves its damaged data in place, and waits", waiting);
         while let Err(obstacle) = self.listing().await {
             log.report(&obstacle);
             tokio::time::sleep(limits::JOIN_RETRY).await;
@@ -190,7 +205,7 @@ impl SelfRepair {
     pub async fn check_settings(&self, identity: Identity) {
         let problem = match self.settled_listing().await {
             Ok(listing) if listing.cluster.identity == identity => return,
-            Ok(_) | Err(Obstacle::NotListed(_)) => {
+            Ok(_) | Err(Obstacle::NotListed(_) | Obstacle::NotListedBesideSilent { .. }) => {
                 "does not list this member with its current peer URLs"
             }
             Err(_) => "lists no other member that is running",
@@ -202,7 +217,7 @@ impl SelfRepair {
 
     /// Like [`SelfRepair::listing`], but waits while the other members run without a majority.
     async fn settled_listing(&self) -> Result<Listing, Obstacle> {
-        let mut log = WaitLog::new("self-repair waits for the list of members");
+        let mut log = WaitLog::new("self-repair waits for the list of members", None);
         // Do not report an ordinary election.
         log.due_at += limits::JOIN_LOG_INTERVAL;
         let mut unanswered = 0;
@@ -225,8 +240,15 @@ impl SelfRepair {
             NoMembership::Unreachable => Obstacle::NoCluster,
             NoMembership::NoLeader => Obstacle::NoMajority,
         })?;
-        let member_id = members.member_at(&*self.connector, &own).await;
-        let member_id = member_id.ok_or_else(|| Obstacle::NotListed(own.join(",")))?;
+        let Some(member_id) = members.member_at(&*self.connector, &own).await else {
+            let own = own.join(",");
+            return Err(match members.silent_voter(&*self.connector).await {
+                Some((silent, silent_urls)) => {
+                    Obstacle::NotListedBesideSilent { own, silent, silent_urls }
+                }
+                None => Obstacle::NotListed(own),
+            });
+        };
         let cluster = members.cluster_of(Identity { cluster_id, member_id });
         let node = &cluster.members[&member_id.0];
         let replacement = AddMember {
@@ -278,7 +300,11 @@ impl SelfRepair {
 
 /// Sends `replacement` to all other members; only the leader executes it. Returns the id of the added member.
 async fn request_replacement(peers: &Peers, replacement: AddMember) -> Result<u64, ChangeRefusal> {
-    let change = ChangeRequest { change: Some(Change::Add(replacement)), is_self_repair: true };
+    let change = ChangeRequest {
+        change: Some(Change::Add(replacement)),
+        is_self_repair: true,
+        expected_members: Vec::new(),
+    };
     let request = |other| peers.change_members(other, change.clone(), peers.timeouts().join());
     let mut refusal = ChangeRefusal::NotLeader;
     for answer in join_all(peers.others().into_iter().map(request)).await {
@@ -292,21 +318,27 @@ async fn request_replacement(peers: &Peers, replacement: AddMember) -> Result<u6
 }
 
 /// Logs why the member waits: at once, and then at intervals.
-struct WaitLog {
+struct WaitLog<'w> {
     message: &'static str,
+    /// Learns each reason, if the member's start depends on this wait.
+    waiting: Option<&'w Waiting>,
     due_at: Instant,
 }
 
-impl WaitLog {
-    fn new(message: &'static str) -> WaitLog {
-        WaitLog { message, due_at: clock::now() }
+impl<'w> WaitLog<'w> {
+    fn new(message: &'static str, waiting: Option<&'w Waiting>) -> WaitLog<'w> {
+        WaitLog { message, waiting, due_at: clock::now() }
     }
 
     fn report(&mut self, obstacle: &Obstacle) {
+        let reason = format!("{}: {obstacle}", self.message);
+        if let Some(waiting) = self.waiting {
+            waiting.set_reason(&reason);
+        }
         let now = clock::now();
         if now >= self.due_at {
             self.due_at = now + limits::JOIN_LOG_INTERVAL;
-            tracing::warn!("{}: {obstacle}", self.message);
+            tracing::warn!("{reason}");
         }
     }
 }

@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 
 use quorate_proto::etcdserverpb::Member;
+use quorate_proto::quorate::operate::RosterMember;
+use quorate_proto::quorate::operate::roster_member::Role;
 use quorate_state::State;
 
 use crate::codec;
@@ -32,6 +34,34 @@ pub fn list_members(state: &State) -> Vec<Member> {
             client_ur_ls: announced
                 .map_or_else(Vec::new, |announced| announced.client_urls.clone()),
             is_learner: !voters.contains(id) && !is_pending,
+        }
+    };
+    membership.nodes().map(member).collect()
+}
+
+/// Like [`list_members`], with the roles that etcd's API cannot express. No member is marked as present.
+pub fn list_roles(state: &State) -> Vec<RosterMember> {
+    let membership = codec::decode_stored_membership(state.membership());
+    let membership = membership.expect("it was decoded before it was applied");
+    let voters = established_voters(&membership);
+    let member = |(id, node): (&u64, &MemberNode)| {
+        let role = match node {
+            _ if voters.contains(id) => Role::Voter,
+            MemberNode { votes_when_ready: true, .. } => Role::Joining,
+            MemberNode { is_replica: true, .. } => Role::Replica,
+            _ => Role::Learner,
+        };
+        let announced = state.members().get(id);
+        RosterMember {
+            id: *id,
+            name: announced.map_or(&node.name, |announced| &announced.name).clone(),
+            peer_urls: node.peer_urls.clone(),
+            client_urls: announced
+                .map(|announced| announced.client_urls.clone())
+                .unwrap_or_default(),
+            role: role.into(),
+            replaces: membership.get_node(&node.replaces).map_or(0, |_| node.replaces),
+            is_present: false,
         }
     };
     membership.nodes().map(member).collect()

@@ -1,13 +1,14 @@
 //! Quorate's own services.
 //!
 //! - `history`, `retention`, `bulk`: changes and rollbacks, long history, and imports.
-//! - `tables` (DynamoDB access keys and tables), `rate_limits`, `continuous` (backups), `copy` (migrations): RPCs for
-//!   `quoratectl`.
+//! - `tables` (DynamoDB access keys and tables), `rate_limits`, `continuous` (backups), `copy` (migrations),
+//!   `membership` (`member apply`): RPCs for `quoratectl`.
 
 pub(super) mod bulk;
 pub(super) mod continuous;
 pub(super) mod copy;
 pub(super) mod history;
+pub(super) mod membership;
 pub(super) mod rate_limits;
 pub(super) mod retention;
 pub(super) mod tables;

@@ -803,6 +803,8 @@ async fn boot(
         node_options: node_options(plan, number),
         front_ends: quorate::api::front_ends(Default::default(), Default::default(), 1),
         forces_new_cluster: machine.forces_new_cluster.load(Ordering::Relaxed),
+        is_forced_once: false,
+        is_unlisted: false,
         advertised_urls: None,
         listed: None,
         repairs_itself: machine.repairs_itself.load(Ordering::Relaxed),
@@ -849,7 +851,8 @@ fn membership(plan: &Plan, number: usize, joins: bool) -> InitialMembership {
     let identity =
         Identity { cluster_id: ClusterId(CLUSTER_ID), member_id: MemberId(member_id(number)) };
     let listed = if joins { plan.members + plan.spares } else { plan.members };
-    InitialMembership { identity, members: (0..listed).map(node).collect(), joins, records: None }
+    let members = (0..listed).map(node).collect();
+    InitialMembership { identity, members, joins, records: None, waiting: Arc::default() }
 }
 
 fn open_log(

@@ -28,12 +28,12 @@ use super::{Addresses, Load, Outcome, TIMEOUT, assert_covers};
 
 /// RPCs that are exempt from this test. They affect other clients by design, and therefore need the role `root`.
 const EXEMPT: &str = "MemberAdd MemberRemove MemberUpdate MemberPromote Replace AddReplica MoveLeader Downgrade \
-                      AuthEnable ChangeCopy";
+                      AuthEnable ChangeCopy Init Introduce Change";
 
 /// RPCs whose requests have no field that adds to their cost.
 const EMPTY: &str = "LeaseLeases Status Hash HashKV Alarm Defragment Snapshot MemberList Outlook ListRateLimits \
                      ListAccessKeys AuthStatus AuthDisable UserList RoleList Health/List Features Flags RevisionAt \
-                     ReadLog ReadState Retention/List CopyStatus";
+                     ReadLog ReadState Retention/List CopyStatus Describe Roster";
 
 /// RPCs whose first field is a name or a key. Their cases set that field to a value of the maximum size.
 const NAMED: &str = "SetRateLimit CreateAccessKey DeleteAccessKey Authenticate UserAdd UserGet UserChangePassword \

@@ -22,6 +22,14 @@ impl Peers {
         self.configured_urls.get_or_init(|| urls);
     }
 
+    /// The URLs of [`Peers::set_configured_urls`], sorted and without repetitions.
+    pub fn configured_urls(&self) -> Vec<String> {
+        let mut urls = self.configured_urls.get().cloned().unwrap_or_default();
+        urls.sort_unstable();
+        urls.dedup();
+        urls
+    }
+
     /// Marks `request` if it has neither this member's id nor the authority of one of its peer URLs.
     pub(in crate::peers) fn mark_if_misdirected<B>(&self, request: &mut Request<B>) {
         let to = request.headers().get(TO).and_then(|id| id.to_str().ok());

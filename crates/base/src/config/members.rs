@@ -1,0 +1,315 @@
+//! `--quorate-members`: the defaults that follow from a list of hosts, so that all machines can have the same settings.
+//!
+//! The member is the first of these that selects exactly one host of the list:
+//!
+//! 1. `--name`, or the host of `--initial-advertise-peer-urls`
+//! 2. the address in `--listen-peer-urls`, which tells several members on one machine apart
+//! 3. the machine's host name, in its short or its full form
+//! 4. the machine's addresses
+//!
+//! The host name precedes the addresses because it needs no DNS, and because Debian resolves it to 127.0.1.1.
+//!
+//! **Invariant:** a machine that is missing from its list never forms a cluster. It assumes that the others reach it
+//! under its host name, and joins if a running cluster lists that.
+
+use std::net::{IpAddr, ToSocketAddrs, UdpSocket};
+
+use quorate_dial::hosts;
+
+use super::ConfigError;
+use super::flags::Values;
+use super::url::{self, Scheme, Url};
+
+const CLIENT_PORT: u16 = 2379;
+const PEER_PORT: u16 = 2380;
+
+/// What a member needs to know about its machine to find itself in a list of hosts.
+pub trait Machine {
+    /// The name that `hostname` prints.
+    fn host_name(&self) -> String;
+
+    /// The addresses of `host`; none if it cannot be resolved.
+    fn resolve(&self, host: &str) -> Vec<IpAddr>;
+
+    /// Whether `address` belongs to this machine.
+    fn has_address(&self, address: IpAddr) -> bool;
+}
+
+/// The machine on which this process runs. Its methods may block.
+#[derive(Debug, Clone, Copy)]
+pub struct ThisMachine;
+
+impl Machine for ThisMachine {
+    fn host_name(&self) -> String {
+        rustix::system::uname().nodename().to_string_lossy().into_owned()
+    }
+
+    fn resolve(&self, host: &str) -> Vec<IpAddr> {
+        (host, 0).to_socket_addrs().into_iter().flatten().map(|address| address.ip()).collect()
+    }
+
+    fn has_address(&self, address: IpAddr) -> bool {
+        // Binding alone proves nothing with `ip_nonlocal_bind`. So ask which source address the kernel would choose:
+        // for one of its own, it chooses the same. Connecting a UDP socket sends nothing.
+        let source = || {
+            let socket = UdpSocket::bind((if address.is_ipv4() { "0.0.0.0" } else { "::" }, 0))?;
+            socket.connect((address, PEER_PORT))?;
+            socket.local_addr()
+        };
+        address.is_loopback() || source().is_ok_and(|source| source.ip() == address)
+    }
+}
+
+/// The value of `--quorate-members`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct HostList {
+    hosts: Vec<String>,
+    /// The address in `--listen-peer-urls`, unless the member listens on all.
+    listen_address: Option<IpAddr>,
+    /// Whether the list lacked this machine when the member started, and no other setting lists the members.
+    pub lacks_machine: bool,
+}
+
+impl HostList {
+    /// The host that `machine` is, by steps 2 to 4 of the module's header.
+    pub fn find(&self, machine: &dyn Machine) -> Option<&String> {
+        let with_address = |is_own: &dyn Fn(IpAddr) -> bool| {
+            let leads_here = |host: &&String| machine.resolve(host).into_iter().any(is_own);
+            hosts::only(self.hosts.iter().filter(leads_here))
+        };
+        let named = || hosts::find(&self.hosts, &machine.host_name());
+        match self.listen_address {
+            Some(own) => with_address(&|address| address == own).or_else(named),
+            None => named().or_else(|| with_address(&|address| machine.has_address(address))),
+        }
+    }
+}
+
+/// The scheme and the port under which all members serve clients, or each other.
+#[derive(Clone, Copy)]
+struct Port {
+    is_secure: bool,
+    number: u16,
+}
+
+impl Port {
+    /// Makes the member listen on all addresses, unless `flag` is set. Returns the port that other machines use.
+    fn listen(values: &mut Values, flag: &'static str, default: Port) -> Result<Port, ConfigError> {
+        values.set_default(flag, &default.url("0.0.0.0"))?;
+        let reachable = most_reachable(values.urls(flag));
+        Ok(reachable.map_or(default, |url| Port { is_secure: url.is_secure(), number: url.port() }))
+    }
+
+    fn url(self, host: &str) -> String {
+        let scheme = if self.is_secure { "https" } else { "http" };
+        format!("{scheme}://{}", hosts::with_port(host, self.number))
+    }
+}
+
+/// The one of the listen `urls` that other machines should use: not on loopback, and with TLS, if there is a choice.
+fn most_reachable(urls: Vec<Url>) -> Option<Url> {
+    let tcp = urls.into_iter().filter(|url| matches!(url.scheme(), Scheme::Http | Scheme::Https));
+    tcp.min_by_key(|url| (is_loopback(url), !url.is_secure()))
+}
+
+fn is_loopback(url: &Url) -> bool {
+    url.host() == "localhost" || url.host().parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
+}
+
+/// Sets the flags that `--quorate-members` stands for, unless they are set already. `None` without that flag.
+pub(super) fn fill(
+    values: &mut Values,
+    machine: &dyn Machine,
+) -> Result<Option<HostList>, ConfigError> {
+    let text = values.text("quorate-members");
+    if text.is_empty() {
+        return Ok(None);
+    }
+    let hosts = hosts::parse_list(&text).map_err(ConfigError::Members)?;
+    let has_tls = |file, auto| !values.text(file).is_empty() || values.bool(auto);
+    let clients = Port { is_secure: has_tls("cert-file", "auto-tls"), number: CLIENT_PORT };
+    let peers = Port { is_secure: has_tls("peer-cert-file", "peer-auto-tls"), number: PEER_PORT };
+    let clients = Port::listen(values, "listen-client-urls", clients)?;
+    let peers = Port::listen(values, "listen-peer-urls", peers)?;
+    let listened = most_reachable(values.urls("listen-peer-urls"));
+    let listen_address = listened.and_then(|url| url.host().parse::<IpAddr>().ok());
+    let listen_address = listen_address.filter(|address| !address.is_unspecified());
+    let mut list = HostList { hosts, listen_address, lacks_machine: false };
+
+    let listed = named_in(values, &list.hosts).or_else(|| list.find(machine)).cloned();
+    let own = listed.clone().unwrap_or_else(|| unlisted_host(machine, listen_address));
+    // The default directory follows from an explicit name only, or it would change with the form of the list.
+    if !values.is_given("name") {
+        values.set_default("data-dir", "default.etcd")?;
+    }
+    values.set_default("name", &own)?;
+    values.set_default("advertise-client-urls", &clients.url(&own))?;
+    values.set_default("initial-advertise-peer-urls", &peers.url(&own))?;
+    values.set_default("quorate-self-repair", "true")?;
+    advertise_zookeeper(values, &own)?;
+    warn_of_open_ports(values);
+
+    let other_lists = ["initial-cluster", "discovery-srv", "discovery-endpoints"];
+    if other_lists.iter().all(|flag| values.text(flag).is_empty()) {
+        let name = values.text("name");
+        let others = list.hosts.iter().filter(|host| Some(*host) != listed.as_ref());
+        let mut pairs = Vec::from_iter(others.map(|host| format!("{host}={}", peers.url(host))));
+        pairs.extend(
+            values.urls("initial-advertise-peer-urls").iter().map(|url| format!("{name}={url}")),
+        );
+        values.set("initial-cluster", &pairs.join(","))?;
+        list.lacks_machine = listed.is_none();
+    }
+    if list.lacks_machine {
+        values.set("initial-cluster-state", "existing")?;
+        values.warn(format!(
+            "this machine ({own}) is missing from --quorate-members={text}: no single host has its name or one of its \
+             addresses. A member with data keeps its stored name and URLs, and one without data waits. Correct the list"
+        ));
+    }
+    Ok(Some(list))
+}
+
+/// The host that explicit settings name as this member.
+fn named_in<'h>(values: &Values, list: &'h [String]) -> Option<&'h String> {
+    let mut names = Vec::new();
+    if values.is_given("name") {
+        names.push(values.text("name"));
+    }
+    if values.is_given("initial-advertise-peer-urls") {
+        let urls = values.urls("initial-advertise-peer-urls");
+        names.extend(urls.iter().map(|url| url.host().to_owned()));
+    }
+    names.iter().find_map(|name| hosts::find(list, name))
+}
+
+/// The most likely host of a machine that its list lacks.
+fn unlisted_host(machine: &dyn Machine, listen_address: Option<IpAddr>) -> String {
+    let address = listen_address.map(|address| address.to_string());
+    let name = || hosts::canonical(&machine.host_name());
+    address.or_else(name).unwrap_or_else(|| "localhost".to_owned())
+}
+
+/// Advertises `host` to ZooKeeper clients, if their port is open to other machines.
+fn advertise_zookeeper(values: &mut Values, host: &str) -> Result<(), ConfigError> {
+    // Invalid URLs are reported later.
+    let urls = url::list_with(&values.text("quorate-zookeeper-urls"), "zookeeper", "zookeepers");
+    let Some(url) = most_reachable(urls.unwrap_or_default()).filter(|url| !is_loopback(url)) else {
+        return Ok(());
+    };
+    let scheme = if url.is_secure() { "zookeepers" } else { "zookeeper" };
+    let advertised = format!("{scheme}://{}", hosts::with_port(host, url.port()));
+    values.set_default("quorate-zookeeper-advertise-url", &advertised)
+}
+
+fn warn_of_open_ports(values: &mut Values) {
+    let urls =
+        ["listen-client-urls", "listen-peer-urls"].into_iter().flat_map(|flag| values.urls(flag));
+    let open = urls.filter(|url| url.scheme() == Scheme::Http && url.host() != "localhost");
+    let open = Vec::from_iter(open.filter(|url| url.host() != "127.0.0.1"));
+    if !open.is_empty() {
+        values.warn(format!(
+            "these ports are open without TLS, so any program that reaches them can read and change all data: {}. \
+             Set --quorate-tls-dir, unless you trust the network",
+            url::joined(&open)
+        ));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::{ClusterState, Config, Parsed};
+
+    /// Has this host name, and the address 10.0.0.2. Of the names, only `db1` to `db3` resolve.
+    struct Named(&'static str);
+
+    impl Machine for Named {
+        fn host_name(&self) -> String {
+            self.0.to_owned()
+        }
+
+        fn resolve(&self, host: &str) -> Vec<IpAddr> {
+            Vec::from_iter(host.replace("db", "10.0.0.").parse().ok())
+        }
+
+        fn has_address(&self, address: IpAddr) -> bool {
+            address == IpAddr::from([10, 0, 0, 2])
+        }
+    }
+
+    fn parse(host_name: &'static str, flags: &str) -> Parsed {
+        let no_file = |_: &std::path::Path| unreachable!("no file is named");
+        let image = [("QUORATE_DEFAULT_FLAGS", "--advertise-client-urls=http://localhost:2379")];
+        Config::for_machine(&Named(host_name), flags.split(' '), image, no_file).unwrap()
+    }
+
+    #[test]
+    fn list_and_certificates_are_all_that_a_member_needs() {
+        let flags = "--quorate-members=m1,m2,m3 --quorate-tls-dir=/tls --quorate-zookeeper-urls=zookeepers://0.0.0.0:2181";
+        let Parsed { config, warnings, .. } = parse("M2.example.com", flags);
+        let explicit = "--name=m2 --data-dir=default.etcd --quorate-tls-dir=/tls --quorate-self-repair \
+            --listen-client-urls=https://0.0.0.0:2379 --advertise-client-urls=https://m2:2379 \
+            --listen-peer-urls=https://0.0.0.0:2380 --initial-advertise-peer-urls=https://m2:2380 \
+            --initial-cluster=m1=https://m1:2380,m2=https://m2:2380,m3=https://m3:2380 \
+            --quorate-zookeeper-urls=zookeepers://0.0.0.0:2181 --quorate-zookeeper-advertise-url=zookeepers://m2:2181";
+        let explicit = parse("other", explicit).config;
+        assert_eq!(
+            Config { members: None, shown_flags: explicit.shown_flags.clone(), ..config },
+            explicit
+        );
+        assert_eq!(warnings, [""; 0]);
+    }
+
+    #[test]
+    fn member_finds_itself() {
+        for (host_name, flags, name) in [
+            ("m1", "m1.example.com,m2.example.com", "m1.example.com"),
+            ("ip-10-0-0-2", "db1,db2,db3", "db2"),
+            ("ip-10-0-0-2", "10.0.0.1,10.0.0.2,::3", "10.0.0.2"),
+            ("m1", "m1,m2 --name=m2", "m2"),
+            ("m1", "m1,m2 --initial-advertise-peer-urls=http://m2:1", "m2"),
+            ("db1", "db1,db2,db3 --listen-peer-urls=http://10.0.0.3:2380", "db3"),
+            // Debian resolves the machine's own name to 127.0.1.1.
+            ("m1", "m1,m2 --listen-peer-urls=http://10.0.0.1:2380", "m1"),
+        ] {
+            let config = parse(host_name, &format!("--quorate-members={flags}")).config;
+            assert_eq!((config.name.as_str(), config.is_unlisted()), (name, false), "{flags}");
+        }
+    }
+
+    #[test]
+    fn explicit_settings_win() {
+        let flags = "--quorate-members=m1,m2 --name=first --quorate-self-repair=false \
+                     --listen-client-urls=http://127.0.0.1:1,http://0.0.0.0:2 --listen-peer-urls=http://0.0.0.0:3";
+        let Parsed { config, warnings, .. } = parse("m1", flags);
+        assert_eq!(config.initial_cluster.to_string(), "first=http://m1:3,m2=http://m2:3");
+        assert_eq!(url::joined(&config.advertise_client_urls), "http://m1:2");
+        assert!(!config.self_repair && config.data_dir.ends_with("first.etcd"));
+        assert!(
+            warnings[0].contains("open without TLS")
+                && warnings[0].contains("0.0.0.0:2,http://0.0.0.0:3")
+        );
+        let config =
+            parse("m9", "--quorate-members=m1,m2 --initial-cluster=m9=http://m9:2380").config;
+        assert_eq!(config.initial_cluster.to_string(), "m9=http://m9:2380");
+        assert!(!config.is_unlisted());
+    }
+
+    #[test]
+    fn machine_that_its_list_lacks_can_only_join() {
+        for list in ["m1,m2", "m4.a.org,m4.b.org", "db2,10.0.0.2"] {
+            let flags = format!("--quorate-members={list} --initial-cluster-state=new");
+            let Parsed { config, warnings, .. } = parse("m4", &flags);
+            assert!(config.is_unlisted() && config.name == "m4", "{list}");
+            assert_eq!(config.initial_cluster_state, ClusterState::Existing);
+            assert!(warnings.iter().any(|it| it.contains("is missing from --quorate-members")));
+        }
+    }
+
+    #[test]
+    fn this_machine_has_loopback_but_no_address_for_documentation() {
+        assert!(ThisMachine.has_address([127, 0, 1, 1].into()));
+        assert!(!ThisMachine.has_address([203, 0, 113, 77].into()));
+    }
+}
