@@ -1,28 +1,249 @@
-//! `member init`: allows a member to form a new cluster, with `--quorate-self-repair` or after a failed restore.
+//! `member init`: lets members form an empty cluster, which those with self-repair never do unasked.
 //!
-//! The permission is a file in the data directory, not a setting, so that it is lost together with the data.
+//! Through the endpoints, it first checks that all listed members wait, and that none has any trace of data. Each member
+//! may then form the cluster for as long as the call to it lasts.
+//!
+//! With `--data-dir`, it permits one member, whatever data the others have set aside. That permission is a file in the
+//! data directory, not a setting, so that it is lost together with the data.
 
 use std::io::Write;
 use std::path::Path;
 use std::time::Duration;
 
-use crate::error::{Error, at};
-use crate::local;
+use futures_util::future::{join_all, try_join_all};
+use quorate_proto::etcdserverpb::Member;
+use quorate_proto::quorate::operate::membership_client::MembershipClient;
+use quorate_proto::quorate::operate::{InitRequest, WaitingMember};
+use serde_json::json;
+use tokio::time::sleep;
+use tonic::Code;
+use tonic::transport::Channel;
 
-/// Interval at which the command looks for the directory of a member that is starting.
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
+use super::contact::{Contact, Found, endpoint_of, host_of, own_entry};
+use super::member;
+use crate::client::{Client, now, with_password};
+use crate::error::{Error, at};
+use crate::flags::GlobalFlags;
+use crate::local;
+use crate::print::Format;
+
+/// Interval at which the command looks for members that are starting.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The time for forming the cluster, unless `--command-timeout` is longer.
+const FORMATION_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Runs `member init`.
+pub(super) async fn run(
+    data_dir: Option<&Path>,
+    flags: &GlobalFlags,
+    out: &mut dyn Write,
+) -> Result<(), Error> {
+    let is_json = matches!(Format::parse(&flags.write_out)?, Format::Json);
+    let Outcome { has_changed, message } = match data_dir {
+        Some(data_dir) => permit_locally(data_dir, flags.command_timeout).await?,
+        None => form(&with_password(flags)?).await?,
+    };
+    match is_json {
+        true => writeln!(out, "{}", json!({ "changed": has_changed, "message": message }))?,
+        false => writeln!(out, "{message}")?,
+    }
+    Ok(())
+}
+
+struct Outcome {
+    has_changed: bool,
+    message: String,
+}
+
+/// Forms a cluster of the members that the endpoints list, unless they already are one.
+async fn form(flags: &GlobalFlags) -> Result<Outcome, Error> {
+    let contacts = flags.endpoints.iter().map(|endpoint| Contact::new(endpoint, flags));
+    let mut contacts = contacts.collect::<Result<Vec<_>, _>>()?;
+    let deadline = now() + flags.command_timeout;
+    let waiting = loop {
+        let found = join_all(contacts.iter().map(Contact::describe)).await;
+        if found.iter().any(|found| matches!(found, Found::Running)) {
+            return confirm_running(&contacts, &found, flags).await;
+        }
+        let waiting = Vec::from_iter(waiting_among(&contacts, &found));
+        check_waiting(&waiting)?;
+        let unheard = unheard_members(&waiting);
+        let known = contacts.len();
+        let silence = describe_silence(&contacts, &found, &unheard);
+        let Some(silence) = silence else {
+            break Vec::from_iter(waiting.into_iter().map(|(_, member)| member.clone()));
+        };
+        for url in unheard.iter().filter_map(|member| member.peer_ur_ls.first()) {
+            let endpoint = endpoint_of(&host_of(url), flags);
+            if contacts.iter().all(|contact| contact.endpoint != endpoint) {
+                contacts.push(Contact::new(&endpoint, flags)?);
+            }
+        }
+        if contacts.len() == known && now() >= deadline {
+            return Err(Error::Hinted {
+                text: format!("no cluster was formed, because {silence}"),
+                hint: "A member that does not respond may have data. Start all members, or correct their list.".to_owned(),
+            });
+        }
+        sleep(POLL_INTERVAL).await;
+    };
+    permit_all(&contacts, &waiting[0], flags).await?;
+    let names = Vec::from_iter(waiting[0].members.iter().map(|member| member.name.as_str()));
+    Ok(Outcome {
+        has_changed: true,
+        message: format!("Formed a new cluster of {}", names.join(", ")),
+    })
+}
+
+/// The endpoints at which members wait.
+fn waiting_among<'a>(
+    contacts: &'a [Contact],
+    found: &'a [Found],
+) -> impl Iterator<Item = (&'a str, &'a WaitingMember)> {
+    contacts.iter().zip(found).filter_map(|(contact, found)| match found {
+        Found::Waiting(member) => Some((contact.endpoint.as_str(), member)),
+        Found::Running | Found::Silent(_) => None,
+    })
+}
+
+/// Fails unless the `waiting` members may form a cluster, and agree on it.
+fn check_waiting(waiting: &[(&str, &WaitingMember)]) -> Result<(), Error> {
+    if let Some((endpoint, member)) = waiting.iter().find(|(_, it)| !it.init_obstacle.is_empty()) {
+        return Err(Error::Hinted {
+            text: format!("no cluster was formed, because of the member at {endpoint}: {}", member.init_obstacle),
+            hint: "If the cluster has lost its data, restore a backup: quoratectl backup restore. To begin again without \
+                   any data, first move what is left out of the data directories."
+                .to_owned(),
+        });
+    }
+    let list = |(endpoint, member): &(&str, &WaitingMember)| {
+        let urls = Vec::from_iter(member.members.iter().map(|it| it.peer_ur_ls.join(",")));
+        format!("{endpoint} lists {}", urls.join(","))
+    };
+    match waiting.windows(2).find(|pair| pair[0].1.cluster_id != pair[1].1.cluster_id) {
+        None => Ok(()),
+        Some(pair) => Err(Error::Hinted {
+            text: format!("no cluster was formed, because {}, but {}", list(&pair[0]), list(&pair[1])),
+            hint: "Give all members the same list and the same --initial-cluster-token, and restart them.".to_owned(),
+        }),
+    }
+}
+
+/// The listed members that are not among the `waiting` ones.
+fn unheard_members(waiting: &[(&str, &WaitingMember)]) -> Vec<Member> {
+    let listed = waiting.first().into_iter().flat_map(|(_, member)| &member.members);
+    listed
+        .filter(|member| waiting.iter().all(|(_, it)| it.member_id != member.id))
+        .cloned()
+        .collect()
+}
+
+/// Describes the endpoints and the `unheard` members that do not respond; `None` if all do.
+fn describe_silence(contacts: &[Contact], found: &[Found], unheard: &[Member]) -> Option<String> {
+    let silent = contacts.iter().zip(found).filter_map(|(contact, found)| match found {
+        Found::Silent(reason) => Some(format!("{} does not respond ({reason})", contact.endpoint)),
+        Found::Waiting(_) | Found::Running => None,
+    });
+    let mut causes = Vec::from_iter(silent);
+    if causes.is_empty() {
+        causes.extend(
+            unheard
+                .iter()
+                .map(|member| format!("no endpoint responds as the listed member {}", member.name)),
+        );
+    }
+    (!causes.is_empty()).then(|| causes.join("; "))
+}
+
+/// Lets the members at `contacts` form the cluster that `listed` describes, and waits until each of them serves.
+async fn permit_all(
+    contacts: &[Contact],
+    listed: &WaitingMember,
+    flags: &GlobalFlags,
+) -> Result<(), Error> {
+    let limit = flags.command_timeout.max(FORMATION_TIMEOUT);
+    let deadline = now() + limit;
+    let permit = async |contact: &Contact| {
+        let request = InitRequest { cluster_id: listed.cluster_id };
+        let send =
+            async |mut client: MembershipClient<Channel>, request| client.init(request).await;
+        let refusal = contact.call_waiting(limit, request, send).await.err();
+        if let Some(Error::Rpc(status)) = &refusal
+            && status.code() == Code::PermissionDenied
+        {
+            return Err(Error::General(format!("{}: {}", contact.endpoint, status.message())));
+        }
+        // A member may have joined the others before its own call arrived, so only its state counts.
+        loop {
+            let state = match contact.describe().await {
+                Found::Running => return Ok(()),
+                Found::Waiting(member) if refusal.is_some() || now() >= deadline => member.reason,
+                Found::Silent(reason) if now() >= deadline => reason,
+                Found::Waiting(_) | Found::Silent(_) => {
+                    sleep(POLL_INTERVAL).await;
+                    continue;
+                }
+            };
+            let cause =
+                refusal.filter(|error| !error.is_late()).map_or(state, |error| error.to_string());
+            return Err(Error::Hinted {
+                text: format!("the member at {} has not joined the new cluster: {cause}", contact.endpoint),
+                hint: "Check that the members reach each other at their peer URLs, and repeat the command.".to_owned(),
+            });
+        }
+    };
+    // The first failure drops the other calls, which ends their permissions.
+    try_join_all(contacts.iter().map(permit)).await.map(drop)
+}
+
+/// Succeeds if the members that run have a leader, and no other endpoint waits for a cluster of its own.
+async fn confirm_running(
+    contacts: &[Contact],
+    found: &[Found],
+    flags: &GlobalFlags,
+) -> Result<Outcome, Error> {
+    let running = contacts.iter().zip(found).filter(|(_, found)| matches!(found, Found::Running));
+    let endpoints = Vec::from_iter(running.map(|(contact, _)| contact.endpoint.clone()));
+    let text = format!(
+        "no cluster was formed, because the member at {} already belongs to one",
+        endpoints[0]
+    );
+    let client = Client::new(&GlobalFlags { endpoints, ..flags.clone() })?;
+    let members = match member::list(&client, true).await {
+        Ok(list) => Some(list.members),
+        Err(error) if error.is_late() => {
+            let hint = "That cluster has no leader. Start its members, or see \"Survive a lost majority\" in docs/operations.md.";
+            return Err(Error::Hinted { text, hint: hint.to_owned() });
+        }
+        // The list needs a login, which a cluster can have come to require since it was formed.
+        Err(_) => None,
+    };
+    let is_outside = |waiting: &WaitingMember| {
+        let urls = own_entry(waiting).peer_ur_ls;
+        members.as_ref().is_some_and(|members| members.iter().all(|it| it.peer_ur_ls != urls))
+    };
+    match waiting_among(contacts, found).find(|(_, waiting)| is_outside(waiting)) {
+        None => Ok(Outcome {
+            has_changed: false,
+            message: "The cluster is already running; nothing was changed".to_owned(),
+        }),
+        Some((endpoint, _)) => {
+            let hint = format!(
+                "To add the member that waits at {endpoint}, run: quoratectl member apply HOST,..."
+            );
+            Err(Error::Hinted { text, hint })
+        }
+    }
+}
 
 /// Creates the permission file in `data_dir`. Waits up to `timeout` for the member to create that directory, so that
 /// the directory has the right owner, and a mistyped path is noticed.
-pub(super) async fn run(
-    data_dir: &Path,
-    timeout: Duration,
-    out: &mut dyn Write,
-) -> Result<(), Error> {
+async fn permit_locally(data_dir: &Path, timeout: Duration) -> Result<Outcome, Error> {
     let member = data_dir.join("member");
     let created = async {
         while !member.try_exists().map_err(at(&member))? {
-            tokio::time::sleep(POLL_INTERVAL).await;
+            sleep(POLL_INTERVAL).await;
         }
         Ok::<_, Error>(())
     };
@@ -32,9 +253,11 @@ pub(super) async fn run(
     })??;
     let identity = member.join("IDENTITY");
     if identity.try_exists().map_err(at(&identity))? {
-        return Ok(writeln!(out, "The member in {dir} already belongs to a cluster")?);
+        let message = format!("The member in {dir} already belongs to a cluster");
+        return Ok(Outcome { has_changed: false, message });
     }
     let permission = member.join("INIT");
+    let has_changed = !permission.exists();
     local::create_private(&permission).and_then(|file| file.sync_all()).map_err(at(&permission))?;
-    Ok(writeln!(out, "The member in {dir} may form a new cluster")?)
+    Ok(Outcome { has_changed, message: format!("The member in {dir} may form a new cluster") })
 }

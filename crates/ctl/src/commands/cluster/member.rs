@@ -1,6 +1,6 @@
 //! `member`: lists and changes the members of the cluster.
 //!
-//! All subcommands except `init`, `replace` and `check-rollout` also exist in etcdctl, and print the same messages.
+//! `list`, `add`, `remove`, `update` and `promote` also exist in etcdctl, and print the same messages.
 //! `replace` prints the settings of the new member, and waits until that member is a voter.
 
 use std::ffi::OsString;
@@ -11,14 +11,18 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use quorate_client::raw::Address;
+use quorate_dial::hosts;
 use quorate_proto::etcdserverpb::cluster_client::ClusterClient;
+use quorate_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use quorate_proto::etcdserverpb::{
     Member, MemberAddRequest, MemberListRequest, MemberListResponse, MemberPromoteRequest,
-    MemberRemoveRequest, MemberUpdateRequest, ResponseHeader,
+    MemberRemoveRequest, MemberUpdateRequest, ResponseHeader, StatusRequest, StatusResponse,
 };
 use quorate_proto::quorate::operate::operate_client::OperateClient;
 use quorate_proto::quorate::operate::{AddReplicaRequest, ReplaceRequest};
 
+use super::apply::{self, ApplyArgs};
+use super::contact::host_of;
 use super::upgrade_check::{self, UpgradeCheckArgs};
 use crate::client::{Client, Repeat};
 use crate::commands::data::machine;
@@ -31,6 +35,9 @@ use crate::print::{Format, MemberChange, Output};
 
 /// Interval at which `replace` checks the new member.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// A hexadecimal number with this many digits is an id, and not a name. Docker names hosts with twelve.
+const ID_DIGITS_MIN: usize = 13;
 
 /// `member` and its subcommand.
 #[derive(Args, Clone, Debug)]
@@ -52,6 +59,7 @@ enum MemberVerb {
         arguments: Vec<OsString>,
     },
     /// Add a member, and print its settings
+    #[command(alias = "a")]
     Add {
         /// URLs at which other members reach it, separated by commas
         #[arg(long, default_value = "")]
@@ -66,9 +74,11 @@ enum MemberVerb {
         #[arg(value_name = "NAME")]
         arguments: Vec<String>,
     },
-    /// Remove a member by its hexadecimal ID; it stops by itself
+    /// Make the voters equal to a list of hosts: replace, add and remove members, and wait until that is done
+    Apply(ApplyArgs),
+    /// Remove a member; it stops by itself
     Remove {
-        /// Hexadecimal ID
+        /// Hexadecimal ID, or name
         #[arg(value_name = "MEMBER_ID")]
         arguments: Vec<String>,
     },
@@ -77,13 +87,13 @@ enum MemberVerb {
         /// URLs at which other members reach it, separated by commas
         #[arg(long, default_value = "")]
         peer_urls: String,
-        /// Hexadecimal ID
+        /// Hexadecimal ID, or name
         #[arg(value_name = "MEMBER_ID")]
         arguments: Vec<String>,
     },
     /// Promote a learner to a voter
     Promote {
-        /// Hexadecimal ID
+        /// Hexadecimal ID, or name
         #[arg(value_name = "MEMBER_ID")]
         arguments: Vec<String>,
     },
@@ -102,15 +112,18 @@ enum MemberVerb {
         /// Exit without waiting
         #[arg(long)]
         no_wait: bool,
-        /// Hexadecimal ID
+        /// Hexadecimal ID, or name
         #[arg(value_name = "MEMBER_ID")]
         arguments: Vec<String>,
     },
-    /// Allow a member to form a new cluster, with --quorate-self-repair or after a failed restore; run it on each machine
+    /// Form a new, empty cluster of the waiting members. Do not automate this, or an empty cluster could replace a lost one
+    ///
+    /// All endpoints and all hosts in their list must respond, and none may have data. With TLS, it needs the certificate
+    /// of root. A running cluster is left as it is.
     Init {
-        /// Data directory of the member, which has been started
+        /// Instead, only permit the started member with this data directory to form one; run that on each machine
         #[arg(long, value_name = "DIR")]
-        data_dir: PathBuf,
+        data_dir: Option<PathBuf>,
     },
     /// Set the data of this machine's stopped member aside, and put a prepared restore in its place
     Reset(machine::reset::ResetArgs),
@@ -132,13 +145,13 @@ pub(crate) async fn run(
             return printer(format, flags, out).print(&Output::MemberList(&response));
         }
         MemberVerb::Init { data_dir } => {
-            return super::init::run(data_dir, flags.command_timeout, out).await;
+            return Box::pin(super::init::run(data_dir.as_deref(), flags, out)).await;
         }
+        MemberVerb::Apply(args) => return Box::pin(apply::run(args, flags, out)).await,
         MemberVerb::Replace { peer_urls, name, no_wait, arguments } => {
-            let id = id(arguments)?;
-            let peer_urls = urls(peer_urls)?;
-            let new = NewMember { peer_urls, name: name.clone() };
-            return replace(id, new, !no_wait, flags, out).await;
+            let old = argument(arguments)?;
+            let new = NewMember { peer_urls: urls(peer_urls)?, name: name.clone() };
+            return replace(old, new, !no_wait, flags, out).await;
         }
         MemberVerb::CheckRollout(args) => return upgrade_check::run(args, flags, out).await,
         MemberVerb::Add { peer_urls, learner, replica, arguments } => {
@@ -157,35 +170,13 @@ pub(crate) async fn run(
             };
             add(name, urls(peer_urls)?, role, flags).await?
         }
-        MemberVerb::Remove { arguments } => {
-            let request = MemberRemoveRequest { id: id(arguments)? };
-            let (client, format) = client_and_format(flags)?;
-            let call = client.call(Repeat::Never, &request, |session, request| async move {
-                ClusterClient::new(session.channel).member_remove(request).await
-            });
-            let response = call.await?;
-            (format, changed("removed from", request.id, response.header, response.members))
-        }
+        MemberVerb::Remove { arguments } => remove(argument(arguments)?, flags).await?,
         MemberVerb::Update { peer_urls, arguments } => {
-            let request = MemberUpdateRequest { id: id(arguments)?, peer_ur_ls: urls(peer_urls)? };
-            let (client, format) = client_and_format(flags)?;
-            let call = client.call(Repeat::Never, &request, |session, request| async move {
-                ClusterClient::new(session.channel).member_update(request).await
-            });
-            let response = call.await?;
-            (format, changed("updated in", request.id, response.header, response.members))
-        }
-        MemberVerb::Promote { arguments } => {
-            let request = MemberPromoteRequest { id: id(arguments)? };
-            let (client, format) = client_and_format(flags)?;
-            let call = client.call(Repeat::Never, &request, |session, request| async move {
-                ClusterClient::new(session.channel).member_promote(request).await
-            });
-            let response = call.await?;
-            (format, changed("promoted in", request.id, response.header, response.members))
+            update(argument(arguments)?, peer_urls, flags).await?
         }
         MemberVerb::Reset(args) => return machine::reset::run(args, flags, out),
         MemberVerb::ContinueAlone(args) => return machine::continue_alone::run(args, flags, out),
+        MemberVerb::Promote { arguments } => promote(argument(arguments)?, flags).await?,
     };
     printer(format, flags, out).print(&Output::MemberChange(&change))
 }
@@ -199,13 +190,78 @@ fn changed(
     MemberChange { what, id, header, added: None, members }
 }
 
-fn id(arguments: &[String]) -> Result<u64, Error> {
-    let [id] = arguments else {
-        return Err(Error::BadArgs("member ID is not provided".to_owned()));
-    };
-    go::parse_uint(id, 16).map_err(|error| {
+async fn remove(member: &str, flags: &GlobalFlags) -> Result<(Format, MemberChange), Error> {
+    let (client, format) = client_and_format(flags)?;
+    let request = MemberRemoveRequest { id: id(&client, member).await? };
+    let call = client.call(Repeat::Never, &request, |session, request| async move {
+        ClusterClient::new(session.channel).member_remove(request).await
+    });
+    let response = call.await?;
+    Ok((format, changed("removed from", request.id, response.header, response.members)))
+}
+
+async fn update(
+    member: &str,
+    peer_urls: &str,
+    flags: &GlobalFlags,
+) -> Result<(Format, MemberChange), Error> {
+    let (client, format) = client_and_format(flags)?;
+    let request =
+        MemberUpdateRequest { id: id(&client, member).await?, peer_ur_ls: urls(peer_urls)? };
+    let call = client.call(Repeat::Never, &request, |session, request| async move {
+        ClusterClient::new(session.channel).member_update(request).await
+    });
+    let response = call.await?;
+    Ok((format, changed("updated in", request.id, response.header, response.members)))
+}
+
+async fn promote(member: &str, flags: &GlobalFlags) -> Result<(Format, MemberChange), Error> {
+    let (client, format) = client_and_format(flags)?;
+    let request = MemberPromoteRequest { id: id(&client, member).await? };
+    let call = client.call(Repeat::Never, &request, |session, request| async move {
+        ClusterClient::new(session.channel).member_promote(request).await
+    });
+    let response = call.await?;
+    Ok((format, changed("promoted in", request.id, response.header, response.members)))
+}
+
+/// The argument that names a member.
+fn argument(arguments: &[String]) -> Result<&str, Error> {
+    match arguments {
+        [member] => Ok(member),
+        _ => Err(Error::BadArgs("member ID is not provided".to_owned())),
+    }
+}
+
+/// The id of the member that `text` stands for. Some names, such as `db1`, are also hexadecimal numbers.
+async fn id(client: &Client, text: &str) -> Result<u64, Error> {
+    let number = go::parse_uint(text, 16).map_err(|error| {
         Error::BadArgs(format!("bad member ID arg ({error}), expecting ID in Hex"))
-    })
+    });
+    if number.is_ok() && text.len() >= ID_DIGITS_MIN {
+        return number;
+    }
+    let members = match list(client, true).await {
+        Ok(list) => list.members,
+        Err(error) => return number.map_err(|_| error),
+    };
+    if members.iter().any(|member| number.as_ref().is_ok_and(|id| *id == member.id)) {
+        return number;
+    }
+    let equal = Vec::from_iter(members.iter().filter(|member| member.name == text));
+    // A member that has not started has no name yet.
+    let is_alike = |member: &&Member| {
+        let at = member.peer_ur_ls.iter().map(|url| host_of(url));
+        at.chain([member.name.clone()]).any(|name| hosts::is_same(&name, text))
+    };
+    let named = if equal.is_empty() { members.iter().filter(is_alike).collect() } else { equal };
+    match named[..] {
+        [] => number,
+        [member] => Ok(member.id),
+        _ => Err(Error::BadArgs(format!(
+            "several members are named {text}; pass an ID of `member list`"
+        ))),
+    }
 }
 
 fn urls(list: &str) -> Result<Vec<String>, Error> {
@@ -289,15 +345,19 @@ struct NewMember {
 
 /// Replaces a member. A single membership change removes the old member and makes the new member a voter.
 async fn replace(
-    old: u64,
+    old: &str,
     new: NewMember,
     waits: bool,
     flags: &GlobalFlags,
     out: &mut dyn Write,
 ) -> Result<(), Error> {
     let (client, format) = client_and_format(flags)?;
-    let before = list(&client, true).await?.members;
-    let name = new.name.or_else(|| before.iter().find(|it| it.id == old).map(|it| it.name.clone()));
+    let old = id(&client, old).await?;
+    let before = list(&client, true).await?.members.into_iter().find(|it| it.id == old);
+    if let Some(before) = before.as_ref().filter(|it| it.peer_ur_ls == new.peer_urls) {
+        check_stopped(&client, before, flags).await?;
+    }
+    let name = new.name.or(before.map(|it| it.name));
     let request = ReplaceRequest { id: old, peer_urls: new.peer_urls };
     let call = client.call(Repeat::Never, &request, |session, request| async move {
         OperateClient::new(session.channel).replace(request).await
@@ -329,7 +389,11 @@ async fn replace(
                 return Err(Error::General(text));
             }
             Some(_) if members.iter().all(|member| member.id != old) => {
-                writeln!(out, "\nMember {id:x} votes, and member {old:x} has left")?;
+                let text = format!("Member {id:x} votes, and member {old:x} has left");
+                match format {
+                    Format::Json | Format::Protobuf => eprintln!("{text}"),
+                    _ => writeln!(out, "\n{text}")?,
+                }
                 return Ok(());
             }
             Some(new) if new.name.is_empty() => "waiting until the new member starts",
@@ -341,6 +405,30 @@ async fn replace(
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
+}
+
+/// Refuses to replace `member` at its own URLs while it serves without a problem. Its replacement could never start.
+async fn check_stopped(client: &Client, member: &Member, flags: &GlobalFlags) -> Result<(), Error> {
+    let endpoints = member.client_ur_ls.clone();
+    let flags = GlobalFlags { endpoints, command_timeout: flags.dial_timeout, ..flags.clone() };
+    let Ok(client) = client.like(&flags) else { return Ok(()) };
+    client.set_explains(false);
+    let status = client.call(Repeat::Safe, &StatusRequest {}, |session, request| async move {
+        MaintenanceClient::new(session.channel).status(request).await
+    });
+    let is_member =
+        |status: &StatusResponse| status.header.is_some_and(|it| it.member_id == member.id);
+    if status.await.is_ok_and(|status| is_member(&status) && status.errors.is_empty()) {
+        return Err(Error::Hinted {
+            text: format!(
+                "member {:x} is healthy, and serves at the peer URLs of its replacement",
+                member.id
+            ),
+            hint: "Nothing was changed. To replace it on its own machine, stop it first."
+                .to_owned(),
+        });
+    }
+    Ok(())
 }
 
 /// Reads the list of members. If `linearizable` is set, the read needs a leader.

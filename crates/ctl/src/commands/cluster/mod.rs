@@ -4,14 +4,17 @@
 //! - [`top`]: a live view of all members
 //! - `census`: whether endpoints belong to one cluster
 //! - [`debug`]: an archive of diagnostics
-//! - [`member`]: membership changes; `init`: the first start of a member that repairs itself
+//! - [`member`]: membership changes; `init`: the first start of a cluster; `apply`: changes that follow from a list
+//! - `contact`: calls to one member, which may be waiting for a cluster
 //! - [`move_leader`]: leadership transfer
 //! - `upgrade_check`: whether a rolling restart would keep the majority
 //! - [`alarm`]: lists and disarms alarms
 //! - [`downgrade`]: prepares the cluster for an older release
 
 pub(crate) mod alarm;
+mod apply;
 mod census;
+mod contact;
 pub(crate) mod debug;
 pub(crate) mod downgrade;
 pub(crate) mod endpoint;

@@ -18,7 +18,7 @@ use std::io::{IsTerminal, Write};
 use std::time::Duration;
 
 use clap::Args;
-use futures_util::future::{join, join_all};
+use futures_util::future::{join_all, join3};
 use quorate_proto::etcdserverpb::Member;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
@@ -26,6 +26,7 @@ use self::reading::{Answer, Reading};
 use self::screen::{ClusterState, Row};
 use crate::client::Client;
 use crate::commands::cluster::census::{self, Affiliation};
+use crate::commands::cluster::contact::{Contact, Found};
 use crate::commands::cluster::member;
 use crate::commands::reader_and_format;
 use crate::duration;
@@ -151,6 +152,11 @@ impl<'a> Top<'a> {
                 top.endpoints.insert(header.member_id, endpoint.clone());
             }
         }
+        // Waiting members cannot list any, but each row then has the reason.
+        if top.endpoints.is_empty() && !top.find_waiting(&clients).await.is_empty() {
+            top.assume_members(clients);
+            return Ok(top);
+        }
         // A failure to list the members is fatal, except if the login timed out and at least one member has responded.
         if let Err(error) = top.refresh().await {
             if top.endpoints.is_empty() || !client.has_password() || !error.is_late() {
@@ -207,6 +213,24 @@ impl<'a> Top<'a> {
         Ok(())
     }
 
+    /// Says why those of `clients` wait that are no members.
+    async fn find_waiting(&self, clients: &[(String, Client)]) -> Vec<String> {
+        // The question needs no login.
+        let flags =
+            GlobalFlags { user: String::new(), dial_timeout: TIMEOUT, ..self.flags.clone() };
+        let ask = async |(endpoint, _): &(String, Client)| {
+            if self.members.values().any(|it| it.endpoint == *endpoint) {
+                return None;
+            }
+            let Found::Waiting(waiting) = Contact::new(endpoint, &flags).ok()?.describe().await
+            else {
+                return None;
+            };
+            Some(format!("{endpoint}: {}", waiting.reason))
+        };
+        join_all(clients.iter().map(ask)).await.into_iter().flatten().collect()
+    }
+
     /// Describes the clusters if the members and the given endpoints belong to several.
     async fn find_split(&self) -> Vec<String> {
         let is_member = |endpoint: &str| self.members.values().any(|it| it.endpoint == endpoint);
@@ -222,13 +246,14 @@ impl<'a> Top<'a> {
         let refreshed = timeout(TIMEOUT, self.refresh()).await.unwrap_or(Err(Error::Deadline));
         let failure = refreshed.err();
         let readings = join_all(self.members.values().map(|it| reading::read(&it.client)));
-        let (readings, split) = join(readings, self.find_split()).await;
+        let (readings, split, waiting) =
+            join3(readings, self.find_split(), self.find_waiting(&self.given)).await;
         let applied = |reading: &Reading| {
             reading.answer.as_ref().map_or(0, |answer| answer.status.raft_index)
         };
         let newest = readings.iter().map(applied).max().unwrap_or_default();
         let mut state = ClusterState::default();
-        state.problems.extend(split);
+        state.problems.extend(split.into_iter().chain(waiting));
         state.problems.extend(failure.map(|error| error.to_string()));
         let unstarted =
             self.unstarted.iter().map(|url| format!("the member at {url} has not joined yet"));
