@@ -11,6 +11,7 @@ mod health;
 mod links;
 pub(crate) mod members;
 mod moving;
+mod one_file;
 mod preferred_leader;
 mod replacement;
 mod replicas;
