@@ -156,7 +156,7 @@ impl<P: MemberFiles> Boot<P> {
         mut self,
         serve: impl FnOnce(&Arc<PeerService>, &Arc<Peers>),
     ) -> Result<PreparedMember, BootError<P::Error>> {
-        let election_timeout = self.options.election_timeout;
+        let timeout = self.options.election_timeout;
         let owner = self.files.owner();
         let cluster @ FoundCluster { identity, .. } = self.identify().await?;
         let peers = self.peers(identity);
@@ -180,24 +180,16 @@ impl<P: MemberFiles> Boot<P> {
         let files = open_files(self.files, &cluster, &peers, &service).await?;
         if let Some(serve) = serve {
             serve(&service, &peers);
-            if files.are_unused() && self.membership.is_superseded(&peers, &self.connector).await {
-                return Err(BootError::Superseded);
-            }
-            if files.are_empty() {
-                self.membership.discover_members(&self.connector, &self.options.name, &peers);
-            }
-            if let Some(listed) = &self.listed {
-                listed.check_data(&files, &peers).await?;
-            }
+            let listed = self.listed.as_ref();
+            let name = &self.options.name;
+            check_files(&files, &self.membership, listed, &self.connector, name, &peers).await?;
         }
         let is_restart = owner.is_some() || files.log.has_seen_term();
         // As in etcd, the flag has no effect on a member without data.
         if self.forces_new_cluster && !files.are_empty() {
-            if self.is_forced_once {
-                record_force_flag(&files.log, false).await?;
-            }
             let urls = self.advertised_urls.as_deref();
-            form_new_cluster(&peers, &*self.connector, &files, urls, election_timeout).await?;
+            let is_once = self.is_forced_once;
+            form_new_cluster(&peers, &*self.connector, &files, urls, is_once, timeout).await?;
         }
         record_force_flag(&files.log, self.forces_new_cluster && !self.is_forced_once).await?;
         if self.is_unlisted {
@@ -206,7 +198,7 @@ impl<P: MemberFiles> Boot<P> {
         if is_restart {
             self.membership.detect_stale_disk(&peers, &files.log, identity);
         }
-        rejoin(&peers, &files, REJOIN_ELECTION_TIMEOUTS * election_timeout).await?;
+        rejoin(&peers, &files, REJOIN_ELECTION_TIMEOUTS * timeout).await?;
         // Other machines cannot have been members beside one at the default URL.
         let may_have_grown = is_founder && self.advertised_urls.is_some();
         let wait = alone::wait_for_calls(&files, &peers, may_have_grown, began, &self.node_options);
@@ -216,9 +208,7 @@ impl<P: MemberFiles> Boot<P> {
             is_new: owner.is_none(),
             is_restart,
             // A cluster without data has no incarnation until it has a leader.
-            forms: !self.membership.joins
-                && identity == self.membership.identity
-                && cluster_version.incarnation == 0,
+            forms: self.membership.forms(identity) && cluster_version.incarnation == 0,
             membership: self.membership,
             peers,
             service,
@@ -430,6 +420,27 @@ impl<P: MemberFiles> Boot<P> {
     }
 }
 
+/// Asks the members in the settings about `files`, which the member `name` has found at its start.
+async fn check_files<E: std::error::Error + 'static>(
+    files: &OpenedFiles,
+    membership: &InitialMembership,
+    listed: Option<&ListedMembers>,
+    connector: &Arc<dyn Connector>,
+    name: &str,
+    peers: &Arc<Peers>,
+) -> Result<(), BootError<E>> {
+    if files.are_unused() && membership.is_superseded(peers, connector).await {
+        return Err(BootError::Superseded);
+    }
+    if files.are_empty() {
+        membership.discover_members(connector, name, peers);
+    }
+    if let Some(listed) = listed {
+        listed.check_data(files, peers).await?;
+    }
+    Ok(())
+}
+
 /// Takes the name and the client URLs that the member `identity` has last published, if it has.
 fn keep_published(options: &mut MemberOptions, files: &OpenedFiles, identity: Identity) {
     if let Some(published) = files.state.members().get(&identity.member_id.0) {
@@ -486,9 +497,14 @@ async fn form_new_cluster(
     connector: &dyn Connector,
     files: &OpenedFiles,
     peer_urls: Option<&[String]>,
+    is_once: bool,
     election_timeout: Duration,
 ) -> Result<(), ForceNewClusterError> {
     let OpenedFiles { log, state, state_dir } = files;
+    if is_once {
+        // Skip the check for a flag that was left in the settings.
+        record_force_flag(log, false).await?;
+    }
     check_others_stopped(peers, connector, log, state, election_timeout).await?;
     force_new_cluster(log, state, peers.member_id(), peer_urls).await?;
     // The operator has chosen this member's data, and the members from which it differed are removed.

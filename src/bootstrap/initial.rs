@@ -73,9 +73,14 @@ impl InitialMembership {
         Box::pin(is_superseded(&peers, incarnation)).await
     }
 
+    /// Whether this describes a new cluster of which `identity` is a member.
+    pub(super) fn forms(&self, identity: Identity) -> bool {
+        !self.joins && self.identity == identity
+    }
+
     /// Whether this describes a new cluster whose only member is `identity`.
     pub(super) fn forms_alone(&self, identity: Identity) -> bool {
-        !self.joins && self.identity == identity && self.members.keys().eq([&identity.member_id.0])
+        self.forms(identity) && self.members.keys().eq([&identity.member_id.0])
     }
 
     /// Enables the detection of a disk that was restored from an old copy. From here on, each peer that sends a request

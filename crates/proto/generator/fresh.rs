@@ -44,8 +44,8 @@ const REFLECTED: [&str; 7] = [
 const DESCRIBED: [&str; 6] =
     ["mvccpb", "authpb", "etcdserverpb", "v3lockpb", "v3electionpb", "quorate.operate"];
 
-/// The only service in the `DESCRIBED` packages that the JSON gateway does not serve.
-const OPERATE: &str = "Operate";
+/// The services in the `DESCRIBED` packages that the JSON gateway does not serve.
+const GRPC_ONLY: [&str; 2] = ["Operate", "Membership"];
 
 /// The source of the tables of `quorate_proto::describe`.
 fn tables(files: &FileDescriptorSet) -> String {
@@ -66,7 +66,7 @@ fn tables(files: &FileDescriptorSet) -> String {
                     "impl Described for {} {{ const TABLE: Option<&'static Message> = Some(&{request}); }}\n",
                     rust_type(method.input_type())
                 ));
-                if service.name() == OPERATE {
+                if GRPC_ONLY.contains(&service.name()) {
                     continue;
                 }
                 let takes = method.client_streaming();

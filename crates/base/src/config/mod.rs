@@ -186,7 +186,7 @@ pub struct Config {
     pub watch_progress_notify_interval: Duration,
     /// `--compaction-batch-limit` and `--compaction-sleep-interval`.
     pub compaction_pace: CompactionPace,
-    /// `--metrics=extensive`: whether to measure the duration of calls.
+    /// `--metrics=extensive`: whether to measure the duration of calls. As in etcd, any other value means `basic`.
     pub extensive_metrics: bool,
     /// `--feature-gates`, reported as metrics.
     pub features: Vec<Feature>,
@@ -387,7 +387,6 @@ impl Config {
             warning_apply_duration: values.duration("warning-apply-duration"),
             watch_progress_notify_interval: watch_progress_notify_interval(values),
             compaction_pace: compaction_pace(values),
-            // As in etcd, every other value means `basic`.
             extensive_metrics: values.text("metrics") == "extensive",
             features: features(values),
             reuse_port: values.bool("socket-reuse-port"),

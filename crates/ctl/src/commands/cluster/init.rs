@@ -11,7 +11,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use futures_util::future::{join_all, try_join_all};
-use quorate_proto::etcdserverpb::Member;
+use quorate_proto::etcdserverpb::cluster_client::ClusterClient;
+use quorate_proto::etcdserverpb::{Member, MemberListRequest};
 use quorate_proto::quorate::operate::membership_client::MembershipClient;
 use quorate_proto::quorate::operate::{InitRequest, WaitingMember};
 use serde_json::json;
@@ -20,8 +21,7 @@ use tonic::Code;
 use tonic::transport::Channel;
 
 use super::contact::{Contact, Found, endpoint_of, host_of, own_entry};
-use super::member;
-use crate::client::{Client, now, with_password};
+use crate::client::{Client, Repeat, now, with_password};
 use crate::error::{Error, at};
 use crate::flags::GlobalFlags;
 use crate::local;
@@ -210,7 +210,15 @@ async fn confirm_running(
         endpoints[0]
     );
     let client = Client::new(&GlobalFlags { endpoints, ..flags.clone() })?;
-    let members = match member::list(&client, true).await {
+    let list =
+        client.call(
+            Repeat::Safe,
+            &MemberListRequest { linearizable: true },
+            |session, request| async move {
+                ClusterClient::new(session.channel).member_list(request).await
+            },
+        );
+    let members = match list.await {
         Ok(list) => Some(list.members),
         Err(error) if error.is_late() => {
             let hint = "That cluster has no leader. Start its members, or see \"Survive a lost majority\" in docs/operations.md.";
