@@ -321,6 +321,16 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} uses more than 80 % of the memory of its machine or container."
           action: "All keys are in memory: delete some, compact etcd's history, or add memory."
+      # Only the member that `quoratectl migrate follow` is connected to has a recent time.
+      - alert: QuorateCopyBehind
+        expr: >-
+          max by (job, namespace) (quorate_is_copy{job="quorate"}) > 0
+          and time() - max by (job, namespace) (quorate_copy_followed_timestamp_seconds{job="quorate"}) > 60
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "The copy is no longer followed, or lags behind its source by more than 10 seconds."
+          action: "Read journalctl -u quorate-follow. The copy cannot continue once the source compacts what it lacks."
       - alert: QuorateBackupOld
         expr: time() - quorate_backup_last_success_timestamp_seconds > 3 * 3600
         for: 5m

@@ -10,6 +10,9 @@ use crate::hints;
 /// What a member without a leader reports in its status.
 pub(crate) const NO_LEADER: &str = "etcdserver: no leader";
 
+/// The exit code if a restart would fail in the same way: `EX_DATAERR` of sysexits.h.
+const EXIT_PERMANENT: u8 = 65;
+
 /// The exit code if a lock did not become free within `--wait`: `EX_CANTCREAT` of sysexits.h.
 const EXIT_HELD: u8 = 73;
 
@@ -40,6 +43,9 @@ pub(crate) enum Error {
     /// There is nothing to restore: the snapshot file does not exist, or the backup is missing or empty.
     #[error("{0}")]
     NoBackup(Box<Error>),
+    /// A failure after which a service should not be restarted.
+    #[error("{0}")]
+    Permanent(Box<Error>),
     /// No endpoints are configured.
     #[error("etcdclient: no available endpoints")]
     NoEndpoints,
@@ -116,6 +122,7 @@ impl Error {
             Self::BadFeature(_) => 4,
             Self::Interrupted(_) => 5,
             Self::NotApplied { .. } => EXIT_NOT_APPLIED,
+            Self::Permanent(_) => EXIT_PERMANENT,
             Self::NoBackup(error) => error.exit_code(),
             Self::Program { code, .. } => *code,
             // A broken pipe kills etcdctl with SIGPIPE, which shells report as this exit code.
@@ -133,7 +140,7 @@ impl Error {
             | Self::Hinted { hint, .. }
             | Self::NotApplied { hint, .. } => Some(hint.clone()),
             Self::Rpc(status) => hints::for_server_error(status.message()).map(str::to_owned),
-            Self::Connection(error) => error.hint(),
+            Self::Connection(error) | Self::Permanent(error) => error.hint(),
             Self::General(text) => hints::for_server_error(text).map(str::to_owned),
             _ => None,
         }

@@ -324,6 +324,7 @@ fn systemd_accepts_the_units() {
         "quorate-backup-verify.service",
         "quorate-backup-verify.timer",
         "quorate-elect@.service",
+        "quorate-follow.service",
     ] {
         let unit = folder.path().join(name);
         fs::write(&unit, text(name).replace("/usr/local/bin/", &programs)).unwrap();
@@ -378,6 +379,7 @@ fn the_package_is_complete() {
         "usr/lib/systemd/system/quorate.service",
         "usr/lib/systemd/system/quorate-backup.service",
         "usr/lib/systemd/system/quorate-elect@.service",
+        "usr/lib/systemd/system/quorate-follow.service",
         "usr/lib/systemd/system/quorate-backup-verify.timer",
         "usr/share/quorate/THIRD-PARTY-NOTICES",
         "usr/share/man/man1/quorate.1.gz",

@@ -86,6 +86,8 @@ pub struct Metrics {
     pub certificates: Certificates,
     /// How often this member, as the leader, has removed retained history before the end of its period.
     pub retention_evictions: AtomicU64,
+    /// When this member was last told that its cluster, a copy, is up to date, in seconds of Unix time. 0 if never.
+    pub copy_followed_at: AtomicU64,
     /// The last time that the data of members has differed.
     pub last_disagreement: LastDisagreement,
     /// The audit log.
@@ -129,12 +131,13 @@ impl Metrics {
             "Duration of checkpoints of the storage in seconds.",
             doubling_seconds(0.001, 14),
         );
-        let peers = PeerFamilies::new(&registry);
         Metrics {
             calls: Calls::new(methods, is_extensive),
+            peers: PeerFamilies::new(&registry),
             heartbeat_failures: AtomicU64::new(0),
             promotions: AtomicU64::new(0),
             early_commits: AtomicU64::new(0),
+            copy_followed_at: AtomicU64::new(0),
             snapshots_applying: AtomicU64::new(0),
             description: OnceLock::new(),
             scrapes: AtomicU64::new(0),
@@ -176,7 +179,6 @@ impl Metrics {
             wal_fsync,
             timeline: Timeline::default(),
             backend_commit,
-            peers,
             registry,
             certificates: Certificates::default(),
             retention_evictions: AtomicU64::new(0),
@@ -274,6 +276,9 @@ impl Metrics {
         let help = "Times that the size limit of a retention rule has removed history early.";
         Family::counter("quorate_retention_evictions_total", help)
             .single(&mut text, self.retention_evictions.load(Relaxed));
+        let help = "When `quoratectl migrate follow` last told this member that the copy is up to date; 0 if never.";
+        Family::gauge("quorate_copy_followed_timestamp_seconds", help)
+            .single(&mut text, self.copy_followed_at.load(Relaxed));
         self.client_memory.render(&mut text);
         writes::render(&gauges.writes, &mut text);
         if let Some(description) = self.description.get() {

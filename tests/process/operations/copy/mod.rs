@@ -2,11 +2,13 @@
 //!
 //! | variable | meaning |
 //! |---|---|
-//! | `ETCD_SERVER`, `ETCD_3_4_SERVER` | etcd 3.7 and 3.4, as further sources |
+//! | `ETCD_SERVER` | etcd 3.7, as a further source |
+//! | `ETCD_3_4_SERVER`, `ETCD_3_5_SERVER`, `ETCD_3_6_SERVER` | its earlier releases |
 
 mod follow;
 mod releases;
 mod switch;
+mod unattended;
 
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
@@ -29,6 +31,12 @@ const SHORT_ELECTIONS: [&str; 2] = ["--election-timeout=300", "--heartbeat-inter
 
 fn etcd(variable: &str) -> Option<PathBuf> {
     oracle(variable).map(PathBuf::from)
+}
+
+/// Quorate, and each release of etcd that is available.
+fn sources() -> Vec<PathBuf> {
+    let variables = ["ETCD_SERVER", "ETCD_3_6_SERVER", "ETCD_3_5_SERVER", "ETCD_3_4_SERVER"];
+    [program_under_test()].into_iter().chain(variables.into_iter().filter_map(etcd)).collect()
 }
 
 /// A source and its copy.
@@ -152,7 +160,11 @@ impl Running {
 
     /// Waits for the exit, and returns whether the command has succeeded.
     async fn succeeds(&mut self) -> bool {
-        wait::until("the command exits", async || self.child.try_wait().unwrap()).await.success()
+        self.exit_code().await == Some(0)
+    }
+
+    async fn exit_code(&mut self) -> Option<i32> {
+        wait::until("the command exits", async || self.child.try_wait().unwrap()).await.code()
     }
 
     fn assert_runs(&mut self) {

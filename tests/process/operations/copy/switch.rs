@@ -289,8 +289,7 @@ async fn suspended_switch_opens_no_copy() {
 #[tokio::test]
 #[ignore = "slow"]
 async fn changed_users_stop_a_switch() {
-    let sources = [Some(program_under_test()), etcd("ETCD_SERVER"), etcd("ETCD_3_4_SERVER")];
-    for program in sources.into_iter().flatten() {
+    for program in sources() {
         let source = Cluster::start(&program, 1);
         let from = source.members[0].endpoint().to_owned();
         for line in

@@ -6,7 +6,10 @@ use crate::flags::GlobalFlags;
 
 const FOLLOW_HELP: &str = "\
 Keeps the cluster of --endpoints an exact copy of the source: the same revisions with the same events. It also follows \
-compactions and leases, and warns if users or roles change. It changes nothing in the source.
+compactions and leases. It changes nothing in the source.
+
+It warns if users or roles change, because the copy keeps admitting the old ones, and if the copy is so far behind that \
+catching up stalls the source. With --strict, it fails instead, and exits with 65 if a restart would not help.
 
 Create the copy with `quoratectl snapshot restore --copy`. The command runs until the copy opens. It can be stopped and \
 started again, as long as the source has not compacted the revisions in between. Two of them do no harm.";
@@ -26,7 +29,7 @@ pub(crate) enum CopyVerb {
     /// Show how far a copy is behind its source, and how far a switch has come
     Status(SourceFlags),
     /// Compare the history and the users of a copy with those of its source
-    Compare(SourceFlags),
+    Compare(CopyingFlags),
     /// Stop the writes of the source, and open the copy in its place
     #[command(long_about = SWITCH_HELP)]
     Switch(SwitchArgs),
@@ -38,7 +41,7 @@ pub(crate) enum CopyVerb {
 #[derive(Args, Clone, Debug)]
 pub(crate) struct FollowArgs {
     #[command(flatten)]
-    pub(super) source: SourceFlags,
+    pub(super) copying: CopyingFlags,
     /// Exit once the copy has caught up
     #[arg(long)]
     pub(super) once: bool,
@@ -51,7 +54,7 @@ pub(crate) struct FollowArgs {
 #[derive(Args, Clone, Debug)]
 pub(crate) struct SwitchArgs {
     #[command(flatten)]
-    pub(super) source: SourceFlags,
+    pub(super) copying: CopyingFlags,
     /// Switch without asking
     #[arg(long)]
     pub(super) yes: bool,
@@ -70,6 +73,16 @@ pub(crate) struct SwitchArgs {
     /// Accept that the copy lacks the data of Quorate's other APIs, such as Redis keys
     #[arg(long)]
     pub(super) leave_behind: bool,
+}
+
+/// The flags of all commands that copy revisions.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct CopyingFlags {
+    #[command(flatten)]
+    pub(super) source: SourceFlags,
+    /// Fail rather than catch up from far behind, which stalls the source, or copy writes that follow a change of users
+    #[arg(long)]
+    pub(super) strict: bool,
 }
 
 /// How to reach the source. The global flags describe the copy.

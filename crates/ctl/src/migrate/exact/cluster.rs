@@ -185,7 +185,7 @@ impl Cluster {
     pub(super) async fn hash(&self, revision: i64) -> Result<Option<HashKvResponse>, Error> {
         // A hash may take much longer than the client's timeout, so it goes directly to a member that has caught up.
         let attempt = || async move {
-            let session = self.session_for_hash().await?;
+            let session = self.session_for_scan().await?;
             let mut maintenance = MaintenanceClient::new(session.channel.clone());
             let began = now();
             let hashed = maintenance.hash_kv(session.request(HashKvRequest { revision })).await;
@@ -214,8 +214,8 @@ impl Cluster {
     }
 
     /// A session with a member that has caught up. For the source, that is a follower if there is one, because a member
-    /// of etcd applies nothing during a hash, and a leader that does not apply renews no lease.
-    async fn session_for_hash(&self) -> Result<Session, quorate_client::Error> {
+    /// of etcd applies nothing while it scans its history, and a leader that does not apply renews no lease.
+    pub(super) async fn session_for_scan(&self) -> Result<Session, quorate_client::Error> {
         let library: &quorate_client::Client = &self.client;
         let of_follower = async |number| {
             let session = library.session_at(number).await.ok()?;

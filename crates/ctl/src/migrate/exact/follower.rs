@@ -20,6 +20,8 @@ use super::batch::{Batch, Part};
 use super::cluster::RETRY_PAUSE;
 use super::sides::{NEW_COPY, Progress, Sides, compacted, other_history};
 use super::stream::{self, Response};
+use super::users::Gate;
+use crate::client::Session;
 use crate::error::Error;
 
 /// How often the source is asked for its revision and its compactions.
@@ -45,10 +47,13 @@ pub(super) struct Follower<'a> {
     silence_max: Cell<Duration>,
     /// The last revision before the latest gap in a watch.
     gap_after: Cell<Option<i64>>,
+    /// Whether events have to pass the gate.
+    pub(super) checks_users: Cell<bool>,
+    gate: Gate,
 }
 
 impl<'a> Follower<'a> {
-    pub(super) fn new(sides: &'a Sides, progress: &Progress) -> Follower<'a> {
+    pub(super) fn new(sides: &'a Sides, progress: &Progress, checks_users: bool) -> Follower<'a> {
         Follower {
             sides,
             copied: watch::Sender::new(progress.revision),
@@ -58,6 +63,8 @@ impl<'a> Follower<'a> {
             fragments_until: Cell::new(0),
             silence_max: Cell::new(SILENCE_MAX),
             gap_after: Cell::new(None),
+            checks_users: Cell::new(checks_users),
+            gate: Gate::new(),
         }
     }
 
@@ -128,6 +135,8 @@ impl<'a> Follower<'a> {
         loop {
             sleep(POLL).await;
             self.follow_compaction().await?;
+            // An open watch falls behind, too, if the copy is slow or was down.
+            self.sides.check_backlog(self.latest.get() - self.copied())?;
         }
     }
 
@@ -137,11 +146,7 @@ impl<'a> Follower<'a> {
             let witness = self.witness.borrow().clone();
             let revision = self.sides.check_continuity(witness).await?.revision;
             self.copied.send_modify(|copied| *copied = revision.max(*copied));
-            let Ok(Ok(session)) =
-                timeout(source.flags.command_timeout, source.client.session(None)).await
-            else {
-                continue;
-            };
+            let Some(session) = self.session().await else { continue };
             let fragments = revision < self.fragments_until.get();
             let opening = stream::open(&session, revision + 1, fragments);
             let ended = match timeout(source.flags.command_timeout, opening).await {
@@ -163,6 +168,17 @@ impl<'a> Follower<'a> {
                     }
                 }
                 None => {}
+            }
+        }
+    }
+
+    /// The session for the next watch; `None` if no member is available.
+    async fn session(&self) -> Option<Session> {
+        let source = &self.sides.source;
+        match self.sides.backlog.is_large() {
+            true => source.session_for_scan().await.ok(),
+            false => {
+                timeout(source.flags.command_timeout, source.client.session(None)).await.ok()?.ok()
             }
         }
     }
@@ -261,6 +277,9 @@ impl<'a> Follower<'a> {
     /// Sends `part` until the copy has all of it. One log entry may not have room for that.
     async fn send(&self, part: Option<Part>) -> Result<(), Error> {
         let Some(Part { events, end }) = part else { return Ok(()) };
+        if self.checks_users.get() {
+            self.gate.admit(self.sides, end.0 + i64::from(events.continues)).await?;
+        }
         loop {
             let reached = self.sides.change(0, Change::Events(events.clone())).await?;
             let reached = reached.expect("events belong to no attempt");

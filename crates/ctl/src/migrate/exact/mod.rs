@@ -6,6 +6,7 @@
 //! - [`trial`]: `follow`, `status` and `compare`. [`switch`]: `switch` and `cancel`
 //! - [`cluster`]: requests to either side. [`sides`]: whether the source continues the history of the copy
 //! - [`follower`]: copies events and compactions, from a [`stream`] and in a [`batch`] at a time
+//! - [`backlog`]: whether catching up harms the source
 //! - [`leases`]: copies the leases
 //! - [`hashes`], [`users`]: compare both sides
 //! - [`release`]: whether a copy can replace the source. [`version`]: the release of its oldest member
@@ -13,6 +14,7 @@
 //! - [`members`], [`stop`]: wait until the source is stopped. [`note`]: what a later run needs to know of that
 
 mod args;
+mod backlog;
 mod batch;
 mod cluster;
 mod fence;
@@ -45,7 +47,7 @@ pub(super) async fn run(
     match verb {
         CopyVerb::Follow(args) => Box::pin(trial::follow(args, flags, out)).await,
         CopyVerb::Status(source) => Box::pin(trial::status(source, flags, out)).await,
-        CopyVerb::Compare(source) => Box::pin(trial::compare(source, flags, out)).await,
+        CopyVerb::Compare(args) => Box::pin(trial::compare(args, flags, out)).await,
         CopyVerb::Switch(args) => Box::pin(switch::switch(args, flags, out)).await,
         CopyVerb::Cancel(source) => Box::pin(switch::cancel(source, flags, out)).await,
     }

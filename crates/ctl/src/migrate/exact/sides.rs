@@ -12,7 +12,8 @@ use quorate_proto::quorate::operate::{CopyChange, CopySource, CopyState};
 use quorate_state::CopyError;
 use tokio::time::sleep;
 
-use super::args::SourceFlags;
+use super::args::{CopyingFlags, SourceFlags};
+use super::backlog::Backlog;
 use super::cluster::{COPY, Cluster, Patience, SOURCE, unless};
 use crate::error::Error;
 use crate::flags::GlobalFlags;
@@ -35,6 +36,7 @@ pub(super) const LOST_COPY: &str = "If a copy that has fenced the source is lost
 pub(super) struct Sides {
     pub(super) source: Cluster,
     pub(super) copy: Cluster,
+    pub(super) backlog: Backlog,
     /// What the copy has recorded as its source, or is about to.
     source_id: Cell<Option<CopySource>>,
     /// The incarnation of the copy, once it is known.
@@ -80,6 +82,7 @@ impl Sides {
         let sides = Sides {
             source: Cluster::new(SOURCE, source.over(flags))?,
             copy: Cluster::new(COPY, GlobalFlags { max_request_bytes, ..flags.clone() })?,
+            backlog: Backlog::new(false),
             source_id: Cell::new(None),
             incarnation: OnceCell::new(),
         };
@@ -87,6 +90,33 @@ impl Sides {
         sides.source_id.set(progress.state.source);
         sides.copy.patience.set(Patience::Retry);
         Ok((sides, progress))
+    }
+
+    /// Like [`Sides::open`], for a command that copies revisions.
+    pub(super) async fn for_copying(
+        copying: &CopyingFlags,
+        flags: &GlobalFlags,
+    ) -> Result<(Sides, Progress), Error> {
+        let (sides, progress) = Sides::open(&copying.source, flags).await?;
+        Ok((Sides { backlog: Backlog::new(copying.strict), ..sides }, progress))
+    }
+
+    /// Warns or fails if the copy lacks too many `revisions`.
+    pub(super) fn check_backlog(&self, revisions: i64) -> Result<(), Error> {
+        if !self.backlog.update(revisions) {
+            return Ok(());
+        }
+        let text = format!(
+            "the copy is {revisions} revisions behind, and catching up can stall the writes at a member of the source"
+        );
+        if self.backlog.is_strict {
+            let hint = format!(
+                "{NEW_COPY} Or, at a quiet time, run `quoratectl migrate follow --once` without --strict."
+            );
+            return Err(Error::Hinted { text, hint });
+        }
+        self.source.client.warn(&format!("{text}. A copy from a new snapshot avoids that"));
+        Ok(())
     }
 
     /// Reads the progress from a majority of the copy.
@@ -177,8 +207,8 @@ impl Sides {
         }
     }
 
-    /// Checks that the source can continue the history of the copy, and returns the copy's progress. `witness` is a key
-    /// that has changed recently, and so tells a restored source from the original.
+    /// Checks that the source can continue the history of the copy without harm, and returns the copy's progress.
+    /// `witness` is a key that has changed recently, and so tells a restored source from the original.
     pub(super) async fn check_continuity(&self, witness: Option<Bytes>) -> Result<Progress, Error> {
         let mut progress = self.progress().await?;
         loop {
@@ -191,6 +221,7 @@ impl Sides {
             // It is not enough that the next revision can be watched: old releases of etcd omit the deletions of their
             // compact revision.
             if !self.source.has_compacted(revision).await? {
+                self.check_backlog(latest - revision)?;
                 break;
             }
             sleep(OTHER_COMMAND_WAIT).await;

@@ -56,7 +56,7 @@ pub(super) async fn switch(
     flags: &GlobalFlags,
     out: &mut dyn Write,
 ) -> Result<(), Error> {
-    let (sides, progress) = Sides::open(&args.source, flags).await?;
+    let (sides, progress) = Sides::for_copying(&args.copying, flags).await?;
     let phase = progress.state.phase();
     let attempt = progress.state.attempt + u32::from(phase == Phase::Following);
     let switch = Switch { sides: &sides, args, fences: Fences::of(&progress), attempt };
@@ -111,7 +111,8 @@ impl Switch<'_> {
                 Some(_) => self.sides.check_continuity(None).await?,
                 None => hashes::attach(self.sides).await?,
             };
-            let follower = Follower::new(self.sides, &progress);
+            let checks_users = self.args.copying.strict && !self.args.ignore_user_changes;
+            let follower = Follower::new(self.sides, &progress, checks_users);
             follower.during(Box::pin(self.fence_and_seal(&follower, phase))).await?;
         }
         Box::pin(self.open_after_stop(phase == Phase::Sealed)).await

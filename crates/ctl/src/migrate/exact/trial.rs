@@ -4,10 +4,11 @@ use std::convert::Infallible;
 use std::io::Write;
 use std::time::Duration;
 
+use quorate_proto::quorate::operate::copy_change::{Change, Events};
 use quorate_proto::quorate::operate::copy_state::Phase;
 use tokio::time::{sleep, timeout};
 
-use super::args::{FollowArgs, SourceFlags};
+use super::args::{CopyingFlags, FollowArgs, SourceFlags};
 use super::cluster::Patience;
 use super::fence::Fences;
 use super::follower::{Follower, POLL};
@@ -26,6 +27,12 @@ const SURVEY_INTERVAL: Duration = Duration::from_secs(5);
 /// Without a terminal, the lag is logged at this interval.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
+/// The copy is told that it is up to date only while its lag is at most this. It exports the time of the last heartbeat.
+const UP_TO_DATE_LAG_MAX: Duration = Duration::from_secs(10);
+
+/// The pause between two heartbeats, each of which is a log entry of the copy.
+const HEARTBEAT_PAUSE: Duration = Duration::from_secs(5);
+
 const OPENED: &str = "The copy has opened, and no longer follows its source.";
 
 /// Runs `migrate follow`.
@@ -35,7 +42,7 @@ pub(super) async fn follow(
     out: &mut dyn Write,
 ) -> Result<(), Error> {
     let mut signals = Signals::install()?;
-    let (sides, progress) = Sides::open(&args.source, flags).await?;
+    let (sides, progress) = Sides::for_copying(&args.copying, flags).await?;
     if progress.state.source.is_some() && !args.once {
         sides.source.patience.set(Patience::Retry);
     }
@@ -68,20 +75,32 @@ async fn until_open(sides: &Sides) -> Result<(), Error> {
 /// Returns only with `--once`, or with an error.
 async fn keep_following(sides: &Sides, args: &FollowArgs) -> Result<String, Error> {
     sides.source_revision().await?;
+    // From here on, temporary failures are retried. A service that restarted after any other would only ask the source
+    // for one hash after the other.
+    Box::pin(attach_and_follow(sides, args)).await.map_err(|error| match args.copying.strict {
+        true => Error::Permanent(Box::new(error)),
+        false => error,
+    })
+}
+
+async fn attach_and_follow(sides: &Sides, args: &FollowArgs) -> Result<String, Error> {
+    let is_strict = args.copying.strict;
     release::check_data(sides, args.leave_behind).await?;
     let progress = hashes::attach(sides).await?;
     eprintln!("Following the source from revision {}.", progress.revision);
-    let follower = Follower::new(sides, &progress);
+    let follower = Follower::new(sides, &progress, is_strict);
     let work = async {
         if args.once {
             let revision = follower.catch_up().await?;
             follower.follow_compaction().await?;
-            survey(sides, &mut None, &mut Vec::new()).await?;
+            survey(sides, is_strict, &mut None, &mut Vec::new()).await?;
+            send_heartbeat(sides).await?;
             return Ok(format!("The copy has caught up with revision {revision}."));
         }
         tokio::select! {
             Err(error) = report_lag(&follower) => Err(error),
-            Err(error) = keep_surveying(sides) => Err(error),
+            Err(error) = keep_surveying(sides, is_strict) => Err(error),
+            Err(error) = send_heartbeats(&follower) => Err(error),
         }
     };
     follower.during(work).await
@@ -119,11 +138,27 @@ async fn report_lag(follower: &Follower<'_>) -> Result<Infallible, Error> {
     }
 }
 
-async fn keep_surveying(sides: &Sides) -> Result<Infallible, Error> {
+async fn send_heartbeats(follower: &Follower<'_>) -> Result<Infallible, Error> {
+    loop {
+        let began = now();
+        follower.catch_up().await?;
+        if now() - began <= UP_TO_DATE_LAG_MAX {
+            send_heartbeat(follower.sides).await?;
+            sleep(HEARTBEAT_PAUSE).await;
+        }
+    }
+}
+
+/// Tells the copy that it is up to date, with an empty list of events.
+async fn send_heartbeat(sides: &Sides) -> Result<(), Error> {
+    sides.change(0, Change::Events(Events::default())).await.map(drop)
+}
+
+async fn keep_surveying(sides: &Sides, is_strict: bool) -> Result<Infallible, Error> {
     let mut leases = None;
     let mut warnings = Vec::new();
     loop {
-        survey(sides, &mut leases, &mut warnings).await?;
+        survey(sides, is_strict, &mut leases, &mut warnings).await?;
         sleep(SURVEY_INTERVAL).await;
     }
 }
@@ -131,13 +166,17 @@ async fn keep_surveying(sides: &Sides) -> Result<Infallible, Error> {
 /// Looks at what no watch reports. `leases` and `warned` are those of the previous call.
 async fn survey(
     sides: &Sides,
+    is_strict: bool,
     leases: &mut Option<leases::Leases>,
     warned: &mut Vec<String>,
 ) -> Result<(), Error> {
     leases::refresh(sides, leases).await?;
-    let users = users::compare(sides).await?.warning();
+    let users = users::compare(sides).await?;
+    if is_strict {
+        users.require_equal()?;
+    }
     let warnings: Vec<String> =
-        users.into_iter().chain(release::data_left_behind(sides).await?).collect();
+        users.warning().into_iter().chain(release::data_left_behind(sides).await?).collect();
     warnings.iter().filter(|it| !warned.contains(it)).for_each(|it| sides.source.client.warn(it));
     *warned = warnings;
     Ok(())
@@ -178,11 +217,11 @@ pub(super) async fn status(
 
 /// Runs `migrate compare`.
 pub(super) async fn compare(
-    source: &SourceFlags,
+    args: &CopyingFlags,
     flags: &GlobalFlags,
     out: &mut dyn Write,
 ) -> Result<(), Error> {
-    let (sides, progress) = Sides::open(source, flags).await?;
+    let (sides, progress) = Sides::for_copying(args, flags).await?;
     let progress = match progress.state.source {
         _ if progress.state.phase() == Phase::Open => {
             return Err(Error::General(
@@ -193,7 +232,7 @@ pub(super) async fn compare(
         None => hashes::attach(&sides).await?,
     };
     sides.check_copy().await?;
-    let follower = Follower::new(&sides, &progress);
+    let follower = Follower::new(&sides, &progress, args.strict);
     let hash = follower.during(hashes::compare(&follower)).await?;
     let users = users::compare(&sides).await?;
     let result = format!("hash {} at revision {}", hash.hash, hash.hash_revision);

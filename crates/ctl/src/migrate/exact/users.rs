@@ -2,7 +2,9 @@
 //!
 //! No API reveals a password, but each change raises the auth revision. etcd 3.4 has that only among its metrics.
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
 
 use quorate_proto::authpb::Permission;
 use quorate_proto::etcdserverpb::auth_client::AuthClient;
@@ -10,11 +12,13 @@ use quorate_proto::etcdserverpb::{
     AuthRoleGetRequest, AuthRoleListRequest, AuthStatusRequest, AuthStatusResponse,
     AuthUserGetRequest, AuthUserListRequest, AuthenticateRequest,
 };
+use tokio::time::sleep_until;
 use tonic::{Code, Response, Status};
 
 use super::cluster::{Cluster, is_unknown, unless};
 use super::sides::{NEW_COPY, Sides};
 use super::version::{self, Version};
+use crate::client::now;
 use crate::error::Error;
 use crate::go;
 
@@ -23,6 +27,36 @@ const DIFFERENCES_SHOWN: usize = 10;
 
 /// The first release of etcd that has the call AuthStatus.
 const VERSION_WITH_STATUS: Version = (3, 5);
+
+/// A [`Gate`] compares at most this often, because etcd sends AuthStatus through its log. It adds as much to the lag.
+const GATE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Holds back the revisions that the source may have written after a change of its users or roles.
+pub(super) struct Gate {
+    /// The users were equal after the source had reached this revision.
+    equal_until: Cell<i64>,
+    next_check_at: Cell<Instant>,
+}
+
+impl Gate {
+    pub(super) fn new() -> Gate {
+        Gate { equal_until: Cell::new(0), next_check_at: Cell::new(now()) }
+    }
+
+    /// Waits until `revision`, which the source has reached, may be copied. Fails if the users differ.
+    pub(super) async fn admit(&self, sides: &Sides, revision: i64) -> Result<(), Error> {
+        if revision <= self.equal_until.get() {
+            return Ok(());
+        }
+        sleep_until(self.next_check_at.get().into()).await;
+        // Read the revision first, so that the comparison sees every change of users before it.
+        let latest = sides.source_revision().await?;
+        compare(sides).await?.require_equal()?;
+        self.equal_until.set(latest);
+        self.next_check_at.set(now() + GATE_INTERVAL);
+        Ok(())
+    }
+}
 
 /// How the users and roles of the source differ from those of the copy.
 #[derive(Default)]
@@ -49,7 +83,11 @@ impl Comparison {
     fn text(&self) -> String {
         let shown = &self.differences[..self.differences.len().min(DIFFERENCES_SHOWN)];
         let more = if shown.len() < self.differences.len() { ", and more" } else { "" };
-        format!("users or roles have changed since the snapshot: {}{more}", shown.join(", "))
+        format!(
+            "users or roles have changed since the snapshot: {}{more}. The copy keeps the old ones, so those who have \
+             lost access can read new data there",
+            shown.join(", ")
+        )
     }
 
     /// Fails if there are differences.
