@@ -7,6 +7,7 @@
 
 mod follow;
 mod releases;
+mod stop;
 mod switch;
 mod unattended;
 
@@ -139,7 +140,11 @@ struct Running {
 
 impl Running {
     fn start(command: &mut Command) -> Running {
-        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped());
+        Running::with_input(command, Stdio::null())
+    }
+
+    fn with_input(command: &mut Command, input: Stdio) -> Running {
+        command.stdin(input).stdout(Stdio::null()).stderr(Stdio::piped());
         let mut child = command.spawn().unwrap();
         let log = Arc::<Mutex<String>>::default();
         let lines = BufReader::new(child.stderr.take().unwrap()).lines();

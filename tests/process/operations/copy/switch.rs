@@ -16,12 +16,13 @@ use super::*;
 
 /// The lines that `migrate switch` prints after its steps.
 const COMPARED: &str = "Both sides have the hash";
-const BEGUN: &str = "The switch has begun";
-const FENCED: &str = "The source is fenced";
+pub(super) const BEGUN: &str = "The switch has begun";
+pub(super) const FENCED: &str = "The source is fenced";
 const SEALED: &str = "The copy is sealed";
 const STOPPED: &str = "The source is stopped";
 
-const WAITING: &str = "Stop all members";
+pub(super) const WAITING: &str = "Stop all members";
+pub(super) const OPENED: &str = "that the source stays down";
 
 pub(super) async fn keep_alive(endpoint: &str, id: i64) -> Result<i64, tonic::Status> {
     let mut leases = LeaseClient::new(channel(endpoint, DEADLINE));
@@ -230,7 +231,7 @@ async fn old_seal_of_a_stopped_source_opens_no_copy() {
     assert!(trial.migrate("switch --yes").unwrap_err().contains("was disarmed"));
     let stop =
         format!("--stop-command=kill${{IFS}}-9${{IFS}}{}", trial.source.members[0].process_id());
-    trial.migrate(&format!("switch --yes {stop}")).unwrap();
+    trial.start(&format!("switch --yes {stop}")).until_line(OPENED).await;
     assert_eq!(ctl(&trial.to(), "get k"), "k\nacknowledged\n");
 }
 
@@ -255,8 +256,9 @@ async fn switch_that_has_begun_to_stop_its_source_is_finished_unasked() {
     let line = "switch --yes --stop-command=true";
     trial.start(line).until_line(WAITING).await;
     trial.source.members[0].kill().await;
-    let printed = trial.migrate(line).unwrap();
-    assert!(printed.contains("an earlier run began to stop the source"), "{printed}");
+    let switch = trial.start(line);
+    switch.until_line(OPENED).await;
+    assert!(switch.log().contains("an earlier run began to stop the source"));
     try_put(&trial.to(), "k").await.unwrap();
 }
 
@@ -348,10 +350,10 @@ async fn watch_of_the_client_library_continues_on_the_copy() {
     let first = try_put(&trial.from(), "k").await.unwrap();
     assert_eq!(watch.next().await.unwrap().revision, first);
 
-    let mut switch = trial.start("switch --yes");
+    let switch = trial.start("switch --yes");
     switch.until_line(WAITING).await;
     trial.source.members[0].kill().await;
-    assert!(switch.succeeds().await);
+    switch.until_line(OPENED).await;
     relay.set_refusing(false);
     let second = try_put(&trial.to(), "k").await.unwrap();
     assert_eq!((watch.next().await.unwrap().revision, second), (first + 1, first + 1));
@@ -394,8 +396,11 @@ async fn fence_that_cannot_be_checked_opens_no_copy() {
 async fn url_that_never_led_to_its_member_proves_nothing() {
     let closed = format!("--advertise-client-urls={}", MemberAddresses::free("").client_url);
     let trial = Trial::of(Cluster::start_with(&program_under_test(), 1, &[&closed]), &[]);
-    trial.start("switch --yes").until_line("--confirm-stopped=member1").await;
-    trial.start("switch --confirm-stopped=member1").until_line("still responds at --from").await;
+    assert!(trial.migrate("switch --yes").unwrap_err().contains("--confirm-stopped=member1"));
+    trial
+        .start("switch --yes --confirm-stopped=member1")
+        .until_line("still responds at --from")
+        .await;
     assert_eq!(try_put(&trial.to(), "k").await.unwrap_err().code(), Code::Unavailable);
 }
 

@@ -16,7 +16,8 @@ started again, as long as the source has not compacted the revisions in between.
 
 const SWITCH_HELP: &str = "\
 Compares both sides, which holds up one member of the source for a moment, and asks. Then it raises the alarm CORRUPT on the source, which stops its writes, and copies the \
-last revisions and all leases. Once you have stopped all members of the source, it opens the copy for clients.
+last revisions and all leases. Once you have stopped all members of the source, it opens the copy for clients. \
+It fails if a member returns within the next seconds.
 
 If it is interrupted, the same command finishes the switch, and `quoratectl migrate cancel` returns to the source.";
 
@@ -26,7 +27,7 @@ pub(crate) enum CopyVerb {
     /// Keep a copy exactly equal to its source
     #[command(long_about = FOLLOW_HELP)]
     Follow(FollowArgs),
-    /// Show how far a copy is behind its source, and how far a switch has come
+    /// Show how far a copy is behind, how far a switch has come, and afterwards whether the source stays down
     Status(SourceFlags),
     /// Compare the history and the users of a copy with those of its source
     Compare(CopyingFlags),
@@ -61,7 +62,7 @@ pub(crate) struct SwitchArgs {
     /// A shell command that stops all members of the source for good; it may run more than once
     #[arg(long, value_name = "COMMAND")]
     pub(super) stop_command: Option<String>,
-    /// Members of the source that you know to be stopped, although they do not refuse connections
+    /// Members of the source that are down, or that --stop-command stops, although they cannot be seen to refuse connections
     #[arg(long, value_delimiter = ',', value_name = "NAMES")]
     pub(super) confirm_stopped: Vec<String>,
     /// Go on although the fence cannot be checked; you know that it was never disarmed

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt;
+use futures_util::future::LocalBoxFuture;
 use prost::Message;
 use quorate_proto::mvccpb::KeyValue;
 use quorate_proto::quorate::operate::copy_change::Change;
@@ -73,12 +74,18 @@ impl<'a> Follower<'a> {
         &self,
         work: impl Future<Output = Result<R, Error>>,
     ) -> Result<R, Error> {
-        tokio::select! {
-            biased;
-            result = work => result,
-            Err(error) = self.copy_events().boxed_local() => Err(error),
-            Err(error) = self.poll().boxed_local() => Err(error),
-        }
+        beside(self.run(), work).await
+    }
+
+    /// Follows the source until that fails.
+    pub(super) fn run(&self) -> LocalBoxFuture<'_, Error> {
+        Box::pin(async {
+            tokio::select! {
+                biased;
+                Err(error) = self.copy_events().boxed_local() => error,
+                Err(error) = self.poll().boxed_local() => error,
+            }
+        })
     }
 
     /// Waits until the copy has `revision`, which the source has reached.
@@ -288,6 +295,18 @@ impl<'a> Follower<'a> {
                 return Ok(());
             }
         }
+    }
+}
+
+/// Runs `work`, unless the future of [`Follower::run`] fails first.
+pub(super) async fn beside<R>(
+    following: impl Future<Output = Error>,
+    work: impl Future<Output = Result<R, Error>>,
+) -> Result<R, Error> {
+    tokio::select! {
+        biased;
+        result = work => result,
+        error = following => Err(error),
     }
 }
 

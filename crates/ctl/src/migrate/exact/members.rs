@@ -1,30 +1,22 @@
-//! Finds out whether the members of the source are stopped. A fenced member still serves reads and renews leases.
+//! The members of the source, and the URLs by which each can be seen to stop.
 //!
-//! A member is stopped if its own URLs refuse connections. Two things can make that misleading:
-//! - etcd's graceful stop closes the port for clients first, and serves their open streams for seconds more. So a stream
-//!   is held to each member, and its peer URLs are checked, too.
-//! - A URL such as `localhost:2379` may not lead to the member from here. So each is tried before the switch.
+//! A URL such as `localhost:2379` may not lead to its member from here, and a refused connection then proves nothing. So
+//! each is tried before the switch.
 
-use std::cell::Cell;
-use std::convert::Infallible;
 use std::io;
 use std::net::IpAddr;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use futures_util::stream;
-use quorate_client::ClusterId;
 use quorate_client::raw::{Address, Dialer};
 use quorate_proto::etcdserverpb::cluster_client::ClusterClient;
 use quorate_proto::etcdserverpb::maintenance_client::MaintenanceClient;
-use quorate_proto::etcdserverpb::watch_client::WatchClient;
-use quorate_proto::etcdserverpb::{Member, MemberListRequest, StatusRequest, WatchRequest};
+use quorate_proto::etcdserverpb::{Member, MemberListRequest, StatusRequest};
 use quorate_proto::quorate::operate::SourceMember;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
-use super::cluster::{Cluster, RETRY_PAUSE};
+use super::cluster::Cluster;
 use super::sides::Sides;
-use crate::client::{Client, now};
 use crate::error::Error;
 use crate::flags::GlobalFlags;
 
@@ -33,7 +25,7 @@ pub(super) const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// What happens to a connection to a URL.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Port {
+pub(super) enum Port {
     Refuses,
     Accepts,
     Silent,
@@ -54,8 +46,9 @@ async fn probe(url: &str) -> Port {
     }
 }
 
-async fn all_refuse(urls: &[String]) -> bool {
-    join_all(urls.iter().map(|url| probe(url))).await.iter().all(|port| *port == Port::Refuses)
+/// Tries to connect to each of `urls`.
+pub(super) async fn probe_all(urls: &[String]) -> Vec<Port> {
+    join_all(urls.iter().map(|url| probe(url))).await
 }
 
 /// Whether `url` leads to the machine on which it is used.
@@ -132,7 +125,7 @@ pub(super) async fn survey(source: &Cluster, members: &[Member]) -> Vec<SourceMe
         if was_reached {
             // A firewall often hides some URLs of a running member, above all those for its peers.
             responders.retain(|(_, id)| is_own(*id));
-            let mut ports = join_all(peer_urls.iter().map(|url| probe(url))).await.into_iter();
+            let mut ports = probe_all(&peer_urls).await.into_iter();
             peer_urls.retain(|_| ports.next() == Some(Port::Accepts));
         }
         let client_urls: Vec<String> = responders.into_iter().map(|(url, _)| url).collect();
@@ -144,95 +137,6 @@ pub(super) async fn survey(source: &Cluster, members: &[Member]) -> Vec<SourceMe
         SourceMember { name: name_of(member), client_urls, peer_urls, needs_confirmation }
     };
     join_all(members.iter().zip(responders).map(survey_one)).await
-}
-
-/// What is known of a member that is to stop.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Presence {
-    Stopped,
-    /// It refuses new connections, but still serves an earlier one.
-    Stopping,
-    /// It may be running. [`Observer::responds`] tells more.
-    Unknown,
-}
-
-/// Watches one member of the source stop.
-pub(super) struct Observer<'a> {
-    pub(super) member: &'a SourceMember,
-    /// Has no login, because that would need a majority. `None` if the member has no usable client URL.
-    client: Option<Client>,
-    is_held: Cell<bool>,
-}
-
-impl<'a> Observer<'a> {
-    pub(super) fn new(source: &Cluster, member: &'a SourceMember) -> Observer<'a> {
-        let endpoints = member.client_urls.clone();
-        let anonymous = GlobalFlags { endpoints, user: String::new(), ..source.flags.clone() };
-        Observer { member, client: Client::for_repair(&anonymous).ok(), is_held: Cell::new(false) }
-    }
-
-    /// Keeps a stream open to the member for as long as it serves one.
-    pub(super) async fn hold_stream(&self) -> Infallible {
-        let Some(client) = &self.client else { return std::future::pending().await };
-        loop {
-            if let Ok(session) = client.session_at(0).await {
-                self.is_held.set(true);
-                let request = session.request(stream::pending::<WatchRequest>());
-                // No watch is created, so nothing arrives but the end.
-                if let Ok(opened) = WatchClient::new(session.channel).watch(request).await {
-                    drop(opened.into_inner().message().await);
-                }
-                self.is_held.set(false);
-            }
-            sleep(RETRY_PAUSE).await;
-        }
-    }
-
-    /// Waits until [`Observer::hold_stream`] has its stream, unless the member is down.
-    pub(super) async fn wait_for_stream(&self) {
-        let Some(url) = self.member.client_urls.first() else { return };
-        while !self.is_held.get() && probe(url).await == Port::Accepts {
-            sleep(RETRY_PAUSE / 5).await;
-        }
-    }
-
-    pub(super) async fn presence(&self) -> Presence {
-        let SourceMember { client_urls, peer_urls, needs_confirmation, .. } = self.member;
-        match tokio::join!(all_refuse(client_urls), all_refuse(peer_urls)) {
-            (true, _) if self.is_held.get() => Presence::Stopping,
-            (true, true) if !needs_confirmation => Presence::Stopped,
-            _ => Presence::Unknown,
-        }
-    }
-
-    /// Whether a member of the cluster `source_id` responds at a URL of this one. No confirmation outweighs that.
-    pub(super) async fn responds(&self, source_id: u64) -> bool {
-        let Some(client) = &self.client else { return false };
-        let responds_at = |number| async move {
-            let began = now();
-            let endpoint = &self.member.client_urls[number];
-            // The client would keep trying to connect.
-            let failed = async {
-                while client.failures_since(began).iter().all(|it| it.endpoint != *endpoint) {
-                    sleep(RETRY_PAUSE / 5).await;
-                }
-            };
-            let session = tokio::select! {
-                Ok(session) = client.session_at(number) => session,
-                () = failed => return false,
-            };
-            let request = session.request(MemberListRequest { linearizable: false });
-            let listed = ClusterClient::new(session.channel).member_list(request).await;
-            match (ClusterId::from_member_list(&listed), listed) {
-                (Some(cluster), _) => cluster.id == source_id,
-                // A refusal for lack of a login is a response, too.
-                (None, listed) => !listed.is_err_and(|it| std::error::Error::source(&it).is_some()),
-            }
-        };
-        let asked =
-            (0..self.member.client_urls.len()).map(|it| timeout(PROBE_TIMEOUT, responds_at(it)));
-        join_all(asked).await.contains(&Ok(true))
-    }
 }
 
 #[cfg(test)]

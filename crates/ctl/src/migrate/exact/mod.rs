@@ -11,18 +11,24 @@
 //! - [`hashes`], [`users`]: compare both sides
 //! - [`release`]: whether a copy can replace the source. [`version`]: the release of its oldest member
 //! - [`fence`]: stops the writes of the source
-//! - [`members`], [`stop`]: wait until the source is stopped. [`note`]: what a later run needs to know of that
+//! - [`members`], [`observers`]: whether the source is stopped. [`confirmations`]: asks where that cannot be seen
+//! - [`stop`]: runs the operator's [`command`], and waits for the stop. [`note`]: what a later run needs to know of that
+//! - [`opened`]: checks that the source stays down
 
 mod args;
 mod backlog;
 mod batch;
 mod cluster;
+mod command;
+mod confirmations;
 mod fence;
 mod follower;
 mod hashes;
 mod leases;
 mod members;
 mod note;
+mod observers;
+mod opened;
 mod release;
 mod sides;
 mod stop;

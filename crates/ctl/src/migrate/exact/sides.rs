@@ -101,6 +101,11 @@ impl Sides {
         Ok((Sides { backlog: Backlog::new(copying.strict), ..sides }, progress))
     }
 
+    /// The cluster id of the source; 0 before the first contact.
+    pub(super) fn source_cluster_id(&self) -> u64 {
+        self.source_id.get().map_or(0, |source| source.cluster_id)
+    }
+
     /// Warns or fails if the copy lacks too many `revisions`.
     pub(super) fn check_backlog(&self, revisions: i64) -> Result<(), Error> {
         if !self.backlog.update(revisions) {

@@ -1,35 +1,26 @@
 //! Waits until the operator has stopped the source of a sealed copy, and guards the seal meanwhile.
 
-use std::cell::{Cell, RefCell};
-use std::convert::Infallible;
-use std::ffi::OsString;
+use std::cell::Cell;
 use std::io::{self, IsTerminal};
-use std::pin::pin;
-use std::time::Duration;
 
-use futures_util::future::{FusedFuture, FutureExt, join_all};
+use quorate_proto::quorate::operate::CopySeal;
 use quorate_proto::quorate::operate::copy_change::Change;
 use quorate_proto::quorate::operate::copy_state::Phase;
-use quorate_proto::quorate::operate::{CopySeal, SourceMember};
 use tokio::time::{sleep, timeout};
 
 use super::args::SwitchArgs;
 use super::cluster::{Patience, RETRY_PAUSE};
+use super::command::{Stage, StopCommand};
+use super::confirmations::{Confirmations, PATIENCE};
 use super::fence::Fences;
-use super::members::{self, Observer, PROBE_TIMEOUT, Presence};
 use super::note::Note;
+use super::observers::{CHECK_PAUSE, Observer, Observers, Presence};
 use super::sides::Sides;
-use super::users;
+use super::{members, users};
 use crate::client::now;
 use crate::commands::keys::history::Time;
 use crate::error::Error;
-use crate::terminal::{self, program};
-
-/// The pause between two checks of the members, and of the source.
-const CHECK_PAUSE: Duration = Duration::from_millis(50);
-
-/// After this time, the command names the members that it waits for, and asks about the silent ones.
-const PATIENCE: Duration = Duration::from_secs(3);
+use crate::terminal;
 
 /// If a majority of the source may have run for longer than this after the last check, the operator has to vouch for the
 /// fence. It leaves time for a graceful stop of the member at `--from`.
@@ -55,52 +46,44 @@ pub(super) struct Sealed<'a> {
     pub(super) fences: Fences,
     pub(super) attempt: u32,
     pub(super) seal: &'a CopySeal,
-    pub(super) members: Vec<SourceMember>,
-    pub(super) source_id: u64,
+    pub(super) observers: &'a Observers,
+    pub(super) command: &'a StopCommand<'a>,
+    pub(super) confirmations: &'a Confirmations<'a>,
     /// When this run last knew that the fence had held. It is the time of day, because the monotonic clock stands still
     /// while a machine is suspended.
     pub(super) checked_at: Cell<Option<Time>>,
 }
 
 impl Sealed<'_> {
-    /// Runs the operator's command, if there is one, and waits until no member of the source runs. If the seal
-    /// `is_earlier` than this command, the source is checked before it is stopped.
-    pub(super) async fn wait_for_stop(&self, is_earlier: bool) -> Result<Outcome, Error> {
+    /// Starts the operator's command, if there is one, and waits until no member of the source runs. If the seal
+    /// `is_foreign`, which means that another run has made it, this run first repeats its checks and questions.
+    pub(super) async fn wait_for_stop(&self, is_foreign: bool) -> Result<Outcome, Error> {
         self.sides.source.patience.set(Patience::RetrySilently);
-        let source = &self.sides.source;
-        let observers: Vec<_> = self.members.iter().map(|it| Observer::new(source, it)).collect();
-        let steps = async {
-            drop(
-                timeout(PROBE_TIMEOUT, join_all(observers.iter().map(Observer::wait_for_stream)))
-                    .await,
-            );
-            if is_earlier && let Some(outcome) = self.check_earlier_seal(&observers).await? {
+        if is_foreign {
+            if self.args.stop_command.is_some() {
+                self.confirmations.collect(self.observers).await?;
+            }
+            if let Some(outcome) = self.check_earlier_seal().await? {
                 return Ok(outcome);
             }
-            self.checked_at.set(Some(Time::now()));
-            self.stop_and_guard(&observers).await
-        };
-        let held = async {
-            join_all(observers.iter().map(Observer::hold_stream)).await;
-            std::future::pending::<Infallible>().await
-        };
-        tokio::select! {
-            biased;
-            never = held => match never {},
-            outcome = steps => outcome,
+            // A question may have been open for long, and the source of a canceled switch must not be stopped.
+            if self.is_superseded().await? {
+                return Ok(Outcome::Superseded);
+            }
         }
+        self.checked_at.set(Some(Time::now()));
+        self.stop_and_guard().await
     }
 
     /// Checks the source once. If that is impossible, the source may have accepted writes that the copy lacks.
-    async fn check_earlier_seal(
-        &self,
-        observers: &[Observer<'_>],
-    ) -> Result<Option<Outcome>, Error> {
+    async fn check_earlier_seal(&self) -> Result<Option<Outcome>, Error> {
         let checked = async {
             self.require_access().await?;
             self.check_source().await.transpose()
         };
-        if join_all(observers.iter().map(Observer::presence)).await.contains(&Presence::Unknown)
+        let may_respond =
+            |it: &Observer| !matches!(it.presence(), Presence::Stopping | Presence::Stopped);
+        if self.observers.members.iter().any(may_respond)
             && let Some(outcome) = timeout(PATIENCE, checked).await.unwrap_or(Ok(None))?
         {
             return Ok(Some(outcome));
@@ -114,8 +97,7 @@ impl Sealed<'_> {
             ),
             note => self.require_confirmation(note.map(|note| note.checked_at)).await?,
         }
-        // The question may have been open for long, and the source of a canceled switch must not be stopped.
-        Ok(self.is_superseded().await?.then_some(Outcome::Superseded))
+        Ok(None)
     }
 
     /// Fails unless the operator confirms that the fence has held after `checked_at`, or else after the seal.
@@ -153,27 +135,22 @@ impl Sealed<'_> {
         self.require_confirmation(checked_at).await
     }
 
-    async fn stop_and_guard(&self, observers: &[Observer<'_>]) -> Result<Outcome, Error> {
-        let names: Vec<&str> = observers.iter().map(|it| &it.member.name[..]).collect();
+    async fn stop_and_guard(&self) -> Result<Outcome, Error> {
+        let names: Vec<&str> =
+            self.observers.members.iter().map(|it| &it.member.name[..]).collect();
         eprintln!(
             "Stop all members of the source, and keep them from restarting: {}",
             names.join(", ")
         );
-        let mut command = pin!(self.run_stop_command().fuse());
-        let stopped = async {
-            (&mut command).await;
-            self.until_stopped(observers).await
-        };
+        self.command.start();
         let outcome = tokio::select! {
             biased;
             outcome = self.guard() => outcome,
             superseded = self.watch_copy() => superseded,
-            stopped = stopped => return stopped.map(|()| Outcome::Stopped),
+            stopped = self.until_stopped() => return stopped.map(|()| Outcome::Stopped),
         };
         // It cannot be called back, and a source that it stops later must not be reported as serving.
-        if !command.is_terminated() {
-            command.await;
-        }
+        self.command.wait().await;
         if self.args.stop_command.is_some() {
             eprintln!(
                 "--stop-command has run. Unless the copy opens, the source has to be started again."
@@ -182,46 +159,29 @@ impl Sealed<'_> {
         outcome
     }
 
-    async fn run_stop_command(&self) {
-        let Some(command) = &self.args.stop_command else { return };
-        // What counts is whether the members stop. A repeated command may fail because they are gone.
-        if let Err(error) = program::run(&["sh", "-c", command].map(OsString::from), &[]).await {
-            eprintln!("Warning: --stop-command has failed: {error}");
-        }
-    }
-
-    async fn until_stopped(&self, observers: &[Observer<'_>]) -> Result<(), Error> {
-        let source = &self.sides.source;
-        let from =
-            SourceMember { client_urls: source.flags.endpoints.clone(), ..SourceMember::default() };
-        let from = Observer::new(source, &from);
-        let confirmed = RefCell::new(self.args.confirm_stopped.clone());
+    async fn until_stopped(&self) -> Result<(), Error> {
+        let members = &self.observers.members;
         let mut reported_at = now();
         let mut down_at = None;
         loop {
-            let is_stopped = async |observer: &Observer<'_>| match observer.presence().await {
-                Presence::Stopped => true,
-                Presence::Stopping => false,
-                Presence::Unknown => {
-                    let is_confirmed = confirmed.borrow().contains(&observer.member.name);
-                    is_confirmed && !observer.responds(self.source_id).await
-                }
-            };
-            let stopped = join_all(observers.iter().map(is_stopped)).await;
-            let running = stopped.iter().filter(|it| !**it).count();
-            let has_majority = running > observers.len() / 2;
+            let stage = self.command.stage();
+            let running = || members.iter().filter(|it| !self.confirmations.is_stopped(it, stage));
+            let has_majority = running().count() > members.len() / 2;
             down_at = if has_majority { None } else { down_at.or(Some(Time::now())) };
-            if let (0, Some(down_at)) = (running, down_at) {
-                if !from.responds(self.source_id).await {
-                    return self.require_recent_check(down_at).await;
-                }
-                source.client.say("Waiting for the source, which still responds at --from.");
+            if let (0, Some(down_at)) = (running().count(), down_at)
+                && !self.observers.responds_at_from()
+            {
+                return self.require_recent_check(down_at).await;
             }
             if now() >= reported_at + PATIENCE {
-                for (observer, _) in observers.iter().zip(stopped).filter(|(_, it)| !it) {
-                    if self.explain_wait(observer).await? {
-                        confirmed.borrow_mut().push(observer.member.name.clone());
-                    }
+                if running().count() == 0 {
+                    self.sides
+                        .source
+                        .client
+                        .say("Waiting for the source, which still responds at --from.");
+                }
+                for observer in running() {
+                    self.explain_wait(observer, stage).await?;
                 }
                 reported_at = now();
             }
@@ -229,24 +189,25 @@ impl Sealed<'_> {
         }
     }
 
-    /// Says why a member does not count as stopped. Returns true if the operator then confirms that it is.
-    async fn explain_wait(&self, observer: &Observer<'_>) -> Result<bool, Error> {
-        let client = &self.sides.source.client;
+    /// Says why a member does not count as stopped, or asks about it. The stop command is at `stage`.
+    async fn explain_wait(&self, observer: &Observer, stage: Stage) -> Result<(), Error> {
         let name = &observer.member.name;
-        let responds = observer.responds(self.source_id).await;
-        match observer.presence().await {
-            Presence::Stopped => {}
-            Presence::Stopping => client.say(&format!("Waiting for {name}, which is shutting down.")),
-            Presence::Unknown if responds => client.say(&format!("Waiting for {name}, which still runs.")),
-            Presence::Unknown if io::stdin().is_terminal() => {
-                let question = format!("{name} is silent, and may still serve its clients. Has its process exited?");
-                return Ok(terminal::in_background(move || terminal::agrees(&question)).await?);
+        let text = match observer.presence() {
+            Presence::Stopped => return Ok(()),
+            Presence::Stopping => format!("Waiting for {name}, which is shutting down."),
+            Presence::Running => format!("Waiting for {name}, which still runs."),
+            _ if stage == Stage::Running && self.confirmations.has(observer) => {
+                format!("Waiting for --stop-command to stop {name}.")
             }
-            Presence::Unknown => client.say(&format!(
+            _ if io::stdin().is_terminal() => {
+                return self.confirmations.ask_whether_exited(observer).await.map(drop);
+            }
+            Presence::Listening | Presence::Silent => format!(
                 "Waiting for {name}, which is silent. If its process has exited, run this again with --confirm-stopped={name}."
-            )),
-        }
-        Ok(false)
+            ),
+        };
+        self.sides.source.client.say(&text);
+        Ok(())
     }
 
     /// Returns once the attempt is no longer sealed.
@@ -295,9 +256,10 @@ impl Sealed<'_> {
             return broken(WRITTEN);
         }
         self.checked_at.set(Some(began_at));
-        let is_known = |name: String| self.members.iter().any(|it| it.name == name);
+        let known = &self.observers.members;
+        let is_known = |name: String| known.iter().any(|it| it.member.name == name);
         let listed = members::list(sides).await.ok()?;
-        if listed.len() > self.members.len() || !listed.iter().map(members::name_of).all(is_known) {
+        if listed.len() > known.len() || !listed.iter().map(members::name_of).all(is_known) {
             return broken("a member has joined the source");
         }
         if self.args.ignore_user_changes {

@@ -11,9 +11,12 @@
 //!   checked until the source stops. Where that was not possible, the operator has to vouch for it.
 //! - The copy opens after the source has stopped, so no client reads stale data there or renews a lease.
 //! - Each lease then begins with its full TTL, so it lasts at least as long as the source has promised.
+//!
+//! Clients wait from the fence until the opening. So every question, and every wait that can, comes before the fence.
 
 use std::cell::Cell;
 use std::io::Write;
+use std::time::Duration;
 
 use quorate_proto::etcdserverpb::Member;
 use quorate_proto::quorate::operate::copy_change::{Change, Step};
@@ -22,12 +25,16 @@ use quorate_proto::quorate::operate::{CopySeal, SourceMember};
 
 use super::args::{SourceFlags, SwitchArgs};
 use super::cluster::Patience;
+use super::command::StopCommand;
+use super::confirmations::Confirmations;
 use super::fence::Fences;
-use super::follower::Follower;
+use super::follower::{Follower, beside};
 use super::note::{self, Note};
+use super::observers::Observers;
 use super::sides::{LOST_COPY, Progress, Sides};
 use super::stop::{DISARMED, Outcome, Sealed, WRITTEN};
-use super::{hashes, leases, members, release, users};
+use super::{hashes, leases, members, opened, release, users};
+use crate::client::now;
 use crate::commands::keys::history::Time;
 use crate::error::Error;
 use crate::flags::GlobalFlags;
@@ -36,12 +43,19 @@ use crate::terminal::{self, paint::counted};
 const WAYS_OUT: &str = "The source may be refusing writes. Run the same command again to finish the switch, or \
                         `quoratectl migrate cancel` to return to the source.";
 
+/// The switch begins once the copy has caught up within this time, or after [`CATCH_UP_ROUNDS_MAX`] attempts. The last
+/// round, behind the fence, then takes about as long.
+const CATCH_UP_TIME: Duration = Duration::from_millis(500);
+const CATCH_UP_ROUNDS_MAX: usize = 10;
+
 /// One run of `migrate switch`.
 struct Switch<'a> {
     sides: &'a Sides,
     args: &'a SwitchArgs,
     fences: Fences,
     attempt: u32,
+    command: StopCommand<'a>,
+    confirmations: Confirmations<'a>,
 }
 
 /// The members of the source, and how each can be seen to stop.
@@ -59,7 +73,14 @@ pub(super) async fn switch(
     let (sides, progress) = Sides::for_copying(&args.copying, flags).await?;
     let phase = progress.state.phase();
     let attempt = progress.state.attempt + u32::from(phase == Phase::Following);
-    let switch = Switch { sides: &sides, args, fences: Fences::of(&progress), attempt };
+    let switch = Switch {
+        sides: &sides,
+        args,
+        fences: Fences::of(&progress),
+        attempt,
+        command: StopCommand::new(args.stop_command.as_deref()),
+        confirmations: Confirmations::new(args),
+    };
     let result = switch.run(progress).await;
     // Another run may have finished the switch, which makes any step of this one fail.
     let state = sides.progress().await?.state;
@@ -82,10 +103,12 @@ pub(super) async fn switch(
             return Err(Error::Hinted { text: error.to_string(), hint });
         }
     }
-    let revision = state.seal.map_or(0, |seal| seal.revision);
+    let revision = state.seal.as_ref().map_or(0, |seal| seal.revision);
     writeln!(out, "The copy has opened at revision {revision}, and accepts writes.")?;
     writeln!(out, "Never start the members of the source again, and never disarm their alarm.")?;
-    Ok(())
+    out.flush()?;
+    let is_new = phase != Phase::Open;
+    Box::pin(opened::observe(&sides, &state, &switch.command, &switch.confirmations, is_new)).await
 }
 
 fn superseded() -> Error {
@@ -101,59 +124,96 @@ impl Switch<'_> {
         match phase {
             Phase::Open => return Ok(()),
             Phase::Sealed => {
-                eprintln!("Continuing a switch whose copy has all revisions and leases.")
+                eprintln!("Continuing a switch whose copy has all revisions and leases.");
+                return Box::pin(self.open_after_stop(None)).await;
             }
             Phase::Fencing => eprintln!("Continuing a switch that has begun."),
             Phase::Following => {}
         }
-        if phase != Phase::Sealed {
-            let progress = match progress.state.source {
-                Some(_) => self.sides.check_continuity(None).await?,
-                None => hashes::attach(self.sides).await?,
-            };
-            let checks_users = self.args.copying.strict && !self.args.ignore_user_changes;
-            let follower = Follower::new(self.sides, &progress, checks_users);
-            follower.during(Box::pin(self.fence_and_seal(&follower, phase))).await?;
-        }
-        Box::pin(self.open_after_stop(phase == Phase::Sealed)).await
+        let progress = match progress.state.source {
+            Some(_) => self.sides.check_continuity(None).await?,
+            None => hashes::attach(self.sides).await?,
+        };
+        // Behind the fence, the gate would only delay the clients. The users are compared before the seal.
+        let checks_users =
+            self.args.copying.strict && !self.args.ignore_user_changes && phase == Phase::Following;
+        let follower = Follower::new(self.sides, &progress, checks_users);
+        let mut following = follower.run();
+        let survey = beside(&mut following, Box::pin(self.prepare(&follower, phase))).await?;
+        let observers = Observers::new(self.sides, &survey.members);
+        let until_sealed = Box::pin(async {
+            self.confirmations.collect(&observers).await?;
+            if phase == Phase::Following && !self.begin(&follower, &survey).await? {
+                return Ok(());
+            }
+            self.fence_and_seal(&follower, &survey).await
+        });
+        let steps = async {
+            beside(following, until_sealed).await?;
+            Box::pin(self.open_after_stop(Some(&observers))).await
+        };
+        observers.during(steps).await
     }
 
-    async fn fence_and_seal(&self, follower: &Follower<'_>, phase: Phase) -> Result<(), Error> {
+    /// Checks both sides, shows the plan, and asks.
+    async fn prepare(&self, follower: &Follower<'_>, phase: Phase) -> Result<Survey, Error> {
         let sides = self.sides;
         release::check_fence(&sides.source).await?;
-        let mut survey = self.survey().await?;
+        let listed = members::list(sides).await?;
+        let members = members::survey(&sides.source, &listed).await;
+        self.confirmations.check_names(&members)?;
         if phase == Phase::Following {
             sides.check_copy().await?;
             self.check_source(None).await?;
             let hash = hashes::compare(follower).await?;
             eprintln!("Both sides have the hash {} at revision {}.", hash.hash, hash.hash_revision);
-            self.ask(&survey.members).await?;
-            // Clients wait from the fence on, so leave as little as possible for that time.
-            leases::refresh(sides, &mut None).await?;
+            self.ask(&members).await?;
+        }
+        Ok(Survey { listed, members })
+    }
+
+    /// Leaves as little as possible for the time behind the fence, and records the attempt. Returns false if another
+    /// command has ended that.
+    async fn begin(&self, follower: &Follower<'_>, survey: &Survey) -> Result<bool, Error> {
+        // A question may have been open for long.
+        self.check_members(survey).await?;
+        self.sides.check_copy().await?;
+        self.check_source(None).await?;
+        follower.checks_users.set(false);
+        leases::refresh(self.sides, &mut None).await?;
+        for _ in 0..CATCH_UP_ROUNDS_MAX {
+            let began = now();
             follower.catch_up().await?;
-            if !sides.step(self.attempt, Step::Begin).await? {
-                return Ok(());
+            if now() - began <= CATCH_UP_TIME {
+                break;
             }
+        }
+        let has_begun = self.sides.step(self.attempt, Step::Begin).await?;
+        if has_begun {
             eprintln!(
                 "The switch has begun. If it is interrupted, run this again, or `quoratectl migrate cancel`."
             );
         }
+        Ok(has_begun)
+    }
+
+    async fn fence_and_seal(&self, follower: &Follower<'_>, survey: &Survey) -> Result<(), Error> {
+        let sides = self.sides;
         self.fences.raise(sides, self.attempt).await?;
         eprintln!("The source is fenced, and refuses writes.");
         let revision = follower.catch_up().await?;
         follower.follow_compaction().await?;
         let Some(leases) = leases::copy_all(sides, self.attempt).await? else { return Ok(()) };
-        if members::list(sides).await? != survey.listed {
-            survey = self.survey().await?;
-        }
         let note = Note { checked_at: Time::now(), begins_stop: self.args.stop_command.is_some() };
-        let users_differ = match self.check_source(Some(revision)).await {
-            Ok(users_differ) => users_differ,
+        let checked =
+            tokio::try_join!(self.check_source(Some(revision)), self.check_members(survey));
+        let users_differ = match checked {
+            Ok((users_differ, ())) => users_differ,
             // Nothing has been stopped yet, so the clients of the source need not wait for the operator.
             Err(refusal) => return sides.step(self.attempt, Step::Cancel).await.and(Err(refusal)),
         };
-        survey.members.push(note.encode());
-        let seal = CopySeal { revision, members: survey.members, users_differ };
+        let members = survey.members.iter().cloned().chain([note.encode()]).collect();
+        let seal = CopySeal { revision, members, users_differ };
         if sides.change(self.attempt, Change::Seal(seal)).await?.is_some() {
             eprintln!(
                 "The copy is sealed, with the last revision {revision} and {}.",
@@ -163,22 +223,15 @@ impl Switch<'_> {
         Ok(())
     }
 
-    async fn survey(&self) -> Result<Survey, Error> {
-        let listed = members::list(self.sides).await?;
-        let members = members::survey(&self.sides.source, &listed).await;
-        self.check_confirmed(&members)?;
-        Ok(Survey { listed, members })
-    }
-
-    fn check_confirmed(&self, members: &[SourceMember]) -> Result<(), Error> {
-        let names: Vec<&str> = members.iter().map(|member| &member.name[..]).collect();
-        match self.args.confirm_stopped.iter().find(|name| !names.contains(&name.as_str())) {
-            Some(name) => Err(Error::BadArgs(format!(
-                "--confirm-stopped names {name:?}, but the members of the source are {}",
-                names.join(", ")
-            ))),
-            None => Ok(()),
+    /// Fails if the questions were about other members than the source has now.
+    async fn check_members(&self, survey: &Survey) -> Result<(), Error> {
+        if members::list(self.sides).await? == survey.listed {
+            return Ok(());
         }
+        Err(Error::Hinted {
+            text: "the members of the source have changed meanwhile".to_owned(),
+            hint: "Run this again. Any --stop-command has to stop the current members.".to_owned(),
+        })
     }
 
     /// Checks all that can change without a revision. Returns whether users differ, if that is permitted. With the
@@ -231,32 +284,28 @@ impl Switch<'_> {
         }
     }
 
-    async fn open_after_stop(&self, is_resumed: bool) -> Result<(), Error> {
+    /// `own` observes the members that this run has surveyed, unless it has found the copy sealed.
+    async fn open_after_stop(&self, own: Option<&Observers>) -> Result<(), Error> {
         let sides = self.sides;
         let attempt = self.attempt;
         let state = sides.progress().await?.state;
         let is_sealed = state.phase() == Phase::Sealed && state.attempt == attempt;
         let Some(seal) = state.seal.as_ref().filter(|_| is_sealed) else { return Ok(()) };
         let members = note::members_of(seal);
-        self.check_confirmed(&members)?;
+        self.confirmations.check_names(&members)?;
         if seal.users_differ && !self.args.ignore_user_changes {
             return Err(Error::Hinted {
                 text: "users or roles of the source have changed since the snapshot".to_owned(),
                 hint: "Pass --ignore-user-changes, and repeat the changes afterwards.".to_owned(),
             });
         }
-        let source_id = state.source.map_or(0, |source| source.cluster_id);
-        let sealed = Sealed {
-            sides,
-            args: self.args,
-            fences: self.fences,
-            attempt,
-            seal,
-            members,
-            source_id,
-            checked_at: Cell::new(None),
+        let outcome = match own.filter(|own| own.members.iter().map(|it| &it.member).eq(&members)) {
+            Some(own) => self.sealed(seal, own).wait_for_stop(false).await,
+            None => {
+                let observers = Observers::new(sides, &members);
+                observers.during(Box::pin(self.sealed(seal, &observers).wait_for_stop(true))).await
+            }
         };
-        let outcome = sealed.wait_for_stop(is_resumed).await;
         sides.source.patience.set(Patience::Retry);
         match outcome? {
             Outcome::Stopped => {
@@ -268,6 +317,20 @@ impl Switch<'_> {
                 sides.step(attempt, Step::Cancel).await.and(Err(Error::General(reason)))
             }
             Outcome::Superseded => Ok(()),
+        }
+    }
+
+    fn sealed<'s>(&'s self, seal: &'s CopySeal, observers: &'s Observers) -> Sealed<'s> {
+        Sealed {
+            sides: self.sides,
+            args: self.args,
+            fences: self.fences,
+            attempt: self.attempt,
+            seal,
+            observers,
+            command: &self.command,
+            confirmations: &self.confirmations,
+            checked_at: Cell::new(None),
         }
     }
 }

@@ -13,7 +13,7 @@ use super::cluster::Patience;
 use super::fence::Fences;
 use super::follower::{Follower, POLL};
 use super::sides::{Progress, Sides};
-use super::{hashes, leases, release, users};
+use super::{hashes, leases, opened, release, users};
 use crate::client::now;
 use crate::error::Error;
 use crate::flags::GlobalFlags;
@@ -191,7 +191,11 @@ pub(super) async fn status(
     let (sides, progress) = Sides::open(source, flags).await?;
     let revision = progress.revision;
     let phase = match progress.state.phase() {
-        Phase::Open => return Ok(writeln!(out, "{OPENED}")?),
+        Phase::Open => {
+            writeln!(out, "{OPENED}")?;
+            Box::pin(opened::check(&sides, &progress.state)).await?;
+            return Ok(writeln!(out, "The source does not respond.")?);
+        }
         Phase::Following => "No switch is under way.",
         Phase::Fencing => "A switch has begun, and the source may be fenced.",
         Phase::Sealed => "A switch waits for the source to be stopped.",
