@@ -206,6 +206,28 @@ pub(crate) fn label_in(labels: &str, label: &str) -> Option<String> {
 
 /// Reads a page such as `/metrics`. The caller sets the deadline.
 pub(crate) async fn read_page(dialer: &Dialer, path: &str) -> io::Result<String> {
+    let page = get(dialer, path).await?;
+    match page.code() {
+        Some(200) => Ok(page.body),
+        _ => Err(io::Error::other(format!("{path} returned {:?}", page.status_line))),
+    }
+}
+
+/// An HTTP response.
+pub(crate) struct Page {
+    status_line: String,
+    pub(crate) body: String,
+}
+
+impl Page {
+    /// The status code; `None` if the server does not speak HTTP.
+    pub(crate) fn code(&self) -> Option<u16> {
+        self.status_line.split(' ').nth(1)?.parse().ok()
+    }
+}
+
+/// Like [`read_page`], but accepts any status.
+pub(crate) async fn get(dialer: &Dialer, path: &str) -> io::Result<Page> {
     let mut socket = dialer.connect(Some(b"http/1.1")).await?;
     // Use HTTP/1.0, whose responses are never chunked and end with the connection.
     let host = dialer.address().authority();
@@ -221,11 +243,8 @@ pub(crate) async fn read_page(dialer: &Dialer, path: &str) -> io::Result<String>
     }
     let answer = String::from_utf8(answer).map_err(io::Error::other)?;
     let (head, body) = answer.split_once("\r\n\r\n").unwrap_or((&answer, ""));
-    let status = head.lines().next().unwrap_or_default();
-    match status.split(' ').nth(1) {
-        Some("200") => Ok(body.to_owned()),
-        _ => Err(io::Error::other(format!("{path} returned {status:?}"))),
-    }
+    let status_line = head.lines().next().unwrap_or_default().to_owned();
+    Ok(Page { status_line, body: body.to_owned() })
 }
 
 /// Reads the pages of several members, omitting pages that do not arrive in time.

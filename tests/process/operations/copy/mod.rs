@@ -6,6 +6,7 @@
 //! | `ETCD_3_4_SERVER`, `ETCD_3_5_SERVER`, `ETCD_3_6_SERVER` | its earlier releases |
 
 mod follow;
+mod left_behind;
 mod releases;
 mod stop;
 mod switch;
@@ -20,6 +21,7 @@ use std::time::Duration;
 use support::client::{channel, get, hash, kv, put, revision};
 use support::cluster::Cluster;
 use support::ctl::{self, ctl, try_ctl};
+use support::program::output;
 use support::server::{Launch, MemberAddresses, Server, program_under_test};
 use support::skip::oracle;
 use support::wait;
@@ -56,7 +58,9 @@ fn restored(file: &Path, dir: &Path, size: usize, more: &[&str], extra: &[&str])
         let mut restore = ctl::command_line("unused:1", "snapshot restore");
         restore.arg(file).args(more).arg("--data-dir").arg(&data_dir);
         restore.args(["--name", &addresses.name, "--initial-cluster", &initial.join(",")]);
-        ctl::stdout(restore.args(["--initial-advertise-peer-urls", &addresses.peer_url]));
+        let printed = output(restore.args(["--initial-advertise-peer-urls", &addresses.peer_url]));
+        let warnings = String::from_utf8(printed.stderr).unwrap();
+        assert_eq!(warnings.contains("had other members"), !more.contains(&"--copy"), "{warnings}");
         let extra = if size == 1 { &[extra, &SHORT_ELECTIONS].concat() } else { extra };
         let alone = Launch::alone(&program_under_test(), &data_dir, extra);
         Server::launch(Launch { addresses: addresses.clone(), all: all.clone(), ..alone })

@@ -325,21 +325,6 @@ async fn changed_users_stop_a_switch() {
 }
 
 #[tokio::test]
-async fn data_of_other_apis_is_left_behind_only_on_request() {
-    let source = Cluster::start(&program_under_test(), 1);
-    let from = source.members[0].endpoint().to_owned();
-    let trial = Trial::of(source, &[]);
-    ctl(&from, "user add ana:x");
-    ctl(&from, "dynamodb create-access-key ana");
-    for line in ["follow --once", "switch --yes --ignore-user-changes"] {
-        let error = trial.migrate(line).unwrap_err();
-        assert!(error.contains("access keys") && error.contains("--leave-behind"), "{error}");
-    }
-    trial.migrate("follow --once --leave-behind").unwrap();
-    try_put(&from, "not fenced").await.unwrap();
-}
-
-#[tokio::test]
 async fn watch_of_the_client_library_continues_on_the_copy() {
     let mut trial = Trial::of(Cluster::start(&program_under_test(), 1), &[]);
     // The watch begins at the source, because it cannot reach the copy yet.

@@ -71,7 +71,7 @@ pub(crate) struct SwitchArgs {
     /// Switch although users or roles have changed since the snapshot; the copy keeps the old ones
     #[arg(long)]
     pub(super) ignore_user_changes: bool,
-    /// Accept that the copy lacks the data of Quorate's other APIs, such as Redis keys
+    /// Accept that the copy lacks the keys of etcd's API v2, or Quorate's recent purges and the data of its other APIs
     #[arg(long)]
     pub(super) leave_behind: bool,
 }

@@ -10,6 +10,7 @@
 //! - [`leases`]: copies the leases
 //! - [`hashes`], [`users`]: compare both sides
 //! - [`release`]: whether a copy can replace the source. [`version`]: the release of its oldest member
+//! - [`left_behind`]: the data that is not copied
 //! - [`fence`]: stops the writes of the source
 //! - [`members`], [`observers`]: whether the source is stopped. [`confirmations`]: asks where that cannot be seen
 //! - [`stop`]: runs the operator's [`command`], and waits for the stop. [`note`]: what a later run needs to know of that
@@ -25,6 +26,7 @@ mod fence;
 mod follower;
 mod hashes;
 mod leases;
+mod left_behind;
 mod members;
 mod note;
 mod observers;

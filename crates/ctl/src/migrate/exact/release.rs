@@ -1,15 +1,13 @@
-//! What the source must be and have, so that a copy can replace it.
+//! What the source must be, so that a copy can replace it.
 
 use quorate_proto::etcdserverpb::StatusResponse;
+use quorate_proto::quorate::operate::OutlookRequest;
 use quorate_proto::quorate::operate::copy_state::Phase;
 use quorate_proto::quorate::operate::operate_client::OperateClient;
-use quorate_proto::quorate::operate::retention_client::RetentionClient;
-use quorate_proto::quorate::operate::{ListRetentionRequest, OutlookRequest, RetentionRule};
 use quorate_state::level::V0_7;
 use tonic::Response;
 
 use super::cluster::{Cluster, is_unknown};
-use super::sides::Sides;
 use super::version::{self, Version};
 use crate::client::metrics::MetricsPage;
 use crate::error::Error;
@@ -23,37 +21,6 @@ const ETCD_VERSION_WITH_FIRM_FENCE: Version = (3, 6);
 /// More than the largest request that etcd recommends. A fenced database does not grow, so only a request can exceed the
 /// quota.
 const QUOTA_MARGIN_BYTES: f64 = 12e6;
-
-/// What a source of Quorate has and the copy lacks, because no watch reports it. `None` if there is nothing.
-pub(super) async fn data_left_behind(sides: &Sides) -> Result<Option<String>, Error> {
-    let Some(status) = sides.source.copy_status().await? else { return Ok(None) };
-    let mut kinds = status.other_data;
-    if retention_rules(&sides.source).await? != retention_rules(&sides.copy).await? {
-        kinds.push("changed retention rules".to_owned());
-    }
-    Ok((!kinds.is_empty())
-        .then(|| format!("the source has data that is not copied: {}", kinds.join(", "))))
-}
-
-/// Fails if data would be lost, unless the operator has agreed to that.
-pub(super) async fn check_data(sides: &Sides, leaves_behind: bool) -> Result<(), Error> {
-    match data_left_behind(sides).await? {
-        Some(text) if leaves_behind => sides.source.client.warn(&text),
-        Some(text) => {
-            let hint = "Pass --leave-behind to go on without it. To keep it, replace the members one by one instead.";
-            return Err(Error::Hinted { text, hint: hint.to_owned() });
-        }
-        None => {}
-    }
-    Ok(())
-}
-
-async fn retention_rules(cluster: &Cluster) -> Result<Vec<Option<RetentionRule>>, Error> {
-    let listed = cluster.call(&ListRetentionRequest {}, |session, request| async move {
-        RetentionClient::new(session.channel).list(request).await
-    });
-    Ok(listed.await?.rules.into_iter().map(|status| status.rule).collect())
-}
 
 /// Fails unless the fence stops all new revisions of the source.
 pub(super) async fn check_fence(source: &Cluster) -> Result<(), Error> {

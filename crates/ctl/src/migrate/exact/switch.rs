@@ -33,7 +33,7 @@ use super::note::{self, Note};
 use super::observers::Observers;
 use super::sides::{LOST_COPY, Progress, Sides};
 use super::stop::{DISARMED, Outcome, Sealed, WRITTEN};
-use super::{hashes, leases, members, opened, release, users};
+use super::{hashes, leases, left_behind, members, opened, release, users};
 use crate::client::now;
 use crate::commands::keys::history::Time;
 use crate::error::Error;
@@ -167,6 +167,11 @@ impl Switch<'_> {
             self.check_source(None).await?;
             let hash = hashes::compare(follower).await?;
             eprintln!("Both sides have the hash {} at revision {}.", hash.hash, hash.hash_revision);
+            left_behind::check(
+                sides,
+                left_behind::search(sides, &members).await?,
+                self.args.leave_behind,
+            )?;
             self.ask(&members).await?;
         }
         Ok(Survey { listed, members })
@@ -247,7 +252,11 @@ impl Switch<'_> {
                 return Err(Error::General(WRITTEN.to_owned()));
             }
         }
-        release::check_data(self.sides, self.args.leave_behind).await?;
+        left_behind::check(
+            self.sides,
+            left_behind::other_data(self.sides).await?,
+            self.args.leave_behind,
+        )?;
         let users = users::compare(self.sides).await?;
         if !self.args.ignore_user_changes {
             users.require_equal()?;
@@ -277,6 +286,12 @@ impl Switch<'_> {
             }
         }
         eprintln!("  4. open the copy for writes. After that, the switch cannot be canceled.");
+        if self.sides.source.copy_status().await?.is_some() {
+            // The search finds neither the names that a purge forgets, nor a purge from now on.
+            eprintln!(
+                "Purges are not copied. Afterwards, repeat each `quoratectl retention purge` since the snapshot."
+            );
+        }
         if self.args.yes {
             Ok(())
         } else {

@@ -13,7 +13,7 @@ use super::cluster::Patience;
 use super::fence::Fences;
 use super::follower::{Follower, POLL};
 use super::sides::{Progress, Sides};
-use super::{hashes, leases, opened, release, users};
+use super::{hashes, leases, left_behind, members, opened, users};
 use crate::client::now;
 use crate::error::Error;
 use crate::flags::GlobalFlags;
@@ -85,7 +85,9 @@ async fn keep_following(sides: &Sides, args: &FollowArgs) -> Result<String, Erro
 
 async fn attach_and_follow(sides: &Sides, args: &FollowArgs) -> Result<String, Error> {
     let is_strict = args.copying.strict;
-    release::check_data(sides, args.leave_behind).await?;
+    left_behind::check(sides, left_behind::other_data(sides).await?, args.leave_behind)?;
+    // These keys matter only for the switch, but their clients may take long to change.
+    left_behind::check(sides, left_behind::v2_keys(&sides.source, &[]).await?, true)?;
     let progress = hashes::attach(sides).await?;
     eprintln!("Following the source from revision {}.", progress.revision);
     let follower = Follower::new(sides, &progress, is_strict);
@@ -175,8 +177,8 @@ async fn survey(
     if is_strict {
         users.require_equal()?;
     }
-    let warnings: Vec<String> =
-        users.warning().into_iter().chain(release::data_left_behind(sides).await?).collect();
+    let other_data = left_behind::other_data(sides).await?.map(|data| data.warning());
+    let warnings: Vec<String> = users.warning().into_iter().chain(other_data).collect();
     warnings.iter().filter(|it| !warned.contains(it)).for_each(|it| sides.source.client.warn(it));
     *warned = warnings;
     Ok(())
@@ -244,8 +246,10 @@ pub(super) async fn compare(
         writeln!(out, "The keys and their history are equal: {result}.")?;
     }
     users.require_equal()?;
-    for warning in users.warning().into_iter().chain(release::data_left_behind(&sides).await?) {
-        sides.source.client.warn(&warning);
-    }
+    users.warning().inspect(|text| sides.source.client.warn(text));
+    let members = members::survey(&sides.source, &members::list(&sides).await?).await;
+    let found =
+        [left_behind::other_data(&sides).await?, left_behind::search(&sides, &members).await?];
+    left_behind::check(&sides, found.into_iter().flatten(), true)?;
     Ok(writeln!(out, "Both sides are equal: {result}, and the same users and roles.")?)
 }

@@ -243,7 +243,8 @@ pub(crate) fn create(
         // The member needs as much again for the import.
         check_space(&part, size_of_files(&part)?)?;
         let members = source.members.map_or_else(|| Members::of_file(&part.join("db")), Ok)?;
-        if args.machine_members.is_none() {
+        // A copy runs beside the members of its snapshot.
+        if args.machine_members.is_none() && !source.is_copy {
             members.warn_unless(&cluster, args.members_from_settings);
         }
         let mut plan = json!({
