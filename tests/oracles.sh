@@ -5,6 +5,7 @@
 #
 #   variables                            program          from
 #   ETCD_SERVER, ETCDCTL, ETCDUTL        etcd 3.7         its Go modules; needs go
+#   ETCD_3_5_SERVER, ETCD_3_6_SERVER     etcd 3.5, 3.6    the same; only with QUORATE_EVERY_ETCD=1
 #   ETCD_3_4_SERVER                      etcd 3.4         Debian 12
 #   REDIS_SERVER                         Redis 7.4        conda-forge; needs micromamba
 #   REDIS_8_SERVER                       Redis 8.8        conda-forge; needs micromamba
@@ -65,6 +66,12 @@ start_zookeeper() {
 if "$here/interop/etcd-oracle.sh" "$tools/etcd"; then
     export ETCD_SERVER=$tools/etcd/etcd ETCDCTL=$tools/etcd/etcdctl ETCDUTL=$tools/etcd/etcdutl
 fi
+# Each takes a minute or more to build, so only the long tests ask for them.
+for minor in 5 6; do
+    if [ "${QUORATE_EVERY_ETCD:-}" = 1 ] && "$here/interop/etcd-oracle.sh" "$tools/etcd-3.$minor" "3.$minor"; then
+        export "ETCD_3_${minor}_SERVER=$tools/etcd-3.$minor/etcd"
+    fi
+done
 # In a subshell, so that PATH keeps no etcd.
 if old_etcd=$(need_unpacked etcd etcd-server && command -v etcd) && "$old_etcd" --version | grep -q 'Version: 3\.4\.'; then
     export ETCD_3_4_SERVER=$old_etcd

@@ -1,21 +1,21 @@
 #!/bin/sh
-# Builds etcd, etcdctl and etcdutl 3.7.1 from their published Go modules into a directory.
+# Builds etcd, etcdctl and etcdutl 3.7.1 from their published Go modules into a directory. With RELEASE, which is 3.5 or
+# 3.6, it builds only the etcd of that release.
 #
-#   tests/interop/etcd-oracle.sh DIR
+#   tests/interop/etcd-oracle.sh DIR [RELEASE]
 #
-# The versions and checksums of all modules are pinned by go.mod and go.sum next to this script. Does nothing if the
-# binaries exist in the expected version. Requires Go.
+# The versions and checksums of all modules are pinned by go.mod and go.sum in oracle/ or oracle/RELEASE/, next to this
+# script. Does nothing if the binaries exist in the expected version. Requires Go.
 set -eu
 
-version=3.7.1
-
-if [ $# -ne 1 ]; then
-    echo "usage: $0 DIR" >&2
+if [ $# -ne 1 ] && [ $# -ne 2 ]; then
+    echo "usage: $0 DIR [RELEASE]" >&2
     exit 2
 fi
 mkdir -p "$1"
 folder=$(cd "$1" && pwd)
-source=$(cd "$(dirname "$0")/oracle" && pwd)
+source=$(cd "$(dirname "$0")/oracle/${2:-}" && pwd)
+version=$(sed -n 's,.*go\.etcd\.io/etcd/server/v3 v\([0-9.]*\).*,\1,p' "$source/go.mod")
 
 # Whether the binary $1 exists and reports the expected version.
 is_built() {
@@ -30,5 +30,6 @@ build() {
 
 cd "$source"
 build etcd go.etcd.io/etcd/server/v3 --version
+[ $# -eq 1 ] || exit 0
 build etcdctl go.etcd.io/etcd/etcdctl/v3 version
 build etcdutl go.etcd.io/etcd/etcdutl/v3 version

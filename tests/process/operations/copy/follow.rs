@@ -102,6 +102,20 @@ async fn copy_of_etcd_3_7_survives_faults() {
 
 #[tokio::test]
 #[ignore = "slow"]
+async fn copy_of_etcd_3_6_survives_faults() {
+    let Some(etcd) = etcd("ETCD_3_6_SERVER") else { return };
+    copy_survives_faults(&etcd).await;
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn copy_of_etcd_3_5_survives_faults() {
+    let Some(etcd) = etcd("ETCD_3_5_SERVER") else { return };
+    copy_survives_faults(&etcd).await;
+}
+
+#[tokio::test]
+#[ignore = "slow"]
 async fn copy_of_etcd_3_4_survives_faults() {
     let Some(etcd) = etcd("ETCD_3_4_SERVER") else { return };
     copy_survives_faults(&etcd).await;

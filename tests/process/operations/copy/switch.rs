@@ -132,6 +132,20 @@ async fn switch_from_etcd_3_7_is_killed_after_each_step() {
 
 #[tokio::test]
 #[ignore = "slow"]
+async fn switch_from_etcd_3_6_is_killed_after_each_step() {
+    let Some(etcd) = etcd("ETCD_3_6_SERVER") else { return };
+    switch_is_killed_after_each_step(&etcd).await;
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn switch_from_etcd_3_5_is_killed_after_each_step() {
+    let Some(etcd) = etcd("ETCD_3_5_SERVER") else { return };
+    switch_is_killed_after_each_step(&etcd).await;
+}
+
+#[tokio::test]
+#[ignore = "slow"]
 async fn switch_from_etcd_3_4_is_killed_after_each_step() {
     let Some(etcd) = etcd("ETCD_3_4_SERVER") else { return };
     switch_is_killed_after_each_step(&etcd).await;
