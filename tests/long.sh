@@ -21,7 +21,7 @@
 #               Also, a share that one object fills is loaded within the memory
 #   fuzz        random input for every decoder, 30 seconds each
 #   sanitizers  the tests of scripts and their fuzzer, with Lua under ASan and UBSan
-#   clients     real clients, applications of Redis libraries, and kube-apiserver; the move from etcd at full size
+#   clients     real clients, applications of Redis libraries, and kube-apiserver; the move from etcd 3.5 to 3.7
 #   docker      README's `docker run` and Compose, under a real Docker; needs root, and is skipped without cgroup v1
 #   kubernetes  the Helm sections of the manual, with lost nodes, in a real Kubernetes; needs the same.
 #               QUORATE_PARTS selects tests by name; see tests/containers/run.sh
@@ -66,7 +66,8 @@ step_gate() {
 }
 
 step_slow() {
-    QUORATE_KILLS=${QUORATE_KILLS:-50} tests/oracles.sh tests/run.sh "${build[@]}" --suite=slow --tests --slow
+    QUORATE_KILLS=${QUORATE_KILLS:-50} QUORATE_EVERY_ETCD=1 \
+        tests/oracles.sh tests/run.sh "${build[@]}" --suite=slow --tests --slow
 }
 
 step_sim() { QUORATE_SIM_SEEDS=$(fresh_seeds 2000) run --success-output=immediate sim::; }
@@ -106,6 +107,7 @@ step_strict() {
     run --test-threads=1 --success-output=immediate durability::crash:: cluster::replacement:: \
         election::random_faults:: etcd::lease::busy:: rollout::many_reporters turns_scale::
     tests/interop/move.sh "$programs" full
+    tests/interop/move.sh "$programs" dead
     tests/releases.sh --last rolling_upgrade_can_be_reverted
 }
 
@@ -126,6 +128,10 @@ step_clients() {
     tests/interop/kube_apiserver.sh "$programs"
     tests/interop/move.sh "$programs" full
     tests/interop/move.sh "$programs" kubernetes
+    for release in 3.5 3.6; do
+        tests/interop/move.sh "$programs" quick "$release"
+        tests/interop/move.sh "$programs" dead "$release"
+    done
     tests/report.sh ran 3
 }
 

@@ -2,12 +2,13 @@
 # Moves three members of a real etcd, with TLS and behind HAProxy, to Quorate with the commands of
 # docs/guide-move-from-etcd.md, while clients keep running.
 #
-#   tests/interop/move.sh DIR [CASE]
+#   tests/interop/move.sh DIR [CASE [RELEASE]]
 #
-# DIR contains the programs quorate and quoratectl. CASE is one of:
+# DIR contains the programs quorate and quoratectl. RELEASE is 3.5 or 3.6, for another etcd than 3.7. CASE is one of:
 #
 #   quick        the default: Go clients with passwords, 2 MiB and 20 leases, after a switch that is canceled
 #   full         the same clients, 100 MiB and 1,000 leases
+#   dead         as quick, but one of etcd's machines drops all packets, and no switch is canceled
 #   kubernetes   kube-apiserver and `kubectl get --watch`
 #
 # go/move/, next to this script, has the clients and their checks. They print how long writes have paused. With
@@ -20,11 +21,12 @@ set -euo pipefail
 
 programs=$(cd "${1:?the directory of the programs quorate and quoratectl}" && pwd)
 case=${2:-quick}
+release=${3:-}
 case $case in
-    quick) mebibytes=2 leases=20 ;;
+    quick | dead) mebibytes=2 leases=20 ;;
     full) mebibytes=100 leases=1000 ;;
     kubernetes) ;;
-    *) echo "usage: $0 DIR [quick | full | kubernetes]" >&2 && exit 2 ;;
+    *) echo "usage: $0 DIR [quick | full | dead | kubernetes] [3.5 | 3.6]" >&2 && exit 2 ;;
 esac
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 repository=$PWD
@@ -38,6 +40,8 @@ export CGO_ENABLED=0 GOFLAGS=-mod=readonly
 install_tools() {
     need_debian go golang-go && go -C tests/interop/go mod download && tests/interop/etcd-oracle.sh "$tools/etcd" &&
         need_debian haproxy haproxy && need_debian openssl openssl || return
+    [ -z "$release" ] || tests/interop/etcd-oracle.sh "$tools/etcd-$release" "$release" || return
+    [ "$case" != dead ] || need_debian python3 python3 || return
     [ "$case" = kubernetes ] || return 0
     need_conda kube-apiserver kubernetes-server=1.34 && need_conda kubectl kubernetes-client=1.34
 }
@@ -49,16 +53,18 @@ fi
 # Only a failing run waits this long for a step.
 step_seconds_max=300
 scratch=$(mktemp -d)
-export MACHINES=$scratch/machines QUORATE_DEFAULT_FLAGS=$small_segments
+export MACHINES=$scratch/machines UNITS=$repository/deploy QUORATE_DEFAULT_FLAGS=$small_segments
 # The guide's network 10.0.0.0/16 becomes this one, and its ports become free ones.
 network=127.$((RANDOM % 200 + 20))
-mapfile -t ports < <(free_ports 3)
-client_port=${ports[0]} peer_port=${ports[1]} apiserver_port=${ports[2]}
+mapfile -t ports < <(free_ports 4)
+client_port=${ports[0]} peer_port=${ports[1]} apiserver_port=${ports[2]} rehearsal_port=${ports[3]}
 balancer=$network.0.100
+confirmations=
+follow_log=$MACHINES/$network.0.1/quorate-follow.log
 
 mkdir "$scratch/bin"
 go -C tests/interop/go build -o "$scratch/bin/clients" ./move
-ln -s "$programs"/quorate{,ctl} "$tools/etcd/etcd" "$scratch/bin/"
+ln -s "$programs"/quorate{,ctl} "$tools/etcd${release:+-$release}/etcd" "$tools/etcd/etcdctl" "$scratch/bin/"
 for name in ssh scp; do ln -s "$repository/tests/interop/move/machine.sh" "$scratch/bin/$name"; done
 PATH=$scratch/bin:$PATH
 cd "$scratch"
@@ -68,8 +74,8 @@ clean_up() {
     mapfile -t children < <(jobs -p)
     [ ${#children[@]} -eq 0 ] || { kill "${children[@]}" && wait; } 2>/dev/null || true
     [ "$status" -eq 0 ] || tail -n 8 ./*.log "$MACHINES"/*/*.log | cut -c-300 >&2 || true
-    rm -f "$MACHINES"/*/unreachable
-    for machine in "$MACHINES"/*; do ssh "root@${machine##*/}" 'stop etcd; stop quorate' || true; done
+    rm -f "$MACHINES"/*/{unreachable,dead}
+    for machine in "$MACHINES"/*; do ssh "root@${machine##*/}" 'stop quorate-follow; stop etcd; stop quorate' || true; done
     rm -rf "$scratch"
 }
 trap clean_up EXIT
@@ -95,7 +101,8 @@ block() {
         END { if (!was_found) print "echo \"the guide lacks block " wanted " of " heading "\"; exit 1" }
     ' "$repository/docs/guide-move-from-etcd.md" |
         sed -E -e "s/\b10\.0\./$network./g; s/:2379\b/:$client_port/g; s/:2380\b/:$peer_port/g" \
-            -e 's/subjectAltName=/&IP:127.0.0.1,/; s/migrate switch/& --yes/'
+            -e "s/:12379\b/:$rehearsal_port/g; s/migrate switch/& --yes $confirmations/" \
+            -e 's/subjectAltName=/&IP:127.0.0.1,/'
 }
 
 # Starts block $2 of the section $1 in the background, with its output in $3.log. `timeout` passes signals on to all of
@@ -194,20 +201,45 @@ try_and_compare() {
     mkdir -p "$MACHINES/$network".0.{1,2,3}/{etc/default,etc/quorate/tls,var/lib/quorate}
     run_block Try 1
     run_block Try 2
-    start_block Try 3 follow
-    follow_pid=$!
+    run_block Try 3
     # Otherwise the hashes of both commands could hold up two members of etcd at once.
-    eventually grep -q 'Following the source' follow.log
+    eventually grep -q 'Following the source' "$follow_log"
     run_block Compare 1
     grep -q 'Both sides are equal' block.log || fail "compare has printed: $(cat block.log)"
+}
+
+rehearse() {
+    ln -s certs/client/tls.crt app.crt
+    ln -s certs/client/tls.key app.key
+    PASSWORD=app-secret run_block Rehearse 1
+    [ "$case" = kubernetes ] || grep -q '^/app/' block.log || fail "the client has read: $(cat block.log)"
+    run_block Rehearse 2
+    [ "$(grep -c ' ok$' block.log)" = 3 ] || fail "the rehearsal of the logins has printed: $(cat block.log)"
+}
+
+# Kills e3, and lets its ports drop all packets: Linux ignores new connections while the backlog of a listener is full.
+lose_a_machine() {
+    ssh "root@$network.1.3" 'stop etcd'
+    touch "$MACHINES/$network.1.3/dead"
+    python3 -c '
+import signal, socket, sys
+addresses = [(sys.argv[1], int(port)) for port in sys.argv[2:]]
+listeners = [socket.create_server(address, backlog=0) for address in addresses]
+fillers = [socket.socket() for address in addresses]
+for filler, address in zip(fillers, addresses):
+    filler.setblocking(False)
+    filler.connect_ex(address)
+signal.pause()' "$network.1.3" "$client_port" "$peer_port" &
+    eventually grep -q 'etcd/e3 is DOWN' haproxy.log
+    eventually etcdctl put after-loss 1
+    confirmations=--confirm-stopped=e3
 }
 
 # The stop script misses one machine, so the switch waits until it is interrupted.
 cancel_a_switch() {
     local switch_pid cancel_pid
     touch "$MACHINES/$network.1.3/unreachable"
-    run_block Switch 1
-    start_block Switch 2 canceled
+    start_block Switch 1 canceled
     switch_pid=$!
     for number in 1 2; do
         eventually ssh "root@$network.1.$number" '! is_running etcd'
@@ -224,16 +256,16 @@ cancel_a_switch() {
     run_block Compare 1
 }
 
-# Switches with the stop script of the section $1.
+# Switches with the command of the section $1.
 switch() {
-    run_block "$1" 1
     ask progress
-    run_block Switch 2
+    run_block "$1" 1
     cat block.log
+    rm -f "$MACHINES"/*/dead
     for number in 1 2 3; do
         ssh "root@$network.1.$number" '! is_running etcd' || fail "e$number still runs"
     done
-    wait "$follow_pid" || fail 'follow has failed'
+    eventually grep -q 'The copy has opened' "$follow_log"
     ask progress
     ask verify
     wait "$clients_pid"
@@ -250,19 +282,20 @@ if [ "$case" = kubernetes ]; then
     start_apiserver
     start_clients kubernetes "https://127.0.0.1:$apiserver_port"
     try_and_compare
+    rehearse
     switch 'A Kubernetes control plane'
 else
     add_users >/dev/null
     clients fill "https://$balancer:$client_port" "$mebibytes"
-    if [ "$case" = quick ]; then
-        # The clients start afterwards, because their leases need not outlast an etcd without a majority.
-        try_and_compare
-        cancel_a_switch
-        start_clients etcd "https://$balancer:$client_port" "$leases"
-    else
-        start_clients etcd "https://$balancer:$client_port" "$leases"
-        try_and_compare
-    fi
+    [ "$case" != full ] || start_clients etcd "https://$balancer:$client_port" "$leases"
+    try_and_compare
+    rehearse
+    case $case in
+        quick) cancel_a_switch ;;
+        dead) lose_a_machine ;;
+    esac
+    # These clients start last, because their leases need not outlast an etcd without a majority.
+    [ "$case" = full ] || start_clients etcd "https://$balancer:$client_port" "$leases"
     switch Switch
 fi
 "$repository/tests/report.sh" ran 1
