@@ -21,6 +21,7 @@ use crate::error::{Error, Failure, root_cause};
 use crate::transport::connector::{Connector, RETRY_PAUSE, backoff};
 use crate::transport::current::Current;
 use crate::transport::dial::Dialer;
+use crate::transport::refusal::Refusal;
 use crate::transport::session::{Session, require_leader};
 use crate::transport::settings::{Notice, Settings};
 use crate::transport::status;
@@ -198,7 +199,7 @@ impl Client {
             // The request had no effect, so even a write may be retried.
             return Next::LogInAgain;
         }
-        if settings.waits_for_leader && status::is_overloaded(error) {
+        if settings.waits_for_leader && Refusal::Overloaded.is(error) {
             return Next::BackOff;
         }
         // A single endpoint may be a load balancer, behind which the probes find another member.
@@ -207,10 +208,10 @@ impl Client {
             return Next::GiveUp;
         }
         let is_retried = match (repeat, settings.waits_for_leader) {
-            _ if status::is_learner(error) => has_alternatives,
+            _ if Refusal::Learner.is(error) => has_alternatives,
             (Repeat::Safe, true) => status::is_member_failure(error),
             (Repeat::Safe, false) => status::is_unavailable(error),
-            (Repeat::Never, true) => status::is_unsent(error) || status::is_no_leader(error),
+            (Repeat::Never, true) => status::is_unsent(error) || Refusal::NoLeader.is(error),
             (Repeat::Never, false) => status::is_unsent(error),
         };
         if is_retried { Next::FailOver } else { Next::GiveUp }

@@ -4,6 +4,7 @@ use std::fmt;
 
 use tonic::{Code, Status};
 
+use crate::transport::refusal::Refusal;
 use crate::transport::status;
 
 /// The failure of an operation.
@@ -64,7 +65,7 @@ impl Error {
     pub fn is_compacted(&self) -> bool {
         match self {
             Self::Compacted { .. } => true,
-            Self::Rpc(status) => status.message().ends_with("required revision has been compacted"),
+            Self::Rpc(status) => Refusal::Compacted.is(status),
             _ => false,
         }
     }

@@ -15,6 +15,7 @@ use tonic::{Request, Response, Status};
 use crate::client::{Client, Repeat};
 use crate::clock::{now, uptime};
 use crate::error::Error;
+use crate::transport::refusal::Refusal;
 use crate::transport::session::Session;
 use crate::transport::status;
 
@@ -68,7 +69,7 @@ impl Attempts {
             self.in_doubt.lock().pop();
         }
         match result {
-            Err(error) if status::has_no_room_for_id(&error) => Ok(Response::new(None)),
+            Err(error) if Refusal::NoRoomForId.is(&error) => Ok(Response::new(None)),
             result => result.map(|response| response.map(Some)),
         }
     }

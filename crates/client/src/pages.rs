@@ -7,6 +7,7 @@ use tonic::Code;
 
 use crate::client::Client;
 use crate::error::Error;
+use crate::transport::refusal::Refusal;
 
 /// Keys per page, unless the request has a limit.
 const PAGE_KEYS: i64 = 1000;
@@ -70,7 +71,6 @@ impl Pages {
 /// Whether a response was too large for the member or for the client.
 fn is_too_large(error: &Error) -> bool {
     error.status().is_some_and(|status| {
-        status.code() == Code::ResourceExhausted
-            || status.message().contains("decoded message length too large")
+        status.code() == Code::ResourceExhausted || Refusal::TooLargeToDecode.is(status)
     })
 }

@@ -19,6 +19,7 @@ use tonic::Status;
 
 use crate::client::Client;
 use crate::error::Error;
+use crate::transport::refusal::Refusal;
 use crate::transport::session::Session;
 use crate::transport::status;
 
@@ -104,7 +105,7 @@ impl Position {
         let key = witness.map_or(&request.key, |(key, _)| key).clone();
         let found = match client.range(&RangeRequest { key, revision, ..Default::default() }).await
         {
-            Err(Error::Rpc(status)) if status.message().ends_with("is a future revision") => {
+            Err(Error::Rpc(status)) if Refusal::FutureRevision.is(&status) => {
                 return Err(Error::HistoryChanged);
             }
             read => read?.kvs.first().map(|kv| fingerprint(kv.mod_revision, &kv.value)),

@@ -27,6 +27,9 @@ pub use crate::client::Repeat;
 pub use crate::pages::Pages;
 pub use crate::range::{prefix_end, prefix_range};
 pub use crate::transport::dial::{Address, Dialer, Socket, TlsMode, Transport};
+// For `quoratectl`, which is released together with this crate. It is not part of the stable interface.
+#[doc(hidden)]
+pub use crate::transport::refusal::Refusal;
 pub use crate::transport::session::Session;
 pub use crate::transport::status::is_certificate_refused;
 pub use crate::watcher::{End, Leader, Watcher, outgoing};

@@ -27,6 +27,7 @@ use crate::error::Error;
 use crate::position::Position;
 use crate::transport::connector::backoff;
 use crate::transport::current::IDLE_PROBE_TIMEOUTS;
+use crate::transport::refusal::Refusal;
 use crate::transport::session::{Session, require_leader};
 use crate::transport::settings::Notice;
 use crate::transport::status;
@@ -404,15 +405,15 @@ impl Plan {
     }
 
     fn is_final(&self, error: &Status) -> bool {
-        if status::is_no_leader(error) {
+        if Refusal::NoLeader.is(error) {
             return self.leader == Leader::Required;
         }
         let is_temporary = status::is_transport(error)
             || matches!(error.code(), Code::Unavailable | Code::Internal)
             || (self.client.settings().waits_for_leader
                 && (status::is_member_failure(error)
-                    || status::is_overloaded(error)
-                    || status::is_learner(error)));
+                    || Refusal::Overloaded.is(error)
+                    || Refusal::Learner.is(error)));
         !is_temporary
     }
 }

@@ -3,6 +3,7 @@
 use std::io;
 use std::path::Path;
 
+use quorate_client::raw::Refusal;
 use tonic::{Code, Status};
 
 use crate::hints;
@@ -151,11 +152,13 @@ impl Error {
         match self {
             Self::Deadline => true,
             Self::Connection(error) => error.is_late(),
-            Self::Rpc(status) => ["etcdserver: request timed out", NO_LEADER]
-                .iter()
-                .any(|text| status.message().starts_with(text)),
-            _ => false,
+            _ => self.is(Refusal::TimedOut) || self.is(Refusal::NoLeader),
         }
+    }
+
+    /// Whether a call has failed with `refusal`.
+    pub(crate) fn is(&self, refusal: Refusal) -> bool {
+        matches!(self, Self::Rpc(status) if refusal.is(status))
     }
 
     /// Whether `main` prints nothing.
@@ -237,7 +240,29 @@ fn status_text(status: &Status) -> String {
 
 #[cfg(test)]
 mod tests {
+    use quorate_state::{CopyError, RequestError};
+
     use super::*;
+
+    /// The client cannot depend on the server's crates, so this is where both meet.
+    #[test]
+    fn client_recognizes_the_texts_of_the_server() {
+        for (error, refusal) in [
+            (RequestError::Compacted, Refusal::Compacted),
+            (RequestError::Evicted, Refusal::Compacted),
+            (RequestError::Purged, Refusal::Purged),
+            (RequestError::FutureRev, Refusal::FutureRevision),
+            (RequestError::LeaseExists, Refusal::LeaseExists),
+            (RequestError::LeaseNotFound, Refusal::LeaseNotFound),
+            (RequestError::NoSpace, Refusal::NoSpace),
+            (RequestError::NoMemory, Refusal::NoMemory),
+            (RequestError::RequestTooLarge, Refusal::RequestTooLarge),
+            (RequestError::RollbackTooLarge, Refusal::RollbackTooLarge),
+            (CopyError::ReadOnly.into(), Refusal::Copy),
+        ] {
+            assert!(refusal.matches(&error.to_string()), "{refusal:?}: {error}");
+        }
+    }
 
     #[test]
     fn known_errors_are_printed_without_their_code() {

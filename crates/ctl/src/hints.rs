@@ -5,6 +5,7 @@
 use std::ffi::OsString;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
+use quorate_client::raw::Refusal;
 
 /// All commands by topic, in the order in which new users need them.
 pub(crate) const TOPICS: [(&str, &[&str]); 8] = [
@@ -70,9 +71,6 @@ const OTHER_TOOLS: [(&str, &str); 42] = [
 
 /// The error of `dynamodb` for a user without permission.
 pub(crate) const NO_ROLE_FOR_TABLE: &str = "no role of the user permits the request";
-
-/// The error for a write while the quota is used up or a disk is full.
-pub(crate) const NO_SPACE: &str = "etcdserver: mvcc: database space exceeded";
 
 /// A suggestion for a command line that cannot be parsed.
 pub(crate) fn for_command_line(error: &clap::Error) -> Option<String> {
@@ -147,19 +145,19 @@ fn find_anagram(word: &str) -> Option<String> {
 /// What to do about an error of the server, by its text.
 pub(crate) fn for_server_error(text: &str) -> Option<&'static str> {
     Some(match text {
-        "etcdserver: user name is empty" => {
+        _ if Refusal::NoUser.matches(text) => {
             "Authentication is enabled: log in with --user=NAME or the variable ETCDCTL_USER."
         }
-        "etcdserver: permission denied" => {
+        _ if Refusal::PermissionDenied.matches(text) => {
             "`quoratectl user get NAME --detail` shows what a user may read and write."
         }
-        NO_SPACE => {
+        _ if Refusal::NoSpace.matches(text) => {
             "Delete keys, then run `compaction`, `defrag` and `alarm disarm`, in this order."
         }
         NO_ROLE_FOR_TABLE => {
             "Log in with --user=NAME, as a user who may read and write the key dynamodb/TABLE."
         }
-        "etcdserver: root user does not exist" => "Create it with `quoratectl user add root`.",
+        _ if Refusal::NoRootUser.matches(text) => "Create it with `quoratectl user add root`.",
         _ => return None,
     })
 }

@@ -2,7 +2,7 @@
 //!
 //! Each line is a path that users can name, and one declaration. Private modules, bodies and the names of parameters do
 //! not appear. Types are compared as they are spelled. Auto traits such as `Send`, and the output of macros other than
-//! `derive`, are not listed.
+//! `derive`, are not listed. Neither are re-exports with `#[doc(hidden)]`, which only `quoratectl` may use.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -10,8 +10,8 @@ use std::path::Path;
 
 use syn::punctuated::Punctuated;
 use syn::{
-    Attribute, FnArg, ImplItem, Item, ItemEnum, ItemImpl, ItemStruct, Signature, Token, TraitItem,
-    Type, UseTree, Visibility, parse_quote,
+    Attribute, FnArg, Ident, ImplItem, Item, ItemEnum, ItemImpl, ItemStruct, Signature, Token,
+    TraitItem, Type, UseTree, Visibility, parse_quote,
 };
 
 /// The public interface of the crate whose `lib.rs` is in `dir`.
@@ -25,6 +25,11 @@ pub(super) fn list(dir: &Path) -> BTreeSet<String> {
 
 fn parse(file: &Path) -> Vec<Item> {
     syn::parse_file(&fs::read_to_string(file).unwrap()).unwrap().items
+}
+
+fn is_doc_hidden(attribute: &Attribute) -> bool {
+    attribute.path().is_ident("doc")
+        && attribute.parse_args::<Ident>().is_ok_and(|it| it == "hidden")
 }
 
 /// The items of a crate. Paths begin with `crate`.
@@ -53,6 +58,7 @@ impl Crate {
                 Item::Struct(item) => (&item.vis, &item.ident),
                 Item::Trait(item) => (&item.vis, &item.ident),
                 Item::Type(item) => (&item.vis, &item.ident),
+                Item::Use(item) if item.attrs.iter().any(is_doc_hidden) => continue,
                 Item::Use(item) => {
                     self.add_import(module, &item.vis, "", &item.tree);
                     continue;

@@ -15,6 +15,7 @@ use crate::client::Client;
 use crate::clock::uptime;
 use crate::error::Error;
 use crate::transport::connector::backoff;
+use crate::transport::refusal::Refusal;
 use crate::transport::session::Session;
 use crate::transport::status;
 
@@ -219,7 +220,7 @@ impl<'a> Renewer<'a> {
         self.client.record_failure(session, error);
         if self.client.settings().is_token_expired(error.message()) {
             self.client.current.expire(session);
-        } else if status::is_temporary(error) && !status::is_overloaded(error) {
+        } else if status::is_temporary(error) && !Refusal::Overloaded.is(error) {
             self.client.current.fail(session);
         }
     }

@@ -17,6 +17,7 @@ use crate::cluster_id::ClusterId;
 use crate::error::{Error, Failure, root_cause};
 use crate::transport::affinity::{Affinity, Answer, Route};
 use crate::transport::dial::{Address, Dialer, TlsMode};
+use crate::transport::refusal::Refusal;
 use crate::transport::session::Session;
 use crate::transport::settings::{Credentials, Notice, Settings};
 use crate::transport::status;
@@ -162,7 +163,7 @@ impl Connector {
         match error {
             Error::Timeout(_) => true,
             Error::Login(error) if self.settings.waits_for_leader => {
-                status::is_member_failure(error) || status::is_overloaded(error)
+                status::is_member_failure(error) || Refusal::Overloaded.is(error)
             }
             Error::Login(error) => status::is_late(error),
             _ => false,
@@ -312,7 +313,7 @@ impl Connector {
     }
 
     fn record_unavailable(&self, index: usize, error: &Status) {
-        if status::is_no_leader(error) || status::is_copy(error) {
+        if Refusal::NoLeader.is(error) || Refusal::Copy.is(error) {
             self.record(index, error.message().to_owned(), false);
         }
     }
@@ -352,7 +353,7 @@ async fn authenticate(
     match AuthClient::new(channel).authenticate(request).await {
         Ok(response) => Ok(Some(response.into_inner())),
         // As in etcd, credentials are accepted while authentication is disabled.
-        Err(status) if status.message() == "etcdserver: authentication is not enabled" => Ok(None),
+        Err(status) if Refusal::AuthDisabled.is(&status) => Ok(None),
         Err(status) => Err(status),
     }
 }

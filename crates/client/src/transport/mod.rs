@@ -7,12 +7,14 @@
 //! - [`affinity`]: keeps the client with one cluster
 //! - [`connector`]: chooses a member and logs in
 //! - [`current`]: the session that all calls share, and its replacement
+//! - [`refusal`]: recognizes errors by their text
 //! - [`status`]: what a gRPC status says about a request
 
 pub(crate) mod affinity;
 pub(crate) mod connector;
 pub(crate) mod current;
 pub(crate) mod dial;
+pub(crate) mod refusal;
 pub(crate) mod session;
 pub(crate) mod settings;
 pub(crate) mod status;

@@ -17,6 +17,7 @@ use tonic::transport::Channel;
 use tonic::{Request, Status};
 
 use crate::clock::now;
+use crate::transport::refusal::Refusal;
 use crate::transport::status;
 
 /// A member that does not support request ids is asked again after this time, because the cluster may have been
@@ -96,7 +97,7 @@ impl Session {
         let mut operate = OperateClient::new(self.channel.clone());
         let seconds = match operate.features(self.request(FeaturesRequest {})).await {
             Ok(features) => features.get_ref().request_id_seconds,
-            Err(error) if status::is_member_failure(&error) || status::is_learner(&error) => {
+            Err(error) if status::is_member_failure(&error) || Refusal::Learner.is(&error) => {
                 return Err(error);
             }
             // Treat any other error as a lack of support: etcd does not know this call, and a proxy may refuse it.
@@ -141,7 +142,7 @@ impl Session {
         let mut cluster = ClusterClient::new(self.channel.clone());
         let probe = async move {
             match cluster.member_list(request).await {
-                Err(error) if status::is_member_failure(&error) || status::is_learner(&error) => {
+                Err(error) if status::is_member_failure(&error) || Refusal::Learner.is(&error) => {
                     Err(error)
                 }
                 _ => Ok(()),

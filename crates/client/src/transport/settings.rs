@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use crate::cluster_id::ClusterId;
 use crate::error::{Error, Failure};
+use crate::transport::refusal::Refusal;
 
 /// Something that a client handles by itself, but that is worth a log line.
 #[derive(Debug)]
@@ -89,15 +90,10 @@ impl Settings {
     ///
     /// As in etcd's client, an invalid or outdated token causes a retry even if the client has no credentials.
     pub(crate) fn is_token_expired(&self, refusal: &str) -> bool {
-        match (refusal, &self.credentials) {
-            (_, Credentials::Token(_)) => false,
-            ("etcdserver: user name is empty", credentials) => {
-                matches!(credentials, Credentials::Password { .. })
-            }
-            ("etcdserver: invalid auth token" | "etcdserver: revision of auth store is old", _) => {
-                true
-            }
-            _ => false,
+        match self.credentials {
+            Credentials::Token(_) => false,
+            Credentials::Password { .. } if Refusal::NoUser.matches(refusal) => true,
+            _ => Refusal::InvalidToken.matches(refusal),
         }
     }
 }

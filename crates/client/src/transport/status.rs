@@ -4,23 +4,16 @@ use std::error::Error;
 
 use tonic::{Code, ConnectError, Status, TimeoutExpired};
 
-/// The error of a member without a leader. Quorate may append a colon and the cause.
-const NO_LEADER: &str = "etcdserver: no leader";
+use crate::transport::refusal::Refusal;
 
-/// The error of a copy of another cluster, which refuses writes until it opens.
-const COPY: &str = "the cluster is a copy";
-
-const NO_ROOM_FOR_ID: &str = "too many request ids";
-
-/// Errors that are always returned before a write is executed. They are recognized by their text, because their status
-/// codes alone do not show that the write had no effect.
-const EARLY_REFUSALS: [&str; 5] = [
-    COPY,
-    "etcdserver: too many requests",
-    NO_ROOM_FOR_ID,
-    "grpc: received message larger than max",
-    // etcd's raft has not accepted the proposal.
-    "raft proposal dropped",
+/// Errors that are always returned before a write is executed. Their status codes alone do not show that.
+const EARLY_REFUSALS: [Refusal; 6] = [
+    Refusal::NoLeader,
+    Refusal::Copy,
+    Refusal::Overloaded,
+    Refusal::NoRoomForId,
+    Refusal::TooLargeToReceive,
+    Refusal::ProposalDropped,
 ];
 
 /// Whether a write certainly had no effect. Returns false if there is any doubt.
@@ -44,7 +37,7 @@ pub(crate) fn had_no_effect(status: &Status) -> bool {
         | Code::Unauthenticated
         | Code::Unimplemented => true,
         Code::OutOfRange => text.starts_with("etcdserver: "),
-        _ => is_no_leader(status) || EARLY_REFUSALS.iter().any(|early| text.starts_with(early)),
+        _ => EARLY_REFUSALS.iter().any(|early| early.matches(text)),
     }
 }
 
@@ -52,31 +45,6 @@ pub(crate) fn had_no_effect(status: &Status) -> bool {
 pub(crate) fn is_unsent(status: &Status) -> bool {
     // tonic returns this message if the channel's task has exited because its runtime was shut down.
     has_cause::<ConnectError>(status) || status.message().starts_with("Service was not ready")
-}
-
-/// Whether the member refused the request because it has no leader.
-pub(crate) fn is_no_leader(status: &Status) -> bool {
-    status.message().starts_with(NO_LEADER)
-}
-
-/// Whether the member refused the request because its cluster is a copy.
-pub(crate) fn is_copy(status: &Status) -> bool {
-    status.message().starts_with(COPY)
-}
-
-/// Whether the member refused the request because it is busy.
-pub(crate) fn is_overloaded(status: &Status) -> bool {
-    status.message() == "etcdserver: too many requests"
-}
-
-/// Whether the write was refused only because the cluster has no room to store its request id.
-pub(crate) fn has_no_room_for_id(status: &Status) -> bool {
-    status.message().starts_with(NO_ROOM_FOR_ID)
-}
-
-/// Whether a learner refused a request that only voters accept.
-pub(crate) fn is_learner(status: &Status) -> bool {
-    status.message() == "etcdserver: rpc not supported for learner"
 }
 
 /// Whether the connection failed. A timeout does not count, because it does not show that the member is unreachable.
@@ -103,22 +71,19 @@ pub(crate) fn is_member_failure(status: &Status) -> bool {
 
 /// Whether the same request may succeed later.
 pub(crate) fn is_temporary(status: &Status) -> bool {
-    let text = status.message();
+    let transient = [Refusal::Overloaded, Refusal::Learner, Refusal::NoSpace, Refusal::NotCapable];
     is_member_failure(status)
-        || is_overloaded(status)
-        || is_learner(status)
+        || transient.iter().any(|refusal| refusal.is(status))
         // etcd reports dropped proposals as `Unknown`, and the alarm CORRUPT as `DataLoss`.
         || matches!(status.code(), Code::Unknown | Code::DataLoss | Code::Aborted)
-        || (status.code() == Code::ResourceExhausted && text.contains("memory"))
-        || text == "etcdserver: mvcc: database space exceeded"
-        || text == "etcdserver: not capable"
+        || (status.code() == Code::ResourceExhausted && Refusal::NoMemory.is(status))
 }
 
 /// Whether the request timed out, or the member has no leader.
 pub(crate) fn is_late(status: &Status) -> bool {
     status.code() == Code::DeadlineExceeded
-        || status.message().starts_with("etcdserver: request timed out")
-        || is_no_leader(status)
+        || Refusal::TimedOut.is(status)
+        || Refusal::NoLeader.is(status)
 }
 
 /// Whether the [reason](crate::Failure::reason) of a failure says that the client certificate is missing or was

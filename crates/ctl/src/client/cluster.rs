@@ -8,10 +8,9 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::{BoxFuture, TryFutureExt, join_all};
 use prost::Message;
-use quorate_client::raw::{Repeat, Session};
+use quorate_client::raw::{Refusal, Repeat, Session};
 use quorate_client::{Builder, Failure, Notice};
 use quorate_proto::etcdserverpb::StatusResponse;
-use quorate_state::CopyError;
 use tokio::time::{sleep, timeout};
 use tonic::{Code, Request, Response, Status};
 
@@ -22,10 +21,6 @@ use crate::client::metrics::{self, MetricsPage};
 use crate::client::{quorum, tls};
 use crate::error::{Error, NO_LEADER};
 use crate::flags::GlobalFlags;
-use crate::hints;
-
-/// What a learner says to requests that only voters accept.
-const LEARNER: &str = "etcdserver: rpc not supported for learner";
 
 /// The probe timeout of [`Client::for_fleet`]. Leases do not depend on it, because renewals change their member sooner.
 const FLEET_PROBE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -240,13 +235,16 @@ impl Client {
 
     async fn explain(&self, error: Error, begun: Instant) -> Error {
         let failures = self.failures_since(begun);
-        let learners = failures.iter().filter(|failure| failure.reason == LEARNER).count();
-        if error.is_late() && learners == self.endpoints().count() {
-            return Status::failed_precondition(LEARNER).into();
-        }
-        let read_only = CopyError::ReadOnly.to_string();
-        if error.is_late() && failures.iter().any(|failure| failure.reason == read_only) {
-            return Status::unavailable(read_only).into();
+        let refused =
+            |refusal: Refusal| failures.iter().filter(move |it| refusal.matches(&it.reason));
+        if error.is_late() {
+            // There is one failure for each endpoint, so this finds one only if all are learners.
+            if let Some(learner) = refused(Refusal::Learner).nth(self.endpoints().count() - 1) {
+                return Status::failed_precondition(&learner.reason).into();
+            }
+            if let Some(copy) = refused(Refusal::Copy).next() {
+                return Status::unavailable(&copy.reason).into();
+            }
         }
         self.warnings.explain(&failures, error.is_late());
         if !self.warnings.explains() {
@@ -256,12 +254,10 @@ impl Client {
             self.explain_timeout(&failures).await;
         }
         match error {
-            Error::Rpc(status) if status.message() == hints::NO_SPACE => {
-                match self.full_disks().await {
-                    Some(hint) => Error::DiskFull { status, hint },
-                    None => Error::Rpc(status),
-                }
-            }
+            Error::Rpc(status) if Refusal::NoSpace.is(&status) => match self.full_disks().await {
+                Some(hint) => Error::DiskFull { status, hint },
+                None => Error::Rpc(status),
+            },
             error => error,
         }
     }

@@ -4,6 +4,7 @@ use std::ffi::OsString;
 use std::io::Write;
 
 use clap::{Args, value_parser};
+use quorate_client::raw::Refusal;
 use quorate_proto::mvccpb::KeyValue;
 use tonic::Code;
 
@@ -143,7 +144,7 @@ fn explain(error: Error) -> Error {
     let Error::Rpc(status) = &error else { return error };
     let hint = match status.code() {
         Code::PermissionDenied => "Name a --prefix that you may read.",
-        Code::OutOfRange if !status.message().ends_with("is a future revision") => {
+        Code::OutOfRange if !Refusal::FutureRevision.is(status) => {
             "Name a longer --prefix, so that all its keys have that history. `quoratectl retention list` shows the rules."
         }
         _ => return error,

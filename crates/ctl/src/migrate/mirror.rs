@@ -11,6 +11,7 @@ use std::time::Duration;
 use clap::Args;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use quorate_client::Error as ClientError;
+use quorate_client::raw::Refusal;
 use quorate_client::raw::{End, Leader, Pages, Watcher};
 use quorate_proto::etcdserverpb::kv_client::KvClient;
 use quorate_proto::etcdserverpb::request_op::Request;
@@ -287,6 +288,6 @@ impl Mirror<'_> {
 
 /// Whether the client or the member has refused a request for its size.
 fn is_too_large(error: &ClientError) -> bool {
-    let text = error.status().map_or("", Status::message);
-    text.contains("message larger than max") || text == "etcdserver: request is too large"
+    let refusals = [Refusal::RequestTooLarge, Refusal::TooLargeToReceive, Refusal::TooLargeToSend];
+    error.status().is_some_and(|status| refusals.iter().any(|refusal| refusal.is(status)))
 }

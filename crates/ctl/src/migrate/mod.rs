@@ -44,6 +44,7 @@ mod zookeeper;
 use std::io::Write;
 use std::time::Duration;
 
+use quorate_client::raw::Refusal;
 use quorate_client::raw::{End, Leader, Watcher};
 use quorate_proto::etcdserverpb::WatchCreateRequest;
 use tokio::time::{MissedTickBehavior, interval};
@@ -239,8 +240,7 @@ fn print_differences(compared: &Compared, out: &mut dyn Write) -> Result<(), Err
 /// Whether the revision that is being read was compacted. This is common if the source stores the data of Kubernetes,
 /// which compacts every five minutes.
 fn is_compacted(error: &Error) -> bool {
-    let text = "etcdserver: mvcc: required revision has been compacted";
-    matches!(error, Error::Rpc(status) if status.message() == text)
+    error.is(Refusal::Compacted)
 }
 
 fn interrupted() -> Error {

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use futures_util::stream::{self, StreamExt};
+use quorate_client::raw::Refusal;
 use quorate_proto::etcdserverpb::auth_client::AuthClient;
 use quorate_proto::etcdserverpb::kv_client::KvClient;
 use quorate_proto::etcdserverpb::lease_client::LeaseClient;
@@ -97,9 +98,7 @@ impl Side {
             LeaseClient::new(session.channel).lease_grant(request).await
         };
         match self.client.call(Repeat::Safe, &request, call).await {
-            Err(Error::Rpc(status)) if status.message().ends_with("lease already exists") => {
-                Ok(false)
-            }
+            Err(error) if error.is(Refusal::LeaseExists) => Ok(false),
             answer => answer.map(|_| true),
         }
     }
@@ -111,7 +110,7 @@ impl Side {
             LeaseClient::new(session.channel).lease_revoke(request).await
         };
         match self.client.call(Repeat::Safe, &request, call).await {
-            Err(Error::Rpc(status)) if status.message().ends_with("lease not found") => Ok(()),
+            Err(error) if error.is(Refusal::LeaseNotFound) => Ok(()),
             answer => answer.map(drop),
         }
     }

@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use quorate_client::raw::Refusal;
 use quorate_client::raw::{Leader, Watcher, prefix_range};
 use quorate_proto::etcdserverpb::kv_client::KvClient;
 use quorate_proto::etcdserverpb::{RangeRequest, WatchCreateRequest, WatchResponse};
@@ -322,7 +323,7 @@ impl<'a> Source<'a> {
 
 /// Whether a revision was compacted, or has not been reached.
 fn is_revision_missing(error: &Error) -> bool {
-    matches!(error, Error::Rpc(status) if status.message().contains("required revision"))
+    error.is(Refusal::Compacted) || error.is(Refusal::FutureRevision)
 }
 
 /// Whether the cluster refuses the client itself, for example because of a wrong password or a missing permission.

@@ -4,6 +4,7 @@ use std::ffi::OsString;
 use std::io::Write;
 
 use clap::{Args, Subcommand};
+use quorate_client::raw::Refusal;
 use quorate_proto::etcdserverpb::auth_client::AuthClient;
 use quorate_proto::etcdserverpb::{
     AuthDisableRequest, AuthEnableRequest, AuthRoleAddRequest, AuthStatusRequest,
@@ -102,8 +103,7 @@ async fn enable(client: &Client) -> Result<(), Error> {
         })
     };
     match enable().await {
-        Err(Error::Rpc(status))
-            if status.message() == "etcdserver: root user does not have root role" => {}
+        Err(error) if error.is(Refusal::NoRootRole) => {}
         answer => return answer.map(drop),
     }
     let root = || "root".to_owned();

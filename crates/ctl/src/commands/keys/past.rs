@@ -1,6 +1,7 @@
 //! Reads keys at an earlier revision: through etcd's API, or from the retained history if the revision is compacted.
 
 use bytes::Bytes;
+use quorate_client::raw::Refusal;
 use quorate_proto::etcdserverpb::{RangeRequest, RangeResponse};
 use quorate_proto::mvccpb::KeyValue;
 use quorate_proto::quorate::operate::retention_client::RetentionClient;
@@ -31,7 +32,7 @@ pub(crate) fn is_refusal(error: &Error, refusal: RequestError) -> bool {
 /// Whether `error` says that the server is etcd, or that some members run a release without the call.
 pub(crate) fn is_unsupported(error: &Error) -> bool {
     matches!(error, Error::Rpc(status)
-        if status.code() == Code::Unimplemented || status.message() == "etcdserver: not capable")
+        if status.code() == Code::Unimplemented || Refusal::NotCapable.is(status))
 }
 
 /// Returns whether `revision` is compacted. If so, prints what its retained state lacks. The user may read `key`.

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use clap::{Args, CommandFactory, FromArgMatches, Parser};
 use futures_util::stream::{FuturesUnordered, StreamExt};
+use quorate_client::raw::Refusal;
 use quorate_client::raw::{End, Leader, Watcher};
 use quorate_etcd_files::text::Lines;
 use quorate_proto::etcdserverpb::{ResponseHeader, WatchCreateRequest, WatchResponse};
@@ -229,7 +230,7 @@ async fn next_response(
             let is_leaderless = client
                 .failures_since(begun)
                 .iter()
-                .any(|failure| failure.reason.starts_with(NO_LEADER));
+                .any(|failure| Refusal::NoLeader.matches(&failure.reason));
             if is_leaderless && was_leaderless && !args.resume {
                 return Err(End::Failed(quorate_client::Error::Rpc(Status::unavailable(
                     NO_LEADER,

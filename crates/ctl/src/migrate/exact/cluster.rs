@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::LocalBoxFuture;
 use prost::Message;
+use quorate_client::raw::Refusal;
 use quorate_proto::etcdserverpb::kv_client::KvClient;
 use quorate_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use quorate_proto::etcdserverpb::{
@@ -73,7 +74,7 @@ pub(super) fn is_unknown(status: &Status) -> bool {
 }
 
 fn is_compacted(status: &Status) -> bool {
-    status.message().contains("required revision has been compacted")
+    Refusal::Compacted.is(status)
 }
 
 impl Cluster {
@@ -195,11 +196,12 @@ impl Cluster {
                     "a member of the source took {seconds} s for a hash; etcd holds up that member's clients meanwhile"
                 ));
             }
-            let is_behind = |status: &Status| status.message().ends_with("is a future revision");
             match unless(hashed, is_compacted) {
                 Ok(response) => Ok(response.into_inner()),
                 // The connection has moved to another member since the read.
-                Err(status) if is_behind(&status) => Err(Status::unavailable(status.message())),
+                Err(status) if Refusal::FutureRevision.is(&status) => {
+                    Err(Status::unavailable(status.message()))
+                }
                 Err(status) => Err(status),
             }
             .map_err(quorate_client::Error::Rpc)

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::LocalBoxFuture;
 use prost::Message;
+use quorate_client::raw::Refusal;
 use quorate_proto::mvccpb::KeyValue;
 use quorate_proto::quorate::operate::copy_change::Change;
 use tokio::sync::{Mutex, watch};
@@ -168,7 +169,7 @@ impl<'a> Follower<'a> {
                 Some(status) => {
                     // Prefer another member. This waits for a connection, which the next read does, too.
                     source.client.session(Some(&session)).now_or_never();
-                    match status.message().contains("auth") {
+                    match Refusal::InvalidToken.is(&status) {
                         // The token has expired, and the next read logs in again.
                         true => sleep(RETRY_PAUSE).await,
                         false => source.pause_after(quorate_client::Error::Rpc(status)).await?,
@@ -312,9 +313,11 @@ pub(super) async fn beside<R>(
 
 /// Why a stream has ended with `last`. If the cause is a compaction, the check before the next stream reports it.
 fn reason_of_end(last: Option<Response>) -> Status {
-    match last.map(|response| response.cancel_reason).filter(|reason| !reason.is_empty()) {
-        Some(reason) if reason.contains("permission denied") => Status::permission_denied(reason),
-        Some(reason) => Status::unavailable(reason),
-        None => Status::unavailable("its watch has ended"),
+    let reason = last.map(|response| response.cancel_reason).unwrap_or_default();
+    // etcd formats a status as the reason.
+    match reason.split_once(" desc = ").map_or(&reason[..], |(_, message)| message) {
+        "" => Status::unavailable("its watch has ended"),
+        message if Refusal::PermissionDenied.matches(message) => Status::permission_denied(message),
+        message => Status::unavailable(message),
     }
 }

@@ -6,6 +6,7 @@ use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
+use quorate_client::raw::Refusal;
 use quorate_proto::authpb::Permission;
 use quorate_proto::etcdserverpb::auth_client::AuthClient;
 use quorate_proto::etcdserverpb::{
@@ -180,7 +181,7 @@ struct Accounts {
 
 impl Accounts {
     async fn of(cluster: &Cluster) -> Result<Accounts, Error> {
-        let is_deleted = |status: &Status| status.message().ends_with("name not found");
+        let is_deleted = |status: &Status| Refusal::NameNotFound.is(status);
         let mut accounts = Accounts::default();
         let users = cluster.call(&AuthUserListRequest {}, |session, request| async move {
             AuthClient::new(session.channel).user_list(request).await

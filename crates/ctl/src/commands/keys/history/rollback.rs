@@ -12,6 +12,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use clap::Args;
+use quorate_client::raw::Refusal;
 use quorate_proto::mvccpb::Event;
 use quorate_proto::quorate::operate::history_client::HistoryClient;
 use quorate_proto::quorate::operate::retention_client::RetentionClient;
@@ -277,7 +278,7 @@ impl Rollback<'_> {
                 "another client changed a key with the prefix meanwhile; nothing was changed".to_owned(),
                 format!("Run `{again}` to see the current difference."),
             ),
-            Code::InvalidArgument if message.starts_with("the rollback is too large") => (
+            Code::InvalidArgument if error.is(Refusal::RollbackTooLarge) => (
                 message.to_owned(),
                 "Nothing was changed: a rollback is never split. Roll back longer prefixes one by one.".to_owned(),
             ),
@@ -287,17 +288,17 @@ impl Rollback<'_> {
                  `quoratectl retention set` with --max-bytes keeps more."
                     .to_owned(),
             ),
-            Code::OutOfRange if message.ends_with("has been compacted") => (
+            Code::OutOfRange if error.is(Refusal::Compacted) => (
                 format!("revision {revision} is compacted; nothing was changed"),
                 "Choose a later revision, or restore a backup elsewhere and copy the keys with `export` and `import`. \
                  `quoratectl retention list` shows the prefixes that have a longer history."
                     .to_owned(),
             ),
-            Code::OutOfRange if message.ends_with("was purged") => (
+            Code::OutOfRange if error.is(Refusal::Purged) => (
                 format!("{message}; nothing was changed"),
                 "Add --skip-purged to roll back the other keys.".to_owned(),
             ),
-            Code::OutOfRange if message.ends_with("is a future revision") => (
+            Code::OutOfRange if error.is(Refusal::FutureRevision) => (
                 format!("revision {revision} does not exist yet; nothing was changed"),
                 "`quoratectl history PREFIX --prefix` lists the revisions.".to_owned(),
             ),
@@ -307,7 +308,7 @@ impl Rollback<'_> {
                  `quoratectl user get NAME --detail` shows what a user may read and write."
                     .to_owned(),
             ),
-            Code::FailedPrecondition if message == "etcdserver: not capable" => (
+            Code::FailedPrecondition if error.is(Refusal::NotCapable) => (
                 "rollback needs Quorate 0.4.0 or later on all members; nothing was changed".to_owned(),
                 "Finish the upgrade. `quoratectl endpoint status --cluster` shows the members.".to_owned(),
             ),
