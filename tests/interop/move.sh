@@ -58,6 +58,7 @@ export MACHINES=$scratch/machines UNITS=$repository/deploy QUORATE_DEFAULT_FLAGS
 network=127.$((RANDOM % 200 + 20))
 mapfile -t ports < <(free_ports 4)
 client_port=${ports[0]} peer_port=${ports[1]} apiserver_port=${ports[2]} rehearsal_port=${ports[3]}
+export CLIENT_PORT=$client_port PEER_PORT=$peer_port
 balancer=$network.0.100
 confirmations=
 follow_log=$MACHINES/$network.0.1/quorate-follow.log

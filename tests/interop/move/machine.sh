@@ -54,6 +54,9 @@ start() {
     (
         flock --nonblock 9 || exit 0
         mapfile -t variables < <(sed -E "s,=/(etc|var)/,=$machine/\1/," "$machine$settings")
+        # The machines share this host, so each member listens on its own address, by which it finds itself in the list.
+        [ "$1" != quorate ] || variables+=("ETCD_LISTEN_CLIENT_URLS=https://${machine##*/}:${CLIENT_PORT:?}"
+            "ETCD_LISTEN_PEER_URLS=https://${machine##*/}:${PEER_PORT:?}")
         env -i PATH="$PATH" QUORATE_DEFAULT_FLAGS="${QUORATE_DEFAULT_FLAGS:-}" "${variables[@]}" "${words[@]}" \
             </dev/null >>"$machine/$1.log" 2>&1 &
         echo $! >"$machine/$1.pid"

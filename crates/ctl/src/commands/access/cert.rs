@@ -56,8 +56,8 @@ const CLOCK_TOLERANCE: Duration = Duration::from_secs(3600);
 
 /// Instructions for installing the member certificates.
 const MEMBER_STEPS: &str = "
-Copy each member's directory to /etc/quorate/tls on its machine, readable by the user `quorate`. There, use https://
-in its URLs, and set:
+Copy each member's directory to /etc/quorate/tls on its machine, readable by the user `quorate`. There, set the
+following. Any URLs in its settings must use https://.
 
   ETCD_QUORATE_TLS_DIR=/etc/quorate/tls
 ";

@@ -76,7 +76,11 @@ pub(super) fn label(member: &RosterMember) -> String {
 impl fmt::Display for Step {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let old = |member: &RosterMember| {
-            let state = if member.is_present { "" } else { " (does not respond)" };
+            let state = match member.role() {
+                Role::Joining => " (is still joining)",
+                _ if member.is_present => "",
+                _ => " (does not respond)",
+            };
             format!("{}{state}", label(member))
         };
         match self {
@@ -435,7 +439,7 @@ mod tests {
             ("1 2 3down", "456", "replace m3 with m4; replace m1 with m5; replace m2 with m6"),
             ("1 2 3 4down 5down", "126", "replace m4 with m6; remove m5; remove m3"),
             ("1 2 3 4learner", "124", "promote the learner m4; remove m3"),
-            ("1 2 3 4>2", "1356", "remove m4; replace m2 with m5; add m6"),
+            ("1 2 3 4>2", "1356", "remove m4 (is still joining); replace m2 with m5; add m6"),
             ("1 2 3 4>2", "1345", "wait until m4 has joined; add m5"),
         ] {
             assert_eq!(planned(current, list), expected, "{current} to {list}");

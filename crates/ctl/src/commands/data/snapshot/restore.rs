@@ -174,7 +174,9 @@ pub(super) fn restore(args: &RestoreArgs, out: &mut dyn Write) -> Result<(), Err
         return Err(Error::BadArgs("snapshot restore requires exactly one argument".to_owned()));
     };
     let file = PathBuf::from(path);
-    let options = &args.options;
+    // Without `--copy`, the command is etcdutl's, for which no list means a single member.
+    let members_from_settings = args.copy && args.options.initial_cluster.is_empty();
+    let options = &RestoreOptions { members_from_settings, ..args.options.clone() };
     // As above, a wrong command line leaves no mark in a directory that it has not named.
     if options.data_dir.is_empty() {
         crate::local::check(path)?;
@@ -201,6 +203,12 @@ pub(super) fn restore(args: &RestoreArgs, out: &mut dyn Write) -> Result<(), Err
     }
     writeln!(out, "Restored {} to {}", path.display(), options.data_dir().display())?;
     options.write_next_step(out)?;
+    if members_from_settings {
+        writeln!(
+            out,
+            "If the member's settings list a cluster, the copy gets those members instead."
+        )?;
+    }
     if args.copy {
         writeln!(
             out,
