@@ -156,18 +156,11 @@ impl<P: MemberFiles> Boot<P> {
         mut self,
         serve: impl FnOnce(&Arc<PeerService>, &Arc<Peers>),
     ) -> Result<PreparedMember, BootError<P::Error>> {
-        let timeout = self.options.election_timeout;
         let owner = self.files.owner();
         let cluster @ FoundCluster { identity, .. } = self.identify().await?;
         let peers = self.peers(identity);
         let service = PeerService::new(Arc::clone(&peers));
-        let forms_alone = owner.is_none() && self.membership.forms_alone(identity);
-        let is_founder = forms_alone && self.files.initial_data().is_none();
-        if is_founder {
-            peers.set_founder();
-        } else if forms_alone && let Some(listed) = &self.listed {
-            listed.check_import().await?;
-        }
+        let is_founder = self.check_alone(identity, &peers).await?;
         let began = clock::now();
         let mut serve = Some(serve);
         if let Some(serve) = serve.take_if(|_| owner.is_none()) {
@@ -180,16 +173,21 @@ impl<P: MemberFiles> Boot<P> {
         let files = open_files(self.files, &cluster, &peers, &service).await?;
         if let Some(serve) = serve {
             serve(&service, &peers);
-            let listed = self.listed.as_ref();
-            let name = &self.options.name;
-            check_files(&files, &self.membership, listed, &self.connector, name, &peers).await?;
+            if files.are_unused() && self.membership.is_superseded(&peers, &self.connector).await {
+                return Err(BootError::Superseded);
+            }
+            if files.are_empty() {
+                self.membership.discover_members(&self.connector, &self.options.name, &peers);
+            }
+            if let Some(listed) = &self.listed {
+                listed.check_data(&files, &peers).await?;
+            }
         }
         let is_restart = owner.is_some() || files.log.has_seen_term();
         // As in etcd, the flag has no effect on a member without data.
         if self.forces_new_cluster && !files.are_empty() {
             let urls = self.advertised_urls.as_deref();
-            let is_once = self.is_forced_once;
-            form_new_cluster(&peers, &*self.connector, &files, urls, is_once, timeout).await?;
+            form_new_cluster(&peers, &*self.connector, &files, urls, self.is_forced_once).await?;
         }
         record_force_flag(&files.log, self.forces_new_cluster && !self.is_forced_once).await?;
         if self.is_unlisted {
@@ -198,7 +196,7 @@ impl<P: MemberFiles> Boot<P> {
         if is_restart {
             self.membership.detect_stale_disk(&peers, &files.log, identity);
         }
-        rejoin(&peers, &files, REJOIN_ELECTION_TIMEOUTS * timeout).await?;
+        rejoin(&peers, &files, REJOIN_ELECTION_TIMEOUTS * self.options.election_timeout).await?;
         // Other machines cannot have been members beside one at the default URL.
         let may_have_grown = is_founder && self.advertised_urls.is_some();
         let wait = alone::wait_for_calls(&files, &peers, may_have_grown, began, &self.node_options);
@@ -227,6 +225,22 @@ impl<P: MemberFiles> Boot<P> {
         let urls = listed.map(|node| &node.peer_urls).into_iter().chain(&self.advertised_urls);
         peers.set_configured_urls(urls.flatten().cloned().collect());
         peers
+    }
+
+    /// Checks a member that is about to form a cluster of one. Returns whether it does so without any data.
+    async fn check_alone(
+        &self,
+        identity: Identity,
+        peers: &Peers,
+    ) -> Result<bool, BootError<P::Error>> {
+        let forms_alone = self.files.owner().is_none() && self.membership.forms_alone(identity);
+        let is_founder = forms_alone && self.files.initial_data().is_none();
+        if is_founder {
+            peers.set_founder();
+        } else if forms_alone && let Some(listed) = &self.listed {
+            listed.check_import().await?;
+        }
+        Ok(is_founder)
     }
 
     /// Determines the ids of this member and its cluster. The list of members is empty if the files have one.
@@ -310,7 +324,6 @@ impl<P: MemberFiles> Boot<P> {
         service: &PeerService,
     ) -> Option<BootstrapPlan> {
         let joins = self.membership.joins || identity != self.membership.identity;
-        let election_timeout = self.options.election_timeout;
         let base = self.files.initial_data();
         let is_chosen = self.files.is_data_chosen();
         let waiting = &self.membership.waiting;
@@ -330,7 +343,7 @@ impl<P: MemberFiles> Boot<P> {
                 members.keys().copied().filter(|id| *id != identity.member_id.0).collect();
             let current = tokio::select! {
                 biased;
-                plan = bootstrap_plan(peers, service.bootstrap_status(), data, &others, election_timeout, waiting) => return plan,
+                plan = bootstrap_plan(peers, service.bootstrap_status(), data, &others, waiting) => return plan,
                 current = self.wait_for_new_members(&members), if joins => current,
                 () = permission_changed, if base.is_none() && !joins => continue,
             };
@@ -420,27 +433,6 @@ impl<P: MemberFiles> Boot<P> {
     }
 }
 
-/// Asks the members in the settings about `files`, which the member `name` has found at its start.
-async fn check_files<E: std::error::Error + 'static>(
-    files: &OpenedFiles,
-    membership: &InitialMembership,
-    listed: Option<&ListedMembers>,
-    connector: &Arc<dyn Connector>,
-    name: &str,
-    peers: &Arc<Peers>,
-) -> Result<(), BootError<E>> {
-    if files.are_unused() && membership.is_superseded(peers, connector).await {
-        return Err(BootError::Superseded);
-    }
-    if files.are_empty() {
-        membership.discover_members(connector, name, peers);
-    }
-    if let Some(listed) = listed {
-        listed.check_data(files, peers).await?;
-    }
-    Ok(())
-}
-
 /// Takes the name and the client URLs that the member `identity` has last published, if it has.
 fn keep_published(options: &mut MemberOptions, files: &OpenedFiles, identity: Identity) {
     if let Some(published) = files.state.members().get(&identity.member_id.0) {
@@ -498,14 +490,13 @@ async fn form_new_cluster(
     files: &OpenedFiles,
     peer_urls: Option<&[String]>,
     is_once: bool,
-    election_timeout: Duration,
 ) -> Result<(), ForceNewClusterError> {
     let OpenedFiles { log, state, state_dir } = files;
     if is_once {
         // Skip the check for a flag that was left in the settings.
         record_force_flag(log, false).await?;
     }
-    check_others_stopped(peers, connector, log, state, election_timeout).await?;
+    check_others_stopped(peers, connector, log, state, peers.timeouts().election).await?;
     force_new_cluster(log, state, peers.member_id(), peer_urls).await?;
     // The operator has chosen this member's data, and the members from which it differed are removed.
     Ok(state_dir.set_diverged(false)?)

@@ -30,14 +30,18 @@ const PHASE_POLL: Duration = Duration::from_millis(250);
 
 const CATCHING_UP: &str = "waiting for a leader, or catching up with it";
 
+/// The ports on which the worker threads get no connections yet.
+pub(super) struct ClosedPorts {
+    pub(super) listeners: Vec<(Protocol, Vec<Listener>)>,
+    /// What responds on etcd's ports meanwhile.
+    pub(super) waiting: WaitingPorts,
+}
+
 /// The client ports of a member that has started raft.
 pub(super) struct ClientPorts<'a> {
     member: &'a Member,
     dispatcher: Arc<Dispatcher>,
-    /// What responds on etcd's ports until they open.
-    waiting: WaitingPorts,
-    /// The ports that accept no connections yet.
-    listeners: Vec<(Protocol, Vec<Listener>)>,
+    closed: ClosedPorts,
     /// The tasks that accept connections on the ports of the other APIs.
     other_apis: Vec<JoinHandle<()>>,
     phase: &'a watch::Sender<Phase>,
@@ -49,20 +53,11 @@ impl<'a> ClientPorts<'a> {
     pub(super) fn new(
         member: &'a Member,
         dispatcher: Arc<Dispatcher>,
-        waiting: WaitingPorts,
-        listeners: Vec<(Protocol, Vec<Listener>)>,
+        closed: ClosedPorts,
         phase: &'a watch::Sender<Phase>,
         is_new: bool,
     ) -> Self {
-        ClientPorts {
-            member,
-            dispatcher,
-            waiting,
-            listeners,
-            other_apis: Vec::new(),
-            phase,
-            is_new,
-        }
+        ClientPorts { member, dispatcher, closed, other_apis: Vec::new(), phase, is_new }
     }
 
     /// Serves all clients once the cluster knows this member's client URLs, and only its status once it has diverged.
@@ -97,7 +92,7 @@ impl<'a> ClientPorts<'a> {
             return restart_kept_out();
         }
         // Opens all ports before it serves the first client, so that a ready member is reachable on each of them.
-        let mut all = self.listeners.iter().flat_map(|(_, listeners)| listeners);
+        let mut all = self.closed.listeners.iter().flat_map(|(_, listeners)| listeners);
         if let Err(error) = all.try_for_each(Listener::listen) {
             tracing::error!(%error, "the member cannot serve its clients and exits");
             return ExitReason::Code(ExitCode::FAILURE);
@@ -117,8 +112,9 @@ impl<'a> ClientPorts<'a> {
 
     /// Starts to accept connections on the ports whose protocol `is_served`.
     fn accept(&mut self, is_served: fn(Protocol) -> bool) {
-        self.waiting.hand_over(&self.dispatcher);
-        for (protocol, listeners) in self.listeners.extract_if(.., |port| is_served(port.0)) {
+        self.closed.waiting.hand_over(&self.dispatcher);
+        for (protocol, listeners) in self.closed.listeners.extract_if(.., |port| is_served(port.0))
+        {
             if let Some(clients) = protocol.other_clients() {
                 listeners.iter().filter_map(Listener::address).for_each(|address| {
                     tracing::info!(%address, "serving {clients}");

@@ -68,7 +68,7 @@ pub mod signals;
 mod waiting;
 
 pub use auth::AuthSetupError;
-use clients::ClientPorts;
+use clients::{ClientPorts, ClosedPorts};
 pub use exit::ExitReason;
 use options::{initial_membership, member_options, node_options};
 use repair::Repair;
@@ -292,7 +292,8 @@ async fn serve_member(
         (Protocol::Http(Port::ZooKeeperAdmin), listeners.zookeeper_admin),
         (Protocol::Http(Port::DynamoDb), listeners.dynamodb),
     ];
-    let ports = ClientPorts::new(&member, dispatcher, waiting_ports, listeners, phase, is_new);
+    let closed = ClosedPorts { listeners, waiting: waiting_ports };
+    let ports = ClientPorts::new(&member, dispatcher, closed, phase, is_new);
     let mut signals = signals.map_or_else(Signals::new, Ok).map_err(ServerError::Runtime)?;
     let reason = tokio::select! {
         reason = ports.serve(published) => reason,

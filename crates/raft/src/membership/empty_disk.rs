@@ -94,9 +94,9 @@ pub async fn bootstrap_plan(
     bootstrap_status: &BootstrapStatus,
     InitialData { base: own, is_forced, is_chosen, needs_base }: InitialData,
     others: &[u64],
-    election_timeout: Duration,
     waiting: &Waiting,
 ) -> Option<BootstrapPlan> {
+    let election_timeout = peers.timeouts().election;
     bootstrap_status.set_base(own);
     let mut survey = Survey::new(own, others);
     survey.needs_majority = !(is_forced && own.is_some());

@@ -65,7 +65,7 @@ enum SnapshotVerb {
     /// Compute the checksum of a file, as `endpoint hashkv` does for a member
     Hashkv(HashkvArgs),
     /// Create the data directory of a member of a new cluster from a file
-    Restore(restore::RestoreArgs),
+    Restore(Box<restore::RestoreArgs>),
 }
 
 /// Arguments of `hashkv` and `snapshot hashkv`.
