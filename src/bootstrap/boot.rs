@@ -61,8 +61,6 @@ pub struct Boot<P> {
     pub forces_new_cluster: bool,
     /// Whether that applies only to this start, so that it cannot have been left in the settings.
     pub is_forced_once: bool,
-    /// Whether `--quorate-members` lacks this machine. The member then keeps the name and the client URLs in its data.
-    pub is_unlisted: bool,
     /// `--initial-advertise-peer-urls`, sorted, if it is set. A member that is forced to continue alone takes them.
     pub advertised_urls: Option<Vec<String>>,
     /// `--quorate-self-repair`: a member without data replaces its old member id, and forms no cluster unless allowed
@@ -88,9 +86,10 @@ pub enum BootError<E: std::error::Error + 'static> {
     /// There is data to import, but the cluster already runs with other data.
     #[error(
         "the data for member {0} (a restored backup, or the files of an etcd) was not imported: its cluster is already \
-         running with other data. Nothing was changed. To continue with the cluster's data, move the data directory \
-         aside and replace this member: quoratectl member replace {0} --peer-urls=URL tells how. To go back to this \
-         data, and lose all later writes, first stop the other members and move their data directories aside"
+         running with other data. Nothing was changed. To continue with the cluster's data, run `quoratectl member reset \
+         --discard-restore` now, or this data could win during a later outage. Without self-repair, also replace this \
+         member: quoratectl member replace {0} --peer-urls=URL tells how. To go back to this data, and lose all later \
+         writes, first stop the other members, and run `quoratectl member reset` on them"
     )]
     StillRuns(MemberId),
     /// The member must start again, to import a backup.
@@ -190,9 +189,6 @@ impl<P: MemberFiles> Boot<P> {
             form_new_cluster(&peers, &*self.connector, &files, urls, self.is_forced_once).await?;
         }
         record_force_flag(&files.log, self.forces_new_cluster && !self.is_forced_once).await?;
-        if self.is_unlisted {
-            keep_published(&mut self.options, &files, identity);
-        }
         if is_restart {
             self.membership.detect_stale_disk(&peers, &files.log, identity);
         }
@@ -430,14 +426,6 @@ impl<P: MemberFiles> Boot<P> {
             self.files.claim(identity, cluster_version).map_err(BootError::Files)?;
         }
         Ok(())
-    }
-}
-
-/// Takes the name and the client URLs that the member `identity` has last published, if it has.
-fn keep_published(options: &mut MemberOptions, files: &OpenedFiles, identity: Identity) {
-    if let Some(published) = files.state.members().get(&identity.member_id.0) {
-        options.name.clone_from(&published.name);
-        options.client_urls.clone_from(&published.client_urls);
     }
 }
 

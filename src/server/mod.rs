@@ -138,6 +138,9 @@ impl Server {
     /// # Errors
     /// A port is in use, or the data directory is locked, of a newer format, or belongs to another member.
     pub fn open(mut config: Config) -> Result<Server, ServerError> {
+        config.is_forced_once =
+            data_dir::take_continue_alone(&config.data_dir).map_err(OpenError::from)?;
+        config.force_new_cluster |= config.is_forced_once;
         if !quorate_redis::has_patched_lua() {
             return Err(ServerError::UnpatchedLua);
         }
@@ -147,8 +150,6 @@ impl Server {
         }
         signals::handle_signals_as_pid_1();
         raise_file_limit();
-        config.is_forced_once = data_dir::continues_alone(&config.data_dir);
-        config.force_new_cluster |= config.is_forced_once;
         let records = discovery::records(&config);
         tasks::block_on(&single_threaded()?, discovery::find_cluster(&mut config))?;
         let metrics = Metrics::new(METHODS, config.extensive_metrics, config.features.clone());
@@ -165,10 +166,6 @@ impl Server {
             Err(error) if is_repairable && repair::may_help(&error) => Err(error),
             opened => Ok(opened?),
         };
-        if let Some(data_dir) = data_dir.as_ref().ok().filter(|_| config.is_forced_once) {
-            // Use the request up first. If it outlived a refusal, it could take effect during some later outage.
-            data_dir.forbid_continuing_alone().map_err(OpenError::from)?;
-        }
         open::check_permissions(&config.data_dir);
         let membership = match &data_import {
             Some(data_import) => data_import.membership.clone(),
@@ -332,7 +329,6 @@ fn boot(
         node_options: node_options(config),
         forces_new_cluster: config.force_new_cluster,
         is_forced_once: config.is_forced_once,
-        is_unlisted: config.is_unlisted(),
         advertised_urls: options::advertised_urls(config),
         repairs_itself: config.self_repair,
         on_fatal,
@@ -444,6 +440,7 @@ impl WorkerThreads<'_> {
             tasks::spawn("timeline", timeline::record(Arc::clone(self.member)));
         }
         self.enable_api_metrics();
+        let is_unlisted = self.config.is_unlisted();
         for (number, worker_thread) in worker_threads.into_iter().enumerate() {
             let runtime = single_threaded()?;
             let connections = dispatcher.add_worker();
@@ -467,7 +464,7 @@ impl WorkerThreads<'_> {
                     if let Some(ready) = ready {
                         let health = disconnect_when_out_of_service(Arc::clone(&member), registry);
                         tasks::spawn("redis-health", health);
-                        tasks::spawn("publish", publish(member, worker, ready));
+                        tasks::spawn("publish", publish(member, worker, is_unlisted, ready));
                     }
                     connection::serve_all(
                         Arc::new(services),
@@ -496,7 +493,15 @@ impl WorkerThreads<'_> {
 }
 
 /// Publishes the member to its cluster, and sends `ready` once it can serve clients.
-async fn publish(member: Arc<Member>, worker: Arc<Worker>, ready: oneshot::Sender<()>) {
+async fn publish(
+    member: Arc<Member>,
+    worker: Arc<Worker>,
+    is_unlisted: bool,
+    ready: oneshot::Sender<()>,
+) {
+    if is_unlisted {
+        member.cluster.keep_published(&worker).await;
+    }
     member.cluster.publish(&worker).await;
     member.cluster.wait_joined().await;
     quorate_raft::wait_first_level(member.node()).await;

@@ -45,7 +45,7 @@ use error::at;
 use files::{create_synced, create_unsynced, lock, replace_file, sync, writable_ancestors};
 pub use placeholder::has_placeholder;
 pub use self_repair::{
-    continues_alone, find_set_aside, has_diverged, has_diverged_copy, lock_damaged, set_aside,
+    find_set_aside, has_diverged, has_diverged_copy, lock_damaged, set_aside, take_continue_alone,
 };
 
 use quorate_state::level::{self, ClusterVersion, Level, UnsupportedLevel};

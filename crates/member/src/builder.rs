@@ -212,6 +212,7 @@ impl MemberBuilder {
                 reads: reads(),
                 writes: writes(),
                 audit: Arc::clone(&audit),
+                kept: Default::default(),
             }),
             reads: reads(),
             writes: writes(),

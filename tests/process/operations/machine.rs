@@ -105,6 +105,47 @@ fn first_path(paths: &Value) -> &Path {
     Path::new(paths[0].as_str().unwrap())
 }
 
+/// Makes the file `path` a day old.
+fn backdate(path: &Path) {
+    let file = fs::File::open(path).unwrap();
+    file.set_modified(file.metadata().unwrap().modified().unwrap() - Duration::from_secs(86_400))
+        .unwrap();
+}
+
+#[test]
+fn abandoned_restore_is_not_put_in_place() {
+    let machine = Machine::with_data("ETCD_INITIAL_CLUSTER=a=http://a:1,b=http://b:1");
+    machine.write("data/restore.new/restore/restore.json", "{}");
+    backdate(&machine.path("data/restore.new/restore/restore.json"));
+    machine.assert_fails("member reset", "over 12 hours ago");
+    // These settings would form an empty cluster without the mark.
+    for has_changed in [true, false] {
+        assert_eq!(machine.json("member reset --discard-restore")["changed"], has_changed);
+        assert_eq!(machine.names("data"), ["old", "restore.part"]);
+    }
+}
+
+/// Regression: a request survived a failed start, and discarded later writes after a power failure.
+#[tokio::test]
+async fn request_to_continue_alone_does_not_wait_for_a_later_start() {
+    let all = [MemberAddresses::free("a")];
+    let machine = Machine::new("");
+    let mut server = machine.launch(&all[0], &all, &[]);
+    server.until_ready().await;
+    server.kill().await;
+    let request = machine.path("data/member/CONTINUE_ALONE");
+
+    machine.json("member continue-alone");
+    let mut failing = machine.launch(&all[0], &all, &["--quorate-tls-dir=missing"]);
+    assert!(!failing.until_exit(DEADLINE).await.success());
+    assert!(!request.exists());
+
+    machine.json("member continue-alone");
+    backdate(&request);
+    server.restart();
+    server.until_line("is ignored, because it was run over an hour ago", DEADLINE).await;
+}
+
 #[tokio::test]
 async fn prepared_restore_replaces_the_data_only_at_a_reset() {
     let all = [MemberAddresses::free("a")];

@@ -7,6 +7,7 @@
 //! ```
 
 use std::path::{Path, PathBuf};
+use std::time::{Duration, UNIX_EPOCH};
 use std::{fs, io};
 
 use quorate_tasks::clock;
@@ -19,6 +20,9 @@ const INIT: &str = "INIT";
 
 /// An empty file that `quoratectl member continue-alone` creates.
 const CONTINUE_ALONE: &str = "CONTINUE_ALONE";
+
+/// The cluster may have recovered since an older request.
+const CONTINUE_ALONE_LIFETIME: Duration = Duration::from_secs(3600);
 
 /// An empty file, so that it can be created on a full disk. It moves with the data when that is set aside.
 const DIVERGED: &str = "DIVERGED";
@@ -37,11 +41,6 @@ impl DataDir {
     /// Withdraws that permission.
     pub fn forbid_forming(&self) -> Result<(), DataDirError> {
         self.remove_mark(INIT)
-    }
-
-    /// Uses up the permission to continue alone.
-    pub fn forbid_continuing_alone(&self) -> Result<(), DataDirError> {
-        self.remove_mark(CONTINUE_ALONE)
     }
 
     /// Whether the data is marked as differing from that of the majority.
@@ -69,9 +68,28 @@ impl DataDir {
     }
 }
 
-/// Whether the operator has asked the member in `data_dir` to continue alone at its next start.
-pub fn continues_alone(data_dir: &Path) -> bool {
-    data_dir.join("member").join(CONTINUE_ALONE).exists()
+/// Uses up a request of `quoratectl member continue-alone`, and returns whether there was one that has not expired. Call
+/// this before anything else can fail: a request that outlived its start could take effect during some later outage, and
+/// discard all writes since.
+pub fn take_continue_alone(data_dir: &Path) -> Result<bool, DataDirError> {
+    let member = data_dir.join("member");
+    let path = member.join(CONTINUE_ALONE);
+    let Ok(requested_at) = path.metadata().and_then(|file| file.modified()) else {
+        return Ok(false);
+    };
+    fs::remove_file(&path).map_err(at(&path))?;
+    sync(&member)?;
+    let now = UNIX_EPOCH + Duration::from_millis(clock::unix_ms());
+    if now.duration_since(requested_at).is_ok_and(|age| age > CONTINUE_ALONE_LIFETIME) {
+        tracing::warn!(
+            "`quoratectl member continue-alone` is ignored, because it was run over an hour ago"
+        );
+        return Ok(false);
+    }
+    tracing::warn!(
+        "`quoratectl member continue-alone` applies to this start only; if the start fails, repeat it"
+    );
+    Ok(true)
 }
 
 /// A subdirectory of `dir` with files that self-repair or the operator has set aside.

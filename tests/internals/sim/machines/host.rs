@@ -804,7 +804,6 @@ async fn boot(
         front_ends: quorate::api::front_ends(Default::default(), Default::default(), 1),
         forces_new_cluster: machine.forces_new_cluster.load(Ordering::Relaxed),
         is_forced_once: false,
-        is_unlisted: false,
         advertised_urls: None,
         listed: None,
         repairs_itself: machine.repairs_itself.load(Ordering::Relaxed),

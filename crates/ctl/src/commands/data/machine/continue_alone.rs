@@ -1,6 +1,7 @@
 //! `member continue-alone`: makes the next start of a stopped member act as with `--force-new-cluster`.
 //!
-//! The request is a file, which that start removes, so that it takes effect once. The member does the checks.
+//! The request is a file, which that start removes, so that it takes effect once. The member does the checks, and
+//! ignores a file that is older than an hour.
 //!
 //! **Invariant:** the file is created only after a complete copy of the data is durable.
 
@@ -55,9 +56,11 @@ pub(crate) fn run(
         let mut sources = vec![(data, vec![OsString::from(MEMBER)])];
         sources.extend(files.log.as_ref().map(|log| (log, log_entries)));
         copies = copy(&sources)?;
-        member.create_file(REQUEST)?.sync_all()?;
-        member.sync()?;
     }
+    // A repeated command renews the request.
+    member.remove_file(REQUEST)?;
+    member.create_file(REQUEST)?.sync_all()?;
+    member.sync()?;
     let copies: Vec<String> = copies.iter().map(|path| path.display().to_string()).collect();
     if is_json {
         let result = json!({ "changed": is_new, "data_dir": dir.to_string(), "copies": copies });
@@ -66,7 +69,10 @@ pub(crate) fn run(
     for copy in copies {
         writeln!(out, "Copied the data to {copy}; delete that when you no longer need it")?;
     }
-    writeln!(out, "At its next start, the member in {dir} continues as a cluster of one")?;
+    writeln!(
+        out,
+        "At its next start within an hour, the member in {dir} continues as a cluster of one"
+    )?;
     Ok(writeln!(out, "To cancel that, remove {}", member.path.join(REQUEST).display())?)
 }
 

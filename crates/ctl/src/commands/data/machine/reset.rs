@@ -9,6 +9,7 @@
 use std::ffi::OsString;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 use std::{fs, iter};
 
 use clap::Args;
@@ -22,6 +23,9 @@ use crate::commands::data::snapshot::target::{PART, PREPARED, RESTORED};
 use crate::error::{Error, at};
 use crate::flags::GlobalFlags;
 use crate::print::Format;
+
+/// An older prepared restore was probably abandoned, and must not replace the cluster's data at an unrelated reset.
+const PREPARED_LIFETIME: Duration = Duration::from_secs(12 * 3600);
 
 /// Arguments of `member reset`.
 #[derive(Args, Clone, Debug)]
@@ -53,9 +57,10 @@ pub(crate) fn run(args: &ResetArgs, flags: &GlobalFlags, out: &mut dyn Write) ->
     let data_dir = settings.data_dir()?;
     let files = Files::lock(&settings)?;
     let mut plan = plan(&files, &data_dir, args.discard_restore)?;
-    plan.leaves_mark = plan.data.iter().any(|name| name == MEMBER)
-        && settings.forms_cluster_unasked()
-        && !args.discard_restore;
+    plan.leaves_mark = !plan.data.is_empty() && settings.forms_cluster_unasked();
+    if plan.leaves_mark {
+        plan.data.retain(|name| name != PART);
+    }
     let set_aside = execute(&plan, &files)?;
 
     let has_restore = data_dir.join(RESTORED).exists();
@@ -83,6 +88,12 @@ pub(crate) fn run(args: &ResetArgs, flags: &GlobalFlags, out: &mut dyn Write) ->
             out,
             "The member forms no empty cluster, unless you run: quoratectl member init --data-dir={dir}"
         )?,
+        None if settings.members().is_none() && settings.get("quorate-self-repair").is_none() => {
+            writeln!(
+                out,
+                "Its settings list no other member, so its next start begins an empty cluster"
+            )?;
+        }
         None => {}
     }
     Ok(())
@@ -99,6 +110,14 @@ fn plan(files: &Files, data_dir: &Path, discards_restore: bool) -> Result<Plan, 
             let file = prepared.child(RESTORED).and_then(|dir| dir.file("restore.json"));
             let time = if_exists(file.and_then(|file| file.metadata()?.modified()))?;
             plan.prepared_at = time.map(calendar::format);
+            if time.is_some_and(|time| time.elapsed().is_ok_and(|age| age > PREPARED_LIFETIME)) {
+                return Err(Error::Hinted {
+                    text: format!("the restore in {} was prepared over 12 hours ago", prepared.path.display()),
+                    hint: "Nothing was changed. Repeat `quoratectl backup restore --prepare` to go back to that backup, or \
+                           pass --discard-restore if it is a leftover."
+                        .to_owned(),
+                });
+            }
         } else if has_data || !plan.log.is_empty() {
             return Err(Error::Hinted {
                 text: format!("the restore in {} has failed or still runs", prepared.path.display()),

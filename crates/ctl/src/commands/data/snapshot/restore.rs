@@ -234,7 +234,8 @@ pub(crate) fn create(
     fetch: impl FnOnce(&Path) -> Result<Source, Error>,
 ) -> Result<(), Error> {
     let data_dir = args.data_dir();
-    let unmarked = target::Unmarked::of(&data_dir);
+    // A machine that waits for its cluster runs no script that tries a restore at each start.
+    let unmarked = target::Unmarked::of(&data_dir).filter(|_| args.machine_members.is_none());
     target::mark(&data_dir)?;
     if (args.bump_revision > 0) != args.mark_compacted {
         return Err(Error::BadArgs("--mark-compacted required if --revision-bump > 0".to_owned()));
