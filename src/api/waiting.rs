@@ -153,12 +153,9 @@ impl WaitingApi {
 
     /// Why the member must not help to form an empty cluster. Any trace of data shows that this is no first start.
     fn init_obstacle(&self) -> Option<String> {
-        if self.is_forming.load(Relaxed) {
-            return None;
-        }
         let restores = ["restore.part", "restore.new"].map(|name| self.data_dir.join(name));
         let mut dirs = std::iter::once(&self.data_dir).chain(&self.wal_dir);
-        if let Some(data) = self.data_in_place() {
+        if let Some(data) = self.data_in_place().filter(|_| !self.is_forming.load(Relaxed)) {
             Some(data)
         } else if let Some(path) = restores.iter().find(|path| path.exists()) {
             Some(format!(

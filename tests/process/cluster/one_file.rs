@@ -411,4 +411,14 @@ async fn member_that_its_list_lacks_keeps_its_identity() {
     machines.launch('2', "1278");
     machines.member('2').until_ready().await;
     assert_eq!(machines.voters("2"), "123");
+
+    // Otherwise, `apply` tells the member where its cluster is.
+    machines.member('2').kill().await;
+    fs::remove_dir_all(machines.data_dir('2')).unwrap();
+    machines.start("2", "278").await;
+    until_true("it is introduced", async || {
+        machines.apply("1", "123", "--yes").is_ok_and(|it| it.contains("was told"))
+    })
+    .await;
+    machines.member('2').until_ready().await;
 }

@@ -83,12 +83,23 @@ async fn form(flags: &GlobalFlags) -> Result<Outcome, Error> {
         if contacts.len() == known && now() >= deadline {
             return Err(Error::Hinted {
                 text: format!("no cluster was formed, because {silence}"),
-                hint: "A member that does not respond may have data. Start all members, or correct their list.".to_owned(),
+                hint:
+                    "Any listed member could have data. Start all of them, or correct their list."
+                        .to_owned(),
             });
         }
         sleep(POLL_INTERVAL).await;
     };
     permit_all(&contacts, &waiting[0], flags).await?;
+    // A member also responds if it is kept out, because a cluster that it does not list calls it.
+    let endpoints = contacts.iter().map(|contact| contact.endpoint.clone()).collect();
+    if let Err(error) = list_members(endpoints, flags).await
+        && error.is_late()
+    {
+        return Err(Error::General(
+            "the new cluster does not serve; see the logs of its members".to_owned(),
+        ));
+    }
     let names = Vec::from_iter(waiting[0].members.iter().map(|member| member.name.as_str()));
     Ok(Outcome {
         has_changed: true,
@@ -109,6 +120,8 @@ fn waiting_among<'a>(
 
 /// Fails unless the `waiting` members may form a cluster, and agree on it.
 fn check_waiting(waiting: &[(&str, &WaitingMember)]) -> Result<(), Error> {
+    // A machine may still come to find itself in its list, so `describe_silence` reports that.
+    let waiting = Vec::from_iter(waiting.iter().copied().filter(|(_, it)| it.is_listed));
     if let Some((endpoint, member)) = waiting.iter().find(|(_, it)| !it.init_obstacle.is_empty()) {
         return Err(Error::Hinted {
             text: format!("no cluster was formed, because of the member at {endpoint}: {}", member.init_obstacle),
@@ -132,7 +145,8 @@ fn check_waiting(waiting: &[(&str, &WaitingMember)]) -> Result<(), Error> {
 
 /// The listed members that are not among the `waiting` ones.
 fn unheard_members(waiting: &[(&str, &WaitingMember)]) -> Vec<Member> {
-    let listed = waiting.first().into_iter().flat_map(|(_, member)| &member.members);
+    let model = waiting.iter().find(|(_, member)| member.is_listed);
+    let listed = model.into_iter().flat_map(|(_, member)| &member.members);
     listed
         .filter(|member| waiting.iter().all(|(_, it)| it.member_id != member.id))
         .cloned()
@@ -143,6 +157,9 @@ fn unheard_members(waiting: &[(&str, &WaitingMember)]) -> Vec<Member> {
 fn describe_silence(contacts: &[Contact], found: &[Found], unheard: &[Member]) -> Option<String> {
     let silent = contacts.iter().zip(found).filter_map(|(contact, found)| match found {
         Found::Silent(reason) => Some(format!("{} does not respond ({reason})", contact.endpoint)),
+        Found::Waiting(member) if !member.is_listed => {
+            Some(format!("{}: {}", contact.endpoint, member.init_obstacle))
+        }
         Found::Waiting(_) | Found::Running => None,
     });
     let mut causes = Vec::from_iter(silent);
@@ -197,6 +214,16 @@ async fn permit_all(
     try_join_all(contacts.iter().map(permit)).await.map(drop)
 }
 
+/// Lists the members through the leader of `endpoints`.
+async fn list_members(endpoints: Vec<String>, flags: &GlobalFlags) -> Result<Vec<Member>, Error> {
+    let client = Client::new(&GlobalFlags { endpoints, ..flags.clone() })?;
+    let request = MemberListRequest { linearizable: true };
+    let list = client.call(Repeat::Safe, &request, |session, request| async move {
+        ClusterClient::new(session.channel).member_list(request).await
+    });
+    Ok(list.await?.members)
+}
+
 /// Succeeds if the members that run have a leader, and no other endpoint waits for a cluster of its own.
 async fn confirm_running(
     contacts: &[Contact],
@@ -209,17 +236,8 @@ async fn confirm_running(
         "no cluster was formed, because the member at {} already belongs to one",
         endpoints[0]
     );
-    let client = Client::new(&GlobalFlags { endpoints, ..flags.clone() })?;
-    let list =
-        client.call(
-            Repeat::Safe,
-            &MemberListRequest { linearizable: true },
-            |session, request| async move {
-                ClusterClient::new(session.channel).member_list(request).await
-            },
-        );
-    let members = match list.await {
-        Ok(list) => Some(list.members),
+    let members = match list_members(endpoints, flags).await {
+        Ok(members) => Some(members),
         Err(error) if error.is_late() => {
             let hint = "That cluster has no leader. Start its members, or see \"Survive a lost majority\" in docs/operations.md.";
             return Err(Error::Hinted { text, hint: hint.to_owned() });

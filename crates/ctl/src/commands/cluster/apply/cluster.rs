@@ -92,7 +92,9 @@ impl Cluster {
         // A member's advertised URL, such as `localhost`, may lead to an unrelated cluster from here.
         let mut given_rosters = rosters().filter(|(index, _)| self.is_given(*index));
         let Some((first, model)) = given_rosters.next() else {
-            return Err(self.explain_failure(&answers));
+            return Err(self
+                .find_old_release(&answers)
+                .unwrap_or_else(|| self.explain_failure(&answers)));
         };
         if let Some((other, _)) =
             given_rosters.find(|(_, roster)| formation(roster) != formation(model))
@@ -106,9 +108,8 @@ impl Cluster {
         self.formation = Some(formation(model));
         self.learn(&model.members);
         let Some(members) = self.members().await else {
-            return Err(Obstacle::Temporary(
-                "the leader does not respond at its client URL".to_owned(),
-            ));
+            let no_leader = || Obstacle::Temporary("no member responds as the leader".to_owned());
+            return Err(self.find_old_release(&answers).unwrap_or_else(no_leader));
         };
         let host = |(name, (found, roster)): (&String, &(Found, Result<RosterResponse, Error>))| {
             let responder = roster.as_ref().ok().map(|roster| Responder {
@@ -124,15 +125,24 @@ impl Cluster {
         index < self.hosts.len() || self.flags.endpoints.contains(&self.contacts[index].endpoint)
     }
 
+    /// Names a contact whose release lacks the calls.
+    fn find_old_release(
+        &self,
+        answers: &[(Found, Result<RosterResponse, Error>)],
+    ) -> Option<Obstacle> {
+        let is_old = |(_, roster): &(Found, Result<_, _>)| matches!(roster, Err(Error::Rpc(status)) if status.code() == Code::Unimplemented);
+        let endpoint = &self.contacts[answers.iter().position(is_old)?].endpoint;
+        Some(Obstacle::Lasting(format!(
+            "{endpoint} runs a release before 0.8.0; use `member add`, `replace` and `remove`"
+        )))
+    }
+
     /// Why no contact has listed the members.
     fn explain_failure(&self, answers: &[(Found, Result<RosterResponse, Error>)]) -> Obstacle {
         let mut causes = BTreeSet::new();
         for (contact, answer) in self.contacts.iter().zip(answers) {
             let endpoint = &contact.endpoint;
             causes.insert(match answer {
-                (Found::Running, Err(Error::Rpc(status))) if status.code() == Code::Unimplemented => {
-                    return Obstacle::Lasting(format!("{endpoint} runs a release before 0.8.0; use `member add`, `replace` and `remove`"));
-                }
                 (Found::Running, Err(error)) => format!("{endpoint}: {error}"),
                 (Found::Silent(reason), _) => format!("{endpoint} does not respond: {reason}"),
                 (Found::Waiting(waiting), _) => format!("{endpoint}: {}", waiting.reason),
@@ -181,6 +191,11 @@ impl Cluster {
         let send =
             async |mut client: MembershipClient<Channel>, request| client.change(request).await;
         self.contacts[self.leader].call(CHANGE_TIMEOUT, request, send).await.map(drop)
+    }
+
+    /// The listed hosts.
+    pub(super) fn hosts(&self) -> &[String] {
+        &self.hosts
     }
 
     /// If `host` waits, tells it where `members` are, and returns why it waits. Its own list may have none of them, as

@@ -37,6 +37,9 @@ const QUIET_TIME: Duration = Duration::from_secs(5);
 /// How long the leader may refuse a step, unless `--command-timeout` is longer. An election takes less.
 const REFUSAL_TIMEOUT: Duration = Duration::from_secs(15);
 
+/// The same for how long there may be no leader, or no response of a new member.
+const STALL_TIMEOUT: Duration = Duration::from_secs(60);
+
 /// Arguments of `member apply`.
 #[derive(Args, Clone, Debug)]
 pub(super) struct ApplyArgs {
@@ -92,10 +95,27 @@ pub(super) async fn run(
     } else if steps.is_empty() {
         writeln!(out, "The voters are already {}; nothing was changed", voters.join(", "))?;
     }
-    for member in members.iter().filter(|it| !it.is_present && !args.dry_run) {
-        eprintln!("Warning: {} does not respond", label(member));
+    if !args.dry_run {
+        warn_of_absent(&cluster, &members).await;
     }
     Ok(())
+}
+
+/// Names the `members` that do not take part. One that has lost its data, and whose list is outdated, learns where its
+/// cluster is, and can then repair itself.
+async fn warn_of_absent(cluster: &Cluster, members: &[RosterMember]) {
+    for name in members.iter().filter(|it| !it.is_present).map(label) {
+        let reason = match hosts::find(cluster.hosts(), &name) {
+            Some(host) => cluster.introduce(host, members).await.unwrap_or_default(),
+            None => None,
+        };
+        match reason {
+            Some(reason) => {
+                eprintln!("Warning: {name} was told where its cluster is. So far, {reason}")
+            }
+            None => eprintln!("Warning: {name} does not respond"),
+        }
+    }
 }
 
 /// Returns the current members and the plan. Waits up to `patience` for hosts that are still starting.
@@ -142,34 +162,44 @@ async fn perform(
     let stopped = |cause: &str| {
         Error::Hinted {
         text: format!("cannot {step}: {cause}"),
-        hint: "The steps before it are done. Check `quoratectl top`, and repeat the command for a new plan.".to_owned(),
+        hint: "The steps before it are done. Check `quoratectl top`, and repeat the command to continue. To take back a \
+               member that is still joining, apply a list without it.".to_owned(),
     }
     };
     let begun = now();
-    let mut refused_since = None;
+    let mut advanced_at = begun;
     let mut shown = String::new();
     loop {
         let members = cluster.members().await;
-        let state = match members.as_ref().map(|members| (step.progress(before, members), members))
-        {
-            None => "no member responds as the leader".to_owned(),
+        let progress = members.as_ref().map(|members| (step.progress(before, members), members));
+        let (state, limit) = match progress {
+            None => ("no member responds as the leader".to_owned(), STALL_TIMEOUT),
             Some((Progress::Done, members)) => return Ok(members.clone()),
             Some((Progress::Overtaken, _)) => {
                 return Err(stopped("the members have changed since the plan was made"));
             }
-            Some((Progress::Underway, members)) => explain_joining(cluster, step, members).await?,
+            // A large store can take hours, so there is no limit while the new members respond.
+            Some((Progress::Underway, members))
+                if members.iter().all(|it| it.role() != Role::Joining || it.is_present) =>
+            {
+                advanced_at = now();
+                ("it is catching up".to_owned(), STALL_TIMEOUT)
+            }
+            Some((Progress::Underway, members)) => {
+                (explain_joining(cluster, step, members).await?, STALL_TIMEOUT)
+            }
+            // A failure may also hide a success, so the next round looks at the members again.
             Some((Progress::NotBegun, members)) => match begin(cluster, step, members).await {
-                Ok(()) => continue,
-                // A failure may also hide a success, so look at the members once more.
-                Err(cause)
-                    if refused_since.get_or_insert_with(now).elapsed()
-                        < patience.max(REFUSAL_TIMEOUT) =>
-                {
-                    cause
+                Ok(()) => {
+                    advanced_at = now();
+                    continue;
                 }
-                Err(cause) => return Err(stopped(&cause)),
+                Err(cause) => (cause, REFUSAL_TIMEOUT),
             },
         };
+        if advanced_at.elapsed() > limit.max(patience) {
+            return Err(stopped(&state));
+        }
         if begun.elapsed() > QUIET_TIME && state != shown {
             eprintln!("Waiting to {step}: {state}");
             shown = state;
@@ -205,16 +235,12 @@ async fn begin(cluster: &Cluster, step: &Step, members: &[RosterMember]) -> Resu
     cluster.change(change, members).await.map_err(|error| error.to_string())
 }
 
-/// Says why the new members of `step` do not vote yet. Also introduces the cluster again, in case they have restarted.
+/// Says why the new members of `step` do not respond to the leader. Also introduces the cluster again, in case they have restarted.
 async fn explain_joining(
     cluster: &Cluster,
     step: &Step,
     members: &[RosterMember],
 ) -> Result<String, Error> {
-    let joining = || members.iter().filter(|member| member.role() == Role::Joining);
-    if joining().all(|member| member.is_present) {
-        return Ok("it is catching up".to_owned());
-    }
     for host in step.joining_hosts() {
         if let Some(reason) = cluster.introduce(host, members).await? {
             return Ok(format!("{host}: {reason}"));

@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::net::IpAddr;
 
 use quorate_dial::hosts;
 use quorate_proto::quorate::operate::RosterMember;
@@ -202,6 +203,24 @@ fn member_at<'m>(
         }
         (None, _) => None,
     };
+    // A machine from an image may still have the host name of a member.
+    if let Some(member) = reported.filter(|member| host.responder.is_none() && !is_joining(member))
+    {
+        let is_address = |host: &str| host.parse::<IpAddr>().is_ok();
+        let may_be_host = |url: &String| {
+            let own = host_of(url);
+            hosts::is_same(&own, &host.name)
+                || (is_address(&own) != is_address(&host.name) && !member.is_present)
+        };
+        if !member.peer_urls.iter().any(may_be_host) {
+            let text = format!(
+                "{} takes itself for {}; check its host name and its settings",
+                host.name,
+                label(member)
+            );
+            return Err(Obstacle::Temporary(text));
+        }
+    }
     let named = |is_match: fn(&str, &str) -> bool| {
         Vec::from_iter(candidates().filter(|member| {
             let urls = member.peer_urls.iter().map(|url| host_of(url));
@@ -470,6 +489,15 @@ mod tests {
             plan(&list, &members),
             Err(Obstacle::Lasting("m1 and alias are the same member".to_owned()))
         );
+    }
+
+    #[test]
+    fn waiting_machine_with_the_name_of_another_member_is_not_that_member() {
+        let members = members("1 2 3");
+        let mut list = hosts("124", &members);
+        list[2].found = waiting(3);
+        let text = "m4 takes itself for m3; check its host name and its settings";
+        assert_eq!(plan(&list, &members), Err(Obstacle::Temporary(text.to_owned())));
     }
 
     #[test]
