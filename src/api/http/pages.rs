@@ -21,6 +21,9 @@ const NO_LEADER: &str = "RAFT NO LEADER";
 /// The reason that `/health` reports for a member that has stopped applying committed entries.
 const STALLED: &str = "APPLY STALLED";
 
+/// Why the other pages fail until the member has started.
+const STARTING: &str = "the member is starting";
+
 /// Whether there is a page at `path`.
 pub(crate) fn serves(path: &str) -> bool {
     matches!(path, "/health" | "/version" | "/metrics" | "/debug/vars")
@@ -106,7 +109,7 @@ pub(crate) async fn starting(
     waits_for: Option<&str>,
 ) -> Response<Body> {
     let is_get = request.method() == Method::GET;
-    let reason = waits_for.unwrap_or("the member is starting");
+    let reason = &waits_for.map_or(STARTING.to_owned(), |it| format!("{STARTING}: {it}"));
     match request.uri().path() {
         "/metrics" => error(StatusCode::SERVICE_UNAVAILABLE, reason),
         "/health" if is_get => {
