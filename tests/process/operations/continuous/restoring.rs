@@ -89,18 +89,17 @@ async fn restores_write_no_uncompressed_copy() {
     assert!(metrics.contains("\nquorate_db_uncompressed_bytes 10000"), "{metrics}");
     operator.save(&member, ENCRYPT);
     operator.run("restore URL --identity=key --data-dir=data/snapshot");
-    let _uploader = operator.upload(&endpoints, "");
+    let uploader = operator.upload(&endpoints, "");
     operator.until_covered(&member).await;
     operator.run("restore URL --data-dir=data/continuous");
     assert!(disk_bytes(&operator.path("data")) < 1_000_000);
     assert!(operator.log().contains("without --encrypt-to"), "{}", operator.log());
 
-    File::options()
-        .write(true)
-        .open(&operator.objects("base-")[0])
-        .unwrap()
-        .set_len(1 << 43)
-        .unwrap();
+    // There may be several bases by now, and a restore falls back on any that is usable.
+    uploader.stop();
+    for base in operator.objects("base-") {
+        File::options().write(true).open(base).unwrap().set_len(1 << 43).unwrap();
+    }
     assert!(operator.error("restore URL --data-dir=large").contains("not enough disk space"));
 }
 
