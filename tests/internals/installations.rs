@@ -48,7 +48,7 @@ fn all_ways_to_install_keep_an_hour_allow_three_seconds_and_protect_watches() {
     let mut ways = vec![("package", from_file(&install_package(&TempDir::new().unwrap(), "")))];
     let runbook = text("../docs/operations.md");
     let files = runbook.split("<<END").filter_map(|rest| Some(rest.split_once("\nEND\n")?.0));
-    let set_ups = files.filter(|file| file.contains("ETCD_INITIAL_CLUSTER="));
+    let set_ups = files.filter(|file| file.contains("ETCD_QUORATE_MEMBERS="));
     ways.extend(set_ups.map(|file| ("runbook", from_file(file))));
     ways.extend(variables(&text("compose.yaml")).values().map(|all| ("Compose", parse(&[], all))));
 
@@ -77,7 +77,7 @@ fn all_ways_to_install_keep_an_hour_allow_three_seconds_and_protect_watches() {
     let watch_rule = value("--quorate-initial-watch-rule=");
     ways.push(("demo", from_variables(retention, time_limit, watch_rule)));
 
-    assert_eq!(ways.len(), 9);
+    assert_eq!(ways.len(), 8);
     let limits = |config: &Config| {
         (config.auto_compaction, config.command_time_limit, config.creates_watch_rule)
     };

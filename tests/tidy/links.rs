@@ -60,9 +60,11 @@ fn resolve(page: &str, file: &str) -> String {
     parts.join("/")
 }
 
-/// The anchors that GitHub gives the headings of a page.
+/// The anchors that GitHub gives the headings of a page, and those of lines such as `<a id="name"></a>`.
 fn anchors(text: &str) -> BTreeSet<String> {
-    let mut anchors = BTreeSet::new();
+    let explicit =
+        prose(text).filter_map(|(_, line)| line.strip_prefix("<a id=\"")?.split_once('"'));
+    let mut anchors: BTreeSet<_> = explicit.map(|(name, _)| name.to_owned()).collect();
     for (_, line) in prose(text).filter(|(_, line)| line.starts_with('#')) {
         let title = links(line)
             .fold(line.to_owned(), |title, link| title.replace(&format!("]({link})"), ""));
@@ -91,6 +93,7 @@ fn broken_links_are_found() {
         0
     );
     assert_eq!(count("# Own\n[a](#own) [a](./a.md \"title\") [a](https://example.com/#a)"), 0);
+    assert_eq!(count("<a id=\"old\"></a>\n\n# New\n[a](#old)"), 0);
     assert_eq!(count("`f[0](x)`\n```go\nf[0](x)\n```"), 0);
     assert_eq!(count("[a](../b.md#code) [a](../b.md#times-2) [`a`](#times) [a](b.md)"), 4);
     assert_eq!(count("[two\nlines](../b.md#gone)\n\n[label]: ../b.md#gone"), 2);
