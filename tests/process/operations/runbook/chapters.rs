@@ -8,11 +8,11 @@ use rustix::process::geteuid;
 use support::seed;
 use support::skip::{oracle, skip};
 
-use super::check::ADVICE;
-use super::lab::{MACHINES, QUORATE_UID};
-use super::operator::{Operator, VOTERS};
+use super::check::{self, ADVICE};
+use super::lab::{DATA, Lab, MACHINES, QUORATE_UID};
+use super::operator::{CHANGE, Operator, VOTERS};
 use super::page::{
-    Action, SET_UP, SET_UP_PLAIN, TROUBLESHOOTING, USERS, actions, chapters, section,
+    Action, DEPLOY, FORM, SET_UP, TROUBLESHOOTING, USERS, actions, chapters, section,
 };
 
 fn chapter(title: &str) -> &'static str {
@@ -21,7 +21,7 @@ fn chapter(title: &str) -> &'static str {
 
 /// Creates the cluster that the comments in `text` ask for, with a key.
 fn prepare(text: &str) -> Operator {
-    let mut operator = Operator::new(seed());
+    let mut operator = Operator::new(Lab::new(true), seed());
     let has = |comment| text.contains(&format!("<!-- test: {comment} -->"));
     if has("no cluster") {
         return operator;
@@ -29,11 +29,13 @@ fn prepare(text: &str) -> Operator {
     if has("only m1") {
         operator.start_alone(1);
     } else if has("etcd") {
-        set_up_etcd(&operator);
+        operator.set_up_etcd();
     } else if has("no TLS") {
-        operator.follow(SET_UP_PLAIN);
+        operator.set_up_without_tls();
+    } else if has("released settings") {
+        operator.set_up_as_released();
     } else {
-        operator.follow(SET_UP);
+        operator.set_up();
         if text != chapter(USERS) {
             operator.follow(USERS);
         }
@@ -45,16 +47,6 @@ fn prepare(text: &str) -> Operator {
     operator
 }
 
-/// Runs the set-up without TLS, adapted to etcd.
-pub(super) fn set_up_etcd(operator: &Operator) {
-    for action in actions(section(SET_UP_PLAIN)) {
-        let Action::Shell(code) = action else { continue };
-        let code = code.replace("quorate", "etcd").replace("etcdctl", "quoratectl");
-        let code = code.replace("ETCD_QUORATE_INITIAL_WATCH_RULE=true\n", "");
-        operator.lab.run(&code.replace("ETCD_QUORATE_COMMAND_TIME_LIMIT=3s\nETCD_CORS=none\n", ""));
-    }
-}
-
 fn run(title: &str) {
     let text = chapter(title);
     if text.contains(" etcd -->")
@@ -64,11 +56,10 @@ fn run(title: &str) {
     }
     let mut operator = prepare(text);
     operator.perform(&actions(text));
-    let members: &[u8] = match title {
-        "Replace a machine" => &[1, 3, 4],
-        "Survive a lost majority" => &[1],
-        _ => &VOTERS,
-    };
+    if text.contains("<!-- test: time passes -->") {
+        operator.keys.clone_from(&operator.earlier_keys);
+    }
+    let members = if title == CHANGE { &[1, 3, 4] } else { &VOTERS };
     operator.check(members);
     operator.lab.reboot(&MACHINES);
     operator.check(members);
@@ -85,8 +76,7 @@ fn every_chapter_has_a_test() {
     let tested = include_str!("chapters.rs");
     // One chapter has no commands; `tests/process/durability/failpoints/crashing_entry.rs` tests its steps.
     for (title, _) in chapters().filter(|(_, text)| text.contains("```sh")) {
-        let is_in_all = title == "Prepare your shell";
-        assert!(tested.contains(&format!("run(\"{title}\")")) || is_in_all, "{title}");
+        assert!(tested.contains(&format!("(\"{title}\")")), "{title}");
     }
 }
 
@@ -101,9 +91,8 @@ fn troubleshooting_explains_all_advice() {
 #[test]
 fn tls_users_and_a_backup_take_at_most_fifteen_commands() {
     let mut commands = Vec::new();
-    for action in
-        ["Install", SET_UP, USERS, "Back up continuously"].map(section).map(actions).concat()
-    {
+    let titles = ["Install", SET_UP, DEPLOY, FORM, USERS, "Back up continuously"];
+    for action in titles.into_iter().map(section).flat_map(actions) {
         let Action::Shell(code) = action else { continue };
         let mut command = String::new();
         for line in code.lines().filter(|line| !line.ends_with("; do") && *line != "done") {
@@ -117,6 +106,20 @@ fn tls_users_and_a_backup_take_at_most_fifteen_commands() {
         assert_eq!(command, "");
     }
     assert!(commands.len() <= 15, "{commands:#?}");
+}
+
+/// The lab runs members only as services, so the command's flag becomes a variable.
+#[test]
+#[ignore = "slow"]
+fn setting_up_by_hand() {
+    let mut operator = prepare("<!-- test: no cluster -->");
+    let service = format!(
+        "printf '%s\\n' ETCD_QUORATE_MEMBERS=m1,m2,m3 ETCD_DATA_DIR={DATA} >/etc/default/quorate
+        systemctl start --no-block quorate"
+    );
+    let text = chapter("Set up three members");
+    operator.perform(&actions(&text.replace("quorate --quorate-members=m1,m2,m3", &service)));
+    operator.check(&VOTERS);
 }
 
 #[test]
@@ -133,14 +136,14 @@ fn setting_up_tls() {
 
 #[test]
 #[ignore = "slow"]
-fn turning_on_tls() {
-    run("Turn on TLS");
+fn users_and_roles() {
+    run("Users and roles");
 }
 
 #[test]
 #[ignore = "slow"]
-fn users_and_roles() {
-    run("Users and roles");
+fn backing_up_continuously() {
+    run("Back up continuously");
 }
 
 #[test]
@@ -157,56 +160,14 @@ fn looking_after_a_cluster() {
 
 #[test]
 #[ignore = "slow"]
-fn replacing_a_machine() {
-    run("Replace a machine");
-}
-
-/// The package on a new machine has the limits of a new cluster. If that member led, it would compact the history.
-#[test]
-#[ignore = "slow"]
-fn new_machines_bring_no_limits_into_an_existing_cluster() {
-    let limits = ["ETCD_AUTO_COMPACTION_RETENTION", "ETCD_QUORATE_COMMAND_TIME_LIMIT"];
-    let has_limits = |operator: &Operator, machine| {
-        limits.map(|name| operator.lab.read(machine, "etc/default/quorate").contains(name))
-    };
-    let mut operator = prepare("<!-- test: no TLS -->");
-    for machine in VOTERS {
-        assert_eq!(has_limits(&operator, machine), [true; 2]);
-        let [one, other] = limits;
-        operator.lab.on(machine, &format!("sed -i '/{one}/d; /{other}/d' /etc/default/quorate"));
-    }
-    operator.lab.reboot(&VOTERS);
-    operator.check(&VOTERS);
-    for (title, members) in
-        [("Add a read replica", &MACHINES[..]), ("Replace a machine", &[1, 3, 4])]
-    {
-        operator.lab.reset_settings(4);
-        assert_eq!(has_limits(&operator, 4), [true; 2]);
-        operator.follow(title);
-        operator.check(members);
-        assert_eq!(has_limits(&operator, 4), [false; 2], "{title}");
-        if members == MACHINES {
-            operator.follow("Remove a member");
-        }
-    }
+fn renewing_certificates() {
+    run("Renew certificates");
 }
 
 #[test]
 #[ignore = "slow"]
-fn turning_on_self_repair() {
-    run("Turn on self-repair");
-}
-
-#[test]
-#[ignore = "slow"]
-fn adding_a_read_replica() {
-    run("Add a read replica");
-}
-
-#[test]
-#[ignore = "slow"]
-fn growing() {
-    run("Grow from one to three");
+fn turning_on_tls() {
+    run("Turn on TLS");
 }
 
 #[test]
@@ -217,59 +178,26 @@ fn upgrading() {
 
 #[test]
 #[ignore = "slow"]
-fn restoring() {
-    run("Back up, and restore");
-}
-
-/// Regression: a second restore moved the data into the directory that the first had set aside, and reused revisions.
-#[test]
-#[ignore = "slow"]
-fn restoring_one_snapshot_twice() {
-    let mut operator = prepare("");
-    operator.follow("Back up, and restore");
-    let revisions = [(); 2].map(|()| {
-        for title in ["Stop the members", "Restore a snapshot", "Start with the restored data"] {
-            operator.follow(title);
-        }
-        let put = "quoratectl put any 1 -w json | grep -o '\"revision\":[0-9]*' | cut -d: -f2";
-        operator.lab.run(put).trim().parse::<u64>().unwrap()
-    });
-    assert!(revisions[0] < revisions[1], "{revisions:?}");
-    assert_eq!(operator.lab.on(1, "ls -d /var/lib/quorate/data/old-*/member").lines().count(), 2);
-    operator.check(&VOTERS);
+fn replacing_a_machine() {
+    run("Replace a machine");
 }
 
 #[test]
 #[ignore = "slow"]
-fn restoring_and_replacing_without_tls() {
-    let mut operator = prepare("<!-- test: no TLS -->");
-    operator.perform(&actions(chapter("Back up, and restore")));
-    operator.follow("Replace a machine");
-    operator.check(&[1, 3, 4]);
+fn changing_the_members() {
+    run("Change the members");
 }
 
 #[test]
 #[ignore = "slow"]
-fn restoring_the_continuous_backup() {
-    run("Restore the continuous backup");
+fn growing() {
+    run("Grow from one to three");
 }
 
 #[test]
 #[ignore = "slow"]
-fn setting_up_without_tls() {
-    run("Set up three members");
-}
-
-#[test]
-#[ignore = "slow"]
-fn updating_the_lists() {
-    run("Update the member lists");
-}
-
-#[test]
-#[ignore = "slow"]
-fn renewing_certificates() {
-    run("Renew certificates");
+fn adding_a_read_replica() {
+    run("Add a read replica");
 }
 
 #[test]
@@ -280,14 +208,8 @@ fn bringing_back_a_machine() {
 
 #[test]
 #[ignore = "slow"]
-fn opening_a_single_member() {
-    run("Open a single member to the network");
-}
-
-#[test]
-#[ignore = "slow"]
-fn backing_up_continuously() {
-    run("Back up continuously");
+fn restoring() {
+    run("Back up, and restore");
 }
 
 #[test]
@@ -298,15 +220,67 @@ fn a_lost_majority() {
 
 #[test]
 #[ignore = "slow"]
-fn changing_an_address() {
+fn moving_to_one_file() {
+    run("Move to one file");
+}
+
+#[test]
+fn taking_over_from_etcd() {
+    run("Take over etcd's data");
+}
+
+#[test]
+fn moving_back_to_etcd() {
+    run("Move back to etcd");
+}
+
+#[test]
+#[ignore = "slow"]
+fn released_cluster_moves_to_one_file_and_replaces_machines() {
+    let mut operator = prepare("<!-- test: released settings -->");
+    operator.follow(USERS);
+    operator.follow("Move to one file");
+    assert_eq!(check::members(&operator.lab), VOTERS);
+    operator.follow("Replace a machine");
+    operator.follow(CHANGE);
+    operator.check(&[1, 3, 4]);
+}
+
+/// Regression: a second restore moved the data into the directory that the first had set aside, and reused revisions.
+#[test]
+#[ignore = "slow"]
+fn restoring_one_moment_twice() {
+    let mut operator = prepare("<!-- test: after Back up continuously -->");
+    let restore = operator.follow_until("Go back to an earlier time", "backup restore");
+    let revisions = [(); 2].map(|()| {
+        operator.perform(&restore);
+        operator.follow("Stop the members");
+        operator.follow("Start with the restored data");
+        let put = "quoratectl put any 1 -w json | grep -o '\"revision\":[0-9]*' | cut -d: -f2";
+        operator.lab.run(put).trim().parse::<u64>().unwrap()
+    });
+    assert!(revisions[0] < revisions[1], "{revisions:?}");
+    assert_eq!(operator.lab.on(1, &format!("ls -d {DATA}/old-*/member")).lines().count(), 2);
+    operator.keys.clone_from(&operator.earlier_keys);
+    operator.check(&VOTERS);
+}
+
+#[test]
+#[ignore = "slow"]
+fn replacing_machines_without_tls() {
+    let mut operator = prepare("<!-- test: no TLS -->");
+    operator.follow("Replace a machine");
+    operator.follow(CHANGE);
+    operator.check(&[1, 3, 4]);
+}
+
+#[test]
+#[ignore = "slow"]
+fn adding_a_source_address() {
     let mut operator = prepare("");
-    operator.lab.power_off(3);
-    let move_disk = r#"cp -a "$LAB"/m3/{etc,var} "$LAB/m4"
-        sed -i s,/m3/,/m4/, "$LAB/m4/etc/default/quorate""#;
-    operator.lab.run(move_disk);
-    operator.check(&[1, 2]);
-    operator.follow("An address has changed");
-    operator.check(&[1, 2, 4]);
+    operator.follow("A source address is not in the certificate");
+    operator.lab.reboot(&[3]);
+    operator.check(&VOTERS);
 }
 
 #[test]
@@ -317,14 +291,4 @@ fn resetting_the_password_of_root_without_tls() {
     operator.lab.run("export ETCDCTL_USER=root:wrong; ! quoratectl user list");
     operator.follow("The password of root is forgotten");
     assert_eq!(operator.lab.run("quoratectl --command-timeout=60s user list"), "root\n");
-}
-
-#[test]
-fn moving_from_etcd() {
-    run("Move from etcd");
-}
-
-#[test]
-fn moving_back_to_etcd() {
-    run("Move back to etcd");
 }

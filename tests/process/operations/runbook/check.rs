@@ -1,5 +1,5 @@
-//! What must hold after each chapter and each slip: the members that serve are one cluster with the expected keys, and
-//! every other member says what to do.
+//! What must hold after each chapter and each mistake: the members that serve are one cluster with the expected keys,
+//! and every other member says what to do.
 //!
 //! Each member is asked directly. The checks do not rely on `endpoint health` or on the ids that members report.
 
@@ -27,20 +27,17 @@ const POLL: Duration = Duration::from_millis(250);
 /// Parts of the messages that tell the operator what to do. `docs/troubleshooting.md` explains each.
 pub(super) const ADVICE: &[&str] = &[
     "a restore has failed or is incomplete",
-    "already been bootstrapped",
     "already running with other data",
+    "another incarnation",
     "has had no leader since it started",
     "has never had another member",
     "has other data, and lists",
     "members are reachable",
     "move its data directory aside",
-    "move the old data of all others aside",
-    "no member responds at the listed peer URLs",
-    "no other member of --initial-cluster is running",
     "older than the cluster",
+    "peer URLs have no leader",
     "permanently removed from the cluster",
     "serves another cluster",
-    "still has the data of another incarnation",
     "the other members have no majority",
     "this member has no data",
 ];
@@ -52,11 +49,12 @@ fn call<T>(
     request: impl AsyncFnOnce(&Client) -> Result<T, Error>,
 ) -> Option<T> {
     let service = ["quorate", "etcd"].into_iter().find(|name| lab.is_running(machine, name))?;
-    let endpoint = lab.adapt(&format!("10.0.0.{machine}:2379"));
+    let endpoint = format!("{}:2379", lab.address(machine));
     let mut builder = Client::builder([endpoint]).timeout(Duration::from_secs(2));
-    if lab.read(machine, &format!("etc/default/{service}")).contains("https://") {
+    if lab.read(machine, &format!("etc/default/{service}")).contains("/tls") {
         let root = lab.path("operator/certs/root");
-        let tls = Tls::new().ca_file(root.join("ca.crt"));
+        // Host names resolve only in the lab's namespace.
+        let tls = Tls::new().ca_file(root.join("ca.crt")).server_name("localhost");
         builder = builder.tls(tls.identity_files(root.join("tls.crt"), root.join("tls.key")));
     }
     let runtime = runtime::Builder::new_current_thread().enable_all().build().unwrap();
@@ -114,17 +112,14 @@ pub(super) fn serving(lab: &Lab, required: &[u8], keys: &Keys) -> Vec<u8> {
     required.iter().copied().chain(joined).collect()
 }
 
-/// Checks that the cluster has exactly these members, and that their settings list the `voters` and themselves.
-pub(super) fn lists_are_current(lab: &Lab, voters: &[u8], members: &[u8]) {
-    let entry = |machine: &u8| lab.adapt(&format!("m{machine}=https://10.0.0.{machine}:2380"));
-    let list = "quoratectl --command-timeout=60s member list | awk -F', ' '{ print $3 \"=\" $4 }'";
-    let listed: BTreeSet<_> = lab.run(list).lines().map(str::to_owned).collect();
-    assert_eq!(listed, members.iter().map(entry).collect(), "the cluster has other members");
-    for member in members {
-        let settings = lab.read(*member, "etc/default/quorate");
-        let list = settings.lines().rev().find_map(|it| it.strip_prefix("ETCD_INITIAL_CLUSTER="));
-        let listed: BTreeSet<_> = list.unwrap().split(',').map(str::to_owned).collect();
-        let expected = voters.iter().chain([member]).map(entry).collect();
-        assert_eq!(listed, expected, "the list of machine {member} is outdated");
-    }
+/// The machines that the cluster of machine 1 lists, each of which must have its host name as its name and in its URL.
+pub(super) fn members(lab: &Lab) -> Vec<u8> {
+    let list = "ETCDCTL_ENDPOINTS=m1:2379 quoratectl --command-timeout=60s member list";
+    let list = lab.run(list);
+    let is_listed = |machine: &u8| {
+        list.contains(&lab.adapt(&format!(", m{machine}, https://m{machine}:2380, ")))
+    };
+    let members = Vec::from_iter(MACHINES.into_iter().filter(is_listed));
+    assert_eq!(members.len(), list.lines().count(), "the cluster has other members:\n{list}");
+    members
 }

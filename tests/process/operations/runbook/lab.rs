@@ -1,8 +1,10 @@
-//! Four simulated machines, and the operator's shell.
+//! Five simulated machines, and the operator's shell.
 //!
 //! A machine is a directory with an address on the loopback interface. The scripts in `tests/support/runbook` replace
 //! commands such as `systemctl` and `ssh`. Methods take the number that a machine has in the runbook. [`Lab::swap`]
 //! changes which directory and address that number stands for.
+//!
+//! Host names and disks need a mount namespace. Without one, each machine has its address in place of its name.
 
 use std::fs::{self, File};
 use std::io::Read;
@@ -11,16 +13,17 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::{env, thread};
 
-use support::ctl::stdout;
 use support::deploy::deploy;
 use support::program::{program_under_test, quoratectl};
 use support::repository;
 use tempfile::TempDir;
 
-use super::page::{remote, renumber};
+use super::page::{remote, rename};
 use crate::operations::continuous::{ENCRYPT, SECRET};
 
-pub(super) const MACHINES: [u8; 4] = [1, 2, 3, 4];
+pub(super) const MACHINES: [u8; 5] = [1, 2, 3, 4, 5];
+
+pub(super) const DATA: &str = "/var/lib/quorate/data";
 
 /// The IDs of the services' users, which no other process uses.
 pub(super) const QUORATE_UID: u32 = 64101;
@@ -37,16 +40,18 @@ pub(super) struct Lab {
     dir: TempDir,
     /// The first three octets of the machines' addresses.
     net: String,
-    /// The actual numbers of the runbook's `m1` to `m4`.
-    hosts: [u8; 4],
-    /// Keeps the mount namespace in which all commands run, if the machines have disks. It exits when its input ends.
+    /// The actual numbers of the runbook's `m1` to `m5`.
+    hosts: [u8; 5],
+    /// Keeps the mount namespace in which all commands run. It exits when its input ends.
     namespace: Option<Child>,
 }
 
 impl Lab {
-    pub(super) fn new() -> Lab {
+    /// Creates the machines, with a mount namespace if that is wanted and permitted.
+    pub(super) fn new(wants_namespace: bool) -> Lab {
         let net = format!("127.{}.{}.", fastrand::u8(1..255), fastrand::u8(..));
-        let lab = Lab { dir: TempDir::new().unwrap(), net, hosts: MACHINES, namespace: None };
+        let namespace = wants_namespace.then(unshare_mounts).flatten();
+        let lab = Lab { dir: TempDir::new().unwrap(), net, hosts: MACHINES, namespace };
         // The services run as separate users, which need access to this directory.
         fs::set_permissions(lab.dir.path(), fs::Permissions::from_mode(0o755)).unwrap();
         for folder in ["bin", "units", "users", "operator/dist"] {
@@ -59,6 +64,14 @@ impl Lab {
         lab.install_programs();
         for machine in MACHINES {
             fs::create_dir_all(lab.file(machine, "run")).unwrap();
+            fs::write(lab.file(machine, "address"), format!("{}{machine}", lab.net)).unwrap();
+            fs::write(lab.file(machine, "name"), lab.name(machine)).unwrap();
+        }
+        if lab.has_namespace() {
+            lab.write_hosts();
+            lab.run(r#"mount --bind "$LAB/hosts" /etc/hosts"#);
+        }
+        for machine in MACHINES {
             let packages = "mkdir -p /tmp/ /etc/default /etc/quorate/tls /var/lib/{quorate,etcd}
                 chown quorate: /var/lib/quorate; chown etcd: /var/lib/etcd";
             lab.on(machine, packages);
@@ -79,7 +92,7 @@ impl Lab {
             script(name, &source(name));
         }
         script("apt-get", "#!/bin/bash\ntest -e \"${!#}\"");
-        script("hostname", "#!/bin/sh\n[ \"$1\" = -I ] && echo \"$ADDRESS \" || echo $MACHINE");
+        script("hostname", "#!/bin/sh\ncat \"$LAB/$MACHINE/name\"");
         let (_, public) = ENCRYPT.split_once('=').unwrap();
         let keygen = format!("#!/bin/sh\n[ $1 = -y ] && echo {public} || echo {SECRET} >$2");
         script("age-keygen", &keygen);
@@ -88,16 +101,8 @@ impl Lab {
         }
         fs::write(self.path("units/etcd.service"), source("etcd.service")).unwrap();
 
-        let server = program_under_test();
-        let is_old = !stdout(Command::new(&server).arg("--help")).contains("--quorate-tls-dir");
-        for (name, program) in [("quorate", &*server), ("quoratectl", quoratectl())] {
-            if is_old {
-                script(name, &source("release-0.5"));
-                self.lend(program, &format!("{name}-0.5"));
-            } else {
-                self.lend(program, name);
-            }
-        }
+        self.lend(&program_under_test(), "quorate");
+        self.lend(quoratectl(), "quoratectl");
         for (name, variable) in [("etcd", "ETCD_SERVER"), ("etcdutl", "ETCDUTL")] {
             if let Some(program) = env::var_os(variable) {
                 self.lend(Path::new(&program), name);
@@ -116,33 +121,53 @@ impl Lab {
     /// Writes the package's settings, with which a member is alone and advertises `localhost`. Here it listens on its
     /// own address, because all machines share the ports of 127.0.0.1.
     pub(super) fn reset_settings(&self, machine: u8) {
-        let write = "printf '%s\\n' ETCD_NAME=$MACHINE ETCD_DATA_DIR=/var/lib/quorate/data \
-            ETCD_LISTEN_CLIENT_URLS=http://$ADDRESS:2379 ETCD_LISTEN_PEER_URLS=http://$ADDRESS:2380 \
-            ETCD_AUTO_COMPACTION_RETENTION=1h ETCD_QUORATE_COMMAND_TIME_LIMIT=3s \
-            ETCD_QUORATE_INITIAL_WATCH_RULE=true \
-            ETCD_ADVERTISE_CLIENT_URLS=http://localhost:2379 >/etc/default/quorate";
-        self.on(machine, write);
+        let write = format!(
+            "printf '%s\\n' ETCD_DATA_DIR={DATA} ETCD_ADVERTISE_CLIENT_URLS=http://localhost:2379 \
+            ETCD_LISTEN_CLIENT_URLS=http://0.0.0.0:2379 ETCD_LISTEN_PEER_URLS=http://0.0.0.0:2380 \
+            >/etc/default/quorate"
+        );
+        self.on(machine, &write);
     }
 
-    /// Moves all later commands into a mount namespace, for [`Lab::mount`]. Returns false if that is not permitted.
-    pub(super) fn unshare_mounts(&mut self) -> bool {
-        let mut unshare = Command::new("unshare");
-        unshare.args(["--mount", "sh", "-c", "echo; exec cat"]);
-        let Ok(mut child) = unshare.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn() else {
-            return false;
-        };
-        if child.stdout.take().unwrap().read_exact(&mut [0]).is_err() {
-            child.wait().unwrap();
-            return false;
+    pub(super) fn has_namespace(&self) -> bool {
+        self.namespace.is_some()
+    }
+
+    /// Writes the file that is mounted at `/etc/hosts`.
+    fn write_hosts(&self) {
+        let line = |machine| format!("{} {}\n", self.address(machine), self.name(machine));
+        let hosts = format!("127.0.0.1 localhost\n{}", MACHINES.map(line).concat());
+        fs::write(self.path("hosts"), hosts).unwrap();
+    }
+
+    /// Gives a machine that is down another address under the same host name.
+    pub(super) fn change_address(&self, machine: u8) {
+        assert!(self.has_namespace() && self.is_down(machine));
+        let address = self.address(machine);
+        let last: u8 = address.strip_prefix(&self.net).unwrap().parse().unwrap();
+        // The last digit remains the machine's number.
+        let address = format!("{}{}", self.net, (last + 10) % 100);
+        fs::write(self.file(machine, "address"), address).unwrap();
+        self.write_hosts();
+    }
+
+    pub(super) fn address(&self, machine: u8) -> String {
+        self.read(machine, "address")
+    }
+
+    /// What stands for the machine's host name.
+    pub(super) fn name(&self, machine: u8) -> String {
+        if self.has_namespace() {
+            format!("m{}", self.host(machine))
+        } else {
+            self.address(machine)
         }
-        self.namespace = Some(child);
-        true
     }
 
     /// Mounts a disk for `user` at `path`. As on ext4, it has a directory `lost+found` that only root may read. Only
     /// commands see the disk; [`Lab::file`] does not.
     pub(super) fn mount(&self, machine: u8, path: &str, user: &str) {
-        assert!(self.namespace.is_some(), "the mount would outlive the test");
+        assert!(self.has_namespace(), "the mount would outlive the test");
         let mount = format!(
             "mkdir -p {path}; mount -t tmpfs -o mode=700 disk {path}
             chown {user}: {path}; mkdir -m 700 {path}/lost+found"
@@ -174,10 +199,8 @@ impl Lab {
 
     /// Replaces the runbook's names and addresses with the actual ones.
     pub(super) fn adapt(&self, code: &str) -> String {
-        renumber(code, |machine| self.host(machine))
-            .replace(",http://127.0.0.1:2379", "")
-            .replace(",https://127.0.0.1:2379", "")
-            .replace("10.0.0.", &self.net)
+        let code = rename(code, "m", |machine| self.name(machine));
+        rename(&code, "10.0.0.", |machine| self.address(machine))
     }
 
     /// Runs `code` in the operator's shell. Returns its output, as an error if a command fails.
@@ -193,7 +216,7 @@ impl Lab {
         }
         command.args(["bash", "-c", &format!("{PROLOGUE}{code}")]);
         command.env_clear().env("PATH", path).env("LAB", self.dir.path());
-        command.env("ETCDCTL_ENDPOINTS", self.adapt("10.0.0.1:2379"));
+        command.env("ETCDCTL_ENDPOINTS", self.adapt("m1:2379"));
         // These clusters have no leases that a restore would have to wait for.
         command.env("LONGEST_TTL", "0");
         let output =
@@ -215,12 +238,30 @@ impl Lab {
 
     /// Kills the machine's services, and makes it unreachable.
     pub(super) fn power_off(&self, machine: u8) {
-        self.run(&format!("MACHINE=m{machine} systemctl crash; touch \"$LAB/m{machine}/down\""));
+        self.run(&self.systemctl(machine, "crash"));
+        fs::write(self.file(machine, "down"), "").unwrap();
     }
 
     /// Starts the enabled services that do not run.
     pub(super) fn boot(&self, machine: u8) {
-        self.run(&format!("rm -f \"$LAB/m{machine}/down\"; MACHINE=m{machine} systemctl boot"));
+        if self.is_down(machine) {
+            fs::remove_file(self.file(machine, "down")).unwrap();
+        }
+        self.run(&self.systemctl(machine, "boot"));
+    }
+
+    /// A command for the operator's shell that also reaches a machine that is down or forgotten.
+    fn systemctl(&self, machine: u8, verb: &str) -> String {
+        // The quotes keep the actual number from being adapted.
+        format!("MACHINE=m''{} systemctl {verb}", self.host(machine))
+    }
+
+    /// Kills the machine's services, runs `code` there, and boots it.
+    pub(super) fn while_off(&self, machine: u8, code: &str) {
+        self.power_off(machine);
+        fs::remove_file(self.file(machine, "down")).unwrap();
+        self.on(machine, code);
+        self.boot(machine);
     }
 
     pub(super) fn is_down(&self, machine: u8) -> bool {
@@ -269,12 +310,25 @@ impl Lab {
     }
 }
 
+/// Starts a process that has a mount namespace of its own; `None` if that is not permitted.
+fn unshare_mounts() -> Option<Child> {
+    let mut unshare = Command::new("unshare");
+    unshare.args(["--mount", "sh", "-c", "echo; exec cat"]);
+    let mut child = unshare.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().ok()?;
+    if child.stdout.take().unwrap().read_exact(&mut [0]).is_err() {
+        child.wait().unwrap();
+        return None;
+    }
+    Some(child)
+}
+
 impl Drop for Lab {
     fn drop(&mut self) {
         if thread::panicking() {
             MACHINES.into_iter().for_each(|machine| self.print_logs(machine));
         }
-        if let Err(error) = self.try_run("for M in 1 2 3 4; do MACHINE=m$M systemctl crash; done") {
+        if let Err(error) = self.try_run("for M in 1 2 3 4 5; do MACHINE=m$M systemctl crash; done")
+        {
             eprintln!("{error}");
         }
         if let Some(mut namespace) = self.namespace.take() {

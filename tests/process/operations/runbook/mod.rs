@@ -4,9 +4,9 @@
 //! - [`chapters`]: each chapter on new machines
 //! - [`sequence`]: the chapters in random order on the same machines
 //! - [`mount_points`]: the procedures on machines whose data has a disk of its own
-//! - [`steps`]: the procedures and slips of that sequence. A new one is a function and a row of `STEPS`
+//! - [`steps`]: the procedures and mistakes of that sequence. A new one is a function and a row of `STEPS`
 //! - [`operator`]: follows a chapter, and knows which members and keys there should be
-//! - [`check`]: what must hold after each chapter and each slip
+//! - [`check`]: what must hold after each chapter and each mistake
 //! - [`page`]: the blocks of the runbook, and its comments for tests
 //! - [`lab`]: the simulated machines
 //!

@@ -3,25 +3,20 @@
 use support::seed;
 use support::skip::{oracle, skip};
 
-use super::chapters::set_up_etcd;
-use super::lab::{Lab, MACHINES};
+use super::lab::{DATA, Lab, MACHINES};
 use super::operator::{Operator, VOTERS};
-use super::page::SET_UP;
 use super::steps::STEPS;
 
-const DATA: &str = "/var/lib/quorate/data";
-
 /// Whether `lab` can have disks. Records a skip otherwise.
-fn can_mount(lab: &mut Lab) -> bool {
-    let is_permitted = lab.unshare_mounts();
-    if !is_permitted {
+fn can_mount(lab: &Lab) -> bool {
+    if !lab.has_namespace() {
         skip("this user may not create a mount namespace");
     }
-    is_permitted
+    lab.has_namespace()
 }
 
 /// Gives each machine a disk for its data. Returns false if that is not permitted.
-pub(super) fn mount_data_directories(lab: &mut Lab) -> bool {
+pub(super) fn mount_data_directories(lab: &Lab) -> bool {
     if !can_mount(lab) {
         return false;
     }
@@ -41,9 +36,9 @@ fn run_steps(operator: &mut Operator, names: &[&str]) {
 }
 
 fn run_on_mount_points(names: &[&str]) {
-    let mut operator = Operator::new(seed());
-    if mount_data_directories(&mut operator.lab) {
-        operator.follow(SET_UP);
+    let mut operator = Operator::new(Lab::new(true), seed());
+    if mount_data_directories(&operator.lab) {
+        operator.set_up();
         operator.check(&VOTERS);
         run_steps(&mut operator, names);
     }
@@ -53,13 +48,13 @@ fn run_on_mount_points(names: &[&str]) {
 #[test]
 #[ignore = "slow"]
 fn restoring() {
-    run_on_mount_points(&["restore-continuous", "restore-refused", "in-place-refused"]);
+    run_on_mount_points(&["earlier-failed", "earlier", "all-disks-failed"]);
 }
 
 #[test]
 #[ignore = "slow"]
 fn replacing_members() {
-    run_on_mount_points(&["replace", "old-disk", "majority", "self-repair"]);
+    run_on_mount_points(&["other-name", "old-disk", "majority", "new-disk"]);
 }
 
 /// The disk is mounted above the data directory on machine 1, and at it on machine 2. On machine 3, it is
@@ -70,36 +65,36 @@ fn moving_from_etcd_and_back() {
     if oracle("ETCD_SERVER").is_none() || oracle("ETCDUTL").is_none() {
         return;
     }
-    let mut operator = Operator::new(seed());
-    if !can_mount(&mut operator.lab) {
+    let mut operator = Operator::new(Lab::new(true), seed());
+    if !can_mount(&operator.lab) {
         return;
     }
     operator.lab.mount(1, "/var/lib/etcd", "etcd");
     operator.lab.mount(2, "/var/lib/etcd/data", "etcd");
     operator.lab.mount(3, DATA, "quorate");
-    set_up_etcd(&operator);
+    operator.set_up_etcd();
     operator.check(&VOTERS);
-    operator.follow("Move from etcd");
+    operator.follow("Take over etcd's data");
     operator.check(&VOTERS);
-    run_steps(&mut operator, &["restore", "etcd"]);
     for machine in [1, 2] {
         operator.lab.on(machine, "test -e /var/lib/etcd/data/member/IDENTITY");
     }
+    operator.follow("Move back to etcd");
+    operator.check(&VOTERS);
 }
 
 #[test]
 fn data_and_log_are_set_aside_on_their_own_disks() {
-    let mut operator = Operator::new(seed());
-    if !can_mount(&mut operator.lab) {
+    let lab = Lab::new(true);
+    if !can_mount(&lab) {
         return;
     }
-    let lab = &operator.lab;
     lab.mount(1, DATA, "quorate");
     lab.mount(1, &format!("{DATA}/log"), "quorate");
     lab.on(1, &format!("echo ETCD_WAL_DIR={DATA}/log >>/etc/default/quorate"));
     // The second time, the member starts beside the files of the first.
     for _ in 0..2 {
-        lab.run("on 10.0.0.1 'systemctl enable --now quorate' && set_aside 10.0.0.1");
+        lab.on(1, "systemctl start quorate; systemctl stop quorate; quoratectl member reset");
     }
     let identities = lab.on(1, &format!("cd {DATA}; ls old-*/member/IDENTITY log/old-*/IDENTITY"));
     assert_eq!(identities.lines().count(), 4, "{identities}");

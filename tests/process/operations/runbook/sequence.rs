@@ -1,11 +1,11 @@
-//! The chapters in random order on the same machines, with TLS and users, and with the slips that people make.
+//! The chapters in random order on the same machines, with TLS and users, and with the mistakes that people make.
 //!
 //! A seed determines the steps, the part of each machine, and the reboots, but not the timing. With an
 //! even seed, the data directories are mount points.
 //!
 //! After each section and each mistake, the members that serve must be one cluster with the acknowledged or restored
-//! keys. Every other member must log what to do. After each step, the users must still apply, and the member lists must
-//! be current.
+//! keys. Every other member must log what to do. After each step, the users must still apply, and the cluster must have
+//! the expected members.
 //!
 //! | variable | meaning |
 //! |---|---|
@@ -19,9 +19,10 @@ use quorate_tasks::clock;
 use support::{number, seed};
 
 use super::check;
+use super::lab::Lab;
 use super::mount_points::mount_data_directories;
 use super::operator::{Operator, VOTERS};
-use super::page::{SET_UP, SET_UP_PLAIN, USERS};
+use super::page::USERS;
 use super::steps::{STEPS, Step};
 
 /// The steps that `QUORATE_RUNBOOK_STEPS` names, or else `count` random ones, of which some come twice in a row.
@@ -42,11 +43,16 @@ fn choose_steps(mut random: fastrand::Rng, count: usize) -> Vec<Step> {
 
 fn set_up(operator: &mut Operator) {
     operator.follow("Install");
-    if operator.random.u8(..4) == 0 {
-        operator.follow(SET_UP_PLAIN);
-        operator.follow("Turn on TLS");
-    } else {
-        operator.follow(SET_UP);
+    match operator.random.u8(..4) {
+        0 => {
+            operator.set_up_without_tls();
+            operator.follow("Turn on TLS");
+        }
+        1 => {
+            operator.set_up_as_released();
+            operator.follow("Move to one file");
+        }
+        _ => operator.set_up(),
     }
     operator.follow(USERS);
     operator.follow("Add a user");
@@ -61,14 +67,13 @@ fn apply(operator: &mut Operator, step: Step) {
     (step.run)(operator);
     // A member that has left returns once, before the operator retires it.
     operator.lab.boot(4);
+    operator.lab.boot(5);
     let members = operator.members();
     assert_eq!(operator.check(members), members, "a member that has left still serves");
-    if !operator.has_replica {
-        operator
-            .lab
-            .run("set_aside 10.0.0.4; on 10.0.0.4 'systemctl disable --now quorate-backup'");
+    assert_eq!(check::members(&operator.lab), members);
+    for spare in [4, 5].into_iter().filter(|spare| !members.contains(spare)) {
+        operator.retire(spare);
     }
-    check::lists_are_current(&operator.lab, &VOTERS, members);
     let get = "ETCDCTL_USER=ann:secret quoratectl --command-timeout=60s get";
     let error = operator.lab.try_run(&format!("{get} /app/color; {get} other")).unwrap_err();
     assert!(error.contains("blue") && error.contains("permission denied"), "{error}");
@@ -80,16 +85,17 @@ fn there_is_one_cluster_after_every_chapter() {
     let minutes = number("QUORATE_RUNBOOK_MINUTES", 0);
     let end = clock::now() + Duration::from_secs(60 * minutes);
     let is_over = || minutes > 0 && clock::now() >= end;
-    // A long run keeps starting over, because settings such as self-repair would otherwise stay on for most of it.
+    // A long run keeps starting over, so that it tries each set-up, with and without host names.
     let count = if minutes == 0 { 6 } else { 16 };
     let mut seed = seed();
     loop {
-        let mut operator = Operator::new(seed);
+        // Without a namespace, the lists have addresses.
+        let mut operator = Operator::new(Lab::new(seed % 4 != 3), seed);
         let steps = choose_steps(operator.random.fork(), count);
         let names = Vec::from_iter(steps.iter().map(|step| step.name)).join(",");
         eprintln!("QUORATE_SEED={seed} QUORATE_RUNBOOK_STEPS={names}");
         if seed.is_multiple_of(2) {
-            mount_data_directories(&mut operator.lab);
+            mount_data_directories(&operator.lab);
         }
         set_up(&mut operator);
         operator.has_reboots = true;
