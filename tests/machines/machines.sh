@@ -3,9 +3,11 @@
 #
 #   machines.sh up COUNT        boots m1, m2, ... at 10.0.0.1, 10.0.0.2, ... in networks of their own
 #   machines.sh on m2 CMD...    runs a command there; without CMD the script on standard input
-#   machines.sh here CMD...     runs a command of this host in that network
+#   machines.sh here CMD...     runs a command of this host in that network, where the machines' names resolve
 #   machines.sh reboot m2       shuts it down and boots it again
 #   machines.sh kill m2         pulls the plug; `boot m2` starts it again
+#   machines.sh address m2 IP   gives it another address under the same name
+#   machines.sh delete m2       deletes it; `up` creates it anew
 #   machines.sh copy FILE m2:PATH
 #   machines.sh list            names the machines that run
 #   machines.sh reset           deletes all machines, but keeps the base system for the next `up`
@@ -118,8 +120,29 @@ halt() {
     fail "$machine does not stop"
 }
 
+# Writes the addresses in $lab/hosts to each machine. Its own name leads to 127.0.1.1, as Debian's installer writes it.
+write_hosts() {
+    local tree machine
+    for tree in "$lab"/m[0-9]*/tree; do
+        machine=$(<"$tree/etc/hostname")
+        sed "s/.* $machine\$/127.0.1.1 $machine/" "$lab/hosts" >"$tree/etc/hosts"
+    done
+}
+
+set_address() {
+    local hosts
+    ip -n "quorate-$1" addr flush dev eth0
+    ip -n "quorate-$1" addr add "$2/24" dev eth0
+    # Not `sed -i`, because commands of `here` have this file mounted.
+    hosts=$(sed "s/.* $1\$/$2 $1/" "$lab/hosts")
+    echo "$hosts" 1<>"$lab/hosts"
+    truncate --size=$((${#hosts} + 1)) "$lab/hosts"
+    write_hosts
+}
+
 up() {
     build_base
+    [ -e "$lab/hosts" ] || { echo 127.0.0.1 localhost; seq 9 | sed 's/.*/10.0.0.& m&/'; } >"$lab/hosts"
     ip netns add quorate-lan 2>/dev/null || true
     ip -n quorate-lan link add br0 type bridge 2>/dev/null || true
     ip -n quorate-lan addr replace 10.0.0.254/24 dev br0
@@ -132,31 +155,33 @@ up() {
         mkdir -p "$lab/$machine"
         cp -a --reflink=auto "$lab/base" "$lab/$machine/tree"
         echo "$machine" >"$lab/$machine/tree/etc/hostname"
-        {
-            # As Debian's installer writes it.
-            printf '127.0.0.1\tlocalhost\n127.0.1.1\t%s\n' "$machine"
-            seq 9 | sed 's/.*/10.0.0.&\tm&/'
-        } >"$lab/$machine/tree/etc/hosts"
         ip netns add "quorate-$machine"
-        ip -n quorate-lan link add "v$number" type veth peer name eth0 netns "quorate-$machine"
+        # A machine that is created anew keeps its hardware address, which the others have cached.
+        ip -n quorate-lan link add "v$number" type veth peer name eth0 address "02:00:00:00:00:0$number" \
+            netns "quorate-$machine"
         ip -n quorate-lan link set "v$number" master br0 up
-        ip -n "quorate-$machine" addr add "10.0.0.$number/24" dev eth0
+        set_address "$machine" "10.0.0.$number"
         ip -n "quorate-$machine" link set lo up
         ip -n "quorate-$machine" link set eth0 up
         boot "$machine"
     done
 }
 
+delete() {
+    halt "$1" now
+    # The kernel would delete the link only some time after its namespace.
+    ip -n quorate-lan link del "v${1#m}" 2>/dev/null || true
+    ip netns del "quorate-$1" 2>/dev/null || true
+    find $(cgroups_of "$1") -depth -type d -exec rmdir {} + 2>/dev/null || true
+    rm -rf "${lab:?}/$1"
+}
+
 reset() {
-    local folder machine
+    local folder
     for folder in "$lab"/m[0-9]*; do
-        [ -d "$folder" ] || continue
-        machine=${folder##*/}
-        halt "$machine" now
-        ip netns del "quorate-$machine" 2>/dev/null || true
-        find $(cgroups_of "$machine") -depth -type d -exec rmdir {} + 2>/dev/null || true
-        rm -rf "$folder"
+        [ ! -d "$folder" ] || delete "${folder##*/}"
     done
+    rm -f "$lab/hosts"
     ip netns del quorate-lan 2>/dev/null || true
 }
 
@@ -166,10 +191,13 @@ shift || true
 case $verb in
     up) up "${1:-3}" ;;
     on) on "$@" ;;
-    here) exec ip netns exec quorate-lan "$@" ;;
+    # `ip netns exec` also creates a mount namespace.
+    here) exec ip netns exec quorate-lan sh -c 'mount --bind "$0" /etc/hosts && exec "$@"' "$lab/hosts" "$@" ;;
     reboot) halt "$1" off; boot "$1" ;;
     kill) halt "$1" now ;;
     boot) boot "$1" ;;
+    address) set_address "$1" "$2" ;;
+    delete) delete "$1" ;;
     copy) copy "$1" "${2%%:*}" "${2#*:}" ;;
     list) running ;;
     reset) reset ;;

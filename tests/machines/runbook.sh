@@ -1,10 +1,15 @@
 #!/usr/bin/env bash
 # Runs the chapters of docs/operations.md as written, on booted Debian machines, and reboots them afterwards.
 #
-#   tests/machines/runbook.sh DIST [CHAPTER...]
+#   tests/machines/runbook.sh DIST [TITLE...]
 #
-#   DIST      the directory that deploy/package.sh has written
-#   CHAPTER   titles such as "Replace a machine"; all chapters without them
+#   DIST    the directory that deploy/package.sh has written
+#   TITLE   a chapter such as "Replace a machine", or one of these; all without it
+#
+#   "Under writes"    the first start, reboots, a new disk, address and image, other names, five members and three again,
+#                     while a client writes. No acknowledged write may be lost, and none may take long
+#   "From a release"  a cluster that release 0.7.0 and its runbook have set up is upgraded, moves to one file, and has
+#                     machines replaced. tests/releases.sh provides the programs
 #
 # tests/process/operations/runbook/page.rs explains where blocks run, and the comments that begin with `test:`. Before
 # each chapter the machines are new, the package is installed, and a cluster with TLS, users and 20 keys runs; afterwards
@@ -18,6 +23,7 @@ here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 dist=$(cd "$1" && pwd)
 shift
 page=$here/../../docs/operations.md
+release=3a52d1ba
 lab=$here/machines.sh
 work=$(mktemp -d)
 finish() {
@@ -31,11 +37,11 @@ trap finish EXIT
 . "$here/../tools.sh"
 need_unpacked age-keygen age
 mkdir -p "$work/bin"
-dpkg-deb --fsys-tarfile "$dist"/quorate_*.deb | tar -x --to-stdout ./usr/bin/quoratectl >"$work/bin/quoratectl"
+dpkg-deb --raw-extract "$dist"/quorate_*.deb "$work/package"
 cat >"$work/bin/ssh" <<END
 #!/usr/bin/env bash
 if [ "\$1" = -n ]; then exec </dev/null; shift; fi
-exec "$lab" on "m\${1##*.}" bash -c "\${*:2}"
+exec "$lab" on "m\${1: -1}" bash -c "\${*:2}"
 END
 cat >"$work/bin/scp" <<'END'
 #!/usr/bin/env bash
@@ -56,23 +62,76 @@ chapter() { awk -v title="## $1" '/^## /{ inside = $0 == title } inside' "$page"
 # The text from a heading of any level to the next.
 section() { awk -v title="$1" '/^###? /{ inside = substr($0, length($1) + 2) == title } inside' "$page"; }
 
+# Follows the section $1. Further arguments are `sed` commands that adapt it.
+follow() { section "$1" | sed "$(printf '%s\n' "${@:2}")" | run; }
+
+install_on() { follow Install "s/m1 m2 m3/$*/"; }
+deploy_to() { follow 'Deploy the settings' "s/m1 m2 m3/$*/"; }
+
+# Lets the operator use the package in the directory $1, and the quoratectl $2.
+use_package() {
+    ln -sfn "$1" "$work/dist"
+    ln -sf "$2" "$work/bin/quoratectl"
+}
+
+# Boots the machines $@ with empty disks.
+lose_disks() {
+    local machine
+    for machine in "$@"; do
+        "$lab" on "$machine" sh -c 'systemctl kill --signal=KILL quorate; systemctl stop quorate
+            rm -r /var/lib/quorate/data'
+    done
+    for machine in "$@"; do "$lab" reboot "$machine"; done
+}
+
+# Creates the machine $1 anew, and does what a template would do. Other machines up to its number must exist.
+new_image() {
+    "$lab" delete "$1"
+    "$lab" up "${1#m}"
+    install_on "$1"
+    deploy_to "$1"
+}
+
+# Waits until the backup has all writes, and has reached the next second.
+await_backup() {
+    "$lab" on m1 timeout 60 bash -c 'now=$(date +%s)
+        until awk -v now=$now "/^quorate_backup_continuous_timestamp_seconds/ { ok = \$2 >= now + 1 } END { exit !ok }" \
+            /var/lib/quorate-backup/quorate_backup.prom; do sleep 0.2; done'
+}
+
 # Simulates the event $1 of a `test:` comment.
 happened() {
     case $1 in
-        "run "*) section "${1#run }" | run ;;
+        "run "*) follow "${1#run }" ;;
+        "deploy "*) deploy_to "${1#deploy }" ;;
         *" dies" | *" may die") "$lab" kill "${1%% *}" ;;
-        *" boots") [[ " $(names) " = *" ${1%% *} "* ]] || "$lab" boot "${1%% *}" ;;
+        *" is replaced") lose_disks "${1%% *}" ;;
+        *" is new") new_image "${1%% *}" ;;
+        "all disks are lost") await_backup && lose_disks m1 m2 m3 ;;
+        "time passes")
+            await_backup
+            # The restore has to undo this key, which would be one too many.
+            operator 'TIME=$(date -u +%FT%TZ); quoratectl put check/later 1'
+            await_backup
+            ;;
+        "certificates are copied")
+            local machine
+            for machine in m1 m2 m3; do
+                "$lab" on $machine sh -c 'chown -R quorate: /etc/quorate/tls
+                    sed -i s,etcd/tls,quorate/tls, /etc/default/quorate'
+            done
+            ;;
     esac
 }
 
 # Runs code on the operator's machine. Variables and functions last until the end of the chapter. These clusters have no
 # leases that a restore would have to wait for.
 operator() {
-    (cd "$work" && env PATH="$work/bin:$PATH" LONGEST_TTL=0 "$lab" here timeout 10m bash -euo pipefail -c "
+    (cd "$work" && env PATH="$work/bin:$PATH" LONGEST_TTL=0 "$lab" here timeout 5m bash -euo pipefail -c "
         [ ! -e shell ] || . ./shell
         trap '{ export -p; declare -f; } >shell' EXIT
         set -a
-        $1")
+        ${1//member apply/member apply --yes --allow-removal}")
 }
 
 # Runs the blocks of the chapter on standard input.
@@ -85,7 +144,7 @@ run() {
         while IFS= read -r line && [ "$line" != '```' ]; do code+=$line$'\n'; done
         if [ -z "$machines" ]; then operator "$code" </dev/null; fi
         for machine in $machines; do
-            "$lab" on "$machine" bash -euo pipefail -c "$code" </dev/null
+            "$lab" on "$machine" timeout 5m bash -euo pipefail -c "$code" </dev/null
         done
     done
 }
@@ -110,47 +169,17 @@ check='for n in $(seq 300); do
 done
 quoratectl get --prefix check/; exit 1'
 
-# Creates the cluster that the chapter with the title $1 and the text $2 begins with.
-prepare() {
-    case $2 in
-        *'<!-- test: only m1 -->'*)
-            "$lab" on m1 bash -euo pipefail -c "systemctl enable --now quorate; $keys"
-            return
-            ;;
-        *'<!-- test: etcd -->'*)
-            section 'Set up three members' | sed '/^ETCD_CORS=/d; /^ETCD_QUORATE_/d; s/quorate/etcd/g; s/etcdctl --/quoratectl --/' | run
-            ;;
-        *'<!-- test: no TLS -->'*) section 'Set up three members' | run ;;
-        *)
-            section 'Set up three members with TLS' | run
-            [ "$1" = 'Users and roles' ] || section 'Users and roles' | run
-            ;;
-    esac
-    operator "$keys"
-    if [[ $2 =~ '<!-- test: after '([^>]*)' -->' ]]; then section "${BASH_REMATCH[1]}" | run; fi
+# Boots $1 new machines.
+begin() {
+    "$lab" reset
+    "$lab" up "$1"
+    rm -rf "${work:?}"/{shell,settings,certs,backup.key,*.db}
+    use_package "$dist" "$work/package/usr/bin/quoratectl"
 }
 
-try() {
-    local text count=3
-    text=$(chapter "$1")
-    [ -n "$text" ] || { echo "$page has no such chapter"; return 1; }
-    "$lab" reset
-    # The spare machine boots only for the chapters that use it.
-    [[ $text != *10.0.0.4* ]] || count=4
-    "$lab" up $count
-    rm -rf "${work:?}"/{shell,certs,backup,backup.key,*.db}
-    ln -sfn "$dist" "$work/dist"
-    section Install | sed "s/in 1 2 3;/in $(seq -s ' ' $count);/" | run
-    section 'Prepare your shell' | run
-    [[ $1 != Install && $1 != 'Prepare your shell' ]] || return 0
-    [[ $text != *' etcd -->'* ]] || install_etcd
-    if [[ $text = *'<!-- test: no cluster -->'* ]]; then
-        run <<<"$text"
-        operator "$keys"
-    else
-        prepare "$1" "$text"
-        run <<<"$text"
-    fi
+# Checks the keys, also after a reboot of all machines.
+finish_checks() {
+    local machine
     operator "$check"
     for machine in $(names); do "$lab" reboot "$machine"; done
     operator "$check"
@@ -159,9 +188,159 @@ try() {
     done
 }
 
+# Installs release 0.7.0, and follows its runbook. Its package is this one with the programs and scripts of that release.
+set_up_release() {
+    local server tree=$work/release/tree page=$work/release/operations.md title
+    server=$("$here/../releases.sh" --server)
+    if [ ! -e "$page" ]; then
+        mkdir -p "$work/release"
+        cp -a "$work/package" "$tree"
+        strip -o "$tree/usr/bin/quorate" "$server"
+        strip -o "$tree/usr/bin/quoratectl" "${server%/*}/quoratectl-$release"
+        git -C "$here" show $release:deploy/debian/postinst >"$tree/DEBIAN/postinst"
+        git -C "$here" show $release:deploy/quorate.service | sed s,/usr/local/,/usr/, \
+            >"$tree/usr/lib/systemd/system/quorate.service"
+        sed -i 's/^Version: .*/Version: 0.7.0/' "$tree/DEBIAN/control"
+        dpkg-deb -Znone --build "$tree" "$work/release/quorate_0.7.0.deb"
+        git -C "$here" show $release:docs/operations.md >"$page"
+    fi
+    use_package "$work/release" "$tree/usr/bin/quoratectl"
+    for title in Install 'Set up three members with TLS' 'Users and roles' 'Prepare your shell'; do follow "$title"; done
+    use_package "$dist" "$work/package/usr/bin/quoratectl"
+}
+
+# Creates the cluster that the chapter with the title $1 and the text $2 begins with.
+prepare() {
+    case $2 in
+        *'<!-- test: only m1 -->'*)
+            "$lab" on m1 bash -euo pipefail -c "systemctl enable --now quorate; $keys"
+            return
+            ;;
+        *'<!-- test: etcd -->'*)
+            follow 'Set up three members with TLS'
+            operator 'for M in m1 m2 m3; do scp certs/$M/* root@$M:/etc/quorate/tls/; done'
+            follow 'Move back to etcd' '/^Stop the/,$d' '/> \/etc\/default\/etcd/a systemctl enable --now --no-block etcd'
+            follow 'Form the cluster' '/member init/d'
+            ;;
+        *'<!-- test: no TLS -->'*)
+            chapter 'Set up three members with TLS' |
+                sed -E '/TLS_DIR=\/|cert init|scp certs/d; s/QUORATECTL_TLS_DIR=\S*//' | run
+            ;;
+        *)
+            chapter 'Set up three members with TLS' | run
+            [ "$1" = 'Users and roles' ] || follow 'Users and roles'
+            ;;
+    esac
+    operator "$keys"
+    if [[ $2 =~ '<!-- test: after '([^>]*)' -->' ]]; then follow "${BASH_REMATCH[1]}"; fi
+}
+
+try_chapter() {
+    local text count=3
+    text=$(chapter "$1")
+    [ -n "$text" ] || { echo "$page has no such chapter"; return 1; }
+    # The spare machine boots only for the chapters that use it.
+    [[ $text != *m4* ]] || count=4
+    begin $count
+    install_on "$(names)"
+    [[ $text != *' etcd -->'* ]] || install_etcd
+    case $text in
+        *'<!-- test: by hand -->'*)
+            run <<<"${text/quorate --quorate-members/systemd-run --working-directory=/var/tmp quorate --quorate-members}"
+            return
+            ;;
+        *'<!-- test: no cluster -->'*)
+            run <<<"$text"
+            operator "$keys"
+            ;;
+        *)
+            prepare "$1" "$text"
+            run <<<"$text"
+            ;;
+    esac
+    finish_checks
+}
+
+# Writes through any machine while the file `writing` exists, and appends each acknowledged key and its time to `written`.
+writer='n=0
+while [ -e writing ]; do
+    if quoratectl --command-timeout=2s put written/$n 1 >/dev/null 2>&1; then echo written/$((n++)) $SECONDS >>written; fi
+    sleep 0.2
+done
+echo end $SECONDS >>written'
+
+# The longest time without an acknowledged write. It allows for an election on a busy host.
+gap_seconds_max=15
+
+# Changes the members to the list $1, of which the machines $2 are new, and the machines $3 stay.
+change_members() {
+    follow 'Change the members' '/may die/d' "s/m1,m3,m4/$1/" "s/deploy m4 /deploy $2 /" "s/deploy m1 m3 /deploy $3 /"
+    operator "[ \$(quoratectl member list | cut -d, -f3 | sort | xargs | tr ' ' ,) = $1 ]"
+}
+
+try_under_writes() {
+    local machine healthy='quoratectl --command-timeout=60s endpoint health'
+    begin 6
+    install_on "$(names)"
+    follow 'Set up three members with TLS'
+    deploy_to m1 m2 m3
+    touch "$work/writing"
+    (cd "$work" && exec env PATH="$work/bin:$PATH" QUORATECTL_TLS_DIR=certs/root \
+        ETCDCTL_ENDPOINTS="$(echo m{1..6}:2379 | tr ' ' ,)" "$lab" here timeout 30m bash -c "$writer") &
+    writer_pid=$!
+    trap 'rm -f "$work/writing"; wait $writer_pid' EXIT
+    follow 'Form the cluster'
+    follow 'Users and roles'
+    operator "$keys"
+    for machine in m1 m2 m3; do
+        "$lab" reboot $machine
+        operator "$healthy"
+    done
+    follow 'Replace a machine'
+    "$lab" kill m2
+    "$lab" address m2 10.0.0.12
+    "$lab" boot m2
+    operator "$healthy"
+    new_image m1
+    operator "$healthy"
+    change_members m1,m3,m4 m4 'm1 m3'
+    change_members m1,m3,m4,m5,m6 'm5 m6' 'm1 m3 m4'
+    change_members m4,m5,m6 '' 'm4 m5 m6'
+    rm "$work/writing"
+    wait $writer_pid
+    trap - EXIT
+    operator "quoratectl get --prefix written/ --keys-only | sort >stored
+        grep -o '^written/[0-9]*' written | sort | comm -23 - stored | { ! grep .; }"
+    awk -v max=$gap_seconds_max 'NR > 1 && $2 - last > gap { gap = $2 - last } { last = $2 }
+        END { print NR - 1 " writes, at most " gap " s apart"; exit (NR < 2 || gap > max) }' "$work/written"
+    finish_checks
+}
+
+try_from_a_release() {
+    begin 4
+    set_up_release
+    operator "$keys"
+    follow 'Upgrade, one by one'
+    install_on m4
+    # The functions that its readers have pasted still work.
+    page=$work/release/operations.md follow 'Bring back a machine with old data'
+    follow 'Move to one file'
+    follow 'Replace a machine'
+    follow 'Change the members'
+    finish_checks
+}
+
+try() {
+    case $1 in
+        'Under writes') try_under_writes ;;
+        'From a release') try_from_a_release ;;
+        *) try_chapter "$1" ;;
+    esac
+}
+
 if [ $# -eq 0 ]; then
     mapfile -t all < <(titles)
-    set -- "${all[@]}"
+    set -- "${all[@]}" 'Under writes' 'From a release'
 fi
 failed=0 passed=0
 for title in "$@"; do
@@ -174,6 +353,7 @@ for title in "$@"; do
     if [ $status -eq 0 ]; then
         passed=$((passed + 1))
         echo "ok      $title ($((SECONDS - began)) s)"
+        sed -n 's/.* writes, at most .*/    &/p' "$work/log"
     else
         failed=$((failed + 1))
         echo "FAILED  $title ($((SECONDS - began)) s)"
