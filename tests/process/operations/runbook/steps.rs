@@ -247,6 +247,7 @@ fn fail_to_go_back(operator: &mut Operator) {
     operator.follow(STOP);
     let reset = &actions(section(START))[0];
     operator.try_block(reset.text()).expect_err("machine 1 is reset without a restore");
+    operator.lab.on(1, &format!("rm -r {DATA}/restore.new"));
     operator.lab.reboot(&MACHINES);
 }
 
