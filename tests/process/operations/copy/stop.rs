@@ -126,6 +126,21 @@ async fn hidden_member_is_confirmed_before_the_fence_and_stopped_by_the_command(
     }
 }
 
+/// Regression: the copy opened although nothing had stopped the member.
+#[tokio::test]
+#[ignore = "slow"]
+async fn failed_stop_command_voids_the_flag_for_a_hidden_member() {
+    let trial = trial_with_hidden_member();
+    let mut script = Script::killing(&trial.source.members);
+    script.release();
+    script.line += "; false";
+    let switch = Running::start(&mut script.switch(&trial, "--confirm-stopped=member1"));
+    switch.until_line("without a --stop-command that fails").await;
+    assert!(try_put(&trial.to(), "k").await.is_err());
+    drop(switch);
+    trial.migrate("switch --yes --confirm-stopped=member1").unwrap();
+}
+
 #[tokio::test]
 #[ignore = "slow"]
 async fn failed_stop_command_voids_the_answer_about_a_hidden_member() {

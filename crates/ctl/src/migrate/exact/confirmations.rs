@@ -24,7 +24,7 @@ pub(super) const PATIENCE: Duration = Duration::from_secs(3);
 enum Confirmation {
     /// It is down already.
     Now,
-    /// `--confirm-stopped` names it, but it may run until the stop command has ended.
+    /// `--confirm-stopped` names it, but it may run until the stop command, if any, has succeeded.
     AfterCommand,
     /// The operator relies on the stop command, and is asked again if that fails.
     AfterSuccess,
@@ -67,7 +67,7 @@ impl<'a> Confirmations<'a> {
         }
         match self.given.borrow().get(&observer.member.name) {
             Some(Confirmation::Now) => true,
-            Some(Confirmation::AfterCommand) => stage != Stage::Running,
+            Some(Confirmation::AfterCommand) => matches!(stage, Stage::Idle | Stage::Succeeded),
             Some(Confirmation::AfterSuccess) => stage == Stage::Succeeded,
             None => false,
         }

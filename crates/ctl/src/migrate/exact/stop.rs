@@ -203,7 +203,8 @@ impl Sealed<'_> {
                 return self.confirmations.ask_whether_exited(observer).await.map(drop);
             }
             Presence::Listening | Presence::Silent => format!(
-                "Waiting for {name}, which is silent. If its process has exited, run this again with --confirm-stopped={name}."
+                "Waiting for {name}, which is silent. If its process has exited, run this again with --confirm-stopped={name}, \
+                 and without a --stop-command that fails."
             ),
         };
         self.sides.source.client.say(&text);
