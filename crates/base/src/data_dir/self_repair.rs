@@ -80,7 +80,9 @@ pub fn take_continue_alone(data_dir: &Path) -> Result<bool, DataDirError> {
     fs::remove_file(&path).map_err(at(&path))?;
     sync(&member)?;
     let now = UNIX_EPOCH + Duration::from_millis(clock::unix_ms());
-    if now.duration_since(requested_at).is_ok_and(|age| age > CONTINUE_ALONE_LIFETIME) {
+    // After a power failure, the clock may be far behind.
+    let age = now.duration_since(requested_at).unwrap_or_else(|ahead| ahead.duration());
+    if age > CONTINUE_ALONE_LIFETIME {
         tracing::warn!(
             "`quoratectl member continue-alone` is ignored, because it was run over an hour ago"
         );

@@ -231,6 +231,7 @@ impl Cluster {
                 })
             }
             // After any other failure, the next call tries again.
+            Err(_) if !lists_member => Ok(None),
             _ => Ok(Some(waiting.reason)),
         }
     }

@@ -105,15 +105,16 @@ pub(super) async fn run(
 /// cluster is, and can then repair itself.
 async fn warn_of_absent(cluster: &Cluster, members: &[RosterMember]) {
     for name in members.iter().filter(|it| !it.is_present).map(label) {
-        let reason = match hosts::find(cluster.hosts(), &name) {
-            Some(host) => cluster.introduce(host, members).await.unwrap_or_default(),
-            None => None,
+        let introduced = match hosts::find(cluster.hosts(), &name) {
+            Some(host) => cluster.introduce(host, members).await,
+            None => Ok(None),
         };
-        match reason {
-            Some(reason) => {
+        match introduced {
+            Ok(Some(reason)) => {
                 eprintln!("Warning: {name} was told where its cluster is. So far, {reason}")
             }
-            None => eprintln!("Warning: {name} does not respond"),
+            Ok(None) => eprintln!("Warning: {name} does not respond"),
+            Err(error) => eprintln!("Warning: {error}"),
         }
     }
 }
@@ -168,12 +169,13 @@ async fn perform(
     };
     let begun = now();
     let mut advanced_at = begun;
+    let mut refused_at = None;
     let mut shown = String::new();
     loop {
         let members = cluster.members().await;
         let progress = members.as_ref().map(|members| (step.progress(before, members), members));
-        let (state, limit) = match progress {
-            None => ("no member responds as the leader".to_owned(), STALL_TIMEOUT),
+        let state = match progress {
+            None => "no member responds as the leader".to_owned(),
             Some((Progress::Done, members)) => return Ok(members.clone()),
             Some((Progress::Overtaken, _)) => {
                 return Err(stopped("the members have changed since the plan was made"));
@@ -183,21 +185,28 @@ async fn perform(
                 if members.iter().all(|it| it.role() != Role::Joining || it.is_present) =>
             {
                 advanced_at = now();
-                ("it is catching up".to_owned(), STALL_TIMEOUT)
+                "it is catching up".to_owned()
             }
-            Some((Progress::Underway, members)) => {
-                (explain_joining(cluster, step, members).await?, STALL_TIMEOUT)
-            }
+            Some((Progress::Underway, members)) => explain_joining(cluster, step, members).await?,
             // A failure may also hide a success, so the next round looks at the members again.
             Some((Progress::NotBegun, members)) => match begin(cluster, step, members).await {
                 Ok(()) => {
                     advanced_at = now();
                     continue;
                 }
-                Err(cause) => (cause, REFUSAL_TIMEOUT),
+                Err(cause)
+                    if refused_at.get_or_insert_with(now).elapsed()
+                        > REFUSAL_TIMEOUT.max(patience) =>
+                {
+                    return Err(stopped(&cause));
+                }
+                Err(cause) => {
+                    advanced_at = now();
+                    cause
+                }
             },
         };
-        if advanced_at.elapsed() > limit.max(patience) {
+        if advanced_at.elapsed() > STALL_TIMEOUT.max(patience) {
             return Err(stopped(&state));
         }
         if begun.elapsed() > QUIET_TIME && state != shown {

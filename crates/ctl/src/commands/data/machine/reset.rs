@@ -9,7 +9,7 @@
 use std::ffi::OsString;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 use std::{fs, iter};
 
 use clap::Args;
@@ -26,6 +26,16 @@ use crate::print::Format;
 
 /// An older prepared restore was probably abandoned, and must not replace the cluster's data at an unrelated reset.
 const PREPARED_LIFETIME: Duration = Duration::from_secs(12 * 3600);
+
+/// Without any of these, a member without data is a new cluster of one.
+const CLUSTER_SETTINGS: [&str; 6] = [
+    "quorate-members",
+    "quorate-self-repair",
+    "initial-cluster",
+    "initial-cluster-state",
+    "discovery-srv",
+    "discovery-endpoints",
+];
 
 /// Arguments of `member reset`.
 #[derive(Args, Clone, Debug)]
@@ -83,15 +93,15 @@ pub(crate) fn run(args: &ResetArgs, flags: &GlobalFlags, out: &mut dyn Write) ->
             out,
             "A restore is in place in {dir}, and stays; --discard-restore sets it aside"
         )?,
-        None if set_aside.is_empty() => writeln!(out, "There is no data in {dir}")?,
         None if plan.leaves_mark => writeln!(
             out,
             "The member forms no empty cluster, unless you run: quoratectl member init --data-dir={dir}"
         )?,
-        None if settings.members().is_none() && settings.get("quorate-self-repair").is_none() => {
+        None if set_aside.is_empty() => writeln!(out, "There is no data in {dir}")?,
+        None if CLUSTER_SETTINGS.iter().all(|flag| settings.get(flag).is_none()) => {
             writeln!(
                 out,
-                "Its settings list no other member, so its next start begins an empty cluster"
+                "Its settings describe no cluster, so its next start begins an empty one"
             )?;
         }
         None => {}
@@ -110,7 +120,9 @@ fn plan(files: &Files, data_dir: &Path, discards_restore: bool) -> Result<Plan, 
             let file = prepared.child(RESTORED).and_then(|dir| dir.file("restore.json"));
             let time = if_exists(file.and_then(|file| file.metadata()?.modified()))?;
             plan.prepared_at = time.map(calendar::format);
-            if time.is_some_and(|time| time.elapsed().is_ok_and(|age| age > PREPARED_LIFETIME)) {
+            // A time in the future shows a clock that is wrong, so the same bound applies.
+            let age = |time: SystemTime| time.elapsed().unwrap_or_else(|ahead| ahead.duration());
+            if time.is_some_and(|time| age(time) > PREPARED_LIFETIME) {
                 return Err(Error::Hinted {
                     text: format!("the restore in {} was prepared over 12 hours ago", prepared.path.display()),
                     hint: "Nothing was changed. Repeat `quoratectl backup restore --prepare` to go back to that backup, or \

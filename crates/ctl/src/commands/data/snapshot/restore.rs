@@ -141,8 +141,8 @@ impl RestoreOptions {
         if data_dir.ends_with(target::PREPARED) {
             return writeln!(
                 out,
-                "Next, stop all members, run `quoratectl member reset` on each machine, and start them. Until then, the \
-                 old data is unchanged."
+                "Within 12 hours, stop all members, run `quoratectl member reset` on each machine, and start them. Until \
+                 then, the old data is unchanged."
             );
         }
         if target::is_temporary(&data_dir) {
