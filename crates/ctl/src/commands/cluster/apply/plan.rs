@@ -32,7 +32,7 @@ pub(super) struct Responder {
 
 /// A host that becomes a member.
 #[derive(Debug, Clone, PartialEq)]
-pub(super) struct Newcomer {
+pub(super) struct NewVoter {
     pub(super) host: String,
     pub(super) peer_urls: Vec<String>,
 }
@@ -42,8 +42,8 @@ pub(super) struct Newcomer {
 pub(super) enum Step {
     /// Waits for the changes that an earlier command, or self-repair, has begun at these hosts.
     Finish(Vec<String>),
-    Replace(RosterMember, Newcomer),
-    Add(Newcomer),
+    Replace(RosterMember, NewVoter),
+    Add(NewVoter),
     Promote(RosterMember),
     Remove(RosterMember),
     /// Stores the peer URLs that the member's settings have.
@@ -122,7 +122,7 @@ impl Step {
         let is_unchanged = added.is_empty() && gone.is_empty();
         let current = |member: &RosterMember| now.iter().find(|it| it.id == member.id);
         let done_if = |is_done, otherwise| if is_done { Progress::Done } else { otherwise };
-        let joining = |new: &Newcomer, old: Option<u64>| match added[..] {
+        let joining = |new: &NewVoter, old: Option<u64>| match added[..] {
             [] if is_unchanged => Progress::NotBegun,
             [member]
                 if member.peer_urls == new.peer_urls
@@ -240,7 +240,7 @@ fn member_at<'m>(
 }
 
 /// The new member at `host`, which must be waiting.
-fn newcomer(host: &Host) -> Result<Newcomer, Obstacle> {
+fn new_voter(host: &Host) -> Result<NewVoter, Obstacle> {
     let name = &host.name;
     let waiting = match &host.found {
         Found::Waiting(waiting) => waiting,
@@ -270,14 +270,14 @@ fn newcomer(host: &Host) -> Result<Newcomer, Obstacle> {
             "{name} is missing from its own --quorate-members, and would advertise {guess}. Add it to that list"
         )));
     }
-    Ok(Newcomer { host: name.clone(), peer_urls })
+    Ok(NewVoter { host: name.clone(), peer_urls })
 }
 
 /// The hosts of a list, divided into the members that stay and the new ones.
 #[derive(Default)]
 struct Division<'a> {
     kept: Vec<(&'a Host, &'a RosterMember)>,
-    new: Vec<Newcomer>,
+    new: Vec<NewVoter>,
 }
 
 impl<'a> Division<'a> {
@@ -291,7 +291,7 @@ impl<'a> Division<'a> {
                     member.peer_urls.clone()
                 }
                 None => {
-                    let new = newcomer(host)?;
+                    let new = new_voter(host)?;
                     division.new.push(new.clone());
                     new.peer_urls
                 }
@@ -399,7 +399,9 @@ mod tests {
                 _ => Role::Joining,
             };
             let replaces = rest.strip_prefix('>').map_or(0, |old| old.parse().unwrap());
-            let (name, peer_urls, is_present) = (format!("m{id}"), urls(id), rest != "down");
+            let name = format!("m{id}");
+            let peer_urls = urls(id);
+            let is_present = rest != "down";
             RosterMember {
                 id,
                 name,
@@ -503,7 +505,7 @@ mod tests {
     #[test]
     fn only_the_planned_change_counts_as_progress() {
         let before = members("1 2 3");
-        let new = Newcomer { host: "m4".to_owned(), peer_urls: urls(4) };
+        let new = NewVoter { host: "m4".to_owned(), peer_urls: urls(4) };
         let replace = Step::Replace(before[1].clone(), new.clone());
         let add = Step::Add(new);
         let remove = Step::Remove(before[1].clone());
