@@ -15,7 +15,7 @@ use quorate_base::limits;
 use quorate_base::tls::{DetachedSocket, Socket};
 use quorate_member::{CANDIDACY_PATH, Member};
 use quorate_proto::quorate::peer::peer_server::PeerServer;
-use quorate_raft::peers::{CoalescingStream, Peers, Source};
+use quorate_raft::peers::{CoalescingStream, Peers, ReturnAddress};
 use quorate_raft::{MeteredService, PeerService, Timeouts};
 use quorate_tasks as tasks;
 use tokio::sync::mpsc;
@@ -64,7 +64,7 @@ pub(crate) fn serve(
             if let Ok(socket) = arrival.attach() {
                 let connection = serve_peer(
                     socket,
-                    Source(from.ip()),
+                    ReturnAddress(from.ip()),
                     service.clone(),
                     Arc::clone(&cell),
                     timeouts,
@@ -77,7 +77,7 @@ pub(crate) fn serve(
 
 async fn serve_peer(
     mut socket: Socket,
-    source: Source,
+    address: ReturnAddress,
     service: MeteredService<PeerServer<PeerService>>,
     cell: MemberCell,
     timeouts: Timeouts,
@@ -108,7 +108,7 @@ async fn serve_peer(
             return page.boxed().left_future().right_future();
         }
         if request.version() == Version::HTTP_2 {
-            request.extensions_mut().insert(source);
+            request.extensions_mut().insert(address);
             let response = rpcs.call(request);
             return response.map_ok(|response| response.map(Either::Left)).left_future();
         }

@@ -36,7 +36,7 @@ use super::membership::join::STARTING_BLANK;
 use super::network::diverged;
 use super::node::Node;
 use super::peers::bootstrap_plan::{BaseSnapshot, BootstrapPlan, BootstrapStatus};
-use super::peers::{NOT_APPENDED, Peers, Source, wire};
+use super::peers::{NOT_APPENDED, Peers, ReturnAddress, wire};
 use super::recovery::rejoin::rejoin_reply;
 use super::replication::deferred::defer;
 use super::snapshot::receive_snapshot;
@@ -143,8 +143,8 @@ impl PeerService {
     /// Like [`PeerService::identify`]. `is_starting` is set for a call that a process makes only at its start.
     fn identify_caller<T>(&self, request: &Request<T>, is_starting: bool) -> Result<u64, Status> {
         let from = self.peers.check(request.metadata())?;
-        if let Some(source) = request.extensions().get::<Source>() {
-            self.peers.record_source(from, *source, is_starting);
+        if let Some(address) = request.extensions().get::<ReturnAddress>() {
+            self.peers.record_return_address(from, *address, is_starting);
         }
         Ok(from)
     }

@@ -92,7 +92,7 @@ impl Peers {
     /// proves nothing.
     pub(crate) async fn is_gone(&self, target: u64, timeout: Duration) -> bool {
         let Ok(link) = self.link(target, Traffic::Control) else { return false };
-        // The range includes the member's source if the link has moved there.
+        // The range includes the member's return address if the link has moved there.
         let urls = 0..link.urls.len().max(link.url() + 1);
         let results = join_all(urls.map(|url| self.ping(&link, url, timeout))).await;
         let is_error = |status: tonic::Status| status.code() != Code::DeadlineExceeded;

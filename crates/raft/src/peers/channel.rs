@@ -60,13 +60,14 @@ impl<B: Body<Data = Bytes> + Unpin> Body for MeteredBody<B> {
     }
 }
 
-/// A streamed response from a source. It fails once the link is back at a URL, where another process may respond.
-struct SourceBody {
+/// A streamed response from a return address. It fails once the link is back at a URL, where another process may
+/// respond.
+struct BodyFromReturnAddress {
     body: tonic::body::Body,
     link: Arc<Link>,
 }
 
-impl Body for SourceBody {
+impl Body for BodyFromReturnAddress {
     type Data = Bytes;
     type Error = Status;
 
@@ -166,7 +167,8 @@ impl Service<Request<tonic::body::Body>> for PeerChannel {
                 link.record(url, outcome);
             }
             if is_repeatable && url == link.urls.len() {
-                response = response.map(|body| tonic::body::Body::new(SourceBody { body, link }));
+                response = response
+                    .map(|body| tonic::body::Body::new(BodyFromReturnAddress { body, link }));
             }
             Ok(response.map(|body| MeteredBody::new(body, received)))
         })

@@ -17,7 +17,7 @@ use super::connection::{Connector, PeerConnection, PeerError};
 /// Each failed probe delays the next by this much more, which spares the name server while a member is down.
 const BACKOFF_STEP: Duration = Duration::from_millis(20);
 
-/// The pause before a search that has failed is repeated at the same source.
+/// The pause before a search that has failed is repeated at the same return address.
 const SEARCH_PAUSE: Duration = Duration::from_millis(250);
 
 /// What a link carries. Each kind has its own connection, so that none queues behind the bulk data of another.
@@ -54,14 +54,14 @@ pub(crate) struct Link {
     pub(super) traffic: Traffic,
     pub(super) urls: Vec<String>,
     state: Mutex<State>,
-    /// Notifies when the link moves to the member's source, or back.
+    /// Notifies when the link moves to the member's return address, or back.
     moves: watch::Sender<()>,
 }
 
 #[derive(Default)]
 struct State {
     /// The connection to each URL that has been used. One that has closed reconnects at its next call. After the
-    /// URLs comes the connection to the member's source; see `sources/`.
+    /// URLs comes the connection to the member's return address; see `return_address/`.
     connections: Vec<Option<PeerConnection>>,
     /// The index of the connection in use.
     url: usize,
@@ -74,8 +74,8 @@ struct State {
     /// When the member last responded at one of its URLs.
     answered_at_url: Option<Instant>,
     unanswered_since: Option<Instant>,
-    /// The address of the connection to the source.
-    source: Option<IpAddr>,
+    /// Where the last of `connections` leads.
+    return_address: Option<IpAddr>,
     search: Option<Search>,
 }
 
@@ -83,7 +83,7 @@ struct State {
 #[derive(Clone, Copy)]
 struct Search {
     /// The address whose call has caused it.
-    source: IpAddr,
+    address: IpAddr,
     /// `None` while it runs.
     ended_at: Option<Instant>,
 }
@@ -95,33 +95,33 @@ impl State {
         self.probes = 0;
         self.answered_at = Some(clock::now());
         self.unanswered_since = None;
-        if !self.is_at_source() {
+        if !self.is_at_return_address() {
             self.answered_at_url = self.answered_at;
         }
     }
 
-    fn is_at_source(&self) -> bool {
+    fn is_at_return_address(&self) -> bool {
         self.url == self.connections.len() - 1
     }
 
-    /// Begins a search, unless one is running or has just failed for the same `source`. Returns whether it has begun.
-    fn begin_search(&mut self, source: IpAddr) -> bool {
+    /// Begins a search, unless one is running or has just failed for the same `address`. Returns whether it has begun.
+    fn begin_search(&mut self, address: IpAddr) -> bool {
         let is_over = |last: Search| {
             last.ended_at
-                .is_some_and(|at| last.source != source || at + SEARCH_PAUSE <= clock::now())
+                .is_some_and(|at| last.address != address || at + SEARCH_PAUSE <= clock::now())
         };
         let is_due = self.search.is_none_or(is_over);
         if is_due {
-            self.search = Some(Search { source, ended_at: None });
+            self.search = Some(Search { address, ended_at: None });
         }
         is_due
     }
 
-    /// Ends the search, and returns its source. After a success, the next one may begin without a pause.
+    /// Ends the search, and returns its address. After a success, the next one may begin without a pause.
     fn end_search(&mut self, has_succeeded: bool) -> IpAddr {
-        let Search { source, .. } = self.search.expect("a search begins before it ends");
-        self.search = (!has_succeeded).then(|| Search { source, ended_at: Some(clock::now()) });
-        source
+        let Search { address, .. } = self.search.expect("a search begins before it ends");
+        self.search = (!has_succeeded).then(|| Search { address, ended_at: Some(clock::now()) });
+        address
     }
 }
 
@@ -132,7 +132,7 @@ impl Link {
         Link { member, traffic, urls, state: Mutex::new(state), moves: watch::Sender::new(()) }
     }
 
-    /// The index of the URL that calls should use. The index after the last URL stands for the member's source.
+    /// The index of the URL that calls should use. The index after the last URL stands for the member's return address.
     pub(super) fn url(&self) -> usize {
         self.state.lock().url
     }
@@ -165,7 +165,7 @@ impl Link {
             // Several calls fail together. Only the first moves the link on to the next URL.
             _ if url != state.url => {}
             Outcome::TimedOut | Outcome::Failed | Outcome::Refused => {
-                // Only a search moves the link to the source.
+                // Only a search moves the link to the return address.
                 state.url = if url + 1 < self.urls.len() { url + 1 } else { 0 };
                 state.is_up = false;
             }
@@ -209,42 +209,44 @@ impl Link {
         debug_assert!(was_probing, "a probe begins before it ends");
     }
 
-    /// Returns whether the caller should search for the member at `source`: the link is down, and the member has not
+    /// Returns whether the caller should search for the member at `address`: the link is down, and the member has not
     /// responded at its URL `since` the process there first called.
-    pub(super) fn begin_search(&self, source: IpAddr, since: Instant) -> bool {
+    pub(super) fn begin_search(&self, address: IpAddr, since: Instant) -> bool {
         let mut state = self.state.lock();
         !state.is_up
             && state.answered_at_url.is_none_or(|at| at <= since)
-            && state.begin_search(source)
+            && state.begin_search(address)
     }
 
     /// Ends the search, which has `found` the member on this connection. Returns whether the link has moved to it.
     pub(super) fn end_search(&self, found: Option<PeerConnection>) -> bool {
         let mut state = self.state.lock();
-        let source = state.end_search(found.is_some());
+        let address = state.end_search(found.is_some());
         if found.is_none() || state.is_up {
             return false;
         }
         state.connections[self.urls.len()] = found;
-        state.source = Some(source);
+        state.return_address = Some(address);
         state.mark_answered(self.urls.len());
         drop(state);
         self.moves.send_replace(());
         true
     }
 
-    /// Returns whether the caller should search for the member at its URLs: the link is at a source, but the member has
-    /// called from the other address `caller`.
+    /// Returns whether the caller should search for the member at its URLs: the link is at a return address, but the
+    /// member has called from the other address `caller`.
     pub(super) fn begin_return(&self, caller: IpAddr) -> bool {
         let mut state = self.state.lock();
-        state.is_at_source() && state.source != Some(caller) && state.begin_search(caller)
+        state.is_at_return_address()
+            && state.return_address != Some(caller)
+            && state.begin_search(caller)
     }
 
     /// Ends that search, which has `found` the member at this URL.
     pub(super) fn end_return(&self, found: Option<usize>) {
         let mut state = self.state.lock();
         state.end_search(found.is_some());
-        if let Some(url) = found.filter(|_| state.is_at_source()) {
+        if let Some(url) = found.filter(|_| state.is_at_return_address()) {
             state.mark_answered(url);
             drop(state);
             self.moves.send_replace(());
@@ -254,10 +256,10 @@ impl Link {
     /// Whether the link works, and uses one of the member's URLs.
     pub(super) fn is_up_at_url(&self) -> bool {
         let state = self.state.lock();
-        state.is_up && !state.is_at_source()
+        state.is_up && !state.is_at_return_address()
     }
 
-    /// Completes when the link next moves to the member's source, or back.
+    /// Completes when the link next moves to the member's return address, or back.
     pub(super) fn moved(&self) -> impl Future<Output = ()> + use<> {
         let mut moves = self.moves.subscribe();
         // The link outlives its calls, so the sender is not dropped.
@@ -287,7 +289,7 @@ mod tests {
 
     /// Regression: a clone took over as soon as the member restarted, and acknowledged entries in its name.
     #[test]
-    fn source_is_not_used_if_the_url_has_responded_since() {
+    fn return_address_is_not_used_if_the_url_has_responded_since() {
         let link = link();
         let first_call = clock::now().checked_sub(Duration::from_millis(1)).unwrap();
         link.record(0, Outcome::Answered);

@@ -2,7 +2,7 @@
 //!
 //! - This member keeps three connections to each other member, whatever their roles; see `link`.
 //! - Addresses are resolved whenever a connection is opened, so a member that has moved is found without a restart.
-//!   While its name is outdated, it is found at the address from which it calls; see `sources`.
+//!   While its name is outdated, it is found at the address from which it calls; see `return_address`.
 //! - A member may have several URLs, some of them unreachable. After a failure, the next URL is tried.
 //!
 //! Files:
@@ -31,7 +31,7 @@ mod page;
 mod reachability;
 mod removed_members;
 mod resolver;
-mod sources;
+mod return_address;
 mod stale_disk;
 mod timeouts;
 mod version;
@@ -67,8 +67,8 @@ pub(crate) use link::{Link, Traffic};
 pub use metered_service::MeteredService;
 use reachability::Reachability;
 pub use removed_members::RemovedMembers;
-use sources::Callers;
-pub use sources::Source;
+use return_address::Callers;
+pub use return_address::ReturnAddress;
 pub(crate) use stale_disk::{StaleDisk, remedy};
 pub use timeouts::Timeouts;
 pub use version::PeerVersion;

@@ -1,4 +1,4 @@
-//! Records the sources of calls, and moves links between a member's URLs and its source.
+//! Records the addresses from which members call, and moves links between a member's URLs and its return address.
 
 use std::net::IpAddr;
 use std::pin::pin;
@@ -12,33 +12,38 @@ use quorate_proto::quorate::peer::peer_client::PeerClient;
 use quorate_tasks as tasks;
 use tokio::time::timeout;
 
-use super::{Callers, Source};
+use super::{Callers, ReturnAddress};
 use crate::peers::Peers;
 use crate::peers::connection::PeerConnection;
 use crate::peers::link::{Link, Traffic};
 
-/// How long a search waits for the member's URL before it tries the source.
+/// How long a search waits for the member's URL before it tries the return address.
 const HEAD_START: Duration = Duration::from_millis(100);
 
 impl Peers {
-    /// Records that `member` has called from `source`, and whether it `is_starting`. The call must have passed
+    /// Records that `member` has called from `address`, and whether it `is_starting`. The call must have passed
     /// [`Peers::check`].
-    pub(crate) fn record_source(&self, member: u64, Source(source): Source, is_starting: bool) {
+    pub(crate) fn record_return_address(
+        &self,
+        member: u64,
+        ReturnAddress(address): ReturnAddress,
+        is_starting: bool,
+    ) {
         let has_any_name = |urls: &Vec<String>| urls.iter().any(|url| has_name(url));
         if !self.addresses.read().get(&member).is_some_and(has_any_name) {
             return;
         }
-        let source = source.to_canonical();
-        self.callers.lock().entry(member).or_default().record(source, is_starting);
+        let address = address.to_canonical();
+        self.callers.lock().entry(member).or_default().record(address, is_starting);
         let links: Vec<Arc<Link>> =
             self.links.lock().values().filter(|link| link.member == member).cloned().collect();
         for link in &links {
             self.search(link);
-            self.return_to_url(link, source);
+            self.return_to_url(link, address);
         }
     }
 
-    /// Calls the member at its URLs, if `link` is at another source than `caller`.
+    /// Calls the member at its URLs, if `link` is at another return address than `caller`.
     fn return_to_url(&self, link: &Arc<Link>, caller: IpAddr) {
         if !link.begin_return(caller) {
             return;
@@ -56,11 +61,11 @@ impl Peers {
         });
     }
 
-    /// Begins a search, if `link` is down and its member has a source.
+    /// Begins a search, if `link` is down and its member has a return address.
     pub(in crate::peers) fn search(&self, link: &Arc<Link>) {
-        let newest = self.callers.lock().get(&link.member).and_then(Callers::source);
-        let Some((source, since)) = newest else { return };
-        if !link.begin_search(source, since) {
+        let newest = self.callers.lock().get(&link.member).and_then(Callers::return_address);
+        let Some((address, since)) = newest else { return };
+        if !link.begin_search(address, since) {
             return;
         }
         // Every release since 0.4.0 answers this call even while it starts, and only after checking the ids.
@@ -70,14 +75,14 @@ impl Peers {
             let request = request();
             async move { client.fate_of_entry(request).await.is_ok() }
         });
-        let call_at_source = |url: &String| {
-            let connection = self.connector.connect_at(link.member, url, source)?;
+        let call_at_address = |url: &String| {
+            let connection = self.connector.connect_at(link.member, url, address)?;
             let mut client = PeerClient::new(connection.clone());
             let request = request();
             Some(async move { client.fate_of_entry(request).await.map(|_| connection) }.boxed())
         };
-        let at_source = link.urls.iter().filter(|url| has_name(url)).filter_map(call_at_source);
-        let found = first_to_respond(at_url, at_source.collect());
+        let at_address = link.urls.iter().filter(|url| has_name(url)).filter_map(call_at_address);
+        let found = first_to_respond(at_url, at_address.collect());
         let limit = 2 * self.timeouts().call();
         let link = Arc::clone(link);
         tasks::spawn("search", async move {
@@ -87,7 +92,7 @@ impl Peers {
                 tracing::info!(
                     member = format!("{:x}", link.member),
                     urls = link.urls.join(","),
-                    address = %source,
+                    %address,
                     "a member responds at the address from which it has called, but not yet at its URL"
                 );
             }
@@ -95,10 +100,10 @@ impl Peers {
     }
 }
 
-/// Returns the connection of the first call `at_source` that succeeds, unless the call `at_url` succeeds before it.
+/// Returns the connection of the first call `at_address` that succeeds, unless the call `at_url` succeeds before it.
 async fn first_to_respond(
     at_url: Option<impl Future<Output = bool>>,
-    at_source: Vec<BoxFuture<'static, Result<PeerConnection, tonic::Status>>>,
+    at_address: Vec<BoxFuture<'static, Result<PeerConnection, tonic::Status>>>,
 ) -> Option<PeerConnection> {
     let mut at_url = pin!(at_url?.fuse());
     if timeout(HEAD_START, &mut at_url).await == Ok(true) {
@@ -107,7 +112,7 @@ async fn first_to_respond(
     tokio::select! {
         biased;
         true = at_url => None,
-        found = first_success(at_source) => found,
+        found = first_success(at_address) => found,
     }
 }
 
@@ -131,7 +136,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_names_have_sources() {
+    fn only_names_have_return_addresses() {
         assert!(has_name("https://m1.quorate.default.svc:2380"));
         for url in ["http://10.0.0.1:2380", "http://[::1]:2380", "http://localhost:1", "unix://m:1"]
         {
