@@ -22,12 +22,9 @@ expect() {
     done
 }
 
-# Prints the shell blocks $2 to $3 of the page $1. A pause after each stands for the time that a reader takes.
-blocks() {
-    awk -v first="$2" -v last="$3" '
-        /^```/ { if (inside) print "sleep 2"; inside = /^```sh/ && ++count >= first && count <= last; next }
-        inside' "$1"
-}
+# Prints the shell blocks in the section $2 of the page $1, or the one that contains $3. A pause after each stands for
+# the time that a reader takes.
+blocks() { "$repository/tests/blocks.sh" --steps "$1" sh "${@:2}" | sed 's/^@end$/sleep 2/'; }
 
 # Runs guide.sh until the file `output` contains $1, and then stops its background jobs.
 run_guide() {
@@ -38,17 +35,26 @@ run_guide() {
 
 # Follows the guides in the directory $2 with the programs in $1 and the .proto files in $3.
 follow_guides() {
+    local configuration=$2/guide-configuration.md election=$2/guide-leader-election.md text
+    local elect='Elect a leader among three copies of a script'
     cd "$(mktemp -d -p "$scratch")"
     start_members "$1/quorate" "$PWD" 1
     local -x PATH=$1:$PATH QUORATECTL_ENDPOINTS=$endpoints
-    sed '/^To undo: /q' "$2/guide-configuration.md" | blocks - 1 99 >guide.sh
+    {
+        blocks "$configuration" 'Import the settings'
+        blocks "$configuration" 'Reload a service'
+        for text in 'quoratectl import' 'quoratectl history' 'quoratectl rollback'; do
+            blocks "$configuration" 'Roll back a bad change' "$text"
+        done
+    } >guide.sh
     run_guide 'service: color green, database db1:5432'
     expect output 'Applied 2 changes as revision 5'
-    sed -n '/^## See a change arrive/,/^## Keep/p' "$2/guide-configuration.md" | blocks - 1 99 >guide.sh
+    blocks "$configuration" 'See a change arrive' >guide.sh
     run_guide 'Forgot 1 reporter'
     expect output 'web5: rejected' 'Applied by 5 reporters' 'web5: gone'
-    blocks "$2/guide-leader-election.md" 1 1 >worker.sh
-    { blocks "$2/guide-leader-election.md" 2 2 && echo 'kill %1'; } >guide.sh
+    blocks "$election" "$elect" 'leads with token' >worker.sh
+    blocks "$election" "$elect" 'quoratectl elect' >guide.sh
+    echo 'kill %1' >>guide.sh
     run_guide '[bc] leads with token'
     stop_members
     "$repository/tests/interop/grpc.sh" "$1" "$3"

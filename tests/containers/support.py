@@ -2,7 +2,6 @@
 
 import argparse
 import os
-import re
 import subprocess
 import sys
 import time
@@ -47,12 +46,10 @@ def until(what: str, condition: Callable[[], T], interval_seconds: float = 0.5) 
     raise TimeoutError(f"expected that {what}") from failure
 
 
-def blocks(page: str, heading: str, language: str = "sh") -> list[str]:
-    """The code blocks between the first `heading` of `page` and the next heading of any level."""
-    _, found, rest = (REPOSITORY / page).read_text().partition(f"# {heading}\n")
-    assert found, f"{page} has no heading {heading}"
-    section = re.split(r"^##+ ", rest, maxsplit=1, flags=re.MULTILINE)[0]
-    return re.findall(rf"^```{language}\n(.*?)^```$", section, re.MULTILINE | re.DOTALL)
+def block(page: str, heading: str, text: str = "", language: str = "sh") -> str:
+    """The one code block that contains `text` in the section `heading` of `page`."""
+    command = [REPOSITORY / "tests/blocks.sh", REPOSITORY / page, language, heading, text]
+    return subprocess.check_output(command, text=True)
 
 
 class TimedResult(unittest.TextTestResult):

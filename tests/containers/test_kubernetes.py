@@ -31,14 +31,15 @@ from support import (
     TIMEOUT_SECONDS,
     CommandError,
     Object,
-    blocks,
+    block,
     main,
     shell,
     until,
 )
 
 PAGE = "docs/kubernetes.md"
-DEFINITIONS, DELETE_PENDING_ROLLBACK = blocks(PAGE, "Upgrade and roll back")
+DEFINITIONS = block(PAGE, "Upgrade and roll back", "upgrade()")
+DELETE_PENDING_ROLLBACK = block(PAGE, "Upgrade and roll back", "status=pending-rollback")
 MEMBERS = ("quorate-0", "quorate-1", "quorate-2")
 CHART = "deploy/helm/quorate"
 IMAGE = "docker.io/library/quorate"
@@ -178,12 +179,11 @@ class ThreeMembers(Case):
             Case.shared_values = self.values
 
     def install(self) -> None:
-        install, initialise = blocks(PAGE, "Helm")
-        shell(install)
+        shell(block(PAGE, "Helm", "helm install"))
         await_running(*MEMBERS)
         for pod in pods().values():
             self.assertFalse(cluster.is_ready(pod))
-        shell(initialise)
+        shell(block(PAGE, "Helm", "member init"))
         client("quorate-0").write_to_all_apis()
 
     def assert_healthy(self) -> None:
@@ -245,8 +245,7 @@ class Changes(ThreeMembers):
         before = pod_ids()
         self.values["storage"] = {"size": "40Gi"}
         write_values(self.values)
-        (enlarge,) = blocks(PAGE, "Enlarge the volumes")
-        follow(enlarge)
+        follow(block(PAGE, "Enlarge the volumes"))
         await_rollout()
         self.assertEqual(pod_ids(), before)
         self.assertEqual(get("pvc/data-quorate-2")["spec"]["resources"]["requests"]["storage"], "40Gi")
@@ -293,7 +292,9 @@ class Restarts(ThreeMembers):
 
     def test_members_are_added_and_removed(self) -> None:
         cluster.add_nodes(4)
-        renew, add, shrink = blocks(PAGE, "Add and remove members")
+        renew = block(PAGE, "Add and remove members", "--renew")
+        add = block(PAGE, "Add and remove members", "member add")
+        shrink = block(PAGE, "Add and remove members", "member remove")
         write_values(self.values | {"members": 4, "readReplicas": 1})
         follow(renew)
         follow(add)
@@ -316,8 +317,7 @@ class Losses(ThreeMembers):
     def back_up(self) -> Object:
         """Starts an encrypted backup to a volume, and verifies it. Returns the values of the release."""
         Path("backup.key").write_text(AGE_SECRET)
-        (secrets,) = blocks(PAGE, "Backups")
-        shell(secrets)
+        shell(block(PAGE, "Backups"))
         verify = {"schedule": "@yearly", "identitySecret": "backup-key"}
         values = self.values | {"backup": {"mode": "continuous", "encryptTo": [AGE_PUBLIC], "verify": verify}}
         write_values(values)
@@ -343,13 +343,12 @@ class Losses(ThreeMembers):
             with self.assertRaisesRegex(CommandError, f"restore.{left} is left over"):
                 follow(f"upgrade --set restore.step=stop,restore.{left}")
 
-        restore, start = blocks(PAGE, "Restore")
-        follow(restore)
+        follow(block(PAGE, "Restore", "restore.step=run"))
         restored = revision()
         shell("kubectl get pvc data-quorate-1 data-quorate-2")
         (job,) = pods("app.kubernetes.io/component=restore").values()
         with cluster.cordoned(job["spec"]["nodeName"]):
-            follow(start)
+            follow(block(PAGE, "Restore", "restore.step=none"))
             await_running("quorate-1", "quorate-2")
             until("they keep waiting", lambda: shell("kubectl logs quorate-1").count("has no data, and waits") >= 2)
         self.assert_healthy()
@@ -366,7 +365,7 @@ class Losses(ThreeMembers):
         node = node_of("quorate-1")
         shell(f"{KUBERNETES} destroy {node}")
         ctl("put survived 1")
-        (replace,) = blocks(PAGE, "Replace a lost node")
+        replace = block(PAGE, "Replace a lost node")
         follow(f"NODE={node}\n{replace}")
         until("the member votes with a new id", lambda: voters().get("quorate-1", former) != former)
         self.assert_healthy()
@@ -377,14 +376,13 @@ class Losses(ThreeMembers):
             shell(f"{KUBERNETES} destroy {node}")
         shell(f"kubectl delete node {' '.join(lost)}")
         cluster.add_nodes(3)
-        force, add_others = blocks(PAGE, "Survive a lost majority")
-        follow(force)
+        follow(block(PAGE, "Survive a lost majority", "restore.step=run"))
         forced = revision()
         client("quorate-2").read_from_all_apis()
         (delete,) = (it for it in shell("helm get notes quorate").splitlines() if "delete pvc" in it)
         doomed = shell(f"{delete} --dry-run=client --output=name").split()
         self.assertEqual(doomed, [f"persistentvolumeclaim/data-{it}" for it in MEMBERS[:2]])
-        follow(add_others)
+        follow(block(PAGE, "Survive a lost majority", "member add"))
         until("all members vote", lambda: set(voters()) == set(MEMBERS))
         self.assert_healthy()
         self.assert_refused(f"helm rollback quorate {forced}", "No member would be left")
@@ -439,7 +437,7 @@ class OtherReleases(Case):
             "kubectl create secret generic app-quorate --from-literal=ETCDCTL_USER=root:secret "
             "--from-literal=ETCDCTL_ENDPOINTS=http://quorate-client:2379"
         )
-        (manifest,) = blocks("docs/guide-configuration.md", "In a pod", "yaml")
+        manifest = block("docs/guide-configuration.md", "In a pod", language="yaml")
         # This service runs any settings that have a host.
         manifest = manifest.replace("appctl runs /config", "test -s /config/db/host")
         shell("kubectl apply -f -", manifest.replace("image: app\n", "image: app:test\n"))
@@ -481,7 +479,7 @@ class Bucket(Case):
         self.addCleanup(server.wait)
         self.addCleanup(server.kill)
         Path("backup.key").write_text(AGE_SECRET)
-        (secrets,) = blocks(PAGE, "Backups")
+        secrets = block(PAGE, "Backups")
         shell(secrets.replace("_ID=...", "_ID=test-user").replace("_KEY=...", "_KEY=test-password"))
         shell("kubectl create configmap s3-ca --from-file=certs/ca.crt")
         return f"https://{address}:9000"

@@ -34,19 +34,26 @@ ln -s "${2:-$repository/proto}" proto
 fail() { echo "interop grpc: FAILED: $*" >&2; exit 1; }
 call() { grpcurl -plaintext -d "$2" "$address" "$1"; }
 
-# Runs the guide's shell blocks between the headings $1 and $2, and checks that the output has each further argument.
+# Runs the shell blocks of the guide's sections $@ in one shell, and sets $output.
 follow() {
-    local output text
-    output=$(sed -n "/^## $1/,/^## $2/p" "$repository/docs/guide-grpc.md" |
-        awk '/^```/ { is_shell = /^```sh/; next } is_shell' | sed "s/localhost:2379/$address/" >guide.sh &&
-        bash -euo pipefail guide.sh 2>&1) || fail "a command after '$1' failed: $output"
-    for text in "${@:3}"; do
-        grep -qF -- "$text" <<<"$output" || fail "the output after '$1' lacks '$text': $output"
+    local heading
+    for heading in "$@"; do
+        "$repository/tests/blocks.sh" "$repository/docs/guide-grpc.md" sh "$heading"
+    done | sed "s/localhost:2379/$address/" >guide.sh
+    output=$(bash -euo pipefail guide.sh 2>&1) || fail "a command after '$1' failed: $output"
+}
+
+# Fails unless $output contains each argument.
+expect() {
+    local text
+    for text in "$@"; do
+        grep -qF -- "$text" <<<"$output" || fail "the guide's output lacks '$text': $output"
     done
 }
 
-follow grpcurl Endpoints quorate.operate.Operate '// Creates or replaces one key.' '"value": "Ymx1ZQ=="' \
-    '"succeeded": true' '"events"' DeadlineExceeded '"value":"Z3JlZW4="' "b'green'"
+follow grpcurl curl 'Generate stubs' Services 'Writes that are safe to repeat'
+expect quorate.operate.Operate '// Creates or replaces one key.' '"value": "Ymx1ZQ=="' '"succeeded": true' '"events"' \
+    DeadlineExceeded '"value":"Z3JlZW4="' "b'green'"
 [ -s stubs/quorate/operatepb/operate.pb.go ] || fail 'there are no stubs for Go'
 
 # The guide documents each service that is listed, and grpcurl resolves all their types.
@@ -62,7 +69,8 @@ export PASSWORD=interop-secret
 call etcdserverpb.Auth/UserAdd "{\"name\": \"root\", \"password\": \"$PASSWORD\"}" >/dev/null
 call etcdserverpb.Auth/UserGrantRole '{"user": "root", "role": "root"}' >/dev/null
 call etcdserverpb.Auth/AuthEnable '{}' >/dev/null
-follow Endpoints Errors '"root"'
+follow 'Endpoints, TLS, tokens and deadlines'
+expect '"root"'
 
 for language in go cpp csharp java kotlin objc php ruby; do
     mkdir "$language"

@@ -92,35 +92,31 @@ eventually() {
     done
 }
 
-# Prints code block number $2 of the guide's section $1, with this run's addresses. Connections between loopback
-# addresses come from 127.0.0.1, so the members' certificates have to name it.
+# Prints the block that contains $2 in the guide's section $1, with this run's addresses. Its language is $3, or sh.
+# Connections between loopback addresses come from 127.0.0.1, so the members' certificates have to name it.
 block() {
-    awk -v heading="## $1" -v wanted="$2" '
-        /^```/ { is_code = !is_code; count += is_code; next }
-        !is_code && /^## / { is_inside = $0 == heading; count = 0 }
-        is_inside && is_code && count == wanted { print; was_found = 1 }
-        END { if (!was_found) print "echo \"the guide lacks block " wanted " of " heading "\"; exit 1" }
-    ' "$repository/docs/guide-move-from-etcd.md" |
+    "$repository/tests/blocks.sh" "$repository/docs/guide-move-from-etcd.md" "${3:-sh}" "$1" "$2" |
         sed -E -e "s/\b10\.0\./$network./g; s/:2379\b/:$client_port/g; s/:2380\b/:$peer_port/g" \
             -e "s/:12379\b/:$rehearsal_port/g; s/migrate switch/& --yes $confirmations/" \
             -e 's/subjectAltName=/&IP:127.0.0.1,/'
 }
 
-# Starts block $2 of the section $1 in the background, with its output in $3.log. `timeout` passes signals on to all of
-# the block's processes.
+# Starts the block that contains $2 in the section $1 in the background, with its output in $3.log. `timeout` passes
+# signals on to all of the block's processes.
 start_block() {
-    timeout --kill-after=10 $((3 * step_seconds_max)) \
-        bash -euo pipefail -c "$(block Prepare 2 && block "$1" "$2")" </dev/null >"$3.log" 2>&1 &
+    local code
+    code=$(block Prepare ETCDCTL_ENDPOINTS= && block "$1" "$2")
+    timeout --kill-after=10 $((3 * step_seconds_max)) bash -euo pipefail -c "$code" </dev/null >"$3.log" 2>&1 &
 }
 
-# Runs block $2 of the section $1, with its output in block.log.
+# Runs the block that contains $2 in the section $1, with its output in block.log.
 run_block() {
     start_block "$1" "$2" block
-    wait $! || fail "block $2 of '$1' has failed: $(cat block.log)"
+    wait $! || fail "the block with '$2' in '$1' has failed: $(cat block.log)"
 }
 
 # Runs the guide's function `certify`.
-certify() { bash -c "$(block Prepare 1 | sed '/^}/q'); certify \"\$@\"" - "$@" >>openssl.log 2>&1; }
+certify() { bash -c "$(block Prepare 'certify()' | sed '/^}/q'); certify \"\$@\"" - "$@" >>openssl.log 2>&1; }
 
 etcdctl() {
     local tls=certs/root
@@ -151,9 +147,9 @@ start_etcd() {
 start_haproxy() {
     local machine=$MACHINES/$balancer
     mkdir -p "$machine/etc/haproxy"
-    run_block 'Add the copy to the load balancer' 1
+    run_block 'Add the copy to the load balancer' check.pem
     printf '%s\n' global '    maxconn 400' '    nbthread 1' >haproxy.cfg
-    block 'Add the copy to the load balancer' 2 | sed "s,/etc/,$machine&,g" >>haproxy.cfg
+    block 'Add the copy to the load balancer' 'listen etcd' text | sed "s,/etc/,$machine&,g" >>haproxy.cfg
     haproxy -db -f haproxy.cfg >haproxy.log 2>&1 &
     eventually etcdctl endpoint health
 }
@@ -200,21 +196,21 @@ ask() {
 
 try_and_compare() {
     mkdir -p "$MACHINES/$network".0.{1,2,3}/{etc/default,etc/quorate/tls,var/lib/quorate}
-    run_block Try 1
-    run_block Try 2
-    run_block Try 3
+    run_block Try ETCD_QUORATE_MEMBERS=
+    run_block Try 'snapshot restore'
+    run_block Try follow.conf
     # Otherwise the hashes of both commands could hold up two members of etcd at once.
     eventually grep -q 'Following the source' "$follow_log"
-    run_block Compare 1
+    run_block Compare 'migrate compare'
     grep -q 'Both sides are equal' block.log || fail "compare has printed: $(cat block.log)"
 }
 
 rehearse() {
     ln -s certs/client/tls.crt app.crt
     ln -s certs/client/tls.key app.key
-    PASSWORD=app-secret run_block Rehearse 1
+    PASSWORD=app-secret run_block Rehearse app.crt
     [ "$case" = kubernetes ] || grep -q '^/app/' block.log || fail "the client has read: $(cat block.log)"
-    run_block Rehearse 2
+    run_block Rehearse 'cat > on-etcd.sh'
     [ "$(grep -c ' ok$' block.log)" = 3 ] || fail "the rehearsal of the logins has printed: $(cat block.log)"
 }
 
@@ -240,7 +236,7 @@ signal.pause()' "$network.1.3" "$client_port" "$peer_port" &
 cancel_a_switch() {
     local switch_pid cancel_pid
     touch "$MACHINES/$network.1.3/unreachable"
-    start_block Switch 1 canceled
+    start_block Switch 'migrate switch' canceled
     switch_pid=$!
     for number in 1 2; do
         eventually ssh "root@$network.1.$number" '! is_running etcd'
@@ -248,19 +244,19 @@ cancel_a_switch() {
     kill "$switch_pid"
     ! wait "$switch_pid" || fail 'the switch has succeeded although a member of etcd runs'
     rm "$MACHINES/$network.1.3/unreachable"
-    start_block 'Go back' 1 cancel
+    start_block 'Go back' 'migrate cancel' cancel
     cancel_pid=$!
     eventually grep -q 'The switch is canceled' cancel.log
-    run_block 'Go back' 2
+    run_block 'Go back' 'systemctl unmask'
     wait "$cancel_pid" || fail "cancel has failed: $(cat cancel.log)"
     eventually etcdctl put after-cancel 1
-    run_block Compare 1
+    run_block Compare 'migrate compare'
 }
 
 # Switches with the command of the section $1.
 switch() {
     ask progress
-    run_block "$1" 1
+    run_block "$1" 'migrate switch'
     cat block.log
     rm -f "$MACHINES"/*/dead
     for number in 1 2 3; do
@@ -273,7 +269,7 @@ switch() {
 }
 
 openssl req -x509 -newkey rsa:2048 -nodes -days 30 -subj /CN=etcd-ca -keyout ca.key -out ca.crt 2>openssl.log
-run_block Prepare 1
+run_block Prepare 'certify()'
 # This certificate names no user, so the clients depend on their logins.
 certify client -addext extendedKeyUsage=clientAuth
 start_etcd

@@ -171,9 +171,6 @@ while sleep 0.1; do
 done
 END
 
-# Prints the code blocks that contain $1 in the page's section "A running control plane".
-block() { awk -v word="$1" '/^### A running control plane/ { inside = 1 } inside && /^```sh/ { code = ""; take = 1; next }
-    /^```$/ { if (take && index(code, word)) printf "%s", code; take = 0 } take { code = code $0 "\n" }' "$here/../../docs/kubernetes.md"; }
 wait_for_api() { "$lab" on m1 bash -c 'for n in $(seq 600); do curl -ksf -H "Authorization: Bearer secret" https://127.0.0.1:6443/readyz >/dev/null && exit; sleep 0.2; done; tail -n 3 /var/log/*.yaml.log; exit 1'; }
 # The longest pause between two successful writes since the Unix time $1, in seconds.
 pause() { "$lab" on m1 awk -v since="$1" '$1 < since { next } last && $1 - last > most { most = $1 - last } { last = $1 } END { printf "%.1f", most }' /tmp/written; }
@@ -193,8 +190,7 @@ wait_for_api
 for step in 'images import' runAsUser 'snapshot restore'; do
     "$lab" on m1 sleep 3
     began=$(date +%s)
-    code=$(block "$step")
-    [ -n "$code" ] || { echo "docs/kubernetes.md has no block with $step" >&2; exit 1; }
+    code=$("$here/../blocks.sh" "$here/../../docs/kubernetes.md" sh 'A running control plane' "$step")
     "$lab" on m1 bash -euo pipefail -c "$code"
     wait_for_api
     "$lab" on m1 sleep 3

@@ -58,9 +58,10 @@ chmod +x "$work"/bin/*
 # The machines that run, on one line.
 names() { "$lab" list | xargs; }
 titles() { sed -n 's/^## //p' "$page"; }
-chapter() { awk -v title="## $1" '/^## /{ inside = $0 == title } inside' "$page"; }
-# The text from a heading of any level to the next.
-section() { awk -v title="$1" '/^###? /{ inside = substr($0, length($1) + 2) == title } inside' "$page"; }
+# The steps of the chapter $1, including its sections.
+chapter() { "$here/../blocks.sh" --chapter "$page" sh "$1"; }
+# The steps of the section $1, or only its block that contains $2.
+section() { "$here/../blocks.sh" --steps "$page" sh "$@"; }
 
 # Follows the section $1. Further arguments are `sed` commands that adapt it.
 follow() { section "$1" | sed "$(printf '%s\n' "${@:2}")" | run; }
@@ -134,18 +135,21 @@ operator() {
         ${1//member apply/member apply --yes --allow-removal}")
 }
 
-# Runs the blocks of the chapter on standard input.
+# Runs the steps on standard input, which are in the format of tests/blocks.sh.
 run() {
-    local line code machines machine
+    local line code='' machine
     while IFS= read -r line; do
-        if [[ $line =~ ^'<!-- test: '(.*)' -->'$ ]]; then happened "${BASH_REMATCH[1]}" </dev/null; fi
-        [[ $line = '```sh'* ]] || continue
-        machines=${line#'```sh'} code=
-        while IFS= read -r line && [ "$line" != '```' ]; do code+=$line$'\n'; done
-        if [ -z "$machines" ]; then operator "$code" </dev/null; fi
-        for machine in $machines; do
-            "$lab" on "$machine" timeout 5m bash -euo pipefail -c "$code" </dev/null
-        done
+        if [[ $line =~ ^'<!-- test: '(.*)' -->'$ ]]; then
+            happened "${BASH_REMATCH[1]}" </dev/null
+        elif [[ $line = @end* ]]; then
+            if [ "$line" = @end ]; then operator "$code" </dev/null; fi
+            for machine in ${line#@end}; do
+                "$lab" on "$machine" timeout 5m bash -euo pipefail -c "$code" </dev/null
+            done
+            code=
+        else
+            code+=$line$'\n'
+        fi
     done
 }
 
@@ -209,7 +213,7 @@ set_up_release() {
     use_package "$dist" "$work/package/usr/bin/quoratectl"
 }
 
-# Creates the cluster that the chapter with the title $1 and the text $2 begins with.
+# Creates the cluster that the chapter with the title $1 and the steps $2 begins with.
 prepare() {
     case $2 in
         *'<!-- test: only m1 -->'*)
@@ -219,7 +223,8 @@ prepare() {
         *'<!-- test: etcd -->'*)
             follow 'Set up three members with TLS'
             operator 'for M in m1 m2 m3; do scp certs/$M/* root@$M:/etc/quorate/tls/; done'
-            follow 'Move back to etcd' '/^Stop the/,$d' '/> \/etc\/default\/etcd/a systemctl enable --now --no-block etcd'
+            section 'Move back to etcd' '> /etc/default/etcd' |
+                sed '/> \/etc\/default\/etcd/a systemctl enable --now --no-block etcd' | run
             follow 'Form the cluster' '/member init/d'
             ;;
         *'<!-- test: no TLS -->'*)
@@ -238,7 +243,6 @@ prepare() {
 try_chapter() {
     local text count=3
     text=$(chapter "$1")
-    [ -n "$text" ] || { echo "$page has no such chapter"; return 1; }
     # The spare machine boots only for the chapters that use it.
     [[ $text != *m4* ]] || count=4
     begin $count

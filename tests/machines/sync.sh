@@ -32,11 +32,8 @@ fail() {
     exit 1
 }
 
-# Prints the guide's block of unit settings with the number $1.
-unit() {
-    awk -v wanted="$1" '/^```/ { inside = /^```ini/ && ++count == wanted; next } inside' \
-        "$here/../../docs/guide-configuration.md"
-}
+# Prints the block of unit settings in the guide's section $1.
+unit() { "$here/../blocks.sh" "$here/../../docs/guide-configuration.md" ini "$1" ExecStart=; }
 
 # Fails unless the service runs with the port $1.
 expect_port() {
@@ -106,7 +103,7 @@ Restart=on-failure
 [Install]
 WantedBy=multi-user.target
 END
-    unit 1 | write /etc/systemd/system/app-config.service
+    unit 'With systemd' | write /etc/systemd/system/app-config.service
     echo ETCDCTL_ENDPOINTS=$endpoint | write /etc/default/app-config 600
     on useradd --system --user-group app
     on systemctl --quiet enable app-config app
@@ -190,7 +187,8 @@ reloads='ExecReload=kill -HUP $MAINPID'
 try 'a service that exits at its start' 'exit 1' ''
 try 'a service that exits on a reload' 'exit 1' "$reloads"
 try 'a service that is active between its crashes' 'sleep 2; exit 1' ''
-{ printf '[Service]\nExecStart=\n' && unit 2; } | write /etc/systemd/system/app-config.service.d/ask.conf
+{ printf '[Service]\nExecStart=\n' && unit 'Know that the service runs the settings'; } |
+    write /etc/systemd/system/app-config.service.d/ask.conf
 try 'a service that survives a refused reload' true "$reloads"
 
 on rm /etc/systemd/system/app-config.service.d/ask.conf

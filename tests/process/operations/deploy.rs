@@ -26,6 +26,8 @@ use support::program::{output, quoratectl};
 use support::server::{Launch, MemberAddresses, SMALL_SEGMENTS, Server, program_under_test};
 use support::skip::skip;
 
+use super::manual::blocks;
+
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// All names of metrics that occur in `text`.
@@ -164,7 +166,7 @@ async fn kubeadms_flags_are_accepted() {
     let address = |url: &str| url.replace("http://", "");
     let client = address(&launch.addresses.client_url);
     let metrics = format!("127.0.0.1:{}", free_port());
-    let page = text("../docs/kubernetes.md")
+    let command = blocks(&["docs/kubernetes.md", "text", "kubeadm", "--data-dir"])
         .replace("127.0.0.1:2379", &format!("127.0.0.1:{}", free_port()))
         .replace("127.0.0.1:2381", &metrics)
         .replace("10.0.0.1:2379", &client)
@@ -172,7 +174,7 @@ async fn kubeadms_flags_are_accepted() {
         .replace("/var/lib/etcd", "@data")
         .replace("/etc/kubernetes/pki/etcd/", "@")
         .replace("ca.crt", "ca.pem");
-    let flags: Vec<&str> = page.lines().filter(|line| line.starts_with("--")).collect();
+    let flags: Vec<&str> = command.lines().filter(|line| line.starts_with("--")).collect();
     assert_eq!(flags.len(), 19);
     launch.all.clear();
     launch.extra = authority.flags(&flags.join(" "));

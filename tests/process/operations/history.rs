@@ -17,6 +17,8 @@ use support::server::{Launch, Server, program_under_test};
 use support::skip::oracle;
 use support::wait::until_true;
 
+use super::manual::blocks;
+
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn ctl_all(endpoint: &str, lines: &[&str]) {
@@ -455,11 +457,11 @@ fn etcd_is_reported_to_lack_the_history() {
 /// background processes.
 #[test]
 fn configuration_guide_rolls_back_its_bad_change() {
-    let guide = support::repository().join("docs/guide-configuration.md");
-    let guide = fs::read_to_string(guide).unwrap();
-    let (guide, _) = guide.split_once("## See a change arrive").unwrap();
-    let blocks = guide.split("```sh\n").skip(1).map(|rest| rest.split_once("```").unwrap().0);
-    let lines = blocks.flat_map(str::lines).filter(|line| !line.contains("SERVICE"));
+    let guide = "docs/guide-configuration.md";
+    let roll_back = "Roll back a bad change";
+    let sections = ["Import the settings", "Reload a service", roll_back];
+    let script = sections.map(|heading| blocks(&[guide, "sh", heading])).concat();
+    let lines = script.lines().filter(|line| !line.contains("SERVICE"));
     let server = Server::start_alone(&program_under_test());
     let folder = tempfile::tempdir().unwrap();
     let path =
@@ -470,7 +472,8 @@ fn configuration_guide_rolls_back_its_bad_change() {
     let printed = String::from_utf8(output(&mut shell).stdout).unwrap();
     let result = "Back to revision 3: 0 to create, 2 to change, 0 to delete\nApplied 2 changes as revision 5\n\
                   To undo: quoratectl rollback /app/ --to=4\n";
-    assert!(printed.contains(result) && guide.contains(result), "{printed}");
+    let shown = blocks(&[guide, "text", roll_back]);
+    assert!(printed.contains(result) && shown.contains(result), "{printed}");
     let values = ctl(server.endpoint(), "get /app/ --prefix --print-value-only");
     assert_eq!(values, "green\ndb1\n5432\n");
 }

@@ -12,6 +12,7 @@ mod demo;
 mod deploy;
 mod history;
 mod machine;
+mod manual;
 mod migrate;
 mod operator;
 mod pages;

@@ -15,6 +15,7 @@ use support::program::output;
 use support::server::{Server, program_under_test};
 use support::wait::{block_until, until};
 
+use super::manual::blocks;
 use crate::client::setup::{connect, programs};
 
 /// A `sync --report` of `/app/`. Dropping it sends SIGKILL.
@@ -227,17 +228,16 @@ fn machine_leaves_only_with_the_flag_and_without_a_rejection() {
 /// Runs the two containers of the guide's pod that `quoratectl` provides.
 #[test]
 fn pod_of_the_guide_follows_a_change_and_leaves() {
-    let guide = support::repository().join("docs/guide-configuration.md");
-    let guide = fs::read_to_string(guide).unwrap();
+    let pod = blocks(&["docs/guide-configuration.md", "yaml", "In a pod", "kind: Deployment"]);
     let server = Server::start_alone(&program_under_test());
     let at = server.endpoint();
     let volume = tempfile::tempdir().unwrap();
-    let mut containers = guide.split("command: [quoratectl, ").skip(1).map(|rest| {
+    let mut containers = pod.split("command: [quoratectl, ").skip(1).map(|rest| {
         let words = rest.split_once(']').unwrap().0.replace(", ", " ");
         command_line(at, &words.replace("/config", volume.path().to_str().unwrap()))
     });
     // This service has loaded a file as soon as it exists.
-    let (_, script) = guide.split_once("args: [--, sh, -c, '").unwrap();
+    let (_, script) = pod.split_once("args: [--, sh, -c, '").unwrap();
     let script =
         script.split_once('\'').unwrap().0.replace("/config", volume.path().to_str().unwrap());
     let script = format!("appctl() {{ test -s $2/a; }}; {script}");

@@ -12,12 +12,8 @@ use super::check::{self, ADVICE};
 use super::lab::{DATA, Lab, MACHINES, QUORATE_UID};
 use super::operator::{CHANGE, Operator, VOTERS};
 use super::page::{
-    Action, DEPLOY, FORM, SET_UP, TROUBLESHOOTING, USERS, actions, chapters, section,
+    Action, DEPLOY, FORM, SET_UP, TROUBLESHOOTING, USERS, actions, chapter, section, titles,
 };
-
-fn chapter(title: &str) -> &'static str {
-    chapters().find(|(it, _)| *it == title).expect("a chapter").1
-}
 
 /// Creates the cluster that the comments in `text` ask for, with a key.
 fn prepare(text: &str) -> Operator {
@@ -54,8 +50,8 @@ fn run(title: &str) {
     {
         return;
     }
-    let mut operator = prepare(text);
-    operator.perform(&actions(text));
+    let mut operator = prepare(&text);
+    operator.perform(&actions(&text));
     if text.contains("<!-- test: time passes -->") {
         operator.keys.clone_from(&operator.earlier_keys);
     }
@@ -75,7 +71,7 @@ fn run(title: &str) {
 fn every_chapter_has_a_test() {
     let tested = include_str!("chapters.rs");
     // One chapter has no commands; `tests/process/durability/failpoints/crashing_entry.rs` tests its steps.
-    for (title, _) in chapters().filter(|(_, text)| text.contains("```sh")) {
+    for title in titles().filter(|title| !chapter(title).is_empty()) {
         assert!(tested.contains(&format!("(\"{title}\")")), "{title}");
     }
 }
@@ -92,7 +88,7 @@ fn troubleshooting_explains_all_advice() {
 fn tls_users_and_a_backup_take_at_most_fifteen_commands() {
     let mut commands = Vec::new();
     let titles = ["Install", SET_UP, DEPLOY, FORM, USERS, "Back up continuously"];
-    for action in titles.into_iter().map(section).flat_map(actions) {
+    for action in titles.into_iter().flat_map(|title| actions(&section(title))) {
         let Action::Shell(code) = action else { continue };
         let mut command = String::new();
         for line in code.lines().filter(|line| !line.ends_with("; do") && *line != "done") {

@@ -66,7 +66,7 @@ impl Operator {
     /// Runs a section as written.
     pub(super) fn follow(&mut self, title: &str) {
         eprintln!("  {title}");
-        self.perform(&page::actions(page::section(title)));
+        self.perform(&page::actions(&page::section(title)));
     }
 
     /// Runs a section with the `replacements` of [`page::adapted`].
@@ -78,7 +78,7 @@ impl Operator {
     /// Runs a section up to the block or comment that contains `text`. Returns that action and those after it.
     pub(super) fn follow_until(&mut self, title: &str, text: &str) -> Vec<Action> {
         eprintln!("  {title}, up to `{text}`");
-        let mut actions = page::actions(page::section(title));
+        let mut actions = page::actions(&page::section(title));
         let at = actions.iter().position(|action| action.text().contains(text));
         let rest = actions.split_off(at.unwrap_or_else(|| panic!("{title:?} lacks `{text}`")));
         self.perform(&actions);
@@ -119,9 +119,8 @@ impl Operator {
 
     /// Changes the list in the operator's file, but on no machine.
     pub(super) fn edit_list(&mut self, list: &[u8]) {
-        let text = page::adapted(CHANGE, &[("m1,m3,m4", &names(list, ","))]);
-        let (_, rest) = text.split_once("may die -->").unwrap();
-        self.perform(&page::actions(rest)[..1]);
+        let block = page::block(CHANGE, "MEMBERS=m1,m3,m4");
+        self.perform(&page::actions(&block.replace("m1,m3,m4", &names(list, ","))));
     }
 
     /// Makes the machines `kept` and `new` the voters.
@@ -131,7 +130,7 @@ impl Operator {
         self.follow_with(
             CHANGE,
             &[
-                ("<!-- test: m2 may die -->", ""),
+                ("<!-- test: m2 may die -->\n", ""),
                 ("m1,m3,m4", &list),
                 ("deploy m4 -->", &deploy(new)),
                 ("deploy m1 m3 -->", &deploy(kept)),

@@ -21,6 +21,8 @@ use std::sync::LazyLock;
 
 use support::repository;
 
+use crate::operations::manual::blocks;
+
 pub(super) const SET_UP: &str = "Set up three members with TLS";
 pub(super) const DEPLOY: &str = "Deploy the settings";
 pub(super) const FORM: &str = "Form the cluster";
@@ -29,9 +31,11 @@ pub(super) const USERS: &str = "Users and roles";
 /// `member apply` for a script.
 pub(super) const APPLY: &str = "member apply --yes --allow-removal";
 
-static RUNBOOK: LazyLock<String> = LazyLock::new(|| read("docs/operations.md"));
-pub(super) static TROUBLESHOOTING: LazyLock<String> =
-    LazyLock::new(|| read("docs/troubleshooting.md"));
+const RUNBOOK_PATH: &str = "docs/operations.md";
+const TROUBLESHOOTING_PATH: &str = "docs/troubleshooting.md";
+
+static RUNBOOK: LazyLock<String> = LazyLock::new(|| read(RUNBOOK_PATH));
+pub(super) static TROUBLESHOOTING: LazyLock<String> = LazyLock::new(|| read(TROUBLESHOOTING_PATH));
 
 fn read(path: &str) -> String {
     fs::read_to_string(repository().join(path)).unwrap()
@@ -51,50 +55,62 @@ impl Action {
     }
 }
 
-/// The titles and texts of the chapters, including their sections.
-pub(super) fn chapters() -> impl Iterator<Item = (&'static str, &'static str)> {
-    RUNBOOK.split("\n## ").skip(1).map(|chapter| chapter.split_once('\n').unwrap())
+/// The titles of the chapters.
+pub(super) fn titles() -> impl Iterator<Item = &'static str> {
+    RUNBOOK.lines().filter_map(|line| line.strip_prefix("## "))
 }
 
-/// The text from a heading of any level to the next, in either page.
-pub(super) fn section(title: &str) -> &'static str {
-    let heading = format!("## {title}\n");
-    let found = RUNBOOK.split_once(&heading).or_else(|| TROUBLESHOOTING.split_once(&heading));
-    let (_, rest) = found.unwrap_or_else(|| panic!("the runbook has no heading {title:?}"));
-    rest.split("\n##").next().unwrap()
+/// The steps of a chapter, including its sections, in the format of `tests/blocks.sh`.
+pub(super) fn chapter(title: &str) -> String {
+    blocks(&["--chapter", RUNBOOK_PATH, "sh", title])
 }
 
-/// The text of a section with each pair's first string replaced by the second, which the section must contain.
+/// The steps from a heading of any level to the next, in either page.
+pub(super) fn section(title: &str) -> String {
+    let is_in_runbook = RUNBOOK.contains(&format!("## {title}\n"));
+    let page = if is_in_runbook { RUNBOOK_PATH } else { TROUBLESHOOTING_PATH };
+    blocks(&["--steps", page, "sh", title])
+}
+
+/// The steps of a section with each pair's first string replaced by the second, which they must contain.
 pub(super) fn adapted(title: &str, replacements: &[(&str, &str)]) -> String {
-    replacements.iter().fold(section(title).to_owned(), |text, (old, new)| {
+    replacements.iter().fold(section(title), |text, (old, new)| {
         assert!(text.contains(old), "{title:?} no longer contains `{old}`");
         text.replace(old, new)
     })
 }
 
-/// The actions of `text`. A block for several machines gives one for each.
-pub(super) fn actions(text: &str) -> Vec<Action> {
+/// The actions of `steps`. A block for several machines gives one for each.
+pub(super) fn actions(steps: &str) -> Vec<Action> {
     let mut found = Vec::new();
-    let mut lines = text.lines();
-    while let Some(line) = lines.next() {
+    let mut lines = Vec::new();
+    for line in steps.lines() {
         if let Some(comment) = line.strip_prefix("<!-- test: ") {
             let comment = comment.strip_suffix(" -->").unwrap();
             found.extend(match comment.split_once(' ') {
-                Some(("run", title)) => actions(section(title)),
+                Some(("run", title)) => actions(&section(title)),
                 Some(("deploy", machines)) => actions(&adapted(DEPLOY, &[("m1 m2 m3", machines)])),
                 _ => vec![Action::Comment(comment.to_owned())],
             });
-        }
-        let Some(machines) = line.strip_prefix("```sh") else { continue };
-        let code = Vec::from_iter(lines.by_ref().take_while(|line| *line != "```")).join("\n");
-        for machine in machines.split_whitespace() {
-            found.push(Action::Shell(remote(number(machine), &code)));
-        }
-        if machines.is_empty() {
-            found.push(Action::Shell(code.replace("member apply", APPLY)));
+        } else if let Some(machines) = line.strip_prefix("@end") {
+            let code = lines.join("\n");
+            lines.clear();
+            for machine in machines.split_whitespace() {
+                found.push(Action::Shell(remote(number(machine), &code)));
+            }
+            if machines.is_empty() {
+                found.push(Action::Shell(code.replace("member apply", APPLY)));
+            }
+        } else {
+            lines.push(line);
         }
     }
     found
+}
+
+/// The steps of the one block that contains `text` in a section of the runbook.
+pub(super) fn block(title: &str, text: &str) -> String {
+    blocks(&["--steps", RUNBOOK_PATH, "sh", title, text])
 }
 
 /// The number in a name such as `m2`.

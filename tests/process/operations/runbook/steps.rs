@@ -9,7 +9,7 @@ use support::skip::oracle;
 use super::check;
 use super::lab::{DATA, MACHINES};
 use super::operator::{CHANGE, Operator, VOTERS};
-use super::page::{APPLY, actions, section};
+use super::page::{APPLY, actions, block};
 
 #[derive(Clone, Copy)]
 pub(super) struct Step {
@@ -140,7 +140,7 @@ fn with_used_spare(operator: &mut Operator) {
 
 /// Machine 3 keeps its outdated list, and then loses its disk.
 fn with_outdated_list(operator: &mut Operator) {
-    operator.follow_with(CHANGE, &[("<!-- test: deploy m1 m3 -->", "")]);
+    operator.follow_with(CHANGE, &[("<!-- test: deploy m1 m3 -->\n", "")]);
     operator.lose_disks(&[3]);
     operator.check(&[1, 3, 4]);
     operator.deploy(&[1, 3]);
@@ -245,8 +245,8 @@ fn fail_to_go_back(operator: &mut Operator) {
     let wrong = rest[0].text().replace("$TIME", UNCOVERED);
     operator.try_block(&wrong).expect_err("the backup has no such time");
     operator.follow(STOP);
-    let reset = &actions(section(START))[0];
-    operator.try_block(reset.text()).expect_err("machine 1 is reset without a restore");
+    let resets = actions(&block(START, "member reset"));
+    operator.try_block(resets[0].text()).expect_err("machine 1 is reset without a restore");
     operator.lab.on(1, &format!("rm -r {DATA}/restore.new"));
     operator.lab.reboot(&MACHINES);
 }
