@@ -19,6 +19,7 @@
 #   isolation   large commands of every API, and random programs of them, cost no other client its lock; needs an
 #               otherwise idle machine, because three members share its CPU for entries that take many seconds.
 #               Also, a share that one object fills is loaded within the memory
+#   ageing      a member's memory stops growing under short-lived clients; 3 minutes (QUORATE_AGEING_MINUTES) per API
 #   fuzz        random input for every decoder, 30 seconds each
 #   sanitizers  the tests of scripts and their fuzzer, with Lua under ASan and UBSan
 #   clients     real clients, applications of Redis libraries, and kube-apiserver; the move from etcd 3.5 to 3.7
@@ -116,6 +117,8 @@ step_isolation() {
     QUORATE_CASES=${QUORATE_CASES:-etcd,zookeeper,dynamodb} run --nocapture every_command:: one_object::long::
 }
 
+step_ageing() { run --nocapture ageing::; }
+
 # The fuzz tests of private decoders are unit tests of their packages.
 step_fuzz() { QUORATE_FUZZ_SECONDS=${QUORATE_FUZZ_SECONDS:-30} run --tests fuzz; }
 
@@ -174,8 +177,8 @@ if [ "${1:-}" = --inner ]; then
     "step_$2"
     exit
 fi
-steps=(slow sim model faults lifecycle runbook restore strict isolation fuzz sanitizers clients docker kubernetes
-    install machines mutants releases platforms)
+steps=(slow sim model faults lifecycle runbook restore strict isolation ageing fuzz sanitizers clients docker
+    kubernetes install machines mutants releases platforms)
 if [ "${1:-}" = --list ]; then
     printf '%s\n' "${steps[@]}"
     exit

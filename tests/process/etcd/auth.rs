@@ -51,13 +51,13 @@ fn auth(endpoint: &str) -> AuthClient<Channel> {
 }
 
 /// `message` with `token` in its metadata.
-pub(super) fn with<T>(token: &str, message: T) -> Request<T> {
+pub(crate) fn with<T>(token: &str, message: T) -> Request<T> {
     let mut request = Request::new(message);
     request.metadata_mut().insert("token", token.parse().expect("a token is a header"));
     request
 }
 
-pub(super) async fn login(endpoint: &str, name: &str, password: &str) -> Result<String, Status> {
+pub(crate) async fn login(endpoint: &str, name: &str, password: &str) -> Result<String, Status> {
     let request = AuthenticateRequest { name: name.into(), password: password.into() };
     Ok(auth(endpoint).authenticate(request).await?.into_inner().token)
 }
@@ -80,7 +80,7 @@ fn of_b() -> Option<Permission> {
 }
 
 /// Creates the users `root` and `user`, and enables authentication. `user` may read and write keys that begin with `b`.
-pub(super) async fn enable(endpoint: &str) {
+pub(crate) async fn enable(endpoint: &str) {
     add_user(endpoint, "root", "root-password", "root").await;
     add_user(endpoint, "user", "user-password", "role").await;
     let grant = AuthRoleGrantPermissionRequest { name: "role".into(), perm: of_b() };

@@ -1,6 +1,6 @@
 //! The etcd API.
 
-mod auth;
+pub(crate) mod auth;
 mod canceled;
 mod conformance;
 mod gateway;
