@@ -12,6 +12,10 @@
 //! - The library functions written in Rust keep their state in [`Context`], which is reset for each execution.
 //!
 //! `apis/redis/model/lua` implements the first two rules.
+//!
+//! Some programs put their arguments into the text of a script, so that each script runs once. Their interpreters would
+//! fill the cache of every thread and displace the useful ones. So the interpreter of a script's first execution is
+//! kept only until another script ends.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -50,6 +54,8 @@ thread_local! {
 #[derive(Debug)]
 pub(super) struct Interpreter {
     checksum: String,
+    /// Whether this member has executed the script more than once.
+    is_recurring: bool,
     pub(super) lua: Lua,
     pub(super) context: Rc<Context>,
     /// The table of functions written in Rust that the prelude calls.
@@ -82,12 +88,14 @@ impl Interpreter {
         let fits = |it: &Interpreter| it.checksum == checksum && it.context.budget.rules == rules;
         let unused =
             UNUSED.with_borrow_mut(|all| all.iter().position(fits).map(|at| all.remove(at)));
+        let is_recurring = program.record_execution();
         if let Some(unused) = unused {
-            return Ok(unused);
+            return Ok(Interpreter { is_recurring: true, ..unused });
         }
         let lua = machine::interpreter().expect(SETUP_WORKS);
         let script = program.function(&lua)?;
-        Ok(Interpreter::set_up(lua, script, checksum, program, rules).expect(SETUP_WORKS))
+        let new = Interpreter::set_up(lua, script, checksum, program, rules).expect(SETUP_WORKS);
+        Ok(Interpreter { is_recurring, ..new })
     }
 
     fn set_up(
@@ -130,6 +138,7 @@ impl Interpreter {
         let bytes = initial_bytes;
         Ok(Interpreter {
             checksum,
+            is_recurring: false,
             lua,
             context,
             host_table,
@@ -167,6 +176,7 @@ impl Interpreter {
         }
         self.bytes = self.lua.used_memory();
         let removed = UNUSED.with_borrow_mut(|all| {
+            let used_once = all.pop_if(|last| !last.is_recurring);
             all.push(self);
             let mut bytes: usize = all.iter().map(|it| it.bytes).sum();
             let is_too_much = |it: &&Interpreter| {
@@ -175,7 +185,7 @@ impl Interpreter {
                 is_too_much
             };
             let count = all.iter().take_while(is_too_much).count();
-            all.drain(..count).collect::<Vec<_>>()
+            all.drain(..count).chain(used_once).collect::<Vec<_>>()
         });
         drop(removed);
     }
@@ -243,6 +253,28 @@ mod tests {
     #[test]
     fn patched_lua_is_linked() {
         assert!(super::has_patched_lua());
+    }
+
+    /// Regression: scripts that ran once left 32 MiB of interpreters on every thread.
+    #[test]
+    fn only_recurring_scripts_keep_their_interpreters() {
+        let mut space = Keyspace::default();
+        space.set_script_steps(100_000);
+        let mut run = |number: u32| {
+            space.begin(1000, 7, false);
+            let words = ["eval".to_owned(), format!("return {number}"), "0".to_owned()];
+            space.work(0).call(&words.map(Bytes::from));
+            UNUSED.with_borrow(Vec::len)
+        };
+        UNUSED.take();
+        assert!((0..100).all(|number| run(number) == 1));
+        for _ in 0..2 {
+            for number in 0..20 {
+                run(number);
+            }
+            assert!((100..110).all(|number| run(number) > 20));
+        }
+        assert_eq!(run(0), 30);
     }
 
     #[test]

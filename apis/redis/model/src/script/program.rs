@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use mlua::{Function, Lua, LuaOptions, StdLib};
 use sha1::{Digest, Sha1};
@@ -13,6 +14,9 @@ use crate::Rules;
 
 /// The maximum length of a script in bytes. The limit is needed because compiling may take quadratic time.
 pub(super) const SOURCE_BYTES_MAX: usize = 128 * 1024;
+
+/// The maximum number of cached programs: as many as there can be stored scripts.
+const PROGRAMS_MAX: usize = 10_000;
 
 /// The libraries that a script gets. Unused libraries are left out, because creating their functions takes as long as
 /// running a small script.
@@ -52,6 +56,7 @@ pub(super) struct Program {
     pub(super) libraries: Libraries,
     /// `None` if the script has no header.
     pub(super) flags: Option<Flags>,
+    was_executed: AtomicBool,
 }
 
 impl Program {
@@ -62,7 +67,13 @@ impl Program {
         make_portable(&lua, rules).expect(SETUP_WORKS);
         let (flags, body) = header::split(source)?;
         let code = compiled(&lua, body)?.dump(false);
-        Ok(Program { code, rules, libraries: Libraries::of(source), flags })
+        let was_executed = AtomicBool::new(false);
+        Ok(Program { code, rules, libraries: Libraries::of(source), flags, was_executed })
+    }
+
+    /// Records an execution, and returns whether there was an earlier one. The result differs between members.
+    pub(super) fn record_execution(&self) -> bool {
+        self.was_executed.swap(true, Ordering::Relaxed)
     }
 
     pub(super) fn function(&self, lua: &Lua) -> mlua::Result<Function> {
@@ -78,7 +89,8 @@ pub(crate) struct Programs {
 }
 
 impl Programs {
-    /// The compiled script with this checksum and source. The cache is cleared if it exceeds `bytes_max`.
+    /// The compiled script with this checksum and source. The cache is cleared if it exceeds `bytes_max` or
+    /// [`PROGRAMS_MAX`].
     pub(super) fn get(
         &mut self,
         checksum: &str,
@@ -91,7 +103,7 @@ impl Programs {
         }
         let program = Arc::new(Program::new(source, rules)?);
         self.bytes += program.code.len() + 200;
-        if self.bytes > bytes_max {
+        if self.bytes > bytes_max || self.all.len() >= PROGRAMS_MAX {
             self.all.clear();
             self.bytes = program.code.len() + 200;
         }
