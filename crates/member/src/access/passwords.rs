@@ -37,6 +37,9 @@ const PASSWORDS_PER_ADDRESS_MAX: usize = PASSWORDS_QUEUED_MAX / 2;
 /// The maximum number of distinct queued passwords per address and user. All nonexistent users count as a single user.
 const PASSWORDS_PER_USER_MAX: usize = 32;
 
+/// Deleted users are not looked for while fewer passwords than this are cached.
+const CLEANUP_LEN_MIN: usize = 64;
+
 /// The nice value of the thread that hashes passwords.
 const PASSWORDS_NICE: i32 = 10;
 
@@ -81,6 +84,8 @@ struct HashJob {
 struct CheckState {
     /// The last correct password of each user, as a digest.
     verified: HashMap<Box<str>, Digest>,
+    /// The length of `verified` when deleted users were last removed.
+    cleaned_len: usize,
     pending: HashMap<Digest, PendingCheck>,
     queue: CheckQueue,
 }
@@ -213,6 +218,16 @@ impl Passwords {
             state.pending.entry(digest).or_insert_with(new).answers.push(done);
         }
         is_right.await.map_err(|_| Error::Stopped)
+    }
+
+    /// Forgets the passwords of deleted users. It looks for them only if the cache has doubled since, so that the cost
+    /// per login is constant.
+    pub(crate) fn forget_deleted_users(&self, exists: impl Fn(&str) -> bool) {
+        let mut state = self.state.lock();
+        if state.verified.len() >= CLEANUP_LEN_MIN.max(2 * state.cleaned_len) {
+            state.verified.retain(|name, _| exists(name));
+            state.cleaned_len = state.verified.len();
+        }
     }
 
     fn jobs(&self) -> &Jobs {
@@ -354,6 +369,22 @@ mod tests {
         let other = stored(passwords.hash("other".into(), None).await.unwrap());
         assert!(!passwords.check(None, "alice", "secret", Some(&other)).await.unwrap());
         assert!(passwords.hash("x".repeat(73), None).await.is_err());
+    }
+
+    /// Regression: the cache kept every user who had ever logged in.
+    #[tokio::test]
+    async fn deleted_users_are_forgotten() {
+        let passwords = Passwords::new(4);
+        let hash = STANDARD.decode(passwords.hash("secret".into(), None).await.unwrap()).unwrap();
+        let hash = Bytes::from(hash);
+        for number in 0..2 * CLEANUP_LEN_MIN {
+            passwords.forget_deleted_users(|name| name == "0");
+            assert!(
+                passwords.check(None, &number.to_string(), "secret", Some(&hash)).await.unwrap()
+            );
+            let verified = &passwords.state.lock().verified;
+            assert!(verified.len() <= CLEANUP_LEN_MIN && verified.contains_key("0"));
+        }
     }
 
     /// Regression: attempts to guess one user's password filled the queue for all users.

@@ -23,8 +23,11 @@ use sha2::Sha256;
 /// if it is still in use.
 const TOKENS_MAX: usize = 100_000;
 
-/// The minimum time between searches for expired tokens while the cache is full.
-const TOKENS_CLEANUP_INTERVAL: Duration = Duration::from_secs(1);
+/// The minimum time between searches for expired tokens. It applies while the cache is full.
+const CLEANUP_INTERVAL_MIN: Duration = Duration::from_secs(1);
+
+/// How often the cache is otherwise searched within one TTL, so that its size follows the number of recent logins.
+const CLEANUPS_PER_TTL: u32 = 4;
 
 const HEAD_BYTES: usize = 8;
 const SIGNATURE_BYTES: usize = 32;
@@ -99,9 +102,13 @@ impl TokenCache {
     ) -> Caller {
         let mut entries = self.entries.lock();
         let since = |then| now.saturating_duration_since(then);
-        let is_clean = entries.cleaned_at.is_some_and(|then| since(then) < TOKENS_CLEANUP_INTERVAL);
-        if entries.tokens.len() >= TOKENS_MAX && !is_clean {
+        let is_full = entries.tokens.len() >= TOKENS_MAX;
+        let interval = if is_full { Duration::ZERO } else { self.ttl / CLEANUPS_PER_TTL };
+        if entries.cleaned_at.is_none_or(|then| since(then) >= interval.max(CLEANUP_INTERVAL_MIN)) {
+            // A removed token is then judged by `is_fresh`, as on a member that has never seen it.
             entries.tokens.retain(|_, it| since(it.last) <= self.ttl);
+            let capacity = 2 * entries.tokens.len();
+            entries.tokens.shrink_to(capacity);
             entries.cleaned_at = Some(now);
         }
         // Tokens above the limit are not tracked, so they expire one TTL after they were issued.
@@ -231,6 +238,21 @@ mod tests {
         let signed_token =
             SignedToken::decode(issue("alice", 5_000, 1, b"hash").as_bytes()).unwrap();
         assert!(tokens.is_fresh(&signed_token, 15_000) && !tokens.is_fresh(&signed_token, 15_001));
+    }
+
+    /// Regression: expired tokens stayed until the cache was full.
+    #[test]
+    fn cache_holds_only_recent_tokens() {
+        let tokens = TokenCache::new(Duration::from_secs(100));
+        let began = clock::now();
+        let alice = Caller::User { name: "alice".into(), credential: Credential::Password(1) };
+        tokens.insert(b"in use", alice.clone(), 3, began);
+        for second in 0..1000_u64 {
+            let now = began + Duration::from_secs(second);
+            tokens.insert(&second.to_be_bytes(), alice.clone(), 3, now);
+            assert_eq!(tokens.lookup(b"in use", 3, now), TokenLookup::User(alice.clone()));
+            assert!(tokens.entries.lock().tokens.len() <= 130);
+        }
     }
 
     /// Regression: in a full cache, a token stayed stale after a change of users, and expired although it was in use.
