@@ -51,6 +51,7 @@
 //! | recovers a flush either completely or not at all | `writer` |
 //! | flushes by itself only at its interval and when it is closed, provided that an interval is set | `handles` |
 //! | has nothing left to write at close after a few flushes; it aborts the process if that write fails | `handles` |
+//! | assigns dense ids to leaves and slots, and uses only `get` of its tables | `crates/pagetable` |
 //! | releases the memory of written leaves when it is closed | `writer` |
 //! | removes a leaf when a single removal, but not a batch, empties it | `writer`, `pack` |
 //! | truncates its files in the third flush after a removal | `writer` |
