@@ -18,7 +18,7 @@ pub struct SledOptions {
     /// Like `flush_writes_max`, but for the number of unflushed bytes.
     pub flush_bytes_max: usize,
     /// Reopen sled after this many bytes were written, because sled keeps written data in memory until it is reopened.
-    /// The limit is up to three times as high if a slow disk makes reopening slow.
+    /// The limit is three times as high while reopens take much of the time, and a quarter while they take very little.
     pub reopen_bytes: usize,
     /// Start a new segment of append-only pairs, or a new value file, when the current one has reached this size. A
     /// large store has larger files.

@@ -9,6 +9,7 @@
 //! During a flush or reopen, commits accumulate in the queue and the overlay. Only callers that need a checkpoint have
 //! to wait. The writer claims disk space before it writes anything; see `room`.
 
+mod reopen;
 mod room;
 
 use std::collections::BTreeMap;
@@ -48,14 +49,6 @@ const FLUSH_PAUSE_FACTOR: u32 = 10;
 
 /// Maximum pause between two flushes, in case the disk stalled during the last flush.
 const FLUSH_PAUSE_MAX: Duration = Duration::from_secs(10);
-
-/// The time between two reopens is at least this many times the duration of the last reopen, so reopens are rarer on a
-/// slow disk.
-const REOPEN_PAUSE_FACTOR: u32 = 50;
-
-/// A reopen aborts all exports. So while an export runs, the reopen is postponed until this multiple of `reopen_bytes`
-/// has been written.
-const REOPEN_FACTOR_EXPORTING: usize = 6;
 
 /// After a removal, the files shrink only after `RECLAIM_FLUSHES` flushes. `reclaim` flushes at most
 /// `RECLAIM_FLUSHES_MAX` times.
@@ -366,16 +359,15 @@ impl Writer {
         Ok(())
     }
 
-    /// Whether sled uses so much memory that it has to be reopened. The limit is higher for a while after a reopen.
+    /// Whether sled uses so much memory that it has to be reopened.
     fn reopen_due(&self) -> bool {
-        let bytes = self.since_open_bytes;
-        if self.exports.is_active() {
-            return bytes >= REOPEN_FACTOR_EXPORTING * self.options.reopen_bytes;
-        }
-        let quiet = now() - self.opened_at >= self.reopen_time * REOPEN_PAUSE_FACTOR;
-        let full = bytes >= self.options.reopen_bytes;
-        fail::fail_point!("reopen_is_due", |_| true);
-        full && (quiet || bytes >= 3 * self.options.reopen_bytes)
+        let circumstances = reopen::Circumstances {
+            is_exporting: self.exports.is_active(),
+            open_for: now() - self.opened_at,
+            reopen_time: self.reopen_time,
+        };
+        fail::fail_point!("reopen_is_due", !circumstances.is_exporting, |_| true);
+        self.since_open_bytes >= circumstances.limit(self.options.reopen_bytes)
     }
 
     /// Makes everything that was applied durable and writes the manifest.
