@@ -118,10 +118,13 @@ impl AccessControl {
             self.reads.barrier(client.worker()).await?;
             user = self.signed_user(&signed_token).await;
         }
-        let is_fresh = is_known
-            || self.authenticator.tokens.is_fresh(&signed_token, self.node.clocks.now_ms());
-        let user = user.filter(|_| is_fresh);
-        Ok(user.map(|user| self.authenticator.tokens.insert(token, user, auth_revision, now)))
+        let cache = &self.authenticator.tokens;
+        let issued_ms = signed_token.issued_ms();
+        let is_fresh = is_known || cache.is_fresh(issued_ms, self.node.clocks.now_ms());
+        let Some(user) = user.filter(|_| is_fresh) else { return Ok(None) };
+        let applied_ms = self.reads.state().await.time_unix_ms();
+        let verified = tokens::VerifiedToken { user, auth_revision, issued_ms, applied_ms };
+        Ok(Some(cache.insert(token, verified, now)))
     }
 
     /// The user of a token with a valid signature, according to this member's state.

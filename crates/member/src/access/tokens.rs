@@ -5,6 +5,10 @@
 //! survives the restart of a member. As in etcd, a token expires some time after its last use. Each member tracks the
 //! last use separately.
 //!
+//! A token that a member does not know is judged by the cluster's clock, which an outage can set back as far as the last
+//! entry. So an expired token is forgotten only once an entry shows that it is too old. A cluster without writes keeps
+//! them until the cache is full.
+//!
 //! ```text
 //!   base64( time of issue on the cluster's clock, ms: 8 bytes BE | signature: 32 bytes | user ) . log index
 //! ```
@@ -51,7 +55,20 @@ struct CachedToken {
     user: Caller,
     /// The version of users and roles when the signature was verified.
     auth_revision: u64,
+    issued_ms: u64,
     last: Instant,
+}
+
+/// A token whose signature was found valid.
+#[derive(Debug, Clone)]
+pub(crate) struct VerifiedToken {
+    pub(crate) user: Caller,
+    /// The version of users and roles when the check began.
+    pub(crate) auth_revision: u64,
+    /// The time of issue, on the cluster's clock.
+    pub(crate) issued_ms: u64,
+    /// The timestamp of the last applied entry. The cluster's clock never returns to an earlier time.
+    pub(crate) applied_ms: u64,
 }
 
 /// The result of looking up a token.
@@ -86,36 +103,31 @@ impl TokenCache {
         TokenLookup::User(found.user.clone())
     }
 
-    /// Whether `token` was issued at most one TTL before `clock_ms`. This decides whether a token is valid when it is
-    /// first used on this member.
-    pub(crate) fn is_fresh(&self, token: &SignedToken, clock_ms: u64) -> bool {
-        u128::from(clock_ms.saturating_sub(token.issued_ms())) <= self.ttl.as_millis()
+    /// Whether a token was issued at most one TTL before `clock_ms`. This decides whether it is valid when it is first
+    /// used on this member.
+    pub(crate) fn is_fresh(&self, issued_ms: u64, clock_ms: u64) -> bool {
+        u128::from(clock_ms.saturating_sub(issued_ms)) <= self.ttl.as_millis()
     }
 
-    /// Adds a verified `token` of `user`.
-    pub(crate) fn insert(
-        &self,
-        token: &[u8],
-        user: Caller,
-        auth_revision: u64,
-        now: Instant,
-    ) -> Caller {
+    /// Adds `token`, and returns its user.
+    pub(crate) fn insert(&self, token: &[u8], verified: VerifiedToken, now: Instant) -> Caller {
+        let VerifiedToken { user, auth_revision, issued_ms, applied_ms } = verified;
         let mut entries = self.entries.lock();
         let since = |then| now.saturating_duration_since(then);
         let is_full = entries.tokens.len() >= TOKENS_MAX;
         let interval = if is_full { Duration::ZERO } else { self.ttl / CLEANUPS_PER_TTL };
         if entries.cleaned_at.is_none_or(|then| since(then) >= interval.max(CLEANUP_INTERVAL_MIN)) {
-            // A removed token is then judged by `is_fresh`, as on a member that has never seen it.
-            entries.tokens.retain(|_, it| since(it.last) <= self.ttl);
+            entries.tokens.retain(|_, it| {
+                since(it.last) <= self.ttl || (!is_full && self.is_fresh(it.issued_ms, applied_ms))
+            });
             let capacity = 2 * entries.tokens.len();
             entries.tokens.shrink_to(capacity);
             entries.cleaned_at = Some(now);
         }
         // Tokens above the limit are not tracked, so they expire one TTL after they were issued.
         if entries.tokens.len() < TOKENS_MAX || entries.tokens.contains_key(token) {
-            entries
-                .tokens
-                .insert(token.into(), CachedToken { user: user.clone(), auth_revision, last: now });
+            let cached = CachedToken { user: user.clone(), auth_revision, issued_ms, last: now };
+            entries.tokens.insert(token.into(), cached);
         }
         user
     }
@@ -145,7 +157,8 @@ impl SignedToken {
         std::str::from_utf8(&self.bytes[HEAD_BYTES + SIGNATURE_BYTES..]).ok()
     }
 
-    fn issued_ms(&self) -> u64 {
+    /// The time of issue, on the cluster's clock.
+    pub(crate) fn issued_ms(&self) -> u64 {
         self.bytes.first_chunk().map_or(0, |word| u64::from_be_bytes(*word))
     }
 
@@ -178,6 +191,15 @@ mod tests {
 
     use super::*;
     use crate::fuzz::fuzz;
+
+    fn alice() -> Caller {
+        Caller::User { name: "alice".into(), credential: Credential::Password(1) }
+    }
+
+    /// A token of [`alice`] that was issued at the time of the last entry.
+    fn verified(auth_revision: u64, applied_ms: u64) -> VerifiedToken {
+        VerifiedToken { user: alice(), auth_revision, issued_ms: applied_ms, applied_ms }
+    }
 
     #[test]
     fn token_is_valid_only_for_its_user_and_password() {
@@ -225,10 +247,9 @@ mod tests {
         let began = clock::now();
         let at = |seconds| began + Duration::from_secs(seconds);
         assert_eq!(tokens.lookup(b"t", 3, began), TokenLookup::Unknown);
-        let alice = Caller::User { name: "alice".into(), credential: Credential::Password(1) };
-        tokens.insert(b"t", alice.clone(), 3, began);
-        assert_eq!(tokens.lookup(b"t", 3, at(9)), TokenLookup::User(alice.clone()));
-        assert_eq!(tokens.lookup(b"t", 3, at(18)), TokenLookup::User(alice.clone()));
+        tokens.insert(b"t", verified(3, 0), began);
+        assert_eq!(tokens.lookup(b"t", 3, at(9)), TokenLookup::User(alice()));
+        assert_eq!(tokens.lookup(b"t", 3, at(18)), TokenLookup::User(alice()));
         assert_eq!(
             tokens.lookup(b"t", 4, at(18)),
             TokenLookup::Stale,
@@ -237,7 +258,8 @@ mod tests {
         assert_eq!(tokens.lookup(b"t", 3, at(29)), TokenLookup::Expired);
         let signed_token =
             SignedToken::decode(issue("alice", 5_000, 1, b"hash").as_bytes()).unwrap();
-        assert!(tokens.is_fresh(&signed_token, 15_000) && !tokens.is_fresh(&signed_token, 15_001));
+        let issued_ms = signed_token.issued_ms();
+        assert!(tokens.is_fresh(issued_ms, 15_000) && !tokens.is_fresh(issued_ms, 15_001));
     }
 
     /// Regression: expired tokens stayed until the cache was full.
@@ -245,14 +267,26 @@ mod tests {
     fn cache_holds_only_recent_tokens() {
         let tokens = TokenCache::new(Duration::from_secs(100));
         let began = clock::now();
-        let alice = Caller::User { name: "alice".into(), credential: Credential::Password(1) };
-        tokens.insert(b"in use", alice.clone(), 3, began);
+        tokens.insert(b"in use", verified(3, 0), began);
         for second in 0..1000_u64 {
             let now = began + Duration::from_secs(second);
-            tokens.insert(&second.to_be_bytes(), alice.clone(), 3, now);
-            assert_eq!(tokens.lookup(b"in use", 3, now), TokenLookup::User(alice.clone()));
+            tokens.insert(&second.to_be_bytes(), verified(3, second * 1000), now);
+            assert_eq!(tokens.lookup(b"in use", 3, now), TokenLookup::User(alice()));
             assert!(tokens.entries.lock().tokens.len() <= 130);
         }
+    }
+
+    /// After an outage, the cluster's clock would otherwise make a forgotten token fresh again.
+    #[test]
+    fn expired_token_stays_until_an_entry_outdates_it() {
+        let tokens = TokenCache::new(Duration::from_secs(10));
+        let began = clock::now();
+        let at = |seconds| began + Duration::from_secs(seconds);
+        tokens.insert(b"old", verified(3, 5_000), began);
+        tokens.insert(b"new", verified(3, 15_000), at(100));
+        assert_eq!(tokens.lookup(b"old", 3, at(100)), TokenLookup::Expired);
+        tokens.insert(b"newer", verified(3, 15_001), at(200));
+        assert_eq!(tokens.lookup(b"old", 3, at(200)), TokenLookup::Unknown);
     }
 
     /// Regression: in a full cache, a token stayed stale after a change of users, and expired although it was in use.
@@ -260,13 +294,12 @@ mod tests {
     fn full_cache_updates_its_tokens() {
         let tokens = TokenCache::new(Duration::from_secs(10));
         let now = clock::now();
-        let alice = Caller::User { name: "alice".into(), credential: Credential::Password(1) };
         for number in 0..=TOKENS_MAX {
-            tokens.insert(&number.to_be_bytes(), alice.clone(), 3, now);
+            tokens.insert(&number.to_be_bytes(), verified(3, 0), now);
         }
         assert_eq!(tokens.lookup(&TOKENS_MAX.to_be_bytes(), 3, now), TokenLookup::Unknown);
         let first = 0_usize.to_be_bytes();
-        tokens.insert(&first, alice.clone(), 4, now);
-        assert_eq!(tokens.lookup(&first, 4, now), TokenLookup::User(alice));
+        tokens.insert(&first, verified(4, 0), now);
+        assert_eq!(tokens.lookup(&first, 4, now), TokenLookup::User(alice()));
     }
 }
