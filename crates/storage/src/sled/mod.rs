@@ -167,7 +167,9 @@ impl SledBackend {
             manifest.is_some().then(|| claim_space_to_open(&database_dir, &volume, &options));
         let claim = claim.transpose().map_err(failed)?;
         fail::fail_point!("open_before_database");
+        let begun = writer::now();
         let database = open_database(&database_dir, &options)?;
+        let open_time = writer::now() - begun;
         fail::fail_point!("open_after_database");
         let backlog = Backlog::default();
         let recover = || {
@@ -204,8 +206,14 @@ impl SledBackend {
             segment_bytes: AtomicU64::new(segments.bytes()),
             unflushed_bytes: AtomicU64::new(0),
         });
-        let recovered =
-            Recovered { database, segments: segment_writer, values: value_writer, seq, usage };
+        let recovered = Recovered {
+            database,
+            segments: segment_writer,
+            values: value_writer,
+            seq,
+            usage,
+            open_time,
+        };
         let writer = Writer::new(shared.clone(), recovered, dir, options);
         let thread = thread::Builder::new().name("storage-writer".to_owned());
         let writer = thread.spawn(move || writer.run()).map_err(failed)?;

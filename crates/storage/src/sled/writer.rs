@@ -87,6 +87,8 @@ pub(super) struct Recovered {
     pub(super) values: ValueWriter,
     pub(super) seq: u64,
     pub(super) usage: Usage,
+    /// How long it took to open the database.
+    pub(super) open_time: Duration,
 }
 
 /// The state of the writer thread.
@@ -134,7 +136,7 @@ impl Writer {
         dir: &Path,
         options: SledOptions,
     ) -> Self {
-        let Recovered { database, segments, values, seq, usage } = recovered;
+        let Recovered { database, segments, values, seq, usage, open_time } = recovered;
         Writer {
             claim: shared.volume.claim(quorate_space::Writer::Storage),
             shared,
@@ -156,7 +158,7 @@ impl Writer {
             flush_time: Duration::ZERO,
             since_open_bytes: 0,
             opened_at: now(),
-            reopen_time: Duration::ZERO,
+            reopen_time: open_time,
         }
     }
 
@@ -517,6 +519,6 @@ fn failed(verb: &str, dir: &Path, error: io::Error) -> StorageError {
 }
 
 #[expect(clippy::disallowed_methods, reason = "paces flushes; no effect on what is stored")]
-fn now() -> Instant {
+pub(super) fn now() -> Instant {
     Instant::now()
 }

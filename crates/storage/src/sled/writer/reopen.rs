@@ -20,7 +20,7 @@ const EXPORTING_FACTOR: usize = 6;
 pub(super) struct Circumstances {
     pub(super) is_exporting: bool,
     pub(super) open_for: Duration,
-    /// How long the last reopen took.
+    /// How long the last reopen took, or else the first open.
     pub(super) reopen_time: Duration,
 }
 
