@@ -1,4 +1,5 @@
-//! A member's memory does not grow with its age: with constant live data, the second half of a run adds at most 5 %.
+//! A member's memory does not grow with its age: with constant live data, the second half of a run adds at most 5 %,
+//! or 4 MiB if that is more.
 //!
 //! Each test loads one API of three members that have authentication, frequent compactions and a changing leader. Its
 //! clients are short-lived, and use names that never recur. Threads and file descriptors must not grow either.

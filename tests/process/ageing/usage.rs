@@ -6,6 +6,9 @@ use support::server::Server;
 
 const MEMORY_GROWTH_PERCENT_MAX: u64 = 5;
 
+/// Less than this is not growth: the memory rises and falls by as much between two reopens of the storage.
+const MEMORY_NOISE_BYTES: u64 = 4 << 20;
+
 /// Threads for blocking work start and exit on demand.
 const THREADS_ADDED_MAX: u64 = 2;
 
@@ -48,7 +51,8 @@ impl Usage {
     }
 
     pub(super) fn has_grown_from(self, earlier: Usage) -> bool {
-        self.memory_bytes * 100 > earlier.memory_bytes * (100 + MEMORY_GROWTH_PERCENT_MAX)
+        let growth_max = earlier.memory_bytes * MEMORY_GROWTH_PERCENT_MAX / 100;
+        self.memory_bytes > earlier.memory_bytes + growth_max.max(MEMORY_NOISE_BYTES)
             || self.threads > earlier.threads + THREADS_ADDED_MAX
             || self.descriptors > earlier.descriptors + DESCRIPTORS_ADDED_MAX
     }
