@@ -15,6 +15,9 @@
     benches/compare.py operate --etcd PATH --etcdutl PATH   backup, restore, join, migration
     benches/compare.py apis --only A --redis PATH --zookeeper CLASS_PATH   the other three APIs
 
+`run`, `rates` and `fleet` take --previous PATH: an earlier Quorate (P), which runs in turn with the others. A second
+table then compares A with it, and the JSON has all runs, from which the noise can be judged.
+
 Prints a Markdown table, then one line of JSON (or writes it to --json FILE). --write puts the table
 into docs/benchmarks.md, which explains it. Servers use free loopback ports and temporary directories,
 and are stopped at the end, also on Ctrl-C. Needs only Python's standard library, and Go for
@@ -57,7 +60,7 @@ def say(text):
 
 def flags_of(side: str, flags: list[str]) -> list[str]:
     """Leaves out Quorate's own flags for etcd."""
-    return [flag for flag in flags if side == "A" or not flag.startswith("--quorate-")]
+    return [flag for flag in flags if side != "B" or not flag.startswith("--quorate-")]
 
 
 class Bench:
@@ -73,12 +76,18 @@ class Bench:
         return Cluster(*self.server(side), members, flags_of(side, flags))
 
     def server(self, side: str) -> tuple[str, str]:
-        """The name and the program of A or B."""
-        return ("quorate", self.options.quorate) if side == "A" else ("etcd", self.options.etcd)
+        """The name and the program of A, B or P."""
+        options = self.options
+        return {"A": ("quorate", options.quorate), "B": ("etcd", options.etcd), "P": ("previous", options.previous)}[side]
 
     def sides(self):
         """The servers to measure."""
-        return [side for side in "AB" if side in self.options.only]
+        return [side for side in "AB" if side in self.options.only] + (["P"] if self.options.previous else [])
+
+    def turn(self, pair: int) -> list[str]:
+        """The servers in the order of one round. A different one goes first in each round."""
+        sides = self.sides()
+        return sides[pair % len(sides):] + sides[:pair % len(sides)]
 
     def check_time(self):
         """Exits when the time limit is exceeded. Incomplete results are discarded on purpose."""
@@ -87,7 +96,14 @@ class Bench:
 
     def caption(self, text):
         """Describes the settings of a table in one line."""
-        return f"{text}; {table.machine()}."
+        options = self.options
+        build = table.build(options.quorate, options.build) if "A" in options.only else "etcd"
+        return f"{build}. {text}; {table.machine()}."
+
+    def compare_with_previous(self, markdown: Callable[[str], str]) -> None:
+        """Prints the table that `markdown` makes for A and the given side, if there is a previous release."""
+        if self.options.previous:
+            print(f"Compared with Quorate {table.release(self.options.previous)}:\n\n{markdown('P')}\n")
 
 
 # --- run -----------------------------------------------------------------------------------------
@@ -114,23 +130,27 @@ def rates(bench: Bench) -> None:
 def publish_cells(bench: Bench, name: str, title: str, cells: dict[str, dict]) -> None:
     """Publishes a table with the medians of each cell."""
     options = bench.options
-    rows = [[label, *(table.pair(median(cell, "A", figure), median(cell, "B", figure)) for figure in FIGURES)]
-            for label, cell in cells.items()]
-    steal = max(run["steal"] for cell in cells.values() for run in cell["A"] + cell["B"])
+
+    def markdown(other: str) -> str:
+        rows = [[label, *(table.pair(median(cell, "A", figure), median(cell, other, figure)) for figure in FIGURES)]
+                for label, cell in cells.items()]
+        return table.markdown([title, *FIGURES.values()], rows)
+
+    steal = max(run["steal"] for cell in cells.values() for side in bench.sides() for run in cell[side])
     caption = bench.caption(
         f"{table.count(options.members, 'member').capitalize()}, {options.keys} keys, values of {options.value_bytes} "
         f"bytes; {table.medians(options.pairs)} of {options.seconds:g} s; steal at most {steal:.1%}")
-    text = table.markdown([title, *FIGURES.values()], rows)
-    table.publish(name, caption, text, {"cells": list(cells.values())}, options)
+    table.publish(name, caption, markdown("B"), {"cells": list(cells.values())}, options)
+    bench.compare_with_previous(markdown)
 
 
 def run_cell(bench, workload, clients, rate=0):
-    """Runs N pairs on new clusters, in a closed loop or at `rate`. A and B alternate in going first."""
+    """Runs N pairs on new clusters, in a closed loop or at `rate`."""
     options = bench.options
     conns = options.conns or min(clients, 12)
     load = Load(workload, clients, conns, options.seconds, keys=options.keys,
                 value_bytes=options.value_bytes, rate=rate)
-    runs = {"A": [], "B": []}
+    runs = {side: [] for side in "ABP"}
     with contextlib.ExitStack() as stack:
         clusters = {side: stack.enter_context(bench.cluster(side, options.members, options.flag))
                     for side in bench.sides()}
@@ -139,7 +159,7 @@ def run_cell(bench, workload, clients, rate=0):
             bench.generator.run(clusters[side].endpoints, replace(load, seconds=options.warmup))
             time.sleep(options.settle)
         for pair in range(options.pairs):
-            for side in bench.sides() if pair % 2 == 0 else reversed(bench.sides()):
+            for side in bench.turn(pair):
                 bench.check_time()
                 seeded = replace(load, seed=pair + 1)
                 runs[side].append(run_once(bench, clusters[side], seeded))
@@ -373,7 +393,7 @@ def idle(bench):
                 rows.append([f"{cluster.name}, {table.count(members, 'member')}", rss, anonymous, cpu])
                 data.append(dict(zip(("server", "rss_mib", "anonymous_mib", "cpu_ms"), rows[-1])))
     columns = ["", "RSS MiB per member", "of it anonymous", "CPU ms/s per member"]
-    caption = f"Empty and idle for {options.seconds:g} s; {table.machine()}."
+    caption = bench.caption(f"Empty and idle for {options.seconds:g} s")
     table.publish("idle", caption, table.markdown(columns, rows), {"servers": data}, options)
 
 
@@ -383,7 +403,7 @@ def coordination(bench):
     """Measures watches and leases."""
     results = {side: [] for side in bench.sides()}
     for pair in range(bench.options.pairs):
-        for side in bench.sides() if pair % 2 == 0 else reversed(bench.sides()):
+        for side in bench.turn(pair):
             bench.check_time()
             with bench.cluster(side, 1, bench.options.flag) as cluster:
                 found = list(contests.contests(bench, cluster))
@@ -405,7 +425,10 @@ def fleet(bench: Bench) -> None:
 
 
 def storm(bench: Bench) -> None:
-    """Measures whether connected services keep their sessions while others connect with P-384 certificates."""
+    """Measures whether connected services keep their sessions while others connect with P-384 certificates.
+
+    The others run under `nice -n 19`, so that their side of the handshakes does not starve the connected clients.
+    """
     options = bench.options
     pace = f"{options.others_parallel} at a time" if options.others_parallel else "at once"
     with fleets.prepare(options, p384=True) as setup:
@@ -415,11 +438,12 @@ def storm(bench: Bench) -> None:
 def compare_fleets(bench: Bench, setup: fleets.Setup, measure: Callable[..., fleets.Run], name: str, load: str) -> None:
     """Runs N pairs for each number of services, each run on a new cluster, and publishes the table `name`."""
     options = bench.options
-    runs: dict[int, dict[str, list[fleets.Run]]] = {services: {"A": [], "B": []} for services in options.services}
+    runs: dict[int, dict[str, list[fleets.Run]]] = {
+        services: {side: [] for side in "ABP"} for services in options.services}
     steal, total = steal_and_total_ticks()
     for services, sides in runs.items():
         for pair in range(options.pairs):
-            for side in bench.sides() if pair % 2 == 0 else reversed(bench.sides()):
+            for side in bench.turn(pair):
                 bench.check_time()
                 flags = flags_of(side, options.flag)
                 with fleets.TlsCluster(*bench.server(side), flags, setup.member_certs) as cluster:
@@ -433,7 +457,8 @@ def compare_fleets(bench: Bench, setup: fleets.Setup, measure: Callable[..., fle
         f"{table.medians(options.pairs)}; steal {stolen / max(1, passed):.1%}")
     cells = [{"services": services, **{side: [run.figures for run in results] for side, results in sides.items()}}
              for services, sides in runs.items()]
-    table.publish(name, caption, fleets.markdown(runs), {"cells": cells}, options)
+    table.publish(name, caption, fleets.markdown(runs, "B"), {"cells": cells}, options)
+    bench.compare_with_previous(lambda other: fleets.markdown(runs, other))
 
 
 # --- kubernetes ----------------------------------------------------------------------------------
@@ -443,7 +468,7 @@ def kubernetes(bench: Bench) -> None:
     options = bench.options
     runs: dict[str, list[dict[str, float]]] = {"A": [], "B": []}
     for pair in range(options.pairs):
-        for side in bench.sides() if pair % 2 == 0 else reversed(bench.sides()):
+        for side in bench.turn(pair):
             bench.check_time()
             flags = [f"--quota-backend-bytes={100 << 30}", *options.flag]
             with bench.cluster(side, options.members, flags) as cluster:
@@ -454,11 +479,10 @@ def kubernetes(bench: Bench) -> None:
     names = (runs["A"] or runs["B"])[0]
     rows = [[name, *(median(runs, side, name) for side in bench.sides())] for name in names]
     columns = ["", *("Quorate" if side == "A" else "etcd" for side in bench.sides())]
-    caption = (
+    caption = bench.caption(
         f"{table.count(options.members, 'member').capitalize()}, {options.pods} pods ({options.values}), "
         f"{options.pod_rate} updates of pods and {options.lease_rate} of node leases a second for {options.seconds} s, "
-        f"three watchers, a compaction every {options.compact_every} s; {table.count(options.pairs, 'run')}; "
-        f"{table.machine()}.")
+        f"three watchers, a compaction every {options.compact_every} s; {table.count(options.pairs, 'run')}")
     table.publish("kubernetes", caption, table.markdown(columns, rows), runs, options)
 
 
@@ -486,9 +510,10 @@ def apis(bench: Bench) -> None:
 
 def add_common(parser):
     """Adds the options of every mode."""
-    parser.add_argument("--quorate", default="target/dist/quorate", help="server A")
+    parser.add_argument("--quorate", default="target/release/quorate", help="server A")
+    parser.add_argument("--build", help="the name of A's build in the caption (default: that of its directory)")
     parser.add_argument("--etcd", default="etcd", help="server B")
-    parser.add_argument("--ctl", default="target/dist/quoratectl", help="load generator")
+    parser.add_argument("--ctl", default="target/release/quoratectl", help="load generator")
     parser.add_argument("--only", default="AB", choices=["A", "B", "AB"], help="sides to run")
     parser.add_argument("--flag", action="append", default=[],
                         help="further flag for all servers; etcd does not get --quorate-NAME=VALUE")
@@ -509,7 +534,7 @@ def parse():
     modes = parser.add_subparsers(dest="mode", required=True)
 
     def mode(work, **defaults):
-        sub = modes.add_parser(work.__name__, help=work.__doc__)
+        sub = modes.add_parser(work.__name__, help=work.__doc__.partition("\n")[0], description=work.__doc__)
         add_common(sub)
         for name, default in defaults.items():
             kind = type(default)
@@ -517,9 +542,10 @@ def parse():
                 kind = words(type(default[0]))
             sub.add_argument("--" + name.replace("_", "-"), type=kind, default=default,
                              help=f"(default {default})")
-        sub.set_defaults(work=work)
+        sub.set_defaults(work=work, previous=defaults.get("previous", ""))
 
-    cell = {"pairs": 3, "seconds": 5.0, "conns": 0, "keys": 10_000, "value_bytes": 256, "warmup": 0.5, "settle": 0.5}
+    cell = {"pairs": 3, "seconds": 5.0, "conns": 0, "keys": 10_000, "value_bytes": 256, "warmup": 0.5, "settle": 0.5,
+            "previous": ""}
     mode(run, members=1, workloads=WORKLOADS, clients=CLIENTS, **cell)
     mode(rates, members=3, rates=[100, 500, 2000], clients=64, **cell)
     mode(kubernetes, members=1, pairs=3, seconds=30, pods=175_000, values="text", pod_rate=1000,
@@ -531,7 +557,8 @@ def parse():
          seconds=10.0, warmup=1.0, rest=5.0)
     mode(idle, seconds=10.0, rest=5.0)
     mode(coordination, pairs=3)
-    mode(fleet, services=[500, 2000, 5000], pairs=3, seconds=10.0, parallel=16, signals=list(fleets.SIGNALS), certs="")
+    mode(fleet, services=[500, 2000, 5000], pairs=3, seconds=10.0, parallel=16, signals=list(fleets.SIGNALS), certs="",
+         previous="")
     mode(storm, services=[500], pairs=3, parallel=16, others=2000, others_parallel=0, certs="")
     mode(operate, keys=1_000_000, value_bytes=256, rest=5.0, etcdutl="etcdutl")
     mode(apis, keys=200_000, value_bytes=100, clients=64, seconds=5.0, pairs=3, warmup=2.0, settle=0.5,
@@ -548,7 +575,7 @@ def main():
     if options.mode == "picture":
         draw()
         return
-    for program in filter(None, [options.ctl,
+    for program in filter(None, [options.ctl, options.previous,
                                  "A" in options.only and options.quorate,
                                  "B" in options.only and options.etcd]):
         if not os.path.exists(program):

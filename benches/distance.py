@@ -1,10 +1,13 @@
 #!/usr/bin/env python3
 """Compares servers on slow networks and disks, and while their leader fails.
 
-    benches/distance.py MODE Quorate=target/dist/quorate etcd=PATH [NAME=PATH...]
+    benches/distance.py MODE Quorate=target/release/quorate etcd=PATH [NAME=PATH...]
 
-Prints each run to stderr, then a Markdown table. docs/benchmarks.md explains the modes. Servers use free loopback ports
-and temporary directories, and are stopped at the end, also on Ctrl-C. Needs Linux 5.19, Python 3.11 and cc.
+Prints each run to stderr, then a Markdown table. --write puts the figures of the first two servers into
+docs/benchmarks.md, which explains the method. Further servers, such as the previous release, are only printed.
+
+Servers use free loopback ports and temporary directories, and are stopped at the end, also on Ctrl-C. Needs Linux 5.19,
+Python 3.11 and cc.
 """
 
 import argparse
@@ -81,17 +84,22 @@ class Comparison:
 
     def publish(self, title: str, settings: str) -> None:
         """Prints the table, and with --write also puts it into the documentation."""
+        names = list(self.binaries)
+        print(self.markdown(names, title, settings))
+        if self.options.write:
+            table.write(self.options.table, self.markdown(names[:2], title, settings))
+
+    def markdown(self, names: list[str], title: str, settings: str) -> str:
+        """Formats the figures of the named servers, with a caption."""
         options = self.options
         columns = list({column: None for runs in self.runs.values()
                         for run in itertools.chain(*runs.values()) for column in run})
-        rows = [[row, *(" / ".join(show([run[column] for run in runs[name] if column in run]) for name in self.binaries)
+        rows = [[row, *(" / ".join(show([run[column] for run in runs[name] if column in run]) for name in names)
                         for column in columns)] for row, runs in self.runs.items()]
-        block = (f"**{' / '.join(self.binaries)}**. {table.count(options.members, 'member').capitalize()}, {settings}; "
-                 f"{table.count(options.rounds, 'run')} of {options.seconds:g} s; {table.machine()}.\n\n"
-                 f"{table.markdown([title, *columns], rows)}")
-        print(block)
-        if options.write:
-            table.write(options.table, block)
+        return (f"**{' / '.join(names)}**. {table.build(self.binaries[names[0]], options.build)}. "
+                f"{table.count(options.members, 'member').capitalize()}, {settings}; "
+                f"{table.count(options.rounds, 'run')} of {options.seconds:g} s; {table.machine()}.\n\n"
+                f"{table.markdown([title, *columns], rows)}")
 
 
 def show(values: list[float]) -> str:
@@ -190,7 +198,10 @@ def measure_failover(options: Namespace, cluster: DistantCluster, fault: str) ->
 
 
 def slow_leader(comparison: Comparison) -> None:
-    """Slows the leader's disk during puts through the other members."""
+    """Slows the leader's disk during puts through the other members.
+
+    Latency counts as normal once the median of every remaining second is at most twice the original median plus 2 ms.
+    """
     options = comparison.options
     comparison.on_new_clusters(measure_slow_leader, {f"{ms:g} ms": (ms,) for ms in options.flush_ms}, options.parallel)
     comparison.publish("flush on the leader", f"{options.rate} puts/s")
@@ -217,7 +228,10 @@ def measure_slow_leader(options: Namespace, cluster: DistantCluster, flush_ms: f
 
 
 def slow_disks(comparison: Comparison) -> None:
-    """Starts a cluster, writes to it and kills its leader, while some or all disks are very slow."""
+    """Starts a cluster, writes to it and kills its leader, while some or all disks are very slow.
+
+    The cluster recovers between these phases. "Terms" counts elections, including failed ones and handovers.
+    """
     options = comparison.options
     rows = {f"{ms:g} ms, {slow}": (ms, slow) for ms in options.flush_ms for slow in options.slow}
     comparison.on_new_clusters(measure_slow_disks, rows, options.parallel)
@@ -257,7 +271,10 @@ def measure_slow_disks(options: Namespace, cluster: DistantCluster, flush_ms: fl
 
 
 def elections(comparison: Comparison) -> None:
-    """Counts elections while peer connections are reset at random. All servers run at the same time."""
+    """Counts elections while peer connections are reset at random. All servers run at the same time.
+
+    No member fails, so no election is needed. A put fails if a reset leaves its outcome unknown.
+    """
     options = comparison.options
     with ExitStack() as stack:
         for _ in range(options.busy_loops):
@@ -303,9 +320,10 @@ def parse() -> Namespace:
 
     def mode(work: Callable[[Comparison], None], **defaults: Any) -> None:
         name = work.__name__.replace("_", "-")
-        sub = modes.add_parser(name, help=work.__doc__, description=work.__doc__)
+        sub = modes.add_parser(name, help=str(work.__doc__).partition("\n")[0], description=work.__doc__)
         sub.add_argument("servers", nargs="+", type=server, metavar="NAME=PATH")
         sub.add_argument("--write", action="store_true", help="put the table into docs/benchmarks.md")
+        sub.add_argument("--build", help="the name of the first server's build (default: that of its directory)")
         for option, default in {"table": name, "members": 3, "settle": 2.0, **defaults}.items():
             kind, text = type(default), str(default)
             if kind is list:

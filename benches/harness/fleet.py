@@ -256,11 +256,11 @@ def measure_storm(options: Namespace, setup: Setup, cluster: Cluster, services: 
         return Run(figures, fleet.key_type())
 
 
-def markdown(runs: dict[int, dict[str, list[Run]]]) -> str:
-    """Formats the runs of each size and side as a table with a column for each size."""
+def markdown(runs: dict[int, dict[str, list[Run]]], other: str) -> str:
+    """Formats the runs of A and of the side `other` as a table with a column for each size."""
     sides = next(iter(runs.values()))
     labels = (sides["A"] or sides["B"])[0].figures
-    rows = [[label, *(table.pair(_summary(size["A"], label), _summary(size["B"], label)) for size in runs.values())]
+    rows = [[label, *(table.pair(_summary(size["A"], label), _summary(size[other], label)) for size in runs.values())]
             for label in labels]
     return table.markdown(["services", *(f"{services:,}" for services in runs)], rows)
 

@@ -4,6 +4,7 @@ import json
 import os
 import platform
 import re
+import subprocess
 
 REPOSITORY = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 PAGE = os.path.join(REPOSITORY, "docs", "benchmarks.md")
@@ -45,11 +46,25 @@ def medians(pairs: int) -> str:
     return "one pair of runs" if pairs == 1 else f"medians of {pairs} pairs"
 
 
-def machine():
-    """Describes cores, memory and kernel, without names."""
-    with open("/proc/meminfo", encoding="utf-8") as meminfo:
+def release(program: str) -> str | None:
+    """The release of a Quorate server, or None for another server."""
+    version = subprocess.run([program, "--version"], capture_output=True, text=True, check=True).stdout
+    found = re.search(r"^Quorate Version: (.+)$", version, re.MULTILINE)
+    return found[1] if found else None
+
+
+def build(program: str, name: str | None) -> str:
+    """Names the release and the build of a server. Without a `name`, its directory gives it, as in target/release."""
+    name = name or os.path.basename(os.path.dirname(os.path.realpath(program)))
+    return f"Quorate {release(program)}, build `{name}`" if release(program) else os.path.basename(program)
+
+
+def machine() -> str:
+    """Describes cores, processor and memory."""
+    with open("/proc/meminfo", encoding="utf-8") as meminfo, open("/proc/cpuinfo", encoding="utf-8") as cpuinfo:
         memory = int(meminfo.readline().split()[1]) / (1 << 20)
-    return f"{os.cpu_count()} cores, {memory:.0f} GiB, Linux {platform.release().split('-')[0]}"
+        model = re.search(r"^model name\s*: (.+)$", cpuinfo.read(), re.MULTILINE)
+    return f"{os.cpu_count()} cores of {model[1] if model else platform.machine()}, {memory:.0f} GiB"
 
 
 def publish(name, caption, text, data, options):
