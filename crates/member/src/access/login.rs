@@ -201,7 +201,6 @@ impl AccessControl {
         name: &str,
         password: &str,
     ) -> Result<VerifiedUser, Error> {
-        let passwords = &self.authenticator.passwords;
         loop {
             let (hash, auth_revision) = {
                 let state = self.reads.state().await;
@@ -212,9 +211,10 @@ impl AccessControl {
                 if auth.has_user(name) && auth.password_hash(name).is_none() {
                     return Err(refusal(AuthError::NoPassword));
                 }
-                passwords.forget_deleted_users(|name| auth.has_user(name));
+                self.authenticator.passwords.forget_deleted_users(|name| auth.has_user(name));
                 (auth.login_hash(name).filter(|_| !password.is_empty()).cloned(), auth.revision())
             };
+            let passwords = &self.authenticator.passwords;
             if !passwords.check(client.network(), name, password, hash.as_ref()).await? {
                 let name: String = name.chars().take(LOGGED_NAME_MAX).collect();
                 tracing::warn!(user = name, "invalid authentication was requested");
