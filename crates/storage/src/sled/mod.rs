@@ -156,11 +156,7 @@ impl SledBackend {
     fn open_synced(dir: &Path, options: SledOptions) -> Result<Self, StorageError> {
         let database_dir = dir.join(DATABASE);
         let failed = |error| open_failed(dir, error);
-        let manifest = Manifest::load(dir)?;
-        match &manifest {
-            Some(manifest) => manifest.verify(&database_dir).map_err(failed)?,
-            None => manifest::remove_torn_settings(&database_dir).map_err(failed)?,
-        }
+        let manifest = load_verified_manifest(dir, &database_dir)?;
         let volume =
             options.volume.clone().map_or_else(|| Volume::open(dir), Ok).map_err(failed)?;
         let claim =
@@ -561,6 +557,20 @@ fn write_manifest(dir: &Path, database_dir: &Path, seq: u64) -> io::Result<()> {
     manifest::sync_names(dir, database_dir)?;
     fail::fail_point!("open_after_names");
     Manifest::describe(database_dir, seq)?.store(dir)
+}
+
+/// Loads the manifest in `dir`, and checks sled's files against it. A store has none until its first open has ended.
+fn load_verified_manifest(
+    dir: &Path,
+    database_dir: &Path,
+) -> Result<Option<Manifest>, StorageError> {
+    let manifest = Manifest::load(dir)?;
+    let checked = match &manifest {
+        Some(manifest) => manifest.verify(database_dir),
+        None => manifest::remove_torn_settings(database_dir),
+    };
+    checked.map_err(|error| open_failed(dir, error))?;
+    Ok(manifest)
 }
 
 fn stored_seq(database: &Database) -> io::Result<u64> {
