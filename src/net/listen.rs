@@ -100,6 +100,16 @@ impl Listener {
         Ok(Listener { bound, url: self.url.clone(), policy: self.policy.clone() })
     }
 
+    /// Refuses connections, but keeps the port.
+    fn pause(&self) {
+        // Do not pause a port whose number the OS has chosen. Pausing would release such a port, and is not needed
+        // because no client knows its number yet.
+        if self.url.port() != 0 {
+            // If this fails, clients can connect early and have to wait.
+            drop(self.bound.pause());
+        }
+    }
+
     /// Lets clients connect.
     pub(crate) fn listen(&self) -> Result<(), ListenError> {
         let failed = |source| ListenError { url: self.url.as_str().to_owned(), source };
@@ -204,19 +214,14 @@ impl Listeners {
             dynamodb: bind_all(&config.dynamodb.listen_urls, clients.as_ref(), options)?,
         };
         let Listeners { redis, sentinel, zookeeper, zookeeper_admin, dynamodb, .. } = &listeners;
-        // With self-repair, pause the peer ports too. The member may wait for a long time before it starts, and calls
-        // from other members must fail instead of hanging.
-        let peers = Some(&listeners.peers).filter(|_| config.self_repair);
         let paused = [redis, sentinel, zookeeper, zookeeper_admin, dynamodb];
-        for listener in paused.into_iter().chain(peers).flatten() {
-            // Do not pause a port whose number the OS has chosen. Pausing would release such a port, and is not needed
-            // because no client knows its number yet.
-            if listener.url.port() != 0 {
-                // If this fails, clients can connect early and have to wait.
-                drop(listener.bound.pause());
-            }
-        }
+        paused.into_iter().flatten().for_each(Listener::pause);
         Ok(listeners)
+    }
+
+    /// Refuses other members until [`Listener::listen`], so that their calls fail instead of hanging.
+    pub(crate) fn pause_peers(&self) {
+        self.peers.iter().for_each(Listener::pause);
     }
 }
 

@@ -171,7 +171,13 @@ impl Server {
             Some(data_import) => data_import.membership.clone(),
             None => InitialMembership { records, ..initial_membership(&config) },
         };
-        if data_dir.as_ref().is_ok_and(|dir| dir.identity().is_none()) && data_import.is_none() {
+        let is_empty =
+            data_dir.as_ref().is_ok_and(|dir| dir.identity().is_none()) && data_import.is_none();
+        // Such a member asks the others before it responds itself. Those of a new cluster would wait for each other.
+        if is_empty || config.self_repair {
+            listeners.pause_peers();
+        }
+        if is_empty {
             config.check_bootstrap(&resolve::addresses)?;
         }
         Ok(Server { config, membership, data_dir, data_import, listeners, metrics, tls })

@@ -1,4 +1,4 @@
-//! Clients of a member that is starting.
+//! The ports of a member that is starting.
 
 use std::io;
 use std::net::TcpListener;
@@ -54,6 +54,21 @@ async fn other_protocols_are_refused_until_the_member_is_ready() {
     for port in &ports {
         connect(port).await.expect("the member is ready");
     }
+}
+
+/// Regression: members that started at the same time all waited for each other's response, until the timeout.
+#[tokio::test]
+async fn empty_member_refuses_its_peers_while_it_asks_them() {
+    let all_addresses = ["asking", "silent"].map(MemberAddresses::free);
+    let [asking, silent] =
+        all_addresses.each_ref().map(|member| member.peer_url.trim_start_matches("http://"));
+    let silent = tokio::net::TcpListener::bind(silent).await.unwrap();
+    // The long timeout keeps the member asking for the rest of the test.
+    let flags = ["--election-timeout=30000"];
+    let _member = Server::spawn(&program_under_test(), &all_addresses[0], &all_addresses, &flags);
+    let _call = timeout(DEADLINE, silent.accept()).await.expect("the member asks").unwrap();
+    let connected = TcpStream::connect(asking).await.map_err(|error| error.kind());
+    assert_eq!(connected.err(), Some(io::ErrorKind::ConnectionRefused));
 }
 
 #[tokio::test]
