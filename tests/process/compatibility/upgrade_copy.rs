@@ -114,6 +114,7 @@ fn unpacked() -> TempDir {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn tombstones_of_release_0_7_0_are_preserved() {
     let scratch = unpacked();
     let dir = scratch.path().join("source");

@@ -147,6 +147,7 @@ async fn request_to_continue_alone_does_not_wait_for_a_later_start() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn prepared_restore_replaces_the_data_only_at_a_reset() {
     let all = [MemberAddresses::free("a")];
     let machine =

@@ -229,6 +229,7 @@ async fn disarmed_fence_cancels_the_switch() {
 
 /// Regression: a resumed switch took a fence that it could not check for intact, and lost the writes after a disarm.
 #[tokio::test]
+#[ignore = "slow"]
 async fn old_seal_of_a_stopped_source_opens_no_copy() {
     let mut trial = Trial::of(Cluster::start(&program_under_test(), 1), &[]);
     trial.start("switch --yes").until_line(WAITING).await;

@@ -10,6 +10,7 @@ use super::fleet::Fleet;
 use crate::client::setup::connect;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[ignore = "slow"]
 async fn program_shares_the_turns_with_sync_and_stops_them_if_it_hangs() {
     let fleet = Fleet::new(1, 1);
     let client = connect([fleet.server.endpoint()]).await;

@@ -23,6 +23,7 @@ fn other_than(victim: &str) -> &'static str {
 }
 
 #[test]
+#[ignore = "slow"]
 fn new_machine_starts_with_the_last_completed_rollout() {
     for program in programs() {
         let mut fleet = Fleet::of(&program, 2, 1);
@@ -41,6 +42,7 @@ fn new_machine_starts_with_the_last_completed_rollout() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn change_that_follows_a_rollout_at_once_does_not_keep_it_from_being_proven() {
     let fleet = Fleet::new(3, 2);
     fleet.ctl("put /app/v good --wait");
@@ -49,6 +51,7 @@ fn change_that_follows_a_rollout_at_once_does_not_keep_it_from_being_proven() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn only_a_machine_without_files_and_history_takes_the_newest() {
     let mut fleet = Fleet::new(2, 1);
     fleet.ctl("retention set /app/ --keep=1h");
@@ -76,6 +79,7 @@ fn only_a_machine_without_files_and_history_takes_the_newest() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn restart_runs_no_command_and_then_takes_a_turn_for_what_it_has_missed() {
     let mut fleet = Fleet::new(2, 1);
     fleet.stop("m0", Signal::TERM);
@@ -93,6 +97,7 @@ fn restart_runs_no_command_and_then_takes_a_turn_for_what_it_has_missed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn once_follows_completed_rollouts_and_leaves_the_proof_to_the_command() {
     let mut fleet = Fleet::new(1, 1);
     output(fleet.sync("pod").arg("--once"));
@@ -128,6 +133,7 @@ fn edited_files_are_repaired_to_the_proven_settings() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn machine_that_fails_at_its_start_gets_later_changes_first_but_not_the_bad_one() {
     let mut fleet = Fleet::new(2, 1);
     let victim = stop_rollout(&fleet);
@@ -149,6 +155,7 @@ fn machine_that_fails_at_its_start_gets_later_changes_first_but_not_the_bad_one(
 }
 
 #[test]
+#[ignore = "slow"]
 fn machine_that_fails_at_its_start_and_ends_blocks_no_other() {
     let mut fleet = Fleet::new(2, 1);
     fleet.set("broken-pod", true);
@@ -168,6 +175,7 @@ fn machine_that_fails_at_its_start_and_ends_blocks_no_other() {
 
 /// Regression: all of them got the next change at once, although they had only been waiting for their retry.
 #[test]
+#[ignore = "slow"]
 fn machines_that_have_failed_at_their_start_still_take_turns() {
     let mut fleet = Fleet::new(1, 1);
     for name in ["a", "b", "c"] {

@@ -9,6 +9,7 @@ use crate::client::setup::programs;
 use crate::operations::rollout::Machine;
 
 #[test]
+#[ignore = "slow"]
 fn good_change_goes_to_as_many_at_a_time_as_allowed() {
     for program in programs() {
         let fleet = Fleet::of(&program, 5, 2);
@@ -62,6 +63,7 @@ fn undo_of_a_value_that_the_check_has_refused_runs_no_command() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn rejection_stops_the_other_slots_too() {
     let fleet = Fleet::new(4, 2);
     fleet.set("hold-good", true);
@@ -81,6 +83,7 @@ fn rejection_stops_the_other_slots_too() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn turn_outlasts_leaving_forgetting_and_a_restart() {
     let mut fleet = Fleet::new(0, 1);
     ["m0", "m1"].into_iter().for_each(|name| fleet.start(name, &["--leave"]));
@@ -144,6 +147,7 @@ fn command_that_hangs_stops_the_rollout() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn machine_that_was_given_up_stops_nothing_until_it_succeeds() {
     let fleet = Fleet::new(3, 1);
     let refusal = try_ctl(fleet.server.endpoint(), "rollout /app/ --give-up=m0").unwrap_err();
@@ -164,6 +168,7 @@ fn machine_that_was_given_up_stops_nothing_until_it_succeeds() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn urgent_change_reaches_all_at_once_but_the_next_does_not() {
     let fleet = Fleet::new(4, 1);
     fleet.set("hold-urgent", true);

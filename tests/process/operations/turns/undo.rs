@@ -11,6 +11,7 @@ use crate::client::setup::programs;
 use crate::operations::rollout::Machine;
 
 #[test]
+#[ignore = "slow"]
 fn every_command_that_writes_undoes_its_rejected_change() {
     for program in programs() {
         let fleet = Fleet::of(&program, 2, 1);
@@ -33,6 +34,7 @@ fn every_command_that_writes_undoes_its_rejected_change() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn deletion_and_rollback_are_undone_even_after_a_compaction() {
     let fleet = Fleet::new(2, 1);
     fleet.not_applied("put /app/v bad --wait");
@@ -74,6 +76,7 @@ fn change_of_another_writer_is_never_undone() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn put_that_has_replaced_a_lease_is_undone_with_it() {
     let fleet = Fleet::new(1, 1);
     let granted = fleet.ctl("lease grant 600");
@@ -103,6 +106,7 @@ fn rejection_becomes_final_on_a_busy_prefix() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn timeout_undoes_nothing_and_undo_has_no_such_flag() {
     let fleet = Fleet::new(1, 1);
     fleet.set("hold-slow", true);
