@@ -9,7 +9,7 @@
 //! | `succeeded MACHINE PID SETTINGS` | by the command | before it exits with 0 |
 //! | `started MACHINE PID` | for `sync` | before it runs |
 //! | `writing SETTINGS`, `giving-up MACHINE`, `compacting` | by the test | before its request |
-//! | `complete` | by the test | once all machines are current |
+//! | `complete` | by the test | once all machines are current, and the cluster has stored that |
 //! | `# TEXT` | by the test | as a comment |
 //!
 //! So a machine counts for a shorter time than its turn lasts, and no delay can cause a false alarm.
