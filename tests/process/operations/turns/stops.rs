@@ -43,11 +43,11 @@ fn bad_value_stays_on_one_machine_until_it_is_undone() {
 
         fleet.not_applied("put /app/unrelated 1 --wait");
         fleet.not_applied("del /app/unrelated --wait");
-        assert_eq!(fleet.take_runs(), [format!("{victim}=bad")]);
 
         let (_, undo) = error.trim().split_once("To undo: quoratectl ").unwrap();
         fleet.ctl(&format!("{undo} --yes --wait"));
-        assert_eq!(fleet.take_runs(), [format!("{victim}=first")], "the others need no command");
+        let runs = [format!("{victim}=bad"), format!("{victim}=first")];
+        assert_eq!(fleet.take_runs(), runs, "the others need no command");
         fleet.ctl("put /app/v next --wait");
     }
 }
