@@ -209,6 +209,8 @@ fn seal(payload: &mut [u8]) {
 
 #[test]
 fn forged_payloads_do_no_harm() {
+    /// RDB types. The type is the first byte of a payload.
+    const HASHES_WITH_DEADLINES: [u8; 3] = [22, 24, 25];
     let seed = std::env::var("QUORATE_SEED").map_or(fastrand::u64(..), |it| it.parse().unwrap());
     eprintln!("QUORATE_SEED={seed}");
     let mut random = fastrand::Rng::with_seed(seed);
@@ -226,6 +228,11 @@ fn forged_payloads_do_no_harm() {
         seal(&mut forged);
         if restore(&mut space, "forged", " replace", &forged) == Reply::OK {
             accepted += 1;
+            // A hash whose fields have all expired is accepted, but not stored.
+            let has_deadlines = HASHES_WITH_DEADLINES.contains(&forged[0]);
+            if has_deadlines && flat(&space.work(0).call(&words("exists forged"))) == "0" {
+                continue;
+            }
             assert!(!dump(&mut space, "forged").is_empty());
             for command in ["xrange forged - +", "xinfo stream forged full", "lrange forged 0 -1"] {
                 space.work(0).call(&words(command));
