@@ -60,7 +60,7 @@ step_gate() {
     # In the build of `cargo test`, because optimising all unit tests would take longer than these run.
     tests/run.sh --tests --slow --filterset='package(quorate-wal) | package(quorate-storage) | package(quorate-state)'
     # The lifecycle test shares the CPU with the others here, so its services get longer to recover.
-    QUORATE_SIM_SEEDS=$(fresh_seeds 200) QUORATE_RECOVERY_SECONDS=90 \
+    QUORATE_SIM_SEEDS=$(fresh_seeds 200) QUORATE_POWER_CYCLES=${QUORATE_POWER_CYCLES:-8} QUORATE_RECOVERY_SECONDS=90 \
         tests/lifecycle.sh tests/run.sh "${build[@]}" --test-threads=$(($(nproc) + 2)) \
         sim:: ::failpoints:: durability::power_loss:: durability::first_start:: lifecycle::
     tests/releases.sh --last rolling_upgrade

@@ -195,7 +195,7 @@ fn sim_seeds_violate_no_invariant() {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let summary = match seeds_asked_for() {
         Some(seeds) => run_all(&seeds, cores, Duration::MAX),
-        None => run_fresh(Duration::from_secs(8)),
+        None => run_fresh(Duration::from_secs(4)),
     };
     summary.assert_passed();
 }
@@ -203,7 +203,7 @@ fn sim_seeds_violate_no_invariant() {
 #[test]
 #[ignore = "slow"]
 fn further_seeds_violate_no_invariant() {
-    run_fresh(Duration::from_secs(20)).assert_passed();
+    run_fresh(Duration::from_secs(24)).assert_passed();
 }
 
 /// A seed reproduces a failure only if runs are deterministic.

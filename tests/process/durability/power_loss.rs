@@ -6,7 +6,7 @@
 //!
 //! | variable | meaning |
 //! |---|---|
-//! | `QUORATE_POWER_CYCLES` | power cuts per test (default: 8) |
+//! | `QUORATE_POWER_CYCLES` | power cuts per test (default: 3 in the quick tier, otherwise 8) |
 //! | `QUORATE_SEED` | the seed that a failed run printed; each cycle adds its own number to this seed |
 //! | `QUORATE_TEST_SERVER` | the binary to test instead of our own |
 //!
@@ -179,9 +179,9 @@ fn damaged(intact: &Image, rng: &mut Rng) -> Option<Image> {
 }
 
 /// Cuts the power of `count` members repeatedly.
-async fn survive_power_cuts(count: usize, test: &str) {
+async fn survive_power_cuts(count: usize, default_cycles: u64, test: &str) {
     let seed = seed();
-    let cycles = number("QUORATE_POWER_CYCLES", 8);
+    let cycles = number("QUORATE_POWER_CYCLES", default_cycles);
     eprintln!(
         "QUORATE_SEED={seed} QUORATE_POWER_CYCLES={cycles} tests/run.sh power_loss::busy::{test}"
     );
@@ -480,13 +480,13 @@ mod busy {
 
     #[tokio::test]
     async fn single_member_loses_nothing_on_power_loss() {
-        survive_power_cuts(1, "single_member_loses_nothing").await;
+        survive_power_cuts(1, 3, "single_member_loses_nothing").await;
     }
 
     #[tokio::test]
     #[ignore = "slow"]
     async fn three_members_lose_nothing_on_simultaneous_power_loss() {
-        survive_power_cuts(3, "three_members_lose_nothing").await;
+        survive_power_cuts(3, 8, "three_members_lose_nothing").await;
     }
 
     /// Validates the test itself: with a log whose syncs do nothing, acknowledged writes are lost, and the test must detect

@@ -148,7 +148,7 @@ async fn single_member_responds_like_etcd() {
     compare_single_member(topics).await;
 }
 
-/// As above, without the scripts that take more than four seconds of CPU.
+/// As above, without the scripts that take more than four seconds of CPU, or wait for more than ten.
 #[tokio::test]
 async fn single_member_responds_to_the_short_scripts_like_etcd() {
     let long = [
@@ -157,6 +157,7 @@ async fn single_member_responds_to_the_short_scripts_like_etcd() {
         "auth/streams.script",
         "auth/txn.script",
         "compact/compact.script",
+        "lease/keepalive.script",
         "watch/history.script",
         // These are short, but report the auth revision after the others.
         "auth/off.script",

@@ -107,6 +107,7 @@ async fn pipelined_scripts_when_slow_get_an_entry_each_and_keep_their_order() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn pipelined_scripts_when_the_client_has_gone_are_given_up() {
     const SCRIPTS: usize = 1000;
     let flags = ["--quorate-redis-urls=redis://127.0.0.1:0"];

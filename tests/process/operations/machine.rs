@@ -187,6 +187,7 @@ async fn prepared_restore_replaces_the_data_only_at_a_reset() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn restore_uses_the_machines_directory_only_for_a_cluster() {
     let source = Machine::new("");
     source.back_up(&Server::start_alone(&program_under_test()));

@@ -203,6 +203,7 @@ fn reporter_with_a_suffix_is_gone_until_it_returns() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn machine_leaves_only_with_the_flag_and_without_a_rejection() {
     for program in programs() {
         let server = Server::start_alone(&program);
@@ -319,6 +320,7 @@ async fn undo_is_suggested_only_for_the_change_that_is_rejected_first() {
 
 /// Regression: a change of a service without reporters failed the wait, although the same command then succeeded.
 #[test]
+#[ignore = "slow"]
 fn change_without_a_reporter_waits_for_those_of_the_other_keys() {
     let server = Server::start_alone(&program_under_test());
     let at = server.endpoint();
@@ -361,6 +363,7 @@ fn rewrite_both(at: &str) -> i64 {
 }
 
 #[test]
+#[ignore = "slow"]
 fn del_and_edit_wait() {
     let server = Server::start_alone(&program_under_test());
     let at = server.endpoint();

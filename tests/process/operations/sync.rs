@@ -322,6 +322,7 @@ fn only_deleted_keys_or_the_flag_empty_a_directory() {
 
 /// Regression: a candidate that rejoined an empty cluster, or a compaction there, made `sync` delete all settings.
 #[tokio::test]
+#[ignore = "slow"]
 async fn leased_keys_and_compactions_are_no_sign_of_restored_settings() {
     let mut server = Server::start_alone(&program_under_test());
     let at = server.endpoint().to_owned();

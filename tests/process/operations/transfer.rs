@@ -42,6 +42,7 @@ fn race_imports(at: &str, keys: usize, rounds: usize) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn simultaneous_imports_leave_one_of_the_files() {
     for program in programs() {
         race_imports(Server::start_alone(&program).endpoint(), 150, 5);
@@ -85,6 +86,7 @@ fn copy_is_one_revision_that_undo_takes_back() {
 
 /// Regression: `undo` compared revisions, so it refused a key whose value was repeated or restored.
 #[test]
+#[ignore = "slow"]
 fn undo_compares_values() {
     for program in programs() {
         let server = Server::start_alone(&program);
@@ -132,6 +134,7 @@ fn file_of_another_profile_is_imported_only_as_the_sole_argument() {
 
 /// Regression: one busy key silently ended the history of all others, and one key could not be rolled back alone.
 #[test]
+#[ignore = "slow"]
 fn one_setting_is_restored_after_another_has_filled_the_retained_history() {
     let server = Server::start_alone(&program_under_test());
     let at = server.endpoint();

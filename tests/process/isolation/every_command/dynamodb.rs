@@ -224,6 +224,7 @@ pub(super) async fn run_program(member: &Addresses, random: &mut Rng) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_operation_has_a_case() {
     // Take the names of all operations from the `match` arms in the source.
     let source = include_str!("../../../../apis/dynamodb/model/src/request/mod.rs");

@@ -53,6 +53,7 @@ fn page_with_oldest(release: &str) -> String {
 
 /// Regression: a member of etcd 3.5 sent AuthStatus through the log, and the members of 3.4 crashed on it for good.
 #[tokio::test]
+#[ignore = "slow"]
 async fn source_with_a_member_of_etcd_3_4_is_not_asked_for_its_auth_status() {
     let trial = Trial::of(Cluster::start(&program_under_test(), 1), &[]);
     let migrate = |verb: &str, page: &str| {

@@ -53,6 +53,7 @@ fn bad_value_stays_on_one_machine_until_it_is_undone() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn undo_of_a_value_that_the_check_has_refused_runs_no_command() {
     let fleet = Fleet::new(3, 1);
     assert!(fleet.not_applied("put /app/v invalid --wait").contains("the check failed"));

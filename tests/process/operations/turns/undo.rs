@@ -91,6 +91,7 @@ fn put_that_has_replaced_a_lease_is_undone_with_it() {
 
 /// Regression: each change gave the machine three new attempts, so the wait never saw a final rejection.
 #[test]
+#[ignore = "slow"]
 fn rejection_becomes_final_on_a_busy_prefix() {
     let fleet = Fleet::new(0, 1);
     let script =
