@@ -14,7 +14,7 @@
 name: quorate
 
 x-member: &member
-  image: quorate:0.8.0
+  image: quorate:0.9.0
   restart: unless-stopped
   # A leader transfers leadership before it exits.
   stop_grace_period: 60s

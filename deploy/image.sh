@@ -37,7 +37,7 @@ done
 # Programs look up images by name and tag, so the default tag is the version.
 [[ ${tag##*/} = *:* ]] || tag=$tag:$version
 
-# containerd looks images up by their full names, as `docker.io/library/quorate:0.8.0` for `quorate:0.8.0`.
+# containerd looks images up by their full names, as `docker.io/library/quorate:0.9.0` for `quorate:0.9.0`.
 full_name=$tag
 case $tag in
     */*) [[ ${tag%%/*} =~ [.:] || ${tag%%/*} = localhost ]] || full_name=docker.io/$tag ;;

@@ -31,7 +31,7 @@ spec:
             seccompProfile: {type: RuntimeDefault}
           containers:
             - name: backup
-              image: quorate:0.8.0
+              image: quorate:0.9.0
               command:
                 - quoratectl
                 - --endpoints=https://quorate-client:2379

@@ -1,6 +1,6 @@
 # A cluster of three members with TLS, each on its own node. Before you apply it:
 #
-# 1. Load the image on every node, `ctr --namespace=k8s.io images import quorate-0.8.0-image.tar`, or push it to your
+# 1. Load the image on every node, `ctr --namespace=k8s.io images import quorate-0.9.0-image.tar`, or push it to your
 #    registry and change `image:` below.
 # 2. Create the secrets quorate-server (for members) and quorate-client (for clients), with cert-manager:
 #      kubectl apply -f certificates.yaml
@@ -86,7 +86,7 @@ spec:
                 matchLabels: {app.kubernetes.io/name: quorate}
       containers:
         - name: quorate
-          image: quorate:0.8.0
+          image: quorate:0.9.0
           # Members recognize each other by a name in the certificate that they share, instead of by the address of a
           # connection. That address is checked with DNS, whose caches would keep a new pod out for 30 s.
           args:

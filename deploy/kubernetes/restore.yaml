@@ -27,7 +27,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: restore
-          image: quorate:0.8.0
+          image: quorate:0.9.0
           # The flags after --time are those of quorate-0 in quorate.yaml.
           command:
             - quoratectl

@@ -72,6 +72,10 @@ pub const LEVELS: &[(&str, &str)] = &[
         "members compare a digest of what they have applied; rules that only protect watches; a purge forgets the \
          names of deleted keys",
     ),
+    (
+        "0.9.0",
+        "rules without values keep no names of deleted keys; a logout ends a token on all members",
+    ),
 ];
 
 /// The latest feature level, which this release supports.
@@ -103,6 +107,10 @@ pub const V0_7: Level = Level(6);
 /// The feature level of release 0.8.0. Wherever `apply` computes or stores something differently from release 0.7.0, it
 /// checks this level.
 pub const V0_8: Level = Level(7);
+
+/// The feature level of release 0.9.0. Wherever `apply` computes or stores something differently from release 0.8.0, it
+/// checks this level.
+pub const V0_9: Level = Level(8);
 
 /// The release that introduced `level`; empty if this release does not know the level.
 pub fn release_of(level: Level) -> &'static str {
