@@ -61,9 +61,13 @@ export function LoginView() {
   );
 }
 
-/** Ends the session in this browser. */
+/** Ends the session. The member removes the cookie even if it cannot end the token. */
 export async function logOut(): Promise<void> {
-  await post("logout", {});
+  try {
+    await post("logout", {});
+  } catch (error) {
+    alert(`The session may stay valid until it expires: ${messageOf(error)}`);
+  }
   sessions.value += 1;
   // Clear the data, because the next user may have other permissions.
   overview.value = undefined;

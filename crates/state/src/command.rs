@@ -17,7 +17,7 @@ use crate::error::RequestError;
 use crate::kv::count::NewPair;
 use crate::kv::write::{Changes, PendingWrites, WriteTxn};
 use crate::kv::{bulk, check, rollback, txn};
-use crate::level::{Level, V0_2, V0_3, V0_4, V0_5, V0_6, V0_7, V0_8};
+use crate::level::{Level, V0_2, V0_3, V0_4, V0_5, V0_6, V0_7, V0_8, V0_9};
 use crate::response::{OpResult, Response};
 use crate::retention::keeps_history;
 use crate::{KeyRange, State};
@@ -64,6 +64,7 @@ impl Api {
             | Body::RaiseLevel(_)
             | Body::HoldLevel(_)
             | Body::RateLimit(_)
+            | Body::Logout(_)
             | Body::Alarm(_)
             | Body::Auth(_) => Api::Etcd,
         }
@@ -125,6 +126,7 @@ pub fn properties(command: &Body) -> CommandProperties {
         }
         Body::Rollback(_) => CommandProperties { level: V0_4, adds_data: true, changes_data: true },
         Body::RateLimit(_) => since(V0_4),
+        Body::Logout(_) => since(V0_9),
         Body::Import(import) => {
             let adds_data = import.keys.iter().any(|key| !key.delete);
             let level = if import.guards.is_empty() { V0_5 } else { V0_6 };
@@ -171,7 +173,7 @@ pub(crate) fn required_access(command: &Body) -> Option<Access<'_>> {
         // The permissions for the keys that a rollback writes are checked during its execution.
         Body::Rollback(it) => Some(Access::Read(KeyRange::new(&it.key, &it.range_end))),
         // So are those for the keys of an import.
-        Body::Import(_) | Body::LeaseGrant(_) => Some(Access::Any),
+        Body::Import(_) | Body::LeaseGrant(_) | Body::Logout(_) => Some(Access::Any),
         Body::Retention(_) | Body::Copy(_) => Some(Access::Root),
         Body::LeaseRevoke(request) => Some(Access::Lease(request.id)),
         Body::Compact(_) | Body::HoldLevel(_) | Body::Alarm(_) | Body::Auth(_) | Body::RateLimit(_) => Some(Access::Root),
@@ -223,6 +225,7 @@ pub(crate) fn cost<'c>(kv: &mut KvEstimate<'_, 'c>, command: &'c Body) -> u64 {
         | Body::LeaseRenew(_)
         | Body::RaiseLevel(_)
         | Body::RateLimit(_)
+        | Body::Logout(_)
         | Body::HoldLevel(_)
         | Body::Alarm(_)
         | Body::Auth(_) => 0,
@@ -277,6 +280,7 @@ pub(crate) fn execute(
         Some(Body::RaiseLevel(raise)) => Ok(state.raise_level(raise, pending)),
         Some(Body::HoldLevel(hold)) => state.hold_level(hold, pending),
         Some(Body::RateLimit(limit)) => state.set_rate_limit(limit, pending),
+        Some(Body::Logout(token)) => state.log_out(&command.user, *token, pending),
         Some(Body::Alarm(request)) => Ok(state.change_alarm(request, pending)),
         Some(Body::Redis(commands)) => Ok(state.apply_redis(command, commands)),
         Some(Body::Zookeeper(encoded)) => state.apply_zookeeper(encoded)?,

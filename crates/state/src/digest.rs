@@ -36,7 +36,7 @@ pub(crate) enum Subject {
     /// Users, roles and the settings of authentication.
     Auth = 7,
     Retention = 8,
-    /// The feature level, alarms, rate limits, removed members and the state of a copy.
+    /// The feature level, alarms, rate limits, logouts, removed members and the state of a copy.
     Cluster = 9,
     Member = 10,
     QueueCalls = 11,

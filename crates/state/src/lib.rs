@@ -27,7 +27,7 @@
 //! | `lease`, `queue_calls` | leases and their keys; the calls that wait for a lock or in an election |
 //! | `compact`, `retention` | deletion of history; history that outlives it |
 //! | `models` | the data of the Redis, ZooKeeper and DynamoDB APIs, without revisions and history |
-//! | `auth`, `rate_limits` | users, roles and permissions; limits for their writes |
+//! | `auth`, `logouts`, `rate_limits` | users, roles and permissions; their ended tokens; limits for their writes |
 //! | `cluster`, `alarm`, `level` | feature level and members; alarms; what each feature level introduced |
 //! | `copy` | a cluster that follows another one, and the switch to it |
 //! | `schema`, `records`, `open` | layout of the storage; long records; loading at a start |
@@ -53,6 +53,7 @@ mod kv;
 mod lease;
 pub mod level;
 mod limits;
+pub mod logouts;
 mod migration;
 mod models;
 mod mvcc;
@@ -274,6 +275,7 @@ impl State {
         if let Some(Change::UserDelete(request)) = &change.change {
             self.remove_access_keys_of(&request.name);
             self.remove_rate_limit(&request.name, pending);
+            self.remove_logouts(&request.name, pending);
         }
         Ok(Response::Auth)
     }

@@ -122,6 +122,7 @@ impl Model {
             | Body::RaiseLevel(_)
             | Body::HoldLevel(_)
             | Body::RateLimit(_)
+            | Body::Logout(_)
             | Body::Rollback(_)
             | Body::Import(_)
             | Body::Copy(_)

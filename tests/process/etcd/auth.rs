@@ -27,6 +27,7 @@ use quorate_proto::v3electionpb::CampaignRequest;
 use quorate_proto::v3electionpb::election_client::ElectionClient;
 use quorate_proto::v3lockpb::lock_client::LockClient;
 use quorate_proto::v3lockpb::{LockRequest, UnlockRequest};
+use quorate_tasks::clock;
 use rustix::process::Signal;
 use sha2::Sha256;
 use support::client::{channel, get, http_get, http_post, http_request, kv, put, watch};
@@ -36,6 +37,7 @@ use support::conformance::client::Client;
 use support::conformance::request::Shape;
 use support::program::{output, quoratectl};
 use support::server::{Launch, Server, program_under_test};
+use support::wait::until_true;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tonic::transport::Channel;
@@ -274,19 +276,67 @@ async fn watch_stream_without_a_current_token_ends_as_unavailable() {
     }
 }
 
-/// Regression: a logout only removed the cookie from the browser.
+/// The message with which the member at `endpoint` refuses a read with `token`, if it does.
+async fn refusal(endpoint: &str, token: &str) -> Option<String> {
+    let read = kv(channel(endpoint, DEADLINE)).range(with(token, get("b"))).await;
+    read.err().map(|status| status.message().to_owned())
+}
+
+const INVALID_TOKEN: Option<&str> = Some("etcdserver: invalid auth token");
+
+/// Regression: a logout held only on one member, and only until that restarted.
 #[tokio::test]
-async fn logout_of_the_console_invalidates_its_token() {
-    let server = Server::start_alone_with(&program_under_test(), CHEAP);
-    let endpoint = server.endpoint();
-    enable(endpoint).await;
-    let token = login(endpoint, "user", "user-password").await.unwrap();
-    let mut kv = kv(channel(endpoint, DEADLINE));
-    let header = kv.range(with(&token, get("b"))).await.unwrap().into_inner().header.unwrap();
-    let cookie = format!("cookie: quorate-{:x}={token}\r\n", header.cluster_id);
-    http_request(endpoint, "POST", "/console/api/logout", &cookie).await;
-    let refused = kv.range(with(&token, get("b"))).await.unwrap_err();
-    assert_eq!(refused.message(), "etcdserver: invalid auth token");
+#[ignore = "slow"]
+async fn logout_ends_its_token_on_every_member_and_after_a_restart() {
+    let key = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&key, "a secret").unwrap();
+    let jwt = format!("--auth-token=jwt,sign-method=HS256,priv-key={}", key.path().display());
+    for kind in ["--auth-token=simple", &jwt] {
+        let mut cluster = Cluster::start_with(&program_under_test(), 3, &[CHEAP[0], kind]);
+        let endpoints = cluster.endpoints();
+        enable(&endpoints[0]).await;
+        let other = login(&endpoints[0], "user", "user-password").await.unwrap();
+        let written = kv(channel(&endpoints[0], DEADLINE)).put(with(&other, put("b", "1"))).await;
+        let cluster_id = written.unwrap().into_inner().header.unwrap().cluster_id;
+        let ended = login(&endpoints[0], "user", "user-password").await.unwrap();
+        assert_eq!(refusal(&endpoints[1], &ended).await, None);
+        let cookie = format!("cookie: quorate-{cluster_id:x}={ended}\r\n");
+        let (head, _) = http_request(&endpoints[0], "POST", "/console/api/logout", &cookie).await;
+        assert!(head.starts_with("HTTP/1.1 200"), "{head}");
+        let next = login(&endpoints[0], "user", "user-password").await.unwrap();
+        let check = async || {
+            for endpoint in &endpoints {
+                assert_eq!(refusal(endpoint, &ended).await.as_deref(), INVALID_TOKEN, "{kind}");
+                assert_eq!(refusal(endpoint, &other).await, None, "{kind}");
+                assert_eq!(refusal(endpoint, &next).await, None, "{kind}");
+            }
+        };
+        check().await;
+        restart_all(&mut cluster.members).await;
+        check().await;
+    }
+}
+
+async fn restart_all(members: &mut [Server]) {
+    join_all(members.iter_mut().map(Server::kill)).await;
+    members.iter_mut().for_each(Server::restart);
+    join_all(members.iter_mut().map(Server::until_ready)).await;
+}
+
+/// Regression: a restart set the cluster's clock back to the last entry, at which the token was still valid.
+#[tokio::test]
+#[ignore = "slow"]
+async fn expired_token_stays_so_after_a_quiet_cluster_restarts() {
+    let mut members =
+        [Server::start_alone_with(&program_under_test(), &[CHEAP[0], "--auth-token-ttl=3"])];
+    let endpoint = members[0].endpoint().to_owned();
+    enable(&endpoint).await;
+    let token = login(&endpoint, "user", "user-password").await.unwrap();
+    let expires_at = clock::now() + Duration::from_millis(3010);
+    // Using the token would extend its life, so only the time can show that it has expired.
+    until_true("the token has expired", async || clock::now() > expires_at).await;
+    restart_all(&mut members).await;
+    assert_eq!(refusal(&endpoint, &token).await.as_deref(), INVALID_TOKEN);
 }
 
 /// Regression: keep-alives that arrived together were refused together. So if a client lacked the permission to renew

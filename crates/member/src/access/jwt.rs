@@ -1,7 +1,8 @@
 //! JSON Web Tokens. Any system that has the key can issue and verify these tokens, even outside of the cluster.
 //!
 //! As in etcd, a token contains the auth revision at which it was issued, and gives no access to keys once users or
-//! roles have changed.
+//! roles have changed. It also has the log index, by which logouts are ordered, and which makes a token that is issued
+//! after a logout differ from the ended one.
 
 use std::time::Duration;
 
@@ -106,7 +107,7 @@ impl Jwt {
         let public = public.ok_or(JwtError::Key("public"))?;
         let jwt = Jwt { method, private, public, ttl: options.ttl };
         if jwt.private.is_some() {
-            let token = jwt.sign("", 1, u64::MAX / 4).map_err(|_| JwtError::Key("private"))?;
+            let token = jwt.sign("", 1, 0, u64::MAX / 4).map_err(|_| JwtError::Key("private"))?;
             jwt.verify(token.as_bytes()).ok_or(JwtError::Mismatch)?;
         }
         Ok(jwt)
@@ -116,14 +117,11 @@ impl Jwt {
     pub(crate) fn verify(&self, token: &[u8]) -> Option<Caller> {
         let (message, signature) = std::str::from_utf8(token).ok()?.rsplit_once('.')?;
         let (header, claims) = message.split_once('.')?;
-        let read = |part: &str| -> Option<Map<String, Value>> {
-            serde_json::from_slice(&URL_SAFE_NO_PAD.decode(part).ok()?).ok()
-        };
-        let is_ours = read(header)?.get("alg")?.as_str()? == self.method;
+        let is_ours = read_part(header)?.get("alg")?.as_str()? == self.method;
         if !is_ours || !self.public.verify(message, signature) {
             return None;
         }
-        let claims = read(claims)?;
+        let claims = read_part(claims)?;
         if !is_current(&claims, clock::unix_ms() as f64 / 1000.0)? {
             return None;
         }
@@ -140,18 +138,32 @@ impl Jwt {
         &self,
         user: &str,
         revision: u64,
+        index: u64,
         unix_seconds: u64,
     ) -> Result<String, AuthError> {
         let key = self.private.as_ref().ok_or(AuthError::VerifyOnly)?;
         let header = json!({ "alg": self.method, "typ": "JWT" });
         let exp = unix_seconds.saturating_add(self.ttl.as_secs());
-        let claims = json!({ "username": user, "revision": revision, "exp": exp });
+        let claims = json!({ "username": user, "revision": revision, "index": index, "exp": exp });
         let [header, claims] =
             [header, claims].map(|part| URL_SAFE_NO_PAD.encode(part.to_string()));
         let message = format!("{header}.{claims}");
         let signature = key.sign(&message).ok_or(AuthError::VerifyOnly)?;
         Ok(format!("{message}.{signature}"))
     }
+}
+
+/// The log index of a verified `token`, or 0 if it has none, and the part that is signed. The signature is left out,
+/// because anybody can derive a second valid one from that of an elliptic curve.
+pub(super) fn index_and_message(token: &[u8]) -> Option<(u64, &[u8])> {
+    let (message, _) = std::str::from_utf8(token).ok()?.rsplit_once('.')?;
+    let claims = read_part(message.split_once('.')?.1)?;
+    Some((claims.get("index").and_then(Value::as_u64).unwrap_or(0), message.as_bytes()))
+}
+
+/// Decodes the header or the claims of a token.
+fn read_part(part: &str) -> Option<Map<String, Value>> {
+    serde_json::from_slice(&URL_SAFE_NO_PAD.decode(part).ok()?).ok()
 }
 
 /// Whether a token with these `claims` is valid at `now`, in seconds since the Unix epoch; `None` if they are
@@ -284,10 +296,10 @@ mod tests {
     fn tokens_have_a_user_a_revision_and_an_end() {
         let jwt = Jwt::new(&options("HS256", b"secret")).unwrap();
         let now = clock::unix_ms() / 1000;
-        let token = jwt.sign("alice", 7, now).unwrap();
+        let token = jwt.sign("alice", 7, 9, now).unwrap();
         let alice = Caller::User { name: "alice".into(), credential: Credential::Revision(7) };
         assert_eq!(jwt.verify(token.as_bytes()), Some(alice));
-        assert_eq!(jwt.verify(jwt.sign("alice", 7, now - 100).unwrap().as_bytes()), None);
+        assert_eq!(jwt.verify(jwt.sign("alice", 7, 9, now - 100).unwrap().as_bytes()), None);
         let other = Jwt::new(&options("HS256", b"other")).unwrap();
         assert_eq!(other.verify(token.as_bytes()), None);
         let longer = Jwt::new(&options("HS512", b"secret")).unwrap();
@@ -360,7 +372,7 @@ mod tests {
         for (method, key) in &curves {
             let jwt =
                 Jwt::new(&options(method, key)).unwrap_or_else(|why| panic!("{method}: {why}"));
-            let token = jwt.sign("alice", 7, clock::unix_ms() / 1000).unwrap();
+            let token = jwt.sign("alice", 7, 9, clock::unix_ms() / 1000).unwrap();
             assert!(jwt.verify(token.as_bytes()).is_some(), "{method}");
             assert!(jwt.verify(format!("{token}A").as_bytes()).is_none(), "{method}");
             for (other, _) in curves.iter().filter(|(other, _)| other != method) {
@@ -376,7 +388,7 @@ mod tests {
         let jwt = Jwt::new(&options("HS256", b"secret")).unwrap();
         let end = u64::from(u32::MAX);
         let key = EncodingKey::from_secret(b"secret");
-        let token = jwt.sign("alice", 7, end).unwrap().into_bytes();
+        let token = jwt.sign("alice", 7, 9, end).unwrap().into_bytes();
         let claims = [
             r#"{"username":"alice","revision":7,"exp":4294967295}"#,
             r#"{"username":"\u0061\ud83d\ude00","revision":1e18,"aud":["a"],"nbf":1.5,"iss":null,"exp":"1"}"#,

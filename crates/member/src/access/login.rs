@@ -3,6 +3,7 @@
 //! While authentication is disabled, a request only costs one read of an atomic ([`AccessControl::is_auth_enabled`]).
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -11,6 +12,7 @@ use quorate_proto::quorate::command::AuthChange;
 use quorate_proto::quorate::command::auth_change::Change;
 use quorate_proto::quorate::command::command::Body;
 use quorate_raft::Node;
+use quorate_state::level::V0_9;
 use quorate_state::{Access, Applied, Auth, AuthError, Caller, Credential};
 use quorate_tasks::clock;
 
@@ -22,6 +24,9 @@ const LOGGED_NAME_MAX: usize = 128;
 
 /// Maximum number of user names in a log message.
 const EMPTY_PASSWORDS_LOGGED: usize = 50;
+
+/// How long a logout waits for the other members to apply it. A slower one refuses the token once it has caught up.
+const LOGOUT_SPREAD_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The status of authentication.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -80,21 +85,48 @@ impl AccessControl {
         };
         let token = token.strip_prefix(b"Bearer ").unwrap_or(token);
         let caller = match &self.authenticator.kind {
-            _ if self.authenticator.logouts.contains(token) => None,
             TokenKind::Simple => self.simple_token_user(client, token, auth_revision).await?,
             TokenKind::Jwt(jwt) => jwt.verify(token),
             TokenKind::Nothing => None,
         };
-        caller.ok_or_else(|| refusal(AuthError::InvalidToken))
+        let id = || self.authenticator.id_of(token);
+        let has_ended = |caller: &Caller| match caller {
+            Caller::User { name, .. } => self.node.has_token_ended(name, id),
+            Caller::Anonymous | Caller::Member => false,
+        };
+        caller.filter(|caller| !has_ended(caller)).ok_or_else(|| refusal(AuthError::InvalidToken))
     }
 
-    /// Revokes `token` on this member. Other members still accept the token until it expires.
-    pub async fn log_out(&self, client: &Client, token: &[u8]) {
-        // Record only valid tokens as revoked. Otherwise a flood of invalid tokens could push revoked tokens out of the
-        // list.
-        if let Ok(Caller::User { .. }) = self.caller(client, Some(token), None).await {
-            self.authenticator.logouts.add(token.strip_prefix(b"Bearer ").unwrap_or(token));
+    /// Ends `token` on all members.
+    ///
+    /// # Errors
+    /// See [`Writes::propose`](crate::Writes::propose). Other members may then accept the token until it expires.
+    pub async fn log_out(&self, client: &Client, token: &[u8]) -> Result<(), Error> {
+        let token = token.strip_prefix(b"Bearer ").unwrap_or(token);
+        // The token may have expired here and still be in use elsewhere, so only its signature counts.
+        let user = match (&self.authenticator.kind, tokens::SignedToken::decode(token)) {
+            (TokenKind::Jwt(jwt), _) => jwt.verify(token),
+            (TokenKind::Simple, Some(signed)) => {
+                self.signed_user_when_current(client, &signed).await?
+            }
+            (TokenKind::Simple | TokenKind::Nothing, _) => None,
+        };
+        let id = self.authenticator.id_of(token);
+        let Some(user @ Caller::User { name, .. }) = &user else { return Ok(()) };
+        if self.node.has_token_ended(name, || id) {
+            return Ok(());
         }
+        // In case the entry cannot be written, do first what this member can do alone.
+        self.authenticator.tokens.expire(token);
+        self.writes.propose(&client.with_caller(user.clone()), Body::Logout(id)).await?.outcome?;
+        // A token is checked before a read waits for the log, so a member that lags behind would still accept it.
+        self.node.health.wait_followers_applied(LOGOUT_SPREAD_TIMEOUT).await;
+        Ok(())
+    }
+
+    fn now(&self) -> tokens::Moment {
+        let clocks = &self.node.clocks;
+        tokens::Moment { cluster_ms: clocks.now_ms(), unix_ms: Some(clocks.time_of_day.unix_ms()) }
     }
 
     /// The caller with a simple `token`. `auth_revision` is the current revision of users and roles.
@@ -112,19 +144,28 @@ impl AccessControl {
             tokens::TokenLookup::Unknown => false,
         };
         let Some(signed_token) = tokens::SignedToken::decode(token) else { return Ok(None) };
-        let mut user = self.signed_user(&signed_token).await;
-        if user.is_none() && signed_token.index > self.node.applied_index() {
-            // Catch up first: the token may have been issued by a member that has applied more entries.
-            self.reads.barrier(client.worker()).await?;
-            user = self.signed_user(&signed_token).await;
-        }
+        let user = self.signed_user_when_current(client, &signed_token).await?;
         let cache = &self.authenticator.tokens;
-        let issued_ms = signed_token.issued_ms();
-        let is_fresh = is_known || cache.is_fresh(issued_ms, self.node.clocks.now_ms());
+        let issued_ms = signed_token.issued.cluster_ms;
+        let is_fresh = is_known || cache.is_fresh(signed_token.issued, self.now());
         let Some(user) = user.filter(|_| is_fresh) else { return Ok(None) };
         let applied_ms = self.reads.state().await.time_unix_ms();
         let verified = tokens::VerifiedToken { user, auth_revision, issued_ms, applied_ms };
         Ok(Some(cache.insert(token, verified, now)))
+    }
+
+    /// Like `signed_user`, but first catches up if the token may come from a member that has applied more entries.
+    async fn signed_user_when_current(
+        &self,
+        client: &Client,
+        token: &tokens::SignedToken,
+    ) -> Result<Option<Caller>, Error> {
+        let user = self.signed_user(token).await;
+        if user.is_some() || token.index <= self.node.applied_index() {
+            return Ok(user);
+        }
+        self.reads.barrier(client.worker()).await?;
+        Ok(self.signed_user(token).await)
     }
 
     /// The user of a token with a valid signature, according to this member's state.
@@ -163,13 +204,16 @@ impl AccessControl {
         password: &str,
     ) -> Result<String, Error> {
         let user = self.check_password(client, name, password).await?;
+        let index = self.node.applied_index();
         match &self.authenticator.kind {
             TokenKind::Simple => {
-                let index = self.node.applied_index();
-                Ok(tokens::issue(name, self.node.clocks.now_ms(), index, &user.token_key))
+                let mut now = self.now();
+                // Members of release 0.8.0 cannot read a token with the time of day.
+                now.unix_ms = now.unix_ms.filter(|_| self.node.level() >= V0_9);
+                Ok(tokens::issue(name, now, index, &user.token_key))
             }
             TokenKind::Jwt(jwt) => {
-                jwt.sign(name, user.auth_revision, clock::unix_ms() / 1000).map_err(refusal)
+                jwt.sign(name, user.auth_revision, index, clock::unix_ms() / 1000).map_err(refusal)
             }
             TokenKind::Nothing => Ok(String::new()),
         }

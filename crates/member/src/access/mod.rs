@@ -1,6 +1,6 @@
 //! Authentication: checks passwords, and issues and verifies tokens.
 //!
-//! The permissions of users are part of the state.
+//! The permissions of users, and the tokens that logouts have ended, are part of the state.
 //!
 //! | file | contents |
 //! |---|---|
@@ -8,23 +8,23 @@
 //! | `passwords` | hashing and checking passwords, on a thread of its own |
 //! | `tokens` | simple tokens |
 //! | `jwt` | JSON Web Tokens |
-//! | `logouts` | tokens of users who have logged out of the console |
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_proto::quorate::command::TokenId;
+use sha2::{Digest, Sha256};
+
 mod jwt;
 pub(super) mod login;
-mod logouts;
 mod passwords;
 pub(super) mod tokens;
 
 pub use jwt::{Jwt, JwtError, JwtOptions};
 
-use logouts::Logouts;
 use passwords::Passwords;
 pub use passwords::hash as hash_password;
-use tokens::TokenCache;
+use tokens::{SignedToken, TokenCache};
 
 /// How clients authenticate.
 #[derive(Debug, Clone, Default)]
@@ -54,7 +54,6 @@ pub enum TokenKind {
 pub(super) struct Authenticator {
     pub(super) kind: TokenKind,
     pub(super) tokens: TokenCache,
-    pub(super) logouts: Logouts,
     pub(super) passwords: Passwords,
 }
 
@@ -63,8 +62,21 @@ impl Authenticator {
         Authenticator {
             kind: options.tokens.clone(),
             tokens: TokenCache::new(options.token_ttl),
-            logouts: Logouts::default(),
             passwords: Passwords::new(options.bcrypt_cost),
         }
+    }
+
+    /// Identifies a valid `token` in a logout.
+    fn id_of(&self, token: &[u8]) -> TokenId {
+        let (index, content) = match &self.kind {
+            TokenKind::Jwt(_) => jwt::index_and_message(token),
+            TokenKind::Simple | TokenKind::Nothing => {
+                SignedToken::decode(token).map(|signed| (signed.index, token))
+            }
+        }
+        .unwrap_or((0, token));
+        let digest = Sha256::digest(content);
+        let hash = u64::from_be_bytes(*digest.first_chunk().expect("a digest has 32 bytes"));
+        TokenId { index, hash }
     }
 }

@@ -5,12 +5,13 @@
 //! survives the restart of a member. As in etcd, a token expires some time after its last use. Each member tracks the
 //! last use separately.
 //!
-//! A token that a member does not know is judged by the cluster's clock, which an outage can set back as far as the last
-//! entry. So an expired token is forgotten only once an entry shows that it is too old. A cluster without writes keeps
-//! them until the cache is full.
+//! A token that a member does not know is judged by two clocks. The cluster's clock ignores wall clocks that are set
+//! back, but an outage can set it back as far as the last entry. The time of day counts outages. Below feature level 8
+//! a token lacks the time of day, so an expired one is forgotten only once an entry shows that it is too old.
 //!
 //! ```text
-//!   base64( time of issue on the cluster's clock, ms: 8 bytes BE | signature: 32 bytes | user ) . log index
+//!   base64( head | signature: 32 bytes | user ) . log index
+//!   head: time of issue on the cluster's clock | if its highest bit is set, the time of day     (ms, 8 bytes BE each)
 //! ```
 
 use std::collections::HashMap;
@@ -33,7 +34,9 @@ const CLEANUP_INTERVAL_MIN: Duration = Duration::from_secs(1);
 /// How often the cache is otherwise searched within one TTL, so that its size follows the number of recent logins.
 const CLEANUPS_PER_TTL: u32 = 4;
 
-const HEAD_BYTES: usize = 8;
+/// The bit of a token's first word that says that the time of day follows.
+const HAS_TIME_OF_DAY: u64 = 1 << 63;
+
 const SIGNATURE_BYTES: usize = 32;
 
 /// Tokens that were used on this member.
@@ -56,7 +59,16 @@ struct CachedToken {
     /// The version of users and roles when the signature was verified.
     auth_revision: u64,
     issued_ms: u64,
-    last: Instant,
+    /// When it was last used; `None` after [`TokenCache::expire`].
+    last: Option<Instant>,
+}
+
+/// A moment on both clocks by which tokens expire.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Moment {
+    pub(crate) cluster_ms: u64,
+    /// The agreed time of day; `None` in tokens that were issued below feature level 8.
+    pub(crate) unix_ms: Option<u64>,
 }
 
 /// A token whose signature was found valid.
@@ -93,20 +105,37 @@ impl TokenCache {
     pub(crate) fn lookup(&self, token: &[u8], auth_revision: u64, now: Instant) -> TokenLookup {
         let mut entries = self.entries.lock();
         let Some(found) = entries.tokens.get_mut(token) else { return TokenLookup::Unknown };
-        if now.saturating_duration_since(found.last) > self.ttl {
+        if !self.is_in_use(found, now) {
             return TokenLookup::Expired;
         }
         if found.auth_revision != auth_revision {
             return TokenLookup::Stale;
         }
-        found.last = now;
+        found.last = Some(now);
         TokenLookup::User(found.user.clone())
     }
 
-    /// Whether a token was issued at most one TTL before `clock_ms`. This decides whether it is valid when it is first
-    /// used on this member.
-    pub(crate) fn is_fresh(&self, issued_ms: u64, clock_ms: u64) -> bool {
-        u128::from(clock_ms.saturating_sub(issued_ms)) <= self.ttl.as_millis()
+    fn is_in_use(&self, token: &CachedToken, now: Instant) -> bool {
+        token.last.is_some_and(|last| now.saturating_duration_since(last) <= self.ttl)
+    }
+
+    /// Makes `token` expire on this member, if it was used here.
+    pub(crate) fn expire(&self, token: &[u8]) {
+        if let Some(found) = self.entries.lock().tokens.get_mut(token) {
+            found.last = None;
+        }
+    }
+
+    /// Whether a token was `issued` at most one TTL before `now`, on both clocks. This decides whether it is valid when
+    /// it is first used on this member.
+    pub(crate) fn is_fresh(&self, issued: Moment, now: Moment) -> bool {
+        let times_of_day = issued.unix_ms.zip(now.unix_ms);
+        self.is_within_ttl(issued.cluster_ms, now.cluster_ms)
+            && times_of_day.is_none_or(|(issued_ms, now_ms)| self.is_within_ttl(issued_ms, now_ms))
+    }
+
+    fn is_within_ttl(&self, issued_ms: u64, now_ms: u64) -> bool {
+        u128::from(now_ms.saturating_sub(issued_ms)) <= self.ttl.as_millis()
     }
 
     /// Adds `token`, and returns its user.
@@ -118,7 +147,8 @@ impl TokenCache {
         let interval = if is_full { Duration::ZERO } else { self.ttl / CLEANUPS_PER_TTL };
         if entries.cleaned_at.is_none_or(|then| since(then) >= interval.max(CLEANUP_INTERVAL_MIN)) {
             entries.tokens.retain(|_, it| {
-                since(it.last) <= self.ttl || (!is_full && self.is_fresh(it.issued_ms, applied_ms))
+                self.is_in_use(it, now)
+                    || (!is_full && self.is_within_ttl(it.issued_ms, applied_ms))
             });
             let capacity = 2 * entries.tokens.len();
             entries.tokens.shrink_to(capacity);
@@ -126,7 +156,8 @@ impl TokenCache {
         }
         // Tokens above the limit are not tracked, so they expire one TTL after they were issued.
         if entries.tokens.len() < TOKENS_MAX || entries.tokens.contains_key(token) {
-            let cached = CachedToken { user: user.clone(), auth_revision, issued_ms, last: now };
+            let cached =
+                CachedToken { user: user.clone(), auth_revision, issued_ms, last: Some(now) };
             entries.tokens.insert(token.into(), cached);
         }
         user
@@ -137,6 +168,9 @@ impl TokenCache {
 pub(crate) struct SignedToken {
     /// The decoded base64 part of the token: time of issue, signature and user. The signature also covers `index`.
     bytes: Vec<u8>,
+    head_bytes: usize,
+    /// The time of issue.
+    pub(crate) issued: Moment,
     /// The log index that the issuing member had applied.
     pub(crate) index: u64,
 }
@@ -149,30 +183,38 @@ impl SignedToken {
         // Only accept the canonical form, because tokens are looked up by their text.
         let index = text.parse().ok().filter(|index: &u64| index.to_string() == text)?;
         let bytes = URL_SAFE_NO_PAD.decode(&token[..dot]).ok()?;
-        (bytes.len() > HEAD_BYTES + SIGNATURE_BYTES).then_some(SignedToken { bytes, index })
+        let word = |at: usize| Some(u64::from_be_bytes(*bytes.get(at..)?.first_chunk()?));
+        let first = word(0)?;
+        let (head_bytes, unix_ms) =
+            if first & HAS_TIME_OF_DAY == 0 { (8, None) } else { (16, word(8)) };
+        let issued = Moment { cluster_ms: first & !HAS_TIME_OF_DAY, unix_ms };
+        (bytes.len() > head_bytes + SIGNATURE_BYTES).then_some(SignedToken {
+            bytes,
+            head_bytes,
+            issued,
+            index,
+        })
     }
 
     /// The user that the token claims to belong to.
     pub(crate) fn user(&self) -> Option<&str> {
-        std::str::from_utf8(&self.bytes[HEAD_BYTES + SIGNATURE_BYTES..]).ok()
-    }
-
-    /// The time of issue, on the cluster's clock.
-    pub(crate) fn issued_ms(&self) -> u64 {
-        self.bytes.first_chunk().map_or(0, |word| u64::from_be_bytes(*word))
+        std::str::from_utf8(&self.bytes[self.head_bytes + SIGNATURE_BYTES..]).ok()
     }
 
     /// Whether the signature is valid for a user whose password has this `hash`.
     pub(crate) fn has_valid_signature(&self, hash: &[u8]) -> bool {
-        let (head, rest) = self.bytes.split_at(HEAD_BYTES);
+        let (head, rest) = self.bytes.split_at(self.head_bytes);
         let (signature, user) = rest.split_at(SIGNATURE_BYTES);
         signed(hash, [head, &self.index.to_be_bytes(), user]).verify_slice(signature).is_ok()
     }
 }
 
 /// Issues a token for `user`, whose password has this `hash`.
-pub(crate) fn issue(user: &str, clock_ms: u64, index: u64, hash: &[u8]) -> String {
-    let head = clock_ms.to_be_bytes();
+pub(crate) fn issue(user: &str, now: Moment, index: u64, hash: &[u8]) -> String {
+    let head = match now.unix_ms {
+        Some(unix_ms) => [now.cluster_ms | HAS_TIME_OF_DAY, unix_ms].map(u64::to_be_bytes).concat(),
+        None => now.cluster_ms.to_be_bytes().to_vec(),
+    };
     let signature = signed(hash, [&head, &index.to_be_bytes(), user.as_bytes()]).finalize();
     let bytes = [&head[..], &signature.into_bytes(), user.as_bytes()].concat();
     format!("{}.{index}", URL_SAFE_NO_PAD.encode(bytes))
@@ -192,6 +234,8 @@ mod tests {
     use super::*;
     use crate::fuzz::fuzz;
 
+    const ISSUED: Moment = Moment { cluster_ms: 5_000, unix_ms: Some(70_000) };
+
     fn alice() -> Caller {
         Caller::User { name: "alice".into(), credential: Credential::Password(1) }
     }
@@ -203,7 +247,7 @@ mod tests {
 
     #[test]
     fn token_is_valid_only_for_its_user_and_password() {
-        let token = issue("alice", 5_000, 77, b"hash");
+        let token = issue("alice", ISSUED, 77, b"hash");
         let signed_token = SignedToken::decode(token.as_bytes()).unwrap();
         assert_eq!((signed_token.user(), signed_token.index), (Some("alice"), 77));
         assert!(
@@ -217,7 +261,7 @@ mod tests {
                 .has_valid_signature(b"hash")
         );
         let mut forged = URL_SAFE_NO_PAD.decode(text).unwrap();
-        forged.splice(HEAD_BYTES + SIGNATURE_BYTES.., *b"root");
+        forged.splice(signed_token.head_bytes + SIGNATURE_BYTES.., *b"root");
         let forged = format!("{}.77", URL_SAFE_NO_PAD.encode(forged));
         assert!(!SignedToken::decode(forged.as_bytes()).unwrap().has_valid_signature(b"hash"));
         let other_forms = ["+77", "077"].map(|index| format!("{text}.{index}"));
@@ -230,7 +274,7 @@ mod tests {
     /// Unauthenticated clients control the bytes of a token, so no mutation may yield another valid token.
     #[test]
     fn fuzz_tokens() {
-        let token = issue("alice", 5_000, 77, b"hash").into_bytes();
+        let token = issue("alice", ISSUED, 77, b"hash").into_bytes();
         fuzz("tokens", "--lib fuzz_tokens", std::slice::from_ref(&token), |input, _| {
             let is_good = SignedToken::decode(input).is_some_and(|signed_token| {
                 signed_token.user();
@@ -256,10 +300,21 @@ mod tests {
             "the password may have changed"
         );
         assert_eq!(tokens.lookup(b"t", 3, at(29)), TokenLookup::Expired);
-        let signed_token =
-            SignedToken::decode(issue("alice", 5_000, 1, b"hash").as_bytes()).unwrap();
-        let issued_ms = signed_token.issued_ms();
-        assert!(tokens.is_fresh(issued_ms, 15_000) && !tokens.is_fresh(issued_ms, 15_001));
+    }
+
+    #[test]
+    fn unknown_token_expires_by_either_clock() {
+        let tokens = TokenCache::new(Duration::from_secs(10));
+        let nows = [(15_000, 80_000), (15_001, 70_000), (5_000, 80_001)]
+            .map(|(cluster_ms, unix_ms)| Moment { cluster_ms, unix_ms: Some(unix_ms) });
+        let of_level_7 = Moment { unix_ms: None, ..ISSUED };
+        for (issued, expected) in
+            [(ISSUED, [true, false, false]), (of_level_7, [true, false, true])]
+        {
+            let token = SignedToken::decode(issue("alice", issued, 1, b"hash").as_bytes()).unwrap();
+            assert!(token.has_valid_signature(b"hash") && token.user() == Some("alice"));
+            assert_eq!(nows.map(|now| tokens.is_fresh(token.issued, now)), expected);
+        }
     }
 
     /// Regression: expired tokens stayed until the cache was full.

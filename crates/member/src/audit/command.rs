@@ -90,6 +90,7 @@ impl Write {
             },
             Body::LeaseRenew(_)
             | Body::LeaseExpire(_)
+            | Body::Logout(_)
             | Body::QueueCall(_)
             | Body::PublishMember(_)
             | Body::RaiseLevel(_) => return None,

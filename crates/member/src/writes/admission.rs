@@ -133,9 +133,10 @@ impl Writes {
         if properties(&command).level > level || (client.has_request_id() && level < V0_4) {
             return Err(Error::NotCapable);
         }
-        // These commands are exempt, so that a user over the rate limit can still release locks, and root can still
-        // lift a limit on its own writes.
-        let is_exempt = matches!(command, Body::LeaseRevoke(_) | Body::RateLimit(_));
+        // These commands are exempt, so that a user over the rate limit can still release locks and log out, and root
+        // can still lift a limit on its own writes.
+        let is_exempt =
+            matches!(command, Body::LeaseRevoke(_) | Body::Logout(_) | Body::RateLimit(_));
         if !is_exempt
             && !client.is_admitted()
             && !self.rate_limiter.take(client.caller(), requests_in(&command), clock::now)

@@ -97,7 +97,7 @@ pub struct Command {
     pub request: ::prost::bytes::Bytes,
     #[prost(
         oneof = "command::Body",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 18, 19, 20, 30, 31, 32, 33, 34, 35"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 18, 19, 20, 30, 31, 32, 33, 34, 35, 36"
     )]
     pub body: ::core::option::Option<command::Body>,
 }
@@ -159,6 +159,9 @@ pub mod command {
         /// From level 6 on. See crates/state/src/copy.
         #[prost(message, tag = "35")]
         Copy(super::super::operate::CopyChange),
+        /// From level 8 on: ends a token of the command's user.
+        #[prost(message, tag = "36")]
+        Logout(super::TokenId),
     }
 }
 /// Restores the keys of a range to what they were at an earlier revision. See crates/state/src/kv/rollback.rs.
@@ -487,6 +490,31 @@ pub struct Cluster {
     /// From level 6 on, if the cluster was restored as a copy of another one.
     #[prost(message, optional, tag = "11")]
     pub copy: ::core::option::Option<super::operate::CopyState>,
+    /// From level 8 on: ordered by user.
+    #[prost(message, repeated, tag = "12")]
+    pub logouts: ::prost::alloc::vec::Vec<Logouts>,
+}
+/// Identifies a token of a user.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TokenId {
+    /// The log index that the issuing member had applied; 0 if the token does not say.
+    #[prost(uint64, tag = "1")]
+    pub index: u64,
+    /// The beginning of the token's SHA-256.
+    #[prost(fixed64, tag = "2")]
+    pub hash: u64,
+}
+/// The tokens of a user that logouts have ended. See crates/state/src/logouts.rs.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Logouts {
+    #[prost(string, tag = "1")]
+    pub user: ::prost::alloc::string::String,
+    /// All tokens with a lower index have ended.
+    #[prost(uint64, tag = "2")]
+    pub index_min: u64,
+    /// Ordered by index.
+    #[prost(message, repeated, tag = "3")]
+    pub tokens: ::prost::alloc::vec::Vec<TokenId>,
 }
 /// Limits the writes of a user through each member.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -20,6 +20,7 @@ use openraft::{EntryPayload, OptionalSend};
 use parking_lot::RwLockWriteGuard;
 use quorate_base::config::SkipEntry;
 use quorate_base::limits;
+use quorate_proto::quorate::command::command::Body;
 use quorate_proto::quorate::command::{Command, Group, Proposal, RaiseLevel};
 use quorate_state::{
     Api, ApplyOptions, ApplyPlan, CommittedEntry, DiskCalls, EntryReads, Event, Position,
@@ -248,6 +249,14 @@ fn decode(replica: &Replica, at: Position, encoded: Bytes) -> io::Result<Proposa
     proposal::decode(supported, at.index, encoded, level_after).map_err(io::Error::other)
 }
 
+/// Renews the replica's copy of the logouts if `proposal` may have changed them.
+fn publish_logouts(replica: &Replica, proposal: &Proposal, state: &State) {
+    let mut commands = proposal.groups.iter().flat_map(|group| &group.commands);
+    if commands.any(|command| matches!(command.body, Some(Body::Logout(_) | Body::Auth(_)))) {
+        *replica.logouts.write() = state.logouts().to_vec();
+    }
+}
+
 /// Applies the commands of `entry` and reports the results of each group.
 fn apply_commands(
     replica: &Replica,
@@ -277,6 +286,7 @@ fn apply_commands(
     let state_ms = state.time_unix_ms();
     let cluster_version = state.cluster_version();
     let auth_revision = state.auth().active_revision();
+    publish_logouts(replica, proposal, &state);
     replica.disk.account.state.set_tombstone_bytes(state.leased_tombstone_bytes());
     replica.state.applied(&state);
     replica.comparison.applied(&state);

@@ -17,6 +17,7 @@ use openraft::errors::ClientWriteError;
 use openraft::impls::ProgressResponder;
 use openraft::raft::ClientWriteResult;
 use openraft::type_config::alias::OneshotReceiverOf;
+use quorate_proto::quorate::command::TokenId;
 use quorate_proto::quorate::peer::{
     LeaseRenewRequest, LeaseTimeToLiveReply, LeaseTimeToLiveRequest,
 };
@@ -261,6 +262,11 @@ impl Node {
     /// 0 while authentication is disabled, otherwise a number that changes with every change of users and roles.
     pub fn auth_revision(&self) -> u64 {
         self.engine.replica.auth_revision()
+    }
+
+    /// Whether a logout has ended a token of `user`. It does not wait for the state.
+    pub fn has_token_ended(&self, user: &str, token: impl FnOnce() -> TokenId) -> bool {
+        quorate_state::logouts::has_ended(&self.engine.replica.logouts.read(), user, token)
     }
 
     /// The feature level that is in effect.

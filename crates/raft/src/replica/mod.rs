@@ -34,8 +34,9 @@ use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock};
 use quorate_base::limits;
+use quorate_proto::quorate::command::Logouts;
 use quorate_state::level::{self, ClusterVersion};
 use quorate_state::{Options, Position, State};
 use quorate_storage::{Backend, StorageError};
@@ -92,6 +93,8 @@ pub(crate) struct Replica {
     last_unidentified_index: AtomicU64,
     /// See [`Replica::auth_revision`].
     auth_revision: AtomicU64,
+    /// A copy of [`State::logouts`], so that tokens can be checked while the state is busy.
+    pub(crate) logouts: RwLock<Vec<Logouts>>,
     pub(super) sole_member: Arc<SoleMember>,
 }
 
@@ -137,6 +140,7 @@ impl Replica {
             checkpointed: AtomicU64::new(index),
             last_unidentified_index: AtomicU64::new(0),
             auth_revision: AtomicU64::new(0),
+            logouts: RwLock::default(),
             sole_member: parts.sole_member,
         });
         replica.attach_backlog();
@@ -226,6 +230,7 @@ impl Replica {
         self.comparison.state_replaced(&state);
         self.peers.removed_members().update(state.removed_members());
         self.set_auth_revision(state.auth().active_revision());
+        *self.logouts.write() = state.logouts().to_vec();
         self.disk.account.state.set_tombstone_bytes(state.leased_tombstone_bytes());
     }
 

@@ -87,6 +87,7 @@ impl Space {
             | Body::RaiseLevel(_)
             | Body::HoldLevel(_)
             | Body::RateLimit(_)
+            | Body::Logout(_)
             | Body::Alarm(_)
             | Body::Auth(_) => 0,
         };

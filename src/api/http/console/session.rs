@@ -124,16 +124,18 @@ pub(super) async fn log_in(
     }
 }
 
-/// Removes the cookie, and makes this member refuse its token.
+/// Ends the token, and removes the cookie. It does the latter even if it reports that the former has failed.
 pub(super) async fn log_out(pages: &Pages, fields: &HeaderMap) -> Response<Body> {
-    if let Some(token) = cookie(fields, pages.member.identity().cluster_id) {
-        pages
-            .member
-            .access
-            .log_out(&Client::new(Arc::clone(&pages.worker)), token.as_bytes())
-            .await;
+    let mut response = with_cookie(pages, "", "; Max-Age=0");
+    let client = Client::new(Arc::clone(&pages.worker));
+    if let Some(token) = cookie(fields, pages.member.identity().cluster_id)
+        && let Err(error) = pages.member.access.log_out(&client, token.as_bytes()).await
+    {
+        let failure = refuse(&error);
+        *response.status_mut() = failure.status();
+        *response.body_mut() = failure.into_body();
     }
-    with_cookie(pages, "", "; Max-Age=0")
+    response
 }
 
 fn with_cookie(pages: &Pages, token: &str, more: &str) -> Response<Body> {

@@ -104,6 +104,7 @@ fn lane_of_body(command: &Body, hooks: &Hooks) -> Lane {
         | Body::RaiseLevel(_)
         | Body::HoldLevel(_)
         | Body::RateLimit(_)
+        | Body::Logout(_)
         | Body::Alarm(_)
         | Body::Auth(_) => Lane::Small,
     }
