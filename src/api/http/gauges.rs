@@ -11,9 +11,9 @@ use quorate_raft::Problem;
 use quorate_redis_server::service::RedisService;
 use quorate_zookeeper_server::service::ZooKeeperService;
 
-/// All metrics in Prometheus's text format.
-pub(super) fn render(member: &Arc<Member>, metrics: &Metrics) -> String {
-    let mut text = metrics.render(&read(member, metrics));
+/// All metrics in Prometheus's text format. See [`Gauges::names_users`].
+pub(super) fn render(member: &Arc<Member>, metrics: &Metrics, names_users: bool) -> String {
+    let mut text = metrics.render(&Gauges { names_users, ..read(member, metrics) });
     text += &cluster_info(member);
     RedisService::of(member).render_metrics(&mut text);
     ZooKeeperService::of(member).render_metrics(&mut text);

@@ -1,11 +1,13 @@
 //! Routes a request to its page, and serves `/health`.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use http::{Method, Request, Response, StatusCode};
+use http::header::AUTHORIZATION;
+use http::{HeaderValue, Method, Request, Response, StatusCode};
 use hyper::body::Incoming;
-use quorate_grpc::Body;
-use quorate_member::Error;
+use quorate_grpc::{Body, CommonName};
+use quorate_member::{Client, Error};
 use quorate_proto::etcdserverpb::AlarmType;
 use quorate_raft::Problem;
 use quorate_state::RequestError;
@@ -37,7 +39,8 @@ impl Pages {
         match request.uri().path() {
             // As in etcd: any method.
             "/metrics" => {
-                let text = gauges::render(&self.member, &self.metrics);
+                let names_users = has_parameter(request, "users") && self.is_root(request).await;
+                let text = gauges::render(&self.member, &self.metrics, names_users);
                 with(StatusCode::OK, "text/plain; version=0.0.4; charset=utf-8", text)
             }
             "/health" if is_get => self.health(request).await,
@@ -55,6 +58,16 @@ impl Pages {
                 None => not_found(),
             },
         }
+    }
+
+    /// Whether the token or the certificate of `request` is that of a user with the role `root`, or none is needed.
+    async fn is_root(&self, request: &Request<Incoming>) -> bool {
+        let client = Client::new(Arc::clone(&self.worker));
+        let token = request.headers().get(AUTHORIZATION).map(HeaderValue::as_bytes);
+        let name = request.extensions().get().map(|CommonName(name)| name);
+        let access = &self.member.access;
+        let Ok(caller) = access.caller(&client, token, name).await else { return false };
+        access.is_root(&client.with_caller(caller)).await
     }
 
     /// Serves `/health`. A member is healthy if it has a leader, has joined, has not stalled, is no copy, and can

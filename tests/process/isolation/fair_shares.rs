@@ -1,7 +1,7 @@
 //! Per-user write statistics for operators, and per-user rate limits.
 
-use support::client::http_get;
-use support::ctl::{ctl, try_ctl};
+use support::client::{http_get, http_request};
+use support::ctl::{command_line, ctl, stdout, try_ctl};
 use support::redis::Redis;
 use support::server::{Server, program_under_test};
 
@@ -41,14 +41,39 @@ async fn root_limits_the_writes_of_a_user_and_metrics_count_them() {
     assert_eq!(client.call("get n").await, "1000", "reads are not limited");
     as_root("put other-users are-not-limited");
 
-    let page = http_get(member.endpoint(), "/metrics").await;
+    let page_of = async |user, path| {
+        let token = crate::etcd::auth::login(&endpoint, user, "secret").await.unwrap();
+        http_request(&endpoint, "GET", path, &format!("authorization: {token}\r\n")).await.1
+    };
+    for page in [
+        http_get(&endpoint, "/metrics").await,
+        http_get(&endpoint, "/metrics?users").await,
+        page_of("app", "/metrics?users").await,
+        page_of("root", "/metrics").await,
+    ] {
+        assert!(
+            page.contains(r#"quorate_writes_total{api="redis"} "#) && !page.contains("user=\""),
+            "{page}"
+        );
+    }
+    let page = page_of("root", "/metrics?users").await;
     for line in [r#"{api="redis",user="app"} 1000"#, r#"{api="etcd",user="root"} 3"#] {
         assert!(page.contains(&format!("quorate_writes_total{line}\n")), "{line} in {page}");
     }
 
+    let mut top = command_line(&endpoint, "--user=root:secret top --interval=50ms -w json");
+    let top = std::thread::spawn(move || stdout(top.arg("--count=20")));
+    while !top.is_finished() {
+        as_root("put shown in-top");
+    }
+    let shown = top.join().unwrap();
+    assert!(shown.contains(r#""user":"root""#), "{shown}");
+
     member.kill().await;
-    member.restart();
+    member.restart_with(&[flags[0], flags[1], "--metrics=extensive"]);
     member.until_ready().await;
+    as_root("put by user");
+    assert!(http_get(&endpoint, "/metrics").await.contains(r#"{api="etcd",user="root"}"#));
     assert_eq!(as_root("user limit"), "app: 1 writes per second\n");
     as_root("user delete app");
     assert_eq!(as_root("user limit"), "");

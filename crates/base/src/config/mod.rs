@@ -186,7 +186,8 @@ pub struct Config {
     pub watch_progress_notify_interval: Duration,
     /// `--compaction-batch-limit` and `--compaction-sleep-interval`.
     pub compaction_pace: CompactionPace,
-    /// `--metrics=extensive`: whether to measure the duration of calls. As in etcd, any other value means `basic`.
+    /// `--metrics=extensive`: whether to measure the duration of calls, and to report writes by user. As in etcd, any
+    /// other value means `basic`.
     pub extensive_metrics: bool,
     /// `--feature-gates`, reported as metrics.
     pub features: Vec<Feature>,

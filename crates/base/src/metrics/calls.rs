@@ -107,13 +107,19 @@ const SETS: usize = 16;
 /// All calls.
 #[derive(Debug)]
 pub(super) struct Calls {
+    /// `--metrics=extensive`.
+    pub(super) is_extensive: bool,
     names: &'static [MethodName],
     sets: Box<[ThreadCalls]>,
 }
 
 impl Calls {
     pub(super) fn new(names: &'static [MethodName], is_extensive: bool) -> Self {
-        Calls { names, sets: (0..SETS).map(|_| ThreadCalls::new(names, is_extensive)).collect() }
+        Calls {
+            names,
+            is_extensive,
+            sets: (0..SETS).map(|_| ThreadCalls::new(names, is_extensive)).collect(),
+        }
     }
 
     /// The counters of the current thread.

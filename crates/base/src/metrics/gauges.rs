@@ -30,6 +30,8 @@ pub struct Gauges {
     pub members_differing: u64,
     /// The writes of each API and user.
     pub writes: Vec<Writes>,
+    /// Whether the reader may see the names of users even without `--metrics=extensive`.
+    pub names_users: bool,
     /// Each possible problem of the health status, and whether this member has it.
     pub problems: Vec<(&'static str, bool)>,
     /// The latency that this member hides by pipelining; 0 if it does not pipeline.

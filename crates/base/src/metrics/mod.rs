@@ -116,7 +116,8 @@ impl Default for Metrics {
 }
 
 impl Metrics {
-    /// Creates the metrics. If `is_extensive` is set, call durations are measured for all `methods`.
+    /// Creates the metrics. If `is_extensive` is set, call durations are measured for all `methods`, and writes are
+    /// reported by user.
     pub fn new(methods: &'static [MethodName], is_extensive: bool, features: Vec<Feature>) -> Self {
         let registry = Registry::new();
         let wal_fsync = histogram(
@@ -280,7 +281,7 @@ impl Metrics {
         Family::gauge("quorate_copy_followed_timestamp_seconds", help)
             .single(&mut text, self.copy_followed_at.load(Relaxed));
         self.client_memory.render(&mut text);
-        writes::render(&gauges.writes, &mut text);
+        writes::render(&gauges.writes, self.calls.is_extensive || gauges.names_users, &mut text);
         if let Some(description) = self.description.get() {
             description.render(&mut text);
         }

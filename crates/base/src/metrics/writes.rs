@@ -1,4 +1,4 @@
-//! Metrics of the writes of each API and user.
+//! Metrics of the writes of each API. Users are named only on request, because `/metrics` needs no login.
 
 use std::time::Duration;
 
@@ -19,24 +19,28 @@ pub struct Writes {
     pub apply_time: Duration,
 }
 
-pub(super) fn render(all: &[Writes], text: &mut String) {
+/// Appends the metrics of `all`, which are ordered by API.
+pub(super) fn render(all: &[Writes], names_users: bool, text: &mut String) {
     let mut append = |family: Family, value: fn(&Writes) -> f64| {
         family.header(text);
-        for writes in all {
-            let api = writes.api;
-            let user = escaped(&writes.user);
-            family.sample(text, format_args!("api=\"{api}\",user=\"{user}\""), value(writes));
+        for group in all.chunk_by(|one, next| !names_users && one.api == next.api) {
+            let api = group[0].api;
+            let sum: f64 = group.iter().map(value).sum();
+            if names_users {
+                let user = escaped(&group[0].user);
+                family.sample(text, format_args!("api=\"{api}\",user=\"{user}\""), sum);
+            } else {
+                family.sample(text, format_args!("api=\"{api}\""), sum);
+            }
         }
     };
-    let family =
-        Family::counter("quorate_writes_total", "Writes of the whole cluster, by API and user.");
+    let family = Family::counter("quorate_writes_total", "Writes of the whole cluster, by API.");
     append(family, |writes| writes.requests as f64);
-    let family =
-        Family::counter("quorate_write_bytes_total", "Size of writes in the log, by API and user.");
+    let family = Family::counter("quorate_write_bytes_total", "Size of writes in the log, by API.");
     append(family, |writes| writes.bytes as f64);
     let family = Family::counter(
         "quorate_write_apply_seconds_total",
-        "Time that writes took to apply, by API and user.",
+        "Time that writes took to apply, by API.",
     );
     append(family, |writes| writes.apply_time.as_secs_f64());
 }

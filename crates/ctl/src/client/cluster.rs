@@ -292,6 +292,16 @@ impl Client {
         page.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
     }
 
+    /// Reads `/metrics` from the first endpoint with the client's login, so that root gets the writes by user.
+    pub(crate) async fn metrics_by_user(&self) -> Option<MetricsPage> {
+        let read = async {
+            let request = self.library.session(None).await.ok()?.request(());
+            let token = request.metadata().get("token").and_then(|token| token.to_str().ok());
+            metrics::read_page_as(self.dialers().next()?, "/metrics?users", token).await.ok()
+        };
+        timeout(self.command_timeout, read).await.ok()?.map(MetricsPage)
+    }
+
     /// Reads `/metrics` from all endpoints, omitting endpoints that do not respond in time.
     pub(crate) async fn metrics(&self) -> Vec<MetricsPage> {
         metrics::read_all(self.dialers().cloned()).await

@@ -206,7 +206,16 @@ pub(crate) fn label_in(labels: &str, label: &str) -> Option<String> {
 
 /// Reads a page such as `/metrics`. The caller sets the deadline.
 pub(crate) async fn read_page(dialer: &Dialer, path: &str) -> io::Result<String> {
-    let page = get(dialer, path).await?;
+    read_page_as(dialer, path, None).await
+}
+
+/// Like [`read_page`], as the user of `token`.
+pub(crate) async fn read_page_as(
+    dialer: &Dialer,
+    path: &str,
+    token: Option<&str>,
+) -> io::Result<String> {
+    let page = get_as(dialer, path, token).await?;
     match page.code() {
         Some(200) => Ok(page.body),
         _ => Err(io::Error::other(format!("{path} returned {:?}", page.status_line))),
@@ -228,10 +237,16 @@ impl Page {
 
 /// Like [`read_page`], but accepts any status.
 pub(crate) async fn get(dialer: &Dialer, path: &str) -> io::Result<Page> {
+    get_as(dialer, path, None).await
+}
+
+async fn get_as(dialer: &Dialer, path: &str, token: Option<&str>) -> io::Result<Page> {
     let mut socket = dialer.connect(Some(b"http/1.1")).await?;
     // Use HTTP/1.0, whose responses are never chunked and end with the connection.
     let host = dialer.address().authority();
-    let request = format!("GET {path} HTTP/1.0\r\nHost: {host}\r\nConnection: close\r\n\r\n");
+    let login = token.map(|token| format!("Authorization: {token}\r\n")).unwrap_or_default();
+    let request =
+        format!("GET {path} HTTP/1.0\r\nHost: {host}\r\n{login}Connection: close\r\n\r\n");
     socket.write_all(request.as_bytes()).await?;
     let mut answer = Vec::new();
     let read = (&mut socket).take(PAGE_BYTES_MAX).read_to_end(&mut answer).await;

@@ -79,7 +79,7 @@ pub(super) async fn of(member: &Arc<Member>) -> Report {
     // milliseconds.
     let metrics = tasks::spawn_blocking(move || {
         let metrics = reporter.node().peers().metrics();
-        selected(&gauges::render(&reporter, metrics))
+        selected(&gauges::render(&reporter, metrics, false))
     });
     let redis = RedisService::of(member).stats();
     Report {

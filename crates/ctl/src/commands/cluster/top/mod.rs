@@ -46,7 +46,7 @@ A member is `diverged` if it has stopped serving because its data differs from t
 Without a terminal, and with -w json, it prints the state once and exits, unless --count is given. Release, rates, \
 watchers, memory and data directory come from /metrics; a dash means that the member does not serve that page to \
 clients. If members serve Redis, ZooKeeper or DynamoDB clients, a table shows which of them do. \
-A terminal and -w json also show who writes, by API and user; APPLY TIME is the share of the time that the \
+A terminal and -w json also show root who writes, by API and user; APPLY TIME is the share of the time that the \
 members spend on those writes.";
 
 /// A member that does not respond within this time is shown as unreachable.

@@ -85,7 +85,8 @@ impl Reading {
     pub(super) fn writers_since(&self, last: &Reading) -> Vec<Writer> {
         let (Ok(now), Ok(before)) = (&self.answer, &last.answer) else { return Vec::new() };
         let seconds = self.at.duration_since(last.at).as_secs_f64();
-        if seconds == 0.0 || before.metrics.release.is_none() {
+        // Without earlier totals, all writes since the member's start would count.
+        if seconds == 0.0 || before.metrics.writes == Totals::default() {
             return Vec::new();
         }
         now.metrics.writes.writers_since(&before.metrics.writes, seconds)
@@ -144,8 +145,17 @@ pub(super) async fn read(client: &Client) -> Reading {
             Err(_) => None,
         }
     };
-    let (latency, page) = join(timed, client.page("/metrics")).await;
-    let metrics = page.map(|page| Metrics::of(&MetricsPage(page))).unwrap_or_default();
+    let page = async {
+        // Only the names of the writers need the login, so read the page without it if it fails.
+        if !metrics::is_without_login(&status)
+            && let Some(page) = client.metrics_by_user().await
+        {
+            return Some(page);
+        }
+        client.page("/metrics").await.ok().map(MetricsPage)
+    };
+    let (latency, page) = join(timed, page).await;
+    let metrics = page.map(|page| Metrics::of(&page)).unwrap_or_default();
     Reading { at, answer: Ok(Answer { status, latency, metrics }) }
 }
 
