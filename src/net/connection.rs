@@ -104,9 +104,7 @@ impl Services {
         };
         let zookeeper = Arc::new(ZooKeeperApi::new(config, member, worker));
         let console = (config.has_console && config.enable_grpc_gateway).then(|| {
-            let api = Arc::clone(&zookeeper);
-            let rules =
-                PortRules::new(config, Box::new(move |from, login| api.caller(from, login)));
+            let rules = PortRules::new(config, Arc::clone(&zookeeper));
             Console { pages: pages.clone(), rules }
         });
         Services {

@@ -107,9 +107,6 @@ pub(super) fn front_ends(config: &Config, workers: usize) -> FrontEnds {
         advertised_address: config.zookeeper.advertised_url.as_ref().map(Url::host_port),
         bytes_max: config.zookeeper.bytes_max,
         node_check_interval: config.zookeeper.settings.node_check_interval,
-        is_port_open: config
-            .zookeeper
-            .is_port_open(config.tls.clients.requires_client_certificate()),
     };
     let dynamodb = DynamoDbOptions {
         bytes_max: config.dynamodb.memory_bytes_max,

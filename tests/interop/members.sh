@@ -4,9 +4,9 @@
 #
 # starts a cluster with its data and logs below DIR, and sets $endpoints, separated by commas. With $scheme=https the
 # members use TLS, as configured by the flags; $host is the host name in their URLs. With $redis=yes each member also
-# serves Redis clients, at $redis_urls; with $zookeeper=yes ZooKeeper clients, at $zookeeper_addresses; with
-# $dynamodb=yes DynamoDB clients, at $dynamodb_urls. The calling script must call stop_members at the end,
-# which fails the script if the members have found that their data differs.
+# serves Redis clients, at $redis_urls; with $zookeeper=yes ZooKeeper clients, at $zookeeper_addresses on
+# $zookeeper_host; with $dynamodb=yes DynamoDB clients, at $dynamodb_urls. The calling script must call stop_members at
+# the end, which fails the script if the members have found that their data differs.
 
 member_pids=() member_logs=()
 
@@ -28,7 +28,7 @@ start_members() {
         local peer=${scheme:-http}://${host:-127.0.0.1}:${ports[2 * number]} api_flags=()
         redis_urls+=("redis://127.0.0.1:${ports[2 * count + number]}")
         [ "${redis:-no}" = no ] || api_flags=("--quorate-redis-urls=${redis_urls[number]}")
-        zookeeper_addresses+=("127.0.0.1:${ports[3 * count + number]}")
+        zookeeper_addresses+=("${zookeeper_host:-127.0.0.1}:${ports[3 * count + number]}")
         [ "${zookeeper:-no}" = no ] ||
             api_flags+=(--quorate-zookeeper-{urls,advertise-url}="zookeeper://${zookeeper_addresses[number]}")
         dynamodb_urls+=("http://127.0.0.1:${ports[4 * count + number]}")

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Tests the ZooKeeper API with kazoo and, if there are java and mvn, Curator: their recipes work on three members while
-# these are killed in turn.
+# these are killed in turn, and they log in as users of the cluster.
 #
 #   tests/interop/zookeeper.sh DIR
 #
@@ -51,11 +51,22 @@ among_kills() {
 
 among_kills "$scratch/python/bin/python" "$here/zookeeper/recipes.py" "$hosts"
 
+# Tests logins in a network namespace, with Curator if $1 is its class path.
+logins() {
+    if unshare --map-root-user --net ip link set lo up 2>/dev/null; then
+        unshare --map-root-user --net "$here/zookeeper/login.sh" "$programs" "$scratch/python/bin/python" "$@"
+    else
+        "$here/../report.sh" skipped 'interop zookeeper: logins need a network namespace'
+    fi
+}
+
 if ! command -v java >/dev/null || ! command -v mvn >/dev/null ||
     ! mvn -q -B -Dstyle.color=never -f "$here/zookeeper/curator/pom.xml" \
         org.apache.maven.plugins:maven-dependency-plugin:3.8.1:build-classpath -Dmdep.outputFile="$scratch/classpath"; then
+    logins
     "$here/../report.sh" skipped 'interop zookeeper: no java or no mvn, or cannot get Curator'
     exit 0
 fi
 among_kills java -cp "$(cat "$scratch/classpath")" "$here/zookeeper/curator/Recipes.java" "$hosts"
+logins "$(cat "$scratch/classpath")"
 "$here/../report.sh" ran 1

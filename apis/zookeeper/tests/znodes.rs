@@ -1,6 +1,5 @@
 //! ZooKeeper clients on three members: sessions, ephemeral nodes and watches survive the loss of a member.
 
-use std::process::Command;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -9,7 +8,6 @@ use quorate_tasks::clock;
 use quorate_zookeeper::{Acl, Code, EventKind, Id, Request, Response, SetWatches, Write, flag};
 use support::client::{channel, http_get, http_request, maintenance};
 use support::cluster::Cluster;
-use support::program::{output, quoratectl};
 use support::server::{Server, program_under_test};
 use support::zookeeper::{
     ZooKeeper, address, admin_address, create, create_with, delete, exists, get_children, get_data,
@@ -342,17 +340,21 @@ async fn clients_without_a_required_identity_are_disconnected() {
     }
 }
 
+/// Each reconnect renews a session, so a client that is refused would otherwise keep its locks forever.
 #[tokio::test]
-async fn open_port_is_reported_while_authentication_is_enabled() {
-    const WARNING: &str = "ZooKeeper clients need no login";
-    let mut member = Server::start_alone_with(&program_under_test(), &[URLS]);
-    for words in ["user add root:secret", "auth enable"] {
-        assert_eq!(member.line(WARNING), None);
-        let mut command = Command::new(quoratectl());
-        output(command.arg("--endpoints").arg(member.endpoint()).args(words.split(' ')));
-    }
-    member.until_line(WARNING, TIMEOUT).await;
-    member.kill().await;
-    member.restart();
-    member.until_line(WARNING, TIMEOUT).await;
+async fn refused_client_loses_its_ephemeral_nodes() {
+    let required =
+        "--quorate-zookeeper-settings=enforce.auth.enabled=true,enforce.auth.schemes=digest";
+    let member = Server::start_alone_with(&program_under_test(), &[URLS, required]);
+    let at = address(&member).await;
+    let mut owner = ZooKeeper::open(&at).await;
+    owner.call(Request::Auth { scheme: "digest", auth: b"ann:secret" }).await.unwrap();
+    owner.call(create("/lock", flag::EPHEMERAL)).await.unwrap();
+    let mut again = ZooKeeper::connect(&at, &owner.continuation()).await.unwrap();
+    assert_eq!(again.call(exists("/lock", false)).await, Err(Code::SessionClosedRequireSasl));
+    assert!(again.is_closed().await);
+    let mut other = ZooKeeper::open(&at).await;
+    other.call(Request::Auth { scheme: "digest", auth: b"bob:secret" }).await.unwrap();
+    assert_eq!(other.call(exists("/lock", false)).await, Err(Code::NoNode));
+    member.until_line("--quorate-zookeeper-protected-mode=false", TIMEOUT).await;
 }

@@ -140,9 +140,7 @@ function Identities({ identities }: { identities: string[] | undefined }) {
       <summary>
         {identities ? `Reading as ${identities.join(", ")}` : "Read with ZooKeeper credentials"}
       </summary>
-      <p class="faint">
-        The roles of the cluster do not apply to znodes. Use a digest or SASL user, or super.
-      </p>
+      <p class="faint">ACLs apply even to root. Use a digest or SASL user, or super.</p>
       {zookeeper.login.value ? (
         <button type="button" onClick={() => (zookeeper.login.value = undefined)}>
           Forget the credentials of {zookeeper.login.value.user}

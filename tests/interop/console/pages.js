@@ -63,7 +63,7 @@ async function redis(page, isRoot) {
   await page.getByRole("article").getByText(isRoot ? "swordfish" : "NOPERM").waitFor();
 }
 
-/** The roles of the cluster do not apply to znodes: root needs the credentials of an ACL, too. */
+/** Root needs the credentials of an ACL, too. */
 async function zookeeper(page, isRoot) {
   await goTo(page, "Locks and leases");
   await page.getByText(isRoot ? "1 ephemeral znode" : "Only root may list sessions.").waitFor();

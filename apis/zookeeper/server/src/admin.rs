@@ -85,8 +85,7 @@ impl ZooKeeperApi {
         if !self.member.node().health.is_serving() {
             return answer(name, json!({ "error": words::NOT_SERVING.trim_end() }));
         }
-        let is_restricted = self.member.access.is_auth_enabled() || self.config.restricts_clients();
-        if is_restricted && !is_allowed_without_login(command, from) {
+        if self.hides_paths() && !is_allowed_without_login(command, from) {
             let error = "This command lists paths. While clients need a login, only this machine may use it.";
             return answer(command, json!({ "error": error }));
         }

@@ -54,7 +54,7 @@ pub(super) async fn open_session(
         (_, None) => return refuse(connection, &request).await,
     };
     let ids = identities(from, trusted_certificate(api, connection));
-    if api.config.never_admits(&ids) {
+    if api.config.never_admits(&ids, api.member.access.is_auth_enabled()) {
         return Err(End::Closed("protected mode refuses clients on other machines"));
     }
     let statistics = new_statistics(connection, from);

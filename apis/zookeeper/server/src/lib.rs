@@ -13,7 +13,7 @@
 //! - `service/`: everything behind the protocol, including background work.
 //! - `connection`: buffered socket. `establish`: the first message, which opens a session. `session`: its requests.
 //! - `requests`: requests other than writes and plain reads. `auth`, `sasl`, `jaas`: identities of clients.
-//! - `remedies`: the way out of refusals.
+//! - `rights`: what users of the cluster may do. `remedies`: the way out of refusals.
 //! - `server`: the state that connections share. `sessionless`: the identities with which the console reads.
 //! - `status`: the state of the member for monitoring. `words`: the four-letter words (ZooKeeper's monitoring
 //!   commands). `admin`: the same information over HTTP.
@@ -25,6 +25,7 @@ mod establish;
 mod jaas;
 mod remedies;
 mod requests;
+mod rights;
 mod sasl;
 mod server;
 pub mod service;
@@ -42,6 +43,7 @@ use futures_util::FutureExt;
 use connection::Connection;
 pub use jaas::check_mechanism;
 pub use remedies::REMEDIES;
+pub use rights::KEYS;
 pub use server::ZooKeeperApi;
 use service::ZooKeeperClients;
 use session::End;

@@ -1,4 +1,5 @@
-//! The way out of each refusal for time, memory or space. The protocol has only codes, so the log alone names it.
+//! The way out of each refusal for time, memory, space or a login. The protocol has only codes, so the log alone names
+//! it.
 
 use quorate_member::{Error, Member, Remedy};
 use quorate_state::RequestError;
@@ -25,9 +26,15 @@ const LARGE_RESPONSE: Remedy = Remedy::logged(
     "the response does not fit into the memory of this member",
     "request less at a time, or raise --quorate-client-memory-bytes",
 );
+const NO_LOGIN: Remedy = Remedy::logged(
+    "SESSIONCLOSEDREQUIRESASLAUTH",
+    "log in with `addauth digest USER:PASSWORD` as a user whose role has the prefix zookeeper/, or as \
+     --quorate-zookeeper-settings requires. --quorate-zookeeper-protected-mode=false admits clients without a user",
+);
 
 /// The refusals of the ZooKeeper API.
-pub const REMEDIES: &[Remedy] = &[OVER_LIMIT, THROTTLED, DISK_FULL, NO_MEMORY, LARGE_RESPONSE];
+pub const REMEDIES: &[Remedy] =
+    &[OVER_LIMIT, THROTTLED, DISK_FULL, NO_MEMORY, LARGE_RESPONSE, NO_LOGIN];
 
 /// Logs the `reply` to a write that was applied, if it is such a refusal.
 pub(super) fn log_reply(member: &Member, reply: &Reply<'_>) {
@@ -54,4 +61,9 @@ pub(super) fn log_error(member: &Member, error: &Error) {
 /// Logs that a connection was closed because its response did not fit.
 pub(super) fn log_large_response(member: &Member) {
     member.writes.refusals.log(API, &LARGE_RESPONSE);
+}
+
+/// Logs that a client was refused because it needs a login.
+pub(super) fn log_missing_login(member: &Member) {
+    member.writes.refusals.log(API, &NO_LOGIN);
 }

@@ -6,6 +6,7 @@ use quorate_state::State;
 use quorate_zookeeper::{Code, Command, Outcome, Reply, Request, Response, Watch};
 
 use super::connection::Connection;
+use super::remedies;
 use super::service::ConnectionStatus;
 use super::session::{End, Next, Session};
 
@@ -35,6 +36,9 @@ impl Session {
             }
             Request::Auth { scheme, auth } => {
                 let result = self.authenticate(scheme, auth).map(|()| Response::Empty);
+                if result.is_ok() && scheme == "digest" {
+                    self.log_in(connection, auth).await?;
+                }
                 let next = if result.is_ok() { Next::Request } else { Next::Close };
                 Reply { zxid: 0, result }.encode(xid, &mut connection.output);
                 return Ok(next);
@@ -59,6 +63,21 @@ impl Session {
         };
         self.reply(xid, result, connection).await?;
         Ok(Next::Request)
+    }
+
+    /// Refuses a request of a client that needs a login. As in ZooKeeper, the connection is closed after the reply.
+    pub(super) async fn refuse(&self, connection: &mut Connection, xid: i32) -> Result<Next, End> {
+        remedies::log_missing_login(&self.api.member);
+        let session = self.read_state(connection).await?.zookeeper().session(self.caller.session);
+        let has_nodes = session.is_some_and(|session| session.ephemerals > 0);
+        let result = Err(Code::SessionClosedRequireSasl);
+        Reply { zxid: 0, result }.encode(xid, &mut connection.output);
+        if has_nodes {
+            // Each reconnect renews the session, so the client would hold its locks forever, unable to release them.
+            connection.send().await;
+            self.close(connection).await?;
+        }
+        Ok(Next::Close)
     }
 
     fn change_watches(

@@ -49,8 +49,8 @@ impl ZooKeeperApi {
 /// The settings of the API, and the values that the four-letter word `conf` shows.
 pub(super) struct ServerConfig {
     pub(super) settings: ZooKeeperSettings,
-    /// `--quorate-zookeeper-protected-mode`.
-    pub(super) is_protected: bool,
+    /// `--quorate-zookeeper-protected-mode`, if it is set.
+    pub(super) is_protected: Option<bool>,
     /// `--client-cert-auth`.
     pub(super) trusts_certificates: bool,
     /// The plaintext port and the TLS port; -1 for a port that is not configured.

@@ -29,6 +29,7 @@ use quorate_zookeeper::{
 
 use super::connection::Connection;
 use super::remedies;
+use super::rights::Login;
 use super::sasl::Exchange;
 use super::server::ZooKeeperApi;
 use super::service::{ConnectionStatistics, ConnectionStatus, Rejection, ZooKeeperConnection};
@@ -82,6 +83,7 @@ pub(super) struct Session {
     pub(super) client: Client,
     pub(super) link: ZooKeeperConnection,
     pub(super) caller: Caller,
+    pub(super) login: Login,
     pub(super) sasl: Option<Exchange>,
     timeout: Duration,
     /// Requests that have arrived and are not executed yet. The last one arrived at `arrived_at`.
@@ -120,6 +122,7 @@ impl Session {
             api,
             link,
             caller: Caller { session: grant.session, epoch: grant.epoch, ids, rules },
+            login: Login::NONE,
             sasl: None,
             timeout: Duration::from_millis(grant.timeout_ms.unsigned_abs().into()),
             frames: VecDeque::new(),
@@ -137,6 +140,7 @@ impl Session {
         loop {
             time_slice::yield_if_over().await;
             self.take_frames(connection)?;
+            self.renew_rights(connection).await?;
             connection.charge(self.memory_bytes());
             // Send events only while the client keeps reading. Otherwise they stay in their queue, which is bounded.
             if self.frames.is_empty() && connection.unsent() <= OUTPUT_BYTES_MAX {
@@ -401,12 +405,7 @@ impl Session {
         let (header, request) = Request::decode(&frame).ok_or(End::Malformed)?;
         self.record_request(header.op, header.xid);
         match request {
-            // As in ZooKeeper, the connection is closed after this reply.
-            Ok(request) if self.needs_login(&request) => {
-                let result = Err(Code::SessionClosedRequireSasl);
-                Reply { zxid: 0, result }.encode(header.xid, &mut connection.output);
-                Ok(Next::Close)
-            }
+            Ok(request) if self.needs_login(&request) => self.refuse(connection, header.xid).await,
             // Writes get here only if they are refused.
             Ok(Request::Write(write)) => {
                 let checked = self.check_write(&write, frame.len());

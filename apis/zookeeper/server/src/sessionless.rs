@@ -9,12 +9,19 @@ use quorate_zookeeper::{Caller, Id};
 use ring::digest::{SHA256, digest};
 
 use super::jaas;
+use super::rights::Rights;
 use super::server::ZooKeeperApi;
 
 impl ZooKeeperApi {
     /// The caller for a client at `address` with a user name and a password, which are used for the schemes `digest`
-    /// and `sasl`. Returns `None` if the settings require a login that the client lacks.
-    pub fn caller(&self, address: IpAddr, login: Option<(&str, &str)>) -> Option<Caller> {
+    /// and `sasl`. `is_reader` says whether it is also a user of the cluster who may read [`KEYS`](crate::KEYS).
+    /// Returns `None` if the client lacks a login that it needs.
+    pub fn caller(
+        &self,
+        address: IpAddr,
+        login: Option<(&str, &str)>,
+        is_reader: bool,
+    ) -> Option<Caller> {
         let settings = &self.config.settings;
         let mut ids = vec![Id::new("ip", &address.to_string())];
         if let Some((user, password)) = login {
@@ -28,7 +35,9 @@ impl ZooKeeperApi {
             }
         }
         let caller = Caller { ids, rules: settings.rules, ..Caller::default() };
-        self.config.admits(&caller.ids).then_some(caller)
+        let of_user = if is_reader { Rights::Read } else { Rights::None };
+        let rights = self.config.rights(&caller.ids, of_user, self.member.access.is_auth_enabled());
+        (rights >= Rights::Read).then_some(caller)
     }
 
     fn is_sasl_password(&self, user: &str, password: &str) -> bool {

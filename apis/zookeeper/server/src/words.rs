@@ -32,9 +32,7 @@ pub(super) async fn answer(
         _ if !is_serving => return words::NOT_SERVING.to_owned(),
         _ => {}
     }
-    let config = &api.config;
-    let is_restricted = member.access.is_auth_enabled() || config.restricts_clients();
-    if matches!(word, "dump" | "wchc" | "wchp") && !is_known && is_restricted {
+    if matches!(word, "dump" | "wchc" | "wchp") && !is_known && api.hides_paths() {
         return words::refuse(word);
     }
     match word {

@@ -195,7 +195,7 @@ const AUTH: &[Flag] = &[
 #[rustfmt::skip]
 const MONITORING: &[Flag] = &[
     flag("enable-pprof", Bool, "false", NO_PROFILER, ""),
-    flag("metrics", Text, "basic", Works, "'basic', or 'extensive' for latency histograms of RPCs."),
+    flag("metrics", Text, "basic", Works, "'basic', or 'extensive' for latency histograms of RPCs and writes by user."),
     flag("listen-metrics-urls", Urls, "", Works, "Additional URLs for /metrics and health checks."),
 ];
 
@@ -266,7 +266,7 @@ const QUORATE: &[Flag] = &[
     flag("quorate-zookeeper-advertise-url", Text, "", Works, "URL of this member in /zookeeper/config, which Curator clients switch to."),
     flag("quorate-zookeeper-settings", Text, "", Works, "Settings of zoo.cfg, as maxSessionTimeout=60000,enforceQuota=true."),
     flag("quorate-zookeeper-config", Text, "", Works, "A zoo.cfg with the ports and settings for ZooKeeper clients."),
-    flag("quorate-zookeeper-protected-mode", Bool, "false", Works, "Refuse ZooKeeper clients on other hosts without a certificate or a login."),
+    flag("quorate-zookeeper-protected-mode", Bool, "true", Works, "Refuse ZooKeeper clients on other hosts without a certificate or a login. Unless it is set, only while authentication is enabled."),
     flag("quorate-zookeeper-quota-bytes", Int, "0", Works, "Maximum size of all znodes; 0 means --quota-backend-bytes, a negative number no limit."),
     flag("quorate-dynamodb-urls", Text, "", Works, "URLs to listen on for DynamoDB clients, as http://127.0.0.1:8000."),
     flag("quorate-dynamodb-protected-mode", Bool, "true", Works, "Refuse DynamoDB clients on other hosts while authentication is disabled."),

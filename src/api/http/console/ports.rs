@@ -6,9 +6,10 @@
 //! credentials.
 
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use quorate_base::config::{Config, Scheme, Url};
-use quorate_zookeeper::Caller;
+use quorate_zookeeper_server::ZooKeeperApi;
 
 use super::refusal::Refusal;
 
@@ -16,22 +17,18 @@ use super::refusal::Refusal;
 /// and the attribute names in a search of DynamoDB.
 const NAME_BYTES_MIN: usize = 1 << 20;
 
-/// Returns the identities of a ZooKeeper client, given its address and an optional user name and password; `None` if
-/// that client would be refused.
-type ZooKeeperCaller = dyn Fn(IpAddr, Option<(&str, &str)>) -> Option<Caller> + Send + Sync;
-
 /// The rules of the ports of all APIs besides etcd's.
 pub(crate) struct PortRules {
     pub(super) redis: ApiPort,
     pub(super) zookeeper: ApiPort,
     pub(super) dynamodb: ApiPort,
-    pub(super) zookeeper_caller: Box<ZooKeeperCaller>,
+    pub(super) zookeeper_api: Arc<ZooKeeperApi>,
     /// The length of the longest key or path that a page can list, and therefore has to accept.
     pub(super) name_bytes_max: usize,
 }
 
 impl PortRules {
-    pub(crate) fn new(config: &Config, zookeeper_caller: Box<ZooKeeperCaller>) -> PortRules {
+    pub(crate) fn new(config: &Config, zookeeper_api: Arc<ZooKeeperApi>) -> PortRules {
         let certifies = config.tls.clients.requires_client_certificate();
         let port = |api, urls: &[Url], is_protected, has_users| ApiPort {
             api,
@@ -47,10 +44,10 @@ impl PortRules {
         let Config { redis, zookeeper, dynamodb, .. } = config;
         PortRules {
             redis: port("Redis", &redis.listen_urls, redis.is_protected, true),
-            // `zookeeper_caller` applies the protected mode of ZooKeeper.
+            // `zookeeper_api` applies the protected mode of ZooKeeper, and the roles of the console's user.
             zookeeper: port("ZooKeeper", &zookeeper.listen_urls, false, false),
             dynamodb: port("DynamoDB", &dynamodb.listen_urls, dynamodb.is_protected, true),
-            zookeeper_caller,
+            zookeeper_api,
             name_bytes_max: NAME_BYTES_MIN
                 .max(config.max_request_bytes)
                 .max(zookeeper.settings.request_bytes_max),

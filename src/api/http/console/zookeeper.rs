@@ -1,11 +1,12 @@
 //! Znodes: their children page by page, the search in a subtree, and a znode's data, Stat and ACL. Also sessions.
 //!
 //! **Invariant:** znodes are read with ordinary ZooKeeper requests. ACLs are checked as if a client had connected from
-//! the browser's address and sent the given credentials. As on the ZooKeeper port, the roles of the console's user do
-//! not apply to znodes.
+//! the browser's address and sent the given credentials. As on the ZooKeeper port, the roles of the console's user
+//! decide only whether it is admitted.
 
-use quorate_state::Access;
+use quorate_state::{Access, Caller as User};
 use quorate_zookeeper::{Caller, Children, Code, Read, Response, SessionInfo, Stat, Tree};
+use quorate_zookeeper_server::KEYS;
 use quorate_zookeeper_server::service::ZooKeeperService;
 use serde::{Deserialize, Serialize};
 
@@ -160,11 +161,16 @@ impl From<Code> for Refusal {
 }
 
 /// The identities that the browser would have as a ZooKeeper client.
-fn caller(browser: &Browser<'_>, login: Option<&Login>) -> Result<Caller, Refusal> {
+async fn caller(browser: &Browser<'_>, login: Option<&Login>) -> Result<Caller, Refusal> {
     browser.rules.zookeeper.check(browser.origin)?;
     let login = login.map(|login| (&*login.user, &*login.password));
-    (browser.rules.zookeeper_caller)(browser.address, login).ok_or_else(|| {
-        Refusal::denied("This member requires ZooKeeper clients to log in with a valid password.")
+    let is_reader = *browser.client.caller() != User::Anonymous
+        && browser.member.access.permits(&browser.client, Access::Read(KEYS)).await.is_ok();
+    browser.rules.zookeeper_api.caller(browser.address, login, is_reader).ok_or_else(|| {
+        Refusal::denied(
+            "Znodes need a login: a user whose role has the prefix zookeeper/, or the ZooKeeper credentials that this \
+             member requires. See --quorate-zookeeper-protected-mode.",
+        )
     })
 }
 
@@ -254,7 +260,7 @@ pub(super) async fn children(
     browser: &Browser<'_>,
     request: ChildrenRequest,
 ) -> Result<Listing, Refusal> {
-    let caller = caller(browser, request.login.as_ref())?;
+    let caller = caller(browser, request.login.as_ref()).await?;
     let is_recursive = !request.search.is_empty();
     let search = Search::new(&request.search);
     let mut walk = Walk {
@@ -299,7 +305,7 @@ pub(super) async fn children(
 
 /// A znode with the beginning of its data.
 pub(super) async fn znode(browser: &Browser<'_>, request: ZnodeRequest) -> Result<Znode, Refusal> {
-    let caller = caller(browser, request.login.as_ref())?;
+    let caller = caller(browser, request.login.as_ref()).await?;
     let is_root = browser.member.access.permits(&browser.client, Access::Root).await.is_ok();
     let path = &*request.path;
     let read = |tree: &Tree| -> Result<Znode, Code> {
@@ -338,7 +344,7 @@ pub(super) async fn sessions(
     browser: &Browser<'_>,
     request: SessionsRequest,
 ) -> Result<Sessions, Refusal> {
-    caller(browser, request.login.as_ref())?;
+    caller(browser, request.login.as_ref()).await?;
     if browser.member.access.permits(&browser.client, Access::Root).await.is_err() {
         return Err(Refusal::denied("Only root may list sessions."));
     }

@@ -35,8 +35,6 @@ pub struct LocalZooKeeperState {
     pub(super) is_updating_config: AtomicBool,
     /// The number of checks for expired sessions since the last search for idle nodes.
     pub(super) checks: AtomicU32,
-    /// Whether this member has warned that the ZooKeeper port needs no login although authentication is enabled.
-    pub(super) has_warned: AtomicBool,
 }
 
 impl LocalZooKeeperState {

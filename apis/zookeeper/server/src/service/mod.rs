@@ -122,20 +122,6 @@ impl ZooKeeperService {
         Ok(())
     }
 
-    /// Logs a warning each time authentication becomes enabled while the ZooKeeper port needs no login. Authentication
-    /// does not protect that port.
-    fn warn_of_open_port(&self) {
-        let is_misleading = self.local.options.is_port_open && self.member.access.is_auth_enabled();
-        let has_warned = self.local.has_warned.swap(is_misleading, Relaxed);
-        if is_misleading && !has_warned {
-            tracing::warn!(
-                "authentication is enabled, but ZooKeeper clients need no login: users and roles do not apply to \
-                 znodes; set --quorate-zookeeper-protected-mode, or sessionRequireClientSASLAuth=true in \
-                 --quorate-zookeeper-settings"
-            );
-        }
-    }
-
     /// Delivers watch events to the connections of a worker thread. Never returns.
     pub(super) async fn deliver_events(self: Arc<Self>, worker: Arc<Worker>) {
         let connections = &self.local.workers[worker.id];

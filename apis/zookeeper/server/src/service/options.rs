@@ -13,8 +13,6 @@ pub struct ZooKeeperOptions {
     pub bytes_max: u64,
     /// `znode.container.checkIntervalMs`: how often the leader looks for idle containers and TTL nodes.
     pub node_check_interval: Duration,
-    /// Whether clients without credentials can use the ZooKeeper port.
-    pub is_port_open: bool,
 }
 
 impl Default for ZooKeeperOptions {
@@ -24,7 +22,6 @@ impl Default for ZooKeeperOptions {
             advertised_address: None,
             bytes_max: u64::MAX,
             node_check_interval: Duration::from_secs(60),
-            is_port_open: false,
         }
     }
 }

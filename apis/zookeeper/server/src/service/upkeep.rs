@@ -63,7 +63,6 @@ impl ZooKeeperService {
     /// Renews and expires sessions, deletes idle nodes, and disconnects clients while this member is not serving.
     /// Called several times per second.
     pub(crate) fn maintain(self: &Arc<Self>, client: &Client) {
-        self.warn_of_open_port();
         self.maintain_config(client);
         let now = clock::now();
         let local = &self.local;

@@ -25,8 +25,9 @@ pub struct ZooKeeperFlags {
     pub admin_urls: Vec<Url>,
     /// `--quorate-zookeeper-settings`.
     pub settings: ZooKeeperSettings,
-    /// `--quorate-zookeeper-protected-mode`: whether clients on other hosts have to authenticate.
-    pub is_protected: bool,
+    /// `--quorate-zookeeper-protected-mode`: whether clients on other hosts have to authenticate. `None` if it is not
+    /// set: then they have to while authentication is enabled.
+    pub is_protected: Option<bool>,
     /// `--quorate-zookeeper-quota-bytes`: if the tree exceeds this size, writes that make it larger are refused.
     pub bytes_max: u64,
 }
@@ -125,7 +126,8 @@ impl ZooKeeperFlags {
         let settings = ZooKeeperSettings::parse(&values.text("quorate-zookeeper-settings"));
         let settings = settings.map_err(ConfigError::ZooKeeperSettings)?;
         let admin_urls = if listen_urls.is_empty() { Vec::new() } else { settings.admin.urls()? };
-        let is_protected = values.bool("quorate-zookeeper-protected-mode");
+        let mode = "quorate-zookeeper-protected-mode";
+        let is_protected = values.is_given(mode).then(|| values.bool(mode));
         // Default to `--quota-backend-bytes`. That flag limited the size of the tree before release 0.4.0, so with this
         // default an existing tree still fits after an upgrade.
         let quota = values.int("quorate-zookeeper-quota-bytes");
@@ -142,17 +144,6 @@ impl ZooKeeperFlags {
             is_protected,
             bytes_max,
         })
-    }
-
-    /// Whether clients on other hosts can use the API without credentials. `requires_certificates` is set if TLS
-    /// clients need a certificate.
-    pub fn is_port_open(&self, requires_certificates: bool) -> bool {
-        // `ip` and `digest` verify nothing: every client has an address, and `digest` accepts any password.
-        let is_verified = |scheme: &&str| matches!(*scheme, "sasl" | "x509");
-        let needs_login =
-            self.settings.required_schemes().is_some_and(|all| all.iter().all(is_verified));
-        let is_open = |url: &Url| !(url.is_secure() && requires_certificates);
-        !self.is_protected && !needs_login && self.listen_urls.iter().any(is_open)
     }
 }
 
