@@ -111,6 +111,7 @@ pub(super) fn front_ends(config: &Config, workers: usize) -> FrontEnds {
     let dynamodb = DynamoDbOptions {
         bytes_max: config.dynamodb.memory_bytes_max,
         stream_bytes_max: config.dynamodb.stream_bytes_max,
+        is_encrypted_and_backed_up: config.dynamodb.is_encrypted_and_backed_up,
     };
     crate::api::front_ends(zookeeper, dynamodb, workers)
 }

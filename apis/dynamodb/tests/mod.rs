@@ -586,3 +586,53 @@ async fn many_paths_into_long_lists_take_no_longer_than_one() {
     }
     assert!(spent[1] < 30 * spent[0], "{spent:?}");
 }
+
+#[tokio::test]
+async fn encryption_and_recovery_are_claimed_only_with_their_flag() {
+    const FLAG: &str = "--quorate-dynamodb-encrypted-and-backed-up";
+    let encrypt =
+        |is_enabled| json!({"TableName": "plain", "SSESpecification": {"Enabled": is_enabled}});
+    let recover = |is_enabled| {
+        let recovery = json!({"PointInTimeRecoveryEnabled": is_enabled});
+        json!({"TableName": "plain", "PointInTimeRecoverySpecification": recovery})
+    };
+    let mut create = table("secret");
+    create["SSESpecification"] = json!({"KMSMasterKeyId": "key"});
+    let enabling = [
+        ("CreateTable", create),
+        ("UpdateTable", encrypt(true)),
+        ("UpdateContinuousBackups", recover(true)),
+    ];
+    let claims = async |client: &mut DynamoDb| {
+        let named = json!({"TableName": "plain"});
+        let throughput =
+            json!({"TableName": "plain", "WarmThroughput": {"ReadUnitsPerSecond": 20_000}});
+        [
+            client.call("DescribeTable", &named).await,
+            client.call("UpdateTable", &throughput).await,
+            client.call("DescribeContinuousBackups", &named).await,
+        ]
+        .map(|response| response.unwrap().to_string().contains("ENABLED"))
+    };
+
+    let mut member = Server::start_alone_with(&program_under_test(), &[URL_FLAG, FLAG]);
+    let mut client = DynamoDb::to(&member).await;
+    client.call("CreateTable", &table("plain")).await.unwrap();
+    for (operation, request) in &enabling {
+        client.call(operation, request).await.unwrap();
+    }
+    assert_eq!(claims(&mut client).await, [true; 3]);
+
+    member.kill().await;
+    member.restart_with(&[URL_FLAG]);
+    member.until_ready().await;
+    let mut client = DynamoDb::to(&member).await;
+    assert_eq!(claims(&mut client).await, [false; 3]);
+    for (operation, request) in &enabling {
+        let response = client.send(operation, request.to_string().as_bytes(), "").await.unwrap();
+        let text = String::from_utf8(response.body).unwrap();
+        assert!(text.contains("ValidationException") && text.contains(FLAG), "{operation}: {text}");
+    }
+    client.call("UpdateTable", &encrypt(false)).await.unwrap();
+    client.call("UpdateContinuousBackups", &recover(false)).await.unwrap();
+}

@@ -193,13 +193,22 @@ impl DynamoDbApi {
         let client = client.with_address(head.extensions.get().map(SocketAddr::ip));
         let source =
             self.service.has_audit_log().then(|| (operation(head).to_owned(), body.clone()));
+        let call = self.service.new_call();
         let request = if is_inline(body.len()) {
-            parse(head, body, is_secure, secret.as_deref(), &self.signing_keys)?
+            parse(
+                head,
+                body,
+                is_secure,
+                secret.as_deref().map(|it| (it, &*self.signing_keys)),
+                call,
+            )?
         } else {
             let head = head.clone();
             let keys = Arc::clone(&self.signing_keys);
-            offload(body.len(), move || parse(&head, body, is_secure, secret.as_deref(), &keys))
-                .await?
+            offload(body.len(), move || {
+                parse(&head, body, is_secure, secret.as_deref().map(|it| (it, &*keys)), call)
+            })
+            .await?
         };
         self.service.call_audited(&client, &request, source, memory).await.map_err(to_aws_error)
     }
@@ -260,15 +269,15 @@ fn parse(
     head: &Parts,
     body: Bytes,
     is_secure: bool,
-    secret: Option<&str>,
-    signing_keys: &SigningKeys,
+    secret: Option<(&str, &SigningKeys)>,
+    call: Call<'_>,
 ) -> Result<Request, Error> {
     let headers = headers(head);
     let header = |name| headers.iter().find(|(other, _)| *other == name).map(|(_, it)| *it);
     let signed =
         SignedRequest { body: &body, is_encrypted: is_secure, ..signed_request(head, &headers) };
     let signature = Signature::parse(&signed);
-    if let Some(secret) = secret {
+    if let Some((secret, signing_keys)) = secret {
         let signature = signature.as_ref().map_err(Clone::clone)?;
         signing_keys.verify(&signed, signature, secret, clock::unix_ms() / 1000)?;
     }
@@ -282,7 +291,7 @@ fn parse(
         host: header("host").unwrap_or_default(),
         invocation: INVOCATION_HEADERS.into_iter().find_map(header),
         attempt: ATTEMPT_HEADERS.into_iter().find_map(header),
-        unix_ms: clock::unix_ms(),
+        ..call
     })
 }
 

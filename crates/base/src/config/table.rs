@@ -270,6 +270,7 @@ const QUORATE: &[Flag] = &[
     flag("quorate-zookeeper-quota-bytes", Int, "0", Works, "Maximum size of all znodes; 0 means --quota-backend-bytes, a negative number no limit."),
     flag("quorate-dynamodb-urls", Text, "", Works, "URLs to listen on for DynamoDB clients, as http://127.0.0.1:8000."),
     flag("quorate-dynamodb-protected-mode", Bool, "true", Works, "Refuse DynamoDB clients on other hosts while authentication is disabled."),
+    flag("quorate-dynamodb-encrypted-and-backed-up", Bool, "false", Works, "Declare that the disks are encrypted and a continuous backup runs, so that DynamoDB tables may report encryption and point-in-time recovery."),
     flag("quorate-dynamodb-memory-bytes", Uint, "2147483648", Works, "Memory limit for DynamoDB tables."),
     flag("quorate-dynamodb-stream-bytes", Uint, "0", Works, "Maximum size of DynamoDB streams; 0 means that only the disk limits it."),
     flag("quorate-preferred-leaders", Text, "", Works, "Names of the members that should lead while they are healthy, as m1,m2."),

@@ -10,7 +10,6 @@ use quorate_proto::quorate::operate::{
     CreateAccessKeyResponse, DeleteAccessKeyRequest, DeleteAccessKeyResponse,
     ListAccessKeysRequest, ListAccessKeysResponse,
 };
-use quorate_tasks::clock;
 
 use crate::api::etcd::Api;
 
@@ -55,10 +54,10 @@ impl Api {
         let source = DynamoDbService::of(&self.member)
             .has_audit_log()
             .then(|| (operation.clone(), parameters.clone()));
-        let unix_ms = clock::unix_ms();
+        let call = DynamoDbService::of(&self.member).new_call();
         let parsed = grpc::offload(parameters.len(), move || {
             let body = &parameters;
-            Request::parse(&Call { operation: &operation, body, unix_ms, ..Call::default() })
+            Request::parse(&Call { operation: &operation, body, ..call })
         });
         let request = parsed.await.map_err(|refusal| status(refusal.into()))?;
         let result = DynamoDbService::of(&self.member)

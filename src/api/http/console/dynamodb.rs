@@ -5,7 +5,6 @@
 use quorate_base::memory::Charge;
 use quorate_dynamodb::{Call, Error, ErrorKind, Request};
 use quorate_dynamodb_server::service::{DynamoDbError, DynamoDbService};
-use quorate_tasks::clock;
 
 use super::browser::Browser;
 use super::refusal::Refusal;
@@ -39,13 +38,11 @@ pub(super) async fn read(
             OPERATIONS.join(", ")
         )));
     }
-    let unix_ms = clock::unix_ms();
-    let call = Call { operation, body, region: "us-east-1", unix_ms, ..Call::default() };
+    let service = DynamoDbService::of(browser.member);
+    let call = Call { operation, body, region: "us-east-1", ..service.new_call() };
     let request = Request::parse(&call)?;
-    DynamoDbService::of(browser.member).call(&browser.client, &request, memory).await.map_err(
-        |error| match error {
-            DynamoDbError::Refused(refusal) => (*refusal).into(),
-            DynamoDbError::Failed(error) => error.into(),
-        },
-    )
+    service.call(&browser.client, &request, memory).await.map_err(|error| match error {
+        DynamoDbError::Refused(refusal) => (*refusal).into(),
+        DynamoDbError::Failed(error) => error.into(),
+    })
 }

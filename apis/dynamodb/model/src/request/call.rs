@@ -25,6 +25,9 @@ pub struct Call<'a> {
     pub attempt: Option<&'a str>,
     /// The wall clock.
     pub unix_ms: u64,
+    /// Whether the operator has declared that disks and backups provide encryption and point-in-time recovery.
+    /// Otherwise neither can be enabled, and both are reported as disabled, whatever a table has stored.
+    pub is_encrypted_and_backed_up: bool,
 }
 
 impl Call<'_> {

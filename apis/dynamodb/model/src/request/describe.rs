@@ -26,8 +26,15 @@ pub(crate) fn stream_arn(region: &str, table: &str, stream: &StreamDefinition) -
     format!("{}/stream/{}", arn(region, table), label(stream))
 }
 
-/// Appends the description of a table whose status is `status`.
-pub(crate) fn put_table(out: &mut Vec<u8>, table: &Summary, region: &str, status: &str) {
+/// Appends the description of a table whose status is `status`. Its encryption is reported only if the disks are
+/// encrypted.
+pub(crate) fn put_table(
+    out: &mut Vec<u8>,
+    table: &Summary,
+    region: &str,
+    status: &str,
+    is_encrypted: bool,
+) {
     let definition = &table.definition;
     let arn = arn(region, &definition.name);
     let mut object = Object::new(out);
@@ -42,7 +49,9 @@ pub(crate) fn put_table(out: &mut Vec<u8>, table: &Summary, region: &str, status
     put_definitions(&mut object, table);
     put_throughput(&mut object, definition.throughput);
     put_units(&mut object, &definition.settings, WHOLE_TABLE);
-    put_encryption(&mut object, &definition.settings, region);
+    if is_encrypted {
+        put_encryption(&mut object, &definition.settings, region);
+    }
     if definition.throughput.is_none() {
         let mut billing = object.object("BillingModeSummary");
         billing.text("BillingMode", "PAY_PER_REQUEST");

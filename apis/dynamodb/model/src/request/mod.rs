@@ -156,13 +156,26 @@ impl Request {
     /// # Errors
     /// When the request is invalid.
     pub fn parse(call: &Call<'_>) -> Result<Request, Error> {
+        let request = Request::parse_operation(call)?;
+        if !call.is_encrypted_and_backed_up
+            && let Request::Write(Write(
+                Writing::Table(body, _) | Writing::TableUpdate { body, .. },
+            )) = &request
+        {
+            nominal::refuse_protection(body)?;
+        }
+        Ok(request)
+    }
+
+    fn parse_operation(call: &Call<'_>) -> Result<Request, Error> {
         let tape = Tape::parse(call.body)?;
         let mut fields = Fields::new(tape.root())?;
         let read = |reading| Ok(Request::Read(Read(Arc::new(reading))));
         let write = |writing| Ok(Request::Write(Write(writing)));
         let question = |question| read(Reading::Question(question));
-        let table = |status: &'static str| Reply::Table { status, region: call.region.to_owned() };
-        let mut named = |question: fn(String) -> Question| {
+        let is_encrypted @ is_backed_up = call.is_encrypted_and_backed_up;
+        let table = |status| Reply::Table { status, region: call.region.to_owned(), is_encrypted };
+        let mut named = |question: &dyn Fn(String) -> Question| {
             let name = fields.table(1)?;
             fields.check()?;
             read(Reading::Question(question(name)))
@@ -201,15 +214,14 @@ impl Request {
                 write(Writing::Table(nominal::update_backups(fields)?, Reply::Backups))
             }
             "ListTables" => question(Question::list_tables(fields)?),
-            "DescribeTable" => {
-                let table = fields.table(1)?;
-                let region = call.region.to_owned();
-                fields.check()?;
-                question(Question::DescribeTable { table, region })
-            }
-            "DescribeTimeToLive" => named(|table| Question::DescribeTimeToLive { table }),
+            "DescribeTable" => named(&|table| Question::DescribeTable {
+                table,
+                region: call.region.to_owned(),
+                is_encrypted,
+            }),
+            "DescribeTimeToLive" => named(&|table| Question::DescribeTimeToLive { table }),
             "DescribeContinuousBackups" => {
-                named(|table| Question::DescribeContinuousBackups { table })
+                named(&|table| Question::DescribeContinuousBackups { table, is_backed_up })
             }
             "ListTagsOfResource" => {
                 question(Question::ListTags { arn: settings::resource(&mut fields)? })

@@ -1,5 +1,5 @@
 //! Reads and reports the settings that have no effect: warm and on-demand throughput, encryption, and point-in-time
-//! recovery.
+//! recovery. The last two promise safety, so they count only if the operator provides them by other means.
 
 use super::fields::Fields;
 use crate::error::{Error, ErrorKind};
@@ -85,14 +85,30 @@ pub(super) fn update_backups(mut fields: Fields<'_>) -> Result<Body, Error> {
     Ok(Body::UpdateTable { table, update: TableUpdate { settings, ..TableUpdate::default() } })
 }
 
+/// Refuses a command that enables encryption or point-in-time recovery.
+pub(super) fn refuse_protection(body: &Body) -> Result<(), Error> {
+    let (feature, remedy) = match body.settings() {
+        Some(settings) if settings.enabled_kms_key().is_some() => {
+            ("Encryption", "Encrypt the members' disks")
+        }
+        Some(settings) if settings.enabled_recovery_days().is_some() => {
+            ("Point-in-time recovery", "Run a continuous backup of the cluster")
+        }
+        _ => return Ok(()),
+    };
+    Err(Error::validation(format!(
+        "{feature} is not available for single tables. {remedy}. Once there are both encrypted disks and a continuous \
+         backup, start all members with --quorate-dynamodb-encrypted-and-backed-up to accept this setting"
+    )))
+}
+
 /// The error of the operations on backups for an unknown table.
 pub(super) fn table_not_found(table: &str) -> Error {
     Error::new(ErrorKind::TableNotFound, format!("Table not found: {table}"))
 }
 
-/// Appends `ContinuousBackupsDescription`. It has no restorable times, because nothing can be restored.
-pub(super) fn put_backups(body: &mut Object<'_>, settings: &Settings) {
-    let days = settings.enabled_recovery_days();
+/// Appends `ContinuousBackupsDescription`. It has no restorable times, because no table can be restored alone.
+pub(super) fn put_backups(body: &mut Object<'_>, days: Option<u64>) {
     let status = if days.is_some() { "ENABLED" } else { "DISABLED" };
     let mut backups = body.object("ContinuousBackupsDescription");
     backups.text("ContinuousBackupsStatus", status);

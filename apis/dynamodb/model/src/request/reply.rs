@@ -27,7 +27,7 @@ pub(crate) enum Reply {
     /// ExecuteTransaction, with the reply to the equivalent TransactWriteItems.
     Statements(Box<Reply>),
     /// `TableDescription`, with this status.
-    Table { status: &'static str, region: String },
+    Table { status: &'static str, region: String, is_encrypted: bool },
     /// UpdateTimeToLive.
     Expiry { attribute: String, is_enabled: bool },
     /// UpdateContinuousBackups.
@@ -99,9 +99,15 @@ impl Reply {
                     });
                 }
             }
-            Reply::Table { status, region } => {
+            Reply::Table { status, region, is_encrypted } => {
                 if let Done::Table(table) = done {
-                    put_table(body.member("TableDescription"), table, region, status);
+                    put_table(
+                        body.member("TableDescription"),
+                        table,
+                        region,
+                        status,
+                        *is_encrypted,
+                    );
                 }
             }
             Reply::Expiry { attribute, is_enabled } => {
@@ -112,7 +118,7 @@ impl Reply {
             }
             Reply::Backups => {
                 if let Done::Table(table) = done {
-                    put_backups(body, &table.definition.settings);
+                    put_backups(body, table.definition.settings.enabled_recovery_days());
                 }
             }
             Reply::Empty | Reply::Nothing => {}

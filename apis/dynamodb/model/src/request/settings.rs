@@ -24,12 +24,14 @@ pub(crate) enum Question {
     DescribeTable {
         table: String,
         region: String,
+        is_encrypted: bool,
     },
     DescribeTimeToLive {
         table: String,
     },
     DescribeContinuousBackups {
         table: String,
+        is_backed_up: bool,
     },
     ListTags {
         arn: String,
@@ -59,7 +61,7 @@ impl Question {
         match self {
             Question::DescribeTable { table, .. }
             | Question::DescribeTimeToLive { table }
-            | Question::DescribeContinuousBackups { table } => Some(table),
+            | Question::DescribeContinuousBackups { table, .. } => Some(table),
             Question::ListTags { arn } => Some(table_of_arn(arn)),
             Question::ListTables { .. }
             | Question::DescribeLimits
@@ -80,9 +82,9 @@ impl Question {
                     body.text("LastEvaluatedTableName", last);
                 }
             }
-            Question::DescribeTable { table, region } => {
+            Question::DescribeTable { table, region, is_encrypted } => {
                 let summary = Summary::new(find(table)?);
-                put_table(body.member("Table"), &summary, region, "ACTIVE");
+                put_table(body.member("Table"), &summary, region, "ACTIVE", *is_encrypted);
             }
             Question::DescribeTimeToLive { table } => {
                 let expiry = find(table)?.expiry().map(|(_, attribute)| attribute);
@@ -92,9 +94,10 @@ impl Question {
                 expiry.into_iter().for_each(|attribute| inner.text("AttributeName", attribute));
                 inner.end();
             }
-            Question::DescribeContinuousBackups { table } => {
+            Question::DescribeContinuousBackups { table, is_backed_up } => {
                 let found = tables.table(table).ok_or_else(|| table_not_found(table))?;
-                put_backups(&mut body, &found.definition.settings);
+                let days = found.definition.settings.enabled_recovery_days();
+                put_backups(&mut body, days.filter(|_| *is_backed_up));
             }
             Question::ListTags { arn } => put_tags(&mut body, arn, tables)?,
             Question::DescribeLimits => {

@@ -477,7 +477,7 @@ impl Body {
     }
 
     /// The settings that the command specifies for a table.
-    pub(super) fn settings(&self) -> Option<&Settings> {
+    pub(crate) fn settings(&self) -> Option<&Settings> {
         match self {
             Body::CreateTable { definition, .. } => Some(&definition.settings),
             Body::UpdateTable { update, .. } => Some(&update.settings),

@@ -1,5 +1,5 @@
 //! What a server has to know about a command before it proposes the command: whether the cluster's feature level
-//! allows it, and whether the operator should be warned.
+//! allows it.
 
 use super::command::{Body, Command};
 use super::definition::SecondaryIndex;
@@ -31,13 +31,5 @@ impl Command {
         Err(Error::validation(format!(
             "{feature} needs feature level 3: all members of the cluster have to run Quorate 0.4 or later"
         )))
-    }
-
-    /// The table for which the command enables encryption or point-in-time recovery. Neither setting has an effect.
-    pub fn table_with_nominal_protection(&self) -> Option<&str> {
-        let settings = self.body.settings()?;
-        let is_enabled =
-            settings.enabled_kms_key().is_some() || settings.enabled_recovery_days().is_some();
-        self.body.table().filter(|_| is_enabled)
     }
 }

@@ -226,6 +226,7 @@ impl Cluster {
             invocation: attempt.map(|(call, _)| call),
             attempt: attempt.map(|(_, number)| number),
             unix_ms: self.now_ms,
+            is_encrypted_and_backed_up: true,
         })
     }
 

@@ -35,10 +35,16 @@ pub struct DynamoDbOptions {
     pub bytes_max: u64,
     /// `--quorate-dynamodb-stream-bytes`: above this size of all streams, old changes are removed.
     pub stream_bytes_max: u64,
+    /// `--quorate-dynamodb-encrypted-and-backed-up`.
+    pub is_encrypted_and_backed_up: bool,
 }
 
 impl Default for DynamoDbOptions {
     fn default() -> Self {
-        DynamoDbOptions { bytes_max: u64::MAX, stream_bytes_max: u64::MAX }
+        DynamoDbOptions {
+            bytes_max: u64::MAX,
+            stream_bytes_max: u64::MAX,
+            is_encrypted_and_backed_up: false,
+        }
     }
 }

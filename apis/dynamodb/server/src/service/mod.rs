@@ -30,13 +30,14 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use quorate_base::memory::Charge;
 use quorate_dynamodb::{
-    Access, Command, Envelope, Error as Refusal, ErrorKind, Outcome, Read, ReadChanges, Request,
-    Responder, StatementBatch, Totals, Write,
+    Access, Call, Command, Envelope, Error as Refusal, ErrorKind, Outcome, Read, ReadChanges,
+    Request, Responder, StatementBatch, Totals, Write,
 };
 use quorate_member::{Client, Error, Member, StorageError, run_blocking, run_blocking_with};
 use quorate_proto::quorate::command::command::Body;
 use quorate_raft::Node;
 use quorate_state::{self as state, Response, State};
+use quorate_tasks::clock;
 
 /// A response is encoded on a blocking thread if that takes more than this many bytes of searching or writing. On the
 /// worker thread, so much work would delay other clients for longer than a millisecond.
@@ -69,6 +70,12 @@ impl DynamoDbService {
         let node = Arc::clone(member.node());
         let local = member.front_end();
         Arc::new(DynamoDbService { member: Arc::clone(member), node, local })
+    }
+
+    /// The parts of a call that this member supplies: the time, and its settings.
+    pub fn new_call(&self) -> Call<'static> {
+        let is_encrypted_and_backed_up = self.local.options.is_encrypted_and_backed_up;
+        Call { unix_ms: clock::unix_ms(), is_encrypted_and_backed_up, ..Call::default() }
     }
 
     /// The counters behind the metrics.
@@ -118,14 +125,10 @@ impl DynamoDbService {
         self.check_room(write, envelope)?;
         let call = WriteCall { client, accesses, write, envelope };
         let (command, responder) = self.prepare(&call).await?;
-        let unprotected = command.table_with_nominal_protection().map(str::to_owned);
         let outcome = match self.execute(&call, command).await {
             Err(DynamoDbError::Refused(refusal)) => return Err(write.refusal(*refusal).into()),
             result => result?,
         };
-        if let Some(table) = unprotected {
-            tracing::warn!(%table, "a client enabled encryption or point-in-time recovery for a DynamoDB table, but these settings have no effect");
-        }
         Ok((responder, outcome))
     }
 

@@ -11,6 +11,8 @@ pub struct DynamoDbFlags {
     pub listen_urls: Vec<Url>,
     /// `--quorate-dynamodb-protected-mode`: whether clients on other hosts have to authenticate.
     pub is_protected: bool,
+    /// `--quorate-dynamodb-encrypted-and-backed-up`: whether tables may report encryption and point-in-time recovery.
+    pub is_encrypted_and_backed_up: bool,
     /// `--quorate-dynamodb-memory-bytes`: if the tables exceed this size, requests that add data are refused.
     pub memory_bytes_max: u64,
     /// `--quorate-dynamodb-stream-bytes`: if all streams together exceed this size, old changes are removed.
@@ -24,6 +26,7 @@ impl DynamoDbFlags {
         Ok(DynamoDbFlags {
             listen_urls: listen_urls.map_err(ConfigError::DynamoDbUrls)?,
             is_protected: values.bool("quorate-dynamodb-protected-mode"),
+            is_encrypted_and_backed_up: values.bool("quorate-dynamodb-encrypted-and-backed-up"),
             memory_bytes_max: values.uint("quorate-dynamodb-memory-bytes"),
             stream_bytes_max: crate::config::nonzero(
                 values.uint("quorate-dynamodb-stream-bytes"),
