@@ -48,6 +48,12 @@ test("an export beyond the limits points to quoratectl", async (context) => {
   await assert.rejects(exportRange(RANGE, "json", ignore, running), /32 MiB.*quoratectl export/);
 });
 
+test("a review refuses a key with a lease", async (context) => {
+  serve(context, () => ({ responses: [{ response_range: { kvs: [{ lease: "5" }] } }] }));
+  const entries = new Map([["a", "new"]]) as Map<Bytes, Bytes>;
+  await assert.rejects(compare(entries, [grant("READWRITE", "a", "z")], ignore, running), /a has a lease/);
+});
+
 test("a review counts keys, and needs write permission only for those that change", async (context) => {
   const found = (value: string) => ({ response_range: { kvs: [{ value: btoa(value), mod_revision: "4" }] } });
   serve(context, () => ({ responses: [found(""), found("old"), { response_range: {} }] }));

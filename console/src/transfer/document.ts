@@ -60,7 +60,9 @@ function yamlValue(value: Bytes): string {
 
 function yamlEntry(key: Bytes, value: Bytes): string {
   const text = toText(key);
-  const name = text === undefined ? `!!binary "${toBase64(key)}"` : isPlain(text) ? text : quoted(text);
+  // Without quotes, `a=b: c` is also a line of a `.env` file.
+  const isBare = text !== undefined && isPlain(text) && !text.includes("=");
+  const name = text === undefined ? `!!binary "${toBase64(key)}"` : isBare ? text : quoted(text);
   const isLong = fromText(name).length > PLAIN_KEY_BYTES_MAX;
   return `${isLong ? `? ${name}\n` : name}: ${yamlValue(value)}\n`;
 }

@@ -101,6 +101,10 @@ export async function compare(
     stop.throwIfAborted();
     for (const [at, put] of batch.entries()) {
       const old = responses[at]?.response_range?.kvs?.map(pair)[0];
+      if (old?.lease) {
+        const reason = "has a lease, so its value would vanish. Delete the key first";
+        throw new Error(`${abbreviated(put.key)} ${reason}, or use quoratectl import --keep-leases.`);
+      }
       if (old?.value === put.value) {
         plan.unchanged += 1;
         kept.push({ key: put.key, value: EMPTY, seen: old.modRevision });
@@ -127,7 +131,7 @@ export interface Outcome {
   reason?: string;
 }
 
-/** Writes `batch` unless one of its keys, or of as many `kept` ones as fit, has changed. Keys keep their leases. */
+/** Writes `batch` unless one of its keys, or of as many `kept` ones as fit, has changed. */
 async function write(batch: Put[], kept: Put[], { isBulk, isGuarded }: Plan): Promise<boolean> {
   const [compared = []] = batches([...batch, ...kept], isBulk || isGuarded);
   if (isBulk || isGuarded) {

@@ -91,7 +91,7 @@ export function Review({ scope, target, close }: ReviewProps) {
   useLayoutEffect(() => box.current?.focus(), [step.name]);
 
   const plan = "plan" in step ? step.plan : undefined;
-  const isAsking = step.name === "review" && step.plan.count > 0;
+  const isAsking = step.name === "review" && step.plan.count > 0 && step.plan.siblings.length === 0;
   const goal = "revision" in target ? `revision ${count(target.revision)}` : time(target.timeMs);
   const onKeyDown = (event: KeyboardEvent) => event.key === "Escape" && step.name !== "applying" && close();
   return (
@@ -107,8 +107,8 @@ export function Review({ scope, target, close }: ReviewProps) {
       {plan && <PlanView plan={plan} />}
       {plan?.siblings[0] && (
         <p role="alert" class="error">
-          This includes {plural(plan.siblings.length, "key")} outside {abbreviated(scope.key)}/, such as{" "}
-          {abbreviated(plan.siblings[0])}, because the prefix does not end with a slash.
+          Refused: this includes {plural(plan.siblings.length, "key")} outside {abbreviated(scope.key)}/, such
+          as {abbreviated(plan.siblings[0])}, because the prefix does not end with a slash.
         </p>
       )}
       <p class="buttons">
