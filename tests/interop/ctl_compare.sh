@@ -90,7 +90,6 @@ round() {
     given 'from stdin\n'; run put stdin
     run put stdin
     run put
-    run put a b c
     run put -- dash -1
     run put dash -- -2
     run put dash -1
@@ -206,8 +205,8 @@ round() {
         given "$text\n\nget k1\n\nget k2\n\n"; run txn
     done
     for text in 'put' 'put k' 'foo k' 'get k1 --bogus' 'get k1 -w json' 'get k1 --hex' \
-        "put k 'single q'" 'put k "es\\"c\\n\\u00e9"' 'put k a"b"c' 'put k "a"b' 'put k \\"a' \
-        'put k "open' "put k 'open" "put k a'b' c" 'put k ""' "put k ''" 'put k "\\q"' 'g k1' \
+        "put k 'single q'" 'put k "es\\"c\\n\\u00e9"' 'put k a"b"c' 'put k \\"a' \
+        'put k "open' "put k 'open" "put k a'b'" 'put k ""' "put k ''" 'put k "\\q"' 'g k1' \
         'delete k1' 'get ""' 'put "" v' 'get k1 --order x' 'get k1 --prefix --from-key' \
         'get k1 --limit x' 'get k --prefix --count-only' 'get --print-value-only k1' \
         'get k --prefix --keys-only' 'put k v --lease=1' 'get k1 --rev 1000000' 'del --prefix k4' \

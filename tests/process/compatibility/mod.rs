@@ -1,6 +1,5 @@
 //! Compatibility with the data, messages and interfaces of earlier releases.
 
-mod import_files;
 mod interface;
 mod platforms;
 mod releases;

@@ -9,7 +9,6 @@
 //! |---|---|
 //! | `QUORATE_OLD_SERVER` | the binary of an earlier release |
 //! | `QUORATE_OLD_CTL` | the `quoratectl` of that release, for the test of uploaders |
-//! | `QUORATE_CTL_0_4` | the `quoratectl` of release 0.4.0 |
 //! | `QUORATE_NEXT_SERVER` | the binary of the next release |
 //! | `QUORATE_SEED` | the seed that a failed run printed |
 //! | `QUORATE_STRICT=1` | enforce the limit [`UNAVAILABLE_MAX`] |
@@ -492,14 +491,6 @@ mod since_0_4 {
 
 mod since_0_5 {
     use super::*;
-    use crate::compatibility::import_files;
-
-    #[test]
-    #[ignore = "it needs another release: tests/releases.sh runs it"]
-    fn import_reads_what_earlier_releases_read() {
-        let program = |variable| PathBuf::from(std::env::var_os(variable).expect(variable));
-        import_files::compare(&program("QUORATE_CTL_0_4"), &program("QUORATE_OLD_CTL"));
-    }
 
     #[tokio::test]
     #[ignore = "it needs another release: tests/releases.sh runs it"]

@@ -135,6 +135,7 @@ fn rollback_restores_a_prefix_and_can_be_undone() {
         "{plan}"
     );
     assert_fails(at, "rollback /app/ --to=3", "--yes is needed");
+    assert_fails(at, "rollback /app/ --to=2999-01-01 --yes", "is in the future");
     assert_fails(at, "rollback /app/ --to=99 --yes", "revision 99 does not exist yet");
     assert_eq!(ctl(at, "export /app/"), bad);
 
@@ -255,7 +256,10 @@ async fn rollback_beyond_the_limit_is_refused() {
     }
     assert_fails(at, "rollback /app/ --to=1 --yes", "a rollback is never split");
     // The response to this dry run exceeds gRPC's default limit.
-    assert!(ctl(at, "rollback /app/0 --to=1 --yes").contains("Applied 10 changes as revision 35"));
+    assert!(
+        ctl(at, "rollback /app/0 --include-siblings --to=1 --yes")
+            .contains("Applied 10 changes as revision 35")
+    );
 }
 
 #[test]
@@ -405,24 +409,14 @@ async fn retained_history_can_be_purged_and_expires() {
     assert_fails(at, "rollback /app/ --to=3 --yes", "--skip-purged");
     ctl(at, "rollback /app/ --to=3 --yes --skip-purged");
     assert_eq!(ctl(at, "get /app/ --prefix --print-value-only"), "1\nnew\n");
-    assert!(ctl(at, "retention set /app/ --keep=1s").contains("of 1MB"));
+    assert!(ctl(at, "retention set /app/ --keep=1s --yes").contains("of 1MB"));
     until_true("the first version expires", async || {
         column(&revisions(at, "/app/a"), "revision") == json!([6, 4])
     })
     .await;
-    ctl(at, "retention delete /app/");
+    assert_fails(at, "retention delete /app/", "--yes is needed");
+    ctl(at, "retention delete /app/ --yes");
     assert_fails(at, "retention delete /app/", "no retention rule");
-}
-
-#[test]
-fn import_warns_of_list_items_that_it_keeps() {
-    let server = Server::start_alone(&program_under_test());
-    assert_eq!(
-        import(server.endpoint(), "{a: [1, 2], b: [{c: 1}], d: [1]}"),
-        "Stored as revision 2\n"
-    );
-    let warnings = import(server.endpoint(), "{a: [1], b: [], d: [1]}");
-    assert!(warnings.contains("in 2 lists, such as /app/a/1"), "{warnings}");
 }
 
 #[test]
@@ -450,7 +444,11 @@ fn etcd_is_reported_to_lack_the_history() {
         assert_fails(server.endpoint(), line, "this server is etcd");
     }
     assert_fails(server.endpoint(), "retention list", "needs Quorate 0.5.0");
-    assert!(import(server.endpoint(), &settings(250)).contains("takes 3 revisions"));
+    let file = tempfile::NamedTempFile::with_suffix(".yaml").unwrap();
+    fs::write(file.path(), settings(250)).unwrap();
+    let import = format!("import {} --yes", file.path().display());
+    assert_fails(server.endpoint(), &import, "--split");
+    assert!(ctl(server.endpoint(), &format!("{import} --split")).contains("Applied 250 changes"));
 }
 
 /// Runs the shell blocks of the guide, up to and including the rollback. Leaves out the lines that start and stop

@@ -157,7 +157,7 @@ fn exported_keys_are_edited_compared_and_imported() {
 
 #[test]
 #[ignore = "slow"]
-fn prefix_without_a_slash_spares_siblings_or_warns() {
+fn prefix_without_a_slash_spares_siblings_or_is_refused() {
     let server = Server::start_alone(&program_under_test());
     let run = |arguments: &[&str]| ctl(server.endpoint(), arguments);
     for key in ["/app", "/app-staging/db", "/app/old", "/app2/x"] {
@@ -174,12 +174,23 @@ fn prefix_without_a_slash_spares_siblings_or_warns() {
 
     fs::write(path, "/app/color: blue").unwrap();
     for command in [
-        &["import", path, "--prune=/app", "--dry-run"][..],
-        &["rollback", "/app", "--to=1", "--dry-run"],
+        &["import", path, "--prune=/app", "--yes"][..],
+        &["rollback", "/app", "--to=1", "--yes"],
         &["rollback", "/app", "--to=1", "--dry-run", "-w", "json"],
-        &["export", "/app"],
-        &["del", "/app", "--prefix"],
+        &["undo", "3", "--prefix=/app", "--yes"],
+        &["retention", "purge", "/app", "--prefix", "--yes"],
     ] {
+        let (_, error) = run(command);
+        let is_refused = error.starts_with("Error: ") && error.contains("--include-siblings");
+        assert!(is_refused && error.contains("such as /app-staging/db"), "{command:?}: {error}");
+    }
+    assert_eq!(run(&["export", ""]).0, kept);
+    run(&["import", path, "--prune=/app", "--include-siblings", "--yes"]);
+    assert_eq!(run(&["export", ""]).0, "/app/color: blue\n");
+    let (applied, _) = run(&["rollback", "/app", "--to=6", "--include-siblings", "--yes"]);
+    assert!(applied.ends_with("--to=7 --include-siblings\n"), "{applied}");
+
+    for command in [&["export", "/app"][..], &["del", "/app", "--prefix"]] {
         let (_, warning) = run(command);
         assert!(
             warning.contains("2 keys outside /app/, such as /app-staging/db"),

@@ -88,7 +88,7 @@ fn command_runs_once_for_each_revision_and_after_a_restart() {
     fs::write(&file, "/app: {a: 1, b: {c: 2}, ../escaped: 3}").unwrap();
     // Pause `sync`, so that several revisions are pending when it resumes.
     follower.signal(Signal::STOP);
-    output(command(at).args(["import", "--yes"]).arg(&file));
+    output(command(at).args(["import", "--yes", "--lenient"]).arg(&file));
     for line in ["put /apple 1", "put /app/a 2", "del /app/b --prefix"] {
         ctl(at, line);
     }

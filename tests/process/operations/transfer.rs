@@ -1,4 +1,4 @@
-//! `import`, `copy` and `undo` among other writers, and with a history that retention has cut.
+//! `import`, `copy` and `undo` with doubtful input, among other writers, and with a history that retention has cut.
 
 use std::fs;
 use std::process::Stdio;
@@ -30,6 +30,8 @@ fn race_imports(at: &str, keys: usize, rounds: usize) {
     let import = |name| {
         let mut import = command(at);
         import.args(["import", "--yes", "--prune=/app/", name]).current_dir(folder.path());
+        // On etcd, all keys take several revisions.
+        import.args((name == "base").then_some("--split"));
         import.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap()
     };
     for round in 0..rounds {
@@ -123,7 +125,10 @@ fn file_of_another_profile_is_imported_only_as_the_sole_argument() {
     let file = folder.path().join("application-test.yml");
     fs::write(&file, "db: test").unwrap();
     let import = |path: &std::path::Path| {
-        ctl(at, &format!("import {} --profile=prod --prefix=/app/ --yes", path.display()));
+        ctl(
+            at,
+            &format!("import {} --profile=prod --prefix=/app/ --lenient --yes", path.display()),
+        );
         values(at, "/app/")
     };
     assert_eq!(import(folder.path()), "");
@@ -152,9 +157,91 @@ fn one_setting_is_restored_after_another_has_filled_the_retained_history() {
     assert!(error.contains("size limit") && error.contains("--skip-purged"), "{error}");
     assert!(ctl(at, "rollback --exact /app/port --to=3 --yes").ends_with("--to=10 --exact\n"));
     assert_eq!(values(at, "/app/port"), "good 2");
-    ctl(at, "undo 5 --prefix=/app/port --yes");
+    ctl(at, "undo 5 --prefix=/app/port_admin --yes");
     assert_eq!(values(at, "/app/port"), "good 1");
-    assert!(
-        try_ctl(at, "retention set /app/port --keep=1d").unwrap().contains("shortens the history")
-    );
+    let error = try_ctl(at, "retention set /app/port --keep=1d").unwrap_err();
+    assert!(error.contains("shortens the history") && error.contains("--yes"), "{error}");
+}
+
+/// Imports `text` as the file `name` below `/app/`.
+fn import_file(at: &str, name: &str, text: &str, flags: &str) -> Result<String, String> {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join(name);
+    fs::write(&file, text).unwrap();
+    try_ctl(at, format!("import {} --prefix=/app/ --yes {flags}", file.display()).trim_end())
+}
+
+#[test]
+fn list_is_replaced_as_a_whole() {
+    for program in programs() {
+        let server = Server::start_alone(&program);
+        let at = server.endpoint();
+        let import = |name, text| {
+            let printed = import_file(at, name, text, "").unwrap();
+            assert!(!printed.contains("Warning"), "{printed}");
+            values(at, "/app/")
+        };
+        import("a.yaml", "{a: [ann, bob], ab: kept, b: [{c: 1, d: [2, 3]}, 4], e: [5], f: null}");
+        assert_eq!(import("a.yaml", "{a: [ann], b: [{d: [2]}]}"), "ann kept 2 5");
+        assert_eq!(import("a.yaml", "e: []"), "ann kept 2");
+        import("a.properties", "h[0]=x\nh[1]=y");
+        assert_eq!(import("a.properties", "h[0]=x"), "ann kept 2 x");
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn import_that_may_not_give_what_the_files_say_needs_a_flag() {
+    let server = Server::start_alone(&program_under_test());
+    let at = server.endpoint();
+    let base = "{admins: [ann, bob], name: x, db: {host: a}}";
+    let granted = ctl(at, "lease grant 600");
+    ctl(at, &format!("put /app/color red --lease={}", granted.split(' ').nth(1).unwrap()));
+    for (name, text, flag) in [
+        ("a.yaml", "admins: ann", "--lenient"),
+        ("a.yaml", "admins:", "--lenient"),
+        ("a.yaml", "admins: {ann: true}", "--lenient"),
+        ("a.yaml", "admins: null", "--lenient"),
+        ("a.yaml", "name: null", "--lenient"),
+        ("a.yaml", "name: [x]", "--lenient"),
+        ("a.yaml", "db: {}", "--lenient"),
+        ("a.yaml", "/app/name: y", "--lenient"),
+        ("a.yaml", "routes: {/api: a}", "--lenient"),
+        ("a.env", "URL=${HOST}", "--lenient"),
+        ("app.conf", "db.password: abc #1", "--format=properties"),
+        ("a.yaml", "color: red", "--keep-leases"),
+        ("a.yaml", "color: blue", "--keep-leases"),
+    ] {
+        import_file(at, "a.yaml", base, "--prune=/app/").unwrap();
+        let before = ctl(at, "get /app/ --prefix -w json");
+        let error = import_file(at, name, text, "").unwrap_err();
+        assert!(error.contains(flag), "{text}: {error}");
+        assert_eq!(ctl(at, "get /app/ --prefix -w json"), before, "{text}");
+        import_file(at, name, text, flag).unwrap();
+    }
+    import_file(at, "a.yaml", "admins: ann", "--prune=/app/admins").unwrap();
+    assert_eq!(values(at, "/app/admins"), "ann");
+
+    ctl(at, "put /test/color green");
+    for line in ["copy /test/ /app/ --yes", "edit /app/color"] {
+        assert!(try_ctl(at, line).unwrap_err().contains("--keep-leases"), "{line}");
+    }
+    assert!(try_ctl(at, "put /app/color light blue").unwrap_err().contains("quotes"));
+    assert_eq!(values(at, "/app/color"), "blue");
+}
+
+#[test]
+fn files_of_a_directory_are_not_left_out_silently() {
+    let server = Server::start_alone(&program_under_test());
+    let at = server.endpoint();
+    let folder = tempfile::tempdir().unwrap();
+    for (name, text) in [("app.yaml", "a: 1"), ("app.env", "B=2"), ("README.md", "")] {
+        fs::write(folder.path().join(name), text).unwrap();
+    }
+    let path = folder.path().display();
+    let import = format!("import --prefix=/app/ --prune=/app/ --yes {path}");
+    let printed = try_ctl(at, &format!("{import} {path}/app.env")).unwrap();
+    assert!(printed.contains("README.md") && !printed.contains("app.env"), "{printed}");
+    assert!(try_ctl(at, &import).unwrap_err().contains("app.env is left out"));
+    assert_eq!(values(at, "/app/"), "2 1");
 }

@@ -7,7 +7,7 @@ use quorate_client::raw;
 use quorate_proto::etcdserverpb::kv_client::KvClient;
 use quorate_proto::etcdserverpb::request_op::Request;
 use quorate_proto::etcdserverpb::response_op::Response;
-use quorate_proto::etcdserverpb::{RangeRequest, RequestOp, TxnRequest};
+use quorate_proto::etcdserverpb::{RangeRequest, RangeResponse, RequestOp, TxnRequest};
 use quorate_proto::mvccpb::KeyValue;
 
 use crate::client::range::key_range;
@@ -33,6 +33,16 @@ pub(crate) async fn read_first(
     keys: &[Bytes],
     request: impl Fn(&Bytes) -> RangeRequest,
 ) -> Result<Vec<Option<KeyValue>>, Error> {
+    read_ranges(client, keys, request, |range| range.kvs.into_iter().next()).await
+}
+
+/// Reads the range that `request` returns for each of `keys`, and keeps what `extract` takes from its response.
+pub(crate) async fn read_ranges<K, T>(
+    client: &Client,
+    keys: &[K],
+    request: impl Fn(&K) -> RangeRequest,
+    extract: impl Fn(RangeResponse) -> T,
+) -> Result<Vec<T>, Error> {
     let limit = client.response_bytes_max();
     let mut found = Vec::with_capacity(keys.len());
     for keys in keys.chunks(KEYS_PER_TXN) {
@@ -44,8 +54,8 @@ pub(crate) async fn read_first(
         };
         let response = client.call(Repeat::Safe, &request, call).await?;
         found.extend(response.responses.into_iter().map(|operation| match operation.response {
-            Some(Response::ResponseRange(range)) => range.kvs.into_iter().next(),
-            _ => None,
+            Some(Response::ResponseRange(range)) => extract(range),
+            _ => extract(RangeResponse::default()),
         }));
     }
     Ok(found)

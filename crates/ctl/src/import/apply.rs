@@ -16,7 +16,7 @@ use crate::print::Format;
 use crate::terminal::confirm_changes;
 use crate::terminal::paint::{counted, readable};
 
-/// After leased keys have failed a Txn's condition on the pruned range this often, the condition is left out.
+/// After leased keys have failed a Txn's conditions on ranges this often, these conditions are left out.
 const RANGE_ATTEMPTS_MAX: usize = 5;
 
 /// The flags that these commands share.
@@ -88,7 +88,10 @@ impl ApplyArgs {
         out: &mut dyn Write,
     ) -> Result<Applied<'p>, Error> {
         let batches = Batches::new(client, plan, self.split).await?;
-        batches.warn(&plan.changes, self.split);
+        if !self.split {
+            batches.check_single()?;
+        }
+        batches.warn(&plan.changes);
         if self.dry_run {
             return Ok(Applied::DryRun);
         }
@@ -138,7 +141,7 @@ impl ApplyArgs {
                 break;
             }
             if attempt == RANGE_ATTEMPTS_MAX {
-                plan.pruned = None;
+                plan.ranges.clear();
             }
             let batches = Batches::new(client, &plan, self.split).await.map_err(Failure::Other)?;
             match batches.apply(client).await {

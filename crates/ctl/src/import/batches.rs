@@ -3,8 +3,8 @@
 //! The first also guards the keys that the import leaves as they are. Only `GuardedBulk` can do that completely: a Txn
 //! has too few conditions, and one on a range sees leased keys but no deletions.
 //!
-//! If an import takes several revisions, or the cluster lacks `GuardedBulk` and there are over 100 keys, it compares
-//! the keys again just before and after it writes.
+//! If an import takes several revisions or has several ranges, or the cluster lacks `GuardedBulk` and there are over
+//! 100 keys, it compares the keys again just before and after it writes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -163,7 +163,7 @@ impl Batches {
             bytes <= bytes_max
         };
         self.guards = wanted.iter().take(count_max).take_while(fits).cloned().collect();
-        let is_exact = self.call == Call::GuardedBulk || plan.pruned.is_none();
+        let is_exact = plan.ranges.len() <= usize::from(self.call == Call::GuardedBulk);
         self.is_atomic = self.count() == 1 && self.guards.len() == wanted.len() && is_exact;
     }
 
@@ -190,7 +190,7 @@ impl Batches {
     }
 
     /// Warns of what the size of `changes` implies.
-    pub(super) fn warn(&self, changes: &[Difference], splits: bool) {
+    pub(super) fn warn(&self, changes: &[Difference]) {
         let size = |kv: &KeyValue| (kv.key.len() + kv.value.len()) as u64 + PAIR_OVERHEAD_BYTES;
         let deleted = |it: &Difference| it.key().len() as u64 + PAIR_OVERHEAD_BYTES;
         let events: u64 =
@@ -212,17 +212,21 @@ impl Batches {
         {
             eprintln!("Warning: this import may be too large to undo with one `rollback`");
         }
-        let reason = match self.is_bulk {
-            true => "it exceeds 32 MiB",
-            false if splits => "of --split",
-            false => "not all members run Quorate 0.5.0 or later",
-        };
-        let count = self.count();
-        if count > 1 {
-            eprintln!(
-                "Warning: this import takes {count} revisions, because {reason}. Clients see the steps in between"
-            );
+    }
+
+    /// Fails if the changes take several revisions.
+    pub(super) fn check_single(&self) -> Result<(), Error> {
+        if self.count() <= 1 {
+            return Ok(());
         }
+        let limit = if self.is_bulk { "32 MiB" } else { "100 keys or 1 MiB" };
+        Err(Error::Hinted {
+            text: format!(
+                "the changes exceed {limit}, the most that this cluster writes in one revision; nothing was changed"
+            ),
+            hint: "--split writes several revisions. Clients then see the steps in between."
+                .to_owned(),
+        })
     }
 
     /// Applies all changes, and returns the last revision.

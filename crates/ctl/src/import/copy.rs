@@ -1,6 +1,6 @@
 //! `copy`: an import whose keys come from another prefix.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 use std::io::Write;
 use std::os::unix::ffi::OsStrExt;
@@ -13,6 +13,7 @@ use super::batches::with_room_for;
 use super::plan::Goal;
 use super::revert::UndoOnFailureArgs;
 use crate::client::with_password;
+use crate::commands::keys::leased::LeaseArgs;
 use crate::commands::keys::path::directory_prefix;
 use crate::error::Error;
 use crate::flags::GlobalFlags;
@@ -33,6 +34,8 @@ pub(crate) struct CopyArgs {
     /// Delete the keys below TO that FROM lacks
     #[arg(long)]
     prune: bool,
+    #[command(flatten)]
+    leases: LeaseArgs,
     #[command(flatten)]
     apply: ApplyArgs,
     #[command(flatten)]
@@ -72,9 +75,10 @@ pub(crate) async fn run(
         )));
     }
     let client = connect("copy", &with_room_for(&keys, flags))?;
-    let goal = Goal { keys, prune: args.prune.then(|| to.into()) };
+    let goal = Goal { keys, prune: args.prune.then(|| to.into()), lists: BTreeSet::new() };
     let plan = goal.plan(&client).await?;
     plan.show(args.apply.keys_only, out)?;
+    args.leases.check(plan.existing())?;
     let applied = args.apply.apply(&client, &plan, Some(&goal), out).await?;
     applied.wait_or_undo(&args.undo, &client, flags).await
 }

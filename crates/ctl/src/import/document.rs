@@ -60,7 +60,9 @@ impl<'a> Writer<'a> {
                 write!(self.out, "{start}  {}: {}", quoted(name), json_value(value))?;
             }
             Style::Yaml => {
-                let name = if is_plain(name) { name.to_owned() } else { quoted(name) };
+                // Without quotes, `a=b: c` is also a line of a `.env` file.
+                let is_bare = is_plain(name) && !name.contains('=');
+                let name = if is_bare { name.to_owned() } else { quoted(name) };
                 let value = yaml_value(value);
                 if name.len() > PLAIN_KEY_BYTES_MAX {
                     writeln!(self.out, "? {name}\n: {value}")?;

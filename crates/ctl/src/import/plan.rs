@@ -1,6 +1,6 @@
 //! What an import changes: the difference between files and the store.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 
 use bytes::Bytes;
@@ -9,15 +9,13 @@ use quorate_proto::etcdserverpb::RangeRequest;
 use quorate_proto::mvccpb::KeyValue;
 use quorate_proto::quorate::operate::ImportGuard;
 use quorate_state::{KeyRange, RequestError};
-use tonic::Code;
 
 use crate::client::Client;
-use crate::client::pages::{Pages, read_first};
+use crate::client::pages::{Pages, read_first, read_ranges};
 use crate::client::range::range;
 use crate::commands::keys::diff::{self, Difference};
 use crate::commands::keys::past::is_refusal;
 use crate::error::Error;
-use crate::terminal::paint::{counted, readable};
 
 /// A comparison starts over at most this often because its revision was compacted.
 const RESTARTS_MAX: usize = 5;
@@ -27,6 +25,77 @@ pub(super) struct Goal {
     pub(super) keys: BTreeMap<Bytes, Bytes>,
     /// No other key with this prefix remains, unless it has a lease.
     pub(super) prune: Option<Bytes>,
+    /// These lists, as in `Shapes::lists`, have no other items, unless those have a lease.
+    pub(super) lists: BTreeSet<Bytes>,
+}
+
+/// The keys from `start` up to `end`, which is `\0` if there is no limit.
+pub(super) struct Span {
+    pub(super) start: Bytes,
+    end: Bytes,
+}
+
+impl Span {
+    fn between(stem: &[u8], start: &[u8], end: &[u8]) -> Span {
+        Span { start: [stem, start].concat().into(), end: [stem, end].concat().into() }
+    }
+
+    pub(super) fn of_key(key: &[u8]) -> Span {
+        Span::between(key, b"", b"\0")
+    }
+
+    /// `0` is the byte after `/`.
+    pub(super) fn below(name: &[u8]) -> Span {
+        Span::between(name.strip_suffix(b"/").unwrap_or(name), b"/", b"0")
+    }
+
+    /// A span that includes the item `name/0` and the keys below it.
+    pub(super) fn first_item(name: &[u8]) -> Span {
+        Span::between(name.strip_suffix(b"/").unwrap_or(name), b"/0", b"/00")
+    }
+
+    /// The keys that continue `stem` with a digit. `:` is the byte after `9`.
+    fn numbered(stem: &[u8]) -> Span {
+        Span::between(stem, b"0", b":")
+    }
+
+    /// How many of the sorted `keys` are in the span.
+    fn count(&self, keys: &[&Bytes]) -> usize {
+        let rest = &keys[keys.partition_point(|key| **key < self.start)..];
+        rest.partition_point(|key| self.end == "\0" || **key < self.end)
+    }
+
+    fn request(&self, revision: i64) -> RangeRequest {
+        let (key, range_end) = (self.start.clone(), self.end.clone());
+        RangeRequest { key, range_end, revision, ..RangeRequest::default() }
+    }
+}
+
+/// For each of `spans`, the stored keys that `plan` has not compared. Most spans have none, so all are counted in a
+/// few requests first.
+pub(super) async fn other_keys(
+    client: &Client,
+    spans: &[Span],
+    plan: &Plan,
+) -> Result<Vec<Vec<Bytes>>, Error> {
+    let mut known = Vec::from_iter(plan.existing().map(|kv| &kv.key));
+    known.sort();
+    let count = |span: &Span| RangeRequest { count_only: true, ..span.request(plan.revision) };
+    let counts = read_ranges(client, spans, count, |range| range.count).await?;
+    let mut found = Vec::new();
+    for (span, count) in spans.iter().zip(counts) {
+        let mut others = Vec::new();
+        if count != span.count(&known) as i64 {
+            let names = RangeRequest { keys_only: true, ..span.request(plan.revision) };
+            let mut pages = Pages::new(client, names);
+            while let Some(page) = pages.next().await? {
+                let keys = page.into_iter().map(|kv| kv.key);
+                others.extend(keys.filter(|key| known.binary_search(&key).is_err()));
+            }
+        }
+        found.push(others);
+    }
+    Ok(found)
 }
 
 /// The changes that lead to a [`Goal`].
@@ -38,15 +107,20 @@ pub(super) struct Plan {
     pub(super) unchanged: Vec<KeyValue>,
     /// Further keys that the command concerns. They are neither compared nor written, but `--wait` may use them.
     pub(super) skipped: Vec<Bytes>,
-    /// Holds while the keys without a lease in the pruned range are as they were compared.
-    pub(super) pruned: Option<ImportGuard>,
+    /// One for the pruned range and each list. It holds while the keys without a lease there are as they were compared.
+    pub(super) ranges: Vec<ImportGuard>,
+    /// The revision of the comparison, or 0.
+    pub(super) revision: i64,
 }
 
 impl Goal {
     /// Compares the goal with the current state of the store.
     pub(super) async fn plan(&self, client: &Client) -> Result<Plan, Error> {
-        let Some(first) = self.keys.keys().next() else { return Ok(Plan::default()) };
-        let head = RangeRequest { key: first.clone(), count_only: true, ..RangeRequest::default() };
+        let first_item = || self.lists.first().map(|stem| Span::numbered(stem).start);
+        let Some(key) = self.keys.keys().next().cloned().or_else(first_item) else {
+            return Ok(Plan::default());
+        };
+        let head = RangeRequest { key, count_only: true, ..RangeRequest::default() };
         let mut restarts = 0;
         loop {
             let revision = range(client, &head, false).await?.header.unwrap_or_default().revision;
@@ -61,7 +135,7 @@ impl Goal {
     pub(super) async fn plan_at(&self, client: &Client, revision: i64) -> Result<Plan, Error> {
         let get =
             |key: &Bytes| RangeRequest { key: key.clone(), revision, ..RangeRequest::default() };
-        let mut plan = Plan::default();
+        let mut plan = Plan { revision, ..Plan::default() };
         let keys: Vec<Bytes> = self.keys.keys().cloned().collect();
         for ((key, value), old) in self.keys.iter().zip(read_first(client, &keys, get).await?) {
             let new = KeyValue { key: key.clone(), value: value.clone(), ..KeyValue::default() };
@@ -73,22 +147,64 @@ impl Goal {
                 old => plan.changes.push(Difference { old, new: Some(new) }),
             }
         }
-        let Some(prefix) = &self.prune else { return Ok(plan) };
-        let (key, range_end) = prefix_range(prefix);
-        let names = RangeRequest { range_end: range_end.clone(), keys_only: true, ..get(&key) };
-        let mut pages = Pages::new(client, names);
-        while let Some(page) = pages.next().await? {
-            let keys = page.into_iter().map(|kv| kv.key).filter(|key| !self.keys.contains_key(key));
-            let found = read_first(client, &Vec::from_iter(keys), get).await?.into_iter().flatten();
-            // Do not prune keys with a lease: they belong to running clients, and are never exported.
-            let extra = found.filter(|kv| kv.lease == 0);
-            plan.changes.extend(extra.map(|old| Difference { old: Some(old), new: None }));
-        }
-        let count =
-            plan.existing().filter(|kv| kv.lease == 0 && kv.key.starts_with(prefix)).count();
-        plan.pruned = Some(ImportGuard { key, range_end, revision, count: count as i64 });
+        self.plan_deletions(client, &mut plan).await?;
         Ok(plan)
     }
+
+    /// Whether `key` is in the pruned range.
+    pub(super) fn prunes(&self, key: &[u8]) -> bool {
+        self.prune.as_ref().is_some_and(|prefix| key.starts_with(prefix))
+    }
+
+    /// Adds the deletions of pruned keys and further items to `plan`, and the guards of their ranges.
+    async fn plan_deletions(&self, client: &Client, plan: &mut Plan) -> Result<(), Error> {
+        let mut spans = Vec::new();
+        let mut stems: Vec<Option<&Bytes>> = Vec::new();
+        if let Some(prefix) = &self.prune {
+            let (start, end) = prefix_range(prefix);
+            spans.push(Span { start, end });
+            stems.push(None);
+        }
+        for stem in self.lists.iter().filter(|stem| !self.prunes(stem)) {
+            // A list within an item is replaced with that item.
+            if !stems.last().copied().flatten().is_some_and(|outer| is_item(outer, stem)) {
+                spans.push(Span::numbered(stem));
+                stems.push(Some(stem));
+            }
+        }
+        let revision = plan.revision;
+        let get =
+            |key: &Bytes| RangeRequest { key: key.clone(), revision, ..RangeRequest::default() };
+        let mut others = BTreeSet::new();
+        let mut deleted = BTreeSet::new();
+        for (keys, stem) in other_keys(client, &spans, plan).await?.into_iter().zip(stems) {
+            let is_deleted = |key: &&Bytes| stem.is_none_or(|stem| is_item(stem, key));
+            deleted.extend(keys.iter().filter(is_deleted).cloned());
+            others.extend(keys);
+        }
+        let others = read_first(client, &Vec::from_iter(others), get).await?;
+        // Keys with a lease belong to running clients, and are never exported.
+        let others = Vec::from_iter(others.into_iter().flatten().filter(|kv| kv.lease == 0));
+        let unleased = plan.existing().filter(|kv| kv.lease == 0).chain(&others);
+        let mut unleased = Vec::from_iter(unleased.map(|kv| &kv.key));
+        unleased.sort();
+        let guard = |span: Span| {
+            let count = span.count(&unleased) as i64;
+            ImportGuard { key: span.start, range_end: span.end, revision, count }
+        };
+        plan.ranges = spans.into_iter().map(guard).collect();
+        let deleted = others.into_iter().filter(|kv| deleted.contains(&kv.key));
+        plan.changes.extend(deleted.map(|old| Difference { old: Some(old), new: None }));
+        Ok(())
+    }
+}
+
+/// Whether `key` is an item of the list `stem`, or a part of one.
+pub(super) fn is_item(stem: &[u8], key: &[u8]) -> bool {
+    let Some(rest) = key.strip_prefix(stem) else { return false };
+    let digits = rest.iter().take_while(|byte| byte.is_ascii_digit()).count();
+    let is_index = digits == 1 || (digits > 1 && rest[0] != b'0');
+    is_index && matches!(rest.get(digits), None | Some(b'/' | b']'))
 }
 
 fn guard_of(kv: &KeyValue) -> ImportGuard {
@@ -121,23 +237,24 @@ impl Plan {
         self.changed_keys().into_iter().chain(others.cloned())
     }
 
-    /// The keys that are pruned.
+    /// The keys that are deleted.
     pub(super) fn deleted_keys(&self) -> impl Iterator<Item = &[u8]> {
         self.changes.iter().filter(|change| change.new.is_none()).map(Difference::key)
     }
 
-    /// The guards that all hold while the keys which are not written stay as they were compared.
+    /// The guards that all hold while the keys which are not written stay as they were compared. Of the
+    /// ranges, only the first is among them, because `GuardedBulk` accepts no more.
     pub(super) fn guards(&self) -> impl Iterator<Item = ImportGuard> {
-        let range = self.pruned.as_ref().map(|it| KeyRange::new(&it.key, &it.range_end));
+        let range = self.ranges.first().map(|it| KeyRange::new(&it.key, &it.range_end));
         let is_covered =
             move |kv: &KeyValue| kv.lease == 0 && range.is_some_and(|it| it.contains(&kv.key));
         let others = self.unchanged.iter().filter(move |kv| !is_covered(kv)).map(guard_of);
-        self.pruned.iter().cloned().chain(others)
+        self.ranges.first().cloned().into_iter().chain(others)
     }
 
     /// Like [`Plan::guards`], for a Txn, whose condition on a range does not notice deleted keys.
     pub(super) fn txn_guards(&self) -> impl Iterator<Item = ImportGuard> {
-        self.pruned.iter().cloned().chain(self.unchanged.iter().map(guard_of))
+        self.ranges.iter().cloned().chain(self.unchanged.iter().map(guard_of))
     }
 
     /// Prints every difference, and then the number of differences.
@@ -145,46 +262,22 @@ impl Plan {
         diff::show_all(&self.changes, keys_only, out)?;
         writeln!(out, "{}, {} unchanged", diff::summary(&self.changes), self.unchanged.len())?;
         out.flush()?;
-        let leased = Vec::from_iter(self.existing().filter(|kv| kv.lease != 0));
-        if let Some(first) = leased.first() {
-            eprintln!(
-                "Warning: a lease is attached to {}, such as {}. It stays attached, so the value vanishes when the \
-                 lease ends. To keep it, delete the key first",
-                counted(leased.len(), "key"),
-                readable(&first.key)
-            );
-        }
         Ok(())
     }
 }
 
-/// Warns if the store has items after the ends of lists, which an import without `--prune` keeps.
-pub(super) async fn warn_of_removed_items(
-    client: &Client,
-    wanted: &BTreeMap<Bytes, Bytes>,
-    list_ends: &[Bytes],
-) -> Result<(), Error> {
-    // An item is one key, or the keys below it. `0` is the byte after `/`.
-    let item = |key: &Bytes| RangeRequest {
-        key: key.clone(),
-        range_end: [&key[..], b"0"].concat().into(),
-        limit: 1,
-        keys_only: true,
-        ..RangeRequest::default()
-    };
-    let found = match read_first(client, list_ends, item).await {
-        // The import itself needs permissions only for the keys in the files.
-        Err(Error::Rpc(status)) if status.code() == Code::PermissionDenied => return Ok(()),
-        found => found?,
-    };
-    let kept: Vec<_> =
-        found.into_iter().flatten().filter(|kv| !wanted.contains_key(&kv.key)).collect();
-    if let Some(first) = kept.first() {
-        eprintln!(
-            "Warning: the store has more items than the files in {}, such as {}. They stay, unless --prune covers them",
-            counted(kept.len(), "list"),
-            readable(&first.key)
-        );
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_numbers_name_items() {
+        for key in ["a/0", "a/12", "a/1/name"] {
+            assert!(is_item(b"a/", key.as_bytes()), "{key}");
+        }
+        for key in ["a", "a/", "a/2fa", "a/007", "a/10.0.0.1", "a/name", "b/0"] {
+            assert!(!is_item(b"a/", key.as_bytes()), "{key}");
+        }
+        assert!(is_item(b"a[", b"a[1].name"));
     }
-    Ok(())
 }

@@ -2,6 +2,7 @@
 
 use std::ffi::OsString;
 use std::io::Write;
+use std::os::unix::ffi::OsStrExt;
 
 use clap::{Args, value_parser};
 use quorate_client::raw::Refusal;
@@ -15,6 +16,7 @@ use crate::client::Client;
 use crate::client::pages::read_keys;
 use crate::client::with_password;
 use crate::commands::keys::diff::{Comparison, Difference};
+use crate::commands::keys::path::{SiblingArgs, Siblings};
 use crate::commands::keys::rollout::WaitArgs;
 use crate::error::Error;
 use crate::flags::GlobalFlags;
@@ -37,6 +39,8 @@ pub(crate) struct UndoArgs {
     #[arg(long, value_name = "PREFIX")]
     prefix: Option<OsString>,
     #[command(flatten)]
+    siblings: SiblingArgs,
+    #[command(flatten)]
     apply: ApplyArgs,
     #[command(flatten)]
     wait: WaitArgs,
@@ -55,6 +59,8 @@ pub(crate) async fn run(
     let client = connect("undo", flags)?;
     let mut plan = reverse(args, &client).await.map_err(explain)?;
     drop_repeated_values(&mut plan, args.revision);
+    let mut siblings = Siblings::of(args.prefix.as_deref().unwrap_or_default().as_bytes());
+    args.siblings.check(siblings.count(plan.changes.iter().map(Difference::key)), "")?;
     rebase(&client, &mut plan, args.revision).await?;
     plan.show(args.apply.keys_only, out)?;
     let restored = plan.changes.iter().flat_map(|change| &change.new);

@@ -22,6 +22,7 @@ use tokio::process::Command;
 use crate::client::Client;
 use crate::client::range::range;
 use crate::commands::keys::diff::Difference;
+use crate::commands::keys::leased::LeaseArgs;
 use crate::commands::{client_and_format, printer};
 use crate::error::Error;
 use crate::flags::GlobalFlags;
@@ -34,13 +35,15 @@ pub(crate) const HELP: &str = "\
 Opens the value of KEY in $VISUAL, $EDITOR or vi, and saves the result.
 
 Nothing is saved if the text is unchanged, if the editor fails, or if another client has changed the key meanwhile. In \
-the last two cases your text is kept in a file. A missing key is created; an existing one keeps its lease.";
+the last two cases your text is kept in a file. A missing key is created.";
 
 /// Arguments of `edit`.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct EditArgs {
     #[command(flatten)]
     undo: UndoOnFailureArgs,
+    #[command(flatten)]
+    leases: LeaseArgs,
     /// Key to edit
     #[arg(value_name = "KEY")]
     arguments: Vec<OsString>,
@@ -61,6 +64,7 @@ pub(crate) async fn run(
         ..RangeRequest::default()
     };
     let old = range(&client, &request, false).await?.kvs.pop();
+    args.leases.check(old.iter())?;
     let value = old.as_ref().map(|kv| kv.value.clone()).unwrap_or_default();
     let file = write_file(key.as_bytes(), &value)?;
     let opened = open_editor(&file).await;

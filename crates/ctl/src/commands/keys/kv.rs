@@ -374,13 +374,12 @@ pub(crate) fn put_request(args: &PutArgs, stdin: &mut dyn Read) -> Result<PutReq
     }
     let value = match args.arguments.get(1) {
         _ if args.ignore_value => Bytes::new(),
-        Some(value) => {
-            if args.arguments.len() > 2 {
-                let value = go::quote(value.as_bytes());
-                eprintln!("Warning: only {value} is stored; put quotes around values with spaces");
-            }
-            bytes_of(value)
+        Some(_) if args.arguments.len() > 2 => {
+            // etcdctl ignores the further arguments, and so stores only the first word of an unquoted value.
+            let text = "put command takes one value; put quotes around a value with spaces";
+            return Err(Error::BadArgs(text.to_owned()));
         }
+        Some(value) => bytes_of(value),
         None => {
             let mut value = Vec::new();
             let read = stdin.read_to_end(&mut value);

@@ -11,6 +11,7 @@
 //! - [`past`]: reads earlier revisions, also from the retained history
 //! - [`rollout`]: the command `rollout`, and the flag `--wait`
 //! - [`path`]: keys as paths
+//! - [`leased`]: the flag `--keep-leases`
 
 pub(crate) mod browse;
 pub(crate) mod diff;
@@ -18,6 +19,7 @@ pub(crate) mod edit;
 pub(crate) mod follow;
 pub(crate) mod history;
 pub(crate) mod kv;
+pub(crate) mod leased;
 pub(crate) mod past;
 pub(crate) mod path;
 pub(crate) mod rollout;

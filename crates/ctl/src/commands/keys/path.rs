@@ -1,6 +1,7 @@
 //! Keys as paths: the keys below `/app`, and the siblings that the same prefix matches, such as `/app-staging/db`.
 
 use bytes::Bytes;
+use clap::Args;
 use quorate_proto::etcdserverpb::{DeleteRangeRequest, RangeRequest};
 
 use crate::client::Client;
@@ -38,6 +39,29 @@ pub(crate) fn shell_word(bytes: &[u8]) -> String {
     }
 }
 
+/// The flag of the commands that refuse to change siblings.
+#[derive(Args, Clone, Copy, Debug, Default)]
+pub(crate) struct SiblingArgs {
+    /// Let a prefix such as /app also change keys such as /app-staging/db
+    #[arg(long, hide_short_help = true)]
+    pub(crate) include_siblings: bool,
+}
+
+impl SiblingArgs {
+    /// Fails if there are `siblings`, unless the flag accepts them. `advice` is appended to the hint.
+    pub(crate) fn check(self, siblings: &Siblings<'_>, advice: &str) -> Result<(), Error> {
+        let Some(text) = siblings.describe().filter(|_| !self.include_siblings) else {
+            return Ok(());
+        };
+        Err(Error::Hinted {
+            text: format!("{text}; nothing was changed"),
+            hint: format!(
+                "End it with / to leave such keys out, or add --include-siblings.{advice}"
+            ),
+        })
+    }
+}
+
 /// Counts the keys that begin with a prefix, but are neither that key nor below it.
 pub(crate) struct Siblings<'a> {
     prefix: &'a [u8],
@@ -62,7 +86,11 @@ impl<'a> Siblings<'a> {
 
     /// Counts the siblings in the store at `revision`. If no key is below the prefix, it is not meant as a path, and
     /// has no siblings.
-    async fn count_stored(&mut self, client: &Client, revision: i64) -> Result<(), Error> {
+    pub(super) async fn count_stored(
+        &mut self,
+        client: &Client,
+        revision: i64,
+    ) -> Result<(), Error> {
         let request = |key: &[u8], end: &[u8]| RangeRequest {
             key: key.to_vec().into(),
             range_end: end.to_vec().into(),
@@ -71,6 +99,9 @@ impl<'a> Siblings<'a> {
             keys_only: true,
             ..RangeRequest::default()
         };
+        if self.prefix == self.directory {
+            return Ok(());
+        }
         let directory_end = prefix_end(&self.directory);
         if range(client, &request(&self.directory, &directory_end), false).await?.count == 0 {
             return Ok(());
@@ -89,19 +120,20 @@ impl<'a> Siblings<'a> {
 
     /// Prints a warning if there are siblings.
     pub(crate) fn warn(&self) {
-        self.warn_with("");
+        if let Some(text) = self.describe() {
+            eprintln!("Warning: {text}. End it with / to leave such keys out.");
+        }
     }
 
-    /// Like [`Siblings::warn`], and appends `advice`.
-    pub(crate) fn warn_with(&self, advice: &str) {
-        let Some(first) = &self.first else { return };
-        eprintln!(
-            "Warning: the prefix {} also matches {} outside {}, such as {}. End it with / to leave such keys out.{advice}",
+    /// Describes the siblings, if there are any.
+    pub(crate) fn describe(&self) -> Option<String> {
+        Some(format!(
+            "the prefix {} also matches {} outside {}, such as {}",
             readable(self.prefix),
             counted(self.total, "key"),
             readable(&self.directory),
-            readable(first)
-        );
+            readable(self.first.as_ref()?)
+        ))
     }
 }
 
@@ -114,7 +146,7 @@ pub(super) async fn warn_of_deleted_siblings(
 ) {
     let mut siblings = Siblings::of(&request.key);
     // The empty prefix is sent as the key `\0`, with another end.
-    if request.range_end != prefix_end(&request.key) || request.key == siblings.directory {
+    if request.range_end != prefix_end(&request.key) {
         return;
     }
     let previous = revision - 1;

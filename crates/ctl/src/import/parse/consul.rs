@@ -62,7 +62,7 @@ fn add(item: &Node, entries: &mut Entries) -> Result<(), Problem> {
         && flags != "0"
     {
         let flags = readable(flags);
-        entries.warn(*line, format!("the flags of {name} ({flags}) are not imported"));
+        entries.doubt(*line, "flags", || format!("the flags of {name} ({flags}) cannot be stored"));
     }
     // Skip the empty key that Consul's web interface creates for each folder.
     if key.ends_with('/') && value.is_empty() {

@@ -6,6 +6,7 @@ use std::fmt;
 use bytes::Bytes;
 
 use crate::commands::keys::path::directory_prefix;
+use crate::import::shapes::Shapes;
 use crate::terminal::paint::readable;
 
 /// The maximum number of bytes by which the keys and values may exceed the size of their file. They can be larger than
@@ -13,7 +14,7 @@ use crate::terminal::paint::readable;
 /// exceeds the limit is refused.
 const GROWTH_BYTES_MAX: usize = 256 << 20;
 
-/// An error or a warning about a line.
+/// An error, a doubt or a warning about a line.
 #[derive(Debug)]
 pub(crate) struct Problem {
     line: usize,
@@ -49,16 +50,14 @@ pub(crate) struct Entry {
 pub(crate) struct Entries {
     /// The keys, including the prefix.
     pub(crate) keys: BTreeMap<Bytes, Entry>,
-    /// For each list, the key that one more item would have.
-    pub(crate) list_ends: Vec<Bytes>,
+    /// What the file says about keys that it lacks.
+    pub(crate) shapes: Shapes,
     /// The keys whose value is null.
     pub(super) nulls: Vec<Bytes>,
-    /// Whether a name is defined twice.
-    pub(super) has_overrides: bool,
-    /// Warnings about content that is skipped, or that may not be what the author meant.
+    /// Warnings about content that has one meaning, but may be a mistake.
     warnings: Vec<Problem>,
-    /// For each kind of frequent warning, the first one and the number of the others.
-    frequent: BTreeMap<&'static str, (Problem, usize)>,
+    /// For each kind of doubt, the first one and the number of the others.
+    doubts: BTreeMap<&'static str, (Problem, usize)>,
     prefix: Vec<u8>,
     bytes_left: usize,
 }
@@ -67,11 +66,10 @@ impl Entries {
     pub(super) fn new(prefix: &[u8], file_bytes: usize) -> Self {
         Self {
             keys: BTreeMap::new(),
-            list_ends: Vec::new(),
+            shapes: Shapes::default(),
             nulls: Vec::new(),
-            has_overrides: false,
             warnings: Vec::new(),
-            frequent: BTreeMap::new(),
+            doubts: BTreeMap::new(),
             prefix: directory_prefix(prefix),
             bytes_left: file_bytes + GROWTH_BYTES_MAX,
         }
@@ -88,11 +86,15 @@ impl Entries {
 
     /// All warnings, each with its line.
     pub(crate) fn warnings(&self) -> impl Iterator<Item = String> {
-        let frequent = self.frequent.values().map(|(first, others)| match others {
+        self.warnings.iter().map(Problem::to_string)
+    }
+
+    /// Why the keys may differ from what the author meant, each with its line.
+    pub(crate) fn doubts(&self) -> impl Iterator<Item = String> {
+        self.doubts.values().map(|(first, others)| match others {
             0 => first.to_string(),
             _ => format!("{first} (and {others} more like it)"),
-        });
-        self.warnings.iter().map(Problem::to_string).chain(frequent)
+        })
     }
 
     fn key(&self, name: &str) -> Bytes {
@@ -111,49 +113,57 @@ impl Entries {
         }
     }
 
-    /// Notes that a list ends before the item `name`.
-    pub(super) fn end_list(&mut self, line: usize, name: &str) -> Result<(), Problem> {
+    /// Notes a list whose items are named `stem` and a number.
+    pub(super) fn add_list(&mut self, line: usize, stem: &str) -> Result<(), Problem> {
+        let key = self.charged_key(line, stem)?;
+        self.shapes.lists.insert(key);
+        Ok(())
+    }
+
+    /// Notes that the file has all keys at and below `name`.
+    pub(super) fn add_complete(&mut self, line: usize, name: &str) -> Result<(), Problem> {
+        let key = self.charged_key(line, name)?;
+        self.shapes.complete.insert(key);
+        Ok(())
+    }
+
+    /// Notes that `name` is a mapping, and so no list.
+    pub(super) fn add_mapping(&mut self, line: usize, name: &str) -> Result<(), Problem> {
+        let key = self.charged_key(line, name)?;
+        self.shapes.mappings.insert(key);
+        Ok(())
+    }
+
+    fn charged_key(&mut self, line: usize, name: &str) -> Result<Bytes, Problem> {
         let key = self.key(name);
         self.charge(line, size_of::<Bytes>() + key.len())?;
-        self.list_ends.push(key);
-        Ok(())
+        Ok(key)
     }
 
     /// Like [`Self::add`], but overrides an earlier definition, with a warning.
     pub(super) fn replace(&mut self, line: usize, name: &str, value: Bytes) -> Result<(), Problem> {
         let key = self.key(name);
         if let Some(earlier) = self.keys.remove(&key) {
-            self.has_overrides = true;
-            self.warn(
-                line,
-                format!("{} overrides its value on line {}", readable(&key), earlier.line),
-            );
+            let reason = format!("{} overrides its value on line {}", readable(&key), earlier.line);
+            self.warnings.push(Problem::new(line, reason));
         }
         self.add(line, name, value)
     }
 
-    /// Notes that `name` yields no key, because its value is `kind`. Helm's values have hundreds of these, so each kind
-    /// causes only one warning.
-    pub(super) fn skip(&mut self, line: usize, name: &str, kind: &'static str) {
-        self.warn_once(line, kind, || {
-            format!("{} is {kind}, so it has no keys", readable(name.as_bytes()))
-        });
-    }
-
     /// Notes that the value of `name` is null.
-    pub(super) fn add_null(&mut self, line: usize, name: &str) {
+    pub(super) fn add_null(&mut self, line: usize, name: &str) -> Result<(), Problem> {
         self.nulls.push(self.key(name));
-        self.skip(line, name, "null");
+        self.add_complete(line, name)
     }
 
-    /// Adds a warning, or only counts it if there is one of this `kind`.
-    pub(super) fn warn_once(
+    /// Adds a doubt, or only counts it if there is one of this `kind`.
+    pub(super) fn doubt(
         &mut self,
         line: usize,
         kind: &'static str,
         reason: impl FnOnce() -> String,
     ) {
-        let entry = self.frequent.entry(kind).and_modify(|(_, others)| *others += 1);
+        let entry = self.doubts.entry(kind).and_modify(|(_, others)| *others += 1);
         entry.or_insert_with(|| (Problem::new(line, reason()), 0));
     }
 
@@ -169,10 +179,6 @@ impl Entries {
             Problem::new(line, format!("aliases and nesting add more than {limit} MiB to the file"))
         })?;
         Ok(())
-    }
-
-    pub(super) fn warn(&mut self, line: usize, reason: impl Into<String>) {
-        self.warnings.push(Problem::new(line, reason));
     }
 }
 

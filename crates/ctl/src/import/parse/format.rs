@@ -61,6 +61,11 @@ impl FileFormat {
         }
     }
 
+    /// Whether the name suggests settings, in a format that `import` reads or in another.
+    pub(crate) fn is_for_settings(path: &Path) -> bool {
+        has_generic_extension(path) || Self::value_variants().iter().any(|it| it.selects(path))
+    }
+
     /// Whether the import of a directory includes this file.
     pub(crate) fn selects(self, path: &Path) -> bool {
         let name = lower_case_name(path);
@@ -90,6 +95,12 @@ pub(super) fn unsupported(format: &str) -> Problem {
          another format"
     );
     Problem::new(1, reason)
+}
+
+/// Whether the name is like `app.conf`, which suggests settings, but none of the formats.
+pub(super) fn has_generic_extension(path: &Path) -> bool {
+    let name = lower_case_name(path);
+    [".conf", ".config", ".cfg", ".ini", ".props"].iter().any(|extension| name.ends_with(extension))
 }
 
 fn lower_case_name(path: &Path) -> String {

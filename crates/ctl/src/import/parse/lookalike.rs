@@ -1,12 +1,12 @@
 //! Tells apart the formats with lines of `name=value`, when neither `--format` nor the file's name does.
 //!
-//! Text is read as `.env`, with a warning if a line has another meaning in a format that it resembles. Only Java's
-//! escapes are refused, because they have no use in a `.env` file. Names in upper case and `export` suggest `.env`.
+//! Text is read as `.env`, but refused if a line has another meaning in a format that it resembles. Names in upper
+//! case and `export` suggest `.env`.
 
 use std::path::Path;
 
 use super::entries::{Entries, Problem};
-use super::format::{FileFormat, parse_as};
+use super::format::{FileFormat, has_generic_extension, parse_as};
 use super::{dotenv, spring};
 
 const PROPERTIES: &str = "this line means one thing in a .properties file and another in a .env file; add \
@@ -20,26 +20,9 @@ const INI: &str = "this looks like a comment of an INI file, which is not suppor
 pub(super) fn parse_assignments(text: &str, prefix: &[u8]) -> Result<Entries, Problem> {
     check_profiles(text)?;
     match parse_as(FileFormat::Env, text, prefix) {
-        Ok(env) => report(doubts(text, prefix, &env), env),
+        Ok(env) => check_meaning(text, prefix, &env).map(|()| env),
         Err(problem) => parse_other(text, prefix, problem),
     }
-}
-
-/// Parses such text as `.env`, although `path` names another format. `None` if the content supports that name.
-pub(super) fn parse_misnamed(text: &str, path: &Path, prefix: &[u8]) -> Option<Entries> {
-    check_profiles(text).ok()?;
-    let env = parse_as(FileFormat::Env, text, prefix).ok().filter(|env| !env.has_overrides)?;
-    let doubts = doubts(text, prefix, &env);
-    let supports_name = match FileFormat::of_path(path) {
-        // The file has failed as TOML. If it has arrays or tables, that was a mistake in it.
-        Ok(Some(FileFormat::Toml)) => {
-            env.keys.values().any(|it| matches!(it.value[..], [b'[' | b'{', ..]))
-        }
-        Ok(Some(FileFormat::Properties)) => !doubts.is_empty(),
-        Ok(_) => false,
-        Err(_) => doubts.iter().any(|doubt| doubt.reason == INI),
-    };
-    report(doubts, env).ok().filter(|_| !supports_name)
 }
 
 fn check_profiles(text: &str) -> Result<(), Problem> {
@@ -51,29 +34,8 @@ fn check_profiles(text: &str) -> Result<(), Problem> {
     Ok(())
 }
 
-/// A line that has another meaning in another format.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct Doubt {
-    line: usize,
-    reason: &'static str,
-    /// Whether the line shows that the file is no `.env` file.
-    is_evidence: bool,
-}
-
-/// Adds `doubts` to `env` as warnings, or refuses it.
-fn report(mut doubts: Vec<Doubt>, mut env: Entries) -> Result<Entries, Problem> {
-    doubts.sort();
-    for Doubt { line, reason, is_evidence } in doubts {
-        if is_evidence {
-            return Err(Problem::new(line, reason));
-        }
-        env.warn_once(line, reason, || format!("{reason}. It is read as .env"));
-    }
-    Ok(env)
-}
-
-/// The doubts about `env`, which was read from `text`.
-fn doubts(text: &str, prefix: &[u8], env: &Entries) -> Vec<Doubt> {
+/// Refuses `env`, which was read from `text`, if a line has another meaning in another format.
+fn check_meaning(text: &str, prefix: &[u8], env: &Entries) -> Result<(), Problem> {
     let toml = parse_as(FileFormat::Toml, text, prefix).ok();
     let lines: Vec<&str> = text.lines().collect();
     let assignment = |line: usize| Assignment::of(lines[line - 1]);
@@ -87,21 +49,20 @@ fn doubts(text: &str, prefix: &[u8], env: &Entries) -> Vec<Doubt> {
             }
             _ => line.doubt(has_dotted_names),
         };
-        Some(Doubt { line: entry.line, reason: doubt?, is_evidence: line.has_java_escape() })
+        Some((entry.line, doubt?))
     });
-    doubts.collect()
+    doubts.min().map_or(Ok(()), |(line, reason)| Err(Problem::new(line, reason)))
 }
 
 /// Parses text as TOML after the most likely format has failed with `problem`. If that fails too, names the format that
 /// the text resembles.
 pub(super) fn parse_other(text: &str, prefix: &[u8], problem: Problem) -> Result<Entries, Problem> {
     let toml_problem = match parse_as(FileFormat::Toml, text, prefix) {
-        Ok(mut entries) => {
-            if let Some(at) = text.lines().position(|line| line.contains('\\')) {
-                entries
-                    .warn(at + 1, "read as TOML, whose backslashes differ from those of INI files");
-            }
-            return Ok(entries);
+        Ok(entries) => {
+            let reason = "a backslash means one thing in TOML and another in an INI file, which is not supported; \
+                          for TOML, add --format=toml";
+            let backslash = text.lines().position(|line| line.contains('\\'));
+            return backslash.map_or(Ok(entries), |at| Err(Problem::new(at + 1, reason)));
         }
         Err(problem) => problem,
     };
@@ -123,19 +84,37 @@ pub(super) fn parse_other(text: &str, prefix: &[u8], problem: Problem) -> Result
     })
 }
 
-/// Warns if text that was read as YAML has a line `dotted.name: value` with another meaning in a `.properties` file.
-pub(super) fn warn_of_properties(text: &str, entries: &mut Entries) {
-    let differs = |line: &str| {
-        line.split_once(": ").is_some_and(|(name, value)| {
-            let is_property = name.contains('.') && !name.contains([' ', '/', '#']);
-            let is_plain = !value.trim_start().starts_with(['"', '\'', '#']);
-            is_property && is_plain && (value.contains('\\') || value.contains(" #"))
-        })
-    };
-    if let Some(at) = text.lines().position(differs) {
-        entries
-            .warn(at + 1, "read as YAML; if this is a .properties file, add --format=properties");
+/// Refuses text that was read as YAML if it may be a `.properties` file, and a line has another meaning there.
+pub(super) fn check_properties(text: &str, path: &Path) -> Result<(), Problem> {
+    let is_content = |line: &str| !line.trim().is_empty() && !line.trim_start().starts_with('#');
+    let lines = Vec::from_iter((1..).zip(text.lines()).filter(|(_, line)| is_content(line)));
+    let is_nested = lines.windows(2).any(|pair| {
+        let parent = pair[0].1.split(" #").next().unwrap_or_default();
+        let parent = parent.trim_end().trim_end_matches(['|', '>', '+', '-']).trim_end();
+        parent.ends_with(':') && pair[1].1.starts_with([' ', '-'])
+    });
+    let properties = Vec::from_iter(lines.iter().filter_map(|(number, line)| {
+        let (name, value) = line.split_once(": ")?;
+        let name = name.trim();
+        (!name.contains([' ', '/', '{', '"'])).then_some((*number, name, value.trim()))
+    }));
+    let is_generic = has_generic_extension(path);
+    if is_nested || !(is_generic || properties.iter().any(|(_, name, _)| name.contains('.'))) {
+        return Ok(());
     }
+    let differs = |value: &str| {
+        // `export` writes such values, and its output is often piped into `import`.
+        if value.starts_with(['"', '\'', '[', '{', '|']) {
+            return is_generic;
+        }
+        value.starts_with(['#', '&', '*', '!', '>'])
+            || ["\\", " #", "\t#"].iter().any(|mark| value.contains(mark))
+            || ["~", "null", "Null", "NULL"].contains(&value)
+    };
+    let reason = "this line means one thing in YAML and another in a .properties file; add --format=yaml or \
+                  --format=properties";
+    let first = properties.iter().find(|(_, _, value)| differs(value));
+    first.map_or(Ok(()), |(number, ..)| Err(Problem::new(*number, reason)))
 }
 
 /// The first line of an assignment, as it is written.

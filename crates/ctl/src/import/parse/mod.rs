@@ -1,10 +1,10 @@
-//! Turns the text of a file into keys and values for `import`. Every error and warning names its line.
+//! Turns the text of a file into keys and values for `import`. Every error and doubt names its line.
 //!
 //! This file detects the format.
 //!
 //! The last known extension counts, in any letter case. `.toml` and `.properties` decide the format. Among YAML, JSON
-//! and `.env`, the content decides, and the name breaks ties. A file that cannot be read in the format of its name, but
-//! as one of these three, is read so with a warning.
+//! and `.env`, the content decides, and the name breaks ties. Text that has different meanings in the possible formats
+//! is refused.
 //!
 //! - [`mod@format`]: the formats, and the names of their files
 //! - [`lookalike`]: tells `.env` from the formats that resemble it
@@ -44,15 +44,15 @@ pub(super) use self::format::FileFormat;
 use self::format::parse_as;
 use self::tree::Node;
 
+const MISNAMED: &str = "if the file does not have the format of its name, add --format";
+
 /// Decodes the file at `path`.
 pub(super) fn decode(bytes: &[u8], path: &Path, format: Option<FileFormat>) -> io::Result<String> {
     text::read(bytes).or_else(|error| {
         if format.or_else(|| FileFormat::of_path(path).ok()?) != Some(FileFormat::Properties) {
             return Err(error);
         }
-        let Some(text) = properties::decode_latin1(bytes) else { return Err(error) };
-        eprintln!("Warning: {}: {error}, so the file is read as ISO-8859-1", path.display());
-        Ok(text)
+        properties::decode_latin1(bytes).ok_or(error)
     })
 }
 
@@ -81,20 +81,13 @@ fn parse_normalized(
     if let Some(format) = format {
         return parse_as(format, text, prefix);
     }
-    let named = FileFormat::of_path(path);
-    let is_in_doubt = !matches!(named, Ok(None))
+    let named = FileFormat::of_path(path)?;
+    let may_be_misnamed = named.is_some()
         && ![FileFormat::Yaml, FileFormat::Env].iter().any(|format| format.selects(path));
-    match named.and_then(|named| parse_detected(text, named, prefix)) {
-        Err(problem) if is_in_doubt => {
-            let Some(mut entries) = parse_by_content(text, path, prefix) else {
-                return Err(problem);
-            };
-            let warning = "read as YAML, JSON or .env; check the values, and add --format";
-            entries.warn(1, format!("{warning}. The format of its name gives: {problem}"));
-            Ok(entries)
-        }
-        parsed => parsed,
-    }
+    parse_detected(text, path, named, prefix).map_err(|problem| match may_be_misnamed {
+        true => problem.with_hint(MISNAMED),
+        false => problem,
+    })
 }
 
 /// Like [`parse`], but keeps the documents of a YAML or `.properties` file apart.
@@ -128,18 +121,6 @@ pub(super) fn parse_documents(
     }
 }
 
-/// Reads a file that does not have the format of its name, such as a flat `prod.tfvars`. Release 0.4.0 knew only the
-/// extensions of YAML, JSON and `.env`, and scripts rely on its results.
-fn parse_by_content(text: &str, path: &Path, prefix: &[u8]) -> Option<Entries> {
-    match first_assignment(text) {
-        Some((_, line)) if !(is_yaml_key(line) && yaml::parse(text).is_ok()) => {
-            lookalike::parse_misnamed(text, path, prefix)
-        }
-        // This name has no effect, except that it rules out TOML.
-        _ => parse_detected(text, Some(FileFormat::Json), prefix).ok(),
-    }
-}
-
 /// The first line that is neither empty nor a comment, with its number, if it has the form `name=`.
 fn first_assignment(text: &str) -> Option<(usize, &str)> {
     let mut lines = (1..).zip(text.lines().map(str::trim));
@@ -169,6 +150,7 @@ fn normalize(text: &str) -> Result<String, Problem> {
 /// `export > keys.json` writes YAML.
 fn parse_detected(
     text: &str,
+    path: &Path,
     named: Option<FileFormat>,
     prefix: &[u8],
 ) -> Result<Entries, Problem> {
@@ -203,11 +185,10 @@ fn parse_detected(
     else {
         return match yaml::parse(text) {
             Ok(documents) if documents.iter().all(Node::is_mapping) => {
-                let mut entries = convert(documents)?;
                 if named.is_none() {
-                    lookalike::warn_of_properties(text, &mut entries);
+                    lookalike::check_properties(text, path)?;
                 }
-                Ok(entries)
+                convert(documents)
             }
             _ if named == Some(FileFormat::Env) => parse_as(FileFormat::Env, text, prefix),
             result => result.and_then(convert).or_else(parse_other),
@@ -216,12 +197,10 @@ fn parse_detected(
     if named == Some(FileFormat::Env) {
         return parse_as(FileFormat::Env, text, prefix);
     }
-    if is_yaml_key(first)
-        && let Ok(documents) = yaml::parse(text)
-    {
-        let mut entries = convert(documents)?;
-        entries.warn(number, "read as YAML; if this is a .env or .properties file, add --format");
-        return Ok(entries);
+    if is_yaml_key(first) && yaml::parse(text).is_ok() {
+        let reason = "this line means one thing in YAML and another in a .env or .properties file; add \
+                      --format=yaml, --format=env or --format=properties";
+        return Err(Problem::new(number, reason));
     }
     lookalike::parse_assignments(text, prefix)
 }

@@ -14,6 +14,7 @@ use bytes::Bytes;
 use super::entries::Entries;
 use super::format::FileFormat;
 use super::spring::{ON_PLATFORM, ON_PROFILE, PROFILES};
+use crate::import::shapes::Shapes;
 
 /// A longer condition is refused, which bounds the recursion.
 const EXPRESSION_BYTES_MAX: usize = 1000;
@@ -23,11 +24,13 @@ const EXPRESSION_BYTES_MAX: usize = 1000;
 pub(crate) struct Merged {
     /// The keys and values by their [`relaxed`] name. Several keys of one document can share that name.
     pub(crate) properties: BTreeMap<String, BTreeMap<Bytes, Bytes>>,
-    /// By the relaxed name of each list, the key that one more item would have.
-    pub(crate) list_ends: BTreeMap<String, Bytes>,
+    /// The shapes of all documents.
+    pub(crate) shapes: Shapes,
     /// The relaxed names of all lists, including those that are written as `name[0]`.
     lists: BTreeSet<String>,
     pub(crate) warnings: Vec<String>,
+    /// Why the result may differ from what the user means.
+    pub(crate) doubts: Vec<String>,
 }
 
 /// The name with dots as separators, and without what Spring ignores: letter case, `-` and `_`.
@@ -125,10 +128,11 @@ pub(crate) fn merge(
                 continue;
             }
             if items(document, ON_PLATFORM).iter().any(|it| !it.eq_ignore_ascii_case("none")) {
-                merged.warnings.push(format!("{path}: left out a document for a cloud platform"));
+                merged.doubts.push(format!("{path}: documents for a cloud platform are left out"));
                 continue;
             }
             merged.warnings.extend(document.warnings().map(|warning| format!("{path}: {warning}")));
+            merged.doubts.extend(document.doubts().map(|doubt| format!("{path}: {doubt}")));
             selected
                 .push(((rank, !is_shared(file), FileFormat::Properties.selects(file)), document));
         }
@@ -140,18 +144,18 @@ pub(crate) fn merge(
     {
         let group = relaxed(&format!("spring.profiles.group.{profile}"));
         if !merged.properties.keys().any(|name| is_value_of(name, &group)) {
-            merged.warnings.push(format!("no document or file is for the profile {profile}"));
+            merged.doubts.push(format!("no document or file is for the profile {profile}"));
         }
     }
     if requested == ["default"] && merged.properties.contains_key("spring.profiles.active") {
-        merged.warnings.push(
+        merged.doubts.push(
             "spring.profiles.active has no effect; name its profiles in --profile".to_owned(),
         );
     }
     let services =
         files.iter().filter(|(file, _)| !is_shared(file) && profile_of(file, files).is_none());
     if BTreeSet::from_iter(services.map(|(file, _)| file.file_stem())).len() > 1 {
-        merged.warnings.push(
+        merged.doubts.push(
             "files of several services are merged, and later ones override earlier ones".to_owned(),
         );
     }
@@ -162,11 +166,11 @@ impl Merged {
     /// Adds a document, which overrides the earlier ones.
     fn add(&mut self, document: &Entries) {
         let name_of = |key: &Bytes| relaxed(document.name_of(key));
-        let list_of = |end: &Bytes| name_of(end).rsplit_once('.').unwrap_or_default().0.to_owned();
         let indexed =
             document.keys.keys().filter_map(|key| document.name_of(key).split_once("[0]"));
         let indexed = indexed.map(|(list, _)| relaxed(list));
-        let lists = BTreeSet::from_iter(document.list_ends.iter().map(list_of).chain(indexed));
+        let list_of = |stem: &Bytes| name_of(stem).trim_end_matches('.').to_owned();
+        let lists = BTreeSet::from_iter(document.shapes.lists.iter().map(list_of).chain(indexed));
         for name in lists.iter().cloned().chain(document.nulls.iter().map(name_of)) {
             self.properties.remove(&name);
             self.remove_list(&name);
@@ -187,7 +191,7 @@ impl Merged {
                 earlier.append(&mut pairs);
             }
         }
-        self.list_ends.extend(document.list_ends.iter().map(|end| (list_of(end), end.clone())));
+        self.shapes.extend(&document.shapes);
         self.lists.extend(lists);
     }
 

@@ -74,6 +74,10 @@ fn parse_lines<'t>(
             if has_documents {
                 spring::check_property(first_line, &name)?;
             }
+            // Spring writes the items of a list as `name[0]`.
+            if let Some((list, _)) = name.split_once("[0]") {
+                entries.add_list(first_line, &format!("{list}["))?;
+            }
             entries.replace(first_line, &name, value.into())?;
         }
         joined.clear();

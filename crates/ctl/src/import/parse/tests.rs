@@ -6,8 +6,8 @@ use super::*;
 use crate::fuzz::fuzz;
 use crate::terminal::paint::readable;
 
-/// Parses `text`, and returns the keys as `key=value` followed by the warnings, all separated by ` | `. If parsing
-/// fails, returns the error.
+/// Parses `text`, and returns the keys as `key=value` followed by the warnings and doubts, all separated by ` | `. If
+/// parsing fails, returns the error.
 fn outcome_of(text: &str, path: &str, format: Option<FileFormat>, prefix: &str) -> String {
     match parse(text, Path::new(path), format, prefix.as_bytes()) {
         Ok(entries) => {
@@ -15,7 +15,8 @@ fn outcome_of(text: &str, path: &str, format: Option<FileFormat>, prefix: &str) 
             let keys =
                 keys.map(|(key, entry)| format!("{}={}", readable(key), readable(&entry.value)));
             let warnings = entries.warnings().map(|warning| format!("warning: {warning}"));
-            keys.chain(warnings).collect::<Vec<_>>().join(" | ")
+            let doubts = entries.doubts().map(|doubt| format!("doubt: {doubt}"));
+            keys.chain(warnings).chain(doubts).collect::<Vec<_>>().join(" | ")
         }
         Err(problem) => problem.to_string(),
     }
@@ -90,7 +91,7 @@ fn yaml_is_flattened_and_scalars_keep_their_spelling() {
         ("{a: 1, b: [x]}", "a=1 | b/0=x"),
         ("---\na: 1\n---\n# none\n---\nb: 2\n...\n", "a=1 | b=2"),
         ("a: 1\n\u{feff}b: 2\n", "a=1 | b=2"),
-        ("a: 1\nb: []", "a=1 | warning: line 2: b is an empty list, so it has no keys"),
+        ("a: 1\nb: []", "a=1"),
         ("# nothing\n", ""),
     ]);
 }
@@ -223,8 +224,10 @@ fn env_files_are_read_like_dotenv() {
             "# top\n\nexport A=1\n  B = two words  \nC=\nexport=x",
             "A=1 | B=two words | C= | export=x",
         ),
-        ("A=#fff\nB=x#y # note\nC= # note\nD=a=b: c", "A=#fff | B=x#y | C= | D=a=b: c"),
-        (r#"A="a # \"b\" \\ \$c \d" # note"#, r#"A=a # "b" \ $c \d"#),
+        ("A='#fff'\nB=x # note\nC= # note\nD=a=b: c", "A=#fff | B=x | C= | D=a=b: c"),
+        ("A=`we are #1` # note\nB=``\nC=`'x'\n$y`", r"A=we are #1 | B= | C='x'\n$y"),
+        ("A=5$\nB=\"$1 C:\\dir\"", r"A=5$ | B=$1 C:\dir"),
+        (r#"A="a # \"b\" \\ \$c" # note"#, r#"A=a # "b" \ $c"#),
         ("A=\"x\\ny\"\nB='x\\ny ${C}'", r"A=x\ny | B=x\ny ${C}"),
         ("A=\"x\n# y\nZ=z\"\nB='1\n2'\n", r"A=x\n# y\nZ=z | B=1\n2"),
         (
@@ -233,7 +236,6 @@ fn env_files_are_read_like_dotenv() {
         ),
         ("A={\"b\": null}\nB=null", r#"A={"b": null} | B=null"#),
         ("A=\"Note: x\"", "A=Note: x"),
-        ("A=${B}", "A=${B} | warning: line 1: ${...} in the value of A is not expanded"),
         ("A='1\n2'\nB", "line 3: expected NAME=value"),
         ("A=1\nB=\"x\nC=2", "line 2: the value of B has no closing quote"),
         ("A=\"x\nB=\"y\"", "line 1: the value of A continues after its closing quote"),
@@ -246,6 +248,23 @@ fn env_files_are_read_like_dotenv() {
 }
 
 #[test]
+fn values_that_tools_read_differently_cause_a_doubt() {
+    for (text, reason) in [
+        ("A=${B}", "expand"),
+        ("A=x$B", "expand"),
+        ("A=\"$(date)\"", "expand"),
+        ("A=x#y", "comment"),
+        ("A=#fff", "comment"),
+        ("export A=`date`", "shell"),
+        (r#"A="C:\temp""#, "Windows"),
+        (r#"A="\\host\share""#, "Windows"),
+    ] {
+        let outcome = outcome_of(text, ".env", None, "");
+        assert!(outcome.contains("doubt: line 1: ") && outcome.contains(reason), "{outcome}");
+    }
+}
+
+#[test]
 fn consul_exports_are_decoded() {
     let export = r#"[
         {"key": "app/", "flags": 0, "value": ""},
@@ -254,7 +273,7 @@ fn consul_exports_are_decoded() {
         {"key": "app/full/", "flags": 0, "value": "/w=="}
     ]"#;
     let expected = "app/color=blue | app/empty= | app/full/=\\xff | \
-                    warning: line 4: the flags of app/empty (42) are not imported";
+                    doubt: line 4: the flags of app/empty (42) cannot be stored";
     check(&[
         (export, expected),
         (r#"[{"LockIndex":0,"Key":"a","Flags":0,"Value":"Yg==","ModifyIndex":7}]"#, "a=b"),
@@ -287,14 +306,41 @@ fn list_whose_flags_are_not_unsigned_numbers_is_not_an_export() {
 }
 
 #[test]
-fn guesses_that_change_a_value_are_reported() {
-    for (text, expected) in [
-        ("db.url=x\nPASSWORD=abc #1", "line 2: this line means one thing in a .properties file"),
-        ("db.password: abc #1", "warning: line 1: read as YAML"),
-        ("[db]\npath=\"C:\\new\"", "warning: line 2: read as TOML"),
+fn guesses_that_change_a_value_are_refused() {
+    for (text, path) in [
+        ("db.url=x\nPASSWORD=abc #1", "-"),
+        ("db.password: abc #1", "-"),
+        ("db.host: a\npassword: abc #1", "-"),
+        ("ui.color: #fff", "-"),
+        ("db.user: null", "-"),
+        ("password: abc #1", "app.conf"),
+        ("db.password: \"abc\"", "app.conf"),
+        ("[db]\npath=\"C:\\new\"", "-"),
+        ("a=b: c", "-"),
+        ("db_host=db1 # primary", "-"),
+        ("hosts=[\"a\",\"b\"]", "-"),
+        ("a.b = \"x\"", "a.conf"),
+        ("dir=C:\\data", "-"),
+        ("run=a ; b", "-"),
+        ("region = \"eu\"\nsize = 3", "prod.tfvars"),
+        ("a: 1", "keys.toml"),
+        ("A=1", "app.yaml.local"),
     ] {
-        let outcome = outcome_of(text, "-", None, "");
-        assert!(outcome.contains(expected), "{text}: {outcome}");
+        let error = parse(text, Path::new(path), None, b"").expect_err(text).to_string();
+        assert!(error.contains("--format"), "{text}: {error}");
+    }
+}
+
+#[test]
+fn yaml_with_one_meaning_needs_no_format() {
+    for (text, path, expected) in [
+        ("db.host: a\n# note", "app.conf", "db.host=a"),
+        ("db:\n  host: a # note", "app.conf", "db/host=a"),
+        ("db.port: \"80\"", "-", "db.port=80"),
+        ("host: a # note", "-", "host=a"),
+        ("a.yml: |-\n  b: c # d", "-", "a.yml=b: c # d"),
+    ] {
+        assert_eq!(outcome_of(text, path, None, ""), expected);
     }
 }
 
@@ -310,11 +356,6 @@ fn file_names_only_settle_doubts() {
         ("A='x' # c", ".env.properties-api", "A=x"),
         ("A=x", ".env.tf", "A=x"),
         ("a=b: c\nd=e", "-", "a=b: c | d=e"),
-        (
-            "a=b: c",
-            "-",
-            "a=b=c | warning: line 1: read as YAML; if this is a .env or .properties file, add --format",
-        ),
         ("A\nB=1", ".env", "line 1: expected NAME=value"),
     ] {
         assert_eq!(outcome_of(text, path, None, ""), expected, "{path}: {text}");
@@ -323,13 +364,10 @@ fn file_names_only_settle_doubts() {
 }
 
 #[test]
-fn null_yields_no_key_and_one_warning() {
+fn null_yields_no_key() {
     check(&[
-        ("{\n\"a\": {\n\"b\": null}}", "warning: line 3: a/b is null, so it has no keys"),
-        (
-            "a: ~\nb: [1, null, 3]",
-            "b/0=1 | b/2=3 | warning: line 1: a is null, so it has no keys (and 1 more like it)",
-        ),
+        ("{\n\"a\": {\n\"b\": null}}", ""),
+        ("a: ~\nb: [1, null, 3]", "b/0=1 | b/2=3"),
         ("null", "line 1: expected `key: value`"),
     ]);
 }
@@ -337,6 +375,7 @@ fn null_yields_no_key_and_one_warning() {
 #[test]
 fn properties_are_read_like_java() {
     let invalid = r"line 2: invalid \u escape; a .properties file needs \\ for a backslash";
+    let invalid = &format!("{invalid}; {MISNAMED}")[..];
     for (text, expected) in [
         ("url=jdbc\\:h2\\:mem\r\npassword=abc #1", "password=abc #1 | url=jdbc:h2:mem"),
         ("a.b: 'x' \n\tc d\ne\nf\x0c= =", "a.b='x'  | c=d | e= | f=="),
@@ -346,7 +385,7 @@ fn properties_are_read_like_java() {
         ("a=1\n#---\na=2", "a=2 | warning: line 3: a overrides its value on line 1"),
         ("a=1\nb=C:\\users", invalid),
         ("a=1\nb=\\ud83c", invalid),
-        ("=1", "line 1: the key is empty"),
+        ("=1", &format!("line 1: the key is empty; {MISNAMED}")[..]),
     ] {
         for path in ["a.properties", "A.PROPERTIES", "a.env.properties.bak", "a.properties~"] {
             assert_eq!(outcome_of(text, path, None, ""), expected, "{path}: {text}");
@@ -371,7 +410,7 @@ fn toml_is_flattened() {
         ("a = 1_000\nb = 0xff\nc = 1_0.10\nd = true", "a=1000 | b=255 | c=10.10 | d=true"),
         ("a = 1979-05-27 07:32:00Z # c", "a=1979-05-27 07:32:00Z"),
         ("a = {base64 = 'Yg=='}", "a/base64=Yg=="),
-        ("a = 1\na = 2", "line 2: invalid TOML: duplicate key"),
+        ("a = 1\na = 2", &format!("line 2: invalid TOML: duplicate key; {MISNAMED}")[..]),
     ] {
         assert_eq!(outcome_of(text, "a.Toml", None, ""), expected);
     }
@@ -425,34 +464,14 @@ fn lookalikes_are_refused_by_name() {
     ]);
 }
 
-/// Regression: release 0.5.0 refused these.
 #[test]
-fn lookalikes_keep_the_keys_of_release_0_4_with_a_warning() {
-    for (text, path, keys) in [
-        ("db_host=db1 # primary", "-", "db_host=db1"),
-        ("hosts=[\"a\",\"b\"]", "-", "hosts=[\"a\",\"b\"]"),
-        ("a.b = \"x\"", "a.conf", "a.b=x"),
-        ("dir=C:\\data", "-", "dir=C:\\data"),
-        ("run=a ; b", "-", "run=a ; b"),
-        ("region = \"eu\"\nsize = 3", "prod.tfvars", "region=eu | size=3"),
-        ("a = b", "a.ini", "a=b"),
-        ("a: 1", "keys.toml", "a=1"),
-        ("A=1", "app.yaml.local", "A=1"),
-    ] {
-        let outcome = outcome_of(text, path, None, "");
-        let (found, warning) = outcome.split_once(" | warning: ").expect(&outcome);
-        assert!(found == keys && warning.contains("--format"), "{outcome}");
-    }
-}
-
-#[test]
-fn nested_names_with_slashes_keep_their_keys_with_a_warning() {
+fn nested_names_with_slashes_cause_a_doubt() {
     let outcome = outcome_of("routes: {/: home, /api: a, /api/v2: b}", "-", None, "");
-    assert!(outcome.starts_with("routes/=home | routes/api=a | routes/api/v2=b | warning: "));
+    assert!(outcome.starts_with("routes/=home | routes/api=a | routes/api/v2=b | doubt: "));
     assert!(outcome.contains("as one value") && outcome.contains("2 more"), "{outcome}");
 }
 
-/// The keys of `files` with the comma-separated profiles `names`, followed by the warnings.
+/// The keys of `files` with the comma-separated profiles `names`, followed by the warnings and doubts.
 fn with_profiles(files: &[(&str, &str)], names: &str) -> String {
     let parse = |(path, text): &(&str, &str)| {
         (path.into(), parse_documents(text, Path::new(path), None, b"").unwrap())
@@ -462,7 +481,7 @@ fn with_profiles(files: &[(&str, &str)], names: &str) -> String {
         Ok(merged) => {
             let pairs = merged.properties.values().flatten();
             let pairs = pairs.map(|(key, value)| format!("{}={}", readable(key), readable(value)));
-            Vec::from_iter(pairs.chain(merged.warnings)).join(" | ")
+            Vec::from_iter(pairs.chain(merged.warnings).chain(merged.doubts)).join(" | ")
         }
         Err(error) => error,
     }

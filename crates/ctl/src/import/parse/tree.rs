@@ -105,7 +105,7 @@ fn add_fields(
         // Below a name such as `/app/`, the author is spelling out keys.
         let is_nested = !path.is_empty() && !path.ends_with('/');
         if is_nested && (field.name.contains('/') || matches!(&*field.name, "." | "..")) {
-            entries.warn_once(field.line, "path", || {
+            entries.doubt(field.line, "path", || {
                 let [name, key] = [&*field.name, &key].map(|it| readable(it.as_bytes()));
                 format!(
                     "the name {name} becomes part of the path {key}, so readers get another name, and `sync` may \
@@ -127,8 +127,7 @@ fn add_items(
     for (index, item) in items.iter().enumerate() {
         add(&join(path, &index.to_string()), item.line, &item.value, depth, entries)?;
     }
-    entries
-        .end_list(items.last().map_or(1, |last| last.line), &join(path, &items.len().to_string()))
+    entries.add_list(items.last().map_or(1, |last| last.line), &join(path, ""))
 }
 
 fn add(
@@ -142,14 +141,13 @@ fn add(
     let key = || readable(path.as_bytes());
     match value {
         Value::Text(text) | Value::Literal(text) => return entries.add(line, path, text.clone()),
-        Value::Null => entries.add_null(line, path),
-        Value::List(items) if items.is_empty() => {
-            entries.skip(line, path, "an empty list");
-            entries.end_list(line, &join(path, "0"))?;
+        Value::Null => entries.add_null(line, path)?,
+        Value::List(items) => {
+            entries.add_complete(line, path)?;
+            add_items(path, items, depth + 1, entries)?;
         }
-        Value::List(items) => add_items(path, items, depth + 1, entries)?,
         Value::Mapping(fields) => match &fields[..] {
-            [] => entries.skip(line, path, "an empty mapping"),
+            [] => entries.add_complete(line, path)?,
             [Field { name, node: Node { value: Value::Text(text), .. }, .. }]
                 if &**name == BASE64 =>
             {
@@ -157,7 +155,13 @@ fn add(
                     || Problem::new(line, format!("the value of {} is not base64", key()));
                 return entries.add(line, path, decode_base64(text).ok_or_else(invalid)?);
             }
-            _ => add_fields(path, fields, depth + 1, entries)?,
+            _ => {
+                // A mapping with numbers as names may set single items of a list.
+                if fields.iter().all(|field| field.name.parse::<u64>().is_err()) {
+                    entries.add_mapping(line, path)?;
+                }
+                add_fields(path, fields, depth + 1, entries)?;
+            }
         },
     }
     entries.charge(line, path.len())

@@ -21,9 +21,12 @@ use super::past::is_unsupported;
 use crate::client::{Client, Repeat, Session};
 use crate::error::Error;
 
-/// A time more than this far in the future causes a warning. Such a time is not refused, because this machine's clock
-/// may be wrong.
+/// A time may be this far ahead before it counts as the future, because clocks differ.
 const FUTURE_MS_MAX: u64 = 10_000;
+
+fn is_future(time: Time) -> bool {
+    time.unix_ms.saturating_sub(Time::now().unix_ms) > FUTURE_MS_MAX
+}
 
 /// A revision at which a range was as at `time`.
 pub(crate) async fn revision_at(
@@ -31,7 +34,7 @@ pub(crate) async fn revision_at(
     (key, range_end): (&Bytes, &Bytes),
     time: Time,
 ) -> Result<i64, Error> {
-    if time.unix_ms.saturating_sub(Time::now().unix_ms) > FUTURE_MS_MAX {
+    if is_future(time) {
         eprintln!("Warning: {time} is in the future. A time without a zone is UTC.");
     }
     let call = |session: Session, request| async move {

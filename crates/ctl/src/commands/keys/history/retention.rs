@@ -1,7 +1,7 @@
 //! `retention`: rules for history that outlives compaction.
 
 use std::ffi::OsString;
-use std::io::{self, IsTerminal, Write};
+use std::io::Write;
 use std::os::unix::ffi::OsStrExt;
 
 use base64::Engine as _;
@@ -28,6 +28,7 @@ use crate::client::range::{bytes_of, key_range};
 use crate::client::{Client, Repeat, Session};
 use crate::commands::client_and_format;
 use crate::commands::keys::past::{is_refusal, is_unsupported};
+use crate::commands::keys::path::{SiblingArgs, Siblings};
 use crate::error::Error;
 use crate::flags::GlobalFlags;
 use crate::terminal::confirm_changes;
@@ -99,6 +100,8 @@ pub(crate) struct PurgeArgs {
     /// Purge all keys that begin with KEY, after asking for confirmation
     #[arg(long)]
     prefix: bool,
+    #[command(flatten)]
+    siblings: SiblingArgs,
     /// Do not ask
     #[arg(long, short = 'y')]
     yes: bool,
@@ -233,7 +236,7 @@ fn covering<'r>(
     rules.iter().rev().flat_map(|it| &it.rule).filter(move |rule| prefix.starts_with(&rule.prefix))
 }
 
-/// Warns if keys keep less history under the `new` rule than under the `old` one. At a terminal, also asks.
+/// Asks for confirmation if keys keep less history under the `new` rule than under the `old` one.
 fn confirm_loss(
     old: Option<&RetentionRule>,
     new: Option<&RetentionRule>,
@@ -261,12 +264,11 @@ fn confirm_loss(
         format!("{period} and {}", in_units(size(rule), &SIZE_UNITS))
     };
     eprintln!(
-        "Warning: this shortens the history from {} to {}. What exceeds that is lost for good.",
+        "This shortens the history from {} to {}. What exceeds that is lost for good.",
         limits(old),
         new.map_or("the last compaction".to_owned(), limits)
     );
-    // Scripts have never needed --yes for this.
-    if yes || !io::stdin().is_terminal() { Ok(()) } else { confirm_changes() }
+    if yes { Ok(()) } else { confirm_changes() }
 }
 
 async fn list(client: &Client) -> Result<Vec<RetentionStatus>, Error> {
@@ -313,6 +315,11 @@ async fn purge(
 ) -> Result<(String, Value), Error> {
     let name = readable(args.key_or_prefix.as_bytes());
     let keys = if args.prefix { format!("the keys that begin with {name:?}") } else { name };
+    let mut siblings = Siblings::of(args.key_or_prefix.as_bytes());
+    if args.prefix {
+        siblings.count_stored(client, 0).await?;
+    }
+    args.siblings.check(&siblings, "")?;
     if args.prefix && !args.yes {
         eprintln!("This removes all past versions of {keys}, and cannot be undone.");
         eprintln!(

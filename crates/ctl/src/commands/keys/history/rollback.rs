@@ -22,13 +22,13 @@ use serde_json::{Value, json};
 use tonic::Code;
 
 use super::time::EXAMPLES;
-use super::{Time, explain_unsupported, revision_at};
+use super::{Time, explain_unsupported, is_future, revision_at};
 use crate::client::range::key_range;
 use crate::client::{Client, Repeat, Session};
 use crate::commands::client_and_format;
 use crate::commands::keys::diff::{self, Difference};
 use crate::commands::keys::past::{is_refusal, note_if_compacted};
-use crate::commands::keys::path::{Siblings, shell_word};
+use crate::commands::keys::path::{SiblingArgs, Siblings, shell_word};
 use crate::commands::keys::rollout::{Scope, Written};
 use crate::error::Error;
 use crate::flags::GlobalFlags;
@@ -42,8 +42,8 @@ Restores the keys that begin with PREFIX to an earlier revision, after showing w
 
 The rollback is one new revision, so it is atomic and can be undone. If another client changes a key with the prefix \
 meanwhile, nothing is applied. Keys that have a lease, or had one then, are left alone. A rollback of more than 32 MiB \
-is refused. End PREFIX with /, because /app also matches /app2/x, or select one key with --exact. `undo` takes back one \
-revision and keeps later ones.
+is refused. So is one of /app that would change /app2/x: end PREFIX with /, or select one key with --exact. `undo` \
+takes back one revision and keeps later ones.
 
 --to names the last good state: a revision from `history`, a time, or a duration before now. A time without a zone is \
 UTC.
@@ -61,6 +61,8 @@ pub(crate) struct RollbackArgs {
     /// Restore only the key PREFIX itself
     #[arg(long)]
     exact: bool,
+    #[command(flatten)]
+    siblings: SiblingArgs,
     /// Show the names of the keys that change, but no values
     #[arg(long)]
     keys_only: bool,
@@ -113,6 +115,12 @@ pub(crate) async fn run(
     let (key, range_end) = key_range(&args.prefix, None, !args.exact, false);
     let revision = match args.to {
         Target::Revision(revision) => revision,
+        Target::Time(time) if is_future(time) => {
+            return Err(Error::Hinted {
+                text: format!("{time} is in the future; nothing was changed"),
+                hint: "A time without a zone is UTC. Add the zone, or name a revision.".to_owned(),
+            });
+        }
         Target::Time(time) => revision_at(&client, (&key, &range_end), time).await?,
     };
     let rollback = Rollback {
@@ -120,8 +128,12 @@ pub(crate) async fn run(
         is_exact: args.exact,
         revision,
         skips_purged: args.skip_purged,
+        includes_siblings: args.siblings.include_siblings,
     };
     let plan = rollback.send(&client, None).await?;
+    let keys = plan.changes.iter().filter_map(|event| event.kv.as_ref()).map(|kv| &kv.key[..]);
+    let mut siblings = Siblings::of(args.prefix.as_bytes());
+    args.siblings.check(siblings.count(keys), " For only that key, add --exact.")?;
     note_if_compacted(&client, key, revision).await?;
     if !is_json {
         if let Target::Time(time) = args.to {
@@ -130,9 +142,6 @@ pub(crate) async fn run(
         rollback.show(&plan, args.keys_only, out)?;
         out.flush()?;
     }
-    let keys = plan.changes.iter().filter_map(|event| event.kv.as_ref()).map(|kv| &kv.key);
-    let mut siblings = Siblings::of(args.prefix.as_bytes());
-    siblings.count(keys.map(|key| &key[..])).warn_with(" For only that key, add --exact.");
     let mut written = None;
     if !args.dry_run && !plan.changes.is_empty() {
         if !args.yes {
@@ -211,6 +220,7 @@ struct Rollback<'a> {
     is_exact: bool,
     revision: i64,
     skips_purged: bool,
+    includes_siblings: bool,
 }
 
 impl Rollback<'_> {
@@ -375,7 +385,11 @@ impl Rollback<'_> {
     fn command_line(&self) -> String {
         let prefix = self.prefix.as_bytes();
         let (word, revision) = (shell_word(prefix), self.revision);
-        let flags = [(" --exact", self.is_exact), (" --skip-purged", self.skips_purged)];
+        let flags = [
+            (" --exact", self.is_exact),
+            (" --skip-purged", self.skips_purged),
+            (" --include-siblings", self.includes_siblings),
+        ];
         let flag: String =
             flags.iter().filter(|(_, is_set)| *is_set).map(|(flag, _)| *flag).collect();
         if prefix.starts_with(b"-") {
@@ -416,6 +430,7 @@ mod tests {
                 is_exact: false,
                 revision: 3,
                 skips_purged: false,
+                includes_siblings: false,
             };
             assert_eq!(rollback.command_line(), format!("quoratectl rollback {expected}"));
         }
@@ -423,8 +438,13 @@ mod tests {
 
     #[test]
     fn only_refusals_claim_that_nothing_was_changed() {
-        let rollback =
-            Rollback { prefix: &"/app/".into(), is_exact: false, revision: 3, skips_purged: false };
+        let rollback = Rollback {
+            prefix: &"/app/".into(),
+            is_exact: false,
+            revision: 3,
+            skips_purged: false,
+            includes_siblings: false,
+        };
         for (status, is_outcome_unknown, expected) in [
             (Status::aborted("changed"), true, "meanwhile; nothing was changed"),
             (Status::failed_precondition("etcdserver: not capable"), false, "on all members"),

@@ -13,7 +13,7 @@ use super::survey::{NAMED_MAX, Row, Scope, Survey, is_denied, name_of};
 use super::turns::{describe_stops, how_to_overrule, whose_turn};
 use crate::client::Client;
 use crate::client::pages::Pages;
-use crate::commands::keys::path::shell_word;
+use crate::commands::keys::path::{Siblings, directory_prefix, shell_word};
 use crate::duration;
 use crate::error::Error;
 use crate::terminal::paint::{counted, readable};
@@ -268,7 +268,15 @@ async fn how_to_undo(client: &Client, scope: &Scope, rejecting: &[&Row], revisio
         );
     }
     // With the prefix, it also works after a compaction, and for a user who may read no other keys.
-    format!("To undo: quoratectl undo {revision} --prefix={}", shell_word(scope.prefix()))
+    let prefix = scope.prefix();
+    let has_siblings = match scope {
+        Scope::Keys(keys) => {
+            Siblings::of(prefix).count(keys.iter().map(|key| &key[..])).describe().is_some()
+        }
+        _ => directory_prefix(prefix) != prefix,
+    };
+    let flag = if has_siblings { " --include-siblings" } else { "" };
+    format!("To undo: quoratectl undo {revision} --prefix={}{flag}", shell_word(prefix))
 }
 
 /// A line for each of the first reporters with each status, and one for the rest.
