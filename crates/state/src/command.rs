@@ -145,6 +145,9 @@ pub fn properties(command: &Body) -> CommandProperties {
         Body::Retention(it) if matches!(it.change, Some(Change::Forget(_))) => {
             CommandProperties { changes_data: true, ..since(V0_7) }
         }
+        Body::Retention(it) if matches!(it.change, Some(Change::Summarize(_))) => {
+            CommandProperties { changes_data: true, ..since(V0_9) }
+        }
         Body::Retention(it) if matches!(&it.change, Some(Change::Set(rule)) if !keeps_history(rule)) => {
             CommandProperties { changes_data: true, ..since(V0_8) }
         }

@@ -111,7 +111,8 @@ pub use response::{
 };
 pub use retention::{
     RETENTION_BUCKET, RETENTION_BYTES_DEFAULT, RETENTION_KEY_BYTES_MAX, Replay, Replayed,
-    TOMBSTONE_BYTES, Trim, keeps_history, plan_eviction, plan_forgetting, plan_purge, plan_trim,
+    SUMMARY_BYTES_MAX, TOMBSTONE_BYTES, Trim, keeps_history, plan_eviction, plan_forgetting,
+    plan_purge, plan_summary, plan_trim,
 };
 pub use revision::{Position, Revision};
 pub use snapshot::export::{Export, RecordSizes, SizesStep};

@@ -147,6 +147,7 @@ pub(super) fn of_retention(change: &retention_change::Change) -> Option<Record> 
         }
         retention_change::Change::Trim(_)
         | retention_change::Change::Evict(_)
+        | retention_change::Change::Summarize(_)
         | retention_change::Change::Forget(_) => return None,
     };
     Some(record(Api::Etcd, operation, message, fields))

@@ -13,10 +13,10 @@ use quorate_proto::quorate::operate::{
     ForgottenDeletions, ListChangesRequest, Moment, PurgeRequest, PurgeResult, RetentionRule,
     RetentionStatus,
 };
-use quorate_state::level::{V0_6, V0_7, V0_8};
+use quorate_state::level::{V0_6, V0_7, V0_8, V0_9};
 use quorate_state::{
-    Access, KeyRange, RequestError, TOMBSTONE_BYTES, Trim, keeps_history, plan_eviction,
-    plan_forgetting, plan_purge, plan_trim,
+    Access, KeyRange, RequestError, SUMMARY_BYTES_MAX, TOMBSTONE_BYTES, Trim, keeps_history,
+    plan_eviction, plan_forgetting, plan_purge, plan_summary, plan_trim,
 };
 use quorate_tasks::clock;
 
@@ -28,6 +28,9 @@ const CHECKS_PER_PERIOD: u64 = 100;
 /// The bounds of the interval between these checks, in seconds.
 const CHECK_SECONDS_MIN: u64 = 1;
 const CHECK_SECONDS_MAX: u64 = 600;
+
+/// The longest interval after a check that has failed, in seconds.
+const RETRY_SECONDS_MAX: u64 = 10;
 
 /// The last of these rounds takes history from all keys of a rule. One round nearly always suffices.
 const EVICTION_ROUNDS: usize = 8;
@@ -122,14 +125,19 @@ impl KeyHistory {
         Ok(state.retained_revision_at(range, unix_ms)?)
     }
 
-    /// While this member leads, trims the history after each compaction or change of the rules, and periodically.
+    /// While this member leads, trims the history after each compaction, change of the rules or new level, and periodically.
     pub(crate) async fn enforce_retention(self: Arc<Self>, client: Client) {
-        let mut checked = (0, Vec::new());
+        let mut checked = (0, Vec::new(), self.node.level());
         let mut checked_at = clock::now();
+        let mut seconds_max = CHECK_SECONDS_MAX;
         loop {
             tokio::time::sleep(limits::TIMEOUT_POLL).await;
             let current = match self.node.state.try_read() {
-                Some(state) => (state.compact_revision(), state.retention_rules().to_vec()),
+                Some(state) => (
+                    state.compact_revision(),
+                    state.retention_rules().to_vec(),
+                    state.cluster_version().level,
+                ),
                 None => continue,
             };
             // Nothing expires under a watch rule, so its periodic check only repeats one that has failed.
@@ -137,29 +145,49 @@ impl KeyHistory {
                 if keeps_history(rule) { rule.keep_seconds } else { u64::MAX }
             };
             let Some(period) = current.1.iter().map(period_of).min() else { continue };
-            let interval = (period / CHECKS_PER_PERIOD).clamp(CHECK_SECONDS_MIN, CHECK_SECONDS_MAX);
+            let interval = (period / CHECKS_PER_PERIOD).clamp(CHECK_SECONDS_MIN, seconds_max);
             let is_due =
                 current != checked || clock::now() >= checked_at + Duration::from_secs(interval);
             if !is_due || !self.node.is_leader() {
                 continue;
             }
-            // A failure needs no retry of its own: a new leader checks at once, and this one after the interval.
-            for rule in &current.1 {
-                if let Err(error) = self.enforce(&client, rule).await {
-                    tracing::warn!(%error, "cannot trim the retained history");
-                    break;
-                }
+            seconds_max = CHECK_SECONDS_MAX;
+            if let Err(error) = self.enforce(&client, &current.1).await {
+                tracing::warn!(%error, "cannot trim the retained history");
+                seconds_max = RETRY_SECONDS_MAX;
             }
             (checked, checked_at) = (current, clock::now());
         }
     }
 
-    async fn enforce(self: &Arc<Self>, client: &Client, rule: &RetentionRule) -> Result<(), Error> {
-        self.trim(client, rule).await?;
-        if self.reads.state().await.cluster_version().level >= V0_7 {
-            self.forget_tombstones(client, rule).await?;
+    async fn enforce(
+        self: &Arc<Self>,
+        client: &Client,
+        rules: &[RetentionRule],
+    ) -> Result<(), Error> {
+        let level = self.reads.state().await.cluster_version().level;
+        if level >= V0_9 {
+            self.summarize(client).await?;
+        }
+        for rule in rules {
+            self.trim(client, rule).await?;
+            let is_summarized = level >= V0_9 && !keeps_history(rule);
+            if level >= V0_7 && !is_summarized {
+                self.forget_tombstones(client, rule).await?;
+            }
         }
         Ok(())
+    }
+
+    /// Replaces the tombstones of the rules without values; see [`plan_summary`].
+    async fn summarize(self: &Arc<Self>, client: &Client) -> Result<(), Error> {
+        let history = Arc::clone(self);
+        let plan = move || {
+            let lock = || history.reads.blocking_state();
+            Ok::<_, Error>(plan_summary(&lock, SUMMARY_BYTES_MAX))
+        };
+        let Some(summary) = run_blocking(plan).await? else { return Ok(()) };
+        self.change_retention(client, Change::Summarize(summary)).await
     }
 
     /// Bounds the tombstones that `rule` keeps for watches; see [`plan_forgetting`].

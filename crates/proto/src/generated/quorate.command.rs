@@ -246,7 +246,7 @@ pub mod queue_call {
 /// Changes which history outlives compactions. See crates/state/src/retention.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RetentionChange {
-    #[prost(oneof = "retention_change::Change", tags = "1, 2, 3, 4, 5, 6")]
+    #[prost(oneof = "retention_change::Change", tags = "1, 2, 3, 4, 5, 6, 7")]
     pub change: ::core::option::Option<retention_change::Change>,
 }
 /// Nested message and enum types in `RetentionChange`.
@@ -281,6 +281,20 @@ pub mod retention_change {
         #[prost(message, repeated, tag = "2")]
         pub ranges: ::prost::alloc::vec::Vec<Purge>,
     }
+    /// Replaces the tombstones before `revision` with marks, under all rules without values.
+    #[derive(Clone, PartialEq, ::prost::Message)]
+    pub struct Summary {
+        #[prost(int64, tag = "1")]
+        pub revision: i64,
+        /// All marks, including the earlier ones.
+        #[prost(message, repeated, tag = "2")]
+        pub marks: ::prost::alloc::vec::Vec<super::stored_retention::Mark>,
+        /// The table for which the leader has planned this. If it has changed since, nothing happens.
+        #[prost(message, repeated, tag = "3")]
+        pub rules: ::prost::alloc::vec::Vec<super::super::operate::RetentionRule>,
+        #[prost(message, repeated, tag = "4")]
+        pub spans: ::prost::alloc::vec::Vec<super::stored_retention::Span>,
+    }
     #[derive(Clone, PartialEq, ::prost::Oneof)]
     pub enum Change {
         #[prost(message, tag = "1")]
@@ -298,6 +312,9 @@ pub mod retention_change {
         /// From level 6 on: removes the tombstones that are kept only for watches, instead of history.
         #[prost(message, tag = "6")]
         Forget(Evict),
+        /// From level 8 on.
+        #[prost(message, tag = "7")]
+        Summarize(Summary),
     }
 }
 /// What the state keeps of retention.
@@ -316,6 +333,9 @@ pub struct StoredRetention {
     /// and read the fields above, which omit them.
     #[prost(bytes = "bytes", tag = "4")]
     pub complete: ::prost::bytes::Bytes,
+    /// From level 8 on, and never in backups. Ordered by start.
+    #[prost(message, repeated, tag = "5")]
+    pub marks: ::prost::alloc::vec::Vec<stored_retention::Mark>,
 }
 /// Nested message and enum types in `StoredRetention`.
 pub mod stored_retention {
@@ -342,6 +362,18 @@ pub mod stored_retention {
         /// Set together with `watch_from`, and at least as high: compactions leave the tombstones from this revision on.
         #[prost(int64, tag = "7")]
         pub tombstones_from: i64,
+        /// From level 8 on: `marks` have replaced the tombstones before this revision.
+        #[prost(int64, tag = "8")]
+        pub marked_before: i64,
+    }
+    /// The keys from `start` to the start of the next mark.
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Mark {
+        #[prost(bytes = "bytes", tag = "1")]
+        pub start: ::prost::bytes::Bytes,
+        /// One of them may have been deleted at this revision or earlier; 0 if none was.
+        #[prost(int64, tag = "2")]
+        pub revision: i64,
     }
 }
 /// Commands of a Redis client, in order. See apis/redis/model.

@@ -4,8 +4,8 @@
 //! their stamps, because the deletion after a compaction spares them. In etcd's API, only watches see them, from
 //! level 6 on. All other calls refuse revisions below the compact revision.
 //!
-//! From level 7 on, a rule may have no period. Such a *watch rule* keeps no versions, only the tombstones that show
-//! whether a watch has missed something.
+//! From level 7 on, a rule may have no period. Such a *watch rule* keeps no versions, only what shows whether a
+//! watch has missed something: tombstones at level 7, and marks without their names from level 8 on.
 //!
 //! The history lacks the writes with a lease. So after a return to etcd, the `version` of a key that had some can fall.
 //!
@@ -16,7 +16,7 @@
 //! - `evict`: chooses the keys that lose history if the size is exceeded.
 //! - `replay`: the events for a watch. `tombstones`: bounds what is kept to find the gaps among them.
 //! - `quiet`: the prefixes that keep their tombstones when the keys around them forget theirs.
-//! - `names`: the tombstones that a purge forgets.
+//! - `names`: the tombstones that a purge forgets. `summary`: the marks that replace those of watch rules.
 //!
 //! **Invariant:** from the oldest retained revision of a key on, all its versions without a lease exist.
 
@@ -26,6 +26,9 @@ mod quiet;
 mod replay;
 #[cfg(test)]
 mod replay_tests;
+mod summary;
+#[cfg(test)]
+mod summary_tests;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -42,11 +45,12 @@ use quorate_proto::quorate::operate::{Moment, RetentionRule};
 
 use crate::digest::Subject;
 use crate::kv::write::PendingWrites;
-use crate::level::{V0_6, V0_7, V0_8};
+use crate::level::{V0_6, V0_7, V0_8, V0_9};
 use crate::{KeyRange, Pin, RequestError, Response, State, schema};
 pub use evict::plan_eviction;
 pub use names::plan_purge;
 pub use replay::{Replay, Replayed};
+pub use summary::{SUMMARY_BYTES_MAX, plan_summary};
 use table::Horizon;
 pub(crate) use table::Retention;
 pub use table::{KEY_BYTES_MAX as RETENTION_KEY_BYTES_MAX, RETENTION_BYTES_DEFAULT, keeps_history};
@@ -114,6 +118,11 @@ impl State {
             }
             Some(Change::Evict(evict)) => changed.evict(evict),
             Some(Change::Forget(forget)) => changed.forget(forget, compact_revision),
+            Some(Change::Summarize(summary))
+                if self.level() >= V0_9 && (1..=compact_revision).contains(&summary.revision) =>
+            {
+                changed.summarize(summary);
+            }
             Some(Change::Trim(trim)) => changed.trim(trim),
             Some(Change::Purge(purge)) => {
                 changed.purge(purge)?;
@@ -124,7 +133,7 @@ impl State {
                     changed.forget_purged(KeyRange::new(&purge.key, &purge.range_end), forgotten);
                 }
             }
-            None => return Err(RequestError::RetentionInvalid),
+            Some(Change::Summarize(_)) | None => return Err(RequestError::RetentionInvalid),
         }
         if self.level() >= V0_7 {
             changed.serve_watches(compact_revision);

@@ -23,6 +23,7 @@ use super::Retention;
 use super::table::{KEY_BYTES_MAX, SPANS_MAX, shared_len};
 use crate::kv::key_range::prefix_end;
 use crate::kv::key_scan::KeyScan;
+use crate::level::V0_9;
 use crate::{KeyRange, State};
 
 /// Purges add bounds up to this number, which leaves the leader room to forget in 32 more ranges.
@@ -44,7 +45,7 @@ pub fn plan_purge<S: Deref<Target = State>>(
     Some(choose_prefix(&table, KeyRange::new(key, range_end), revision))
 }
 
-/// The revision of the last deletion in the range whose tombstone is left, and to which a rule applies.
+/// The revision of the last deletion in the range whose tombstone is left, and which a rule would keep.
 fn last_deletion<S: Deref<Target = State>>(
     lock: &impl Fn() -> S,
     key: &[u8],
@@ -58,7 +59,8 @@ fn last_deletion<S: Deref<Target = State>>(
         let Ok(()) = keys.step(&state.index, |entry| {
             let kept = state.retention.kept(entry.key(), main);
             let mut work = 1;
-            if kept.tombstones_from == i64::MAX {
+            let is_summarized = state.level() >= V0_9 && state.retention.hides_name(entry.key());
+            if kept.tombstones_from == i64::MAX || is_summarized {
                 return Ok::<_, Infallible>(work);
             }
             for (at, version) in entry.versions_from(last.unwrap_or(0)) {

@@ -9,6 +9,7 @@
 //! A compaction removes versions with a lease, and those that a rule no longer keeps. But every removed version has a
 //! successor that is left: the key's value at the compact revision, or one of the [tombstones](super::tombstones). So
 //! a watch misses an event only if a later version in its range lacks its predecessor. That is a *gap*.
+//! Where the [summary](super::summary) has replaced the tombstones, its marks show the gaps.
 //!
 //! **Invariant:** only versions that survive the compaction count, whether or not this member has deleted the others.
 
@@ -23,6 +24,7 @@ use crate::kv::encoded_kvs::put_pair;
 use crate::kv::event::Event;
 use crate::kv::history::{EVENT_BYTES, HistoryLimits, read_event};
 use crate::kv::key_scan::KeyScan;
+use crate::level::V0_9;
 use crate::mvcc::entry::Entry;
 use crate::revision::Revision;
 use crate::schema::damaged;
@@ -63,6 +65,8 @@ struct EventFinder {
     from: i64,
     compact_revision: i64,
     with_prev: bool,
+    /// Whether a deletion under a watch rule is a gap even while its tombstone is left.
+    hides_names: bool,
     limits: HistoryLimits,
     retention: Arc<Retention>,
     /// All events before `next`, among the keys that were visited.
@@ -97,10 +101,14 @@ impl EventFinder {
             if !entry.is_kept(at, main, kept) {
                 continue;
             }
+            if !version.is_live() && version.main < main && self.hides_name(entry) {
+                self.oldest = self.oldest.max(version.main + 1);
+                continue;
+            }
             // A write that creates its key can only follow a tombstone.
             let is_create = version.version == 1;
             let is_gap = if is_create {
-                version.main <= kept.tombstones_from
+                version.main <= self.retention.unrecorded_before(entry.key())
             } else {
                 !entry.keeps_predecessor(at, main, kept.oldest)
             };
@@ -124,6 +132,10 @@ impl EventFinder {
             }
         }
         examined
+    }
+
+    fn hides_name(&self, entry: &Entry) -> bool {
+        self.hides_names && self.retention.hides_name(entry.key())
     }
 
     /// Sorts the events, and drops the revisions that begin beyond the limits.
@@ -167,6 +179,7 @@ impl Replay {
             from,
             compact_revision,
             with_prev,
+            hides_names: state.level() >= V0_9,
             limits,
             retention: Arc::clone(&state.retention),
             found: Vec::new(),

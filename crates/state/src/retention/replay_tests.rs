@@ -11,6 +11,7 @@ use quorate_proto::quorate::command::command::Body;
 use quorate_proto::quorate::command::retention_change::Evict;
 use quorate_proto::quorate::command::{Command, RaiseLevel};
 
+use super::summary_tests::summaries;
 use super::tests::{change, evictions, purge, purge_with_name, restored, set, trims};
 use super::*;
 use crate::kv::key_range::prefix_end;
@@ -264,7 +265,7 @@ fn random_commands(rng: &mut fastrand::Rng, state: &State, unix_ms: u64) -> Vec<
     let other = rng.choice(KEYS).unwrap();
     let prefix = rng.choice(RULES).unwrap();
     let revision = (state.revision() - rng.i64(0..6)).max(1);
-    vec![match rng.u8(..60) {
+    vec![match rng.u8(..64) {
         0..16 => put(key, &unix_ms.to_string().repeat(rng.choice([1, 1, 200]).unwrap())),
         16..22 => put_leased(key),
         22..31 => delete(key),
@@ -278,9 +279,10 @@ fn random_commands(rng: &mut fastrand::Rng, state: &State, unix_ms: u64) -> Vec<
             let forgotten = plan_purge(&|| state, key.as_bytes(), b"").filter(|_| rng.bool());
             purge_with_name(key, revision, forgotten)
         }
-        50..53 => raise_to(rng.choice([V0_7, V0_8]).unwrap()),
+        50..53 => raise_to(rng.choice([V0_7, V0_8, V0_9]).unwrap()),
         53 => return evictions(state, unix_ms),
         54..57 => return forgettings(state, rng.u64(..200)),
+        57..61 if state.level() >= V0_9 => return summaries(state, rng.usize(..1000)),
         _ => return trims(state, unix_ms),
     }]
 }
@@ -323,6 +325,7 @@ impl Model {
                     self.watch_rules.remove(&prefix[..]);
                 }
                 Change::Forget(it) => self.forgotten = self.forgotten.max(newest(it).unwrap()),
+                Change::Summarize(it) => self.forgotten = self.forgotten.max(it.revision + 1),
                 Change::Evict(it) => self.removed = self.removed.max(newest(it).unwrap_or(0)),
                 Change::Trim(it) => {
                     self.removed = self.removed.max(it.oldest.unwrap_or_default().revision)

@@ -3,13 +3,13 @@
 //! The keyspace is divided into spans, at the bounds of every rule and every purged or evicted range. The keys before the first
 //! span are not retained. A span keeps its oldest revision when another rule takes it over, so nested rules can come
 //! and go without promising history that was never kept. Under a *watch rule*, which has no period, a span has no
-//! oldest revision, and keeps only its tombstones.
+//! oldest revision, and keeps only its tombstones, until the [summary](super::summary) replaces them with marks.
 
 use bytes::Bytes;
 use prost::Message;
 use quorate_proto::quorate::command::StoredRetention;
-use quorate_proto::quorate::command::retention_change::{Evict, Purge, Trim};
-use quorate_proto::quorate::command::stored_retention::Span;
+use quorate_proto::quorate::command::retention_change::{Evict, Purge, Summary, Trim};
+use quorate_proto::quorate::command::stored_retention::{Mark, Span};
 use quorate_proto::quorate::operate::{ForgottenDeletions, Moment, RetentionRule};
 use quorate_storage::{Backend, StorageError};
 
@@ -67,7 +67,17 @@ fn oldest(span: &Span, main: i64) -> i64 {
 
 /// The revision from which `span` keeps all tombstones; `i64::MAX` if it serves no watches.
 fn tombstones_from(span: &Span) -> i64 {
-    if span.watch_from == 0 { i64::MAX } else { span.tombstones_from }
+    if span.watch_from == 0 { i64::MAX } else { span.tombstones_from.max(span.marked_before) }
+}
+
+/// Whether a watch rule applies to `span`.
+fn hides_names(span: &Span) -> bool {
+    span.watch_from > 0 && span.oldest.is_none()
+}
+
+/// Whether a summary at `main` takes over what `span` has forgotten, so that its bounds can go.
+fn has_forgotten(span: &Span, main: i64) -> bool {
+    hides_names(span) && (span.watch_from + 1..=main).contains(&span.tombstones_from)
 }
 
 /// Makes watches of `span` start at `revision` or later.
@@ -126,6 +136,7 @@ impl Retention {
             stored = StoredRetention::decode(stored.complete).ok()?;
         }
         let is_sound = stored.spans.is_sorted_by(|one, next| one.start < next.start)
+            && stored.marks.is_sorted_by(|one, next| one.start < next.start)
             && stored.spans.iter().all(|span| oldest(span, 1) == 1)
             && stored
                 .spans
@@ -139,9 +150,24 @@ impl Retention {
         (!self.0.spans.is_empty()).then(|| self.0.encode_to_vec())
     }
 
+    /// The table of a backup. It has neither marks nor the tombstones of watch rules, because the last compaction may
+    /// not be summarized yet. So after a restore, watches there start at the compact revision, as in etcd.
+    pub(crate) fn for_backup(&self, compact_revision: i64) -> Retention {
+        let mut table = self.clone();
+        table.0.marks.clear();
+        for span in table.0.spans.iter_mut().filter(|span| span.watch_from > 0) {
+            let marked_before = std::mem::take(&mut span.marked_before);
+            watch_from(span, if hides_names(span) { compact_revision } else { marked_before });
+        }
+        // The table only shrinks, so it fits.
+        table.simplify(compact_revision).ok();
+        table
+    }
+
     /// The value for a backup.
     pub(super) fn exported(&self, compact_revision: i64) -> Option<Vec<u8>> {
-        let mut table = Retention(StoredRetention { compact_revision, ..self.0.clone() });
+        let mut table = self.for_backup(compact_revision);
+        table.0.compact_revision = compact_revision;
         let complete = table.stored()?;
         if !self.has_watch_rule() {
             return Some(complete);
@@ -199,13 +225,74 @@ impl Retention {
     /// `created` is a revision after which the range has had no deletion.
     pub(super) fn oldest_watch_start(&self, range: KeyRange<'_>, created: Option<i64>) -> i64 {
         let undeleted_from = created.map_or(i64::MAX, |revision| revision + 1);
+        let marked = self.last_marked(range);
         let oldest = |span: Option<&Span>| match span {
             Some(span) if span.watch_from > 0 => {
-                span.tombstones_from.min(undeleted_from).max(span.watch_from)
+                // A mark can reach into the spans of other rules.
+                let complete_from = span.tombstones_from.max(marked.min(span.marked_before) + 1);
+                complete_from.min(undeleted_from).max(span.watch_from)
             }
             _ => i64::MAX,
         };
         self.spans_of(range).map(oldest).max().unwrap_or(i64::MAX)
+    }
+
+    /// The last deletion that the marks show for `range`; 0 if there is none.
+    fn last_marked(&self, range: KeyRange<'_>) -> i64 {
+        let (KeyRange::Key(start) | KeyRange::Span { start, .. }) = range;
+        let marks = self.marks();
+        let (started, later) = marks.split_at(marks.partition_point(|mark| mark.start <= start));
+        let later = later.iter().take_while(|mark| range.contains(&mark.start));
+        later.chain(started.last()).map(|mark| mark.revision).max().unwrap_or(0)
+    }
+
+    pub(super) fn marks(&self) -> &[Mark] {
+        &self.0.marks
+    }
+
+    /// Whether a watch rule applies to `key`.
+    pub(super) fn hides_name(&self, key: &[u8]) -> bool {
+        self.span_of(key).is_some_and(hides_names)
+    }
+
+    /// The revision before which deletions of `key` may have left neither a tombstone nor a mark.
+    pub(super) fn unrecorded_before(&self, key: &[u8]) -> i64 {
+        self.span_of(key).filter(|it| it.watch_from > 0).map_or(i64::MAX, |it| it.tombstones_from)
+    }
+
+    /// Like [`Retention::unrecorded_before`], if a summary at `main` takes that over.
+    pub(super) fn forgotten_before(&self, key: &[u8], main: i64) -> Option<i64> {
+        self.span_of(key).filter(|span| has_forgotten(span, main)).map(|it| it.tombstones_from)
+    }
+
+    /// The ranges whose forgotten deletions a summary at `main` takes over, each with the last of them.
+    pub(super) fn forgotten_ranges(&self, main: i64) -> Vec<(&[u8], Option<&[u8]>, i64)> {
+        let spans = &self.0.spans;
+        let forgotten = spans.iter().enumerate().filter(|(_, span)| has_forgotten(span, main));
+        let end = |at: usize| spans.get(at + 1).map(|next| &next.start[..]);
+        forgotten.map(|(at, span)| (&span.start[..], end(at), span.tombstones_from - 1)).collect()
+    }
+
+    /// The change that gives this table `marks` for the tombstones before `revision`.
+    pub(super) fn summary(&self, revision: i64, marks: Vec<Mark>) -> Summary {
+        Summary { revision, marks, rules: self.0.rules.clone(), spans: self.0.spans.clone() }
+    }
+
+    /// Applies `summary`, unless it was planned for another table.
+    pub(super) fn summarize(&mut self, summary: &Summary) {
+        if summary.rules != self.0.rules || summary.spans != self.0.spans {
+            return;
+        }
+        debug_assert!(summary.marks.is_sorted_by(|one, next| one.start < next.start));
+        // Copy the bounds, which share the memory of their log entry.
+        let copy = |mark: &Mark| Mark { start: Bytes::copy_from_slice(&mark.start), ..*mark };
+        self.0.marks = summary.marks.iter().map(copy).collect();
+        for span in self.0.spans.iter_mut().filter(|span| hides_names(span)) {
+            if has_forgotten(span, summary.revision) {
+                span.tombstones_from = span.watch_from;
+            }
+            span.marked_before = span.marked_before.max(summary.revision);
+        }
     }
 
     pub(super) fn rules(&self) -> &[RetentionRule] {
@@ -385,6 +472,7 @@ impl Retention {
                     span.oldest = None;
                     span.watch_from = 0;
                     span.tombstones_from = 0;
+                    span.marked_before = 0;
                 }
                 Some(rule) if !keeps_history(rule) => span.oldest = None,
                 Some(_) if span.oldest.is_none() => {
@@ -455,7 +543,10 @@ impl Retention {
 
     /// Forgets the purges of history that is gone anyway, and merges equal spans. Fails if the table is too large.
     pub(super) fn simplify(&mut self, compact_revision: i64) -> Result<(), RequestError> {
-        let StoredRetention { rules, spans, .. } = &mut self.0;
+        let StoredRetention { rules, spans, marks, .. } = &mut self.0;
+        if spans.iter().all(|span| span.marked_before == 0) {
+            marks.clear();
+        }
         let mut previous = (Span::default(), None);
         spans.retain_mut(|span| {
             if purged(span) <= oldest(span, compact_revision) {

@@ -1,4 +1,5 @@
-//! Bounds the tombstones that a rule keeps only for watches, from feature level 6 on.
+//! Bounds the tombstones that a rule keeps only for watches, from feature level 6 on. From level 8 on, rules without
+//! values have a [summary](super::summary) instead.
 //!
 //! When a compaction removes all versions of a deleted key, nothing would show that a watch has missed them. So under a
 //! rule, it leaves the tombstone. The leader forgets the oldest of them, and watches from before those are canceled.

@@ -23,7 +23,7 @@ fn empty() -> State {
     State::open(Arc::new(Memory::new()), OPTIONS).unwrap()
 }
 
-/// A new cluster with its rule, and the lease 1.
+/// A new cluster of level 7 with its rule, and the lease 1.
 fn installed() -> State {
     let mut state = empty();
     state.run_at(1, &[raise_with_rule(V0_8)]);
@@ -31,13 +31,13 @@ fn installed() -> State {
     state
 }
 
-fn has_record_of(state: &State, text: &str) -> bool {
+pub(super) fn has_record_of(state: &State, text: &str) -> bool {
     let records = state.stored("r");
     records.iter().any(|(_, record)| record.windows(text.len()).any(|it| it == text.as_bytes()))
 }
 
 /// Whether `text` is anywhere in the storage.
-fn stores(state: &State, text: &str) -> bool {
+pub(super) fn stores(state: &State, text: &str) -> bool {
     let mut parts = state.stored("").into_iter().flat_map(|(key, value)| [key, value]);
     parts.any(|part| part.windows(text.len()).any(|it| it == text.as_bytes()))
 }
@@ -52,7 +52,7 @@ fn leak_and_purge(state: &mut State, key: &str) -> String {
     prefix
 }
 
-fn scrambled(number: u32) -> u32 {
+pub(super) fn scrambled(number: u32) -> u32 {
     number.wrapping_mul(0x9e37_79b1)
 }
 
@@ -72,7 +72,7 @@ fn only_the_formation_creates_the_rule() {
 }
 
 #[test]
-fn watch_rule_keeps_names_but_no_values() {
+fn watch_rule_keeps_names_but_no_values_at_level_7() {
     let mut state = installed();
     state.run_at(1, &[put("a/x", "first"), put("a/x", "second"), put("b/gone", "third")]);
     state.run_at(1, &[delete("b/gone")]);

@@ -32,7 +32,7 @@ impl Export {
             retained: RetainedRecords {
                 compact_revision,
                 kept_revision: compact_revision,
-                retention: Some(Arc::clone(&state.retention)),
+                retention: Some(Arc::new(state.retention.for_backup(compact_revision))),
             },
             last_revision: state.revision(),
             reader: RecordReader::new(compact_revision, state.revision()),

@@ -69,7 +69,7 @@ pub(crate) enum RetentionCommand {
         /// How long to keep a version after it was overwritten or deleted, such as 30d or 12h
         #[arg(long, value_name = "DURATION", value_parser = parse_period)]
         keep: Option<u64>,
-        /// Keep no values, only the names of recently deleted keys, so that quiet watches outlive compaction
+        /// Keep no history, only what quiet watches need to outlive compaction
         #[arg(long, conflicts_with = "max_bytes")]
         watches_only: bool,
         /// Beyond this size, such as 500MB, the keys that use the most lose history; for a new rule, 64MiB by default
