@@ -250,14 +250,14 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "etcd's history on {{ $labels.instance }} uses 80 % of its share of the memory."
-          action: "Compact it, and set or shorten --auto-compaction-retention. See 'Look after a cluster' in docs/operations.md."
+          action: "Compact it, and shorten or remove --auto-compaction-retention. See 'Look after a cluster' in docs/operations.md."
       - alert: QuorateHistoryFull
         expr: max by (job, namespace) (quorate_health_problem{job="quorate",reason="history_full"}) > 0
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: "etcd's history has filled its share of the memory, so puts and Txns are refused."
-          action: "Compact it, and set or shorten --auto-compaction-retention. See 'Look after a cluster' in docs/operations.md."
+          action: "Compact it, and shorten or remove --auto-compaction-retention. See 'Look after a cluster' in docs/operations.md."
       - alert: QuorateRetentionLosesHistory
         expr: sum by (job, namespace) (increase(quorate_retention_evictions_total{job="quorate"}[2h])) > 0
         labels: {severity: warning}

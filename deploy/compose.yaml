@@ -31,10 +31,6 @@ x-cluster: &cluster
   ETCD_INITIAL_CLUSTER: quorate-1=http://quorate-1:2380,quorate-2=http://quorate-2:2380,quorate-3=http://quorate-3:2380
   ETCD_INITIAL_CLUSTER_TOKEN: compose
   ETCD_AUTO_COMPACTION_RETENTION: 1h
-  # When the cluster is formed, it gets a rule with which quiet watches outlive compaction.
-  ETCD_QUORATE_INITIAL_WATCH_RULE: "true"
-  # For a new cluster. One that ran a release before 0.6.0 may have scripts that need the longer default.
-  ETCD_QUORATE_COMMAND_TIME_LIMIT: 3s
   # Keeps out the web pages that a browser on this machine shows.
   ETCD_CORS: none
   ETCD_HOST_WHITELIST: localhost,127.0.0.1,quorate-1,quorate-2,quorate-3

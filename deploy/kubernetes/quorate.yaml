@@ -118,11 +118,6 @@ spec:
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
             - name: POD_NAMESPACE
               valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
-            # For a new cluster. One that ran a release before 0.6.0 may have scripts that need the longer default.
-            # Those releases ignore the variable, but would refuse the flag.
-            - {name: ETCD_QUORATE_COMMAND_TIME_LIMIT, value: 3s}
-            # When the cluster is formed, it gets a rule with which quiet watches outlive compaction.
-            - {name: ETCD_QUORATE_INITIAL_WATCH_RULE, value: "true"}
           ports:
             - {name: client, containerPort: 2379}
             - {name: peer, containerPort: 2380}

@@ -151,8 +151,6 @@ impl Demo {
         command.args(["--cors=none", "--host-whitelist=localhost,127.0.0.1"]);
         // The samples write every second, so the history needs a limit.
         command.arg("--auto-compaction-retention=1h");
-        // As in new installations.
-        command.args(["--quorate-command-time-limit=3s", "--quorate-initial-watch-rule=true"]);
         // With the default size, the members would preallocate 384 MiB of the temporary directory.
         command.arg("--quorate-wal-segment-bytes=4194304");
         // Use a separate process group, so that only the demo receives Ctrl-C. The demo then stops its members.

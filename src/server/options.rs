@@ -63,6 +63,7 @@ pub(super) fn member_options(
         auto_compaction: match config.auto_compaction {
             config::AutoCompaction::Periodic(Duration::ZERO)
             | config::AutoCompaction::Revisions(0) => AutoCompaction::Off,
+            config::AutoCompaction::WhenFull => AutoCompaction::WhenFull,
             config::AutoCompaction::Periodic(period) => AutoCompaction::Periodic(period),
             config::AutoCompaction::Revisions(kept) => AutoCompaction::Revisions(kept),
         },

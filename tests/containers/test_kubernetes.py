@@ -45,7 +45,6 @@ CHART = "deploy/helm/quorate"
 IMAGE = "docker.io/library/quorate"
 CTR_IMAGES = "ctr --namespace=k8s.io images"
 RELEASE_0_4_0 = "78caaeb6"
-TIME_LIMIT = "ETCD_QUORATE_COMMAND_TIME_LIMIT"
 
 # The key pair of the tests in crates/ctl/src/backup/age.rs.
 AGE_PUBLIC = "age19uxlekrlfeuzjarkpsgvhsd86scvj6f35lcrhm8lnnv6fe3vca4q2d9qd6"
@@ -94,12 +93,6 @@ def voters(pod: str = "quorate-0") -> dict[str, int]:
 
 def client(pod: str) -> Client:
     return Client(get(f"pod/{pod}")["status"]["podIP"])
-
-
-def time_limits() -> list[str | None]:
-    """The value of the time limit's variable in each voter's pod."""
-    variables = (it["spec"]["containers"][0]["env"] for it in pods().values())
-    return [next((it["value"] for it in env if it["name"] == TIME_LIMIT), None) for env in variables]
 
 
 def delete_everything() -> None:
@@ -207,7 +200,6 @@ class Changes(ThreeMembers):
         self.assert_healthy()
         preferred = voters()["quorate-1"]
         until("the preferred member leads", lambda: f'"leader":{preferred}' in ctl("endpoint status --write-out=json"))
-        self.assertEqual(time_limits(), ["3s"] * 3)
 
     def test_upgrade_that_deletes_voters_is_refused(self) -> None:
         self.assert_refused("upgrade --set members=1,preferredLeaders=null", "would stop the voters")
@@ -282,7 +274,6 @@ class Restarts(ThreeMembers):
         with cluster.logs_across_restart() as log, self.assert_replaced_without_a_failed_put():
             follow(f"upgrade --set-string podAnnotations.restart={revision()}")
         self.assertEqual([it for it in log if "lost majority" in it.lower()], [])
-        self.assertEqual(time_limits(), ["3s"] * 3)
         self.values["podAnnotations"] = get("statefulset/quorate")["spec"]["template"]["metadata"]["annotations"]
 
     def test_three_drains_fail_no_put(self) -> None:
@@ -412,7 +403,6 @@ class OtherReleases(Case):
         self.assertNotIn("member init", notes)
         self.assertFalse(before & pod_ids())
         self.assertEqual(min(ready), 2)
-        self.assertEqual(time_limits(), [None] * 3)
         self.assertEqual(ctl("get a"), "a\n1\n")
 
     def test_upgrade_from_the_last_release_fails_no_put(self) -> None:

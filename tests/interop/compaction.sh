@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Checks that unchanged programs with etcd's Go client and Node's etcd3 keep watching across compactions and rolling
-# restarts of a new installation:
+# restarts of a new cluster:
 #
 #   tests/interop/compaction.sh DIR
 #

@@ -1,4 +1,4 @@
-//! The default time limit admits the largest job queue that release 0.5.0 could trim with one script, and little more.
+//! A time limit of 13 s admits the largest job queue that release 0.5.0 could trim with one script, and little more.
 //!
 //! Steps are counted alike on every machine, so the test calls the data model, which is faster than a member.
 
@@ -8,7 +8,6 @@ use bytes::Bytes;
 use quorate_redis::reply::Reply;
 use quorate_redis::{Keyspace, KeyspaceLimits, Rules};
 use quorate_state::steps_in;
-use support::interface::listed;
 
 /// More jobs than release 0.5.0 could remove.
 const JOBS: u64 = 650_000;
@@ -65,10 +64,8 @@ fn release_0_5_removed_almost_that_many_jobs() {
 /// Regression: release 0.6.0 refused the script from about 200,000 jobs on, so every job of such a queue failed.
 #[test]
 #[ignore = "slow"]
-fn default_time_limit_just_admits_that_many_jobs() {
-    let (_, flags) = listed("flags");
-    let default = flags.iter().find_map(|flag| flag.strip_prefix("--quorate-command-time-limit="));
-    let limit = Duration::from_secs(default.unwrap().trim_end_matches('s').parse().unwrap());
+fn thirteen_seconds_just_admit_that_many_jobs() {
+    let limit = Duration::from_secs(13);
     let (reply, took) = trim(Rules::default(), JOBS, steps_in(limit));
     assert_eq!(reply, Reply::Integer(JOBS.cast_signed() - 1));
     assert!(took + Duration::from_secs(1) > limit, "{took:?} would be enough");

@@ -199,10 +199,6 @@ pub const WAL_SEGMENT_BYTES_MIN: u64 = 1024 * 1024;
 /// The maximum of `--quorate-wal-segment-bytes`.
 pub const WAL_SEGMENT_BYTES_MAX: u64 = 1024 * 1024 * 1024;
 
-/// The default of `--quorate-command-time-limit`. It admits the largest job queue that release 0.5.0 could trim with one
-/// script; see `apis/redis/tests/job_queue.rs`. The files in `deploy/` set 3 s for new clusters.
-pub const COMMAND_TIME_DEFAULT: Duration = Duration::from_secs(13);
-
 /// The minimum of `--quorate-command-time-limit`. It is enough to compile the scripts of locks and job queues.
 pub const COMMAND_TIME_MIN: Duration = Duration::from_millis(100);
 

@@ -60,6 +60,8 @@ pub enum AutoCompaction {
     /// Everything: there is no automatic compaction.
     #[default]
     Off,
+    /// As much as leaves room for writes.
+    WhenFull,
     /// It keeps the revisions that are younger than this.
     Periodic(Duration),
     /// It keeps this many revisions.

@@ -66,7 +66,7 @@ pub enum RequestError {
     NoMemory,
     /// etcd's history has filled its share. Locks, deletions and compactions are still accepted.
     #[error(
-        "etcd's history has filled its share of the memory; compact it, and set or shorten --auto-compaction-retention"
+        "etcd's history has filled its share of the memory; compact it, and shorten or remove --auto-compaction-retention"
     )]
     HistoryFull,
     /// The write would block all members for too long.

@@ -91,6 +91,19 @@ impl State {
         if self.level() >= level::V0_6 { self.index.usage().uncompacted.bytes() } else { 0 }
     }
 
+    /// About the uncompressed size of etcd's earlier versions and deleted keys in the storage. Like
+    /// [`State::history_memory_bytes`], it depends on this member's progress in compacting.
+    pub fn history_stored_bytes(&self) -> u64 {
+        let pair_bytes = self.index.pair_bytes.saturating_sub(self.index.usage().pair_bytes);
+        // A record's key and stamp take about as much as its place in the index.
+        pair_bytes + self.history_memory_bytes().min(pair_bytes)
+    }
+
+    /// The revision at which to compact the older half of etcd's history; `None` if nothing would be removed.
+    pub fn middle_of_history(&self) -> Option<i64> {
+        self.index.usage().uncompacted.middle()
+    }
+
     /// The share of etcd's history within `limits`, if it has one. It is what etcd's data leaves, but never so little
     /// that keys which fill their own share cannot be updated.
     pub fn history_share_bytes(&self, limits: &Limits) -> Option<u64> {

@@ -26,10 +26,9 @@ selfRepair: true
 # The members that should lead, by the numbers of their pods, as [0, 1].
 preferredLeaders: []
 # How long the history of etcd's keys is kept. "0" leaves compaction to the clients. `quoratectl retention set` keeps
-# that of a prefix for longer. Unless this is "0", a new cluster gets a rule with which quiet watches outlive compaction.
+# that of a prefix for longer.
 autoCompactionRetention: 1h
-# Further flags and variables of the members. The server refuses a flag together with its ETCD_* variable. A new
-# release gets --quorate-command-time-limit=3s unless you set that here.
+# Further flags and variables of the members. The server refuses a flag together with its ETCD_* variable.
 extraArgs: []
 extraEnv: []
 extraVolumes: []

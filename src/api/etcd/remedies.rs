@@ -53,7 +53,7 @@ pub const REMEDIES: &[Remedy] = &[
     ),
     Remedy::logged(
         "etcd's history has filled its share of the memory",
-        "compact it, and set or shorten --auto-compaction-retention",
+        "compact it, and shorten or remove --auto-compaction-retention",
     ),
     Remedy::logged(
         "mvcc: required revision has been compacted",

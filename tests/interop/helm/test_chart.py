@@ -193,31 +193,9 @@ class Rendering(unittest.TestCase):
         self.assertEqual(release.hooks, [])
         self.assertNotIn("Probe", json.dumps(release.one("Deployment")))
 
-    def test_only_a_new_release_gets_the_short_time_limit(self) -> None:
-        name = "ETCD_QUORATE_COMMAND_TIME_LIMIT"
-
-        def limits(values: Object) -> list[str]:
-            container = container_of(Release.render("db", values).one("StatefulSet"))
-            self.assertIn("--auto-compaction-retention=1h", container["args"])
-            return [it["value"] for it in container["env"] if it["name"] == name]
-
-        self.assertEqual(limits({}), ["3s"])
-        self.assertEqual(limits({"extraEnv": [{"name": name, "value": "9s"}]}), ["9s"])
-        self.assertEqual(limits({"extraArgs": ["--quorate-command-time-limit=9s"]}), [])
-        self.assertNotIn(name, helm({}, "template", "db", str(CHART), "--is-upgrade"))
-
-    def test_watch_rule_comes_with_compaction_as_a_variable(self) -> None:
-        name = "ETCD_QUORATE_INITIAL_WATCH_RULE"
-
-        def settings(values: Object) -> list[str]:
-            container = container_of(Release.render("db", values).one("StatefulSet"))
-            return [it["value"] for it in container["env"] if it["name"] == name]
-
-        self.assertEqual(settings({}), ["true"])
-        self.assertEqual(settings({"extraEnv": [{"name": name, "value": "false"}]}), ["false"])
-        self.assertEqual(settings({"extraArgs": ["--quorate-initial-watch-rule=false"]}), [])
-        for never in [0, "0", "0s"]:
-            self.assertEqual(settings({"autoCompactionRetention": never}), [])
+    def test_members_keep_an_hour_of_history(self) -> None:
+        container = container_of(Release.render("db", {}).one("StatefulSet"))
+        self.assertIn("--auto-compaction-retention=1h", container["args"])
 
     def test_members_are_recognized_by_name_unless_the_user_has_other_settings(self) -> None:
         skip = "--peer-skip-client-san-verification=true"

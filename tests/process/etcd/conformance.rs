@@ -5,7 +5,7 @@
 //!
 //! | variable | meaning |
 //! |---|---|
-//! | `QUORATE_ENDPOINT` | a running Quorate; without it one is started |
+//! | `QUORATE_ENDPOINT` | a running Quorate without retention rules; without it one is started |
 //! | `QUORATE_TEST_SERVER` | the binary to start instead of our own |
 //! | `ETCD_ENDPOINT` | a running etcd that may be written to |
 //! | `ETCD_SERVER` | an etcd binary to start, if there is no `ETCD_ENDPOINT` |
@@ -32,6 +32,9 @@ static SERIAL: Mutex<()> = Mutex::const_new(());
 /// The lowest bcrypt cost, because the corpus hashes hundreds of passwords, and hashing is slow by design.
 const CHEAP: &[&str] = &["--bcrypt-cost=4"];
 
+/// etcd cancels every watch from a compacted revision, also one that has missed nothing.
+const AS_ETCD: &[&str] = &["--quorate-initial-watch-rule=false"];
+
 /// A server to run scripts against, with its process if this test started it.
 struct TargetServer {
     endpoint: String,
@@ -41,23 +44,27 @@ struct TargetServer {
 impl TargetServer {
     /// Returns the server at the URL in the environment variable that `endpoint` names. If that variable is not set,
     /// starts `program`.
-    fn find(endpoint: &str, program: impl FnOnce() -> Option<PathBuf>) -> Option<TargetServer> {
+    fn find(
+        endpoint: &str,
+        program: impl FnOnce() -> Option<PathBuf>,
+        flags: &[&str],
+    ) -> Option<TargetServer> {
         if let Ok(endpoint) = env::var(endpoint) {
             return Some(TargetServer { endpoint, _process: None });
         }
-        let process = Server::start_alone_with(&program()?, CHEAP);
+        let process = Server::start_alone_with(&program()?, &[CHEAP, flags].concat());
         Some(TargetServer { endpoint: process.endpoint().to_owned(), _process: Some(process) })
     }
 
     /// The Quorate under test.
     fn quorate() -> TargetServer {
-        TargetServer::find("QUORATE_ENDPOINT", || Some(program_under_test()))
+        TargetServer::find("QUORATE_ENDPOINT", || Some(program_under_test()), AS_ETCD)
             .expect("there is a program")
     }
 
     /// The real etcd, if the environment names one.
     fn etcd() -> Option<TargetServer> {
-        TargetServer::find("ETCD_ENDPOINT", || env::var_os("ETCD_SERVER").map(PathBuf::from))
+        TargetServer::find("ETCD_ENDPOINT", || env::var_os("ETCD_SERVER").map(PathBuf::from), &[])
     }
 }
 
@@ -279,7 +286,7 @@ mod long {
         if is_recording() {
             return skip("the responses are being recorded");
         }
-        let cluster = Cluster::start_with(&program_under_test(), 3, CHEAP);
+        let cluster = Cluster::start_with(&program_under_test(), 3, &[CHEAP, AS_ETCD].concat());
         compare_with_recorded(&cluster.follower().await, topics(), false).await;
     }
 }

@@ -10,6 +10,8 @@ use quorate_proto::etcdserverpb::{
 use quorate_zookeeper::Code as ZooKeeperCode;
 use serde_json::json;
 use support::client::{channel, kv, maintenance, put};
+use support::cluster::Cluster;
+use support::ctl::ctl;
 use support::dynamodb;
 use support::redis::Redis;
 use support::server::{Server, program_under_test};
@@ -19,6 +21,7 @@ use tonic::Code;
 const DEADLINE: Duration = Duration::from_secs(30);
 const QUOTA: usize = 24_000_000;
 const VALUE: usize = 1_000_000;
+const KEEP_ALL: &str = "--auto-compaction-retention=0";
 
 /// Regression: the only remaining value was at the end of the storage's files, so the files did not shrink and writes
 /// were refused permanently. Also, twice the quota was accepted before the first refusal.
@@ -26,7 +29,7 @@ const VALUE: usize = 1_000_000;
 #[ignore = "slow"]
 async fn recovery_from_an_exhausted_quota_works_like_in_etcd() {
     let flag = format!("--quota-backend-bytes={QUOTA}");
-    let server = Server::start_alone_with(&program_under_test(), &[&flag]);
+    let server = Server::start_alone_with(&program_under_test(), &[&flag, KEEP_ALL]);
     let mut kv = kv(channel(server.endpoint(), DEADLINE));
     let mut operator = maintenance(channel(server.endpoint(), DEADLINE));
     let mut random = fastrand::Rng::with_seed(1);
@@ -54,6 +57,30 @@ async fn recovery_from_an_exhausted_quota_works_like_in_etcd() {
         operator.alarm(AlarmRequest { action, member_id, alarm }).await.unwrap();
         kv.put(put("x", "y")).await.expect("there is room again");
     }
+}
+
+/// Regression: without flags, updates of one key raised the alarm.
+#[tokio::test]
+#[ignore = "slow"]
+async fn history_is_compacted_before_it_fills_the_quota() {
+    let flag = format!("--quota-backend-bytes={QUOTA}");
+    let cluster = Cluster::start_with(&program_under_test(), 3, &[&flag]);
+    let at = cluster.members[0].endpoint();
+    for line in ["retention set /app/ --keep=1h", "put /app/x retained", "put /app/x new"] {
+        ctl(at, line);
+    }
+    let mut kv = kv(channel(at, DEADLINE));
+    let mut random = fastrand::Rng::with_seed(1);
+    let has_compacted = || cluster.members.iter().any(|it| it.line("the older half").is_some());
+    for written in (0..4 * QUOTA).step_by(VALUE / 4) {
+        let mut value = vec![0; VALUE / 4];
+        random.fill(&mut value);
+        kv.put(put("one", value)).await.expect("the history makes room");
+        assert!(written > QUOTA / 3 || !has_compacted(), "only {written} bytes were written");
+    }
+    assert!(has_compacted());
+    assert_eq!(ctl(at, "alarm list").trim(), "");
+    assert!(ctl(at, "export /app/ --rev=2").contains("retained"));
 }
 
 /// Regression: writes were refused while no alarm was active. The refusal was based on an estimate of the size, but the
@@ -87,7 +114,7 @@ async fn first_refusal_comes_with_the_alarm() {
 #[ignore = "slow"]
 async fn recovery_from_an_exhausted_quota_survives_a_restart() {
     let flag = format!("--quota-backend-bytes={QUOTA}");
-    let mut server = Server::start_alone_with(&program_under_test(), &[&flag]);
+    let mut server = Server::start_alone_with(&program_under_test(), &[&flag, KEEP_ALL]);
     let mut random = fastrand::Rng::with_seed(1);
     let mut next = |number: usize| {
         let value: Vec<u8> = (0..VALUE / 8).map(|_| random.alphanumeric() as u8).collect();
@@ -197,8 +224,11 @@ async fn items_of_dynamodb_do_not_change_the_size() {
 #[tokio::test]
 #[ignore = "slow"]
 async fn znodes_do_not_depend_on_the_quota() {
-    let flags =
-        ["--quota-backend-bytes=4000000", "--quorate-zookeeper-urls=zookeeper://127.0.0.1:0"];
+    let flags = [
+        "--quota-backend-bytes=4000000",
+        KEEP_ALL,
+        "--quorate-zookeeper-urls=zookeeper://127.0.0.1:0",
+    ];
     let server = Server::start_alone_with(&program_under_test(), &flags);
     let mut kv = kv(channel(server.endpoint(), DEADLINE));
     let mut random = fastrand::Rng::with_seed(1);

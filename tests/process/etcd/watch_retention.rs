@@ -15,12 +15,13 @@ use support::client::{channel, get, kv, put, revision};
 use support::cluster::Cluster;
 use support::ctl::{ctl, try_ctl};
 use support::server::{Server, program_under_test};
+use support::wait::until_true;
 use support::watch::{Watch, create};
 
 use crate::operations::copy::Trial;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
-const WATCH_RULE: &str = "--quorate-initial-watch-rule";
+const NO_WATCH_RULE: &str = "--quorate-initial-watch-rule=false";
 
 /// Writes two revisions of an unrelated key, compacts at the second, and returns it.
 pub(crate) fn compact(endpoints: &str) -> i64 {
@@ -84,7 +85,7 @@ async fn come_and_go(endpoint: &str, prefix: &str, count: usize) {
 #[tokio::test]
 #[ignore = "slow"]
 async fn all_members_resume_the_same_watches_after_a_snapshot_and_restarts() {
-    let flags = ["--snapshot-count=50", "--snapshot-catchup-entries=10"];
+    let flags = ["--snapshot-count=50", "--snapshot-catchup-entries=10", NO_WATCH_RULE];
     let mut cluster = Cluster::start_with(&program_under_test(), 3, &flags);
     cluster.make_leader(0).await;
     cluster.members[2].kill().await;
@@ -163,8 +164,8 @@ async fn until_forgotten(endpoint: &str, prefix: &str, start: i64) {
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn new_installation_protects_quiet_watches_beside_100_000_locks() {
-    let mut cluster = Cluster::start_with(&program_under_test(), 3, &[WATCH_RULE]);
+async fn initial_rule_protects_quiet_watches_beside_100_000_locks() {
+    let mut cluster = Cluster::start_with(&program_under_test(), 3, &[]);
     let at = cluster.members[0].endpoint().to_owned();
     let grant = LeaseGrantRequest { id: 0, ttl: 900 };
     let lease = LeaseClient::new(channel(&at, TIMEOUT)).lease_grant(grant).await.unwrap();
@@ -190,7 +191,7 @@ async fn new_installation_protects_quiet_watches_beside_100_000_locks() {
         member.until_ready().await;
     }
     for endpoint in cluster.endpoints() {
-        for prefix in ["services/web/", "election/scheduler/", "/services/unused/"] {
+        for prefix in ["services/web/", "election/scheduler/", "unused/"] {
             assert_eq!(resume(&endpoint, prefix, start).await, Some(vec![]), "{prefix}");
         }
         assert_eq!(resume(&endpoint, "election/", start).await, None);
@@ -200,7 +201,7 @@ async fn new_installation_protects_quiet_watches_beside_100_000_locks() {
 #[tokio::test]
 #[ignore = "slow"]
 async fn root_deletes_the_initial_rule_for_good_and_can_set_it_again() {
-    let mut cluster = Cluster::start_with(&program_under_test(), 1, &[WATCH_RULE]);
+    let mut cluster = Cluster::start_with(&program_under_test(), 1, &[]);
     let member = &mut cluster.members[0];
     let at = member.endpoint().to_owned();
     let listed = "All keys: protects quiet watches, keeps no history";
@@ -223,26 +224,53 @@ async fn root_deletes_the_initial_rule_for_good_and_can_set_it_again() {
     assert_eq!(resume(&at, "one/", last).await, Some(vec![]));
 }
 
+fn is_in_backup(endpoint: &str, text: &str) -> bool {
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("snapshot.db");
+    ctl(endpoint, &format!("snapshot save {}", file.display()));
+    std::fs::read(file).unwrap().windows(text.len()).any(|it| it == text.as_bytes())
+}
+
+/// Regression: backups and watches had the name of a deleted key until root purged it.
+#[tokio::test]
+#[ignore = "slow"]
+async fn initial_rule_keeps_no_names() {
+    let server = Server::start_alone(&program_under_test());
+    let at = server.endpoint();
+    for line in ["put /users/joe/x 1", "put /users/jane.doe 1", "del /users/jane.doe"] {
+        ctl(at, line);
+    }
+    compact(at);
+    assert!(!is_in_backup(at, "/users/jan"));
+    assert_eq!(resume(at, "/users/", 4).await, None);
+    // The summary covers this prefix, which has no live key.
+    until_forgotten(at, "/users/jack/", 4).await;
+    assert!(!is_in_backup(at, "/users/jan"));
+    assert_eq!(resume(at, "/users/", 4).await, None);
+    assert_eq!(resume(at, "/users/", 5).await, Some(vec![]));
+    assert_eq!(resume(at, "/users/joe/", 3).await, Some(vec![]));
+}
+
 #[tokio::test]
 #[ignore = "slow"]
 async fn purge_forgets_a_name_that_has_no_history_any_more() {
-    let cluster = Cluster::start_with(&program_under_test(), 1, &[WATCH_RULE]);
+    let cluster = Cluster::start_with(&program_under_test(), 1, &[]);
     let at = cluster.members[0].endpoint();
+    ctl(at, "retention set /app/ --keep=1s");
     for line in ["put /app/tokens/tok-4f9a1c x", "del /app/tokens/tok-4f9a1c"] {
         ctl(at, line);
     }
     compact(at);
-    let dir = tempfile::tempdir().unwrap();
-    let is_in_backup = || {
-        let file = dir.path().join("snapshot.db");
-        ctl(at, &format!("snapshot save {}", file.display()));
-        std::fs::read(file).unwrap().windows(10).any(|it| it == b"tok-4f9a1c")
+    // The spans of a purge spell its key until the period of the rule has passed.
+    let until_gone = async |text| {
+        until_true("the backup lacks the text", async || !is_in_backup(at, text)).await;
     };
-    assert!(is_in_backup());
+    until_true("the value has expired", async || resume(at, "/app/", 2).await.is_none()).await;
+    assert!(is_in_backup(at, "tok-4f9a1c"));
     let printed = try_ctl(at, "retention purge /app/tokens/tok-4f9a1c").unwrap();
     let warning = "begin with \"/app/tokens/t\" may no longer resume from revision 3";
     assert!(printed.contains(warning) && !printed.contains("feature level"), "{printed}");
-    assert!(!is_in_backup());
+    until_gone("tok-4f9a1c").await;
     assert_eq!(resume(at, "/app/", 3).await, None);
     assert_eq!(resume(at, "/app/", 4).await, Some(vec![]));
 
@@ -253,14 +281,14 @@ async fn purge_forgets_a_name_that_has_no_history_any_more() {
         let printed = try_ctl(at, &format!("retention purge /app/tokens/tok-4f9a1c{flags}"));
         assert!(printed.unwrap().contains("may no longer resume"));
         compact(at);
-        assert!(!is_in_backup());
+        until_gone("tok-4f9a1c").await;
     }
 }
 
 #[tokio::test]
 #[ignore = "slow"]
 async fn retention_commands_say_what_stays_and_what_ends() {
-    let cluster = Cluster::start_with(&program_under_test(), 1, &[WATCH_RULE]);
+    let cluster = Cluster::start_with(&program_under_test(), 1, &[]);
     let at = cluster.members[0].endpoint();
     assert!(try_ctl(at, "retention set /app/").unwrap_err().contains("--watches-only"));
     for line in ["retention set  --keep=30d", "put /app/token x", "del /app/token"] {
@@ -275,7 +303,7 @@ async fn retention_commands_say_what_stays_and_what_ends() {
 #[test]
 #[ignore = "slow"]
 fn copy_has_the_rules_of_its_source_whatever_its_own_setting() {
-    for (source_flags, copy_flags) in [(&[WATCH_RULE][..], &[][..]), (&[], &[WATCH_RULE])] {
+    for (source_flags, copy_flags) in [(&[NO_WATCH_RULE][..], &[][..]), (&[], &[NO_WATCH_RULE])] {
         let source = Cluster::start_with(&program_under_test(), 1, source_flags);
         let trial = Trial::of(source, copy_flags);
         for line in ["put gone x", "del gone", "put other x"] {

@@ -25,10 +25,10 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 const BEGINS: &str = "etcd's history is full";
 const ENDS: &str = "etcd's history has room again";
 
-/// Replaces a hundred keys with new ones until that is refused.
-async fn fill_history(member: &Server) {
+/// Replaces a hundred keys with new ones in each round. Returns whether that is refused.
+async fn fill_history(member: &Server, rounds: u32) -> bool {
     let mut kv = kv(channel(member.endpoint(), TIMEOUT));
-    for round in 0..5000 {
+    for round in 0..rounds {
         let range_end = format!("k{round:04}").into();
         let old = DeleteRangeRequest { key: "k".into(), range_end, prev_kv: false };
         let new = (0..100).map(|at| Request::RequestPut(put(format!("k{round:04}{at:0195}"), "")));
@@ -37,10 +37,10 @@ async fn fill_history(member: &Server) {
         if let Err(refusal) = kv.txn(TxnRequest { success, ..TxnRequest::default() }).await {
             eprintln!("refused after {round}00 keys");
             assert!(refusal.message().contains("history") && round > 1000, "{refusal}");
-            return;
+            return true;
         }
     }
-    panic!("no write is refused");
+    false
 }
 
 async fn acquire_locks(member: &Server) {
@@ -67,14 +67,47 @@ fn assert_health_names_what_is_refused(member: &Server) {
     );
 }
 
+/// Regression: without flags, puts were refused until an operator compacted.
+#[tokio::test]
+#[ignore = "slow"]
+async fn history_is_compacted_before_it_fills_the_memory() {
+    let cluster = SmallCluster::start_with(1, 512, &[], &with_memory(MEMORY_MIB)).await;
+    let Some(cluster) = cluster else { return };
+    let fill =
+        async { assert!(!fill_history(&cluster.members[0], 2500).await, "a write is refused") };
+    within_memory(&cluster.members, MEMORY_MIB, fill).await;
+    assert!(cluster.members[0].lines("compacted the older half").len() > 1);
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn history_is_compacted_before_it_fills_the_disk() {
+    const DISK_MIB: usize = 128;
+    let flags = ["--quorate-wal-segment-bytes=4194304"];
+    let Some(cluster) = SmallCluster::start_with(1, DISK_MIB, &flags, &[]).await else { return };
+    let mut kv = kv(channel(cluster.members[0].endpoint(), TIMEOUT));
+    let mut random = fastrand::Rng::with_seed(1);
+    for _ in 0..2 * DISK_MIB * 16 {
+        let mut value = vec![0; 64 << 10];
+        random.fill(&mut value);
+        // This rate can outpace the compaction, so a refusal only has to end by itself.
+        let is_written = async || kv.put(put("one", value.clone())).await.is_ok();
+        until_true("the put is accepted", is_written).await;
+    }
+    let line = cluster.members[0].line("compacted the older half").unwrap();
+    assert!(line.contains("disk"), "{line}");
+}
+
 /// Regression: Txns used up the reserve for the locks of all APIs, while the members reported no problem.
 #[tokio::test]
 #[ignore = "slow"]
 async fn full_history_is_reported_and_admits_locks_until_it_is_compacted() {
-    let flags = ["--quorate-redis-urls=redis://127.0.0.1:0"];
+    let flags = ["--quorate-redis-urls=redis://127.0.0.1:0", "--auto-compaction-retention=0"];
     let cluster = SmallCluster::start_with(2, 512, &flags, &with_memory(MEMORY_MIB)).await;
     let Some(mut cluster) = cluster else { return };
-    within_memory(&cluster.members, MEMORY_MIB, fill_history(&cluster.members[0])).await;
+    let fill =
+        async { assert!(fill_history(&cluster.members[0], 5000).await, "no write is refused") };
+    within_memory(&cluster.members, MEMORY_MIB, fill).await;
     for member in &cluster.members {
         acquire_locks(member).await;
         let is_reported = async || http_get(member.endpoint(), "/health").await.contains("compact");

@@ -22,8 +22,10 @@ use super::small_cluster::SmallCluster;
 const TIMEOUT: Duration = Duration::from_secs(120);
 const KEY_BYTES: usize = 50_000;
 
+/// A member that leaves compaction to the test.
 async fn with_small_disk() -> Option<SmallCluster> {
-    SmallCluster::start_with(1, 80, &["--quorate-wal-segment-bytes=2097152"], &[]).await
+    let flags = ["--quorate-wal-segment-bytes=2097152", "--auto-compaction-retention=0"];
+    SmallCluster::start_with(1, 80, &flags, &[]).await
 }
 
 async fn with_small_memory(dir: &tempfile::TempDir) -> Server {

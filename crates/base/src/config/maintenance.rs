@@ -62,6 +62,8 @@ pub(super) fn compaction_pace(values: &Values) -> CompactionPace {
 /// `--auto-compaction-mode` and `--auto-compaction-retention`: how much history automatic compactions keep.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AutoCompaction {
+    /// No retention is set: keep as much as leaves room for writes.
+    WhenFull,
     /// Keep the history for this long; zero keeps everything.
     Periodic(Duration),
     /// Keep this many revisions; 0 keeps everything.
@@ -73,6 +75,9 @@ pub enum AutoCompaction {
 /// revisions.
 pub(super) fn auto_compaction(values: &Values) -> Result<AutoCompaction, ConfigError> {
     let text = values.text("auto-compaction-retention");
+    if text.is_empty() {
+        return Ok(AutoCompaction::WhenFull);
+    }
     let number = text.parse::<i64>().ok().filter(|number| *number >= 0);
     let duration = || {
         let parsed = values::parse_duration(&text);

@@ -27,8 +27,8 @@ const PAGE_BYTES_MAX: u64 = 16 * 1024 * 1024;
 pub(crate) const SLOW_DISK: &str = "the member's disk is much slower than that of another member";
 pub(crate) const STALLED: &str = "the member does not apply committed entries";
 pub(crate) const CUT_OFF: &str = "the member cannot reach the leader or a majority";
-pub(crate) const HISTORY_FULL: &str = "etcd's history has filled its share of the memory; compact it, and set or \
-                                       shorten --auto-compaction-retention";
+pub(crate) const HISTORY_FULL: &str = "etcd's history has filled its share of the memory; compact it, and shorten \
+                                       or remove --auto-compaction-retention";
 pub(crate) const DIVERGED: &str = "the member's data differs from that of the majority";
 const DAMAGED: &str = "the member's data is damaged";
 

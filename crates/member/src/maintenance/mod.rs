@@ -2,11 +2,13 @@
 //!
 //! - `compact`, `migration`: remove compacted history; move old records to value files.
 //! - `defragmentation`: requests for a defragmentation after a compaction.
+//! - `make_room`: compacts a history that is about to stop writes.
 //! - `quota_alarm`: raises NOSPACE. `corruption`: compares the members' data.
 
 pub(super) mod compact;
 pub(super) mod corruption;
 pub(super) mod defragmentation;
+mod make_room;
 pub(super) mod migration;
 pub(super) mod quota_alarm;
 
@@ -80,12 +82,17 @@ impl Maintenance {
             let mut next = Some(revision);
             while let Some(revision) = next {
                 maintenance.compaction_finished(revision).await;
-                if let Err(error) = maintenance.reclaim().await {
-                    tracing::warn!(%error, "cannot reclaim the space of compacted revisions");
-                }
+                maintenance.reclaim_compacted().await;
                 next = maintenance.defragmentation.finish(revision);
             }
         });
+    }
+
+    /// Like [`Maintenance::reclaim`], for background work, which only logs a failure.
+    async fn reclaim_compacted(&self) {
+        if let Err(error) = self.reclaim().await {
+            tracing::warn!(%error, "cannot reclaim the space of compacted revisions");
+        }
     }
 
     async fn reclaim(&self) -> Result<(), Error> {
@@ -112,6 +119,7 @@ impl Maintenance {
     pub(super) async fn auto_compact(self: Arc<Self>, client: Client) {
         match self.options.auto_compaction {
             AutoCompaction::Off => {}
+            AutoCompaction::WhenFull => self.compact_when_full(&client).await,
             AutoCompaction::Periodic(period) => self.compact_by_age(&client, period).await,
             AutoCompaction::Revisions(revisions_kept) => {
                 self.compact_by_count(&client, revisions_kept).await

@@ -36,7 +36,8 @@ impl Maintenance {
         is_exceeded
     }
 
-    /// Raises the NOSPACE alarm when the quota is exceeded. It stays active until an operator disarms it.
+    /// Raises the NOSPACE alarm when the quota is exceeded and no compaction makes room. It stays active until an
+    /// operator disarms it.
     pub(crate) async fn monitor_quota(self: Arc<Self>, client: Client) {
         let member_id = self.identity.member_id.0;
         let alarm = i32::from(AlarmType::Nospace);
@@ -74,7 +75,7 @@ impl Maintenance {
             if let Err(error) = self.defragment().await {
                 tracing::warn!(%error, "cannot determine the used space");
             }
-            if !self.update_quota() {
+            if !self.update_quota() || self.make_room_in_quota(&client).await {
                 continue;
             }
             let action = AlarmAction::Activate.into();

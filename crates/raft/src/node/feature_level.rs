@@ -84,7 +84,7 @@ impl LevelRaiser {
     /// cluster need not allow a rollback to an older release.
     async fn is_new_cluster(&self) -> bool {
         let state = self.node.state.read_async().await;
-        state.cluster_version().level == Level(0) && state.revision() == 1
+        state.cluster_version().level == Level(0) && state.revision() == 1 && !state.is_imported()
     }
 
     /// Whether this member is the first leader of a cluster that began with a backup or with data from etcd. No earlier

@@ -34,6 +34,24 @@ impl Uncompacted {
         self.units * UNIT_BYTES
     }
 
+    /// The first revision at which a compaction would release at least half of the memory; `None` if there is none.
+    pub(crate) fn middle(&self) -> Option<i64> {
+        let mut left = self.units.div_ceil(2);
+        for (first, block) in self.blocks.iter().filter(|(_, block)| block.units > 0) {
+            if block.units < left {
+                left -= block.units;
+                continue;
+            }
+            for (revision, units) in (*first..).zip(block.revisions.iter()) {
+                left = left.saturating_sub(u64::from(*units));
+                if left == 0 {
+                    return Some(revision);
+                }
+            }
+        }
+        None
+    }
+
     /// Replaces `old_bytes` of `revision` with `new_bytes`, unless the revision is compacted.
     pub(super) fn replace(&mut self, revision: i64, old_bytes: u64, new_bytes: u64) {
         if revision <= self.compact_revision {
@@ -72,6 +90,18 @@ impl Uncompacted {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn middle_halves_the_memory_until_none_is_left() {
+        let mut history = Uncompacted::default();
+        (1..=3000).for_each(|revision| history.replace(revision, 0, 48));
+        history.replace(1 << 40, 0, 48 * 1000);
+        for middle in [2000, 3000, 1 << 40] {
+            assert_eq!(history.middle(), Some(middle));
+            history.compact(middle);
+        }
+        assert_eq!(history.middle(), None);
+    }
 
     #[test]
     fn compaction_forgets_exactly_its_revisions() {

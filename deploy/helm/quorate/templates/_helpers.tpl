@@ -177,18 +177,6 @@ imagePullSecrets: {{- toYaml . | nindent 2 }}
 {{- end -}}
 {{- end }}
 
-{{/*
-The time limit that the release was installed with; empty if its chart had none, so that an upgrade never shortens it.
-The members' service records it, because the StatefulSet is deleted to enlarge its volumes.
-*/}}
-{{- define "quorate.installedTimeLimit" -}}
-{{- if .Release.IsInstall -}}
-3s
-{{- else -}}
-{{- lookup "v1" "Service" .Release.Namespace (include "quorate.name" .) | dig "metadata" "annotations" "quorate/command-time-limit" "" -}}
-{{- end -}}
-{{- end }}
-
 {{/* The annotations of a claim that must outlive its place in the manifest. Argo CD ignores Helm's. */}}
 {{- define "quorate.keep" -}}
 helm.sh/resource-policy: keep

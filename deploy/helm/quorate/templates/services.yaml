@@ -6,9 +6,6 @@ kind: Service
 metadata:
   name: {{ .name }}
   {{- include "quorate.metadata" $ | nindent 2 }}
-  {{- with include "quorate.installedTimeLimit" $ }}
-  annotations: {quorate/command-time-limit: {{ quote . }}}
-  {{- end }}
 spec:
   # The names of the members, which must resolve before the members are ready.
   clusterIP: None

@@ -135,17 +135,6 @@ spec:
             {{- if $s }}
             {{- include "quorate.tlsEnv" . | nindent 12 }}
             {{- end }}
-            {{- if not (regexMatch "quorate-command-time-limit|ETCD_QUORATE_COMMAND_TIME_LIMIT" (toJson (list .Values.extraArgs .Values.extraEnv))) }}
-            {{- with include "quorate.installedTimeLimit" . }}
-            # Releases before 0.6.0 ignore the variable, but would refuse the flag.
-            - {name: ETCD_QUORATE_COMMAND_TIME_LIMIT, value: {{ quote . }}}
-            {{- end }}
-            {{- end }}
-            {{- $compacts := regexMatch "[1-9]" (toString .Values.autoCompactionRetention) }}
-            {{- if and $compacts (not (regexMatch "quorate-initial-watch-rule|ETCD_QUORATE_INITIAL_WATCH_RULE" (toJson (list .Values.extraArgs .Values.extraEnv)))) }}
-            # It acts only when the cluster is formed. Releases before 0.8.0 ignore the variable, but would refuse the flag.
-            - {name: ETCD_QUORATE_INITIAL_WATCH_RULE, value: "true"}
-            {{- end }}
             {{- with .Values.extraEnv }}
             {{- toYaml . | nindent 12 }}
             {{- end }}

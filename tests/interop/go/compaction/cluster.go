@@ -45,8 +45,6 @@ func (c *cluster) start(at int) {
 	log := must(os.OpenFile(filepath.Join(c.dir, name+".log"), os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o600))
 	defer log.Close()
 	member.Stderr = log
-	// As in every new installation.
-	member.Env = append(os.Environ(), "ETCD_QUORATE_INITIAL_WATCH_RULE=true")
 	// Ends the member even if this program is killed.
 	member.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	check(member.Start())

@@ -1,5 +1,5 @@
 // Unchanged programs with etcd's Go client and Node's etcd3 follow their keys across compactions and rolling restarts
-// of a new installation, with only its initial rule. tests/interop/compaction.sh runs this:
+// of a new cluster, with only its initial rule. tests/interop/compaction.sh runs this:
 //
 //	compaction PROGRAMS DIR PORT...
 //

@@ -32,9 +32,7 @@ use bystander::Bystander;
 const DISK_MIB: usize = 1536;
 const MEMORY_BYTES: u64 = 2 << 30;
 
-const FLAGS: [&str; 4] = [
-    // As in new installations.
-    "--quorate-command-time-limit=3s",
+const FLAGS: [&str; 3] = [
     "--quorate-redis-urls=redis://127.0.0.1:0",
     "--quorate-zookeeper-urls=zookeeper://127.0.0.1:0",
     "--quorate-dynamodb-urls=http://127.0.0.1:0",
