@@ -364,16 +364,9 @@ fn only_the_owner_can_read_snapshots() {
 
     let old = dir.path().join("snapshot-20200101T000000Z.db");
     fs::write(&old, "old").unwrap();
-    let backup = || {
-        let run = ["backup", "run", "--once", "--dir", dir.path().to_str().unwrap()];
-        String::from_utf8(output(&mut ctl.command(&run)).stderr).unwrap()
-    };
     fs::set_permissions(&old, Permissions::from_mode(0o644)).unwrap();
-    let output = backup();
-    assert!(output.contains("Warning: every user of this machine may read 1 of"), "{output}");
-    assert!(output.contains("snapshot-20200101T000000Z.db"), "{output}");
-    fs::set_permissions(&old, Permissions::from_mode(0o640)).unwrap();
-    assert!(!backup().contains("may read"));
+    output(&mut ctl.command(&["backup", "run", "--once", "--dir", dir.path().to_str().unwrap()]));
+    assert_eq!(mode(&old), 0o640);
     let names = fs::read_dir(dir.path()).unwrap().map(|entry| entry.unwrap().path());
     let new: Vec<_> = names.filter(|path| path.to_str().unwrap().contains("snapshot-2")).collect();
     assert!(new.len() >= 2 && new.iter().all(|path| *path == old || mode(path) == 0o600));

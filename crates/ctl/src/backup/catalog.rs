@@ -347,6 +347,23 @@ impl Catalog {
         snapshots.chain(bases).chain(segments.map(|it| (it.end.unix_ms, &*it.name)))
     }
 
+    /// Fails with [`Error::Permanent`] if `store` would add plain text to encrypted objects. Any such object counts: the
+    /// newest may be of another history, of a wrong clock, or of an uploader that lacked its key.
+    pub(super) fn check_encryption(&self, store: &Store) -> Result<(), Error> {
+        let encrypted = self.objects().find(|(_, name)| name.ends_with(ENCRYPTED));
+        let Some((_, name)) = encrypted.filter(|_| store.recipients.is_empty()) else {
+            return Ok(());
+        };
+        Err(Error::Permanent(Box::new(Error::Hinted {
+            text: format!(
+                "{} has encrypted objects, such as {name}, but without --encrypt-to, new ones would be plain text",
+                store.location
+            ),
+            hint: "Pass --encrypt-to. To end encryption, name a new directory or prefix in --dir."
+                .to_owned(),
+        })))
+    }
+
     /// The snapshot that was saved last. A wrong clock may have given an earlier one of its history a later time.
     pub(super) fn last_snapshot(&self) -> Option<&Snapshot> {
         let history = self.snapshots.last()?.history();

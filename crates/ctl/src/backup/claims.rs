@@ -64,7 +64,7 @@ impl Claim {
         use Code::{FailedPrecondition, PermissionDenied, Unimplemented};
         let listed = store.clone();
         let catalog = blocking(move || Catalog::read_newest(&listed)).await?;
-        store.warn_if_unencrypted(catalog.objects());
+        catalog.check_encryption(store)?;
         let status =
             snapshot.source.call(Repeat::Safe, &StatusRequest {}, |session, request| async move {
                 MaintenanceClient::new(session.channel).status(request).await

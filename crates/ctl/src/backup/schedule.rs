@@ -1,10 +1,10 @@
 //! `backup run`: saves snapshots on a schedule, verifies each by reading it back, and keeps the cluster's newest ones.
 //!
 //! A snapshot for a bucket, or one that is to be encrypted, is first saved and verified as a compressed scratch file.
-//! Existing snapshots are never changed. After a restart, the schedule continues from the newest one.
+//! The contents of existing snapshots are never changed. After a restart, the schedule continues from the newest one.
 
 use std::io::Write;
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::time::Duration;
 use std::{fs, io};
@@ -39,7 +39,7 @@ pub(super) async fn run(
     out: &mut dyn Write,
 ) -> Result<(), Error> {
     if let Some(dir) = store.location.directory() {
-        report_readable(store, dir)?;
+        protect_snapshots(store, dir)?;
     }
     let mut signals = Signals::install()?;
     if args.once {
@@ -51,7 +51,13 @@ pub(super) async fn run(
     // Only the first wait depends on the time of day. A wrong clock must not cause a burst of snapshots, which would
     // displace the older ones.
     let newest_ms = tokio::select! {
-        newest_ms = newest_ms(store) => newest_ms,
+        (checked, newest_ms) = async { (check_encryption(store).await, newest_ms(store).await) } => {
+            // Ignore other errors: the first attempt then fails, and is retried.
+            if let Err(error @ Error::Permanent(_)) = checked {
+                return Err(error);
+            }
+            newest_ms
+        }
         () = signals.next() => return Ok(()),
     };
     let age = newest_ms.map(|it| Duration::from_millis(Time::now().unix_ms.saturating_sub(it)));
@@ -67,6 +73,9 @@ pub(super) async fn run(
         };
         wait = args.every.saturating_sub(begun.elapsed());
         if let Err(error) = saved {
+            if matches!(error, Error::Permanent(_)) {
+                return Err(error);
+            }
             eprintln!("The backup failed: {error}");
             if !is_stored {
                 wait = RETRY.min(args.every);
@@ -79,6 +88,15 @@ pub(super) async fn run(
 /// The backup's directory; `None` for a bucket, or if snapshots are encrypted.
 fn plain_directory(store: &Store) -> Option<&Path> {
     store.location.directory().filter(|_| store.recipients.is_empty())
+}
+
+/// Fails if a snapshot would add plain text to an encrypted backup.
+async fn check_encryption(store: &Store) -> Result<(), Error> {
+    if !store.recipients.is_empty() {
+        return Ok(());
+    }
+    let store = store.clone();
+    blocking(move || Catalog::read_newest(&store)?.check_encryption(&store)).await
 }
 
 /// When the newest snapshot was saved. Ignores errors: the next attempt then fails, and is retried.
@@ -135,6 +153,8 @@ async fn save(
     flags: &GlobalFlags,
     out: &mut dyn Write,
 ) -> Result<Claim, Error> {
+    // The claim checks this again, but by then the snapshot may be in the directory.
+    check_encryption(store).await?;
     store.remove_abandoned("");
     let scratch;
     let dir = match plain_directory(store) {
@@ -190,25 +210,25 @@ fn upload(store: &Store, file: &Path, name: &str) -> io::Result<String> {
     Ok(upload.finish()?.name)
 }
 
-/// Warns of snapshots that other users can read. Release 0.2.0 created such files.
-fn report_readable(store: &Store, dir: &Path) -> Result<(), Error> {
-    let mut readable = Vec::new();
+/// Removes the permissions of other users from snapshots, which have all values and password hashes. Release 0.2.0
+/// created files that everybody can read.
+fn protect_snapshots(store: &Store, dir: &Path) -> Result<(), Error> {
+    const OTHERS: u32 = 0o007;
     for snapshot in
         Catalog::read_snapshots(store)?.iter().filter(|it| !it.name.ends_with(ENCRYPTED))
     {
         let path = dir.join(&snapshot.name);
-        if fs::metadata(&path).is_ok_and(|file| file.mode() & 0o004 != 0) {
-            readable.push(path);
+        let mode = fs::metadata(&path).map_or(0, |file| file.permissions().mode());
+        // Go on after a failure: without new snapshots, the old one would be just as readable.
+        if mode & OTHERS != 0
+            && let Err(error) =
+                fs::set_permissions(&path, fs::Permissions::from_mode(mode & !OTHERS))
+        {
+            eprintln!(
+                "Warning: cannot hide {} from the other users of this machine: {error}",
+                path.display()
+            );
         }
-    }
-    if let Some(first) = readable.first() {
-        eprintln!(
-            "Warning: every user of this machine may read {} of the snapshots, with all values and password hashes, \
-             first {}. To fix this: chmod o-r {}/snapshot-*.db",
-            readable.len(),
-            first.display(),
-            dir.display()
-        );
     }
     Ok(())
 }

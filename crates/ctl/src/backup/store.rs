@@ -198,18 +198,6 @@ impl Store {
         tokio::time::timeout(ABORT_TIMEOUT, self.is_aborted.closed()).await.ok();
     }
 
-    /// Warns if the newest of these objects is encrypted, and the next one will not be.
-    pub(super) fn warn_if_unencrypted<'n>(&self, by_time: impl Iterator<Item = (u64, &'n str)>) {
-        if self.recipients.is_empty()
-            && by_time.max().is_some_and(|(_, name)| name.ends_with(ENCRYPTED))
-        {
-            eprintln!(
-                "Warning: {} is encrypted, but without --encrypt-to, new objects are not",
-                self.location
-            );
-        }
-    }
-
     /// The error for a failure with the object `name`.
     pub(super) fn failure(&self, name: &str, error: &io::Error) -> Error {
         let what = if is_damage(error) { " is truncated or altered" } else { "" };

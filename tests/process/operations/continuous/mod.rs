@@ -1,6 +1,7 @@
 //! `quoratectl backup`: continuous backups, encryption and buckets, and what is restored from them.
 //!
 //! - `directory`: disasters, earlier moments, damage, gaps and retention. These tests need no other program.
+//! - `encryption`: an encrypted backup gets no plain text.
 //! - `retention`: clusters that share a directory, and wrong clocks.
 //! - `histories`: drills, empty clusters and copies of disks in the same directory.
 //! - `restoring`: joining a restored member, disk space, and lost objects.
@@ -10,6 +11,7 @@
 //! - `programs`: the same commands with MinIO, and decrypting our files with the program age.
 
 mod directory;
+mod encryption;
 mod histories;
 mod listings;
 mod outage;

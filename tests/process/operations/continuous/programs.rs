@@ -72,7 +72,9 @@ async fn a_bucket_with_an_outage_has_every_write() {
     assert_eq!(operator.run("list URL").matches("\nsnapshot ").count(), 1);
     assert!(operator.run("verify URL --identity=key").contains("18 keys"));
 
-    let uploader = operator.upload(&endpoints, "--metrics-dir=metrics");
+    let plain = format!("run --continuous --dir=URL --endpoints={}", endpoints[0]);
+    assert!(operator.error(&plain).contains("without --encrypt-to"));
+    let uploader = operator.upload(&endpoints, &format!("--metrics-dir=metrics {ENCRYPT}"));
     operator.until_covered(&member).await;
     drop(minio);
     write_round(&member, 2).await;
@@ -83,13 +85,12 @@ async fn a_bucket_with_an_outage_has_every_write() {
     drop((uploader, member));
     let listed = operator.run("list URL");
     assert!(!listed.contains("gap"), "{listed}");
-    assert_round(&operator.restore("").await.0, 3).await;
+    assert_round(&operator.restore("--identity=key").await.0, 3).await;
     assert!(operator.path("metrics/quorate_backup.prom").exists());
 
     operator.environment[2].1 = "wrong".to_owned();
     assert!(operator.error("list URL").contains("SignatureDoesNotMatch"));
     assert!(operator.error("verify URL").contains("SignatureDoesNotMatch"));
-    assert!(operator.log().contains("without --encrypt-to"), "{}", operator.log());
 }
 
 #[tokio::test]

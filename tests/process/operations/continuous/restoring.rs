@@ -87,13 +87,13 @@ async fn restores_write_no_uncompressed_copy() {
     }
     let metrics = http_get(member.endpoint(), "/metrics").await;
     assert!(metrics.contains("\nquorate_db_uncompressed_bytes 10000"), "{metrics}");
-    operator.save(&member, ENCRYPT);
+    let encrypted = operator.save(&member, ENCRYPT);
     operator.run("restore URL --identity=key --data-dir=data/snapshot");
+    fs::remove_file(encrypted).unwrap();
     let uploader = operator.upload(&endpoints, "");
     operator.until_covered(&member).await;
     operator.run("restore URL --data-dir=data/continuous");
     assert!(disk_bytes(&operator.path("data")) < 1_000_000);
-    assert!(operator.log().contains("without --encrypt-to"), "{}", operator.log());
 
     // There may be several bases by now, and a restore falls back on any that is usable.
     uploader.stop();

@@ -7,9 +7,9 @@ use super::*;
 const BRIEF: &str = "--every=200ms --retain=200ms";
 
 /// Writes and uploads until the retention has deleted one of the new bases.
-async fn upload_until_pruned(operator: &Operator, member: &Server) {
+async fn upload_until_pruned(operator: &Operator, member: &Server, flags: &str) {
     let before = operator.objects("base-");
-    let uploader = operator.upload(&[member.endpoint().to_owned()], BRIEF);
+    let uploader = operator.upload(&[member.endpoint().to_owned()], &format!("{BRIEF} {flags}"));
     let (mut redis, mut added) = (Redis::to(member).await, Vec::new());
     let is_pruned = async || {
         redis.call("INCR ticks").await;
@@ -28,7 +28,7 @@ async fn restored_copies_delete_only_their_own_backups() {
     let operator = Operator::new("backup");
     let (mut member, _) = start_alone(&[]).await;
     let first = operator.save(&member, "");
-    upload_until_pruned(&operator, &member).await;
+    upload_until_pruned(&operator, &member, "").await;
     let mut kept = vec![first.clone()];
     for (name, flags) in [("copy", ""), ("twin", ENCRYPT)] {
         kept.extend(operator.objects(""));
@@ -47,7 +47,7 @@ async fn restored_copies_delete_only_their_own_backups() {
         until_raised(&member.launched().data_dir).await;
         write_round(&member, 1).await;
         let replaced = operator.save(&member, flags);
-        upload_until_pruned(&operator, &member).await;
+        upload_until_pruned(&operator, &member, flags).await;
         kept.push(operator.save(&member, flags));
         assert!(!replaced.exists(), "{name}");
         assert_eq!(kept.iter().find(|path| !path.exists()), None, "{name}");
@@ -63,14 +63,14 @@ async fn a_backup_expires_across_a_gap_and_beside_another_that_is_dated_in_the_f
     let operator = Operator::new("backup");
     let (member, _) = start_alone(&SHORT_LOG).await;
     let snapshot = operator.save(&member, "");
-    upload_until_pruned(&operator, &member).await;
+    upload_until_pruned(&operator, &member, "").await;
     let old = operator.objects("");
     operator.purge_log(&member).await;
     let foreign =
         operator.path("backup/continuous/22000101T000000Z-a-0/log-1-1-1-7258118400000-1-0.gz");
     fs::create_dir(foreign.parent().unwrap()).unwrap();
     fs::write(&foreign, "").unwrap();
-    upload_until_pruned(&operator, &member).await;
+    upload_until_pruned(&operator, &member, "").await;
 
     assert_eq!(old.iter().find(|path| path.exists()), None, "{}", operator.log());
     let metrics = fs::read_to_string(operator.path("backup/quorate_backup.prom")).unwrap();

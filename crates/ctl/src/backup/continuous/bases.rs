@@ -37,8 +37,9 @@ struct Replacements {
 }
 
 impl Uploader<'_> {
-    /// Uploads a base for each new chain, and another after every `--every`. Returns only if writing to `out` fails.
-    pub(super) async fn maintain_bases(&self, out: &mut dyn Write) -> io::Error {
+    /// Uploads a base for each new chain, and another after every `--every`. Returns only if writing to `out` fails,
+    /// or with an error that the user has to correct.
+    pub(super) async fn maintain_bases(&self, out: &mut dyn Write) -> Error {
         let mut failures = Failures::of("upload a base");
         let mut retention = Retention::new(self.args.retain, self.args.every);
         // Schedule by the monotonic clock, so that a jump of the cluster's time neither adds bases nor stops them.
@@ -86,6 +87,7 @@ impl Uploader<'_> {
                         self.delete_expired(&mut retention, &place).await;
                     }
                 }
+                Err(error @ Error::Permanent(_)) => return error,
                 Err(error) => {
                     self.report(&mut failures, &error);
                     self.update_metrics(|metrics| metrics.base_failures += 1);
@@ -93,7 +95,7 @@ impl Uploader<'_> {
                 }
             }
             if let Err(error) = out.flush() {
-                return error;
+                return error.into();
             }
         }
     }

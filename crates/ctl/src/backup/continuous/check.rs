@@ -49,6 +49,8 @@ impl Uploader<'_> {
             self.update_metrics(|metrics| metrics.has_progress = false);
         }
         let (catalog, id) = (Catalog::of(listing.into_keys()), Owner::history_of(&uploaded.chain));
+        // Another uploader may have begun to encrypt.
+        catalog.check_encryption(&self.store)?;
         let count = count_histories(&self.store, &catalog, id, self.metrics.get().histories);
         self.update_metrics(|metrics| metrics.histories = count);
         // Follow changes of the members. The reader of the log reports a cluster that is down.

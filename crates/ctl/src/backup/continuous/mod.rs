@@ -194,7 +194,7 @@ pub(super) async fn run(
         error = Box::pin(uploader.follow()) => return Err(error),
         never = uploader.upload_log() => match never {},
         never = Box::pin(metrics::serve(listener, &uploader.metrics)) => match never {},
-        error = Box::pin(uploader.maintain_bases(out)) => return Err(error.into()),
+        error = Box::pin(uploader.maintain_bases(out)) => return Err(error),
         () = signals.next() => {}
     }
     let last_upload = async {
@@ -277,10 +277,10 @@ impl Uploader<'_> {
         owner::read_log(&self.client, None).await?;
         let store = self.store.clone();
         let catalog = blocking(move || Catalog::read_newest(&store)).await?;
+        catalog.check_encryption(&self.store)?;
         // Ask after the listing, so that the cluster is past all that another uploader has saved.
         let cluster = Cluster::ask(&self.client).await?;
         let owner = cluster.claim_history(self.args, &self.store, &catalog).await?;
-        self.store.warn_if_unencrypted(catalog.objects());
         let own = catalog.only(|id| id == owner.history());
         let ends = own.chains().filter_map(|chain| {
             let last = own.last_segment(chain)?;
@@ -324,6 +324,7 @@ impl Uploader<'_> {
                             continue;
                         }
                     }
+                    Err(error @ Error::Permanent(_)) => return error,
                     Err(error) => match (self.has_read.get(), code_of(&error)) {
                         (false, Some(Code::Unimplemented)) => {
                             return Error::General(
