@@ -541,6 +541,54 @@ async fn an_export_is_imported_into_a_new_table() {
     }
 }
 
+/// Regression: some items were imported, and the command succeeded.
+#[tokio::test]
+#[ignore = "slow"]
+async fn incomplete_input_is_imported_only_on_request() {
+    let member = Server::start_alone_with(&program_under_test(), &[URL_FLAG]);
+    let mut client = DynamoDb::to(&member).await;
+    client.call("CreateTable", &table("items")).await.unwrap();
+    let items = Vec::from_iter((0..100).map(|id| json!({"id": {"S": id.to_string()}})));
+    let last = json!({"Items": items}).to_string();
+    let page = json!({"Items": items, "LastEvaluatedKey": items[99]}).to_string();
+    let tables = json!({"items": items, "others": items}).to_string();
+    let throttled =
+        json!({"Responses": {"items": items}, "UnprocessedKeys": {"items": {}}}).to_string();
+    let import = |name: &str, text: &str, flags: &str| {
+        let folder = tempfile::tempdir().unwrap();
+        for (name, text) in [("a.json", &last[..]), ("README", "An export."), (name, text)] {
+            std::fs::write(folder.path().join(name), text).unwrap();
+        }
+        let line = format!("dynamodb import items {}{flags}", folder.path().display());
+        support::ctl::try_ctl(member.endpoint(), &line)
+    };
+    let gaps = [
+        ("b.json", &page, "ends before the last page"),
+        ("b.json", &tables, "also has items of the table"),
+        ("b.json", &throttled, "UnprocessedKeys"),
+        ("b.jsonl", &last, "would not be imported"),
+    ];
+    for (name, text, reason) in gaps {
+        let error = import(name, text, "").unwrap_err();
+        assert!(error.contains(reason) && error.contains("--leave-behind"), "{error}");
+    }
+    assert!(import("b.json", "{", " --leave-behind").unwrap_err().contains("b.json:1: "));
+    let count = json!({"TableName": "items", "Select": "COUNT"});
+    assert_eq!(client.call("Scan", &count).await.unwrap()["Count"], 0);
+    for (name, text, _) in gaps {
+        import(name, text, " --leave-behind").unwrap();
+    }
+    assert!(import("0.json", &page, "").unwrap().contains("Imported 200 items"));
+
+    // A pipe can be read only once.
+    let (reader, mut writer) = std::io::pipe().unwrap();
+    std::io::Write::write_all(&mut writer, last.as_bytes()).unwrap();
+    drop(writer);
+    let mut piped =
+        support::ctl::command_line(member.endpoint(), "dynamodb import items /dev/stdin");
+    assert_eq!(support::ctl::stdout(piped.stdin(reader)), "Imported 100 items\n");
+}
+
 #[tokio::test]
 async fn statements_of_a_batch_have_their_own_results() {
     let member = Server::start_alone_with(&program_under_test(), &[URL_FLAG]);

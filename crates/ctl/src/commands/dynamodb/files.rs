@@ -35,10 +35,10 @@ pub(super) fn failed(path: &Path, line: Option<usize>, reason: impl std::fmt::Di
 
 /// Returns the data files in `paths`, which are files or directories. If a directory has a manifest, exactly the files
 /// that the manifest lists are verified and returned. `ignore` is called for each skipped file that a user might
-/// mistake for data.
+/// mistake for data, and is told whether a manifest excludes it.
 pub(super) fn data_files(
     paths: &[PathBuf],
-    ignore: &mut dyn FnMut(&Path),
+    ignore: &mut dyn FnMut(&Path, bool),
 ) -> Result<Vec<PathBuf>, Error> {
     let mut all = Vec::new();
     for path in paths {
@@ -72,7 +72,7 @@ pub(super) fn data_files(
         found
             .iter()
             .filter(|file| files.binary_search(file).is_err())
-            .for_each(|file| ignore(file));
+            .for_each(|file| ignore(file, !manifests.is_empty()));
         all.append(&mut files);
     }
     Ok(all)
@@ -90,7 +90,7 @@ fn json_files(directory: &Path, found: &[PathBuf]) -> Result<Vec<PathBuf>, Error
 }
 
 /// Whether the name of `file` ends with the extension `format`, optionally followed by `.gz`.
-fn has_format(file: &Path, format: &str) -> bool {
+pub(super) fn has_format(file: &Path, format: &str) -> bool {
     let name = file.to_string_lossy();
     name.strip_suffix(".gz").unwrap_or(&name).ends_with(&format!(".{format}"))
 }
@@ -221,7 +221,7 @@ mod tests {
         let data = directory.path().join("AWSDynamoDB/1/data");
         fs::create_dir_all(&data).unwrap();
         let find = || {
-            data_files(&[directory.path().to_owned()], &mut |_| {})
+            data_files(&[directory.path().to_owned()], &mut |_, _| {})
                 .map_err(|error| error.to_string())
         };
         assert!(find().unwrap_err().contains("no .json"));
@@ -257,7 +257,7 @@ mod tests {
         let at = |name: &str| directory.path().join(name);
         let find = || {
             let mut ignored = Vec::new();
-            let files = data_files(&[at("")], &mut |file| ignored.push(file.to_owned()));
+            let files = data_files(&[at("")], &mut |file, _| ignored.push(file.to_owned()));
             (files.unwrap(), ignored)
         };
         fs::create_dir(at("data")).unwrap();

@@ -13,12 +13,13 @@ use serde_json::{Value, json};
 use tonic::Code;
 
 use super::api::call;
-use super::files::{data_files, failed, open};
+use super::files::failed;
+use super::inputs::{self, Input};
 use super::items::ItemReader;
 use crate::client::Client;
 use crate::error::Error;
 use crate::local;
-use crate::terminal::paint::{counted, readable};
+use crate::terminal::paint::counted;
 
 /// Long help of `dynamodb import`.
 pub(super) const HELP: &str = "\
@@ -28,7 +29,7 @@ repeated.
 FILE is a directory with a DynamoDB export to S3 in the format DYNAMODB_JSON, or one of its files. If the directory \
 has a manifest, only the listed files are imported, and their checksums and item counts are verified first. \
 FILE can also hold the output of `aws dynamodb scan` or `quoratectl dynamodb scan`, or the input of \
-`aws dynamodb batch-write-item`, and may be compressed with gzip.
+`aws dynamodb batch-write-item`, and may be compressed with gzip. All files are read before the first write.
 
   aws s3 cp --recursive s3://BUCKET/AWSDynamoDB/ID export
   aws dynamodb describe-table --table-name orders > orders.json
@@ -53,6 +54,9 @@ pub(super) struct ImportArgs {
     /// Create the table, unless it exists, with the keys and indexes in this output of `aws dynamodb describe-table`
     #[arg(long, value_name = "FILE")]
     create_from: Option<PathBuf>,
+    /// Accept a scan that lacks pages, a batch with other tables, and a directory with items in files of other names
+    #[arg(long)]
+    leave_behind: bool,
 }
 
 /// An item, and where it comes from.
@@ -69,31 +73,26 @@ struct Current {
 }
 
 /// Reads the items of files in batches.
-struct Batches {
+struct Batches<'a> {
     table: String,
-    files: std::vec::IntoIter<PathBuf>,
+    files: std::slice::Iter<'a, Input>,
     current: Option<Current>,
 }
 
-impl Batches {
+impl Batches<'_> {
     /// The next item with the length of its JSON; `None` after the last one.
     fn next_item(&mut self) -> Result<Option<(Sourced, usize)>, Error> {
         loop {
             let Some(Current { path, items }) = &mut self.current else {
-                let Some(path) = self.files.next() else { return Ok(None) };
-                let input = open(&path).map_err(|error| failed(&path, None, error))?;
-                self.current =
-                    Some(Current { path: path.into(), items: ItemReader::new(input, &self.table) });
+                let Some(input) = self.files.next() else { return Ok(None) };
+                let items = input.items(&self.table)?;
+                self.current = Some(Current { path: input.path.as_path().into(), items });
                 continue;
             };
             let next = items.next_item();
             if let Some(item) = next.map_err(|reason| failed(path, Some(items.line), reason))? {
                 let len = item.to_string().len();
                 return Ok(Some((Sourced { item, file: Arc::clone(path), line: items.line }, len)));
-            }
-            if items.is_partial_scan {
-                let name = readable(path.as_os_str().as_encoded_bytes());
-                eprintln!("Warning: {name} ends before the last page of its scan");
             }
             self.current = None;
         }
@@ -111,7 +110,7 @@ impl Batches {
     }
 }
 
-impl Iterator for Batches {
+impl Iterator for Batches<'_> {
     type Item = Result<Vec<Sourced>, Error>;
 
     fn next(&mut self) -> Option<Self::Item> {
@@ -127,11 +126,8 @@ pub(super) async fn run(
     out: &mut dyn Write,
 ) -> Result<(), Error> {
     args.files.iter().chain(&args.create_from).try_for_each(local::check)?;
-    let files = data_files(&args.files, &mut |file| {
-        if args.create_from.as_deref() != Some(file) {
-            eprintln!("Not imported: {}", readable(file.as_os_str().as_encoded_bytes()));
-        }
-    })?;
+    let files =
+        inputs::verified(&args.files, args.create_from.as_deref(), &args.table, args.leave_behind)?;
     if let Some(path) = &args.create_from {
         create_table(client, &args.table, path).await?;
     }
@@ -139,7 +135,7 @@ pub(super) async fn run(
     let schema = described["Table"]["KeySchema"].as_array().into_iter().flatten();
     let key_names = schema.filter_map(|key| key["AttributeName"].as_str());
     let key_names: Vec<&str> = key_names.collect();
-    let batches = Batches { table: args.table.clone(), files: files.into_iter(), current: None };
+    let batches = Batches { table: args.table.clone(), files: files.iter(), current: None };
     let write = |batch: Result<Vec<Sourced>, Error>| async move {
         let batch = batch?;
         put_all(client, &args.table, &batch).await?;
@@ -294,11 +290,8 @@ mod tests {
             .collect();
         for (bytes, count) in [(utf16, 2), ([b"\xef\xbb\xbf", item.as_bytes()].concat(), 1)] {
             fs::write(&path, bytes).unwrap();
-            let mut batches = Batches {
-                table: String::new(),
-                files: vec![path.clone()].into_iter(),
-                current: None,
-            };
+            let files = [Input::new(path.clone()).unwrap()];
+            let mut batches = Batches { table: String::new(), files: files.iter(), current: None };
             let items = batches.next_batch().map_err(|error| error.to_string()).unwrap();
             assert_eq!(items.len(), count);
             assert_eq!(items[0].item, json!({"id": {"S": "ä"}}));

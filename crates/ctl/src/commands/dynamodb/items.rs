@@ -22,8 +22,10 @@ pub(super) struct ItemReader<R> {
     pub(super) line: usize,
     /// The items of the current JSON value that have not been returned yet.
     pending: VecDeque<Value>,
-    /// Whether the last JSON value was a page of a scan after which more pages follow.
-    pub(super) is_partial_scan: bool,
+    /// Whether more pages follow the last page of a scan so far; `None` if there was no such page.
+    pub(super) has_more_pages: Option<bool>,
+    /// Describes the first items that a batch names, but that are not returned.
+    pub(super) left_out: Option<String>,
 }
 
 impl<R: BufRead> ItemReader<R> {
@@ -34,7 +36,8 @@ impl<R: BufRead> ItemReader<R> {
             lines_read: 0,
             line: 0,
             pending: VecDeque::new(),
-            is_partial_scan: false,
+            has_more_pages: None,
+            left_out: None,
         }
     }
 
@@ -47,9 +50,11 @@ impl<R: BufRead> ItemReader<R> {
             }
             let json: Value = serde_json::from_str(&text)
                 .map_err(|error| format!("this is not an item: {error}; {FORMAT}"))?;
-            self.is_partial_scan = json["Items"].is_array()
-                && !(json["NextToken"].is_null() && json["LastEvaluatedKey"].is_null());
-            self.pending = items(json, &self.table)?.into();
+            if json["Items"].is_array() {
+                self.has_more_pages =
+                    Some(!(json["NextToken"].is_null() && json["LastEvaluatedKey"].is_null()));
+            }
+            self.pending = items(json, &self.table, &mut self.left_out)?.into();
         }
         Ok(self.pending.pop_front())
     }
@@ -94,8 +99,12 @@ fn opened_brackets(line: &str) -> isize {
     count
 }
 
-/// The items in a JSON value.
-fn items(mut json: Value, table: &str) -> Result<Vec<Value>, String> {
+/// The items of `table` in a JSON value. Describes in `left_out` what else a batch names.
+fn items(
+    mut json: Value,
+    table: &str,
+    left_out: &mut Option<String>,
+) -> Result<Vec<Value>, String> {
     // The value of an attribute is always an object, so an array named `Items` cannot be part of an item.
     if json["Items"].is_array() {
         json = json["Items"].take();
@@ -103,6 +112,9 @@ fn items(mut json: Value, table: &str) -> Result<Vec<Value>, String> {
     if let Some(name) = ["RequestItems", "Responses"].into_iter().find(|name| is_batch(&json[name]))
         && !is_item(&json)
     {
+        if json["UnprocessedKeys"].as_object().is_some_and(|keys| !keys.is_empty()) {
+            left_out.get_or_insert_with(|| "it lacks the items of its UnprocessedKeys".to_owned());
+        }
         json = json[name].take();
     }
     if is_batch(&json) {
@@ -112,8 +124,8 @@ fn items(mut json: Value, table: &str) -> Result<Vec<Value>, String> {
         let name = names.iter().find(|name| *name == table || names.len() == 1);
         let name = name
             .ok_or_else(|| format!("this batch is for the tables {names:?}, not for {table:?}"))?;
-        for other in names.iter().filter(|other| *other != name) {
-            eprintln!("Not imported: the items of the table {other:?}");
+        if let Some(other) = names.iter().find(|other| *other != name) {
+            left_out.get_or_insert_with(|| format!("it also has items of the table {other:?}"));
         }
         json = json[name].take();
     }
@@ -213,6 +225,6 @@ mod tests {
         let mut reader =
             ItemReader::new(&b"\n{\"Items\": [],\n\"NextToken\": \"a\"}"[..], "orders");
         assert_eq!(reader.next_item(), Ok(None));
-        assert!(reader.is_partial_scan);
+        assert_eq!(reader.has_more_pages, Some(true));
     }
 }

@@ -3,11 +3,13 @@
 //! - [`api`]: sends DynamoDB requests
 //! - [`import`]: writes the items of an export to a table
 //! - [`files`]: finds and verifies the files of an export
+//! - [`inputs`]: checks all input before the first write
 //! - [`items`]: reads the items in a file
 
 mod api;
 mod files;
 mod import;
+mod inputs;
 mod items;
 
 use std::io::Write;
