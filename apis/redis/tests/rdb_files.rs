@@ -48,6 +48,10 @@ async fn file_is_loaded_only_if_it_is_intact_and_the_target_is_empty() {
     };
     assert!(migrate(&DUMP[..DUMP.len() - 1], &[]).unwrap_err().contains("truncated"));
     assert!(migrate(b"SET a 1\n", &[]).unwrap_err().contains("not an RDB file"));
+    // A library of functions and the end of the file, without a checksum.
+    let functions = b"REDIS0011\xf5\x01f\xff\0\0\0\0\0\0\0\0";
+    assert!(migrate(functions, &[]).unwrap_err().contains("has functions"));
+    migrate(functions, &["--leave-behind"]).unwrap();
     assert_eq!(target.call("dbsize").await, ":0");
 
     assert!(migrate(DUMP, &[]).unwrap().starts_with("Copied 14 keys"));
@@ -94,8 +98,14 @@ async fn current_files_are_loaded_with_their_large_values() {
     {
         let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/current-dumps");
         let from = format!("--from={folder}/{server}.rdb.gz");
-        let ran = Command::new(quoratectl()).args(["migrate", "--overwrite", &from, &to]).output();
-        let errors = String::from_utf8(ran.unwrap().stderr).unwrap();
+        let mut command = Command::new(quoratectl());
+        command.args(["migrate", "--overwrite", &from, &to]);
+        if left_out > 0 {
+            let refusal = String::from_utf8(command.output().unwrap().stderr).unwrap();
+            assert!(refusal.contains("pass --leave-behind"), "{refusal}");
+            assert_eq!(target.call("dbsize").await, ":0");
+        }
+        let errors = String::from_utf8(output(command.arg("--leave-behind")).stderr).unwrap();
         assert_eq!(errors.matches("Not copied").count(), left_out, "{errors}");
         assert_common_keys(&mut target).await;
         for (command, expected) in [

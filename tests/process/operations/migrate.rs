@@ -18,9 +18,12 @@ use quorate_proto::etcdserverpb::{
 };
 use quorate_zookeeper::{Request, Response, Write, flag};
 use rustix::process::{Pid, Signal, kill_process};
+use support::certificates::Authority;
 use support::client::{channel, get, kv, put};
+use support::ctl::{ctl, try_ctl};
 use support::program::quoratectl;
-use support::server::{Server, program_under_test};
+use support::redis::{self, Redis};
+use support::server::{Launch, Server, program_under_test};
 use support::skip::oracle;
 use support::zookeeper::{self, ZooKeeper};
 use tokio::task::JoinSet;
@@ -31,7 +34,8 @@ const ZOOKEEPER_URLS: &str = "--quorate-zookeeper-urls=zookeeper://127.0.0.1:0";
 
 fn migrate(from: &Server, to: &Server, more: &[&str]) -> Child {
     let mut command = Command::new(quoratectl());
-    command.args(["migrate", "--from", from.endpoint(), "--endpoints", to.endpoint()]).args(more);
+    command.args(["migrate", "--from", from.endpoint(), "--endpoints", to.endpoint()]);
+    command.arg("--new-revisions").args(more);
     command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("it starts")
 }
 
@@ -117,25 +121,137 @@ async fn migrate_despite_kills(program: &Path) {
     assert!(back.status.success(), "{}", text(&back));
 }
 
-/// Regression: the command called both sides equal, and did not mention what they do not share.
+/// Runs `line`, which must be refused with `reason` and the advice to pass `flag`.
+fn assert_refused(endpoint: &str, line: &str, reason: &str, flag: &str) {
+    let error = try_ctl(endpoint, line).unwrap_err();
+    assert!(error.contains(reason) && error.contains(&format!("ass {flag}")), "{line}: {error}");
+}
+
+fn enable_authentication(server: &Server) {
+    for line in ["user add root:x", "user grant-role root root", "auth enable"] {
+        ctl(server.endpoint(), line);
+    }
+}
+
+/// Regression: the command called both sides equal, although they had other revisions and users.
 #[test]
-fn migration_warns_of_revisions_and_missing_users() {
+fn revisions_and_users_are_lost_only_on_request() {
     let [from, to] = [(); 2].map(|()| Server::start_alone(&program_under_test()));
-    let run = |server: &Server, words: &[&str]| {
-        let mut command = Command::new(quoratectl());
-        let output = command.args(["--endpoints", server.endpoint()]).args(words).output().unwrap();
-        assert!(output.status.success(), "{}", text(&output));
-        text(&output)
+    ctl(from.endpoint(), "put key value");
+    ctl(from.endpoint(), "user add alice --no-password");
+    let line = format!("migrate --once --overwrite --from={}", from.endpoint());
+    assert_refused(to.endpoint(), &line, "its own revisions", "--new-revisions");
+    let line = format!("{line} --new-revisions");
+    assert_refused(to.endpoint(), &line, "lacks 1 user of the source", "--leave-behind");
+    assert_eq!(
+        ctl(to.endpoint(), "get key") + &ctl(to.endpoint(), "lease list"),
+        "found 0 leases\n"
+    );
+    ctl(to.endpoint(), &format!("{line} --leave-behind"));
+    assert_eq!(ctl(to.endpoint(), "get key"), "key\nvalue\n");
+    ctl(to.endpoint(), "user add alice --no-password");
+    ctl(to.endpoint(), &line);
+}
+
+/// Regression: the target served to everybody what had needed a login.
+#[tokio::test]
+#[ignore = "slow"]
+async fn keys_behind_a_login_reach_an_open_target_only_on_request() {
+    let flags = ["--quorate-redis-urls=redis://127.0.0.1:0"];
+    let [from, open, closed] =
+        [(); 3].map(|()| Server::start_alone_with(&program_under_test(), &flags));
+    ctl(from.endpoint(), "put key secret");
+    Redis::to(&from).await.call("set key secret").await;
+    let mut target = Redis::to(&open).await;
+    let (source, open_redis) = (redis::address(&from).await, redis::address(&open).await);
+    let closed_redis = redis::address(&closed).await;
+    enable_authentication(&from);
+    enable_authentication(&closed);
+
+    let keys = format!(
+        "migrate --once --new-revisions --leave-behind --from={} --from-user=root:x",
+        from.endpoint()
+    );
+    let redis_to =
+        |target: &str| format!("migrate --from=redis://root:x@{source} --to=redis://{target}");
+    // Without authentication, a server accepts any password.
+    let lines = [format!("{keys} --user=root:x"), redis_to(&format!("default:x@{open_redis}"))];
+    for line in &lines {
+        assert_refused(open.endpoint(), line, "the source needs a login", "--allow-open-target");
+    }
+    assert_eq!(ctl(open.endpoint(), "get key") + &target.call("dbsize").await, ":0");
+    for line in &lines {
+        ctl(open.endpoint(), &format!("{line} --allow-open-target"));
+    }
+    assert_eq!(
+        ctl(open.endpoint(), "get key") + &target.call("get key").await,
+        "key\nsecret\nsecret"
+    );
+    ctl(closed.endpoint(), &lines[0]);
+    ctl(closed.endpoint(), &redis_to(&format!("root:x@{closed_redis}")));
+}
+
+#[test]
+#[ignore = "slow"]
+fn keys_behind_a_certificate_reach_an_open_target_only_on_request() {
+    let authority = Authority::new();
+    for name in ["server", "client"] {
+        authority.issue(name);
+    }
+    let client = authority.flags("--cacert=@ca.pem --cert=@client.crt --key=@client.key").join(" ");
+    let dir = tempfile::tempdir().unwrap();
+    let start = |name: &str, more: &str| {
+        let mut launch = Launch::alone(&program_under_test(), &dir.path().join(name), &[]);
+        launch.extra =
+            authority.flags(&format!("--cert-file=@server.crt --key-file=@server.key {more}"));
+        launch.addresses.client_url = launch.addresses.client_url.replace("http:", "https:");
+        let server = Server::launch(launch);
+        ctl(server.endpoint(), &format!("{client} get key"));
+        server
     };
-    let migrate = ["migrate", "--once", "--overwrite", "--from", from.endpoint()];
-    run(&from, &["put", "key", "value"]);
-    run(&from, &["user", "add", "alice", "--no-password"]);
-    let printed = run(&to, &migrate);
-    assert!(printed.contains("the target has its own revisions"), "{printed}");
-    assert!(printed.contains("lacks 1 user of the source"), "{printed}");
-    run(&to, &["user", "add", "alice", "--no-password"]);
-    let printed = run(&to, &migrate);
-    assert!(!printed.contains("users and roles"), "{printed}");
+    let requires = "--trusted-ca-file=@ca.pem --client-cert-auth=true";
+    let (from, open, closed) =
+        (start("from", requires), start("open", ""), start("closed", requires));
+    ctl(from.endpoint(), &format!("{client} put key secret"));
+    let line = format!("{client} migrate --once --new-revisions --from={}", from.endpoint());
+    assert_refused(open.endpoint(), &line, "needs a client certificate", "--allow-open-target");
+    ctl(closed.endpoint(), &line);
+
+    let file = dir.path().join("snapshot.db");
+    ctl(from.endpoint(), &format!("{client} snapshot save {}", file.display()));
+    let copy = super::copy::restored(&file, dir.path(), 1, &["--copy"], &[]);
+    for verb in ["follow --once", "compare", "switch --yes"] {
+        let line = format!("{client} migrate {verb} --from={}", from.endpoint());
+        assert_refused(&copy.endpoints()[0], &line, "needs a client certificate", "--strict=false");
+    }
+    ctl(
+        &copy.endpoints()[0],
+        &format!("{client} migrate compare --strict=false --from={}", from.endpoint()),
+    );
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn znodes_behind_a_login_reach_an_open_target_only_on_request() {
+    let requires =
+        "--quorate-zookeeper-settings=enforce.auth.schemes=digest,enforce.auth.enabled=true";
+    let start = async |flags: &[&str]| {
+        let server = Server::start_alone_with(&program_under_test(), flags);
+        let url = format!("zookeeper://ann:x@{}", zookeeper::address(&server).await);
+        (server, url)
+    };
+    let (source, from) = start(&[ZOOKEEPER_URLS, requires]).await;
+    let (_open, open) = start(&[ZOOKEEPER_URLS]).await;
+    let (_closed, closed) = start(&[ZOOKEEPER_URLS, requires]).await;
+    let line = |to: &str| format!("migrate --leave-behind --from={from} --to={to}");
+    assert_refused(
+        source.endpoint(),
+        &line(&open),
+        "the source needs a login",
+        "--allow-open-target",
+    );
+    ctl(source.endpoint(), &format!("{} --allow-open-target", line(&open)));
+    ctl(source.endpoint(), &line(&closed));
 }
 
 #[tokio::test]
@@ -157,7 +273,7 @@ async fn migrate_znodes(source: String, is_raised: bool) {
     let target = zookeeper::address(&to).await;
     // Build quoratectl before opening the session. The session sends no pings until the migration is over, and would
     // expire during a build.
-    let ctl = quoratectl();
+    let program = quoratectl();
     let session = zookeeper::new_session(40_000);
     let mut client = ZooKeeper::connect(&source, &session).await.expect("it serves");
     for path in ["/queue", "/queue/a", "/queue/b"] {
@@ -174,8 +290,15 @@ async fn migrate_znodes(source: String, is_raised: bool) {
         client.call(Request::Write(raise)).await.unwrap();
     }
     let [source, target_url] = [&source, &target].map(|address| format!("zookeeper://{address}"));
-    let run = |words: &[&str]| Command::new(ctl).args(words).output().expect("it runs");
-    let migrated = run(&["migrate", "--from", &source, "--to", &target_url]);
+    let run = |words: &[&str]| Command::new(program).args(words).output().expect("it runs");
+    let refused = run(&["migrate", "--from", &source, "--to", &target_url]);
+    assert!(
+        !refused.status.success() && text(&refused).contains("--from-data-dir"),
+        "{}",
+        text(&refused)
+    );
+    assert!(!run(&["zookeeper", "get", "/queue", "--server", &target_url]).status.success());
+    let migrated = run(&["migrate", "--leave-behind", "--from", &source, "--to", &target_url]);
     assert!(migrated.status.success(), "{}", text(&migrated));
     assert!(text(&migrated).contains("/live"), "{}", text(&migrated));
     let mut client = ZooKeeper::open(&target).await;

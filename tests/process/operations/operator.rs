@@ -422,6 +422,11 @@ async fn redis_keys_are_migrated_with_their_types_and_expiry() {
     source.try_call("DEL l").await.unwrap();
     assert!(run(&["--overwrite"]).status.success());
     assert_eq!(target.try_call("EXISTS l").await.unwrap(), ":0");
+    target.try_call("SELECT 5").await.unwrap();
+    target.try_call("SET foreign 1").await.unwrap();
+    let refused = String::from_utf8(run(&["--overwrite"]).stderr).unwrap();
+    assert!(refused.contains("database 5 has keys only on the target"), "{refused}");
+    assert!(run(&["--overwrite", "--leave-behind"]).status.success());
     // A leading zero in the port gives the same server a second address.
     let (from, to) = (format!("--from=redis://{to}"), to.replace(':', ":0"));
     let mut to_itself = Command::new(quoratectl());

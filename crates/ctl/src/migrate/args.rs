@@ -31,6 +31,15 @@ pub(crate) struct MigrateArgs {
     /// Replace keys that the target already has, and delete those that the source does not have
     #[arg(long)]
     pub(super) overwrite: bool,
+    /// Accept that the target of etcd's keys has its own revisions, which breaks Kubernetes, fencing tokens and resumed watches
+    #[arg(long)]
+    pub(super) new_revisions: bool,
+    /// Accept that both sides differ in what cannot be copied, such as users, Redis functions, or the TTLs of znodes
+    #[arg(long)]
+    pub(super) leave_behind: bool,
+    /// Accept a target that needs no login or certificate, although the source does
+    #[arg(long)]
+    pub(super) allow_open_target: bool,
     /// Exit when both sides are equal, instead of following writes until Ctrl-C
     #[arg(long)]
     pub(super) once: bool,
@@ -43,6 +52,16 @@ pub(crate) struct MigrateArgs {
     /// Ignored; used with --data-dir
     #[arg(long, hide = true)]
     pub(super) force: bool,
+}
+
+impl MigrateArgs {
+    /// Refuses the difference that `text` describes, unless `--leave-behind` accepts it. `remedy` is how to avoid it.
+    pub(super) fn check_left_behind(&self, text: String, remedy: &str) -> Result<(), Error> {
+        if self.leave_behind {
+            return Ok(());
+        }
+        Err(Error::Hinted { text, hint: format!("{remedy}, or pass --leave-behind.") })
+    }
 }
 
 /// Refuses an empty source if the target has data. The source's address is probably wrong: the user is unlikely to want

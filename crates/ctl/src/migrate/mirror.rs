@@ -46,7 +46,7 @@ pub(crate) struct MirrorArgs {
     /// Copy only changes from this revision on; 0 copies all keys first
     #[arg(long, default_value = "0", value_parser = parse_int)]
     rev: i64,
-    /// If a compaction or a restore has caused a gap, copy all keys again instead of exiting
+    /// If a compaction or a restore has caused a gap, copy all keys again instead of exiting; keys deleted in the gap remain
     #[arg(long)]
     resume: bool,
     /// Maximum number of changes per transaction

@@ -8,6 +8,7 @@
 //! keys but lacks this lease is refused.
 //!
 //! - [`args`]: the flags
+//! - [`access`]: refuses a target that serves everybody
 //! - [`side`]: the requests to the source or the target
 //! - [`copy`]: compares and copies keys
 //! - [`leases`]: copies leases and renews the copies
@@ -23,6 +24,7 @@
 //! - [`target`]: batches the writes to a Redis server
 //! - [`zookeeper`]: copies ZooKeeper ensembles
 
+mod access;
 mod args;
 mod copy;
 mod exact;
@@ -75,7 +77,7 @@ The subcommands keep an exact copy of a running etcd or Quorate, with its revisi
 without restarting a client. Kubernetes and fencing tokens need that. See docs/guide-move-from-etcd.md.
 
 Without a subcommand, it copies all keys and leases of a running cluster to the cluster of --endpoints, and follows its \
-writes. It copies no users or roles, and the target has its own revisions.
+writes. It copies no users or roles, and needs --new-revisions, because the target has its own.
 
 To switch your clients: stop those that write, press Ctrl-C once (or send SIGTERM), and wait for the comparison. If \
 both sides are equal, start the clients with the new endpoints. The same command with the sides swapped is the \
@@ -86,7 +88,9 @@ Redis port that --to names. It does not follow writes, and copies no users, scri
 --from=dump.rdb it loads the keys of RDB files, which may be compressed with gzip.
 
 With --from=zookeeper://HOST:PORT it copies the znodes of a ZooKeeper ensemble, with their ACLs, versions and \
-sequences, to the ensemble that --to names. Ephemeral znodes belong to sessions and are left out.";
+sequences, to the ensemble that --to names. Ephemeral znodes belong to sessions and are left out.
+
+Before it writes, it refuses a target that needs no login although the source does, and data that it cannot copy.";
 
 /// Runs `migrate`.
 pub(crate) async fn run(
@@ -95,7 +99,14 @@ pub(crate) async fn run(
     out: &mut dyn Write,
 ) -> Result<(), Error> {
     if let Some(verb) = &args.verb {
-        if !args.from.is_empty() || !args.from_user.is_empty() || args.once || args.overwrite {
+        let switches = [
+            args.once,
+            args.overwrite,
+            args.new_revisions,
+            args.leave_behind,
+            args.allow_open_target,
+        ];
+        if !args.from.is_empty() || !args.from_user.is_empty() || switches.contains(&true) {
             return Err(Error::BadArgs(
                 "the flags of a subcommand must follow its name".to_owned(),
             ));
@@ -126,8 +137,11 @@ async fn migrate_keys(
     let from = Side::new(&flags_of_source(args, flags))?;
     let to = Side::new(flags)?;
     check_source(from.keys().await?, to.keys().await?, "key")?;
+    if !args.allow_open_target {
+        Box::pin(check_access(&from, &to)).await?;
+    }
+    check_losses(args, &from, &to).await?;
     to.mark(args.overwrite).await?;
-    warn_of_losses(&from, &to).await;
     let mut migration = Migration {
         from: &from,
         to: &to,
@@ -176,27 +190,48 @@ async fn migrate_keys(
     Ok(())
 }
 
-/// Says what the target will lack although its keys are equal.
-async fn warn_of_losses(from: &Side, to: &Side) {
-    eprintln!(
-        "Warning: the target has its own revisions. A watch that resumes at a revision of the source can miss events \
-         without an error, and fencing tokens can repeat. To keep the revisions, as Kubernetes requires, restore a \
-         snapshot with --copy instead, and use `quoratectl migrate follow`."
-    );
+/// Refuses a target that admits clients which the source does not.
+async fn check_access(from: &Side, to: &Side) -> Result<(), Error> {
+    if to.needs_login().await? {
+        return Ok(());
+    }
+    if from.needs_login().await? {
+        return Err(access::open_target("a login"));
+    }
+    let (source, target) = ((&from.client, &from.flags), (&to.client, &to.flags));
+    match access::only_source_needs_certificate(source, target).await? {
+        true => Err(access::open_target("a client certificate")),
+        false => Ok(()),
+    }
+}
+
+/// Refuses what the target would lack although its keys are equal, unless the flags accept that.
+async fn check_losses(args: &MigrateArgs, from: &Side, to: &Side) -> Result<(), Error> {
+    if !args.new_revisions {
+        return Err(Error::Hinted {
+            text: "the target would have its own revisions, so a watch that resumes there can miss events, and fencing \
+                   tokens can repeat"
+                .to_owned(),
+            hint: "To keep revisions and users, as Kubernetes requires, use `quoratectl snapshot restore --copy` and \
+                   `quoratectl migrate follow`. If no client remembers a revision, pass --new-revisions."
+                .to_owned(),
+        });
+    }
     match tokio::try_join!(from.users(), to.users()) {
         Ok((mut missing, present)) => {
             missing.retain(|user| !present.contains(user));
-            if let Some(first) = missing.first() {
-                eprintln!(
-                    "Warning: users and roles are not copied. The target lacks {} of the source, such as {}.",
-                    counted(missing.len(), "user"),
-                    crate::go::quote(first.as_bytes())
-                );
-            }
+            let Some(first) = missing.first() else { return Ok(()) };
+            let text = format!(
+                "users and roles are not copied, and the target lacks {} of the source, such as {}",
+                counted(missing.len(), "user"),
+                crate::go::quote(first.as_bytes())
+            );
+            args.check_left_behind(text, "Create them with `quoratectl user add`")
         }
-        Err(error) => {
-            eprintln!("Warning: users and roles are not copied, and cannot be compared: {error}");
-        }
+        Err(error) => args.check_left_behind(
+            format!("users and roles are not copied, and cannot be compared: {error}"),
+            "Log in to both sides with the role root",
+        ),
     }
 }
 

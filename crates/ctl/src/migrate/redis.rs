@@ -11,7 +11,7 @@ use super::args::{MigrateArgs, check_source};
 use super::fields::FieldTtls;
 use super::resp::{Command, Connection, Location, Reply, command};
 use super::target::{BYTES_MAX, Target};
-use super::{shards, streams};
+use super::{access, shards, streams};
 use crate::error::Error;
 use crate::flags::GlobalFlags;
 use crate::terminal::paint::{counted, harmless, readable};
@@ -27,6 +27,9 @@ const WORDS_MAX: usize = 2000;
 /// Maximum number of failed keys that are listed by name.
 pub(super) const FAILURES_SHOWN: usize = 20;
 
+/// The replies to TYPE for keys that can be copied, or no longer exist. Other types mostly belong to modules.
+const TYPES: [&str; 7] = ["string", "list", "hash", "set", "zset", "stream", "none"];
+
 /// The connections to both sides, and the progress of the copy.
 struct Copy {
     /// The source, or the masters of a Redis Cluster.
@@ -38,6 +41,8 @@ struct Copy {
     copied: u64,
     /// Whether fields of the source's hashes can expire, as in Redis since 7.4.
     has_field_expiry: bool,
+    /// Whether keys of other types than [`TYPES`] are no failure.
+    leaves_behind: bool,
     /// Keys that could not be copied, with the reason.
     failed: Vec<String>,
 }
@@ -68,8 +73,16 @@ pub(super) async fn run(
         status: StatusLine::new(),
         copied: 0,
         has_field_expiry: true,
+        leaves_behind: args.leave_behind,
         failed: Vec::new(),
     };
+    if !args.allow_open_target
+        && from.has_credentials(flags)
+        && from.needs_credentials(flags).await?
+        && !to.needs_credentials(flags).await?
+    {
+        return Err(access::open_target("a login or a certificate"));
+    }
     if args.overwrite && copy.is_same_server().await? {
         return Err(to_itself());
     }
@@ -80,6 +93,13 @@ pub(super) async fn run(
     if from.database.is_none() {
         check_source(source, target, "key")?;
     }
+    if args.overwrite && from.database.is_none() {
+        copy.check_other_databases(args, &databases, &from.address).await?;
+    }
+    if !args.leave_behind {
+        copy.check_contents(args, &databases).await?;
+    }
+    let writes_before = copy.write_counters().await?;
     for database in &databases {
         copy.select(*database).await?;
         for shard in 0..copy.shards.len() {
@@ -91,24 +111,24 @@ pub(super) async fn run(
     }
     copy.status.clear();
     layout.check_unchanged(&mut copy.shards).await?;
-    if args.overwrite && from.database.is_none() {
-        copy.name_others(&databases, &from.address, out).await?;
-    }
     writeln!(out, "Copied {} to {}", counted(copy.copied, "key"), to.address)?;
-    for failure in copy.failed.iter().take(FAILURES_SHOWN) {
-        eprintln!("Not copied: {}", harmless(failure.as_bytes()));
+    copy.finish(writes_before, &from.address, out).await?;
+    Ok(writeln!(out, "Let the clients use {} from now on", to.address)?)
+}
+
+/// Refuses a source with `libraries` of functions.
+pub(super) fn check_functions(args: &MigrateArgs, libraries: usize) -> Result<(), Error> {
+    if libraries == 0 {
+        return Ok(());
     }
-    if !copy.failed.is_empty() {
-        let text = format!("not copied: {}", counted(copy.failed.len(), "key"));
-        return Err(Error::General(text));
-    }
-    writeln!(
-        out,
-        "What was written to {} meanwhile may be missing: stop its clients first, or run",
-        from.address
-    )?;
-    writeln!(out, "this again with --overwrite. Then let the clients use {}", to.address)?;
-    Ok(())
+    let text = "the source has functions, which Quorate does not support".to_owned();
+    args.check_left_behind(text, "Replace them with scripts for EVAL and delete them")
+}
+
+/// Refuses a source with `key`, which cannot be copied for `reason`.
+pub(super) fn check_key(args: &MigrateArgs, key: &[u8], reason: &str) -> Result<(), Error> {
+    let text = format!("the key {} cannot be copied: {reason}", readable(key));
+    args.check_left_behind(text, "Delete such keys in the source")
 }
 
 /// The server that `--to` names, or else the default target.
@@ -180,20 +200,82 @@ impl Copy {
         Ok(databases)
     }
 
-    /// Prints the databases that have keys only on the target. They may belong to other programs, or may have been
-    /// emptied in the source since they were copied.
-    async fn name_others(
+    /// Refuses databases that have keys only on the target. They may belong to other programs, or may have been emptied
+    /// in the source since they were copied.
+    async fn check_other_databases(
         &mut self,
+        args: &MigrateArgs,
         copied: &BTreeSet<u32>,
+        from: &str,
+    ) -> Result<(), Error> {
+        let used = used_databases(&mut self.to.connection).await?;
+        let Some(database) = used.difference(copied).next() else { return Ok(()) };
+        args.check_left_behind(
+            format!("database {database} has keys only on the target, which would remain"),
+            &format!("Delete them with --from=redis://{from}/{database} --overwrite"),
+        )
+    }
+
+    /// Refuses functions, and keys of other types than [`TYPES`].
+    async fn check_contents(
+        &mut self,
+        args: &MigrateArgs,
+        databases: &BTreeSet<u32>,
+    ) -> Result<(), Error> {
+        // Ignore an error: Redis before 7.0 has no functions.
+        let listed = self.source().pipeline(&[command(&[b"FUNCTION", b"LIST"])]).await?.pop();
+        check_functions(args, listed.map_or(0, |reply| reply.array().len()))?;
+        for database in databases {
+            self.select(*database).await?;
+            for shard in &mut self.shards {
+                if let Some((key, kind)) = find_other_type(shard).await? {
+                    check_key(args, &key, &format!("it has the type {kind}"))?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// The lines of INFO that change with each write to the source. `None` if a shard does not count its writes.
+    async fn write_counters(&mut self) -> Result<Option<Vec<String>>, Error> {
+        let mut counters = Vec::new();
+        for shard in &mut self.shards {
+            let info = shard.pipeline(&[command(&[b"INFO"])]).await?.pop().map(Reply::bytes);
+            let info = String::from_utf8(info.unwrap_or_default()).unwrap_or_default();
+            let line = |name: &str| info.lines().find(|it| it.starts_with(name)).map(str::to_owned);
+            // Quorate always reports 0.
+            let changes = line("rdb_changes_since_last_save:");
+            let Some(changes) = changes.filter(|_| line("quorate_version:").is_none()) else {
+                return Ok(None);
+            };
+            counters.push(changes);
+            // Each save resets the number of changes.
+            counters.extend(line("rdb_saves:"));
+        }
+        Ok(Some(counters))
+    }
+
+    /// Fails if a key was not copied, or if the source at `from` has changed since it had the counters `writes_before`.
+    async fn finish(
+        &mut self,
+        writes_before: Option<Vec<String>>,
         from: &str,
         out: &mut dyn Write,
     ) -> Result<(), Error> {
-        for database in used_databases(&mut self.to.connection).await?.difference(copied) {
-            writeln!(
-                out,
-                "Database {database} has keys only on the target. If they came from this source, delete them with \
-                 --from=redis://{from}/{database} --overwrite"
-            )?;
+        for failure in self.failed.iter().take(FAILURES_SHOWN) {
+            eprintln!("Not copied: {}", harmless(failure.as_bytes()));
+        }
+        if !self.failed.is_empty() {
+            let text = format!("not copied: {}", counted(self.failed.len(), "key"));
+            return Err(Error::General(text));
+        }
+        if writes_before.is_none() {
+            let remedy = "If it had writers, stop them, and run this again with --overwrite";
+            writeln!(out, "{from} does not report whether it was written to meanwhile. {remedy}")?;
+        } else if self.write_counters().await? != writes_before {
+            let text = "the source was written to or saved meanwhile. Stop its clients, and run this again with \
+                        --overwrite";
+            return Err(Error::General(text.to_owned()));
         }
         Ok(())
     }
@@ -301,6 +383,14 @@ impl Copy {
             let (Some(kind), Some(usage)) = (replies.next(), replies.next()) else { break };
             if let Reply::Error(reason) = kind {
                 self.failed.push(format!("{}: {reason}", readable(&key)));
+                continue;
+            }
+            if !TYPES.contains(&kind.text().as_str()) {
+                let failure = format!("{} ({})", readable(&key), kind.text());
+                match self.leaves_behind {
+                    true => eprintln!("Not copied: {failure}"),
+                    false => self.failed.push(failure),
+                }
                 continue;
             }
             // The size is unknown if the user is not allowed to run MEMORY. Count it as 0 in that case.
@@ -428,14 +518,30 @@ impl Copy {
 /// The command that reads the first elements of a collection, or a whole string.
 fn first_piece(key: &[u8], kind: &str) -> Command {
     match kind {
-        "string" => command(&[b"GET", key]),
         "list" => command(&[b"LRANGE", key, b"0", b"999"]),
         "hash" => command(&[b"HSCAN", key, b"0", b"COUNT", ELEMENTS]),
         "set" => command(&[b"SSCAN", key, b"0", b"COUNT", ELEMENTS]),
         "zset" => command(&[b"ZSCAN", key, b"0", b"COUNT", ELEMENTS]),
         "stream" => command(&[b"XRANGE", key, b"-", b"+", b"COUNT", ELEMENTS]),
-        // Any other type belongs to a module. GET fails for it, so the key is reported as not copied.
         _ => command(&[b"GET", key]),
+    }
+}
+
+/// A key of the selected database whose type is not in [`TYPES`], and that type.
+async fn find_other_type(server: &mut Connection) -> Result<Option<(Vec<u8>, String)>, Error> {
+    let mut cursor = b"0".to_vec();
+    loop {
+        let (next, keys) = scan(server, &cursor).await?;
+        let questions: Vec<Command> = keys.iter().map(|key| command(&[b"TYPE", key])).collect();
+        for (key, reply) in keys.into_iter().zip(server.pipeline(&questions).await?) {
+            if matches!(&reply, Reply::Status(kind) if !TYPES.contains(&kind.as_str())) {
+                return Ok(Some((key, reply.text())));
+            }
+        }
+        if next == b"0" {
+            return Ok(None);
+        }
+        cursor = next;
     }
 }
 

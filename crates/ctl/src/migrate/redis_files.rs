@@ -1,7 +1,7 @@
 //! `migrate --from=dump.rdb`: loads RDB files into the Redis API of a cluster.
 //!
-//! A first pass verifies each file, so that a damaged file changes nothing. In the second pass, small values are sent
-//! with RESTORE. A large value is read again by further readers of the file, which send it piece by piece.
+//! A first pass verifies each file, so that a damaged or unsupported file changes nothing. In the second pass, small
+//! values are sent with RESTORE. A large value is read again by further readers of the file, which send it in pieces.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -15,7 +15,7 @@ use tokio::runtime::Handle;
 
 use super::args::MigrateArgs;
 use super::pieces::Pieces;
-use super::redis::{FAILURES_SHOWN, check_empty, target_location};
+use super::redis::{FAILURES_SHOWN, check_empty, check_functions, check_key, target_location};
 use super::resp::{Connection, Reply, command};
 use super::target::Target;
 use crate::error::Error;
@@ -111,8 +111,9 @@ struct Load {
     unconfirmed: usize,
     copied: usize,
     expired: u64,
+    /// The number of keys that `--leave-behind` has left out.
+    unsupported: usize,
     failed: usize,
-    functions: usize,
 }
 
 /// Loads all files of `--from`. There are several if they come from the shards of a Redis Cluster.
@@ -128,7 +129,7 @@ pub(super) async fn run(
         return Err(Error::BadArgs(text.to_owned()));
     }
     let mut status = StatusLine::new();
-    let (databases, total) = verify(&args.from, &mut status)?;
+    let (databases, total) = verify(args, &mut status)?;
     let mut load = Load::new(Connection::open(&location, flags).await?).await?;
     // Check all databases before the first one is changed.
     for database in &databases {
@@ -152,8 +153,8 @@ pub(super) async fn run(
     if load.expired > 0 {
         writeln!(out, "Skipped {} that had expired", counted(load.expired, "key"))?;
     }
-    if load.functions > 0 {
-        eprintln!("Warning: functions were not copied, because Quorate does not support them");
+    if load.unsupported > 0 {
+        writeln!(out, "Left out {}", counted(load.unsupported, "key"))?;
     }
     match load.failed {
         0 => Ok(()),
@@ -161,18 +162,28 @@ pub(super) async fn run(
     }
 }
 
-/// Reads the files to their ends. Returns the databases that have keys, and the number of all keys.
-fn verify(paths: &[String], status: &mut StatusLine) -> Result<(BTreeSet<u64>, u64), Error> {
+/// Reads the files to their ends, and refuses what cannot be loaded. Returns the databases that have keys, and the number
+/// of all keys.
+fn verify(args: &MigrateArgs, status: &mut StatusLine) -> Result<(BTreeSet<u64>, u64), Error> {
     let (mut databases, mut total) = (BTreeSet::new(), 0);
-    for path in paths {
+    for path in &args.from {
         let mut source = Source::open(path)?;
         while let Some(key) = source.next_key()? {
+            if let (Err(reason), false) = (&key.payload, has_expired(&key)) {
+                check_key(args, &key.name, reason)?;
+            }
             databases.insert(key.database);
             total += 1;
             status.report(|| format!("{} verified", counted(total, "key")));
         }
+        check_functions(args, source.reader.functions)?;
     }
     Ok((databases, total))
+}
+
+fn has_expired(key: &Key) -> bool {
+    let now_ms = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis();
+    key.expires_at_ms.is_some_and(|at_ms| u128::try_from(at_ms).unwrap_or(0) <= now_ms)
 }
 
 impl Load {
@@ -191,7 +202,7 @@ impl Load {
             copied: 0,
             expired: 0,
             failed: 0,
-            functions: 0,
+            unsupported: 0,
         })
     }
 
@@ -208,15 +219,14 @@ impl Load {
     fn file(&mut self, path: &str, total: u64, status: &mut StatusLine) -> Result<(), Error> {
         let (runtime, open) = (Handle::current(), || Source::open(path));
         let mut readers = Readers { keys: open()?, groups: open()?, elements: open()? };
-        let now_ms = || SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis();
         while let Some(key) = readers.keys.next_key()? {
-            let has_expired = key
-                .expires_at_ms
-                .is_some_and(|at_ms| u128::try_from(at_ms).unwrap_or(0) <= now_ms());
             runtime.block_on(self.select(key.database))?;
             match &key.payload {
-                _ if has_expired => self.expired += 1,
-                Err(reason) => self.fail(&key.name, reason),
+                _ if has_expired(&key) => self.expired += 1,
+                Err(reason) => {
+                    self.unsupported += 1;
+                    name_key(self.unsupported, &key.name, reason);
+                }
                 Ok(Some(payload)) if self.has_new_encodings || !key.has_new_encoding => {
                     runtime.block_on(self.restore(&key, payload))?;
                 }
@@ -224,7 +234,6 @@ impl Load {
             }
             status.report(|| format!("{} of {} copied", self.copied, counted(total, "key")));
         }
-        self.functions += readers.keys.reader.functions;
         runtime.block_on(self.confirm()).map(drop)
     }
 
@@ -278,8 +287,13 @@ impl Load {
 
     fn fail(&mut self, key: &[u8], reason: &str) {
         self.failed += 1;
-        if self.failed <= FAILURES_SHOWN {
-            eprintln!("Not copied: {}: {}", readable(key), harmless(reason.as_bytes()));
-        }
+        name_key(self.failed, key, reason);
+    }
+}
+
+/// Prints a key that was not copied, unless its `number` shows that enough have been printed.
+fn name_key(number: usize, key: &[u8], reason: &str) {
+    if number <= FAILURES_SHOWN {
+        eprintln!("Not copied: {}: {}", readable(key), harmless(reason.as_bytes()));
     }
 }

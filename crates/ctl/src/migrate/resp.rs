@@ -7,6 +7,7 @@ use quorate_client::raw::Socket;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::time::timeout;
 
+use super::access::without_certificate;
 use crate::client::tls;
 use crate::client::url::percent_decoded;
 use crate::error::Error;
@@ -129,10 +130,38 @@ impl Location {
         Ok(Location { uses_tls: scheme == "rediss", user, password, address, database })
     }
 
+    /// Whether the server refuses to read keys for a client that has neither a password nor a certificate.
+    pub(super) async fn needs_credentials(&self, flags: &GlobalFlags) -> Result<bool, Error> {
+        let anonymous = Location { user: None, password: None, ..self.clone() };
+        let read = async {
+            let mut connection = Connection::open(&anonymous, &without_certificate(flags)).await?;
+            connection.pipeline(&[command(&[b"EXISTS", b"quoratectl"])]).await
+        };
+        match read.await {
+            Ok(replies) => Ok(matches!(&replies[..], [Reply::Error(text)] if is_denial(text))),
+            Err(_) if self.sends_certificate(flags) => Ok(true),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Whether connections have a password or a certificate.
+    pub(super) fn has_credentials(&self, flags: &GlobalFlags) -> bool {
+        self.password.is_some() || self.sends_certificate(flags)
+    }
+
+    fn sends_certificate(&self, flags: &GlobalFlags) -> bool {
+        self.uses_tls && flags.cert.is_some()
+    }
+
     /// Another server with the same login.
     pub(super) fn with_address(&self, address: &str) -> Location {
         Location { address: address.to_owned(), ..self.clone() }
     }
+}
+
+/// Whether an error says that the client lacks a login or a permission.
+fn is_denial(error: &str) -> bool {
+    ["NOAUTH", "NOPERM"].iter().any(|code| error.starts_with(code))
 }
 
 /// A connection that is logged in.
@@ -160,7 +189,7 @@ impl Connection {
         // Check that the server responds. Accept NOAUTH and NOPERM, because before the login the server may refuse even
         // PING.
         if let Some(Reply::Error(text)) = connection.pipeline(&[command(&[b"PING"])]).await?.pop()
-            && !["NOAUTH", "NOPERM"].iter().any(|code| text.starts_with(code))
+            && !is_denial(&text)
         {
             return Err(Error::General(format!("{}: {text}", location.address)));
         }

@@ -8,11 +8,12 @@ use quorate_proto::etcdserverpb::auth_client::AuthClient;
 use quorate_proto::etcdserverpb::kv_client::KvClient;
 use quorate_proto::etcdserverpb::lease_client::LeaseClient;
 use quorate_proto::etcdserverpb::{
-    AuthUserListRequest, LeaseGrantRequest, LeaseKeepAliveRequest, LeaseLeasesRequest,
-    LeaseRevokeRequest, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, RangeRequest,
-    RangeResponse, RequestOp, TxnRequest,
+    AuthUserListRequest, AuthenticateRequest, LeaseGrantRequest, LeaseKeepAliveRequest,
+    LeaseLeasesRequest, LeaseRevokeRequest, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
+    RangeRequest, RangeResponse, RequestOp, TxnRequest,
 };
 
+use super::access;
 use crate::client::{Client, Repeat};
 use crate::error::Error;
 use crate::flags::GlobalFlags;
@@ -27,11 +28,12 @@ const MARK_TTL_SECONDS: i64 = 30 * 24 * 3600;
 /// The source or the target of a migration.
 pub(super) struct Side {
     pub(super) client: Client,
+    pub(super) flags: GlobalFlags,
 }
 
 impl Side {
     pub(super) fn new(flags: &GlobalFlags) -> Result<Side, Error> {
-        Ok(Side { client: Client::new(flags)? })
+        Ok(Side { client: Client::new(flags)?, flags: flags.clone() })
     }
 
     /// The current revision.
@@ -62,6 +64,11 @@ impl Side {
             KvClient::new(session.channel).txn(request).await
         };
         self.client.call(Repeat::Safe, &request, call).await.map(drop)
+    }
+
+    /// Whether authentication is enabled.
+    pub(super) async fn needs_login(&self) -> Result<bool, Error> {
+        self.client.call(Repeat::Safe, &AuthenticateRequest::default(), access::needs_login).await
     }
 
     /// The names of all users. With authentication, only the role `root` may list them.

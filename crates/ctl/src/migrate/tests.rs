@@ -149,6 +149,44 @@ async fn strings_that_cannot_be_read_change_nothing() {
 }
 
 #[tokio::test]
+async fn functions_and_other_types_are_refused_before_the_first_write() {
+    for (functions, kind, expected) in [
+        ("*1\r\n*0\r\n", "+string\r\n", "has functions"),
+        ("-ERR unknown command\r\n", "+ReJSON-RL\r\n", "it has the type ReJSON-RL"),
+    ] {
+        let (result, sent) = migrate(|command| match command {
+            "FUNCTION LIST" => functions.to_owned(),
+            "TYPE a" => "+string\r\n".to_owned(),
+            "TYPE b" => kind.to_owned(),
+            _ if command.starts_with("SCAN") => format!("*2\r\n$1\r\n0\r\n{}", array(&["a", "b"])),
+            _ => "+OK\r\n".to_owned(),
+        })
+        .await;
+        assert!(result.unwrap_err().contains(expected));
+        assert!(!sent.iter().any(|command| command.contains(" a")), "{sent:?}");
+    }
+}
+
+#[tokio::test]
+async fn write_to_the_source_during_the_copy_is_an_error() {
+    for step in [0, 1] {
+        let changes = Cell::new(0);
+        let (result, _) = migrate(|command| {
+            if command != "INFO" {
+                return "+OK\r\n".to_owned();
+            }
+            let info = format!(
+                "rdb_changes_since_last_save:{}\r\n",
+                changes.replace(changes.get() + step)
+            );
+            format!("${}\r\n{info}\r\n", info.len())
+        })
+        .await;
+        assert_eq!(result.is_err_and(|error| error.contains("was written to")), step > 0);
+    }
+}
+
+#[tokio::test]
 async fn empty_streams_are_created() {
     let (result, sent) = migrate(|command| match command.split(' ').next().unwrap() {
         "SCAN" => format!("*2\r\n$1\r\n0\r\n{}", array(&["x"])),

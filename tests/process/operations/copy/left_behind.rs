@@ -5,12 +5,14 @@ use std::net::TcpStream;
 
 use super::*;
 
-/// Checks that `compare` warns of `text`, and that only `--leave-behind` lets a switch come as far as its question.
+/// Checks that only `--leave-behind` lets `compare` succeed despite `text`, and a switch come as far as its question.
 fn assert_left_behind(trial: &Trial, text: &str) {
-    let printed = trial.migrate("compare").unwrap();
+    let printed = trial.migrate("compare --leave-behind").unwrap();
     assert!(printed.contains(text), "{printed}");
-    let error = trial.migrate("switch --yes").unwrap_err();
-    assert!(error.contains(text) && error.contains("Pass --leave-behind"), "{error}");
+    for line in ["compare", "switch --yes"] {
+        let error = trial.migrate(line).unwrap_err();
+        assert!(error.contains(text) && error.contains("Pass --leave-behind"), "{error}");
+    }
     let error = trial.migrate("switch --leave-behind").unwrap_err();
     assert!(error.contains(text) && error.contains("--yes is needed"), "{error}");
 }
@@ -42,8 +44,19 @@ async fn data_of_other_apis_is_left_behind_only_on_request() {
         let error = trial.migrate(line).unwrap_err();
         assert!(error.contains("access keys") && error.contains("--leave-behind"), "{error}");
     }
-    trial.migrate("follow --once --leave-behind").unwrap();
+    trial.migrate("follow --once --leave-behind --strict=false").unwrap();
     try_put(&from, "not fenced").await.unwrap();
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn running_follower_stops_at_data_that_it_cannot_copy() {
+    let trial = Trial::of(Cluster::start(&program_under_test(), 1), &[]);
+    let mut follower = trial.start("follow");
+    follower.until_line("with a lag of").await;
+    ctl(&trial.from(), "retention set /app/ --keep=30d");
+    assert!(!follower.succeeds().await);
+    follower.until_line("Pass --leave-behind").await;
 }
 
 /// Regression: no command mentioned them.
@@ -61,7 +74,8 @@ async fn keys_of_api_v2_are_left_behind_only_on_request() {
 
         put_v2(&with_v2, "keys/service/main/leader?value=a", "");
         let listed = r#"keys of API v2, such as "/service""#;
-        assert!(trial.migrate("follow --once --strict").unwrap().contains(listed));
+        assert!(trial.migrate("follow --once").unwrap_err().contains(listed));
+        assert!(trial.migrate("follow --once --leave-behind").unwrap().contains(listed));
         assert_left_behind(&trial, listed);
         let line = format!("migrate switch --yes --from={}", trial.source.members[0].endpoint());
         assert!(try_ctl(&trial.to(), &line).unwrap_err().contains(listed));

@@ -50,7 +50,13 @@ pub(crate) struct Trial {
 }
 
 /// Restores `file` with the flags `more` into `size` members below `dir`, and starts them with the flags `extra`.
-fn restored(file: &Path, dir: &Path, size: usize, more: &[&str], extra: &[&str]) -> Cluster {
+pub(super) fn restored(
+    file: &Path,
+    dir: &Path,
+    size: usize,
+    more: &[&str],
+    extra: &[&str],
+) -> Cluster {
     let all: Vec<_> = (1..=size).map(|it| MemberAddresses::free(&format!("copy{it}"))).collect();
     let initial: Vec<_> = all.iter().map(|it| format!("{}={}", it.name, it.peer_url)).collect();
     let launch = |addresses: &MemberAddresses| {

@@ -53,12 +53,12 @@ async fn copy_exports_when_it_was_last_up_to_date() {
 /// Regression: a late start slowed down the writes of etcd 35 to 70 times, without a warning.
 #[tokio::test]
 #[ignore = "slow"]
-async fn large_backlog_causes_a_warning_or_with_strict_an_error() {
+async fn large_backlog_is_an_error_unless_strict_is_off() {
     let Some(etcd) = etcd("ETCD_SERVER") else { return };
     let trial = Trial::of(Cluster::start(&etcd, 1), &[]);
     write_backlog(&trial.from()).await;
     until_unit_gives_up(&mut start_unit(&trial, &[]), STALLS).await;
-    for line in ["follow --once --strict", "compare --strict", "switch --yes --strict"] {
+    for line in ["follow --once", "compare --strict", "switch --yes"] {
         let error = trial.migrate(line).unwrap_err();
         assert!(error.contains(STALLS) && error.contains("Make a new copy"), "{error}");
     }
@@ -66,16 +66,16 @@ async fn large_backlog_causes_a_warning_or_with_strict_an_error() {
     assert_eq!(revision_of(&trial.to()).await, 1);
     assert_eq!(metric(&trial.from(), "etcd_mvcc_hash_rev_duration_seconds_count").await as u64, 0);
 
-    let printed = trial.migrate("follow --once").unwrap();
+    let printed = trial.migrate("follow --once --strict=false").unwrap();
     assert_eq!(printed.matches(STALLS).count(), 1, "{printed}");
-    assert!(!trial.migrate("compare --strict").unwrap().contains(STALLS));
+    assert!(!trial.migrate("compare").unwrap().contains(STALLS));
 }
 
 #[tokio::test]
 #[ignore = "slow"]
 async fn backlog_of_a_running_follower_is_noticed() {
     let trial = Trial::of(Cluster::start(&program_under_test(), 1), &[]);
-    let line = format!("migrate follow --strict --command-timeout=2s --from={}", trial.from());
+    let line = format!("migrate follow --command-timeout=2s --from={}", trial.from());
     let mut follower = Running::start(&mut ctl::command_line(&trial.to(), &line));
     follower.until_line("with a lag of").await;
     trial.copy.members[0].signal(Signal::STOP);
@@ -87,7 +87,7 @@ async fn backlog_of_a_running_follower_is_noticed() {
 /// Regression: a user that was deleted in the source could read all later writes in the copy.
 #[tokio::test]
 #[ignore = "slow"]
-async fn strict_commands_copy_no_write_after_a_change_of_users() {
+async fn commands_copy_no_write_after_a_change_of_users() {
     let changes = ["user delete app", "user revoke-role app root"].into_iter().cycle();
     for (program, change) in sources().into_iter().zip(changes) {
         let source = Cluster::start(&program, 1);
@@ -109,11 +109,12 @@ async fn strict_commands_copy_no_write_after_a_change_of_users() {
         as_root("put password new");
         until_unit_gives_up(&mut unit, EXPOSES).await;
         let migrate = |line| trial.migrate(&format!("{line} --user=root:x --from-user=root:x"));
-        for line in ["follow --strict", "compare --strict", "switch --yes --strict"] {
-            assert!(migrate(line).unwrap_err().contains(EXPOSES), "{line}");
+        for line in ["follow", "follow --strict", "compare", "switch --yes"] {
+            let error = migrate(line).unwrap_err();
+            assert!(error.contains(EXPOSES) && error.contains("--strict=false"), "{line}: {error}");
         }
         assert_eq!(read(), "old\n");
-        assert!(migrate("follow --once").unwrap().contains(EXPOSES));
+        assert!(migrate("follow --once --strict=false").unwrap().contains(EXPOSES));
         assert_eq!(read(), "new\n");
     }
 }

@@ -8,8 +8,8 @@ const FOLLOW_HELP: &str = "\
 Keeps the cluster of --endpoints an exact copy of the source: the same revisions with the same events. It also follows \
 compactions and leases. It changes nothing in the source.
 
-It warns if users or roles change, because the copy keeps admitting the old ones, and if the copy is so far behind that \
-catching up stalls the source. With --strict, it fails instead, and exits with 65 if a restart would not help.
+It fails if users or roles change, because the copy keeps admitting the old ones, and if the copy is so far behind that \
+catching up stalls the source. It exits with 65 if a restart would not help. With --strict=false, it warns and goes on.
 
 Create the copy with `quoratectl snapshot restore --copy`. The command runs until the copy opens. It can be stopped and \
 started again, as long as the source has not compacted the revisions in between. Two of them do no harm.";
@@ -46,9 +46,6 @@ pub(crate) struct FollowArgs {
     /// Exit once the copy has caught up
     #[arg(long)]
     pub(super) once: bool,
-    /// Accept that the copy lacks the data of Quorate's other APIs, such as Redis keys
-    #[arg(long)]
-    pub(super) leave_behind: bool,
 }
 
 /// Arguments of `migrate switch`.
@@ -71,9 +68,6 @@ pub(crate) struct SwitchArgs {
     /// Switch although users or roles have changed since the snapshot; the copy keeps the old ones
     #[arg(long)]
     pub(super) ignore_user_changes: bool,
-    /// Accept that the copy lacks the keys of etcd's API v2, or Quorate's recent purges and the data of its other APIs
-    #[arg(long)]
-    pub(super) leave_behind: bool,
 }
 
 /// The flags of all commands that copy revisions.
@@ -81,9 +75,12 @@ pub(crate) struct SwitchArgs {
 pub(crate) struct CopyingFlags {
     #[command(flatten)]
     pub(super) source: SourceFlags,
-    /// Fail rather than catch up from far behind, which stalls the source, or copy writes that follow a change of users
-    #[arg(long)]
+    /// With =false, catch up from far behind, which stalls the source, and copy writes for clients that the source refuses
+    #[arg(long, default_value = "true")]
     pub(super) strict: bool,
+    /// Accept that the copy lacks the keys of etcd's API v2, or Quorate's recent purges and the data of its other APIs
+    #[arg(long)]
+    pub(super) leave_behind: bool,
 }
 
 /// How to reach the source. The global flags describe the copy.

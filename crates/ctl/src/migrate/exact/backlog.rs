@@ -6,7 +6,7 @@
 
 use std::cell::Cell;
 
-/// A larger backlog causes a warning, or an error with `--strict`.
+/// A larger backlog is an error, or a warning with `--strict=false`.
 const REVISIONS_MAX: i64 = 30_000;
 
 /// The revisions of the source that the copy lacks.

@@ -42,6 +42,11 @@ impl LeftBehind {
     pub(super) fn warning(&self) -> String {
         format!("the source has data that is not copied: {}", self.what)
     }
+
+    pub(super) fn refusal(&self) -> Error {
+        let hint = format!("Pass --leave-behind to go on without it. {}", self.remedy);
+        Error::Hinted { text: self.warning(), hint }
+    }
 }
 
 /// Fails if data would be lost, unless the operator `agrees` to that.
@@ -52,8 +57,7 @@ pub(super) fn check(
 ) -> Result<(), Error> {
     for data in found {
         if !agrees {
-            let hint = format!("Pass --leave-behind to go on without it. {}", data.remedy);
-            return Err(Error::Hinted { text: data.warning(), hint });
+            return Err(data.refusal());
         }
         sides.source.client.warn(&data.warning());
     }

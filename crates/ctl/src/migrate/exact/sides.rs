@@ -116,7 +116,7 @@ impl Sides {
         );
         if self.backlog.is_strict {
             let hint = format!(
-                "{NEW_COPY} Or, at a quiet time, run `quoratectl migrate follow --once` without --strict."
+                "{NEW_COPY} Or, at a quiet time, run `quoratectl migrate follow --once --strict=false`."
             );
             return Err(Error::Hinted { text, hint });
         }

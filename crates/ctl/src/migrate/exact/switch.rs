@@ -134,6 +134,9 @@ impl Switch<'_> {
             Some(_) => self.sides.check_continuity(None).await?,
             None => hashes::attach(self.sides).await?,
         };
+        if self.args.copying.strict && phase == Phase::Following {
+            users::check_certificates(self.sides).await?;
+        }
         // Behind the fence, the gate would only delay the clients. The users are compared before the seal.
         let checks_users =
             self.args.copying.strict && !self.args.ignore_user_changes && phase == Phase::Following;
@@ -170,7 +173,7 @@ impl Switch<'_> {
             left_behind::check(
                 sides,
                 left_behind::search(sides, &members).await?,
-                self.args.leave_behind,
+                self.args.copying.leave_behind,
             )?;
             self.ask(&members).await?;
         }
@@ -255,11 +258,11 @@ impl Switch<'_> {
         left_behind::check(
             self.sides,
             left_behind::other_data(self.sides).await?,
-            self.args.leave_behind,
+            self.args.copying.leave_behind,
         )?;
         let users = users::compare(self.sides).await?;
         if !self.args.ignore_user_changes {
-            users.require_equal()?;
+            users.require_proof()?;
         }
         users.warning().inspect(|text| self.sides.source.client.warn(text));
         Ok(users.differs())

@@ -84,10 +84,12 @@ async fn keep_following(sides: &Sides, args: &FollowArgs) -> Result<String, Erro
 }
 
 async fn attach_and_follow(sides: &Sides, args: &FollowArgs) -> Result<String, Error> {
-    let is_strict = args.copying.strict;
-    left_behind::check(sides, left_behind::other_data(sides).await?, args.leave_behind)?;
-    // These keys matter only for the switch, but their clients may take long to change.
-    left_behind::check(sides, left_behind::v2_keys(&sides.source, &[]).await?, true)?;
+    let CopyingFlags { strict: is_strict, leave_behind, .. } = args.copying;
+    left_behind::check(sides, left_behind::other_data(sides).await?, leave_behind)?;
+    left_behind::check(sides, left_behind::v2_keys(&sides.source, &[]).await?, leave_behind)?;
+    if is_strict {
+        users::check_certificates(sides).await?;
+    }
     let progress = hashes::attach(sides).await?;
     eprintln!("Following the source from revision {}.", progress.revision);
     let follower = Follower::new(sides, &progress, is_strict);
@@ -95,13 +97,13 @@ async fn attach_and_follow(sides: &Sides, args: &FollowArgs) -> Result<String, E
         if args.once {
             let revision = follower.catch_up().await?;
             follower.follow_compaction().await?;
-            survey(sides, is_strict, &mut None, &mut Vec::new()).await?;
+            survey(sides, &args.copying, &mut None, &mut Vec::new()).await?;
             send_heartbeat(sides).await?;
             return Ok(format!("The copy has caught up with revision {revision}."));
         }
         tokio::select! {
             Err(error) = report_lag(&follower) => Err(error),
-            Err(error) = keep_surveying(sides, is_strict) => Err(error),
+            Err(error) = keep_surveying(sides, &args.copying) => Err(error),
             Err(error) = send_heartbeats(&follower) => Err(error),
         }
     };
@@ -156,11 +158,11 @@ async fn send_heartbeat(sides: &Sides) -> Result<(), Error> {
     sides.change(0, Change::Events(Events::default())).await.map(drop)
 }
 
-async fn keep_surveying(sides: &Sides, is_strict: bool) -> Result<Infallible, Error> {
+async fn keep_surveying(sides: &Sides, args: &CopyingFlags) -> Result<Infallible, Error> {
     let mut leases = None;
     let mut warnings = Vec::new();
     loop {
-        survey(sides, is_strict, &mut leases, &mut warnings).await?;
+        survey(sides, args, &mut leases, &mut warnings).await?;
         sleep(SURVEY_INTERVAL).await;
     }
 }
@@ -168,16 +170,19 @@ async fn keep_surveying(sides: &Sides, is_strict: bool) -> Result<Infallible, Er
 /// Looks at what no watch reports. `leases` and `warned` are those of the previous call.
 async fn survey(
     sides: &Sides,
-    is_strict: bool,
+    args: &CopyingFlags,
     leases: &mut Option<leases::Leases>,
     warned: &mut Vec<String>,
 ) -> Result<(), Error> {
     leases::refresh(sides, leases).await?;
     let users = users::compare(sides).await?;
-    if is_strict {
-        users.require_equal()?;
+    if args.strict {
+        users.require_proof()?;
     }
-    let other_data = left_behind::other_data(sides).await?.map(|data| data.warning());
+    let other_data = match left_behind::other_data(sides).await? {
+        Some(data) if !args.leave_behind => return Err(data.refusal()),
+        data => data.map(|data| data.warning()),
+    };
     let warnings: Vec<String> = users.warning().into_iter().chain(other_data).collect();
     warnings.iter().filter(|it| !warned.contains(it)).for_each(|it| sides.source.client.warn(it));
     *warned = warnings;
@@ -238,6 +243,9 @@ pub(super) async fn compare(
         None => hashes::attach(&sides).await?,
     };
     sides.check_copy().await?;
+    if args.strict {
+        users::check_certificates(&sides).await?;
+    }
     let follower = Follower::new(&sides, &progress, args.strict);
     let hash = follower.during(hashes::compare(&follower)).await?;
     let users = users::compare(&sides).await?;
@@ -245,11 +253,11 @@ pub(super) async fn compare(
     if users.differs() {
         writeln!(out, "The keys and their history are equal: {result}.")?;
     }
-    users.require_equal()?;
+    if args.strict { users.require_proof() } else { users.require_equal() }?;
     users.warning().inspect(|text| sides.source.client.warn(text));
     let members = members::survey(&sides.source, &members::list(&sides).await?).await;
     let found =
         [left_behind::other_data(&sides).await?, left_behind::search(&sides, &members).await?];
-    left_behind::check(&sides, found.into_iter().flatten(), true)?;
+    left_behind::check(&sides, found.into_iter().flatten(), args.leave_behind)?;
     Ok(writeln!(out, "Both sides are equal: {result}, and the same users and roles.")?)
 }

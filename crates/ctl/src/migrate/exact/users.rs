@@ -14,8 +14,9 @@ use quorate_proto::etcdserverpb::{
     AuthUserGetRequest, AuthUserListRequest, AuthenticateRequest,
 };
 use tokio::time::sleep_until;
-use tonic::{Code, Response, Status};
+use tonic::Status;
 
+use super::super::access;
 use super::cluster::{Cluster, is_unknown, unless};
 use super::sides::{NEW_COPY, Sides};
 use super::version::{self, Version};
@@ -31,6 +32,11 @@ const VERSION_WITH_STATUS: Version = (3, 5);
 
 /// A [`Gate`] compares at most this often, because etcd sends AuthStatus through its log. It adds as much to the lag.
 const GATE_INTERVAL: Duration = Duration::from_secs(1);
+
+const BLIND: &str = "the source has no auth revision, so a changed password would go unnoticed";
+
+/// The flags that accept a difference.
+const OPT_OUTS: &str = "follow with --strict=false, switch with --ignore-user-changes, and repeat the changes afterwards";
 
 /// Holds back the revisions that the source may have written after a change of its users or roles.
 pub(super) struct Gate {
@@ -52,7 +58,7 @@ impl Gate {
         sleep_until(self.next_check_at.get().into()).await;
         // Read the revision first, so that the comparison sees every change of users before it.
         let latest = sides.source_revision().await?;
-        compare(sides).await?.require_equal()?;
+        compare(sides).await?.require_proof()?;
         self.equal_until.set(latest);
         self.next_check_at.set(now() + GATE_INTERVAL);
         Ok(())
@@ -74,10 +80,9 @@ impl Comparison {
 
     /// What has changed, or cannot be compared; `None` if both sides are known to be equal.
     pub(super) fn warning(&self) -> Option<String> {
-        let blind = "the source has no auth revision, so a changed password would go unnoticed";
         match self.differs() {
             true => Some(self.text()),
-            false => self.is_blind_to_passwords.then(|| blind.to_owned()),
+            false => self.is_blind_to_passwords.then(|| BLIND.to_owned()),
         }
     }
 
@@ -93,11 +98,36 @@ impl Comparison {
 
     /// Fails if there are differences.
     pub(super) fn require_equal(&self) -> Result<(), Error> {
-        let hint = format!(
-            "{NEW_COPY} Or switch with --ignore-user-changes, and repeat the changes afterwards."
-        );
+        let hint = format!("{NEW_COPY} Or {OPT_OUTS}.");
         if self.differs() { Err(Error::Hinted { text: self.text(), hint }) } else { Ok(()) }
     }
+
+    /// Also fails if there may be differences that cannot be seen.
+    pub(super) fn require_proof(&self) -> Result<(), Error> {
+        self.require_equal()?;
+        if !self.is_blind_to_passwords {
+            return Ok(());
+        }
+        let hint = format!(
+            "Upgrade etcd, and name its members in --from instead of a proxy. Or {OPT_OUTS}."
+        );
+        Err(Error::Hinted { text: BLIND.to_owned(), hint })
+    }
+}
+
+/// Fails if the source needs a client certificate, but the copy serves everybody.
+pub(super) async fn check_certificates(sides: &Sides) -> Result<(), Error> {
+    let [source, copy] = [&sides.source, &sides.copy].map(|it| (&it.client, &it.flags));
+    if !Box::pin(access::only_source_needs_certificate(source, copy)).await?
+        || status(&sides.copy).await?.is_some_and(|status| status.enabled)
+    {
+        return Ok(());
+    }
+    Err(Error::Hinted {
+        text: "the source needs a client certificate, but the copy serves its data to clients without one".to_owned(),
+        hint: "Start the members of the copy with --quorate-tls-dir or --client-cert-auth, or pass --strict=false."
+            .to_owned(),
+    })
 }
 
 /// Compares both sides. That takes only a few requests while nothing has changed.
@@ -108,12 +138,13 @@ pub(super) async fn compare(sides: &Sides) -> Result<Comparison, Error> {
         Some(theirs) => Some(theirs.auth_revision),
         None => revision_in_metrics(&sides.source).await,
     };
-    let has_same_revision = revision == Some(ours.auth_revision);
+    let own_revision = ours.auth_revision;
+    let has_same_revision = revision == Some(own_revision);
     let is_enabled = match theirs {
         Some(theirs) => theirs.enabled,
         // Disabling raises the revision, but enabling does not.
         None if has_same_revision && ours.enabled => true,
-        None => refuses_login(&sides.source).await?,
+        None => sides.source.call(&AuthenticateRequest::default(), access::needs_login).await?,
     };
     let mut comparison = Comparison::default();
     if is_enabled != ours.enabled {
@@ -126,9 +157,14 @@ pub(super) async fn compare(sides: &Sides) -> Result<Comparison, Error> {
     let (theirs, ours) = tokio::try_join!(Accounts::of(&sides.source), Accounts::of(&sides.copy))?;
     comparison.differences.extend(differences("user", &theirs.users, &ours.users));
     comparison.differences.extend(differences("role", &theirs.roles, &ours.roles));
+    // Try again, because the source may have been down. Only the metrics are not waited for.
+    let revision = match revision {
+        None => revision_in_metrics(&sides.source).await,
+        known => known,
+    };
     if revision.is_none() {
         comparison.is_blind_to_passwords = !theirs.users.is_empty();
-    } else if !comparison.differs() {
+    } else if revision != Some(own_revision) && !comparison.differs() {
         comparison.differences.push("a password was changed, or a change was reverted".to_owned());
     }
     Ok(comparison)
@@ -157,19 +193,6 @@ async fn status(cluster: &Cluster) -> Result<Option<AuthStatusResponse>, Error> 
 async fn revision_in_metrics(source: &Cluster) -> Option<u64> {
     let pages = source.client.metrics().await;
     pages.iter().filter_map(|page| Some(page.sum("etcd_debugging_auth_revision")? as u64)).max()
-}
-
-/// Whether authentication is enabled, judging by the reason for which a login without a name fails.
-async fn refuses_login(source: &Cluster) -> Result<bool, Error> {
-    let nameless = AuthenticateRequest::default();
-    let login = source.call(&nameless, |session, request| async move {
-        match AuthClient::new(session.channel).authenticate(request).await {
-            Err(status) if status.code() == Code::FailedPrecondition => Ok(Response::new(false)),
-            Err(status) if status.code() != Code::InvalidArgument => Err(status),
-            _ => Ok(Response::new(true)),
-        }
-    });
-    login.await
 }
 
 /// The roles of each user, and the permissions of each role.

@@ -26,6 +26,7 @@ use quorate_zookeeper::{Code, Create, Request, Write, anyone, files, flag, op, p
 
 use self::copy::{Copy, Kinds, Report};
 use self::side::Side;
+use super::access;
 use super::args::{MigrateArgs, check_source};
 use crate::client::zookeeper::Location;
 use crate::error::Error;
@@ -57,12 +58,23 @@ pub(super) async fn run(
         return Err(Error::BadArgs(text));
     }
     let kinds = args.from_data_dir.as_deref().map(kinds).transpose()?;
-    let has_kinds = kinds.is_some();
-    let kinds = kinds.unwrap_or_default();
     let from = Side::open(&from, flags).await?;
     let mut to = Side::open(&to, flags).await?;
+    if !args.allow_open_target
+        && from.needs_credentials(flags).await
+        && !to.needs_credentials(flags).await
+    {
+        let hint = "Let the target require one, or pass --allow-open-target. Protected mode admits all clients on \
+                    loopback, so name such a target by another address.";
+        let text = access::open_target("a login or a certificate").to_string();
+        return Err(Error::Hinted { text, hint: hint.to_owned() });
+    }
+    if kinds.is_none() {
+        let text = "container and TTL nodes would become persistent, because only a server's files identify them";
+        args.check_left_behind(text.to_owned(), "Name a copy of those files with --from-data-dir")?;
+    }
     to.find_raise(flags).await?;
-    let mut copy = Copy::new(from, to, kinds);
+    let mut copy = Copy::new(from, to, kinds.unwrap_or_default());
     mark(&mut copy, args.overwrite).await?;
     let mut copied = 0;
     for pass in 1.. {
@@ -73,7 +85,7 @@ pub(super) async fn run(
         // passes would only fail again.
         if report.changed == 0 || (pass > 1 && !report.failed.is_empty()) {
             let is_quiet = copy.from.connection.zxid() == before;
-            print(&report, copied, has_kinds, out)?;
+            print(&report, copied, out)?;
             return finish(copy, &report, is_quiet, out).await;
         }
         eprintln!(
@@ -90,12 +102,7 @@ pub(super) async fn run(
 }
 
 /// Prints the result, and names the znodes that were left out.
-fn print(
-    report: &Report,
-    copied: u64,
-    has_kinds: bool,
-    out: &mut dyn std::io::Write,
-) -> Result<(), Error> {
+fn print(report: &Report, copied: u64, out: &mut dyn std::io::Write) -> Result<(), Error> {
     let copied = counted(copied, "change");
     let nodes = counted(report.nodes, "znode");
     writeln!(out, "Made {copied}; the source has {nodes}")?;
@@ -109,11 +116,6 @@ fn print(
         if ephemerals > NAMES_SHOWN {
             writeln!(out, "  and {} more", ephemerals - NAMES_SHOWN)?;
         }
-    }
-    if !has_kinds {
-        let text = "Container and TTL nodes, if there are any, were copied as persistent ones: only \
-                    --from-data-dir tells them apart";
-        writeln!(out, "{text}")?;
     }
     Ok(())
 }

@@ -4,6 +4,7 @@
 
 use quorate_zookeeper::{Acl, Code, Read, Request, Response, Stat, Write};
 
+use super::super::access::without_certificate;
 use crate::client::zookeeper::{Connection, Location, Outcome, is_quorate};
 use crate::error::Error;
 use crate::flags::GlobalFlags;
@@ -45,6 +46,22 @@ impl Side {
             self.has_raise = self.connection.call(&Request::Write(raise)).await?.is_ok();
         }
         Ok(())
+    }
+
+    /// Whether the server refuses a client that has neither a login nor a certificate. ACLs do not count, because they
+    /// are copied.
+    pub(super) async fn needs_credentials(&self, flags: &GlobalFlags) -> bool {
+        let servers = vec![self.connection.address().to_owned()];
+        let anonymous = Location { login: None, servers, ..self.location.clone() };
+        let is_admitted = async {
+            let mut connection = Connection::open(&anonymous, &without_certificate(flags)).await?;
+            let read = Request::Read(Read::Exists { path: "/", watch: false });
+            let outcome = connection.call(&read).await?;
+            connection.close().await.ok();
+            Ok::<_, Error>(matches!(outcome, Ok(_) | Err(Code::NoAuth)))
+        };
+        // A server refuses by closing the connection.
+        !is_admitted.await.unwrap_or(false)
     }
 
     /// The number of children of the root, without `/zookeeper`.
