@@ -19,9 +19,9 @@
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
-# Releases 0.1.0 to 0.7.0, which have the feature levels 0 to 6. The first one has log format 1, and the others format 2.
-last=3a52d1ba
-releases=(7d85cd2 bd8c99c 17a4ed03 78caaeb6 cc3e93fe f17c718c "$last" next)
+# Releases 0.1.0 to 0.8.0, which have the feature levels 0 to 7. The first one has log format 1, and the others format 2.
+last=95dcf05b
+releases=(7d85cd2 bd8c99c 17a4ed03 78caaeb6 cc3e93fe f17c718c 3a52d1ba "$last" next)
 # The modules whose tests run with each release, as regular expressions. A new module runs with the last release.
 declare -A modules=(
     [7d85cd2]=since_0_1
@@ -29,9 +29,10 @@ declare -A modules=(
     [17a4ed03]='since_0_[13]'
     [78caaeb6]='since_0_[134]'
     [cc3e93fe]='since_0_[1345]'
-    # since_0_5 and since_0_6 check what those releases refused or lacked, so each needs exactly its release.
+    # since_0_5 to since_0_7 check what those releases refused or lacked, so each needs exactly its release.
     [f17c718c]='since_0_[1346]'
-    [$last]='since_0_[^56]'
+    [3a52d1ba]='since_0_[1347]'
+    [$last]='since_0_[^567]'
     [next]=next
 )
 if [ "${1:-}" = --last ]; then

@@ -567,6 +567,12 @@ async fn both_histories_of_a_continuous_backup_of_release_0_7_0_are_restored() {
     check_both_histories("0.7.0").await;
 }
 
+#[tokio::test]
+#[ignore = "slow"]
+async fn both_histories_of_a_continuous_backup_of_release_0_8_0_are_restored() {
+    check_both_histories("0.8.0").await;
+}
+
 async fn check_both_histories(release: &str) {
     let operator = Operator::new("backup");
     unpack(&fixture(release, "continuous.gz"), &operator.path("backup"));
@@ -593,6 +599,12 @@ async fn data_directory_and_backup_of_release_0_6_0_are_preserved() {
 #[ignore = "slow"]
 async fn data_directory_and_backup_of_release_0_7_0_are_preserved() {
     check_data_directory_and_backup("0.7.0").await;
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn data_directory_and_backup_of_release_0_8_0_are_preserved() {
+    check_data_directory_and_backup("0.8.0").await;
 }
 
 async fn check_data_directory_and_backup(release: &str) {
