@@ -145,6 +145,7 @@ pub(crate) fn run(args: &CertArgs, out: &mut dyn Write) -> Result<(), Error> {
     let CertVerb::Init(args) = &args.verb;
     crate::local::check(&args.dir)?;
     let wanted = wanted(args)?;
+    check_ca_exists(args)?;
     create_dir(&args.dir)?;
     let ca = load_or_create_ca(&args.dir, out)?;
     let ca_path = args.dir.join("ca.crt");
@@ -403,6 +404,27 @@ fn kubernetes_hosts(namespace: &str) -> impl Iterator<Item = String> {
     })
 }
 
+/// Refuses to create a CA where there must be one already. No member or client would accept its certificates.
+fn check_ca_exists(args: &InitArgs) -> Result<(), Error> {
+    let ca = args.dir.join("ca.crt");
+    if exists(&ca, &args.dir.join("ca.key"))? {
+        return Ok(());
+    }
+    // A directory that cannot be read is reported later.
+    let entries = fs::read_dir(&args.dir).into_iter().flatten().flatten();
+    let issued = entries.map(|entry| entry.path().join("tls.crt")).find(|path| path.exists());
+    let reason = match issued {
+        Some(path) => format!("{} was signed by an earlier CA", path.display()),
+        None if args.renew => "--renew needs the CA that the cluster trusts".to_owned(),
+        None => return Ok(()),
+    };
+    Err(Error::General(format!(
+        "there is no {}, and {reason}. Name the CA's directory with --dir. To create a new CA, which nothing trusts \
+         yet, use an empty directory without --renew",
+        ca.display()
+    )))
+}
+
 /// Reads the CA in `dir`, or creates it.
 fn load_or_create_ca(dir: &Path, out: &mut dyn Write) -> Result<Issuer<'static, KeyPair>, Error> {
     let certificate = dir.join("ca.crt");
@@ -655,6 +677,22 @@ mod tests {
             // Remove the key, or the next iteration would fail on it again.
             fs::remove_file(dir.path().join(&key)).unwrap();
         }
+    }
+
+    /// Regression: a renewal in the wrong directory created a CA, and the members then refused all clients.
+    #[test]
+    fn only_a_first_run_creates_a_ca() {
+        let scratch = tempfile::tempdir().unwrap();
+        let dir = scratch.path().join("certs");
+        let error = init(&dir, &["m1,m2", "--renew"]).unwrap_err();
+        assert!(error.contains("--renew needs the CA") && !dir.exists(), "{error}");
+        init(&dir, &["m1,m2"]).unwrap();
+        for name in ["ca.crt", "ca.key"] {
+            fs::remove_file(dir.join(name)).unwrap();
+        }
+        let error = init(&dir, &["m1,m2,m3"]).unwrap_err();
+        assert!(error.contains("signed by an earlier CA"), "{error}");
+        assert!(!dir.join("ca.key").exists() && !dir.join("m3").exists());
     }
 
     #[test]
