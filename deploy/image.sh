@@ -10,8 +10,7 @@
 # `ctr --namespace=k8s.io images import FILE`, since the kubelet has a namespace of its own. Then one command runs a
 # member:
 #
-#   docker run -p 127.0.0.1:2379:2379 -v quorate:/var/lib/quorate quorate:VERSION \
-#       --cors=none --host-whitelist=localhost,127.0.0.1
+#   docker run -p 127.0.0.1:2379:2379 -v quorate:/var/lib/quorate quorate:VERSION
 #
 # The image contains the two programs, the libraries that they link and CA certificates, without a shell, and runs as
 # user 65532. The programs also have the names etcd, etcdctl and etcdutl, for manifests written for etcd.

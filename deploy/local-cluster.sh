@@ -89,9 +89,7 @@ trap 'exit 143' TERM
 start() {
     local flags=()
     [ "$redis" = no ] || flags=("--quorate-redis-urls=redis://127.0.0.1:$((6378 + $1))")
-    # Keep out web pages, unless the caller has set one of these flags.
-    QUORATE_DEFAULT_FLAGS="--cors=none --host-whitelist=localhost,127.0.0.1 ${QUORATE_DEFAULT_FLAGS:-}" \
-        "$server" --name="n$1" --data-dir="$base/n$1.data" \
+    "$server" --name="n$1" --data-dir="$base/n$1.data" \
         --listen-client-urls="$(client_url "$1")" --advertise-client-urls="$(client_url "$1")" \
         --listen-peer-urls="$(peer_url "$1")" --initial-advertise-peer-urls="$(peer_url "$1")" \
         --initial-cluster="$initial" --initial-cluster-token=local-cluster \

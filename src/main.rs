@@ -63,7 +63,6 @@ fn main() -> ExitCode {
     for warning in &parsed.warnings {
         tracing::warn!("{warning}");
     }
-    warn_of_web_pages(&parsed.config);
     match Server::open(parsed.config).and_then(Server::run) {
         Ok(ExitReason::Code(code)) => code,
         Ok(ExitReason::Signal(signal)) => terminate_by(signal),
@@ -76,19 +75,6 @@ fn main() -> ExitCode {
             tracing::error!(%error, "cannot start");
             ExitCode::FAILURE
         }
-    }
-}
-
-/// Warns if any web page can use the JSON gateway, which is etcd's default.
-fn warn_of_web_pages(config: &Config) {
-    let needs_certificate = config.tls.clients.requires_client_certificate();
-    let mut urls = config.listen_client_urls.iter().chain(&config.listen_client_http_urls);
-    let is_open = urls.any(|url| !url.is_secure() || !needs_certificate);
-    if is_open && config.enable_grpc_gateway && config.cors.is_none() {
-        tracing::warn!(
-            "unless authentication is enabled, any web page can read and write keys through a browser that reaches \
-             this member; set --cors=none, and without TLS also --host-whitelist"
-        );
     }
 }
 

@@ -25,6 +25,7 @@ use quorate_state::level::{ClusterVersion, Level, V0_2};
 use quorate_tasks::clock;
 
 use super::alone::{self, ListedElsewhere, ListedMembers};
+use super::exposure::{Exposed, Exposure};
 use super::files::{MemberFiles, OpenedFiles};
 use super::initial::InitialMembership;
 
@@ -45,6 +46,8 @@ pub struct Boot<P> {
     pub membership: InitialMembership,
     /// The other members in `--initial-cluster`, if it has any. The member asks them if its data lists none.
     pub listed: Option<ListedMembers>,
+    /// The ports that the settings leave unprotected.
+    pub exposure: Exposure,
     /// The highest feature level that this release supports.
     pub known_level: Level,
     /// Connects to other members.
@@ -103,6 +106,9 @@ pub enum BootError<E: std::error::Error + 'static> {
         "this member was interrupted while its cluster formed, and the others have formed it again"
     )]
     Superseded,
+    /// The settings would expose the data.
+    #[error(transparent)]
+    Exposed(#[from] Exposed),
     /// The running cluster does not list this member.
     #[error(transparent)]
     Join(#[from] MemberNotAdded),
@@ -170,6 +176,7 @@ impl<P: MemberFiles> Boot<P> {
         }
         let cluster_version = self.files.cluster_version();
         let files = open_files(self.files, &cluster, &peers, &service).await?;
+        self.exposure.check(&files, identity.member_id.0).await?;
         if let Some(serve) = serve {
             serve(&service, &peers);
             if files.are_unused() && self.membership.is_superseded(&peers, &self.connector).await {

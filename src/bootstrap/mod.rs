@@ -5,12 +5,14 @@
 //! - `files`: what it needs from the files. `open`: opens the log and the state, and checks that they match.
 //! - `initial`: the cluster that the flags describe. `settings`: compares the flags with the members in the data.
 //! - `alone`: finds out whether another cluster expects a member that is about to serve alone.
+//! - `exposure`: refuses ports that are less protected than the data has been.
 //! - `discovery`: finds the initial members of a cluster. `resolve`: resolves host names.
 //! - `import`: a restored backup, or the data directory of an etcd.
 
 mod alone;
 mod boot;
 pub(crate) mod discovery;
+mod exposure;
 mod files;
 pub(crate) mod import;
 mod initial;
@@ -20,6 +22,7 @@ mod settings;
 
 pub use alone::{ListedElsewhere, ListedMembers};
 pub use boot::{Boot, BootError, PreparedMember};
+pub use exposure::{Exposed, Exposure};
 pub use files::{MemberFiles, OpenedFiles};
 pub use import::{Backup, BackupError, DataImportError, LogTail, LogTailError, Restored};
 pub use initial::InitialMembership;

@@ -9,7 +9,6 @@
 //! - The flags describe another of the stored members.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
 use std::path::PathBuf;
 
 use quorate_base::config::{Config, Url};
@@ -67,11 +66,8 @@ pub(super) fn check_served(
 /// Whether the flags give `node` another address, or another name for its address: they have its name, and other machines
 /// could reach it.
 fn has_moved(config: &Config, node: &MemberNode) -> bool {
-    let is_local = |url: &Url| {
-        url.host() == "localhost" || url.host().parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
-    };
     let mut stored = node.peer_urls.iter().filter_map(|url| Url::parse(url).ok());
-    node.name == config.name && stored.any(|url| !is_local(&url))
+    node.name == config.name && stored.any(|url| !url.is_local())
 }
 
 /// The member among `members` that the flags describe, if that is not the `owner` of the data. The disk is then a copy
@@ -106,10 +102,7 @@ pub(super) fn own_urls(config: &Config) -> Vec<Url> {
     let listed = config.initial_cluster.peer_urls(&config.name).unwrap_or_default();
     let listed = listed.iter().filter(|_| config.has_explicit_identity);
     let advertised = config.initial_advertise_peer_urls.iter();
-    listed
-        .chain(advertised.filter(|url| url.as_str() != "http://localhost:2380"))
-        .cloned()
-        .collect()
+    listed.chain(advertised.filter(|url| !url.is_default_peer_url())).cloned().collect()
 }
 
 /// Whether `node` has the host and the port of one of `urls`.

@@ -147,8 +147,6 @@ impl Demo {
         command.arg(format!("--quorate-redis-urls=redis://127.0.0.1:{redis}"));
         command.arg(format!("--quorate-zookeeper-urls=zookeeper://127.0.0.1:{zookeeper}"));
         command.arg(format!("--quorate-dynamodb-urls=http://127.0.0.1:{dynamodb}"));
-        // There are no users, so keep out the web pages that a browser on this machine shows.
-        command.args(["--cors=none", "--host-whitelist=localhost,127.0.0.1"]);
         // The samples write every second, so the history needs a limit.
         command.arg("--auto-compaction-retention=1h");
         // With the default size, the members would preallocate 384 MiB of the temporary directory.

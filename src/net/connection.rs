@@ -112,10 +112,7 @@ impl Services {
             api,
             console,
             pages,
-            access: AccessControl {
-                origins: config.cors.as_deref().map(Arc::from),
-                hosts: config.host_whitelist.as_deref().map(Arc::from),
-            },
+            access: AccessControl::new(config, member),
             redis: Arc::new(redis),
             zookeeper,
             dynamodb: Arc::new(DynamoDbApi::new(config, member, worker)),

@@ -13,7 +13,7 @@ use hyper_util::server::conn::auto;
 use hyper_util::service::TowerToHyperService;
 use quorate_base::limits;
 use quorate_base::tls::{DetachedSocket, Socket};
-use quorate_member::{CANDIDACY_PATH, Member};
+use quorate_member::{CANDIDACY_PATH, Member, PEER_PORT_PATH};
 use quorate_proto::quorate::peer::peer_server::PeerServer;
 use quorate_raft::peers::{CoalescingStream, Peers, ReturnAddress};
 use quorate_raft::{MeteredService, PeerService, Timeouts};
@@ -36,7 +36,7 @@ const FRAME_BYTES_MAX: u32 = 64 * 1024;
 pub(crate) type MemberCell = Arc<OnceLock<Arc<Member>>>;
 
 /// Serves the peer ports on the current runtime, which runs on the raft thread: RPCs of other members, the pages
-/// `/members`, `/version` and `/candidacy`, and the report for the consoles of other members.
+/// of `api::http::peers`, and the report for the consoles of other members.
 pub(crate) fn serve(
     listeners: Vec<Listener>,
     tls_acceptor: Option<&Arc<TlsAcceptor>>,
@@ -92,7 +92,9 @@ async fn serve_peer(
                 .right_future()
                 .right_future();
         }
-        if report::serves(request.uri().path()) {
+        // Members use HTTP/2. Browsers do so only with TLS, where a page cannot pose as the member's own.
+        let is_http_2 = request.version() == Version::HTTP_2;
+        if is_http_2 && report::serves(request.uri().path()) {
             let cell = Arc::clone(&cell);
             let report = async move {
                 Ok(report::handle(cell.get(), request.into_parts().0).await.map(Either::Right))
@@ -107,7 +109,7 @@ async fn serve_peer(
             };
             return page.boxed().left_future().right_future();
         }
-        if request.version() == Version::HTTP_2 {
+        if is_http_2 && request.uri().path() != PEER_PORT_PATH {
             request.extensions_mut().insert(address);
             let response = rpcs.call(request);
             return response.map_ok(|response| response.map(Either::Left)).left_future();

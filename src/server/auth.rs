@@ -1,10 +1,19 @@
-//! Translates the flags for authentication to options, and reads the key files that they name.
+//! What authentication needs from the server: options with the keys that the flags name, and a peer port that is no way
+//! around a login.
 
 use std::path::{Path, PathBuf};
+use std::process::ExitCode;
 use std::sync::Arc;
+use std::time::Duration;
 
-use quorate_base::config::{AuthFlags, AuthToken};
-use quorate_member::{AuthOptions, Jwt, JwtError, JwtOptions, TokenKind};
+use quorate_base::config::{AuthFlags, AuthToken, Config};
+use quorate_member::{AuthOptions, Jwt, JwtError, JwtOptions, Member, TokenKind};
+
+use super::ExitReason;
+use crate::bootstrap::Exposed;
+
+/// The interval at which a member with an open peer port checks whether authentication is enabled.
+const AUTH_POLL: Duration = Duration::from_millis(100);
 
 /// Why the keys for JWTs cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -43,4 +52,18 @@ pub(super) fn options(flags: &AuthFlags) -> Result<AuthOptions, AuthSetupError> 
 
 fn read(path: &Path) -> Result<Vec<u8>, AuthSetupError> {
     std::fs::read(path).map_err(|source| AuthSetupError::Read { path: path.to_owned(), source })
+}
+
+/// Completes if authentication is enabled while the member's peer port is open. `auth enable` refuses that, but the
+/// member may have joined later, or may have been away.
+pub(super) async fn until_exposed(config: &Config, member: &Member) -> ExitReason {
+    let Some(url) = config.open_peer_url() else { return std::future::pending().await };
+    let is_enabled = || member.access.is_auth_enabled();
+    // Confirm with a linearizable read: a member that catches up may pass a time at which authentication was enabled.
+    let is_current = async || member.reads.read_latency(config.election_timeout).await.is_some();
+    while !(is_enabled() && is_current().await && is_enabled()) {
+        tokio::time::sleep(AUTH_POLL).await;
+    }
+    tracing::error!(error = %Exposed::around_logins(url), "this member exits");
+    ExitReason::Code(ExitCode::FAILURE)
 }

@@ -22,13 +22,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use quorate_base::config::{self, Config};
+use quorate_base::config::{self, Config, Url};
 use quorate_base::data_dir::{self, DataDir};
 use quorate_base::memory::Account;
 use quorate_base::metrics::Metrics;
 use quorate_base::tls::{Tls, TlsError};
 use quorate_dynamodb_server::service::DynamoDbService;
 use quorate_member::{AuditLog, AuditLogError, Member, Worker, WorkerThread};
+use quorate_raft::peers::Peers;
 use quorate_raft::{Problem, TcpConnector, Timeouts};
 use quorate_redis_server::service::{RedisPort, RedisService};
 use quorate_redis_server::{ClientRegistry, disconnect_when_out_of_service};
@@ -47,8 +48,8 @@ use crate::api::waiting::WaitingApi;
 use crate::bootstrap::import::DataImport;
 use crate::bootstrap::open::DiskFiles;
 use crate::bootstrap::{
-    Boot, BootError, InitialMembership, ListedMembers, OpenError, PreparedMember, discovery,
-    import, open, resolve,
+    Boot, BootError, Exposure, InitialMembership, ListedMembers, OpenError, PreparedMember,
+    discovery, import, open, resolve,
 };
 use crate::net::accept::Dispatcher;
 use crate::net::connection::{self, Services};
@@ -227,7 +228,9 @@ impl Server {
             Boot { listed, ..boot(files, membership, connector, workers, Arc::new(on_fatal))? };
         let cell = MemberCell::default();
         let peer_ports = std::mem::take(&mut listeners.peers);
-        let serve = |service: &_, peers: &Arc<_>| {
+        let serve = |service: &_, peers: &Arc<Peers>| {
+            let known = Arc::clone(peers);
+            tls.member_hosts.follow(move || Url::hosts_of(&known.all_urls()));
             peers::serve(peer_ports, tls_acceptor.as_ref(), service, peers, &cell);
         };
         let prepared = tokio::select! {
@@ -303,6 +306,7 @@ async fn serve_member(
         never = waiting::explain_formation(member.node(), &api), if needs_init => match never {},
         reason = Box::pin(repair.until_removed(&member)) => reason,
         other = member.cluster.wait_lost_cluster() => data_lost(&member, other),
+        reason = auth::until_exposed(config, &member) => reason,
         () = repair.until_replaceable(member.node()) => ExitReason::Restart,
         signal = signals.first() => ExitReason::Signal(signal),
         reason = failure(&mut failed) => exit_at_once(&reason),
@@ -327,6 +331,7 @@ fn boot(
     Ok(Boot {
         membership,
         listed: None,
+        exposure: Exposure::of(config),
         known_level: level::LATEST,
         connector,
         metrics: Arc::clone(&files.metrics),

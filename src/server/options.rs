@@ -38,7 +38,8 @@ pub(super) fn advertised_urls(config: &Config) -> Option<Vec<String>> {
     let urls = config.initial_advertise_peer_urls.iter();
     let mut urls: Vec<String> = urls.map(|url| url.as_str().to_owned()).collect();
     urls.sort_unstable();
-    (urls != ["http://localhost:2380"] && !config.is_unlisted()).then_some(urls)
+    let is_default = config.initial_advertise_peer_urls.iter().all(Url::is_default_peer_url);
+    (!is_default && !config.is_unlisted()).then_some(urls)
 }
 
 pub(super) fn member_options(
@@ -51,6 +52,7 @@ pub(super) fn member_options(
         flags: config.shown_flags.clone(),
         client_urls: config.advertise_client_urls.iter().map(|url| url.as_str().into()).collect(),
         preferred_leaders: config.preferred_leaders.clone(),
+        has_open_peer_port: config.open_peer_url().is_some(),
         request_bytes_max: config.max_request_bytes,
         response_bytes_max: quorate_state::range::RESPONSE_BYTES_MAX,
         warning_unary_request_duration: config.warning_unary_request_duration,

@@ -229,7 +229,7 @@ prepare() {
             ;;
         *'<!-- test: no TLS -->'*)
             chapter 'Set up three members with TLS' |
-                sed -E '/TLS_DIR=\/|cert init|scp certs/d; s/QUORATECTL_TLS_DIR=\S*//' | run
+                sed -E 's/TLS_DIR=\/.*/TRUSTED_NETWORK=true/; /cert init|scp certs/d; s/QUORATECTL_TLS_DIR=\S*//' | run
             ;;
         *)
             chapter 'Set up three members with TLS' | run

@@ -84,6 +84,7 @@ pub use writes::Writes;
 pub use writes::limits::HistoryUsage;
 pub use writes::refusals::{Refusals, Remedy};
 
+pub use cluster::peer_port::{PEER_PORT_OPEN, PEER_PORT_PATH};
 pub use cluster::preferred_leader::{CAN_LEAD, CANDIDACY_PATH};
 pub use worker::{Reply, Worker};
 

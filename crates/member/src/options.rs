@@ -18,6 +18,8 @@ pub struct MemberOptions {
     pub client_urls: Vec<String>,
     /// `--quorate-preferred-leaders`: names of members.
     pub preferred_leaders: Vec<String>,
+    /// Whether the peer port admits every host, although `--quorate-trusted-network` is not set.
+    pub has_open_peer_port: bool,
     /// `--max-request-bytes`.
     pub request_bytes_max: usize,
     /// Maximum size of a response message.

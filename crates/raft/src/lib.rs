@@ -104,6 +104,7 @@ pub use peers::{
 pub use quorate_space::{DiskReservation, SMALL_COMMAND_BYTES};
 pub use recovery::Recovery;
 pub use recovery::rejoin::{newest_membership, rejoin_check};
+pub use recovery::tail::visit_unapplied;
 pub use replica::disk_space::DiskSpace;
 pub use replica::lost_writes::SentWrite;
 pub use replica::member_list::{list_members, list_roles};

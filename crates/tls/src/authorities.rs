@@ -43,6 +43,13 @@ impl Purpose {
         Certificate::read(certificate).is_none_or(|read| read.allows(self.oid()))
     }
 
+    /// Whether `certificate`, in DER, names this purpose among its extended key usages. One without any allows all
+    /// purposes, but names none.
+    pub fn is_named_by(self, certificate: &[u8]) -> bool {
+        let purposes = Certificate::read(certificate).and_then(|read| read.purposes);
+        purposes.is_some_and(|all| all.contains(&self.oid()))
+    }
+
     /// The error for a certificate that lacks this purpose. `presented` lists the extended key usages that it does
     /// have.
     fn missing_usage_error(self, presented: impl IntoIterator<Item = Vec<usize>>) -> Error {

@@ -172,7 +172,11 @@ impl Api {
         message: Bytes,
     ) -> Result<Bytes, Status> {
         let change = match method {
-            Method::AuthEnable => Change::Enable(grpc::decode(message)?),
+            Method::AuthEnable => {
+                let request = grpc::decode(message)?;
+                self.check_peer_ports().await?;
+                Change::Enable(request)
+            }
             Method::AuthDisable => Change::Disable(grpc::decode(message)?),
             Method::UserAdd => Change::UserAdd(grpc::decode(message)?),
             Method::UserDelete => Change::UserDelete(grpc::decode(message)?),
@@ -189,6 +193,27 @@ impl Api {
         let response = applied.outcome?;
         let header = self.member.reads.header(applied.revision);
         encode::response(&header, &response, self.response_bytes_max())
+    }
+
+    /// Refuses to enable authentication while a peer port would be a way around it.
+    async fn check_peer_ports(&self) -> Result<(), Status> {
+        if self.member.access.is_auth_enabled() {
+            return Ok(());
+        }
+        // Boxed to keep the future of every call small.
+        let open = Box::pin(self.member.cluster.with_open_peer_port()).await;
+        if open.is_empty() {
+            return Ok(());
+        }
+        let text = format!(
+            "authentication was not enabled: the peer port of {} checks no certificates, so every host that reaches it \
+             could read and change all data without a login. Give the members certificates, as with --quorate-tls-dir. \
+             If only members can reach that port, restart them with --quorate-trusted-network \
+             (ETCD_QUORATE_TRUSTED_NETWORK=true)",
+            open.join(", ")
+        );
+        tracing::warn!("{text}");
+        Err(Status::new(Code::FailedPrecondition, text))
     }
 
     pub(super) async fn user_get(&self, message: Bytes) -> Result<Bytes, Status> {

@@ -1,26 +1,31 @@
 //! Access from web pages: CORS (`--cors`) and the host whitelist (`--host-whitelist`).
 //!
 //! Any web page can make a browser send requests to a member. `--cors` lists the origins whose pages may use the JSON
-//! gateway and read responses. etcd executes requests from other origins too, and only keeps those pages from reading
-//! the responses. That is not enough. Browsers send a plain-text POST without a preflight request, so a page of any
-//! origin could still write.
+//! gateway and read responses; by default there are none. etcd executes requests from other origins too, and only keeps
+//! those pages from reading the responses. That is not enough. Browsers send a plain-text POST without a preflight
+//! request, so a page of any origin could still write.
 //!
 //! A browser presents its client certificate on behalf of any page. So on a connection with a certificate, `*` allows
 //! nothing: every HTTP port refuses other origins unless `--cors` names them. gRPC calls need no check, because browsers
 //! send their content type only after a preflight request, which fails.
 //!
 //! A page can bypass the origin check by making its own host name resolve to a member's address (DNS rebinding), so
-//! that its requests count as same-origin. The browser still sends the page's host name in `Host`, so
-//! `--host-whitelist` stops this attack by listing the valid host names. Over TLS the attack fails anyway, because the
-//! member's certificate does not match the page's host name. Headers and error messages match etcd.
+//! that its requests count as same-origin. The browser still sends that name in `Host`. So a request of a page must
+//! name a host that no other site can have. Browsers send `Origin` with every POST and WebSocket, which covers the
+//! gateway, and every request for the console counts as that of a page. Any other GET looks like that of a program,
+//! because such a page gets no `Sec-Fetch-*` headers. Only `--host-whitelist`, which applies to all requests, keeps it
+//! from reading metrics and health checks. Over TLS the attack fails, because the member's certificate does not match
+//! the page's host name.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use http::uri::Authority;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, header};
-use quorate_base::config::Url;
+use quorate_base::config::{Config, HostWhitelist, Url};
 use quorate_base::tls::Socket;
 use quorate_grpc::{Body, CommonName};
+use quorate_member::Member;
 
 use super::error;
 
@@ -30,6 +35,9 @@ const NAME_IGNORED: &str = "CommonName of client sending a request against gatew
 
 /// The paths of the JSON gateway.
 const GATEWAY: [&str; 2] = ["/v3/", "/v3beta/"];
+
+/// The prefix of the console's paths.
+const CONSOLE: &str = "/console";
 
 /// The header in which a browser says how the requesting page is related to the server, such as `same-origin`.
 const FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
@@ -57,12 +65,14 @@ impl Transport {
 }
 
 /// What `--cors` and `--host-whitelist` allow.
-#[derive(Debug, Clone)]
 pub(crate) struct AccessControl {
     /// Allowed origins; `None` allows any.
-    pub(crate) origins: Option<Arc<[Url]>>,
-    /// Valid host names of the member; `None` allows any.
-    pub(crate) hosts: Option<Arc<[String]>>,
+    origins: Option<Vec<Url>>,
+    whitelist: HostWhitelist,
+    /// The hosts that the settings give this member, the others, and the allowed origins.
+    configured_hosts: Vec<String>,
+    /// Returns the names and hosts of the current members.
+    member_hosts: Box<dyn Fn() -> Vec<String> + Send + Sync>,
 }
 
 /// The CORS headers for the response to an accepted request.
@@ -72,6 +82,33 @@ pub(crate) struct CorsHeaders {
 }
 
 impl AccessControl {
+    pub(crate) fn new(config: &Config, member: &Arc<Member>) -> AccessControl {
+        let member = Arc::clone(member);
+        let member_hosts = move || {
+            let mut hosts = Vec::new();
+            for listed in member.cluster.members() {
+                hosts.extend(Url::hosts_of(listed.client_ur_ls.iter().chain(&listed.peer_ur_ls)));
+                hosts.push(listed.name);
+            }
+            hosts
+        };
+        AccessControl::with_members(config, Box::new(member_hosts))
+    }
+
+    fn with_members(
+        config: &Config,
+        member_hosts: Box<dyn Fn() -> Vec<String> + Send + Sync>,
+    ) -> AccessControl {
+        let urls = config.advertise_client_urls.iter().chain(config.initial_cluster.all_urls());
+        let urls = urls.chain(config.cors.iter().flatten());
+        AccessControl {
+            origins: config.cors.clone(),
+            whitelist: config.host_whitelist.clone(),
+            configured_hosts: urls.map(|url| url.host().to_owned()).collect(),
+            member_hosts,
+        }
+    }
+
     /// Checks that the sender of a request may use the client certificate of its connection. Returns the headers to add
     /// to the response, or the refusal.
     pub(crate) fn check_certificate<B>(
@@ -100,12 +137,8 @@ impl AccessControl {
         is_encrypted: bool,
         needs_auth: bool,
     ) -> Result<CorsHeaders, Box<Response<Body>>> {
-        if let Some(hosts) = self.hosts.as_ref().filter(|_| !is_encrypted) {
-            let host = host(request);
-            if !hosts.iter().any(|known| known == host) {
-                tracing::warn!(host, "refused a request because of --host-whitelist");
-                return Err(Box::new(error(StatusCode::MISDIRECTED_REQUEST, &unknown_host(host))));
-            }
+        if !is_encrypted {
+            self.check_host(request)?;
         }
         // As in etcd, refuse a gateway request whose client certificate names a user. Only gRPC authenticates by
         // certificate, and an error is clearer than running the request without that user's permissions.
@@ -126,6 +159,41 @@ impl AccessControl {
             return Err(Box::new(error(StatusCode::FORBIDDEN, text)));
         }
         Ok(cors)
+    }
+
+    /// Refuses a request without TLS that may be the result of DNS rebinding.
+    fn check_host<B>(&self, request: &Request<B>) -> Result<(), Box<Response<Body>>> {
+        let host = host(request);
+        let text = match &self.whitelist {
+            HostWhitelist::Only(hosts) if !hosts.iter().any(|known| known == host) => {
+                tracing::warn!(host, "refused a request because of --host-whitelist");
+                unknown_host(host)
+            }
+            HostWhitelist::ForPages
+                if is_for_page(request)
+                    && self.allowed_origin(request).is_none()
+                    && !self.is_own_host(host) =>
+            {
+                format!(
+                    "web pages may not reach this member as {host:?}, because another site could have pointed that name \
+                     at it. Use the member's address or advertised host, or add the page's origin to --cors"
+                )
+            }
+            _ => return Ok(()),
+        };
+        Err(Box::new(error(StatusCode::MISDIRECTED_REQUEST, &text)))
+    }
+
+    /// Whether no other site can have a page at `host`. Names without dots, such as `localhost`, are not in the public
+    /// DNS.
+    fn is_own_host(&self, host: &str) -> bool {
+        let is_same = |known: &String| {
+            known.trim_end_matches('.').eq_ignore_ascii_case(host.trim_end_matches('.'))
+        };
+        !host.contains('.')
+            || host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
+            || self.configured_hosts.iter().any(is_same)
+            || (self.member_hosts)().iter().any(is_same)
     }
 
     /// The value of `Access-Control-Allow-Origin` for this request.
@@ -156,10 +224,15 @@ impl CorsHeaders {
     }
 }
 
-/// The refusal of the peer port for a page of another origin. No page has any use for that port, whatever `--cors` says.
+/// The refusal of the peer port for a web page. No page has any use for that port, whatever `--cors` says.
 pub(crate) fn refuse_at_peer_port<B>(request: &Request<B>) -> Option<Response<Body>> {
-    is_cross_origin(request)
+    (request.headers().contains_key(header::ORIGIN) || is_cross_origin(request))
         .then(|| error(StatusCode::FORBIDDEN, "web pages may not use the peer port"))
+}
+
+/// Whether a web page has sent the request, or it is for the console.
+fn is_for_page<B>(request: &Request<B>) -> bool {
+    request.headers().contains_key(header::ORIGIN) || request.uri().path().starts_with(CONSOLE)
 }
 
 /// Whether a tab follows a link, such as one to the console. The page with the link cannot read the response.
@@ -221,6 +294,50 @@ fn unknown_host(host: &str) -> String {
 mod tests {
     use super::*;
 
+    /// The rules of a member with `flags`, in a cluster that also has `m2.db.example`.
+    fn with_flags(flags: &str) -> AccessControl {
+        let no_file = |_: &_| unreachable!("no --config-file");
+        let parsed = Config::from_env(flags.split_whitespace(), [("", ""); 0], no_file).unwrap();
+        AccessControl::with_members(&parsed.config, Box::new(|| vec!["m2.db.example".to_owned()]))
+    }
+
+    /// Regression: a page whose own name resolved to the member could read and write keys.
+    #[test]
+    fn pages_need_a_host_that_no_other_site_can_have() {
+        let advertised = "--advertise-client-urls=http://m1.db.example:2379";
+        for (flags, host, expected) in [
+            ("", "localhost:2379", true),
+            ("", "m1", true),
+            ("", "10.0.0.1:2379", true),
+            ("", "[::ffff:10.0.0.1]", true),
+            ("", "M2.db.example.:2379", true),
+            (advertised, "m1.db.example:1", true),
+            ("--cors=http://proxy.example:80", "proxy.example", true),
+            ("--cors=*", "page.example", true),
+            ("--host-whitelist=*", "page.example", true),
+            ("--host-whitelist=page.example", "page.example", true),
+            ("", "page.example:2379", false),
+            ("", "10.0.0.1.page.example", false),
+            ("", "localhost.page.example", false),
+            (advertised, "m1.db.example.page.example", false),
+            ("--cors=none", "page.example", false),
+            ("--cors=http://proxy.example:80", "page.example", false),
+        ] {
+            let access = with_flags(flags);
+            let is_accepted = |request: http::request::Builder, is_encrypted| {
+                let request = request.header(header::HOST, host).body(()).unwrap();
+                access.check(&request, is_encrypted, false).is_ok()
+            };
+            let put = || Request::post("/v3/kv/put");
+            let from_page = || put().header(header::ORIGIN, format!("http://{host}"));
+            assert_eq!(is_accepted(from_page(), false), expected, "{flags} {host}");
+            let console = Request::get("/console/api/leases");
+            assert_eq!(is_accepted(console, false), expected, "{flags} {host}");
+            assert!(is_accepted(from_page(), true), "the certificate proves the name");
+            assert!(is_accepted(put(), false), "a program may use {host}");
+        }
+    }
+
     #[test]
     fn host_has_no_port() {
         let named = |name: &str| {
@@ -242,9 +359,8 @@ mod tests {
 
     #[test]
     fn only_own_and_named_pages_can_use_a_certificate() {
-        let named = Arc::from([Url::parse("https://a.example:443").unwrap()]);
-        let named = AccessControl { origins: Some(named), hosts: None };
-        let any = AccessControl { origins: None, hosts: None };
+        let named = with_flags("--cors=https://a.example:443");
+        let any = with_flags("--cors=*");
         for (access, method, fields, expected) in [
             (&any, "POST", "", true),
             (&any, "POST", "origin=https://own.example:2379", true),
@@ -274,12 +390,10 @@ mod tests {
     /// write.
     #[test]
     fn other_origins_cannot_use_the_gateway() {
-        let origins = ["http://a.example:8080", "https://b.example:443"].map(Url::parse);
-        let listed = AccessControl {
-            origins: Some(origins.into_iter().map(Result::unwrap).collect()),
-            hosts: None,
-        };
-        let all = AccessControl { origins: None, hosts: None };
+        let listed = with_flags(
+            "--cors=http://a.example:8080,https://b.example:443 --advertise-client-urls=http://own.example:2379",
+        );
+        let all = with_flags("--cors=*");
         let is_accepted = |access: &AccessControl, path: &str, fields: &[(&str, &str)]| {
             let mut request = Request::post(path).header(header::HOST, "own.example:2379");
             for (name, value) in fields {
@@ -300,6 +414,7 @@ mod tests {
             assert!(is_accepted(&all, put, &[("origin", origin)]), "{origin}");
         }
         let other = ("origin", "http://other.example");
+        assert!(!is_accepted(&with_flags("--host-whitelist=*"), put, &[other]));
         assert!(!is_accepted(&listed, "/v3beta/kv/put", &[other]));
         assert!(is_accepted(&listed, "/health", &[other]));
         assert!(is_accepted(&listed, put, &[]), "no browser");

@@ -1,12 +1,12 @@
 //! The pages of the peer port: `/members` and `/version`, as in etcd.
 //!
 //! Tools that know only the URLs of `--initial-cluster` use them to list the members. The leader also asks preferred
-//! members here whether they can take over.
+//! members here whether they can take over, and `auth enable` asks all members whether this port is open.
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode};
 use quorate_grpc::Body;
-use quorate_member::{CAN_LEAD, Member};
+use quorate_member::{CAN_LEAD, Member, PEER_PORT_OPEN, PEER_PORT_PATH};
 use serde::Serialize;
 use tonic::metadata::MetadataMap;
 
@@ -28,13 +28,17 @@ struct MemberJson {
     client_urls: Vec<String>,
 }
 
-/// Handles an HTTP/1 request to the peer port. `member` is `None` while it starts.
+/// Handles a request for a page of the peer port. `member` is `None` while it starts.
 pub(crate) fn handle<B>(member: Option<&Member>, request: &Request<B>) -> Response<Body> {
     match (request.uri().path(), member) {
         ("/members" | "/version", _) if request.method() != Method::GET => not_allowed(),
         ("/version", _) => with(StatusCode::OK, "application/json", version()),
         ("/members", Some(member)) => members(member),
-        ("/members", None) => {
+        (PEER_PORT_PATH, Some(member)) => {
+            let is_open = member.options().has_open_peer_port;
+            with(StatusCode::OK, TEXT, if is_open { PEER_PORT_OPEN } else { "protected\n" })
+        }
+        ("/members" | PEER_PORT_PATH, None) => {
             error(StatusCode::SERVICE_UNAVAILABLE, "the member is starting; ask again in a moment")
         }
         _ => not_found(),

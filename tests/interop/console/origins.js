@@ -1,9 +1,9 @@
 // Tests what a page of another origin can do to a member through a browser. test.sh starts these members:
 //
-//   SECURE_URL   client certificates, and the default of --cors; also METRICS_URL and TABLES_URL
+//   SECURE_URL   client certificates, and --cors=*; also METRICS_URL and TABLES_URL
 //   NAMED_URL    client certificates, and --cors names the page at localhost
-//   OPEN_URL     no TLS, and the default of --cors
-//   CLOSED_URL   no TLS, --cors=none and --host-whitelist
+//   OPEN_URL     no TLS, and --cors=*
+//   CLOSED_URL   no TLS, and no flags
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { once } from "node:events";
@@ -17,6 +17,9 @@ const CLIENT = `${CERTS}/root`;
 const PAGE = `http://localhost:${PAGE_PORT}`;
 /** Differs from the members only in its port, and perhaps its scheme. */
 const NEIGHBOUR = `http://127.0.0.1:${PAGE_PORT}`;
+
+/** The browser resolves this name to 127.0.0.1. */
+const REBOUND_HOST = "page.example";
 
 const ctl = (url, ...words) =>
   execFileSync(QUORATECTL, [`--endpoints=${url}`, `--tls-dir=${CLIENT}`, "--command-timeout=60s", ...words], {
@@ -90,8 +93,15 @@ async function otherPaths(page) {
 
 /** After DNS rebinding, a page reaches the member under the page's own host name. */
 async function otherHostName(page) {
-  const response = await page.goto(`${CLOSED_URL.replace("127.0.0.1", "localhost")}/console/`);
-  assert.equal(response.status(), 421);
+  const rebound = CLOSED_URL.replace("127.0.0.1", REBOUND_HOST);
+  assert.equal((await page.goto(`${rebound}/console/`)).status(), 421);
+  // This stands for the page that the other site has served before it changed its address.
+  await page.goto(`${rebound}/version`);
+  assert.deepEqual(await page.evaluate(writeAndRead, rebound), [false, false, false]);
+  assert.equal(await page.evaluate(async () => (await fetch("/console/api/leases")).status), 421);
+  await Promise.all([page.waitForURL(`${rebound}/v3/kv/put`), page.evaluate(submitForm, rebound)]);
+  assert.equal(ctl(CLOSED_URL, "get", "", "--prefix"), "");
+  assert.equal((await page.goto(`${CLOSED_URL.replace("127.0.0.1", "localhost")}/console/`)).status(), 200);
 }
 
 async function linkToConsole(page) {
@@ -117,7 +127,8 @@ function launchWithCertificate() {
   run("pk12util", ...store, "-i", "tls.p12", "-W", "p");
   const exceptions = { auto_select_certificate: { "https://127.0.0.1:*,*": { setting: { filters: [{}] } } } };
   writeFileSync(`${home}/profile/Default/Preferences`, JSON.stringify({ profile: { content_settings: { exceptions } } }));
-  return chromium.launchPersistentContext(`${home}/profile`, { ...BROWSER, env: { ...process.env, HOME: home } });
+  const args = BROWSER.args.map((flag) => flag.replace("MAP *", `MAP ${REBOUND_HOST} 127.0.0.1, MAP *`));
+  return chromium.launchPersistentContext(`${home}/profile`, { ...BROWSER, args, env: { ...process.env, HOME: home } });
 }
 
 const server = createServer((_, response) => response.setHeader("content-type", "text/html").end("<p>Another page"));

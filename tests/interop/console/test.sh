@@ -47,19 +47,19 @@ export CERTS=$scratch/certs
 mapfile -t more_ports < <(free_ports 3)
 export PAGE_PORT=${more_ports[0]} METRICS_URL=https://127.0.0.1:${more_ports[1]} TABLES_URL=https://127.0.0.1:${more_ports[2]}
 scheme=https start_members "$programs/quorate" "$scratch/secure" 1 --quorate-tls-dir="$CERTS/m" \
-    --client-cert-auth=false --trusted-ca-file="$CERTS/ca.crt" \
+    --cors='*' --client-cert-auth=false --trusted-ca-file="$CERTS/ca.crt" \
     --listen-metrics-urls="$METRICS_URL" --quorate-dynamodb-urls="$TABLES_URL"
 export SECURE_URL=$endpoints
 scheme=https start_members "$programs/quorate" "$scratch/named" 1 --quorate-tls-dir="$CERTS/m" \
     --cors="http://localhost:$PAGE_PORT"
 export NAMED_URL=$endpoints
-start_members "$programs/quorate" "$scratch/open" 1
+start_members "$programs/quorate" "$scratch/open" 1 --cors='*'
 export OPEN_URL=$endpoints
-start_members "$programs/quorate" "$scratch/closed" 1 --cors=none --host-whitelist=127.0.0.1
+start_members "$programs/quorate" "$scratch/closed" 1
 CLOSED_URL=$endpoints QUORATECTL=$programs/quoratectl node "$cache/origins.js"
 stop_members
 
-redis=yes zookeeper=yes dynamodb=yes start_members "$programs/quorate" "$scratch" 3 --bcrypt-cost=4 --cors=none
+redis=yes zookeeper=yes dynamodb=yes start_members "$programs/quorate" "$scratch" 3 --bcrypt-cost=4
 QUORATECTL=$programs/quoratectl ENDPOINTS=$endpoints MEMBER_PIDS=${member_pids[*]} REDIS_URLS=${redis_urls[*]} \
     ZOOKEEPER_ADDRESSES=${zookeeper_addresses[*]} DYNAMODB_URLS=${dynamodb_urls[*]} node "$cache/browser.js"
 echo 'interop console: passed'

@@ -4,6 +4,7 @@ pub(crate) mod alone;
 mod dialing;
 mod discovery;
 mod divergence;
+mod exposure;
 mod failover;
 mod faults;
 pub(crate) mod formations;

@@ -161,7 +161,9 @@ async fn survivor_checks_permissions() {
     let flags = authority.flags("--cert-file=@server.crt --key-file=@server.key --trusted-ca-file=@ca.pem --client-cert-auth=true");
     let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
     let mut all = ["a", "b"].map(MemberAddresses::free);
-    all[0].client_url = all[0].client_url.replace("http:", "https:");
+    for own in &mut all {
+        own.client_url = own.client_url.replace("http:", "https:");
+    }
     let mut members =
         all.each_ref().map(|own| Server::spawn(&program_under_test(), own, &all, &flags));
     members[0].until_ready().await;

@@ -230,7 +230,6 @@ fn a_tls_directory_secures_members_and_clients() {
     for port in [endpoint, &all[0].peer_url] {
         assert_refused(port, &format!("--tls-dir={certs}"), "client certificate");
     }
-    assert_eq!(servers[0].line("any web page"), None);
 }
 
 #[test]
@@ -250,5 +249,4 @@ fn other_flags_take_precedence_over_a_tls_directory() {
 
     let servers = start(&[addresses("b")], &[dir, "--client-cert-auth=false".to_owned()]);
     ctl(servers[0].endpoint(), &format!("get k --tls-dir={own}"));
-    assert!(servers[0].line("any web page").is_some());
 }

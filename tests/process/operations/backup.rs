@@ -293,7 +293,8 @@ async fn restored_url_that_contradicts_tls_is_refused() {
     for (name, restored, started) in [("1", &plain, &secure), ("2", &secure, &plain)] {
         let data_dir = scratch.path().join(name);
         restore(&file, &restored[0], restored, &data_dir, &[]);
-        let alone = Launch::alone(&program_under_test(), &data_dir, &["--peer-auto-tls"]);
+        let flags: &[&str] = if name == "1" { &["--peer-auto-tls"] } else { &[] };
+        let alone = Launch::alone(&program_under_test(), &data_dir, flags);
         let (addresses, all) = (started[0].clone(), started.clone());
         let mut member = Server::launch(Launch { addresses, all, ..alone });
         assert_eq!(member.until_exit(DEADLINE).await.code(), Some(1));

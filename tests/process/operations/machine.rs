@@ -136,7 +136,8 @@ async fn request_to_continue_alone_does_not_wait_for_a_later_start() {
     let request = machine.path("data/member/CONTINUE_ALONE");
 
     machine.json("member continue-alone");
-    let mut failing = machine.launch(&all[0], &all, &["--quorate-tls-dir=missing"]);
+    let mut failing =
+        machine.launch(&all[0], &all, &["--auth-token=jwt,priv-key=missing,sign-method=RS256"]);
     assert!(!failing.until_exit(DEADLINE).await.success());
     assert!(!request.exists());
 

@@ -85,7 +85,7 @@ fn field<'a>(head: &'a str, name: &str) -> &'a str {
 /// expected values were recorded from etcd 3.7.1 with `curl -i`.
 #[tokio::test]
 async fn pages_accept_the_same_methods_as_etcd() {
-    let server = Server::start_alone(&program_under_test());
+    let server = Server::start_alone_with(&program_under_test(), &["--cors=*"]);
     let text = "text/plain; charset=utf-8";
     let json = "application/json";
     let refused = ("405", text, "GET", "nosniff");

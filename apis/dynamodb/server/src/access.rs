@@ -1,8 +1,7 @@
 //! Access rules for unsigned requests and for web pages.
 //!
 //! If authentication is enabled, each request needs a valid signature. A web page can sign requests only if the user
-//! gives it a secret key. So, as at AWS, pages of any origin can use the API, unless `--cors` lists the allowed
-//! origins.
+//! gives it a secret key. So `--cors=*` then lets pages of any origin use the API, as at AWS.
 //!
 //! If authentication is disabled, protected mode refuses clients on other machines. That does not stop web pages. A
 //! browser on this machine sends requests on behalf of any page that it shows, including pages whose host name resolves
@@ -23,7 +22,7 @@ const MAX_AGE_SECONDS: u32 = 172_800;
 
 /// The rules for clients without a signature, and for web pages.
 pub(super) struct AccessRules {
-    /// `--cors`; `None` if it was not set.
+    /// `--cors`; `None` for `*`.
     origins: Option<Arc<[Url]>>,
     /// `--quorate-dynamodb-protected-mode`.
     is_protected: bool,
@@ -124,7 +123,7 @@ mod tests {
             rules(Some(Arc::from([Url::parse("https://page.example:443").unwrap()])), true);
         assert!(secure.check(&head(near, Some("https://page.example")), false).is_ok());
         assert!(secure.check(&head(near, Some("http://page.example")), false).is_err());
-        // With authentication, any origin is allowed, because signatures protect the tables.
+        // With authentication, `*` allows any origin, because signatures protect the tables.
         let any = Ok(Some(HeaderValue::from_static("*")));
         assert_eq!(closed.check(&head(far, Some(page)), true), any);
         assert_eq!(open.check(&head(far, Some("http://other.example")), true), Ok(None));

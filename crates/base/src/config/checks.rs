@@ -42,16 +42,11 @@ impl Config {
         let clients = [&self.listen_client_urls[..], &self.listen_client_http_urls[..]].concat();
         let listen = [&self.listen_peer_urls, &clients, &self.listen_metrics_urls];
         self.tls.check_urls(listen.map(|urls| &urls[..]), warnings)?;
-        let apis = [
-            &self.redis.listen_urls,
-            &self.redis.sentinel_urls,
-            &self.zookeeper.listen_urls,
-            &self.dynamodb.listen_urls,
-        ];
-        let secure = apis.into_iter().flatten().find(|url| url.is_secure());
+        let secure = self.api_urls().find(|url| url.is_secure());
         if let Some(url) = secure.filter(|_| !self.tls.clients.has_certificate()) {
             return Err(ConfigError::NoCertificate(url.clone()));
         }
+        self.check_ports()?;
         self.tls.drop_insecure_suites(warnings)?;
         self.check_clock()?;
         let bounds = [

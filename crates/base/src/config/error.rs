@@ -44,6 +44,13 @@ pub enum ConfigError {
         "client TLS key/cert (--cert-file, --key-file) must be provided for metrics secure url"
     )]
     NoMetricsCertificate,
+    #[error(
+        "--{flag} would be ignored, because --{listen} has no https:// URL: {urls}. Set a certificate and use https://, \
+         also in the advertised URLs. To serve without TLS, remove the flag, or --quorate-tls-dir if that sets it"
+    )]
+    IgnoredCertificate { flag: String, listen: &'static str, urls: String },
+    #[error(transparent)]
+    OpenPeerPort(#[from] OpenPeerPort),
     #[error("KeyFile and CertFile must both be present[key: {key}, cert: {certificate}]")]
     IncompleteKeyPair { certificate: String, key: String },
     #[error(
@@ -232,6 +239,21 @@ impl ConfigError {
         let reason = release::error_text(error);
         ConfigError::File { action, path: path.display().to_string(), reason }
     }
+}
+
+/// A peer port that admits every host, although the member appears to be protected.
+#[derive(Debug, Clone, PartialEq, Eq, Error)]
+#[error(
+    "{reason}, but the peer port {url} checks no certificates, so every host that reaches it could read and change all \
+     data. Give it an https:// URL and certificates, with --quorate-tls-dir or with --peer-cert-file, --peer-key-file \
+     and --peer-trusted-ca-file. If only members can reach it, set --quorate-trusted-network \
+     (ETCD_QUORATE_TRUSTED_NETWORK=true)"
+)]
+pub struct OpenPeerPort {
+    /// The listen URL.
+    pub url: Url,
+    /// Why the port has to be protected.
+    pub reason: &'static str,
 }
 
 /// How the process exits: prints both texts, then exits with the code.

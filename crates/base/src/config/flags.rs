@@ -35,6 +35,8 @@ const SECRET_FLAGS: [&str; 4] = [
 #[derive(Debug, Default)]
 pub(super) struct Values {
     given: BTreeMap<&'static str, Value>,
+    /// The flags in `given` that a package or another flag has set, and not the user.
+    derived: BTreeSet<&'static str>,
     warnings: Vec<String>,
     is_from_file: bool,
 }
@@ -120,7 +122,7 @@ impl Values {
         let given = settings.given.into_iter().map(|(flag, value)| (flag.name, value)).collect();
         let warning = |name| format!("unrecognized setting {name} in the configuration file");
         let warnings = settings.unknown.into_iter().map(warning).collect();
-        Ok(Self { given, warnings, is_from_file: true })
+        Ok(Self { given, warnings, is_from_file: true, ..Self::default() })
     }
 
     /// Whether the values are from a configuration file.
@@ -175,6 +177,7 @@ impl Values {
             packaged.given.retain(|name, _| !name.ends_with("-urls"));
         }
         if packaged.given.keys().all(|name| !self.given.contains_key(name)) {
+            self.derived.extend(packaged.given.keys());
             self.given.extend(packaged.given);
         }
         Ok(())
@@ -208,19 +211,34 @@ impl Values {
         }
     }
 
-    /// Sets a flag to a value that follows from `--quorate-members`.
+    /// Sets a flag to a value that follows from `--quorate-members` or from the certificates.
     pub(super) fn set(&mut self, name: &str, text: &str) -> Result<(), ConfigError> {
         let flag = known(name);
         let value = values::parse(flag.kind, text);
         let value = value.map_err(|error| ConfigError::Members(format!("--{name}: {error}")))?;
         self.given.insert(flag.name, value);
+        self.derived.insert(flag.name);
         Ok(())
     }
 
-    /// Like [`Values::set`], unless the flag is set already. An empty value counts as unset.
+    /// Like [`Values::set`], unless the flag is set already.
     pub(super) fn set_default(&mut self, name: &str, text: &str) -> Result<(), ConfigError> {
-        let is_set = self.given.get(name).is_some_and(|value| !value.to_string().is_empty());
-        if is_set { Ok(()) } else { self.set(name, text) }
+        if self.is_set(name) { Ok(()) } else { self.set(name, text) }
+    }
+
+    /// Whether the flag has a value that is not empty.
+    fn is_set(&self, name: &str) -> bool {
+        self.given.get(name).is_some_and(|value| !value.to_string().is_empty())
+    }
+
+    /// Whether the user has set the flag to a value that is not empty.
+    pub(super) fn is_explicit(&self, name: &str) -> bool {
+        self.is_set(name) && !self.derived.contains(name)
+    }
+
+    /// Whether the member has a certificate for clients, or with the `prefix` `peer-` for other members.
+    pub(super) fn has_certificate(&self, prefix: &str) -> bool {
+        self.is_set(&format!("{prefix}cert-file")) || self.bool(&format!("{prefix}auto-tls"))
     }
 
     pub(super) fn warn(&mut self, warning: String) {
@@ -234,7 +252,7 @@ impl Values {
     ) -> Result<(), ConfigError> {
         let protection = Protection {
             of_clients: self.bool("client-cert-auth"),
-            of_members: !self.text("peer-cert-file").is_empty() || self.bool("peer-auto-tls"),
+            of_members: self.has_certificate("peer-"),
             has_client_crl: !self.text("client-crl-file").is_empty(),
             has_peer_crl: !self.text("peer-crl-file").is_empty(),
             needs_tls_1_3: self.text("tls-min-version") == "TLS1.3",

@@ -93,11 +93,10 @@ struct Port {
 }
 
 impl Port {
-    /// Makes the member listen on all addresses, unless `flag` is set. Returns the port that other machines use.
-    fn listen(values: &mut Values, flag: &'static str, default: Port) -> Result<Port, ConfigError> {
-        values.set_default(flag, &default.url("0.0.0.0"))?;
-        let reachable = most_reachable(values.urls(flag));
-        Ok(reachable.map_or(default, |url| Port { is_secure: url.is_secure(), number: url.port() }))
+    /// The port that other machines use: that of the listen URLs in `flag`, or else `default`.
+    fn of(values: &Values, flag: &str, default: Port) -> Port {
+        let reachable = most_reachable(values.urls(flag)).filter(|_| values.is_explicit(flag));
+        reachable.map_or(default, |url| Port { is_secure: url.is_secure(), number: url.port() })
     }
 
     fn url(self, host: &str) -> String {
@@ -109,11 +108,7 @@ impl Port {
 /// The one of the listen `urls` that other machines should use: not on loopback, and with TLS, if there is a choice.
 fn most_reachable(urls: Vec<Url>) -> Option<Url> {
     let tcp = urls.into_iter().filter(|url| matches!(url.scheme(), Scheme::Http | Scheme::Https));
-    tcp.min_by_key(|url| (is_loopback(url), !url.is_secure()))
-}
-
-fn is_loopback(url: &Url) -> bool {
-    url.host() == "localhost" || url.host().parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
+    tcp.min_by_key(|url| (url.is_local(), !url.is_secure()))
 }
 
 /// Sets the flags that `--quorate-members` stands for, unless they are set already. `None` without that flag.
@@ -126,11 +121,10 @@ pub(super) fn fill(
         return Ok(None);
     }
     let hosts = hosts::parse_list(&text).map_err(ConfigError::Members)?;
-    let has_tls = |file, auto| !values.text(file).is_empty() || values.bool(auto);
-    let clients = Port { is_secure: has_tls("cert-file", "auto-tls"), number: CLIENT_PORT };
-    let peers = Port { is_secure: has_tls("peer-cert-file", "peer-auto-tls"), number: PEER_PORT };
-    let clients = Port::listen(values, "listen-client-urls", clients)?;
-    let peers = Port::listen(values, "listen-peer-urls", peers)?;
+    let clients = Port { is_secure: values.has_certificate(""), number: CLIENT_PORT };
+    let clients = Port::of(values, "listen-client-urls", clients);
+    let peers = Port { is_secure: values.has_certificate("peer-"), number: PEER_PORT };
+    let peers = Port::of(values, "listen-peer-urls", peers);
     let listened = most_reachable(values.urls("listen-peer-urls"));
     let listen_address = listened.and_then(|url| url.host().parse::<IpAddr>().ok());
     let listen_address = listen_address.filter(|address| !address.is_unspecified());
@@ -143,11 +137,14 @@ pub(super) fn fill(
         values.set_default("data-dir", "default.etcd")?;
     }
     values.set_default("name", &own)?;
+    // No other machine can be a member if this one is listed under a loopback address.
+    let peer_address = if url::is_loopback(&own) { &own } else { "0.0.0.0" };
+    values.set_default("listen-client-urls", &clients.url("0.0.0.0"))?;
+    values.set_default("listen-peer-urls", &peers.url(peer_address))?;
     values.set_default("advertise-client-urls", &clients.url(&own))?;
     values.set_default("initial-advertise-peer-urls", &peers.url(&own))?;
     values.set_default("quorate-self-repair", "true")?;
     advertise_zookeeper(values, &own)?;
-    warn_of_open_ports(values);
 
     let other_lists = ["initial-cluster", "discovery-srv", "discovery-endpoints"];
     if other_lists.iter().all(|flag| values.text(flag).is_empty()) {
@@ -194,26 +191,12 @@ fn unlisted_host(machine: &dyn Machine, listen_address: Option<IpAddr>) -> Strin
 fn advertise_zookeeper(values: &mut Values, host: &str) -> Result<(), ConfigError> {
     // Invalid URLs are reported later.
     let urls = url::list_with(&values.text("quorate-zookeeper-urls"), "zookeeper", "zookeepers");
-    let Some(url) = most_reachable(urls.unwrap_or_default()).filter(|url| !is_loopback(url)) else {
+    let Some(url) = most_reachable(urls.unwrap_or_default()).filter(|url| !url.is_local()) else {
         return Ok(());
     };
     let scheme = if url.is_secure() { "zookeepers" } else { "zookeeper" };
     let advertised = format!("{scheme}://{}", hosts::with_port(host, url.port()));
     values.set_default("quorate-zookeeper-advertise-url", &advertised)
-}
-
-fn warn_of_open_ports(values: &mut Values) {
-    let urls =
-        ["listen-client-urls", "listen-peer-urls"].into_iter().flat_map(|flag| values.urls(flag));
-    let open = urls.filter(|url| url.scheme() == Scheme::Http && url.host() != "localhost");
-    let open = Vec::from_iter(open.filter(|url| url.host() != "127.0.0.1"));
-    if !open.is_empty() {
-        values.warn(format!(
-            "these ports are open without TLS, so any program that reaches them can read and change all data: {}. \
-             Set --quorate-tls-dir, unless you trust the network",
-            url::joined(&open)
-        ));
-    }
 }
 
 #[cfg(test)]
@@ -241,7 +224,8 @@ mod tests {
     fn parse(host_name: &'static str, flags: &str) -> Parsed {
         let no_file = |_: &std::path::Path| unreachable!("no file is named");
         let image = [("QUORATE_DEFAULT_FLAGS", "--advertise-client-urls=http://localhost:2379")];
-        Config::for_machine(&Named(host_name), flags.split(' '), image, no_file).unwrap()
+        let flags = flags.split(' ').chain(["--quorate-trusted-network"]);
+        Config::for_machine(&Named(host_name), flags, image, no_file).unwrap()
     }
 
     #[test]
@@ -282,14 +266,10 @@ mod tests {
     fn explicit_settings_win() {
         let flags = "--quorate-members=m1,m2 --name=first --quorate-self-repair=false \
                      --listen-client-urls=http://127.0.0.1:1,http://0.0.0.0:2 --listen-peer-urls=http://0.0.0.0:3";
-        let Parsed { config, warnings, .. } = parse("m1", flags);
+        let config = parse("m1", flags).config;
         assert_eq!(config.initial_cluster.to_string(), "first=http://m1:3,m2=http://m2:3");
         assert_eq!(url::joined(&config.advertise_client_urls), "http://m1:2");
         assert!(!config.self_repair && config.data_dir.ends_with("first.etcd"));
-        assert!(
-            warnings[0].contains("open without TLS")
-                && warnings[0].contains("0.0.0.0:2,http://0.0.0.0:3")
-        );
         let config =
             parse("m9", "--quorate-members=m1,m2 --initial-cluster=m9=http://m9:2380").config;
         assert_eq!(config.initial_cluster.to_string(), "m9=http://m9:2380");

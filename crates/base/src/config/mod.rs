@@ -28,6 +28,7 @@
 //! | `url`, `cluster`, `advertised_urls` | URLs; `--initial-cluster`, and its comparison with the advertised URLs |
 //! | `members`, `discovery` | the alternatives to `--initial-cluster` |
 //! | `tls`, `auth`, `apis/`, `log`, `maintenance` | groups of related flags |
+//! | `default_urls`, `ports` | keep the ports as protected as the settings suggest |
 //! | `error`, `help` | errors; the output of `--help` and `--version` |
 
 mod advertised_urls;
@@ -35,6 +36,7 @@ mod apis;
 mod auth;
 mod checks;
 mod cluster;
+mod default_urls;
 mod discovery;
 mod error;
 mod feature_gates;
@@ -43,6 +45,7 @@ mod help;
 mod log;
 mod maintenance;
 mod members;
+mod ports;
 mod skip_entry;
 mod syntax;
 mod table;
@@ -59,8 +62,9 @@ pub use apis::dynamodb::DynamoDbFlags;
 pub use apis::zookeeper::{ZooKeeperFlags, ZooKeeperSettings};
 pub use auth::{AuthFlags, AuthToken};
 pub use cluster::{InitialCluster, InitialMember};
+pub use default_urls::PlainByDefault;
 pub use discovery::{Discovery, DiscoveryCluster};
-pub use error::{ConfigError, ConfigExit};
+pub use error::{ConfigError, ConfigExit, OpenPeerPort};
 pub use members::{HostList, Machine, ThisMachine};
 pub use skip_entry::SkipEntry;
 pub use tls::{KeyPair, TlsInfo, TlsSettings, TlsVersion};
@@ -115,8 +119,8 @@ pub struct Config {
     pub tls: TlsSettings,
     /// `--cors`: the allowed origins of browser requests; `None` means any.
     pub cors: Option<Vec<Url>>,
-    /// `--host-whitelist`: the allowed host names in HTTP requests without TLS; `None` means any.
-    pub host_whitelist: Option<Vec<String>>,
+    /// `--host-whitelist`.
+    pub host_whitelist: HostWhitelist,
     /// `--initial-advertise-peer-urls`: the URLs at which other members reach this member. They determine its id.
     pub initial_advertise_peer_urls: Vec<Url>,
     /// `--initial-cluster`, by default this member alone.
@@ -226,6 +230,17 @@ impl ClusterState {
     }
 }
 
+/// `--host-whitelist`: the host names that HTTP requests without TLS may have.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum HostWhitelist {
+    /// The flag is not set: web pages must use a name that no other site can have, and programs may use any.
+    ForPages,
+    /// Any name.
+    Any,
+    /// Only these names, for programs too.
+    Only(Vec<String>),
+}
+
 /// A valid configuration and its warnings.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Parsed {
@@ -307,6 +322,7 @@ impl Config {
             })?;
         }
         let members = members::fill(&mut values, machine)?;
+        default_urls::follow_certificates(&mut values)?;
         values.check_support()?;
         let mut config = Self::from_values(&values, members)?;
         let mut warnings = values.into_warnings();
@@ -322,6 +338,12 @@ impl Config {
     /// Whether `--quorate-members` lacks this machine, so that the member's name and URLs are only a guess.
     pub fn is_unlisted(&self) -> bool {
         self.members.as_ref().is_some_and(|list| list.lacks_machine)
+    }
+
+    /// The hosts that the settings give this member and the others.
+    pub fn member_hosts(&self) -> Vec<String> {
+        let urls = self.initial_cluster.all_urls().filter(|url| !url.is_default_peer_url());
+        urls.map(|url| url.host().to_owned()).collect()
     }
 
     /// Whether this member may have to connect to others over TLS, according to its flags.
@@ -420,10 +442,15 @@ fn cors(values: &Values) -> Result<Option<Vec<Url>>, ConfigError> {
 }
 
 /// As in etcd, `*` anywhere in the list means any host name.
-fn host_whitelist(values: &Values) -> Option<Vec<String>> {
-    let text = values.text("host-whitelist");
-    let names: Vec<String> = text.split(',').map(|name| name.trim().to_owned()).collect();
-    names.iter().all(|name| name != "*").then_some(names)
+fn host_whitelist(values: &Values) -> HostWhitelist {
+    let names = names(&values.text("host-whitelist"));
+    if names.is_empty() {
+        HostWhitelist::ForPages
+    } else if names.iter().any(|name| name == "*") {
+        HostWhitelist::Any
+    } else {
+        HostWhitelist::Only(names)
+    }
 }
 
 /// The initial members, by default only this one.

@@ -1,7 +1,7 @@
 //! All flags that etcd has or had, and Quorate's own: name, type, default, support and help text.
 //!
 //! To support a flag, change its entry to `Works`, add a field to `Config` and read the value there. Names, types
-//! and defaults are those of etcd 3.7.1.
+//! and defaults are those of etcd 3.7.1, except where etcd's default is unsafe.
 
 use super::syntax::values::Kind;
 use super::syntax::values::Kind::{
@@ -181,8 +181,8 @@ const SECURITY: &[Flag] = &[
     flag("tls-min-version", Text, "TLS1.2", Works, "TLS1.2 or TLS1.3."),
     flag("tls-max-version", Text, "", Works, "TLS1.2 or TLS1.3; empty means the latest."),
     flag("self-signed-cert-validity", Uint, "1", Works, "Validity of the certificates of --auto-tls in years."),
-    flag("cors", Text, "*", Works, "Origins whose web pages may send requests, or 'none'. '*' does not let them use a client certificate."),
-    flag("host-whitelist", Text, "*", Works, "Allowed host names in HTTP requests without TLS."),
+    flag("cors", Text, "none", Works, "Other origins whose web pages may send requests. '*' admits all, but does not let them use a client certificate."),
+    flag("host-whitelist", Text, "", Works, "The only host names that HTTP requests without TLS may have, or '*'. If not set, web pages need a member's host, and programs may use any."),
 ];
 
 #[rustfmt::skip]
@@ -250,6 +250,7 @@ const UNSAFE: &[Flag] = &[
 const QUORATE: &[Flag] = &[
     flag("quorate-members", Text, "", Works, "The hosts of the cluster, separated by commas. Sets this member's name and URLs, the initial cluster and self-repair. Other flags take precedence."),
     flag("quorate-tls-dir", Text, "", Works, "Directory with ca.crt, tls.crt and tls.key, for mutual TLS with clients and members. Other TLS flags take precedence."),
+    flag("quorate-trusted-network", Bool, "false", Works, "Accept a peer port that checks no certificates. Every host that reaches it can read and change all data, without a login."),
     flag("quorate-value-cache-bytes", Uint, "67108864", Works, "Size of the cache for recent values. If not set, a sixteenth of the available memory, up to 8 GiB."),
     flag("quorate-client-memory-bytes", Uint, "0", Works, "Memory for the requests, responses and watches of clients; 0 means a third of the available memory."),
     flag("quorate-command-time-limit", Duration, "3s", Works, "Work after which a script, transaction or other command is refused or undone, from 100ms to 30s."),

@@ -4,6 +4,7 @@
 
 use std::path::PathBuf;
 
+use super::default_urls::PlainByDefault;
 use super::error::ConfigError;
 use super::flags::Values;
 use super::url::Url;
@@ -15,6 +16,12 @@ pub struct TlsSettings {
     pub clients: TlsInfo,
     /// For connections with other members: `--peer-cert-file` and related flags.
     pub peers: TlsInfo,
+    /// Whether `--quorate-tls-dir` is set. The other fields already have the values that follow from it.
+    pub has_directory: bool,
+    /// `--quorate-trusted-network`: whether the peer port may admit every host.
+    pub has_trusted_network: bool,
+    /// The ports that would use TLS if there were certificates.
+    pub plain_by_default: PlainByDefault,
     /// `--tls-min-version` and `--tls-max-version`.
     pub versions: (TlsVersion, TlsVersion),
     /// `--cipher-suites`: the full names of the given suites, without the insecure suites. Empty means all suites.
@@ -93,6 +100,18 @@ impl TlsInfo {
         !self.insecure_skip_verify && (self.client_cert_auth || self.trusted_ca.is_some())
     }
 
+    /// Whether flags list the names that certificates may have.
+    pub fn has_allowed_names(&self) -> bool {
+        !self.allowed_cns.is_empty() || !self.allowed_hostnames.is_empty()
+    }
+
+    /// Whether callers need a certificate that not everybody can get. The system's CAs sign one for the owner of any
+    /// domain.
+    pub(super) fn identifies_callers(&self) -> bool {
+        self.requires_client_certificate()
+            && (self.trusted_ca.is_some() || self.has_allowed_names())
+    }
+
     fn of(values: &Values, prefix: &str) -> Result<TlsInfo, ConfigError> {
         let text = |name: &str| values.text(&format!("{prefix}{name}"));
         let path = |name: &str| Some(text(name)).filter(|text| !text.is_empty()).map(PathBuf::from);
@@ -150,6 +169,9 @@ impl TlsSettings {
         let settings = TlsSettings {
             clients: TlsInfo::of(values, "")?,
             peers: TlsInfo::of(values, "peer-")?,
+            has_directory: values.is_explicit("quorate-tls-dir"),
+            has_trusted_network: values.bool("quorate-trusted-network"),
+            plain_by_default: PlainByDefault::of(values),
             versions,
             cipher_suites: cipher_suites.into_iter().map(known_suite).collect::<Result<_, _>>()?,
             self_signed_validity_years: u32::try_from(values.uint("self-signed-cert-validity"))
@@ -203,16 +225,11 @@ impl TlsSettings {
                     .to_owned(),
             );
         }
-        for (flags, side, urls) in [("", &self.clients, clients), ("peer-", &self.peers, peers)] {
-            for url in urls.iter().filter(|url| !url.is_secure()) {
-                if side.certificate.is_some() {
-                    warnings
-                        .push(format!("--{flags}cert-file is ignored at {url}, which has no TLS"));
-                }
-                if side.client_cert_auth {
-                    let flag = format!("--{flags}client-cert-auth");
-                    warnings.push(format!("{flag} is ignored at {url}, which has no TLS"));
-                }
+        for (side, urls) in [(&self.clients, clients), (&self.peers, peers)] {
+            let plain = urls.iter().filter(|url| !url.is_secure() && !url.is_local());
+            for url in plain.filter(|_| side.requires_client_certificate()) {
+                warnings
+                    .push(format!("{url} has no TLS, so it admits callers without a certificate"));
             }
         }
         Ok(())

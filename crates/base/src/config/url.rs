@@ -75,6 +75,11 @@ pub(super) fn bracketed(host: &str) -> String {
     if is_bare_v6 { format!("[{host}]") } else { host.to_owned() }
 }
 
+/// Whether `host` is `localhost` or a loopback address.
+pub(super) fn is_loopback(host: &str) -> bool {
+    host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.to_canonical().is_loopback())
+}
+
 impl Url {
     /// Parses a URL. Surrounding whitespace is ignored.
     pub fn parse(text: &str) -> Result<Self, UrlError> {
@@ -110,6 +115,11 @@ impl Url {
         urls.sort_by(|a, b| a.text.cmp(&b.text));
         urls.dedup();
         Ok(urls)
+    }
+
+    /// The hosts of the valid ones among `urls`.
+    pub fn hosts_of<'u>(urls: impl IntoIterator<Item = &'u String>) -> Vec<String> {
+        urls.into_iter().filter_map(|url| Some(Url::parse(url).ok()?.host)).collect()
     }
 
     /// The URL as it was given.
@@ -151,6 +161,16 @@ impl Url {
             return format!("[{}]:{}", self.host, self.port);
         }
         format!("{}:{}", self.host, self.port)
+    }
+
+    /// Whether only this machine can reach the URL.
+    pub fn is_local(&self) -> bool {
+        matches!(self.scheme, Scheme::Unix | Scheme::Unixs) || is_loopback(&self.host)
+    }
+
+    /// Whether this is the default peer URL, with or without TLS. It says nothing about the member's machine.
+    pub fn is_default_peer_url(&self) -> bool {
+        self.host == "localhost" && self.port == 2380
     }
 
     /// Whether a member can listen on this URL. The host must be an IP address or `localhost`, because any other name

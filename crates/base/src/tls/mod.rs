@@ -18,11 +18,13 @@
 //! |---|---|
 //! | `files`, `reloadable` | reads the files, and reloads them when they change |
 //! | `trust` | verifies certificates |
+//! | `members` | tells the certificates of members from those of clients |
 //! | `peer_address` | compares the address of a member with its certificate |
 //! | `socket` | connections with and without TLS |
 //! | `self_signed` | the certificates of `--auto-tls` |
 
 mod files;
+mod members;
 mod peer_address;
 mod reloadable;
 mod self_signed;
@@ -44,6 +46,7 @@ use rustls::{ClientConfig, ServerConfig, SupportedProtocolVersion};
 
 use files::Files;
 pub use files::TlsError;
+pub use members::MemberHosts;
 pub use peer_address::verify_address;
 pub use quorate_tls::{CertificateInfo, revoked};
 pub use reloadable::Reloadable;
@@ -68,21 +71,22 @@ pub struct Tls {
     pub peers: Option<Arc<Reloadable<ServerConfig>>>,
     /// For outgoing connections to other members.
     pub calls: Option<Arc<Reloadable<ClientConfig>>>,
+    /// The hosts by which the peer port recognises certificates without an extended key usage.
+    pub member_hosts: Arc<MemberHosts>,
 }
 
 /// The kind of a port with TLS.
-#[derive(Clone, Copy, PartialEq, Eq)]
 enum Port {
     Clients,
-    Members,
+    Members(Arc<MemberHosts>),
 }
 
 impl Port {
     /// The flags that name the certificate and the trusted CAs.
-    fn flags(self) -> [&'static str; 2] {
+    fn flags(&self) -> [&'static str; 2] {
         match self {
             Port::Clients => ["cert-file", "trusted-ca-file"],
-            Port::Members => ["peer-cert-file", "peer-trusted-ca-file"],
+            Port::Members(_) => ["peer-cert-file", "peer-trusted-ca-file"],
         }
     }
 }
@@ -111,11 +115,11 @@ impl Tls {
         };
         let client_pair = pair(&config.tls.clients, "client", &config.listen_client_urls)?;
         let peer_pair = pair(&config.tls.peers, "peer", &config.listen_peer_urls)?;
-        let port = |pair: &Option<KeyPair>, side: &TlsInfo, port| {
+        let port = |pair: &Option<KeyPair>, side: &TlsInfo, port: Port| {
             let Some(pair) = pair.clone() else { return Ok(None) };
             let side = side.clone();
             let ciphers = ciphers.clone();
-            let make = move |files: &mut Files| ciphers.port(&pair, &side, port, files);
+            let make = move |files: &mut Files| ciphers.port(&pair, &side, &port, files);
             Reloadable::new(metrics, make).map(|reloadable| Some(Arc::new(reloadable)))
         };
         let calls = if config.uses_tls_for_peers() {
@@ -127,10 +131,12 @@ impl Tls {
         } else {
             None
         };
+        let member_hosts = Arc::new(MemberHosts::new(config.member_hosts()));
         Ok(Tls {
             clients: port(&client_pair, &config.tls.clients, Port::Clients)?,
-            peers: port(&peer_pair, &config.tls.peers, Port::Members)?,
+            peers: port(&peer_pair, &config.tls.peers, Port::Members(Arc::clone(&member_hosts)))?,
             calls,
+            member_hosts,
         })
     }
 
@@ -152,7 +158,7 @@ impl Tls {
 
     /// Checks the files for changes from now on. Uses a thread of its own, because file systems can hang.
     pub fn watch_files(&self) {
-        let Tls { clients, peers, calls } = self.clone();
+        let Tls { clients, peers, calls, .. } = self.clone();
         if clients.is_none() && peers.is_none() && calls.is_none() {
             return;
         }
@@ -195,17 +201,18 @@ impl Ciphers {
         &self,
         pair: &KeyPair,
         side: &TlsInfo,
-        port: Port,
+        port: &Port,
         files: &mut Files,
     ) -> Result<ServerConfig, TlsError> {
         let [certificate_flag, authorities_flag] = port.flags();
         let builder = ServerConfig::builder_with_provider(Arc::clone(&self.provider))
             .with_protocol_versions(&self.versions)?;
         let builder = if side.requires_client_certificate() {
-            let mut verifier = trust::ClientVerifier::read(side, authorities_flag, files)?;
-            if port == Port::Members && requires_server_usage(side, files)? {
-                verifier = verifier.for_members();
-            }
+            let members = match port {
+                Port::Members(hosts) if !side.has_allowed_names() => Some(Arc::clone(hosts)),
+                Port::Members(_) | Port::Clients => None,
+            };
+            let verifier = trust::ClientVerifier::read(side, authorities_flag, members, files)?;
             builder.with_client_cert_verifier(Arc::new(verifier))
         } else {
             builder.with_no_client_auth()
@@ -260,26 +267,6 @@ impl Ciphers {
         config.resumption = Resumption::disabled();
         Ok(config)
     }
-}
-
-/// Whether a member that connects to this one must present a certificate with the extended key usage `serverAuth`. That
-/// usage distinguishes member certificates from client certificates. The usage is not required if flags list the names
-/// that members may have. Nor is it required if this member's own certificate for outgoing connections lacks the usage.
-fn requires_server_usage(side: &TlsInfo, files: &mut Files) -> Result<bool, TlsError> {
-    if !side.allowed_cns.is_empty() || !side.allowed_hostnames.is_empty() {
-        return Ok(false);
-    }
-    let Some(pair) = &side.client_certificate else { return Ok(true) };
-    let certificates = files.certificates("peer-client-cert-file", &pair.certificate)?;
-    let has_usage = certificates.first().is_none_or(|leaf| Purpose::Server.is_allowed_by(leaf));
-    if !has_usage {
-        tracing::warn!(
-            path = %pair.certificate.display(),
-            "clients whose certificates --peer-trusted-ca-file has signed can connect as members, because this \
-             member's own certificate is only for clients, too; name the members with --peer-cert-allowed-cn"
-        );
-    }
-    Ok(has_usage)
 }
 
 /// Warns if clients or other members will refuse this member's certificate. Without the warning, the reason for the

@@ -90,7 +90,9 @@ impl Authority {
         let folder = self.path().to_str().unwrap();
         let data = format!("--data-dir={folder}/data");
         let flags = flags.replace('@', &format!("{folder}/"));
-        let flags = flags.split_whitespace().map(str::to_owned).chain([data]);
+        let flags = flags.split_whitespace().map(str::to_owned);
+        let members = "--initial-cluster=default=https://m1.example.com:2380".to_owned();
+        let flags = [data, members].into_iter().chain(flags);
         let config = Config::from_env(flags, [("", ""); 0], |_| unreachable!("no --config-file"));
         let config = config.unwrap().config;
         let metrics = Arc::new(Metrics::default());
@@ -192,7 +194,19 @@ fn client_certificates_are_refused_on_the_port_for_members() {
     connects_with("ann", "--peer-cert-allowed-cn=ann,one").unwrap();
     connects_with("ann", "--peer-cert-allowed-hostname=localhost").unwrap();
     let own = "--peer-client-cert-file=@ann.pem --peer-client-key-file=@ann.key";
-    connects_with("ann", own).unwrap();
+    connects_with("ann", own).expect_err("other clients have such a certificate, too");
+
+    // Regression: `openssl x509 -req` gives clients no usage, which let them in.
+    let elsewhere = "--initial-cluster=default=https://m1.example.org:2380";
+    connects_with("member", elsewhere).unwrap();
+    for name in ["plain", "any"] {
+        let error = connects_with(name, elsewhere).unwrap_err();
+        assert!(error.contains("is valid for no member's host"), "{error}");
+        connects_with(name, &format!("{elsewhere} --peer-cert-allowed-cn={name},one")).unwrap();
+    }
+    let port = ca.open(&format!("{ONE} {elsewhere}")).unwrap().0;
+    port.member_hosts.follow(|| vec!["added.example.com".to_owned()]);
+    call(&ca.open(ONE).unwrap().0, &port).unwrap();
 }
 
 /// `openssl req -x509` creates CA certificates, and many etcd clusters use one as their server certificate.

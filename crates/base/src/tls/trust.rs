@@ -3,6 +3,7 @@
 //! As in etcd, revocation lists are compared by serial number only.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use quorate_tls::{
     Authorities, CertificateInfo, Purpose, ServerVerifier, refused, signature_methods,
@@ -13,6 +14,7 @@ use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{CertificateError, DistinguishedName, Error};
 
 use super::files::{Files, TlsError, system_list};
+use super::members::MemberHosts;
 use crate::config::TlsInfo;
 
 /// The reason why a valid certificate is refused.
@@ -23,11 +25,6 @@ enum Refusal {
     NotAllowed,
     #[error("transport: certificate serial {0} revoked")]
     Revoked(String),
-    #[error(
-        "the certificate is for clients, not for members: it lacks the extended key usage serverAuth; members whose \
-         certificates lack it have to be named with --peer-cert-allowed-cn"
-    )]
-    OnlyForClients,
 }
 
 /// The restrictions from the flags.
@@ -107,26 +104,21 @@ pub(super) struct ClientVerifier {
     authorities: Authorities,
     subjects: Vec<DistinguishedName>,
     restrictions: Restrictions,
-    is_for_members: bool,
+    /// Set if only the certificates of members are accepted.
+    members: Option<Arc<MemberHosts>>,
 }
 
 impl ClientVerifier {
     pub(super) fn read(
         side: &TlsInfo,
         flag: &'static str,
+        members: Option<Arc<MemberHosts>>,
         files: &mut Files,
     ) -> Result<ClientVerifier, TlsError> {
         let authorities = authorities(side, flag, files)?;
         let subjects = authorities.subjects();
         let restrictions = Restrictions::read(side, files)?;
-        Ok(ClientVerifier { authorities, subjects, restrictions, is_for_members: false })
-    }
-
-    /// Refuses certificates that are only for clients. One CA often signs both client and member certificates, and a
-    /// client must not be able to impersonate a member, because members trust each other completely. Certificates
-    /// without extended key usages are accepted, because many clusters have only such certificates.
-    pub(super) fn for_members(self) -> ClientVerifier {
-        ClientVerifier { is_for_members: true, ..self }
+        Ok(ClientVerifier { authorities, subjects, restrictions, members })
     }
 }
 
@@ -143,8 +135,8 @@ impl ClientCertVerifier for ClientVerifier {
     ) -> Result<ClientCertVerified, Error> {
         self.authorities.verify(leaf, intermediates, Purpose::Client, now)?;
         self.restrictions.check(leaf, intermediates)?;
-        if self.is_for_members && !Purpose::Server.is_allowed_by(leaf) {
-            return Err(refused(Refusal::OnlyForClients));
+        if let Some(members) = &self.members {
+            members.check(leaf).map_err(refused)?;
         }
         Ok(ClientCertVerified::assertion())
     }

@@ -1,9 +1,11 @@
 //! Cluster membership for APIs: listing the members and changing them. Any member accepts these requests.
 //!
 //! - `audited`: changes on behalf of a client.
+//! - `peer_port`: finds the members whose peer port admits every host.
 //! - `preferred_leader`: returns leadership to a preferred member.
 
 pub(super) mod audited;
+pub(super) mod peer_port;
 pub(super) mod preferred_leader;
 
 use std::sync::{Arc, OnceLock};

@@ -219,6 +219,11 @@ impl Peers {
         addresses.keys().copied().filter(|id| *id != self.member_id).collect()
     }
 
+    /// The peer URLs of all members that this member knows.
+    pub fn all_urls(&self) -> Vec<String> {
+        self.addresses.read().values().flatten().cloned().collect()
+    }
+
     /// Replaces the known members. Returns the members that were removed or have new URLs.
     pub(crate) fn set_members<'a>(
         &self,

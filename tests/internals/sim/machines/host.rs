@@ -806,6 +806,7 @@ async fn boot(
         is_forced_once: false,
         advertised_urls: None,
         listed: None,
+        exposure: bootstrap::Exposure::default(),
         repairs_itself: machine.repairs_itself.load(Ordering::Relaxed),
         on_fatal: Arc::new(move |reason: &str| at_fatal.exit(reason)),
     };
@@ -900,6 +901,7 @@ fn member_options(plan: &Plan, number: usize) -> MemberOptions {
     MemberOptions {
         audit_log: None,
         flags: Vec::new(),
+        has_open_peer_port: false,
         preferred_leaders: plan.preferred_leader.iter().map(|at| format!("m{at}")).collect(),
         name: format!("m{number}"),
         client_urls: vec![format!("http://member-{number}:2379")],

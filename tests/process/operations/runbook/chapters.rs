@@ -104,17 +104,21 @@ fn tls_users_and_a_backup_take_at_most_fifteen_commands() {
     assert!(commands.len() <= 15, "{commands:#?}");
 }
 
-/// The lab runs members only as services, so the command's flag becomes a variable.
+/// The lab runs members only as services, so the command's flags become variables.
 #[test]
 #[ignore = "slow"]
 fn setting_up_by_hand() {
     let mut operator = prepare("<!-- test: no cluster -->");
     let service = format!(
-        "printf '%s\\n' ETCD_QUORATE_MEMBERS=m1,m2,m3 ETCD_DATA_DIR={DATA} >/etc/default/quorate
+        "printf '%s\\n' ETCD_QUORATE_MEMBERS=m1,m2,m3 ETCD_DATA_DIR={DATA} ETCD_QUORATE_TLS_DIR=/etc/tls \
+        >/etc/default/quorate
+        chown -R quorate: /etc/tls
         systemctl start --no-block quorate"
     );
+    let command = "quorate --quorate-members=m1,m2,m3 --quorate-tls-dir=/etc/tls";
     let text = chapter("Set up three members");
-    operator.perform(&actions(&text.replace("quorate --quorate-members=m1,m2,m3", &service)));
+    assert!(text.contains(command), "{text}");
+    operator.perform(&actions(&text.replace(command, &service)));
     operator.check(&VOTERS);
 }
 

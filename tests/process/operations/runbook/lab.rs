@@ -119,12 +119,12 @@ impl Lab {
     }
 
     /// Writes the package's settings, with which a member is alone and advertises `localhost`. Here it listens on its
-    /// own address, because all machines share the ports of 127.0.0.1.
+    /// own address, because all machines share the ports of 127.0.0.1, and trusts that address as it would loopback.
     pub(super) fn reset_settings(&self, machine: u8) {
         let write = format!(
             "printf '%s\\n' ETCD_DATA_DIR={DATA} ETCD_ADVERTISE_CLIENT_URLS=http://localhost:2379 \
             ETCD_LISTEN_CLIENT_URLS=http://0.0.0.0:2379 ETCD_LISTEN_PEER_URLS=http://0.0.0.0:2380 \
-            >/etc/default/quorate"
+            ETCD_QUORATE_TRUSTED_NETWORK=true >/etc/default/quorate"
         );
         self.on(machine, &write);
     }

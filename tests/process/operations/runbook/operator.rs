@@ -91,9 +91,9 @@ impl Operator {
 
     /// Leaves out what the text says to leave out without TLS.
     pub(super) fn set_up_without_tls(&mut self) {
-        let list = "ETCD_HOST_WHITELIST=m1,m2,m3,localhost,127.0.0.1";
+        let trust = "ETCD_QUORATE_TRUSTED_NETWORK=true";
         let directory = "ETCD_QUORATE_TLS_DIR=/etc/quorate/tls";
-        self.follow_with(SET_UP, &[(directory, list), ("quoratectl cert init m1,m2,m3", "")]);
+        self.follow_with(SET_UP, &[(directory, trust), ("quoratectl cert init m1,m2,m3", "")]);
         self.follow_with(DEPLOY, &[("scp certs/$M/* root@$M:/etc/quorate/tls/", "")]);
         self.follow_with(FORM, &[("QUORATECTL_TLS_DIR=$PWD/certs/root", "")]);
     }
