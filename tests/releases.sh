@@ -115,12 +115,6 @@ if [ "${1:-}" = --server ]; then
     exit
 fi
 
-# The test of `import` compares two releases at once.
-if [ $# -eq 0 ] || [[ $* = *import* || $* = *since_0_5* ]]; then
-    provide_old 78caaeb6
-    export QUORATE_CTL_0_4=$QUORATE_OLD_CTL
-fi
-
 # The exit code of nextest if no test is selected.
 no_tests=4
 runs=0

@@ -409,13 +409,12 @@ async fn retained_history_can_be_purged_and_expires() {
     assert_fails(at, "rollback /app/ --to=3 --yes", "--skip-purged");
     ctl(at, "rollback /app/ --to=3 --yes --skip-purged");
     assert_eq!(ctl(at, "get /app/ --prefix --print-value-only"), "1\nnew\n");
-    assert!(ctl(at, "retention set /app/ --keep=1s --yes").contains("of 1MB"));
+    assert!(ctl(at, "retention set /app/ --keep=1s").contains("of 1MB"));
     until_true("the first version expires", async || {
         column(&revisions(at, "/app/a"), "revision") == json!([6, 4])
     })
     .await;
-    assert_fails(at, "retention delete /app/", "--yes is needed");
-    ctl(at, "retention delete /app/ --yes");
+    ctl(at, "retention delete /app/");
     assert_fails(at, "retention delete /app/", "no retention rule");
 }
 

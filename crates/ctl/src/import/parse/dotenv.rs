@@ -8,7 +8,6 @@ use super::entries::{Entries, Problem};
 const QUOTES: [char; 3] = ['"', '\'', '`'];
 
 const EXPANSION: &str = "has a $ that some tools expand; put the text between single quotes";
-const COMMENT: &str = "has a # that begins a comment for some tools; put the text between quotes";
 const COMMAND: &str = "has backticks, which a shell executes; put the text between single quotes";
 const PATH: &str = "resembles a path of Windows, but has escapes; put it between single quotes";
 
@@ -80,11 +79,11 @@ fn read_value(text: &str) -> Result<(Value, &str), &'static str> {
     let mut rest = skip_spaces(text);
     if !rest.starts_with(QUOTES) {
         let (line, rest) = split_line(text);
-        // `#` starts a comment only after a space or a tab. For Node.js, any `#` does.
+        // `#` starts a comment only after a space or a tab, as in Compose, Python and shells. Passwords and URLs have it.
         let end = [" #", "\t#"].iter().filter_map(|mark| line.find(mark)).min();
         let text = line[..end.unwrap_or(line.len())].trim_matches([' ', '\t']);
         let expands = text.match_indices('$').any(|(at, _)| is_expanded(&text[at + 1..]));
-        let doubt = expands.then_some(EXPANSION).or(text.contains('#').then_some(COMMENT));
+        let doubt = expands.then_some(EXPANSION);
         return Ok((Value { text: text.to_owned(), doubt }, rest));
     }
     // Tools that quote for a shell write `it's` as `'it'\''s'` or `'it'"'"'s'`.

@@ -253,8 +253,6 @@ fn values_that_tools_read_differently_cause_a_doubt() {
         ("A=${B}", "expand"),
         ("A=x$B", "expand"),
         ("A=\"$(date)\"", "expand"),
-        ("A=x#y", "comment"),
-        ("A=#fff", "comment"),
         ("export A=`date`", "shell"),
         (r#"A="C:\temp""#, "Windows"),
         (r#"A="\\host\share""#, "Windows"),

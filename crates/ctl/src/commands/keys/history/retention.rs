@@ -1,7 +1,7 @@
 //! `retention`: rules for history that outlives compaction.
 
 use std::ffi::OsString;
-use std::io::Write;
+use std::io::{self, IsTerminal, Write};
 use std::os::unix::ffi::OsStrExt;
 
 use base64::Engine as _;
@@ -236,7 +236,7 @@ fn covering<'r>(
     rules.iter().rev().flat_map(|it| &it.rule).filter(move |rule| prefix.starts_with(&rule.prefix))
 }
 
-/// Asks for confirmation if keys keep less history under the `new` rule than under the `old` one.
+/// Says so if keys keep less history under the `new` rule than under the `old` one. At a terminal, also asks.
 fn confirm_loss(
     old: Option<&RetentionRule>,
     new: Option<&RetentionRule>,
@@ -268,7 +268,8 @@ fn confirm_loss(
         limits(old),
         new.map_or("the last compaction".to_owned(), limits)
     );
-    if yes { Ok(()) } else { confirm_changes() }
+    // The command does what its input says, so scripts need no flag.
+    if yes || !io::stdin().is_terminal() { Ok(()) } else { confirm_changes() }
 }
 
 async fn list(client: &Client) -> Result<Vec<RetentionStatus>, Error> {
