@@ -133,7 +133,7 @@ zookeeper:
   # List the members in /zookeeper/config. Curator clients switch to these addresses, so all must be able to reach them.
   advertise: false
   advertiseUrl: ""
-  # Refuse clients in other pods that have neither a certificate nor a SASL login. `auth enable` does not apply here.
+  # Until `quoratectl auth enable`, refuse clients in other pods that have neither a certificate nor a SASL login.
   protectedMode: true
 
 dynamodb:

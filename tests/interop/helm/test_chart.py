@@ -218,6 +218,20 @@ class Rendering(unittest.TestCase):
                 added = [it for it in flags if it not in values.get("extraArgs", [])]
                 self.assertEqual([it for it in added if re.match("--peer-(skip|cert-allowed)", it)], expected)
 
+    def test_network_is_trusted_only_without_tls(self) -> None:
+        name = "ETCD_QUORATE_TRUSTED_NETWORK"
+        plain = {"tls": {"mode": "none"}}
+        cases: list[tuple[Object, list[str]]] = [
+            ({}, []),
+            ({**plain}, ["true"]),
+            ({**plain, "extraEnv": [{"name": name, "value": "false"}]}, ["false"]),
+            ({**plain, "extraArgs": ["--quorate-trusted-network"]}, []),
+        ]
+        for values, expected in cases:
+            with self.subTest(values=values):
+                variables = container_of(Release.render("db", values).one("StatefulSet"))["env"]
+                self.assertEqual([it["value"] for it in variables if it["name"] == name], expected)
+
     def test_only_voters_with_peers_delay_their_readiness(self) -> None:
         # The delay of each StatefulSet, and the duration of the upgrade check. `None` removes a default value.
         cases: list[tuple[Object, list[int], str]] = [

@@ -115,7 +115,9 @@ spec:
             {{- if or .advertise .advertiseUrl }}
             - --quorate-zookeeper-advertise-url={{ .advertiseUrl | default (printf "zookeeper%s://%s:%d" $s $host (int .port)) }}
             {{- end }}
-            - --quorate-zookeeper-protected-mode={{ .protectedMode }}
+            {{- if .protectedMode }}
+            - --quorate-zookeeper-protected-mode=true
+            {{- end }}
             {{- end }}
             {{- end }}
             {{- with .Values.dynamodb }}
@@ -134,6 +136,9 @@ spec:
             - {name: QUORATECTL_ENDPOINTS, value: "http{{ $s }}://localhost:{{ $port }}"}
             {{- if $s }}
             {{- include "quorate.tlsEnv" . | nindent 12 }}
+            {{- else if not (regexMatch "quorate-trusted-network|ETCD_QUORATE_TRUSTED_NETWORK" (toJson (list .Values.extraArgs .Values.extraEnv))) }}
+            # tls.mode=none trusts every pod that reaches the peer port, also after `auth enable`.
+            - {name: ETCD_QUORATE_TRUSTED_NETWORK, value: "true"}
             {{- end }}
             {{- with .Values.extraEnv }}
             {{- toYaml . | nindent 12 }}
