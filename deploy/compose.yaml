@@ -31,9 +31,8 @@ x-cluster: &cluster
   ETCD_INITIAL_CLUSTER: quorate-1=http://quorate-1:2380,quorate-2=http://quorate-2:2380,quorate-3=http://quorate-3:2380
   ETCD_INITIAL_CLUSTER_TOKEN: compose
   ETCD_AUTO_COMPACTION_RETENTION: 1h
-  # Keeps out the web pages that a browser on this machine shows.
-  ETCD_CORS: none
-  ETCD_HOST_WHITELIST: localhost,127.0.0.1,quorate-1,quorate-2,quorate-3
+  # The peer port checks no certificates. It is not published, so only the containers of this project reach it.
+  ETCD_QUORATE_TRUSTED_NETWORK: "true"
 
 services:
   quorate-1:
