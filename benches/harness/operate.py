@@ -48,8 +48,7 @@ def measure(bench, side, say):
             found["file"] = os.path.getsize(path) / (1 << 20)
             other = bench.cluster("A" if side == "B" else "B", 1, flags)
             with other:
-                timed("migrate", lambda: ctl(options, other, "migrate", "--once", "--new-revisions",
-                                             "--from", cluster.endpoints[0]))
+                timed("migrate", lambda: ctl(options, other, "migrate", "--once", "--from", cluster.endpoints[0]))
             with ExitStack() as stack:
                 timed("join", lambda: stack.enter_context(join(options, cluster)))
         with_restored(bench, side, flags, path, timed)

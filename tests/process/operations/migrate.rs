@@ -35,7 +35,7 @@ const ZOOKEEPER_URLS: &str = "--quorate-zookeeper-urls=zookeeper://127.0.0.1:0";
 fn migrate(from: &Server, to: &Server, more: &[&str]) -> Child {
     let mut command = Command::new(quoratectl());
     command.args(["migrate", "--from", from.endpoint(), "--endpoints", to.endpoint()]);
-    command.arg("--new-revisions").args(more);
+    command.args(more);
     command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("it starts")
 }
 
@@ -133,24 +133,25 @@ fn enable_authentication(server: &Server) {
     }
 }
 
-/// Regression: the command called both sides equal, although they had other revisions and users.
+/// Regression: the command called both sides equal, and did not mention what they do not share.
 #[test]
-fn revisions_and_users_are_lost_only_on_request() {
+fn migration_warns_of_revisions_and_missing_users() {
     let [from, to] = [(); 2].map(|()| Server::start_alone(&program_under_test()));
-    ctl(from.endpoint(), "put key value");
-    ctl(from.endpoint(), "user add alice --no-password");
-    let line = format!("migrate --once --overwrite --from={}", from.endpoint());
-    assert_refused(to.endpoint(), &line, "its own revisions", "--new-revisions");
-    let line = format!("{line} --new-revisions");
-    assert_refused(to.endpoint(), &line, "lacks 1 user of the source", "--leave-behind");
-    assert_eq!(
-        ctl(to.endpoint(), "get key") + &ctl(to.endpoint(), "lease list"),
-        "found 0 leases\n"
-    );
-    ctl(to.endpoint(), &format!("{line} --leave-behind"));
-    assert_eq!(ctl(to.endpoint(), "get key"), "key\nvalue\n");
-    ctl(to.endpoint(), "user add alice --no-password");
-    ctl(to.endpoint(), &line);
+    let run = |server: &Server, words: &[&str]| {
+        let mut command = Command::new(quoratectl());
+        let output = command.args(["--endpoints", server.endpoint()]).args(words).output().unwrap();
+        assert!(output.status.success(), "{}", text(&output));
+        text(&output)
+    };
+    let migrate = ["migrate", "--once", "--overwrite", "--from", from.endpoint()];
+    run(&from, &["put", "key", "value"]);
+    run(&from, &["user", "add", "alice", "--no-password"]);
+    let printed = run(&to, &migrate);
+    assert!(printed.contains("the target has its own revisions"), "{printed}");
+    assert!(printed.contains("lacks 1 user of the source"), "{printed}");
+    run(&to, &["user", "add", "alice", "--no-password"]);
+    let printed = run(&to, &migrate);
+    assert!(!printed.contains("users and roles"), "{printed}");
 }
 
 /// Regression: the target served to everybody what had needed a login.
@@ -168,10 +169,7 @@ async fn keys_behind_a_login_reach_an_open_target_only_on_request() {
     enable_authentication(&from);
     enable_authentication(&closed);
 
-    let keys = format!(
-        "migrate --once --new-revisions --leave-behind --from={} --from-user=root:x",
-        from.endpoint()
-    );
+    let keys = format!("migrate --once --from={} --from-user=root:x", from.endpoint());
     let redis_to =
         |target: &str| format!("migrate --from=redis://root:x@{source} --to=redis://{target}");
     // Without authentication, a server accepts any password.
@@ -213,7 +211,7 @@ fn keys_behind_a_certificate_reach_an_open_target_only_on_request() {
     let (from, open, closed) =
         (start("from", requires), start("open", ""), start("closed", requires));
     ctl(from.endpoint(), &format!("{client} put key secret"));
-    let line = format!("{client} migrate --once --new-revisions --from={}", from.endpoint());
+    let line = format!("{client} migrate --once --from={}", from.endpoint());
     assert_refused(open.endpoint(), &line, "needs a client certificate", "--allow-open-target");
     ctl(closed.endpoint(), &line);
 

@@ -31,10 +31,7 @@ pub(crate) struct MigrateArgs {
     /// Replace keys that the target already has, and delete those that the source does not have
     #[arg(long)]
     pub(super) overwrite: bool,
-    /// Accept that the target of etcd's keys has its own revisions, which breaks Kubernetes, fencing tokens and resumed watches
-    #[arg(long)]
-    pub(super) new_revisions: bool,
-    /// Accept that both sides differ in what cannot be copied, such as users, Redis functions, or the TTLs of znodes
+    /// Accept that both sides differ in what cannot be copied, such as Redis functions or the TTLs of znodes
     #[arg(long)]
     pub(super) leave_behind: bool,
     /// Accept a target that needs no login or certificate, although the source does

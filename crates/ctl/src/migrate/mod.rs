@@ -77,7 +77,7 @@ The subcommands keep an exact copy of a running etcd or Quorate, with its revisi
 without restarting a client. Kubernetes and fencing tokens need that. See docs/guide-move-from-etcd.md.
 
 Without a subcommand, it copies all keys and leases of a running cluster to the cluster of --endpoints, and follows its \
-writes. It copies no users or roles, and needs --new-revisions, because the target has its own.
+writes. It copies no users or roles, and the target has its own revisions.
 
 To switch your clients: stop those that write, press Ctrl-C once (or send SIGTERM), and wait for the comparison. If \
 both sides are equal, start the clients with the new endpoints. The same command with the sides swapped is the \
@@ -99,13 +99,7 @@ pub(crate) async fn run(
     out: &mut dyn Write,
 ) -> Result<(), Error> {
     if let Some(verb) = &args.verb {
-        let switches = [
-            args.once,
-            args.overwrite,
-            args.new_revisions,
-            args.leave_behind,
-            args.allow_open_target,
-        ];
+        let switches = [args.once, args.overwrite, args.leave_behind, args.allow_open_target];
         if !args.from.is_empty() || !args.from_user.is_empty() || switches.contains(&true) {
             return Err(Error::BadArgs(
                 "the flags of a subcommand must follow its name".to_owned(),
@@ -140,8 +134,8 @@ async fn migrate_keys(
     if !args.allow_open_target {
         Box::pin(check_access(&from, &to)).await?;
     }
-    check_losses(args, &from, &to).await?;
     to.mark(args.overwrite).await?;
+    warn_of_losses(&from, &to).await;
     let mut migration = Migration {
         from: &from,
         to: &to,
@@ -205,33 +199,27 @@ async fn check_access(from: &Side, to: &Side) -> Result<(), Error> {
     }
 }
 
-/// Refuses what the target would lack although its keys are equal, unless the flags accept that.
-async fn check_losses(args: &MigrateArgs, from: &Side, to: &Side) -> Result<(), Error> {
-    if !args.new_revisions {
-        return Err(Error::Hinted {
-            text: "the target would have its own revisions, so a watch that resumes there can miss events, and fencing \
-                   tokens can repeat"
-                .to_owned(),
-            hint: "To keep revisions and users, as Kubernetes requires, use `quoratectl snapshot restore --copy` and \
-                   `quoratectl migrate follow`. If no client remembers a revision, pass --new-revisions."
-                .to_owned(),
-        });
-    }
+/// Says what the target will lack although its keys are equal.
+async fn warn_of_losses(from: &Side, to: &Side) {
+    eprintln!(
+        "Warning: the target has its own revisions. A watch that resumes at a revision of the source can miss events \
+         without an error, and fencing tokens can repeat. To keep the revisions, as Kubernetes requires, restore a \
+         snapshot with --copy instead, and use `quoratectl migrate follow`."
+    );
     match tokio::try_join!(from.users(), to.users()) {
         Ok((mut missing, present)) => {
             missing.retain(|user| !present.contains(user));
-            let Some(first) = missing.first() else { return Ok(()) };
-            let text = format!(
-                "users and roles are not copied, and the target lacks {} of the source, such as {}",
-                counted(missing.len(), "user"),
-                crate::go::quote(first.as_bytes())
-            );
-            args.check_left_behind(text, "Create them with `quoratectl user add`")
+            if let Some(first) = missing.first() {
+                eprintln!(
+                    "Warning: users and roles are not copied. The target lacks {} of the source, such as {}.",
+                    counted(missing.len(), "user"),
+                    crate::go::quote(first.as_bytes())
+                );
+            }
         }
-        Err(error) => args.check_left_behind(
-            format!("users and roles are not copied, and cannot be compared: {error}"),
-            "Log in to both sides with the role root",
-        ),
+        Err(error) => {
+            eprintln!("Warning: users and roles are not copied, and cannot be compared: {error}");
+        }
     }
 }
 
