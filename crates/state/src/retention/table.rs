@@ -18,6 +18,9 @@ use crate::mvcc::entry::Kept;
 use crate::schema::{self, damaged};
 use crate::{KeyRange, RequestError};
 
+/// The start and the end of a range, and the revision of its last deletion.
+type DeletedRange<'a> = (&'a [u8], Option<&'a [u8]>, i64);
+
 /// These limits bound the size of the table, which is stored as one value. The texts of the refusals state them.
 const RULES_MAX: usize = 256;
 pub(super) const SPANS_MAX: usize = 4 * RULES_MAX;
@@ -266,7 +269,7 @@ impl Retention {
     }
 
     /// The ranges whose forgotten deletions a summary at `main` takes over, each with the last of them.
-    pub(super) fn forgotten_ranges(&self, main: i64) -> Vec<(&[u8], Option<&[u8]>, i64)> {
+    pub(super) fn forgotten_ranges(&self, main: i64) -> Vec<DeletedRange<'_>> {
         let spans = &self.0.spans;
         let forgotten = spans.iter().enumerate().filter(|(_, span)| has_forgotten(span, main));
         let end = |at: usize| spans.get(at + 1).map(|next| &next.start[..]);

@@ -173,7 +173,8 @@ impl Request {
         let read = |reading| Ok(Request::Read(Read(Arc::new(reading))));
         let write = |writing| Ok(Request::Write(Write(writing)));
         let question = |question| read(Reading::Question(question));
-        let is_encrypted @ is_backed_up = call.is_encrypted_and_backed_up;
+        let is_encrypted = call.is_encrypted_and_backed_up;
+        let is_backed_up = call.is_encrypted_and_backed_up;
         let table = |status| Reply::Table { status, region: call.region.to_owned(), is_encrypted };
         let mut named = |question: &dyn Fn(String) -> Question| {
             let name = fields.table(1)?;

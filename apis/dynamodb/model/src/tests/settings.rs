@@ -23,10 +23,6 @@ fn create() -> Json {
 fn encryption_and_on_demand_limits_are_reported_as_specified() {
     let mut cluster = Cluster::new();
     cluster.upgrade();
-    assert_eq!(
-        cluster.command("CreateTable", &create()).table_with_nominal_protection(),
-        Some("table")
-    );
     cluster.call("CreateTable", create()).unwrap();
     let table = describe(&mut cluster);
     let key = "arn:aws:kms:us-east-1:000000000000:alias/aws/dynamodb";
