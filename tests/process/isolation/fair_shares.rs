@@ -62,11 +62,13 @@ async fn root_limits_the_writes_of_a_user_and_metrics_count_them() {
     }
 
     let mut top = command_line(&endpoint, "--user=root:secret top --interval=50ms -w json");
-    let top = quorate_tasks::spawn_blocking(move || stdout(top.arg("--count=20")));
-    while !top.is_finished() {
-        as_root("put shown in-top");
-    }
-    let shown = top.await.unwrap();
+    let shown = std::thread::scope(|scope| {
+        let top = scope.spawn(|| stdout(top.arg("--count=20")));
+        while !top.is_finished() {
+            as_root("put shown in-top");
+        }
+        top.join().unwrap()
+    });
     assert!(shown.contains(r#""user":"root""#), "{shown}");
 
     member.kill().await;
