@@ -105,3 +105,23 @@ fn check_was_plain(plain: &Url, stored: &[String], flag: &'static str) -> Result
     }
     Err(Exposed::TlsOmitted { stored: stored.join(","), flag })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_port_that_had_nothing_but_tls_must_keep_it() {
+        let plain = Url::parse("http://0.0.0.0:2380").unwrap();
+        for (stored, is_accepted) in [
+            ("https://m1:2380", false),
+            ("https://m1:2380 http://m1:2480", false),
+            ("http://m1:2380 https://m1:2380", true),
+            ("https://m1:2480", true),
+            ("", true),
+        ] {
+            let urls = Vec::from_iter(stored.split_whitespace().map(str::to_owned));
+            assert_eq!(check_was_plain(&plain, &urls, "").is_ok(), is_accepted, "{stored}");
+        }
+    }
+}

@@ -8,8 +8,8 @@
 #
 #   "Under writes"    the first start, reboots, a new disk, address and image, other names, five members and three again,
 #                     while a client writes. No acknowledged write may be lost, and none may take long
-#   "From a release"  a cluster that release 0.7.0 and its runbook have set up is upgraded, moves to one file, and has
-#                     machines replaced. tests/releases.sh provides the programs
+#   "From a release"  a cluster that release 0.8.0 and its runbook have set up is upgraded under writes, with the same
+#                     settings, and has machines replaced. tests/releases.sh provides the programs
 #
 # tests/process/operations/runbook/page.rs explains where blocks run, and the comments that begin with `test:`. Before
 # each chapter the machines are new, the package is installed, and a cluster with TLS, users and 20 keys runs; afterwards
@@ -23,7 +23,7 @@ here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 dist=$(cd "$1" && pwd)
 shift
 page=$here/../../docs/operations.md
-release=3a52d1ba
+release=95dcf05b
 lab=$here/machines.sh
 work=$(mktemp -d)
 finish() {
@@ -192,7 +192,7 @@ finish_checks() {
     done
 }
 
-# Installs release 0.7.0, and follows its runbook. Its package is this one with the programs and scripts of that release.
+# Installs release 0.8.0, and follows its runbook. Its package is this one with the programs and scripts of that release.
 set_up_release() {
     local server tree=$work/release/tree page=$work/release/operations.md title
     server=$("$here/../releases.sh" --server)
@@ -204,12 +204,14 @@ set_up_release() {
         git -C "$here" show $release:deploy/debian/postinst >"$tree/DEBIAN/postinst"
         git -C "$here" show $release:deploy/quorate.service | sed s,/usr/local/,/usr/, \
             >"$tree/usr/lib/systemd/system/quorate.service"
-        sed -i 's/^Version: .*/Version: 0.7.0/' "$tree/DEBIAN/control"
-        dpkg-deb -Znone --build "$tree" "$work/release/quorate_0.7.0.deb"
+        sed -i 's/^Version: .*/Version: 0.8.0/' "$tree/DEBIAN/control"
+        dpkg-deb -Znone --build "$tree" "$work/release/quorate_0.8.0.deb"
         git -C "$here" show $release:docs/operations.md >"$page"
     fi
     use_package "$work/release" "$tree/usr/bin/quoratectl"
-    for title in Install 'Set up three members with TLS' 'Users and roles' 'Prepare your shell'; do follow "$title"; done
+    for title in Install 'Set up three members with TLS' 'Deploy the settings' 'Form the cluster' 'Users and roles'; do
+        follow "$title"
+    done
     use_package "$dist" "$work/package/usr/bin/quoratectl"
 }
 
@@ -276,6 +278,26 @@ echo end $SECONDS >>written'
 # The longest time without an acknowledged write. It allows for an election on a busy host.
 gap_seconds_max=15
 
+start_writer() {
+    rm -f "$work/written"
+    touch "$work/writing"
+    (cd "$work" && exec env PATH="$work/bin:$PATH" QUORATECTL_TLS_DIR=certs/root \
+        ETCDCTL_ENDPOINTS="$(echo m{1..6}:2379 | tr ' ' ,)" "$lab" here timeout 30m bash -c "$writer") &
+    writer_pid=$!
+    trap 'rm -f "$work/writing"; wait $writer_pid' EXIT
+}
+
+# Checks that no acknowledged write is lost, and that none has taken long.
+stop_writer() {
+    rm "$work/writing"
+    wait $writer_pid
+    trap - EXIT
+    operator "quoratectl get --prefix written/ --keys-only | sort >stored
+        grep -o '^written/[0-9]*' written | sort | comm -23 - stored | { ! grep .; }"
+    awk -v max=$gap_seconds_max 'NR > 1 && $2 - last > gap { gap = $2 - last } { last = $2 }
+        END { print NR - 1 " writes, at most " gap " s apart"; exit (NR < 2 || gap > max) }' "$work/written"
+}
+
 # Changes the members to the list $1, of which the machines $2 are new, and the machines $3 stay.
 change_members() {
     follow 'Change the members' '/may die/d' "s/m1,m3,m4/$1/" "s/deploy m4 /deploy $2 /" "s/deploy m1 m3 /deploy $3 /"
@@ -288,11 +310,7 @@ try_under_writes() {
     install_on "$(names)"
     follow 'Set up three members with TLS'
     deploy_to m1 m2 m3
-    touch "$work/writing"
-    (cd "$work" && exec env PATH="$work/bin:$PATH" QUORATECTL_TLS_DIR=certs/root \
-        ETCDCTL_ENDPOINTS="$(echo m{1..6}:2379 | tr ' ' ,)" "$lab" here timeout 30m bash -c "$writer") &
-    writer_pid=$!
-    trap 'rm -f "$work/writing"; wait $writer_pid' EXIT
+    start_writer
     follow 'Form the cluster'
     follow 'Users and roles'
     operator "$keys"
@@ -310,13 +328,7 @@ try_under_writes() {
     change_members m1,m3,m4 m4 'm1 m3'
     change_members m1,m3,m4,m5,m6 'm5 m6' 'm1 m3 m4'
     change_members m4,m5,m6 '' 'm4 m5 m6'
-    rm "$work/writing"
-    wait $writer_pid
-    trap - EXIT
-    operator "quoratectl get --prefix written/ --keys-only | sort >stored
-        grep -o '^written/[0-9]*' written | sort | comm -23 - stored | { ! grep .; }"
-    awk -v max=$gap_seconds_max 'NR > 1 && $2 - last > gap { gap = $2 - last } { last = $2 }
-        END { print NR - 1 " writes, at most " gap " s apart"; exit (NR < 2 || gap > max) }' "$work/written"
+    stop_writer
     finish_checks
 }
 
@@ -324,11 +336,10 @@ try_from_a_release() {
     begin 4
     set_up_release
     operator "$keys"
+    start_writer
     follow 'Upgrade, one by one'
+    stop_writer
     install_on m4
-    # The functions that its readers have pasted still work.
-    page=$work/release/operations.md follow 'Bring back a machine with old data'
-    follow 'Move to one file'
     follow 'Replace a machine'
     follow 'Change the members'
     finish_checks

@@ -149,7 +149,6 @@ async fn waiting_members_say_why_and_form_a_cluster_once() {
     let mut machines = Machines::new();
     machines.start("123", "123").await;
     let first = machines.endpoints("1");
-    assert!(machines.member('1').line("open without TLS").is_some());
     for path in ["/health", "/readyz", "/v3/kv/range"] {
         let (head, body) = http_request(&first, "GET", path, "").await;
         assert!(
@@ -250,7 +249,6 @@ async fn init_with_tls_needs_the_certificate_of_root() {
     ]);
     stdout(&mut create);
     machines.start("1", "1").await;
-    assert_eq!(machines.member('1').line("open without TLS"), None);
     let init = |user| {
         try_ctl(
             &machines.endpoints("1"),

@@ -8,4 +8,5 @@ mod upgrade_apis;
 mod upgrade_copy;
 pub(crate) mod upgrade_redis;
 mod upgrade_reports;
+mod upgrade_watch_rule;
 mod wire;

@@ -29,7 +29,7 @@ const LOGGED: (&str, i64) = ("/app/logged/", 8);
 /// Gives the copy another cluster id than its source, which has the same name and peer URL.
 const COPY_TOKEN: &str = "--initial-cluster-token=copy";
 
-async fn start(dir: &Path, extra: &[&str]) -> Server {
+pub(super) async fn start(dir: &Path, extra: &[&str]) -> Server {
     let mut launch = launch(dir);
     launch.extra.extend(extra.iter().map(|&flag| flag.to_owned()));
     let mut member = Server::launch(launch);
@@ -37,7 +37,7 @@ async fn start(dir: &Path, extra: &[&str]) -> Server {
     member
 }
 
-fn restore(program: &Path, file: &Path, dir: &Path, flags: &[&str]) {
+pub(super) fn restore(program: &Path, file: &Path, dir: &Path, flags: &[&str]) {
     let mut restore = Command::new(program);
     output(restore.args(["snapshot", "restore"]).arg(file).args(flags).args(restore_flags(dir)));
 }
@@ -65,7 +65,7 @@ async fn check_watches(member: &Server) {
 }
 
 /// Writes entries that create no revision until the member in `dir` has taken a checkpoint.
-fn until_checkpoint(dir: &Path, endpoint: &str) {
+pub(super) fn until_checkpoint(dir: &Path, endpoint: &str) {
     let checkpoint = || fs::read(dir.join("member/state/state-1/CHECKPOINT")).ok();
     let before = checkpoint();
     block_until("a checkpoint", || {
