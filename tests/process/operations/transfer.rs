@@ -194,7 +194,7 @@ fn list_is_replaced_as_a_whole() {
 fn import_that_may_not_give_what_the_files_say_needs_a_flag() {
     let server = Server::start_alone(&program_under_test());
     let at = server.endpoint();
-    let base = "{admins: [ann, bob], name: x, db: {host: a}}";
+    let base = "{admins: [ann, bob], name: x, db: {host: a}, ports: {80: a}}";
     let granted = ctl(at, "lease grant 600");
     ctl(at, &format!("put /app/color red --lease={}", granted.split(' ').nth(1).unwrap()));
     for (name, text, flag) in [
@@ -205,6 +205,7 @@ fn import_that_may_not_give_what_the_files_say_needs_a_flag() {
         ("a.yaml", "name: null", "--lenient"),
         ("a.yaml", "name: [x]", "--lenient"),
         ("a.yaml", "db: {}", "--lenient"),
+        ("a.yaml", "ports: [b]", "--lenient"),
         ("a.yaml", "/app/name: y", "--lenient"),
         ("a.yaml", "routes: {/api: a}", "--lenient"),
         ("a.env", "URL=${HOST}", "--lenient"),

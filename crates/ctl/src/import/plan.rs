@@ -177,8 +177,16 @@ impl Goal {
             |key: &Bytes| RangeRequest { key: key.clone(), revision, ..RangeRequest::default() };
         let mut others = BTreeSet::new();
         let mut deleted = BTreeSet::new();
+        let mut known = Vec::from_iter(plan.existing().map(|kv| &kv.key));
+        known.sort();
         for (keys, stem) in other_keys(client, &spans, plan).await?.into_iter().zip(stems) {
-            let is_deleted = |key: &&Bytes| stem.is_none_or(|stem| is_item(stem, key));
+            // Numbers without a first item, as in `ports/80`, are the names of a mapping.
+            let is_list = stem.is_some_and(|stem| {
+                let first = Span::first_item(stem);
+                stem.ends_with(b"[")
+                    || first.count(&known) + first.count(&Vec::from_iter(&keys)) > 0
+            });
+            let is_deleted = |key: &&Bytes| stem.is_none_or(|stem| is_list && is_item(stem, key));
             deleted.extend(keys.iter().filter(is_deleted).cloned());
             others.extend(keys);
         }

@@ -127,6 +127,7 @@ impl Reader {
             let reason = match code {
                 Code::NoNode => "there is no such znode",
                 Code::NoAuth => "its ACL does not permit it; log in with --server=zookeeper://USER:PASSWORD@HOST",
+                Code::SessionClosedRequireSasl => "the server needs a login; use --server=zookeeper://USER:PASSWORD@HOST",
                 Code::BadArguments => "not a valid znode path",
                 _ => return Error::General(format!("{path}: {code:?}")),
             };
