@@ -18,6 +18,12 @@ pub(super) const PEERS: Side =
     Side { prefix: "peer-", listen: "listen-peer-urls", advertise: "initial-advertise-peer-urls" };
 
 impl Side {
+    /// Whether a port that `--quorate-members` opens has TLS: if there is a certificate, or if only URLs with TLS are advertised.
+    pub(super) fn is_secure_by_default(&self, values: &Values) -> bool {
+        values.has_certificate(self.prefix)
+            || values.urls(self.advertise).iter().all(Url::is_secure)
+    }
+
     /// Whether a default, and not the user, has chosen to listen without TLS.
     fn is_plain_by_default(&self, values: &Values) -> bool {
         let mut urls = [self.listen, self.advertise].into_iter().flat_map(|flag| values.urls(flag));

@@ -20,6 +20,8 @@ pub enum ConfigError {
     EnvValue { key: String, text: String, reason: String },
     #[error("invalid --quorate-members: {0}")]
     Members(String),
+    #[error("unrecognized environment variable {0}; did you mean ETCD_QUORATE_TLS_DIR?")]
+    MisspelledTlsDir(String),
     #[error("the value of {0} is not UTF-8")]
     EnvEncoding(String),
     // etcd's text has one closing parenthesis too many. It is kept, because tools may search for the text.

@@ -145,6 +145,15 @@ impl Values {
         {
             return Err(ConfigError::ShadowedEnv(key.clone()));
         }
+        let is_for_tls = |key: &&String| {
+            key.starts_with("ETCD_QUORATE_")
+                && !flags.contains_key(*key)
+                && suggest::flag_of_variable(key) == Some("quorate-tls-dir")
+        };
+        // Ignoring it would serve in plain text, which no data can reveal at a first start or after a restore.
+        if let Some(key) = env.keys().find(is_for_tls) {
+            return Err(ConfigError::MisspelledTlsDir(key.clone()));
+        }
         for (key, value) in env {
             match flags.get(&key) {
                 // As in etcd, only the flag `--version` prints the version; the environment variable does not.
@@ -465,6 +474,16 @@ mod tests {
         for key in others.split(' ') {
             assert_eq!(unknown_variable_warning(key), None);
         }
+    }
+
+    #[test]
+    fn misspelled_tls_directory_is_refused() {
+        for key in ["ETCD_QUORATE_TLSDIR", "ETCD_QUORATE_TSL_DIR"] {
+            let refusal = Values::default().fill_from_env([(key.into(), "/tls".into())]);
+            assert_eq!(refusal, Err(ConfigError::MisspelledTlsDir(key.to_owned())));
+        }
+        let others = ["QUORATECTL_TLS_DIR", "ETCD_TLS_DIR"].map(|key| (key.into(), "/tls".into()));
+        Values::default().fill_from_env(others).unwrap();
     }
 
     #[test]

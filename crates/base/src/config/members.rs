@@ -17,6 +17,7 @@ use std::net::{IpAddr, ToSocketAddrs, UdpSocket};
 use quorate_dial::hosts;
 
 use super::ConfigError;
+use super::default_urls::{CLIENTS, PEERS};
 use super::flags::Values;
 use super::url::{self, Scheme, Url};
 
@@ -121,9 +122,9 @@ pub(super) fn fill(
         return Ok(None);
     }
     let hosts = hosts::parse_list(&text).map_err(ConfigError::Members)?;
-    let clients = Port { is_secure: values.has_certificate(""), number: CLIENT_PORT };
+    let clients = Port { is_secure: CLIENTS.is_secure_by_default(values), number: CLIENT_PORT };
     let clients = Port::of(values, "listen-client-urls", clients);
-    let peers = Port { is_secure: values.has_certificate("peer-"), number: PEER_PORT };
+    let peers = Port { is_secure: PEERS.is_secure_by_default(values), number: PEER_PORT };
     let peers = Port::of(values, "listen-peer-urls", peers);
     let listened = most_reachable(values.urls("listen-peer-urls"));
     let listen_address = listened.and_then(|url| url.host().parse::<IpAddr>().ok());

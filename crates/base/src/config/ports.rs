@@ -138,6 +138,10 @@ mod tests {
             ("--peer-client-cert-auth".to_owned(), "--peer-client-cert-auth would be ignored"),
             (format!("{PEER_TLS} --listen-peer-urls=http://127.0.0.1:1"), "--peer-cert-file would"),
             (format!("{CLIENT_TLS} --advertise-client-urls=http://a:1"), "--cert-file would"),
+            (
+                "--quorate-members=m1 --name=m1 --advertise-client-urls=https://m1:1".to_owned(),
+                "must be provided for client url https://0.0.0.0:2379",
+            ),
             (format!("--quorate-tls-dir=d {both}"), ""),
             (format!("{CLIENT_TLS} {plain} --quorate-redis-urls=rediss://0.0.0.0:3"), ""),
             ("--quorate-tls-dir=d --listen-peer-urls=http://127.0.0.1:1".to_owned(), ""),
