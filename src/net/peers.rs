@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use ::http::{Request, Version};
 use futures_util::{FutureExt, TryFutureExt};
@@ -11,12 +12,13 @@ use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use hyper_util::service::TowerToHyperService;
+use quorate_base::config::Url;
 use quorate_base::limits;
-use quorate_base::tls::{DetachedSocket, Socket};
+use quorate_base::tls::{DetachedSocket, MemberHosts, Socket};
 use quorate_member::{CANDIDACY_PATH, Member, PEER_PORT_PATH};
 use quorate_proto::quorate::peer::peer_server::PeerServer;
 use quorate_raft::peers::{CoalescingStream, Peers, ReturnAddress};
-use quorate_raft::{MeteredService, PeerService, Timeouts};
+use quorate_raft::{MeteredService, PeerService, Timeouts, request_peer_urls};
 use quorate_tasks as tasks;
 use tokio::sync::mpsc;
 
@@ -31,6 +33,9 @@ use crate::api::http::console::report;
 /// The maximum size of the HTTP/2 frames that other members send. Each frame takes a system call, so the default of
 /// 16 KiB is too small for snapshots and large entries. A larger frame would delay pings on a slow link.
 const FRAME_BYTES_MAX: u32 = 64 * 1024;
+
+/// The pause between two requests for the members, which any client's certificate can cause.
+const MEMBERS_REQUEST_PAUSE: Duration = Duration::from_secs(1);
 
 /// The member, set once it has started.
 pub(crate) type MemberCell = Arc<OnceLock<Arc<Member>>>;
@@ -71,6 +76,21 @@ pub(crate) fn serve(
                 );
                 tasks::spawn("peer-connection", connection);
             }
+        }
+    });
+}
+
+/// Keeps the `hosts` by which the peer ports recognise members up to date.
+pub(crate) fn follow_members(hosts: &Arc<MemberHosts>, peers: &Arc<Peers>) {
+    let known = Arc::clone(peers);
+    hosts.follow(move || Url::hosts_of(&known.all_urls()));
+    let hosts = Arc::clone(hosts);
+    let peers = Arc::clone(peers);
+    tasks::spawn("member-hosts", async move {
+        loop {
+            hosts.wait_unknown_host().await;
+            hosts.set_reported(Url::hosts_of(&request_peer_urls(&peers).await));
+            tokio::time::sleep(MEMBERS_REQUEST_PAUSE).await;
         }
     });
 }

@@ -22,14 +22,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use quorate_base::config::{self, Config, Url};
+use quorate_base::config::{self, Config};
 use quorate_base::data_dir::{self, DataDir};
 use quorate_base::memory::Account;
 use quorate_base::metrics::Metrics;
 use quorate_base::tls::{Tls, TlsError};
 use quorate_dynamodb_server::service::DynamoDbService;
 use quorate_member::{AuditLog, AuditLogError, Member, Worker, WorkerThread};
-use quorate_raft::peers::Peers;
 use quorate_raft::{Problem, TcpConnector, Timeouts};
 use quorate_redis_server::service::{RedisPort, RedisService};
 use quorate_redis_server::{ClientRegistry, disconnect_when_out_of_service};
@@ -228,9 +227,8 @@ impl Server {
             Boot { listed, ..boot(files, membership, connector, workers, Arc::new(on_fatal))? };
         let cell = MemberCell::default();
         let peer_ports = std::mem::take(&mut listeners.peers);
-        let serve = |service: &_, peers: &Arc<Peers>| {
-            let known = Arc::clone(peers);
-            tls.member_hosts.follow(move || Url::hosts_of(&known.all_urls()));
+        let serve = |service: &_, peers: &Arc<_>| {
+            peers::follow_members(&tls.member_hosts, peers);
             peers::serve(peer_ports, tls_acceptor.as_ref(), service, peers, &cell);
         };
         let prepared = tokio::select! {

@@ -55,7 +55,15 @@ impl Authority {
 
     /// As [`Authority::issue`]. With a `lifetime`, the certificate expires that long from now.
     pub fn issue_for(&self, name: &str, lifetime: Option<Duration>) -> Vec<u8> {
-        let hosts = vec!["localhost".to_owned(), Ipv4Addr::LOCALHOST.to_string()];
+        self.sign(name, vec!["localhost".to_owned(), Ipv4Addr::LOCALHOST.to_string()], lifetime)
+    }
+
+    /// As [`Authority::issue`], for `host` alone.
+    pub fn issue_to(&self, name: &str, host: &str) -> Vec<u8> {
+        self.sign(name, vec![host.to_owned()], None)
+    }
+
+    fn sign(&self, name: &str, hosts: Vec<String>, lifetime: Option<Duration>) -> Vec<u8> {
         let key = KeyPair::generate().unwrap();
         let parameters = CertificateParams::new(hosts);
         let mut parameters = parameters.unwrap();

@@ -84,7 +84,9 @@ pub use membership::fault_tolerance::{FaultTolerance, MemberHealth};
 pub use membership::force_new_cluster::{
     ForceNewClusterError, check_others_stopped, force_new_cluster, record_force_flag,
 };
-pub use membership::join::{FoundCluster, MemberNotAdded, find_added, find_cluster, find_members};
+pub use membership::join::{
+    FoundCluster, MemberNotAdded, find_added, find_cluster, find_members, request_peer_urls,
+};
 pub use membership::listed::{ListedUrls, MemberRecords, UrlsByName};
 pub use membership::majority::{Electorate, Outage};
 pub use membership::restore::is_superseded;

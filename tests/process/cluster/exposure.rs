@@ -5,6 +5,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
+use support::certificates::Authority;
 use support::ctl::{ctl, stdout, try_ctl};
 use support::ports::free_port;
 use support::program::quoratectl;
@@ -90,6 +91,46 @@ async fn open_peer_port_of_another_member_is_no_way_around_logins() {
     members[2].restart_with(&[&open, TRUSTED]);
     members[2].until_ready().await;
     assert_eq!(ctl(&all[2].client_url, &format!("{ROOT} get key")), "key\nvalue\n");
+}
+
+/// Regression: a member that had missed the addition of its leader refused that leader's certificate for good.
+#[tokio::test]
+#[ignore = "slow"]
+async fn returning_member_learns_the_host_of_a_new_leader() {
+    let ca = Authority::new();
+    let all = [1, 2, 3, 4].map(|number| {
+        let host = format!("127.0.0.{number}");
+        let mut own = MemberAddresses::free(&format!("m{number}"));
+        own.peer_url = own.peer_url.replace("http://127.0.0.1", &format!("https://{host}"));
+        ca.issue_to(&own.name, &host);
+        own
+    });
+    let spawn = |at: usize, listed: &[MemberAddresses], state: &str| {
+        let name = &all[at].name;
+        // All connections come from 127.0.0.1.
+        let flags = ca.flags(&format!(
+            "--peer-cert-file=@{name}.crt --peer-key-file=@{name}.key --peer-trusted-ca-file=@ca.pem \
+             --peer-skip-client-san-verification --strict-reconfig-check=false --initial-cluster-state={state}"
+        ));
+        let flags = Vec::from_iter(flags.iter().map(String::as_str));
+        Server::spawn(&program_under_test(), &all[at], listed, &flags)
+    };
+    let mut members = [0, 1, 2].map(|at| spawn(at, &all[..3], "new"));
+    for member in &mut members {
+        member.until_ready().await;
+    }
+    members[2].kill().await;
+    let old = format!("{},{}", all[0].client_url, all[1].client_url);
+    ctl(&old, &format!("member add m4 --peer-urls={}", all[3].peer_url));
+    let mut added = spawn(3, &all, "existing");
+    added.until_ready().await;
+    let status = ctl(&all[3].client_url, "endpoint status");
+    let id = status.split(", ").nth(1).unwrap();
+    ctl(&format!("{old},{}", all[3].client_url), &format!("move-leader {id}"));
+
+    members[2].restart();
+    members[2].until_ready().await;
+    ctl(&all[2].client_url, "put key value");
 }
 
 /// Starts a member whose client URLs are the defaults of a package, as in the image.

@@ -3,12 +3,17 @@
 //! Members trust each other completely, and one CA often signs both kinds. Unless flags list the allowed names, a
 //! certificate is a member's if it names the extended key usage `serverAuth`. Many clusters have only certificates
 //! without any usage, for clients too. Such a certificate must be valid for the host of a member.
+//!
+//! A member that was away may not know its leader's host yet, and could learn it only from that leader. So after a
+//! refusal, it asks the members that it knows for the current ones.
 
 use std::fmt;
 use std::sync::OnceLock;
 
+use parking_lot::Mutex;
 use quorate_tls::{CertificateInfo, Purpose};
 use rustls::pki_types::{CertificateDer, ServerName};
+use tokio::sync::Notify;
 
 /// Why a valid certificate is not that of a member.
 #[derive(Debug, thiserror::Error)]
@@ -25,11 +30,13 @@ pub(super) enum NotAMember {
     OtherHost,
 }
 
-/// The hosts of the members, by the settings and by the current membership.
+/// The hosts of the members, by the settings, by this member's own membership, and by that of the others.
 #[derive(Default)]
 pub struct MemberHosts {
     configured: Vec<String>,
     current: OnceLock<Box<dyn Fn() -> Vec<String> + Send + Sync>>,
+    reported: Mutex<Vec<String>>,
+    unknown_host: Notify,
 }
 
 impl fmt::Debug for MemberHosts {
@@ -40,13 +47,23 @@ impl fmt::Debug for MemberHosts {
 
 impl MemberHosts {
     pub(super) fn new(configured: Vec<String>) -> MemberHosts {
-        MemberHosts { configured, current: OnceLock::new() }
+        MemberHosts { configured, ..MemberHosts::default() }
     }
 
     /// From now on, also accepts the hosts that `current` returns at each handshake.
     pub fn follow(&self, current: impl Fn() -> Vec<String> + Send + Sync + 'static) {
         let is_first = self.current.set(Box::new(current)).is_ok();
         debug_assert!(is_first, "a process has one membership");
+    }
+
+    /// Completes once a certificate has been refused for its hosts since the last call.
+    pub async fn wait_unknown_host(&self) {
+        self.unknown_host.notified().await;
+    }
+
+    /// Replaces the hosts that other members have reported.
+    pub fn set_reported(&self, hosts: Vec<String>) {
+        *self.reported.lock() = hosts;
     }
 
     /// Checks that `certificate` is a member's.
@@ -59,12 +76,13 @@ impl MemberHosts {
         }
         let holder = CertificateInfo::read(certificate).ok_or(NotAMember::OtherHost)?;
         let current = self.current.get().map(|current| current()).unwrap_or_default();
-        let hosts = self.configured.iter().chain(&current);
+        let reported = self.reported.lock().clone();
+        let hosts = self.configured.iter().chain(&current).chain(&reported);
         let mut hosts = hosts.filter_map(|host| ServerName::try_from(host.as_str()).ok());
         if hosts.any(|host| holder.is_valid_for(&host)) {
-            Ok(())
-        } else {
-            Err(NotAMember::OtherHost)
+            return Ok(());
         }
+        self.unknown_host.notify_one();
+        Err(NotAMember::OtherHost)
     }
 }

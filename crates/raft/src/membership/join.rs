@@ -23,7 +23,7 @@ use super::listed::ListedUrls;
 use crate::codec;
 use crate::log::LogStore;
 use crate::options::StartError;
-use crate::peers::Connector;
+use crate::peers::{Connector, Peers};
 use crate::types::{LogId, MemberNode, StoredMembership};
 
 /// The member that wants to join was not added.
@@ -124,6 +124,14 @@ pub async fn find_members(
 ) -> BTreeMap<u64, MemberNode> {
     let (_, members) = newest_members(connector, name, listed, false).await;
     members.nodes()
+}
+
+/// Returns the peer URLs in the newest membership that any of the `peers` knows; none if no member with a leader responds.
+pub async fn request_peer_urls(peers: &Peers) -> Vec<String> {
+    let newest = request_newest(peers.connector(), &peers.all_urls()).await.ok();
+    let own_cluster = newest.filter(|(cluster_id, _)| cluster_id.0 == peers.cluster_id());
+    let nodes = own_cluster.into_iter().flat_map(|(_, members)| members.nodes().into_values());
+    nodes.flat_map(|node| node.peer_urls).collect()
 }
 
 /// Returns the newest membership known to the `listed` members other than `name`. Retries until one of them responds.
