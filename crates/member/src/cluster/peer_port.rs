@@ -19,7 +19,7 @@ impl Cluster {
             if id == self.identity.member_id.0 {
                 return self.options.has_open_peer_port;
             }
-            let page = peers.page(id, PEER_PORT_PATH, peers.timeouts().call()).await;
+            let page = peers.page(id, PEER_PORT_PATH, peers.timeouts().query()).await;
             page.is_ok_and(|page| page == PEER_PORT_OPEN)
         };
         let members = self.members();
