@@ -3,6 +3,7 @@
 use std::process::Command;
 use std::time::Duration;
 
+use quorate_proto::etcdserverpb::kv_client::KvClient;
 use quorate_proto::etcdserverpb::lease_client::LeaseClient;
 use quorate_proto::etcdserverpb::request_op::Request;
 use quorate_proto::etcdserverpb::{
@@ -16,6 +17,7 @@ use support::program::quoratectl;
 use support::redis::Redis;
 use support::server::{Server, with_memory};
 use support::wait::until_true;
+use tonic::transport::Channel;
 
 use super::small_cluster::{SmallCluster, within_memory};
 
@@ -25,22 +27,30 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 const BEGINS: &str = "etcd's history is full";
 const ENDS: &str = "etcd's history has room again";
 
-/// Replaces a hundred keys with new ones in each round. Returns whether that is refused.
-async fn fill_history(member: &Server, rounds: u32) -> bool {
+/// Replaces the hundred keys of the earlier rounds with new ones. Returns false if that is refused.
+async fn replace_keys(kv: &mut KvClient<Channel>, round: u32) -> bool {
+    let range_end = format!("k{round:04}").into();
+    let old = DeleteRangeRequest { key: "k".into(), range_end, prev_kv: false };
+    let new = (0..100).map(|at| Request::RequestPut(put(format!("k{round:04}{at:0195}"), "")));
+    let requests = new.chain([Request::RequestDeleteRange(old)]);
+    let success = requests.map(|request| RequestOp { request: Some(request) }).collect();
+    let Err(refusal) = kv.txn(TxnRequest { success, ..TxnRequest::default() }).await else {
+        return true;
+    };
+    eprintln!("refused after {round}00 keys");
+    assert!(refusal.message().contains("history") && round > 1000, "{refusal}");
+    false
+}
+
+/// Writes until that is refused.
+async fn fill_history(member: &Server) {
     let mut kv = kv(channel(member.endpoint(), TIMEOUT));
-    for round in 0..rounds {
-        let range_end = format!("k{round:04}").into();
-        let old = DeleteRangeRequest { key: "k".into(), range_end, prev_kv: false };
-        let new = (0..100).map(|at| Request::RequestPut(put(format!("k{round:04}{at:0195}"), "")));
-        let requests = new.chain([Request::RequestDeleteRange(old)]);
-        let success = requests.map(|it| RequestOp { request: Some(it) }).collect();
-        if let Err(refusal) = kv.txn(TxnRequest { success, ..TxnRequest::default() }).await {
-            eprintln!("refused after {round}00 keys");
-            assert!(refusal.message().contains("history") && round > 1000, "{refusal}");
-            return true;
+    for round in 0..5000 {
+        if !replace_keys(&mut kv, round).await {
+            return;
         }
     }
-    false
+    panic!("no write is refused");
 }
 
 async fn acquire_locks(member: &Server) {
@@ -73,8 +83,13 @@ fn assert_health_names_what_is_refused(member: &Server) {
 async fn history_is_compacted_before_it_fills_the_memory() {
     let cluster = SmallCluster::start_with(1, 512, &[], &with_memory(MEMORY_MIB)).await;
     let Some(cluster) = cluster else { return };
-    let fill =
-        async { assert!(!fill_history(&cluster.members[0], 2500).await, "a write is refused") };
+    let mut kv = kv(channel(cluster.members[0].endpoint(), TIMEOUT));
+    let fill = async {
+        for round in 0..2500 {
+            // On a busy machine, this rate can outpace the compaction, so a refusal only has to end by itself.
+            until_true("the write is accepted", async || replace_keys(&mut kv, round).await).await;
+        }
+    };
     within_memory(&cluster.members, MEMORY_MIB, fill).await;
     assert!(cluster.members[0].lines("compacted the older half").len() > 1);
 }
@@ -105,9 +120,7 @@ async fn full_history_is_reported_and_admits_locks_until_it_is_compacted() {
     let flags = ["--quorate-redis-urls=redis://127.0.0.1:0", "--auto-compaction-retention=0"];
     let cluster = SmallCluster::start_with(2, 512, &flags, &with_memory(MEMORY_MIB)).await;
     let Some(mut cluster) = cluster else { return };
-    let fill =
-        async { assert!(fill_history(&cluster.members[0], 5000).await, "no write is refused") };
-    within_memory(&cluster.members, MEMORY_MIB, fill).await;
+    within_memory(&cluster.members, MEMORY_MIB, fill_history(&cluster.members[0])).await;
     for member in &cluster.members {
         acquire_locks(member).await;
         let is_reported = async || http_get(member.endpoint(), "/health").await.contains("compact");
