@@ -159,8 +159,8 @@ fn one_setting_is_restored_after_another_has_filled_the_retained_history() {
     assert_eq!(values(at, "/app/port"), "good 2");
     ctl(at, "undo 5 --prefix=/app/port_admin --yes");
     assert_eq!(values(at, "/app/port"), "good 1");
-    let error = try_ctl(at, "retention set /app/port --keep=1d").unwrap_err();
-    assert!(error.contains("shortens the history") && error.contains("--yes"), "{error}");
+    let printed = try_ctl(at, "retention set /app/port --keep=1d").unwrap();
+    assert!(printed.contains("shortens the history"), "{printed}");
 }
 
 /// Imports `text` as the file `name` below `/app/`.
