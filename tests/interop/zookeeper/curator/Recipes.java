@@ -50,7 +50,8 @@ public final class Recipes {
             }
             run.discoverMembers();
             check(run.lostSessions.get() == 0, "no session ends while a majority runs");
-            client.delete().deletingChildrenIfNeeded().forPath("/curator");
+            // Quietly, because Curator repeats a deletion whose reply a killed member has not sent.
+            client.delete().quietly().deletingChildrenIfNeeded().forPath("/curator");
         }
         System.out.println("interop zookeeper: Curator's latch, lock, cache and discovery of members work");
     }
