@@ -13,7 +13,12 @@ import urllib.error
 import urllib.request
 
 from kazoo.client import KazooClient
-from kazoo.exceptions import ConnectionLoss, NoAuthError, SessionClosedRequireSaslError, SessionExpiredError
+from kazoo.exceptions import (
+    ConnectionLoss,
+    NoAuthError,
+    SessionClosedRequireSaslError,
+    SessionExpiredError,
+)
 
 endpoints, addresses, pids, classpath = sys.argv[1].split(","), sys.argv[2].split(), sys.argv[3].split(), sys.argv[4]
 TIMEOUT = 30

@@ -5,6 +5,7 @@
 #   unshare --map-root-user --net tests/interop/zookeeper/login.sh DIR PYTHON [CURATOR_CLASSPATH]
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
+# shellcheck source=tests/interop/members.sh
 . "$here/../members.sh"
 scratch=$(mktemp -d)
 trap 'stop_members; rm -rf "$scratch"' EXIT
