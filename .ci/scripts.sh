@@ -85,10 +85,14 @@ if select_new go && need need_debian go golang-go; then
 fi
 
 if select_new java && need need_debian javac default-jdk-headless && need need_debian mvn maven; then
-    mvn -q -B -f tests/interop/oracle/pom.xml org.apache.maven.plugins:maven-dependency-plugin:3.8.1:build-classpath \
-        -Dmdep.outputFile="$PWD/target/java/classpath"
+    classpath=
+    for project in oracle zookeeper/curator; do
+        mvn -q -B -f "tests/interop/$project/pom.xml" org.apache.maven.plugins:maven-dependency-plugin:3.8.1:build-classpath \
+            -Dmdep.outputFile="$PWD/target/java/classpath"
+        classpath+=$(cat target/java/classpath):
+    done
     # The excluded warnings are about ZooKeeper's own files.
-    javac -Xlint:all,-classfile,-path -Werror -cp "$(cat target/java/classpath)" -d target/java "${files[@]}"
+    javac -Xlint:all,-classfile,-path -Werror -cp "${classpath%:}" -d target/java "${files[@]}"
 fi
 
 # Applies Biome's recommended rules to copies of $files in the directory $1, because Biome rejects a tree with a nested
