@@ -9,6 +9,7 @@
 //!
 //! | layer | directory | contents |
 //! |---|---|---|
+//! | [`program`] | `src/program.rs` | reads the settings, and runs the server or `quorate demo` |
 //! | [`server`] | `src/server` | starts the threads, and shuts down in order |
 //! | [`net`] | `src/net` | listeners, TLS handshakes and client connections |
 //! | [`bootstrap`] | `src/bootstrap` | start of a member: discovery, restored backups, takeover from etcd |
@@ -90,10 +91,12 @@
 
 pub mod api;
 pub mod bootstrap;
+mod demo;
 pub mod net;
+pub mod program;
 pub mod server;
 
-// The lower layers, for the program and for `tests/internals`.
+// The lower layers, for `tests/internals`.
 pub use quorate_base::{
     config, data_dir, identity, limits, logging, memory, metrics, release, tls,
 };

@@ -66,7 +66,7 @@ if [ -z "$programs" ]; then
     cargo package --locked --allow-dirty --all-features --target-dir="$target" --package=quorate-{dial,proto,tls,client}
     commit=$(git rev-parse HEAD)
     cargo install --locked --git "file://$repository" --rev="$commit" --root="$scratch/cargo" --target-dir="$target" \
-        quorate quoratectl
+        quorate-programs
     programs=$scratch/cargo/bin
     for program in quorate quoratectl; do
         "$programs/$program" --version >"$scratch/version"

@@ -25,7 +25,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::thread::sleep;
 use std::time::Duration;
 
-use quorate::config::DEMO_VARIABLE;
+use crate::config::DEMO_VARIABLE;
 use rustix::process::{Pid, Signal, getppid, kill_process};
 
 use self::ports::{MEMBERS, Ports};

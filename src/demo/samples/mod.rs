@@ -38,7 +38,7 @@ pub(super) fn start(members: [Ports; MEMBERS], is_stopping: &Arc<AtomicBool>) ->
             io::Error::other(format!("cannot write the sample data of {api}: {error}"))
         })?;
         let is_stopping = Arc::clone(is_stopping);
-        quorate::tasks::spawn_thread(format!("sample-{api}"), move || {
+        crate::tasks::spawn_thread(format!("sample-{api}"), move || {
             keep_changing(&mut *sample, members, &is_stopping);
         });
     }
@@ -47,10 +47,10 @@ pub(super) fn start(members: [Ports; MEMBERS], is_stopping: &Arc<AtomicBool>) ->
 
 /// Writes the initial data and the first step. Retries, because a new cluster may not serve every API yet.
 fn create(sample: &mut dyn Sample, ports: Ports, is_stopping: &AtomicBool) -> io::Result<()> {
-    let deadline = quorate::clock::now() + CREATE_TIMEOUT;
+    let deadline = crate::clock::now() + CREATE_TIMEOUT;
     while !is_stopping.load(Relaxed) {
         match sample.create(ports).and_then(|()| sample.step(ports, 0)) {
-            Err(_) if quorate::clock::now() < deadline => sleep(CREATE_PAUSE),
+            Err(_) if crate::clock::now() < deadline => sleep(CREATE_PAUSE),
             result => return result,
         }
     }
