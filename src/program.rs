@@ -126,8 +126,7 @@ const SMALL_MEMORY_BYTES: usize = 1 << 30;
 fn configure_allocator(command: &mut Command) {
     let variable = "MIMALLOC_PURGE_DELAY";
     let delay_ms = "0";
-    if crate::memory::memory_bytes() < SMALL_MEMORY_BYTES && std::env::var_os(variable).is_none()
-    {
+    if crate::memory::memory_bytes() < SMALL_MEMORY_BYTES && std::env::var_os(variable).is_none() {
         command.env(variable, delay_ms);
     }
 }

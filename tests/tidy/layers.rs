@@ -12,6 +12,15 @@ const FORBIDDEN: &[(&str, &[&str])] = &[
     // Front ends do not use each other.
     ("src/api/etcd/", &["crate::api::http"]),
     ("src/api/http/", &["crate::api::etcd"]),
+    // Within `quoratectl`: `commands → restore → backup`, and `commands → { import | sync | migrate } → keys`.
+    ("crates/ctl/src/backup/", &["crate::commands", "crate::restore"]),
+    ("crates/ctl/src/import/", &["crate::commands"]),
+    ("crates/ctl/src/keys/", &["crate::commands"]),
+    ("crates/ctl/src/migrate/", &["crate::commands"]),
+    ("crates/ctl/src/restore/", &["crate::commands"]),
+    ("crates/ctl/src/snapshot/", &["crate::commands"]),
+    ("crates/ctl/src/supervisor/", &["crate::commands"]),
+    ("crates/ctl/src/sync/", &["crate::commands"]),
 ];
 
 /// The crates that know a data model only through the state and through hooks.

@@ -7,9 +7,11 @@
 //! This file parses the command line and runs one of [`commands`]. The command turns its flags into a request,
 //! [`client`] sends it to a member, and [`mod@print`] writes the response in the requested format.
 //!
-//! Five commands are programs of their own, which share helpers with the others:
+//! The larger commands have folders of their own, which do not import from [`commands`]:
 //!
 //! - [`backup`]: backups on a schedule or continuously, in a directory or a bucket
+//! - [`snapshot`]: downloads and reads snapshot files
+//! - [`restore`]: writes data directories, from both
 //! - [`migrate`]: copies a running etcd, Quorate, Redis or ZooKeeper; also `make-mirror`
 //! - [`import`]: `import`, `export`, `copy` and `undo`
 //! - [`sync`]: keeps files equal to the keys with a prefix
@@ -17,6 +19,7 @@
 //!
 //! The remaining modules support all commands:
 //!
+//! - [`keys`]: paths, earlier revisions, differences and rollouts
 //! - [`flags`]: global flags, environment variables, and etcdctl's flag syntax
 //! - [`help`]: the overview of all commands
 //! - [`error`]: errors with etcdctl's texts and exit codes
@@ -41,9 +44,12 @@ mod go;
 mod help;
 mod hints;
 mod import;
+mod keys;
 mod local;
 mod migrate;
 mod print;
+mod restore;
+mod snapshot;
 #[cfg_attr(not(target_os = "linux"), path = "supervisor/unsupported.rs")]
 mod supervisor;
 mod sync;
@@ -60,14 +66,13 @@ use crate::client::discovery;
 use crate::commands::access::{auth, cert, role, user};
 use crate::commands::cluster::{alarm, debug, downgrade, endpoint, member, move_leader, top};
 use crate::commands::coordination::{elect, lease, lock, locks};
-use crate::commands::data::snapshot;
 use crate::commands::keys::history::{self, retention, rollback};
 use crate::commands::keys::{browse, diff, edit, follow, kv, rollout, txn, watch};
 use crate::commands::performance::{bench, check};
-use crate::commands::{completion, dynamodb, zookeeper};
+use crate::commands::{completion, data, dynamodb, zookeeper};
 use crate::error::Error;
 use crate::flags::GlobalFlags;
-use crate::migrate::mirror;
+use crate::migrate::keys::mirror;
 use crate::terminal::paint;
 
 /// The command-line client for Quorate and etcd.
@@ -189,26 +194,26 @@ enum Verb {
     Downgrade(downgrade::DowngradeArgs),
     /// Save, inspect and restore snapshots
     #[command(subcommand_required = true, arg_required_else_help = true)]
-    Snapshot(snapshot::SnapshotArgs),
+    Snapshot(data::snapshot::SnapshotArgs),
     /// Back up to a directory or a bucket, and restore from there
     #[command(subcommand_required = true, arg_required_else_help = true)]
-    Backup(backup::BackupArgs),
+    Backup(data::backup::BackupArgs),
     /// Copy keys and their changes to another cluster
     MakeMirror(mirror::MirrorArgs),
     /// Check the performance of the cluster
     #[command(subcommand_required = true, arg_required_else_help = true)]
     Check(check::CheckArgs),
     /// Copy a running etcd, Quorate, Redis or ZooKeeper into this cluster
-    #[command(long_about = migrate::HELP)]
+    #[command(long_about = data::migrate::HELP)]
     Migrate(migrate::MigrateArgs),
     /// Show znodes, sessions and watches of ZooKeeper clients
     #[command(name = "zookeeper", alias = "zk", long_about = zookeeper::HELP)]
     #[command(subcommand_required = true, arg_required_else_help = true)]
     ZooKeeper(zookeeper::ZooKeeperArgs),
     /// Compute the checksum of a snapshot file, as `endpoint hashkv` does for a member
-    Hashkv(snapshot::HashkvArgs),
+    Hashkv(data::snapshot::HashkvArgs),
     /// Release unused disk space of members
-    Defrag(snapshot::DefragArgs),
+    Defrag(data::snapshot::DefragArgs),
     /// Measure throughput and latency
     #[command(subcommand_required = true, arg_required_else_help = true)]
     Bench(bench::BenchArgs),
@@ -250,7 +255,7 @@ pub fn main() -> ExitCode {
     let mut out = BufWriter::new(io::stdout().lock());
     let parsed = parse(&mut out);
     if parsed.is_err() {
-        backup::mark_if_restore(&Vec::from_iter(std::env::args_os()));
+        restore::destination::mark_if_restore(&Vec::from_iter(std::env::args_os()));
     }
     let result = parsed.and_then(|cli| cli.map_or(Ok(()), |cli| run(cli, &mut out)));
     let result = result.and_then(|()| Ok(out.flush()?));
@@ -308,7 +313,7 @@ fn parse(out: &mut dyn Write) -> Result<Option<Cli>, Error> {
         return Ok(None);
     }
     // This restarts the process, so it precedes the warnings about variables, which would be printed twice.
-    if parsed.as_ref().is_ok_and(backup::opens_storage) {
+    if parsed.as_ref().is_ok_and(data::backup::opens_storage) {
         quorate_os::hide_sync_program(|_| {});
     }
     let variables = flags::environment();
@@ -390,14 +395,14 @@ fn run_verb<'a>(
         Verb::Role(args) => Box::pin(role::run(args, flags, out)),
         Verb::Dynamodb(args) => Box::pin(dynamodb::run(args, flags, out)),
         Verb::Downgrade(args) => Box::pin(downgrade::run(args, flags, out)),
-        Verb::Snapshot(args) => Box::pin(snapshot::run(args, flags, out)),
-        Verb::Backup(args) => Box::pin(backup::run(args, flags, out)),
+        Verb::Snapshot(args) => Box::pin(data::snapshot::run(args, flags, out)),
+        Verb::Backup(args) => Box::pin(data::backup::run(args, flags, out)),
         Verb::MakeMirror(args) => Box::pin(mirror::run(args, flags, out)),
         Verb::Check(args) => Box::pin(check::run(args, flags, out)),
-        Verb::Migrate(args) => Box::pin(migrate::run(args, flags, out)),
+        Verb::Migrate(args) => Box::pin(data::migrate::run(args, flags, out)),
         Verb::ZooKeeper(args) => Box::pin(zookeeper::run(args, flags, out)),
-        Verb::Hashkv(args) => Box::pin(async move { snapshot::hashkv(args, flags, out) }),
-        Verb::Defrag(args) => Box::pin(snapshot::defrag(args, flags, out)),
+        Verb::Hashkv(args) => Box::pin(async move { data::snapshot::hashkv(args, flags, out) }),
+        Verb::Defrag(args) => Box::pin(data::snapshot::defrag(args, flags, out)),
         Verb::Bench(args) => Box::pin(bench::run(args, flags, out)),
         Verb::Complete { words } => Box::pin(completion::complete(command(), words, flags, out)),
         // Unreachable: `run` handles these without a runtime.

@@ -4,7 +4,7 @@ use std::ffi::OsStr;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, IsTerminal};
 use std::os::fd::AsFd;
-use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use quorate_space::Volume;
@@ -82,6 +82,11 @@ impl Drop for Part {
         // Ignore errors: the file may have been renamed, or never created.
         fs::remove_file(&self.0).ok();
     }
+}
+
+/// Creates a directory that only its owner can read.
+pub(crate) fn create_private_dir(dir: &Path) -> Result<(), Error> {
+    Ok(fs::DirBuilder::new().recursive(true).mode(0o700).create(dir)?)
 }
 
 #[cfg(test)]

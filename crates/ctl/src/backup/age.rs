@@ -31,16 +31,16 @@ const TEXT_BYTES_MAX: u64 = 1 << 20;
 
 /// A public key, `age1…`.
 #[derive(Clone, Debug)]
-pub(super) struct Recipient([u8; 32]);
+pub(crate) struct Recipient([u8; 32]);
 
 /// A private key, `AGE-SECRET-KEY-1…`.
-pub(super) struct Identity {
+pub(crate) struct Identity {
     secret: [u8; 32],
     public: [u8; 32],
 }
 
 impl Recipient {
-    pub(super) fn parse(text: &str) -> Result<Recipient, String> {
+    pub(crate) fn parse(text: &str) -> Result<Recipient, String> {
         // Refuse points of low order: every shared secret with them is zero.
         let key = decode_key(text, "age").filter(|key| x25519([1; 32], *key) != [0; 32]);
         let expected = "expected an X25519 public key of age, as `age-keygen -y FILE` prints it";
@@ -50,7 +50,7 @@ impl Recipient {
 
 impl Identity {
     /// Reads the keys in a file that `age-keygen` has written.
-    pub(super) fn read_all(path: &Path) -> Result<Vec<Identity>, Error> {
+    pub(crate) fn read_all(path: &Path) -> Result<Vec<Identity>, Error> {
         let mut bytes = Vec::new();
         let file = std::fs::File::open(path).map_err(at(path))?;
         file.take(TEXT_BYTES_MAX).read_to_end(&mut bytes).map_err(at(path))?;
@@ -123,7 +123,7 @@ fn random<const N: usize>() -> io::Result<[u8; N]> {
 }
 
 /// Encrypts one file. Its methods append the encrypted bytes to `out`.
-pub(super) struct Encryptor {
+pub(crate) struct Encryptor {
     key: LessSafeKey,
     chunks: u64,
     /// The current chunk. A full chunk is held back, because it may be the last, which is encrypted with a different
@@ -133,7 +133,7 @@ pub(super) struct Encryptor {
 
 impl Encryptor {
     /// Starts a file that each of `recipients` can decrypt.
-    pub(super) fn new(recipients: &[Recipient], out: &mut Vec<u8>) -> io::Result<Encryptor> {
+    pub(crate) fn new(recipients: &[Recipient], out: &mut Vec<u8>) -> io::Result<Encryptor> {
         let file_key: [u8; 16] = random()?;
         let mut header = VERSION_LINE.to_owned();
         for Recipient(public) in recipients {
@@ -153,7 +153,7 @@ impl Encryptor {
         Ok(Encryptor { key, chunks: 0, chunk: Vec::new() })
     }
 
-    pub(super) fn update(&mut self, mut data: &[u8], out: &mut Vec<u8>) {
+    pub(crate) fn update(&mut self, mut data: &[u8], out: &mut Vec<u8>) {
         while !data.is_empty() {
             if self.chunk.len() == CHUNK_BYTES {
                 self.end_chunk(false, out);
@@ -164,7 +164,7 @@ impl Encryptor {
         }
     }
 
-    pub(super) fn finish(mut self, out: &mut Vec<u8>) {
+    pub(crate) fn finish(mut self, out: &mut Vec<u8>) {
         self.end_chunk(true, out);
     }
 
@@ -176,7 +176,7 @@ impl Encryptor {
 }
 
 /// Decrypts one file. It returns only authenticated bytes, and fails if the file is truncated.
-pub(super) struct Decryptor<R> {
+pub(crate) struct Decryptor<R> {
     input: R,
     key: LessSafeKey,
     chunks: u64,
@@ -186,7 +186,7 @@ pub(super) struct Decryptor<R> {
 
 impl<R: BufRead> Decryptor<R> {
     /// Reads the header.
-    pub(super) fn new(mut input: R, identities: &[Identity]) -> io::Result<Self> {
+    pub(crate) fn new(mut input: R, identities: &[Identity]) -> io::Result<Self> {
         let mut header = String::new();
         let mut limited = (&mut input).take(TEXT_BYTES_MAX);
         let mac = loop {

@@ -15,7 +15,7 @@ use crate::error::Error;
 use crate::go;
 
 /// The longest `--upload-interval`. A history that is silent for much longer has no uploader.
-pub(super) const UPLOAD_INTERVAL_MAX: Duration = Duration::from_mins(1);
+pub(crate) const UPLOAD_INTERVAL_MAX: Duration = Duration::from_mins(1);
 
 fn parse_upload_interval(text: &str) -> Result<Duration, String> {
     let interval = duration::parse(text)?;
@@ -26,60 +26,60 @@ fn parse_upload_interval(text: &str) -> Result<Duration, String> {
 /// Arguments of `backup run`.
 #[derive(Args, Clone, Debug, Default)]
 #[command(group(ArgGroup::new("kind").args(["continuous", "mode"]).multiple(true)))]
-pub(super) struct RunArgs {
+pub(crate) struct RunArgs {
     // This field comes first, because clap removes each flag from the matches when it fills the flag's field.
     #[command(flatten)]
-    pub(super) given: Given,
+    pub(crate) given: Given,
     /// Directory of the backup, or s3://BUCKET/PREFIX with settings from the variables AWS_*
     #[arg(long)]
-    pub(super) dir: PathBuf,
+    pub(crate) dir: PathBuf,
     /// Interval between snapshots, or between the bases of --continuous
     #[arg(long, default_value = "1h", value_parser = duration::parse)]
-    pub(super) every: Duration,
+    pub(crate) every: Duration,
     /// Number of this cluster's snapshots to keep
     #[arg(long, default_value = "48", conflicts_with = "continuous")]
-    pub(super) keep: usize,
+    pub(crate) keep: usize,
     /// Save one snapshot and exit, for use with another scheduler
     #[arg(long, conflicts_with = "continuous")]
-    pub(super) once: bool,
+    pub(crate) once: bool,
     /// Also save the log, so that any moment can be restored
     #[arg(long)]
-    pub(super) continuous: bool,
+    pub(crate) continuous: bool,
     /// What to save, whether or not --continuous is set; MODE in the settings of quorate-backup.service
     #[arg(long)]
-    pub(super) mode: Option<Mode>,
+    pub(crate) mode: Option<Mode>,
     /// How far back the moments of --continuous can be restored
     #[arg(long, default_value = "48h", value_parser = duration::parse_with_unit, requires = "kind")]
-    pub(super) retain: Duration,
+    pub(crate) retain: Duration,
     /// Interval between uploads of the log, which is about what a disaster loses
     #[arg(long, default_value = "1s", value_parser = parse_upload_interval, requires = "kind")]
-    pub(super) upload_interval: Duration,
+    pub(crate) upload_interval: Duration,
     /// Interval between checks that the current base and its log are still in the backup
     #[arg(long, default_value = "1m", value_parser = duration::parse, requires = "kind")]
-    pub(super) check_interval: Duration,
+    pub(crate) check_interval: Duration,
     /// How long a bucket may take to list a new object, before the object counts as lost
     #[arg(long, default_value = "30s", value_name = "DURATION", value_parser = parse_lag)]
-    pub(super) listing_lag: Duration,
+    pub(crate) listing_lag: Duration,
     /// Declare that this cluster replaces another history in the backup; may be repeated
     #[arg(long, value_name = "ID", value_parser = Id::parse)]
-    pub(super) supersede: Vec<Id>,
+    pub(crate) supersede: Vec<Id>,
     /// Encrypt to this public key of age; may be repeated
     #[arg(long, value_name = "KEY", value_parser = Recipient::parse)]
-    pub(super) encrypt_to: Vec<Recipient>,
+    pub(crate) encrypt_to: Vec<Recipient>,
     /// Directory of quorate_backup.prom, for Prometheus; by default --dir, unless that is a bucket
     #[arg(long, value_name = "DIR")]
-    pub(super) metrics_dir: Option<PathBuf>,
+    pub(crate) metrics_dir: Option<PathBuf>,
     /// Also serve /metrics and /readyz of --continuous over HTTP, such as at 0.0.0.0:2381
     #[arg(long, value_name = "IP:PORT", requires = "kind")]
-    pub(super) listen_metrics: Option<SocketAddr>,
+    pub(crate) listen_metrics: Option<SocketAddr>,
     /// Whether each line of output is JSON.
     #[arg(skip)]
-    pub(super) is_json: bool,
+    pub(crate) is_json: bool,
 }
 
 /// The values of `--mode`.
 #[derive(Clone, Copy, Debug, ValueEnum)]
-pub(super) enum Mode {
+pub(crate) enum Mode {
     /// Bases and the log
     Continuous,
     /// Snapshots in etcd's format
@@ -96,7 +96,7 @@ const SNAPSHOT_FLAGS: [&str; 2] = ["keep", "once"];
 
 impl RunArgs {
     /// Sets `continuous` according to `--mode`. Fails if a flag belongs to the other mode.
-    pub(super) fn resolve_mode(mut self) -> Result<RunArgs, Error> {
+    pub(crate) fn resolve_mode(mut self) -> Result<RunArgs, Error> {
         let Some(mode) = self.mode else { return Ok(self) };
         self.continuous = match mode {
             Mode::Continuous => true,
@@ -135,7 +135,7 @@ impl RunArgs {
 
 /// The names of the flags that were set, as opposed to those that have their default. It adds no flag.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Given(Vec<String>);
+pub(crate) struct Given(Vec<String>);
 
 impl Given {
     /// The first of `flags` that was set.

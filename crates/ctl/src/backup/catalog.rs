@@ -19,45 +19,45 @@ use super::labels::{CLAIMS, Claim, FACTS, Fact, Id};
 use super::listing::{Listing, Stored};
 use super::store::{ENCRYPTED, Store};
 use crate::calendar;
-use crate::commands::keys::history::Time;
 use crate::error::Error;
+use crate::keys::time::Time;
 
 /// The folder of all chains.
-pub(super) const CHAINS: &str = "continuous";
+pub(crate) const CHAINS: &str = "continuous";
 
 /// A moment in the history of a cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Point {
+pub(crate) struct Point {
     /// The index of the last applied log entry.
-    pub(super) index: u64,
-    pub(super) revision: i64,
-    pub(super) unix_ms: u64,
+    pub(crate) index: u64,
+    pub(crate) revision: i64,
+    pub(crate) unix_ms: u64,
 }
 
 impl Point {
-    pub(super) fn of(digest: &StateDigest) -> Point {
+    pub(crate) fn of(digest: &StateDigest) -> Point {
         Point { index: digest.index, revision: digest.revision, unix_ms: digest.time_unix_ms }
     }
 
-    pub(super) fn time(&self) -> Time {
+    pub(crate) fn time(&self) -> Time {
         Time { unix_ms: self.unix_ms }
     }
 }
 
 #[derive(Clone, Debug)]
-pub(super) struct Snapshot {
-    pub(super) unix_ms: u64,
-    pub(super) name: String,
-    pub(super) claim: Option<Claim>,
+pub(crate) struct Snapshot {
+    pub(crate) unix_ms: u64,
+    pub(crate) name: String,
+    pub(crate) claim: Option<Claim>,
 }
 
 impl Snapshot {
-    pub(super) fn history(&self) -> Id {
+    pub(crate) fn history(&self) -> Id {
         self.claim.map_or(Id::UNOWNED, |claim| claim.history())
     }
 
     /// Without a claim, only the time is known.
-    pub(super) fn point(&self) -> Point {
+    pub(crate) fn point(&self) -> Point {
         let claim = self.claim.unwrap_or(Claim { saved_ms: self.unix_ms, ..Claim::default() });
         Point {
             index: claim.cursor.index,
@@ -68,20 +68,20 @@ impl Snapshot {
 }
 
 #[derive(Clone, Debug)]
-pub(super) struct Base {
-    pub(super) name: String,
-    pub(super) at: Point,
+pub(crate) struct Base {
+    pub(crate) name: String,
+    pub(crate) at: Point,
 }
 
 #[derive(Clone, Debug)]
-pub(super) struct Segment {
-    pub(super) name: String,
+pub(crate) struct Segment {
+    pub(crate) name: String,
     /// The index of the entry before the segment's first entry. A segment without entries only shows that the cluster
     /// was idle.
     after: u64,
     /// The revision and the time are lower bounds if the uploader was behind.
-    pub(super) end: Point,
-    pub(super) cursor: LogCursor,
+    pub(crate) end: Point,
+    pub(crate) cursor: LogCursor,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -92,14 +92,14 @@ struct Chain {
 
 /// A part of a chain without missing entries. Every moment from its first base to its end can be restored.
 #[derive(Debug)]
-pub(super) struct Span<'c> {
-    pub(super) chain: &'c str,
+pub(crate) struct Span<'c> {
+    pub(crate) chain: &'c str,
     /// Empty if the base is missing or was not completed. Nothing can be restored then.
-    pub(super) bases: Vec<&'c Base>,
-    pub(super) segments: Vec<&'c Segment>,
+    pub(crate) bases: Vec<&'c Base>,
+    pub(crate) segments: Vec<&'c Segment>,
     /// The index of the entry before the first segment.
-    pub(super) after: u64,
-    pub(super) end: Point,
+    pub(crate) after: u64,
+    pub(crate) end: Point,
 }
 
 impl Span<'_> {
@@ -112,11 +112,11 @@ impl Span<'_> {
 
 /// The objects of a backup. Objects with other names are ignored.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Catalog {
+pub(crate) struct Catalog {
     /// Oldest first.
-    pub(super) snapshots: Vec<Snapshot>,
+    pub(crate) snapshots: Vec<Snapshot>,
     chains: BTreeMap<String, Chain>,
-    pub(super) claims: Vec<Claim>,
+    pub(crate) claims: Vec<Claim>,
     facts: Vec<(Id, Fact)>,
 }
 
@@ -132,32 +132,32 @@ fn parse_compact_time(time: &str) -> Option<u64> {
     Some(time.duration_since(UNIX_EPOCH).ok()?.as_secs() * 1000)
 }
 
-pub(super) fn snapshot_name(unix_ms: u64) -> String {
+pub(crate) fn snapshot_name(unix_ms: u64) -> String {
     format!("snapshot-{}.db", compact_time(unix_ms))
 }
 
 /// The cluster that a chain belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Owner {
-    pub(super) incarnation: u64,
+pub(crate) struct Owner {
+    pub(crate) incarnation: u64,
     /// The id of its history, unless that is the first of the incarnation.
-    pub(super) branch: Option<u32>,
+    pub(crate) branch: Option<u32>,
 }
 
 impl Owner {
-    pub(super) fn new(incarnation: u64, Id(id): Id) -> Owner {
+    pub(crate) fn new(incarnation: u64, Id(id): Id) -> Owner {
         Owner { incarnation, branch: (id != incarnation as u32).then_some(id) }
     }
 
-    pub(super) fn history(self) -> Id {
+    pub(crate) fn history(self) -> Id {
         Id(self.branch.unwrap_or(self.incarnation as u32))
     }
 
-    pub(super) fn history_of(chain: &str) -> Id {
+    pub(crate) fn history_of(chain: &str) -> Id {
         Owner::of(chain).map_or(Id::UNOWNED, Owner::history)
     }
 
-    pub(super) fn of(chain: &str) -> Option<Owner> {
+    pub(crate) fn of(chain: &str) -> Option<Owner> {
         let mut parts = chain.split('-');
         let incarnation = u64::from_str_radix(parts.nth(1)?, 16).ok()?;
         let branch = parts.nth(1).and_then(|branch| u32::from_str_radix(branch, 16).ok());
@@ -165,28 +165,28 @@ impl Owner {
     }
 }
 
-pub(super) fn new_chain_name(unix_ms: u64, Owner { incarnation, branch }: Owner) -> String {
+pub(crate) fn new_chain_name(unix_ms: u64, Owner { incarnation, branch }: Owner) -> String {
     let branch = branch.map(|branch| format!("-{branch:08x}")).unwrap_or_default();
     let (start, random) = (compact_time(unix_ms), fastrand::u32(..));
     format!("{CHAINS}/{start}-{incarnation:016x}-{random:08x}{branch}")
 }
 
 /// When a chain began, in whole seconds.
-pub(super) fn chain_start_ms(chain: &str) -> Option<u64> {
+pub(crate) fn chain_start_ms(chain: &str) -> Option<u64> {
     parse_compact_time(chain.split(['/', '-']).nth(1)?)
 }
 
-pub(super) fn base_name(chain: &str, Point { index, revision, unix_ms }: Point) -> String {
+pub(crate) fn base_name(chain: &str, Point { index, revision, unix_ms }: Point) -> String {
     format!("{chain}/base-{index:020}-{revision}-{unix_ms}.gz")
 }
 
-pub(super) fn segment_name(chain: &str, after: u64, end: Point, cursor: LogCursor) -> String {
+pub(crate) fn segment_name(chain: &str, after: u64, end: Point, cursor: LogCursor) -> String {
     let (Point { index, revision, unix_ms }, LogCursor { term, checksum, .. }) = (end, cursor);
     format!("{chain}/log-{after:020}-{index:020}-{revision}-{unix_ms}-{term}-{checksum}.gz")
 }
 
 impl Catalog {
-    pub(super) fn read(store: &Store) -> Result<Catalog, Error> {
+    pub(crate) fn read(store: &Store) -> Result<Catalog, Error> {
         // List the chains first, because facts are stored before the objects that they describe.
         Ok(Catalog::of(
             store.list(CHAINS)?.into_keys().chain(Catalog::list_rest(store)?.into_keys()),
@@ -194,25 +194,25 @@ impl Catalog {
     }
 
     /// Lists everything but the chains.
-    pub(super) fn list_rest(store: &Store) -> Result<Listing, Error> {
+    pub(crate) fn list_rest(store: &Store) -> Result<Listing, Error> {
         let top = store.list_top()?.into_iter().map(|name| (name, Stored::default()));
         Ok(top.chain(store.list(CLAIMS)?).chain(store.list(FACTS)?).collect())
     }
 
     /// Reads only the snapshots, oldest first.
-    pub(super) fn read_snapshots(store: &Store) -> Result<Vec<Snapshot>, Error> {
+    pub(crate) fn read_snapshots(store: &Store) -> Result<Vec<Snapshot>, Error> {
         Ok(Catalog::of(store.list_top()?).snapshots)
     }
 
     /// Reads only the bases of each chain, and the segments after its second newest base, which include the segment
     /// that contains the newest base. A restarted uploader must find its position before the members purge their logs,
     /// and listing all segments of two days takes 173 requests.
-    pub(super) fn read_newest(store: &Store) -> Result<Catalog, Error> {
+    pub(crate) fn read_newest(store: &Store) -> Result<Catalog, Error> {
         Ok(Catalog::of(Catalog::list_newest(store)?.into_keys()))
     }
 
     /// The objects of [`Catalog::read_newest`].
-    pub(super) fn list_newest(store: &Store) -> Result<Listing, Error> {
+    pub(crate) fn list_newest(store: &Store) -> Result<Listing, Error> {
         let mut names = Listing::new();
         for chain in store.list_folders(CHAINS)? {
             let bases = store.list_after(&chain, "base-", "")?;
@@ -256,7 +256,7 @@ impl Catalog {
     }
 
     /// Reads the catalog, and fails if it is empty.
-    pub(super) fn read_existing(store: &Store) -> Result<Catalog, Error> {
+    pub(crate) fn read_existing(store: &Store) -> Result<Catalog, Error> {
         let catalog = Catalog::read_settled(store)?;
         if catalog.snapshots.is_empty() && catalog.chains().next().is_none() {
             let error = Error::General(format!("there is no backup in {}", store.location));
@@ -267,7 +267,7 @@ impl Catalog {
         Ok(catalog)
     }
 
-    pub(super) fn of(names: impl IntoIterator<Item = String>) -> Catalog {
+    pub(crate) fn of(names: impl IntoIterator<Item = String>) -> Catalog {
         let mut catalog = Catalog::default();
         for name in names {
             catalog.add(&name);
@@ -320,12 +320,12 @@ impl Catalog {
         Some(())
     }
 
-    pub(super) fn facts_of(&self, id: Id) -> impl Iterator<Item = Fact> {
+    pub(crate) fn facts_of(&self, id: Id) -> impl Iterator<Item = Fact> {
         self.facts.iter().filter(move |(of, _)| *of == id).map(|(_, fact)| *fact)
     }
 
     /// The part of the catalog that belongs to the `is_wanted` histories.
-    pub(super) fn only(&self, is_wanted: impl Fn(Id) -> bool) -> Catalog {
+    pub(crate) fn only(&self, is_wanted: impl Fn(Id) -> bool) -> Catalog {
         let chains = self.chains.iter().filter(|(name, _)| is_wanted(Owner::history_of(name)));
         Catalog {
             snapshots: self
@@ -340,7 +340,7 @@ impl Catalog {
     }
 
     /// The names of all snapshots, bases and segments, with their times.
-    pub(super) fn objects(&self) -> impl Iterator<Item = (u64, &str)> {
+    pub(crate) fn objects(&self) -> impl Iterator<Item = (u64, &str)> {
         let snapshots = self.snapshots.iter().map(|it| (it.unix_ms, &*it.name));
         let bases = self.bases().into_iter().map(|it| (it.at.unix_ms, &*it.name));
         let segments = self.chains.values().flat_map(|chain| &chain.segments);
@@ -349,7 +349,7 @@ impl Catalog {
 
     /// Fails with [`Error::Permanent`] if `store` would add plain text to encrypted objects. Any such object counts: the
     /// newest may be of another history, of a wrong clock, or of an uploader that lacked its key.
-    pub(super) fn check_encryption(&self, store: &Store) -> Result<(), Error> {
+    pub(crate) fn check_encryption(&self, store: &Store) -> Result<(), Error> {
         let encrypted = self.objects().find(|(_, name)| name.ends_with(ENCRYPTED));
         let Some((_, name)) = encrypted.filter(|_| store.recipients.is_empty()) else {
             return Ok(());
@@ -365,35 +365,35 @@ impl Catalog {
     }
 
     /// The snapshot that was saved last. A wrong clock may have given an earlier one of its history a later time.
-    pub(super) fn last_snapshot(&self) -> Option<&Snapshot> {
+    pub(crate) fn last_snapshot(&self) -> Option<&Snapshot> {
         let history = self.snapshots.last()?.history();
         let own = self.snapshots.iter().filter(|it| it.history() == history);
         own.max_by_key(|it| it.claim.filter(|_| history != Id::UNOWNED).map(|claim| claim.order()))
     }
 
     /// The names of all chains.
-    pub(super) fn chains(&self) -> impl Iterator<Item = &str> {
+    pub(crate) fn chains(&self) -> impl Iterator<Item = &str> {
         self.chains.keys().map(String::as_str)
     }
 
     /// Removes a chain from the catalog, but not from the store.
-    pub(super) fn forget(&mut self, chain: &str) {
+    pub(crate) fn forget(&mut self, chain: &str) {
         self.chains.remove(chain);
     }
 
-    pub(super) fn last_segment(&self, chain: &str) -> Option<&Segment> {
+    pub(crate) fn last_segment(&self, chain: &str) -> Option<&Segment> {
         self.chains.get(chain)?.segments.iter().max_by_key(|segment| segment.end)
     }
 
     /// The bases of all chains, in the order of the log.
-    pub(super) fn bases(&self) -> Vec<&Base> {
+    pub(crate) fn bases(&self) -> Vec<&Base> {
         let mut bases: Vec<_> = self.chains.values().flat_map(|chain| &chain.bases).collect();
         bases.sort_unstable_by_key(|base| base.at);
         bases
     }
 
     /// The spans of all chains, in the order of the times at which they end.
-    pub(super) fn spans(&self) -> Vec<Span<'_>> {
+    pub(crate) fn spans(&self) -> Vec<Span<'_>> {
         let mut all = Vec::new();
         for (chain, Chain { bases, segments }) in &self.chains {
             let span = |after, end| Span { chain, bases: vec![], segments: vec![], after, end };
@@ -423,7 +423,7 @@ impl Catalog {
 
     /// The objects that can be deleted, if all chains are of one history. Every moment from the last base up to `cutoff`
     /// on stays restorable. Bases come first, so that an interrupted deletion leaves no base without its log.
-    pub(super) fn expired(&self, cutoff: Point) -> Vec<String> {
+    pub(crate) fn expired(&self, cutoff: Point) -> Vec<String> {
         // If the cutoff is in a gap, this keeps the end of the span before it.
         let Some(oldest_kept) = self.bases().into_iter().rfind(|it| it.at <= cutoff) else {
             return Vec::new();
@@ -445,7 +445,7 @@ impl Catalog {
 }
 
 #[cfg(test)]
-pub(super) mod tests {
+pub(crate) mod tests {
     use super::super::store::Location;
     use super::*;
 

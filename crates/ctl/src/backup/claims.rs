@@ -21,9 +21,9 @@ use super::labels::{CLAIMS, Claim, Id};
 use super::owner::Cluster;
 use super::store::{Store, blocking};
 use crate::client::Repeat;
-use crate::commands::data::snapshot::Verified;
-use crate::commands::keys::history::Time;
 use crate::error::Error;
+use crate::keys::time::Time;
+use crate::snapshot::download::Verified;
 use crate::terminal::paint::counted;
 
 /// Saving fails once this many names were taken.

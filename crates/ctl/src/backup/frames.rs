@@ -27,16 +27,16 @@ fn title(name: &str) -> String {
 }
 
 /// Writes an object.
-pub(super) struct Writer(GzEncoder<Upload>);
+pub(crate) struct Writer(GzEncoder<Upload>);
 
 impl Writer {
-    pub(super) fn create(store: &Store, name: &str) -> io::Result<Writer> {
+    pub(crate) fn create(store: &Store, name: &str) -> io::Result<Writer> {
         let mut writer = Writer(GzEncoder::new(store.create(name)?, Compression::fast()));
         writer.write_frame(title(name).as_bytes())?;
         Ok(writer)
     }
 
-    pub(super) fn write(&mut self, message: &impl Message) -> io::Result<()> {
+    pub(crate) fn write(&mut self, message: &impl Message) -> io::Result<()> {
         self.write_frame(&message.encode_to_vec())
     }
 
@@ -47,17 +47,17 @@ impl Writer {
     }
 
     /// Completes the object.
-    pub(super) fn finish(self) -> io::Result<Uploaded> {
+    pub(crate) fn finish(self) -> io::Result<Uploaded> {
         self.0.finish()?.finish()
     }
 }
 
 /// Reads an object. Its messages are verified only once [`Reader::next`] has returned `None`.
-pub(super) struct Reader<'r>(GzDecoder<Box<dyn BufRead + 'r>>);
+pub(crate) struct Reader<'r>(GzDecoder<Box<dyn BufRead + 'r>>);
 
 impl<'r> Reader<'r> {
     /// Opens the object `name`, given its `stored` bytes.
-    pub(super) fn open(store: &Store, name: &str, stored: impl Read + 'r) -> io::Result<Self> {
+    pub(crate) fn open(store: &Store, name: &str, stored: impl Read + 'r) -> io::Result<Self> {
         let mut reader = Reader(GzDecoder::new(store.decrypt(name, stored)?));
         if reader.next_frame()?.is_none_or(|frame| frame != title(name)) {
             return Err(damaged("it has the contents of another object, or a newer format"));
@@ -65,7 +65,7 @@ impl<'r> Reader<'r> {
         Ok(reader)
     }
 
-    pub(super) fn next<M: Message + Default>(&mut self) -> io::Result<Option<M>> {
+    pub(crate) fn next<M: Message + Default>(&mut self) -> io::Result<Option<M>> {
         let message = self.next_frame()?.map(M::decode).transpose();
         message.map_err(|_| damaged("a message is malformed"))
     }
@@ -91,6 +91,6 @@ impl<'r> Reader<'r> {
 }
 
 /// The error for an object with wrong contents.
-pub(super) fn damaged(text: &str) -> io::Error {
+pub(crate) fn damaged(text: &str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, text)
 }

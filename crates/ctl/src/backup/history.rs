@@ -18,27 +18,27 @@ use quorate_proto::quorate::operate::LogCursor;
 
 use super::catalog::{self, Catalog, Owner, Point};
 use super::labels::{Claim, Fact, Id};
-use crate::commands::keys::history::Time;
 use crate::error::Error;
+use crate::keys::time::Time;
 
 /// A summary of the objects of one history.
 #[derive(Debug, Default)]
-pub(super) struct History {
-    pub(super) id: Id,
-    pub(super) start_ms: u64,
-    pub(super) end: Point,
+pub(crate) struct History {
+    pub(crate) id: Id,
+    pub(crate) start_ms: u64,
+    pub(crate) end: Point,
     /// The last log entry that it has saved.
-    pub(super) cursor: Option<LogCursor>,
-    pub(super) last_claim: Option<Claim>,
+    pub(crate) cursor: Option<LogCursor>,
+    pub(crate) last_claim: Option<Claim>,
     /// The recorded facts. For a history of release 0.4.0, they are inferred.
-    pub(super) facts: Vec<Fact>,
+    pub(crate) facts: Vec<Fact>,
     first_revision: i64,
     /// False if it has only segments without entries.
-    pub(super) has_data: bool,
+    pub(crate) has_data: bool,
 }
 
 impl History {
-    pub(super) fn continues(&self, parent: &History) -> bool {
+    pub(crate) fn continues(&self, parent: &History) -> bool {
         self.facts.iter().any(|fact| {
             matches!(*fact, Fact::Parent { id, until_ms } if id == parent.id && parent.end.unix_ms <= until_ms)
         })
@@ -80,10 +80,10 @@ impl History {
 
 /// All histories of a backup, in the order of their starts.
 #[derive(Debug)]
-pub(super) struct Histories(pub(super) Vec<History>);
+pub(crate) struct Histories(pub(crate) Vec<History>);
 
 impl Histories {
-    pub(super) fn of(catalog: &Catalog) -> Histories {
+    pub(crate) fn of(catalog: &Catalog) -> Histories {
         let mut all = BTreeMap::new();
         let new = |&id: &Id| {
             let facts = catalog.facts_of(id).collect();
@@ -121,12 +121,12 @@ impl Histories {
         Histories(all)
     }
 
-    pub(super) fn get(&self, id: Id) -> Option<&History> {
+    pub(crate) fn get(&self, id: Id) -> Option<&History> {
         self.0.iter().find(|history| history.id == id)
     }
 
     /// Whether the unowned snapshots may be those of a known cluster. They are then no history of their own.
-    pub(super) fn shares_unowned(&self) -> bool {
+    pub(crate) fn shares_unowned(&self) -> bool {
         self.get(Id::UNOWNED).is_some_and(|unowned| {
             self.0
                 .iter()
@@ -136,7 +136,7 @@ impl Histories {
     }
 
     /// Those of the `is_eligible` histories that no other one of them continues.
-    pub(super) fn heads(&self, is_eligible: impl Fn(&History) -> bool) -> Vec<&History> {
+    pub(crate) fn heads(&self, is_eligible: impl Fn(&History) -> bool) -> Vec<&History> {
         let mut all: Vec<&History> =
             self.0.iter().filter(|it| it.has_data && is_eligible(it)).collect();
         if all.len() > 1 && self.shares_unowned() {
@@ -149,7 +149,7 @@ impl Histories {
     }
 
     /// The history to restore, among the `is_eligible` ones: `wanted` or one that it continues.
-    pub(super) fn choose(
+    pub(crate) fn choose(
         &self,
         wanted: Option<Id>,
         is_eligible: impl Fn(&History) -> bool,
@@ -177,7 +177,7 @@ impl Histories {
     }
 
     /// One line that lets an operator recognize `history`.
-    pub(super) fn describe(&self, history: &History) -> String {
+    pub(crate) fn describe(&self, history: &History) -> String {
         let History { id, start_ms, end, cursor, .. } = history;
         let times = format!("{id}  {} to {}", Time { unix_ms: *start_ms }, end.time());
         if *id == Id::UNOWNED {

@@ -5,26 +5,26 @@ use std::fmt;
 use quorate_proto::quorate::operate::LogCursor;
 
 /// The folder of the claims.
-pub(super) const CLAIMS: &str = "claims";
+pub(crate) const CLAIMS: &str = "claims";
 
 /// The folder of the facts.
-pub(super) const FACTS: &str = "histories";
+pub(crate) const FACTS: &str = "histories";
 
 /// The name of a history.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Id(pub(super) u32);
+pub(crate) struct Id(pub(crate) u32);
 
 impl Id {
     /// Snapshots without a known owner: those of etcd, and those that release 0.4.0 or earlier has saved.
-    pub(super) const UNOWNED: Id = Id(0);
+    pub(crate) const UNOWNED: Id = Id(0);
 
-    pub(super) fn parse(text: &str) -> Result<Id, String> {
+    pub(crate) fn parse(text: &str) -> Result<Id, String> {
         let id = u32::from_str_radix(text, 16);
         id.map(Id).map_err(|_| "expected an id from `quoratectl backup list`".to_owned())
     }
 
     /// The history that a cluster was restored from. A restore puts it into the upper half of the incarnation.
-    pub(super) fn parent_of(incarnation: u64) -> Id {
+    pub(crate) fn parent_of(incarnation: u64) -> Id {
         Id((incarnation >> 32) as u32)
     }
 }
@@ -36,14 +36,14 @@ impl fmt::Display for Id {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Fact {
+pub(crate) enum Fact {
     Born { unix_ms: u64 },
     Parent { id: Id, until_ms: u64 },
     Member(u32),
 }
 
 impl Fact {
-    pub(super) fn name(self, of: Id) -> String {
+    pub(crate) fn name(self, of: Id) -> String {
         match self {
             Fact::Born { unix_ms } => format!("{FACTS}/{of}-born-{unix_ms}"),
             Fact::Parent { id, until_ms } => format!("{FACTS}/{of}-parent-{id}-{until_ms}"),
@@ -51,7 +51,7 @@ impl Fact {
         }
     }
 
-    pub(super) fn parse(name: &str) -> Option<(Id, Fact)> {
+    pub(crate) fn parse(name: &str) -> Option<(Id, Fact)> {
         let words: Vec<&str> = name.split(['/', '-']).collect();
         let fact = match words[..] {
             [FACTS, _, "born", time] => Fact::Born { unix_ms: time.parse().ok()? },
@@ -67,34 +67,34 @@ impl Fact {
 
 /// The owner of a snapshot, and that cluster's position when it was saved.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub(super) struct Claim {
+pub(crate) struct Claim {
     /// The time in the snapshot's name, in whole seconds.
-    pub(super) unix_ms: u64,
+    pub(crate) unix_ms: u64,
     /// The id of the history, or a random number if there is no `cursor`.
-    pub(super) series: u64,
-    pub(super) number: u64,
-    pub(super) cluster_id: u64,
-    pub(super) revision: u64,
+    pub(crate) series: u64,
+    pub(crate) number: u64,
+    pub(crate) cluster_id: u64,
+    pub(crate) revision: u64,
     /// When that revision was written; 0 if unknown.
-    pub(super) written_ms: u64,
+    pub(crate) written_ms: u64,
     /// When the snapshot was complete.
-    pub(super) saved_ms: u64,
+    pub(crate) saved_ms: u64,
     /// The disk space that the member's store took.
-    pub(super) store_bytes: u64,
+    pub(crate) store_bytes: u64,
     /// All zeros if the cluster does not serve its log, as with etcd.
-    pub(super) cursor: LogCursor,
+    pub(crate) cursor: LogCursor,
 }
 
 impl Claim {
-    pub(super) fn history(&self) -> Id {
+    pub(crate) fn history(&self) -> Id {
         if self.cursor.incarnation == 0 { Id::UNOWNED } else { Id(self.series as u32) }
     }
 
-    pub(super) fn order(&self) -> (u64, u64) {
+    pub(crate) fn order(&self) -> (u64, u64) {
         (self.number, self.unix_ms)
     }
 
-    pub(super) fn name(&self) -> String {
+    pub(crate) fn name(&self) -> String {
         let Claim {
             unix_ms,
             series,
@@ -113,7 +113,7 @@ impl Claim {
         )
     }
 
-    pub(super) fn parse(name: &str) -> Option<Claim> {
+    pub(crate) fn parse(name: &str) -> Option<Claim> {
         let numbers =
             name.strip_prefix(CLAIMS)?.strip_prefix('/')?.split('-').map(|it| it.parse().ok());
         let numbers: [u64; 12] = numbers.collect::<Option<Vec<u64>>>()?.try_into().ok()?;

@@ -25,23 +25,23 @@ const PAGE_NAMES: usize = 1000;
 /// The longest `--listing-lag`. It bounds the size of [`RecentUploads`].
 const LAG_MAX: Duration = Duration::from_mins(15);
 
-pub(super) fn parse_lag(text: &str) -> Result<Duration, String> {
+pub(crate) fn parse_lag(text: &str) -> Result<Duration, String> {
     let lag = duration::parse(text)?;
     if lag <= LAG_MAX { Ok(lag) } else { Err("expected at most 15m".to_owned()) }
 }
 
 /// What a listing says about an object.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Stored {
-    pub(super) bytes: u64,
+pub(crate) struct Stored {
+    pub(crate) bytes: u64,
     /// When it was written, on the store's clock; 0 if the store does not list it yet.
-    pub(super) unix_ms: u64,
+    pub(crate) unix_ms: u64,
 }
 
 /// Objects by name.
-pub(super) type Listing = BTreeMap<String, Stored>;
+pub(crate) type Listing = BTreeMap<String, Stored>;
 
-pub(super) fn listed(object: ObjectMeta) -> (String, Stored) {
+pub(crate) fn listed(object: ObjectMeta) -> (String, Stored) {
     let unix_ms = u64::try_from(object.last_modified.timestamp_millis()).unwrap_or(0);
     (object.location.into(), Stored { bytes: object.size, unix_ms })
 }
@@ -49,7 +49,7 @@ pub(super) fn listed(object: ObjectMeta) -> (String, Stored) {
 /// What the response for a page says in `IsTruncated`. `object_store` ignores that element, so our HTTP client attaches
 /// this value to the response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum PageEnd {
+pub(crate) enum PageEnd {
     Complete,
     Truncated,
     Unstated,
@@ -57,7 +57,7 @@ pub(super) enum PageEnd {
 
 impl PageEnd {
     /// Returns `None` if `body` is not a listing. Names cannot imitate an element, because XML escapes their `<`.
-    pub(super) fn of(body: &[u8]) -> Option<PageEnd> {
+    pub(crate) fn of(body: &[u8]) -> Option<PageEnd> {
         let body = str::from_utf8(body).ok()?;
         let text_of = |name: &str| {
             let mut elements = body.split('<').filter_map(|element| element.split_once('>'));
@@ -74,7 +74,7 @@ impl PageEnd {
 }
 
 /// Collects all pages of a listing. The names of folders end with a slash.
-pub(super) fn list(
+pub(crate) fn list(
     mut options: PaginatedListOptions,
     request: impl Fn(PaginatedListOptions) -> io::Result<PaginatedListResult>,
 ) -> io::Result<Listing> {
@@ -128,8 +128,8 @@ fn offset_after(page: &ListResult) -> Option<String> {
 
 /// The objects that this process has uploaded within `--listing-lag`. They exist, whatever a listing says.
 #[derive(Clone, Default)]
-pub(super) struct RecentUploads {
-    pub(super) lag: Duration,
+pub(crate) struct RecentUploads {
+    pub(crate) lag: Duration,
     uploads: Arc<Mutex<BTreeMap<String, RecentUpload>>>,
 }
 
@@ -140,19 +140,19 @@ struct RecentUpload {
 }
 
 impl RecentUploads {
-    pub(super) fn insert(&self, name: &str, bytes: u64) {
+    pub(crate) fn insert(&self, name: &str, bytes: u64) {
         let now = now();
         let mut uploads = self.uploads.lock();
         uploads.insert(name.to_owned(), RecentUpload { bytes, due: now + self.lag });
         uploads.retain(|_, upload| now < upload.due);
     }
 
-    pub(super) fn remove(&self, name: &str) {
+    pub(crate) fn remove(&self, name: &str) {
         self.uploads.lock().remove(name);
     }
 
     /// The part of a listing of `prefix` that a bucket may still omit.
-    pub(super) fn list(&self, prefix: &str, options: &PaginatedListOptions) -> Listing {
+    pub(crate) fn list(&self, prefix: &str, options: &PaginatedListOptions) -> Listing {
         let now = now();
         let mut names = Listing::new();
         for (name, upload) in &*self.uploads.lock() {

@@ -12,8 +12,8 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{sleep, timeout};
 
-use crate::commands::keys::history::Time;
 use crate::error::{Error, at};
+use crate::keys::time::Time;
 
 const FILE: &str = "quorate_backup.prom";
 const LAST_SUCCESS: &str = "quorate_backup_last_success_timestamp_seconds";
@@ -32,28 +32,28 @@ const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// The state of `backup run`.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Metrics {
+pub(crate) struct Metrics {
     /// The newest moment that can be restored, in seconds of Unix time; 0 if there is none.
-    pub(super) last_success: u64,
+    pub(crate) last_success: u64,
     /// Attempts that failed since the last success.
-    pub(super) failures: u64,
+    pub(crate) failures: u64,
     /// Consecutive attempts to upload a base that have failed.
-    pub(super) base_failures: u64,
+    pub(crate) base_failures: u64,
     /// The number of gaps: how often a continuous backup could not continue the log; `None` for snapshots.
-    pub(super) gaps: Option<u64>,
+    pub(crate) gaps: Option<u64>,
     /// When the last gap occurred, in seconds of Unix time; 0 if there was none.
-    pub(super) last_gap: u64,
+    pub(crate) last_gap: u64,
     /// Consecutive attempts to delete expired objects that have failed.
-    pub(super) delete_failures: u64,
+    pub(crate) delete_failures: u64,
     /// The number of histories that a restore has to choose from.
-    pub(super) histories: u64,
+    pub(crate) histories: u64,
     /// Whether this process has extended a backup that can be restored.
-    pub(super) has_progress: bool,
+    pub(crate) has_progress: bool,
 }
 
 impl Metrics {
     /// Reads the metrics that an earlier process has written to `dir`, except for the gaps.
-    pub(super) fn read(dir: Option<&Path>) -> Metrics {
+    pub(crate) fn read(dir: Option<&Path>) -> Metrics {
         let value = |name| dir.map_or(0, |dir| read_value(&dir.join(FILE), name));
         Metrics {
             // Discard a time in the future, which would silence the alerts.
@@ -91,7 +91,7 @@ impl Metrics {
     }
 
     /// Does nothing without a directory.
-    pub(super) fn write(&self, dir: Option<&Path>) -> Result<(), Error> {
+    pub(crate) fn write(&self, dir: Option<&Path>) -> Result<(), Error> {
         dir.map_or(Ok(()), |dir| replace(&dir.join(FILE), &self.text()))
     }
 
@@ -101,7 +101,7 @@ impl Metrics {
 }
 
 /// Records the result of `backup verify` in `dir`.
-pub(super) fn write_verified(dir: &Path, has_passed: bool) -> Result<(), Error> {
+pub(crate) fn write_verified(dir: &Path, has_passed: bool) -> Result<(), Error> {
     const PASSED: &str = "quorate_backup_verify_last_success_timestamp_seconds";
     const FAILED: &str = "quorate_backup_verify_failures";
     fs::create_dir_all(dir).map_err(at(dir))?;
@@ -134,7 +134,7 @@ fn replace(file: &Path, text: &str) -> Result<(), Error> {
 }
 
 /// Serves `/metrics`, `/readyz` and `/livez` on `listener`, if there is one.
-pub(super) async fn serve(listener: Option<TcpListener>, metrics: &Cell<Metrics>) -> Infallible {
+pub(crate) async fn serve(listener: Option<TcpListener>, metrics: &Cell<Metrics>) -> Infallible {
     if let Some(listener) = &listener {
         let accepted = stream::repeat(()).then(|()| listener.accept());
         let served = accepted.for_each_concurrent(CONNECTIONS_MAX, |accepted| async move {

@@ -14,9 +14,9 @@ use tonic::{Code, Status};
 
 use super::args::{RunArgs, UPLOAD_INTERVAL_MAX};
 use super::catalog::{Catalog, Owner, Point};
+use super::entry;
 use super::history::{Histories, History};
 use super::labels::{Fact, Id};
-use super::replay;
 use super::store::{Store, blocking};
 use crate::client::{Client, Repeat};
 use crate::error::Error;
@@ -289,7 +289,7 @@ impl<'c> Cluster<'c> {
             page => page?.entries,
         };
         let proposals =
-            entries.into_iter().flat_map(|entry| replay::decode(entry.index, entry.proposal));
+            entries.into_iter().flat_map(|entry| entry::decode(entry.index, entry.proposal));
         let mut times = proposals.map(|proposal| match assumed {
             LogStart::Empty => proposal.time_unix_ms,
             // Imported data keeps the clock of its source, so only the time of day tells.

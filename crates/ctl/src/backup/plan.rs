@@ -9,13 +9,13 @@ use serde_json::json;
 use super::catalog::{Base, Catalog, Owner, Segment, Snapshot, Span};
 use super::history::{Histories, History};
 use super::labels::Id;
-use crate::commands::keys::history::Time;
 use crate::error::Error;
+use crate::keys::time::Time;
 use crate::print::aligned;
 
 /// The moment to restore.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Target {
+pub(crate) enum Target {
     Newest,
     Time(Time),
     /// The last moment at which the store had this revision.
@@ -24,13 +24,13 @@ pub(super) enum Target {
 
 /// The objects to read.
 #[derive(Debug)]
-pub(super) enum Plan<'c> {
+pub(crate) enum Plan<'c> {
     Snapshot(&'c Snapshot),
     Replay(Replay<'c>),
 }
 
 impl Plan<'_> {
-    pub(super) fn history(&self) -> Id {
+    pub(crate) fn history(&self) -> Id {
         match self {
             Plan::Snapshot(snapshot) => snapshot.history(),
             Plan::Replay(replay) => {
@@ -40,7 +40,7 @@ impl Plan<'_> {
     }
 
     /// The name of the object that the retention deletes before the others that are read.
-    pub(super) fn first_to_expire(&self) -> &str {
+    pub(crate) fn first_to_expire(&self) -> &str {
         match self {
             Plan::Snapshot(snapshot) => &snapshot.name,
             Plan::Replay(replay) => &replay.earlier.last().unwrap_or(&replay.base).name,
@@ -49,16 +49,16 @@ impl Plan<'_> {
 }
 
 #[derive(Debug)]
-pub(super) struct Replay<'c> {
-    pub(super) base: &'c Base,
+pub(crate) struct Replay<'c> {
+    pub(crate) base: &'c Base,
     /// The bases before `base`, oldest first. With the log, each of them gives the same state.
-    pub(super) earlier: Vec<&'c Base>,
+    pub(crate) earlier: Vec<&'c Base>,
     /// The log up to the target, without missing entries. It may begin before the bases.
-    pub(super) segments: Vec<&'c Segment>,
+    pub(crate) segments: Vec<&'c Segment>,
 }
 
 /// The part of `all` from which `target` is restored. Fails if that takes a choice between histories.
-pub(super) fn narrow(all: &Catalog, wanted: Option<Id>, target: Target) -> Result<Catalog, Error> {
+pub(crate) fn narrow(all: &Catalog, wanted: Option<Id>, target: Target) -> Result<Catalog, Error> {
     let histories = Histories::of(all);
     let covers = |history: &History| {
         all.only(|id| id == history.id).spans().iter().any(|span| replay(span, target).is_some())
@@ -89,14 +89,14 @@ pub(super) fn narrow(all: &Catalog, wanted: Option<Id>, target: Target) -> Resul
 }
 
 /// Describes the log that is missing after a base.
-pub(super) fn holes(catalog: &Catalog) -> Vec<String> {
+pub(crate) fn holes(catalog: &Catalog) -> Vec<String> {
     let spans = catalog.spans();
     let is_cut_off =
         |later: &&Span<'_>| spans.iter().any(|span| !span.bases.is_empty() && follows(later, span));
     spans.iter().filter(is_cut_off).map(cause).collect()
 }
 
-pub(super) fn select(catalog: &Catalog, target: Target) -> Result<Plan<'_>, Error> {
+pub(crate) fn select(catalog: &Catalog, target: Target) -> Result<Plan<'_>, Error> {
     let spans = catalog.spans();
     let replay = spans.iter().rev().find_map(|span| Some((span, replay(span, target)?)));
     let found = match target {
@@ -247,7 +247,7 @@ fn periods(catalog: &Catalog) -> Vec<Period> {
 }
 
 /// Runs `backup list`.
-pub(super) fn describe(catalog: &Catalog, is_json: bool, out: &mut dyn Write) -> io::Result<()> {
+pub(crate) fn describe(catalog: &Catalog, is_json: bool, out: &mut dyn Write) -> io::Result<()> {
     let histories = Histories::of(catalog);
     let are_several = histories.0.len() > 1 + usize::from(histories.shares_unowned());
     let periods = periods(catalog).into_iter();

@@ -20,11 +20,12 @@ use super::metrics::Metrics;
 use super::owner::count_histories;
 use super::store::{ENCRYPTED, Store, blocking};
 use crate::client::now;
-use crate::commands::data::snapshot::{self, PIECE_BYTES};
-use crate::commands::keys::history::Time;
 use crate::error::{Error, at};
 use crate::flags::GlobalFlags;
+use crate::keys::time::Time;
 use crate::local::scratch_dir;
+use crate::snapshot::download;
+use crate::snapshot::file::PIECE_BYTES;
 use crate::terminal::progress::byte_bar;
 use crate::terminal::signals::Signals;
 
@@ -169,7 +170,7 @@ async fn save(
     let part =
         catalog::snapshot_name(begun.unix_ms).replace('-', &format!("-{}-", fastrand::u32(..)));
     let verified =
-        snapshot::save_verified(flags, &dir.join(part + ".part"), plain_directory(store).is_none())
+        download::save_verified(flags, &dir.join(part + ".part"), plain_directory(store).is_none())
             .await?;
     let claim = Claim::make(args, store, &verified, begun).await?;
     let (file, name) = (verified.file.0.clone(), catalog::snapshot_name(claim.unix_ms));

@@ -25,12 +25,12 @@ use super::age::{Decryptor, Encryptor, Identity, Recipient};
 use super::http::Connector;
 use super::listing::{self, Listing, RecentUploads, listed};
 use super::transfer::{Download, PATIENCE, Upload, wait};
-use crate::commands::data::snapshot::target::create_private_dir;
 use crate::error::{Error, at, source_error};
+use crate::local::create_private_dir;
 use crate::{calendar, go};
 
 /// The suffix of the names of encrypted objects.
-pub(super) const ENCRYPTED: &str = ".age";
+pub(crate) const ENCRYPTED: &str = ".age";
 
 /// How long a process that is stopping waits until its incomplete uploads are aborted.
 const ABORT_TIMEOUT: Duration = Duration::from_secs(4);
@@ -39,7 +39,7 @@ const ABORT_TIMEOUT: Duration = Duration::from_secs(4);
 const ABANDONED_AGE: Duration = Duration::from_secs(60 * 60);
 
 /// Runs `work` on a thread of its own. The process does not wait for that thread when it exits.
-pub(super) async fn blocking<T: Send + 'static>(
+pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, Error> + Send + 'static,
 ) -> Result<T, Error> {
     let (sender, result) = tokio::sync::oneshot::channel();
@@ -49,14 +49,14 @@ pub(super) async fn blocking<T: Send + 'static>(
 
 /// Where a backup is, as the user names it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Location {
+pub(crate) enum Location {
     Directory(PathBuf),
     Bucket { name: String, prefix: Key },
 }
 
 impl Location {
     /// Parses a path, `file:///PATH` or `s3://BUCKET/PREFIX`. Errors omit the URL, which may contain a password.
-    pub(super) fn parse(path: &Path) -> Result<Location, Error> {
+    pub(crate) fn parse(path: &Path) -> Result<Location, Error> {
         if crate::local::check(path).is_ok() {
             return Ok(Location::Directory(path.to_owned()));
         }
@@ -88,7 +88,7 @@ impl Location {
     }
 
     /// The path, if this is a directory.
-    pub(super) fn directory(&self) -> Option<&Path> {
+    pub(crate) fn directory(&self) -> Option<&Path> {
         match self {
             Location::Directory(path) => Some(path),
             Location::Bucket { .. } => None,
@@ -110,8 +110,8 @@ impl fmt::Display for Location {
 
 /// The objects of a backup. Names are relative to its location.
 #[derive(Clone)]
-pub(super) struct Store {
-    pub(super) location: Location,
+pub(crate) struct Store {
+    pub(crate) location: Location,
     objects: Arc<dyn ObjectStore>,
     /// See [`Upload::patient`].
     patient: Arc<dyn ObjectStore>,
@@ -122,15 +122,15 @@ pub(super) struct Store {
     /// Each upload has a receiver.
     is_aborted: watch::Sender<bool>,
     /// New objects are encrypted to these keys, if there are any.
-    pub(super) recipients: Arc<[Recipient]>,
+    pub(crate) recipients: Arc<[Recipient]>,
     /// The keys for reading encrypted objects.
-    pub(super) identities: Arc<[Identity]>,
+    pub(crate) identities: Arc<[Identity]>,
 }
 
 impl Store {
     /// Opens an existing directory, or configures the client of a bucket. Sends no request. Requests are retried for
     /// `patience`, or else only a few times.
-    pub(super) fn open(location: Location, patience: Option<Duration>) -> Result<Store, Error> {
+    pub(crate) fn open(location: Location, patience: Option<Duration>) -> Result<Store, Error> {
         let failed = |error| Error::General(format!("{location}: {error}"));
         let (objects, patient, bucket): (Arc<dyn ObjectStore>, Arc<dyn ObjectStore>, _) =
             match &location {
@@ -166,19 +166,19 @@ impl Store {
     }
 
     /// Allows a bucket this much time to list a new object. A directory lists it at once.
-    pub(super) fn with_listing_lag(mut self, lag: Duration) -> Store {
+    pub(crate) fn with_listing_lag(mut self, lag: Duration) -> Store {
         if self.bucket.is_some() {
             self.recent.lag = lag;
         }
         self
     }
 
-    pub(super) fn listing_lag(&self) -> Duration {
+    pub(crate) fn listing_lag(&self) -> Duration {
         self.recent.lag
     }
 
     /// Waits until listings have all objects that exist now.
-    pub(super) fn wait_for_listings(&self) -> Result<(), Error> {
+    pub(crate) fn wait_for_listings(&self) -> Result<(), Error> {
         let lag = self.listing_lag();
         if !lag.is_zero() {
             // Report wrong credentials or a wrong bucket before the wait.
@@ -193,19 +193,19 @@ impl Store {
     }
 
     /// Aborts all uploads. A bucket would keep their parts, and charge for them.
-    pub(super) async fn abort_uploads(&self) {
+    pub(crate) async fn abort_uploads(&self) {
         self.is_aborted.send_replace(true);
         tokio::time::timeout(ABORT_TIMEOUT, self.is_aborted.closed()).await.ok();
     }
 
     /// The error for a failure with the object `name`.
-    pub(super) fn failure(&self, name: &str, error: &io::Error) -> Error {
+    pub(crate) fn failure(&self, name: &str, error: &io::Error) -> Error {
         let what = if is_damage(error) { " is truncated or altered" } else { "" };
         Error::General(format!("{}/{name}{what}: {error}", self.location))
     }
 
     /// The names of the objects and folders at the top.
-    pub(super) fn list_top(&self) -> Result<Vec<String>, Error> {
+    pub(crate) fn list_top(&self) -> Result<Vec<String>, Error> {
         let Some(dir) = self.location.directory() else {
             return Ok(self.list_bucket("", one_level())?.into_keys().collect());
         };
@@ -218,12 +218,12 @@ impl Store {
     }
 
     /// All objects below `folder`.
-    pub(super) fn list(&self, folder: &str) -> Result<Listing, Error> {
+    pub(crate) fn list(&self, folder: &str) -> Result<Listing, Error> {
         self.list_after(folder, "", "")
     }
 
     /// The names of the folders in `folder`.
-    pub(super) fn list_folders(&self, folder: &str) -> Result<Vec<String>, Error> {
+    pub(crate) fn list_folders(&self, folder: &str) -> Result<Vec<String>, Error> {
         if self.bucket.is_some() {
             let names = self.list_bucket(&format!("{folder}/"), one_level())?;
             return Ok(names
@@ -238,7 +238,7 @@ impl Store {
     }
 
     /// The objects in `folder` whose names sort after `offset` and begin with `prefix`. Both are relative to `folder`.
-    pub(super) fn list_after(
+    pub(crate) fn list_after(
         &self,
         folder: &str,
         prefix: &str,
@@ -291,7 +291,7 @@ impl Store {
     }
 
     /// Deletes objects. Another process may have deleted them already.
-    pub(super) fn delete(&self, names: Vec<String>) -> Result<(), Error> {
+    pub(crate) fn delete(&self, names: Vec<String>) -> Result<(), Error> {
         for name in &names {
             self.recent.remove(name);
         }
@@ -306,7 +306,7 @@ impl Store {
 
     /// In a directory, removes the incomplete files that killed processes have left in `folder`, and then the folder if
     /// it is empty. Failures are ignored: they only waste space.
-    pub(super) fn remove_abandoned(&self, folder: &str) {
+    pub(crate) fn remove_abandoned(&self, folder: &str) {
         let Some(path) = self.location.directory().map(|dir| dir.join(folder)) else { return };
         for file in fs::read_dir(&path).into_iter().flatten().flatten() {
             let is_old = || {
@@ -324,7 +324,7 @@ impl Store {
     }
 
     /// Creates an object that has only a name.
-    pub(super) fn create_empty(&self, name: &str) -> Result<(), Error> {
+    pub(crate) fn create_empty(&self, name: &str) -> Result<(), Error> {
         let created = wait(self.objects.put(&name.into(), Bytes::new().into()));
         created.map_err(|error| self.failure(name, &error))?;
         self.recent.insert(name, 0);
@@ -339,7 +339,7 @@ impl Store {
     }
 
     /// Starts the object `name`. If it is encrypted, [`ENCRYPTED`] is appended to the name.
-    pub(super) fn create(&self, name: &str) -> io::Result<Upload> {
+    pub(crate) fn create(&self, name: &str) -> io::Result<Upload> {
         if let Some((dir, (folder, _))) = self.location.directory().zip(name.split_once('/')) {
             // The objects contain all values and password hashes.
             create_private_dir(&dir.join(folder)).map_err(io::Error::other)?;
@@ -365,18 +365,18 @@ impl Store {
         })
     }
 
-    pub(super) fn size(&self, name: &str) -> Result<u64, Error> {
+    pub(crate) fn size(&self, name: &str) -> Result<u64, Error> {
         Ok(wait(self.objects.head(&name.into())).map_err(|error| self.failure(name, &error))?.size)
     }
 
     /// Starts to download an object, and returns its size as stored.
-    pub(super) fn download(&self, name: &str) -> io::Result<(u64, impl Read + use<>)> {
+    pub(crate) fn download(&self, name: &str) -> io::Result<(u64, impl Read + use<>)> {
         let download = wait(Download::start(&self.objects, name, self.patience))?;
         Ok((download.meta.size, download))
     }
 
     /// Downloads small objects concurrently.
-    pub(super) fn download_all(&self, names: &[&str]) -> io::Result<Vec<io::Result<Vec<u8>>>> {
+    pub(crate) fn download_all(&self, names: &[&str]) -> io::Result<Vec<io::Result<Vec<u8>>>> {
         let get = async |name: &&str| {
             let mut download = Download::start(&self.objects, name, self.patience).await?;
             let mut bytes = Vec::new();
@@ -390,7 +390,7 @@ impl Store {
     }
 
     /// The contents of the object `name`, given its `stored` bytes.
-    pub(super) fn decrypt<'r>(
+    pub(crate) fn decrypt<'r>(
         &self,
         name: &str,
         stored: impl Read + 'r,
@@ -412,7 +412,7 @@ fn one_level() -> PaginatedListOptions {
 }
 
 /// Whether `error` is about the contents of an object, and not about reaching it.
-pub(super) fn is_damage(error: &io::Error) -> bool {
+pub(crate) fn is_damage(error: &io::Error) -> bool {
     use io::ErrorKind::{InvalidData, InvalidInput, UnexpectedEof};
     matches!(error.kind(), InvalidData | InvalidInput | UnexpectedEof)
 }
@@ -479,7 +479,7 @@ fn bucket_settings(patience: Option<Duration>) -> Result<AmazonS3Builder, Error>
 }
 
 #[cfg(test)]
-pub(super) mod tests {
+pub(crate) mod tests {
     use super::*;
 
     pub(in super::super) fn empty_store() -> (tempfile::TempDir, Store) {

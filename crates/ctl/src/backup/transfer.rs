@@ -22,10 +22,10 @@ use crate::client::now;
 const PART_BYTES: usize = 16 << 20;
 
 /// How long a part of an upload is retried.
-pub(super) const PATIENCE: Duration = Duration::from_mins(5);
+pub(crate) const PATIENCE: Duration = Duration::from_mins(5);
 
 /// The longest time for which a request can be retried. S3 refuses older signatures.
-pub(super) const PATIENCE_MAX: Duration = Duration::from_mins(15);
+pub(crate) const PATIENCE_MAX: Duration = Duration::from_mins(15);
 
 /// The last resort against an operation that hangs. Requests have their own timeouts.
 const OPERATION_TIMEOUT: Duration = Duration::from_mins(20);
@@ -40,7 +40,7 @@ static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| {
 });
 
 /// Blocks until `operation` ends.
-pub(super) fn wait<T>(operation: impl Future<Output = object_store::Result<T>>) -> io::Result<T> {
+pub(crate) fn wait<T>(operation: impl Future<Output = object_store::Result<T>>) -> io::Result<T> {
     // Erase the type, so that the runtime's code is compiled once per output type.
     let limited: LocalBoxFuture<'_, _> =
         Box::pin(async { timeout(OPERATION_TIMEOUT, Box::pin(operation)).await });
@@ -48,28 +48,28 @@ pub(super) fn wait<T>(operation: impl Future<Output = object_store::Result<T>>) 
 }
 
 /// An object that is being written. It is discarded unless [`Upload::finish`] succeeds.
-pub(super) struct Upload {
-    pub(super) objects: Arc<dyn ObjectStore>,
+pub(crate) struct Upload {
+    pub(crate) objects: Arc<dyn ObjectStore>,
     /// The client for uploads in parts, which retries for [`PATIENCE`]: a failed part discards all others.
-    pub(super) patient: Arc<dyn ObjectStore>,
-    pub(super) key: Key,
-    pub(super) encryptor: Option<Encryptor>,
-    pub(super) buffer: Vec<u8>,
-    pub(super) parts: Option<Box<dyn MultipartUpload>>,
-    pub(super) sent_bytes: u64,
-    pub(super) is_aborted: watch::Receiver<bool>,
-    pub(super) recent: RecentUploads,
+    pub(crate) patient: Arc<dyn ObjectStore>,
+    pub(crate) key: Key,
+    pub(crate) encryptor: Option<Encryptor>,
+    pub(crate) buffer: Vec<u8>,
+    pub(crate) parts: Option<Box<dyn MultipartUpload>>,
+    pub(crate) sent_bytes: u64,
+    pub(crate) is_aborted: watch::Receiver<bool>,
+    pub(crate) recent: RecentUploads,
 }
 
 /// A complete object.
-pub(super) struct Uploaded {
-    pub(super) name: String,
-    pub(super) bytes: u64,
+pub(crate) struct Uploaded {
+    pub(crate) name: String,
+    pub(crate) bytes: u64,
 }
 
 impl Upload {
     /// Completes the object.
-    pub(super) fn finish(mut self) -> io::Result<Uploaded> {
+    pub(crate) fn finish(mut self) -> io::Result<Uploaded> {
         if let Some(encryptor) = self.encryptor.take() {
             encryptor.finish(&mut self.buffer);
         }
@@ -136,18 +136,18 @@ impl Drop for Upload {
 }
 
 /// An object that is being read. After a failure, it continues at the same byte.
-pub(super) struct Download {
+pub(crate) struct Download {
     objects: Arc<dyn ObjectStore>,
     /// It fails once nothing has arrived for this long.
     patience: Duration,
-    pub(super) meta: ObjectMeta,
+    pub(crate) meta: ObjectMeta,
     received: u64,
     rest: BoxStream<'static, object_store::Result<Bytes>>,
     piece: Bytes,
 }
 
 impl Download {
-    pub(super) async fn start(
+    pub(crate) async fn start(
         objects: &Arc<dyn ObjectStore>,
         name: &str,
         patience: Duration,
@@ -165,7 +165,7 @@ impl Download {
     }
 
     /// The next bytes; `None` at the end.
-    pub(super) async fn next(&mut self) -> object_store::Result<Option<Bytes>> {
+    pub(crate) async fn next(&mut self) -> object_store::Result<Option<Bytes>> {
         let deadline = now() + self.patience;
         while self.received < self.meta.size {
             let error = match timeout(STALL_TIMEOUT, self.rest.try_next()).await {

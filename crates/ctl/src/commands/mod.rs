@@ -4,7 +4,7 @@
 //! - [`coordination`]: leases, locks and elections
 //! - [`cluster`]: members and their state
 //! - [`access`]: users, roles and certificates
-//! - [`data`]: snapshots and data directories
+//! - [`data`]: snapshots, backups and migrations
 //! - [`performance`]: benchmarks and checks
 //! - [`dynamodb`]: access keys and tables of the DynamoDB API
 //! - [`zookeeper`]: znodes, sessions and watches of the ZooKeeper API
@@ -24,21 +24,8 @@ pub(crate) mod zookeeper;
 
 use std::io::Write;
 
-use crate::client::Client;
-use crate::error::Error;
 use crate::flags::GlobalFlags;
 use crate::print::{Format, Printer};
-
-/// Creates the client and parses the output format. If both fail, the error is the one that etcdctl would report first.
-pub(crate) fn client_and_format(flags: &GlobalFlags) -> Result<(Client, Format), Error> {
-    reader_and_format(flags, false)
-}
-
-/// Like [`client_and_format`]. If `is_local`, the command reads only a member's own state, and needs no majority.
-fn reader_and_format(flags: &GlobalFlags, is_local: bool) -> Result<(Client, Format), Error> {
-    let format = Format::parse(&flags.write_out)?;
-    Ok((if is_local { Client::for_repair(flags) } else { Client::new(flags) }?, format))
-}
 
 /// Creates a printer according to the global flags.
 fn printer<'a>(format: Format, flags: &GlobalFlags, out: &'a mut dyn Write) -> Printer<'a> {

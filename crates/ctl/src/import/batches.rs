@@ -24,10 +24,10 @@ use quorate_state::{ROLLBACK_BYTES_MAX, bulk};
 
 use super::plan::Plan;
 use crate::client::{Client, Repeat, Session};
-use crate::commands::keys::diff::Difference;
-use crate::commands::keys::past::is_unsupported;
 use crate::error::Error;
 use crate::flags::GlobalFlags;
+use crate::keys::diff::Difference;
+use crate::keys::past::is_unsupported;
 use crate::terminal::paint::{counted, readable};
 
 /// Operations in a transaction; etcd accepts 128 by default.

@@ -13,10 +13,10 @@ use super::batches::with_room_for;
 use super::plan::Goal;
 use super::revert::UndoOnFailureArgs;
 use crate::client::with_password;
-use crate::commands::keys::leased::LeaseArgs;
-use crate::commands::keys::path::directory_prefix;
 use crate::error::Error;
 use crate::flags::GlobalFlags;
+use crate::keys::leased::LeaseArgs;
+use crate::keys::path::directory_prefix;
 use crate::terminal::paint::{counted, readable};
 
 /// Long help of `copy`.

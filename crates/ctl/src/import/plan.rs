@@ -13,9 +13,9 @@ use quorate_state::{KeyRange, RequestError};
 use crate::client::Client;
 use crate::client::pages::{Pages, read_first, read_ranges};
 use crate::client::range::range;
-use crate::commands::keys::diff::{self, Difference};
-use crate::commands::keys::past::is_refusal;
 use crate::error::Error;
+use crate::keys::diff::{self, Difference};
+use crate::keys::past::is_refusal;
 
 /// A comparison starts over at most this often because its revision was compacted.
 const RESTARTS_MAX: usize = 5;

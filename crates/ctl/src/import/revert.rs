@@ -14,10 +14,10 @@ use super::batches::{Batches, Failure, conflict, with_room_for};
 use super::plan::Plan;
 use crate::client::Client;
 use crate::client::pages::read_keys;
-use crate::commands::keys::diff::Difference;
-use crate::commands::keys::rollout::WaitArgs;
 use crate::error::Error;
 use crate::flags::GlobalFlags;
+use crate::keys::diff::Difference;
+use crate::keys::rollout::WaitArgs;
 use crate::terminal::paint::{counted, readable};
 
 /// The flags of the commands that write and wait, except for `undo`.

@@ -12,14 +12,13 @@ use tonic::Code;
 use super::apply::{ApplyArgs, connect};
 use super::batches::with_room_for;
 use super::plan::Plan;
-use crate::client::Client;
 use crate::client::pages::read_keys;
-use crate::client::with_password;
-use crate::commands::keys::diff::{Comparison, Difference};
-use crate::commands::keys::path::{SiblingArgs, Siblings};
-use crate::commands::keys::rollout::WaitArgs;
+use crate::client::{Client, with_password};
 use crate::error::Error;
 use crate::flags::GlobalFlags;
+use crate::keys::diff::{Comparison, Difference};
+use crate::keys::path::{SiblingArgs, Siblings};
+use crate::keys::rollout::WaitArgs;
 use crate::terminal::paint::{counted, readable};
 
 /// Long help of `undo`.

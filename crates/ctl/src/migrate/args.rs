@@ -15,45 +15,45 @@ use crate::terminal::paint::counted;
 #[command(subcommand_negates_reqs = true)]
 pub(crate) struct MigrateArgs {
     #[command(subcommand)]
-    pub(super) verb: Option<CopyVerb>,
+    pub(crate) verb: Option<CopyVerb>,
     /// Members of the cluster to copy, separated by commas, the URL of a Redis or ZooKeeper server, or RDB files
     #[arg(long, value_delimiter = ',', required_unless_present = "data_dir")]
-    pub(super) from: Vec<String>,
+    pub(crate) from: Vec<String>,
     /// Log in to the source as NAME or NAME:PASSWORD
     #[arg(long, default_value = "")]
-    pub(super) from_user: String,
+    pub(crate) from_user: String,
     /// Where to copy a Redis or ZooKeeper server; by default port 6379 or 2181 of the endpoints
     #[arg(long, value_name = "URL")]
-    pub(super) to: Option<String>,
+    pub(crate) to: Option<String>,
     /// Data directory of a ZooKeeper server of the source; only its files identify container and TTL nodes
     #[arg(long, value_name = "DIR")]
-    pub(super) from_data_dir: Option<PathBuf>,
+    pub(crate) from_data_dir: Option<PathBuf>,
     /// Replace keys that the target already has, and delete those that the source does not have
     #[arg(long)]
-    pub(super) overwrite: bool,
+    pub(crate) overwrite: bool,
     /// Accept that both sides differ in what cannot be copied, such as Redis functions or the TTLs of znodes
     #[arg(long)]
-    pub(super) leave_behind: bool,
+    pub(crate) leave_behind: bool,
     /// Accept a target that needs no login or certificate, although the source does
     #[arg(long)]
-    pub(super) allow_open_target: bool,
+    pub(crate) allow_open_target: bool,
     /// Exit when both sides are equal, instead of following writes until Ctrl-C
     #[arg(long)]
-    pub(super) once: bool,
+    pub(crate) once: bool,
     /// For scripts that call etcdutl: the data directory of a stopped member. Only checks the directory
     #[arg(long)]
-    pub(super) data_dir: Option<PathBuf>,
+    pub(crate) data_dir: Option<PathBuf>,
     /// A version of etcd; used with --data-dir
     #[arg(long, default_value = "")]
-    pub(super) target_version: String,
+    pub(crate) target_version: String,
     /// Ignored; used with --data-dir
     #[arg(long, hide = true)]
-    pub(super) force: bool,
+    pub(crate) force: bool,
 }
 
 impl MigrateArgs {
     /// Refuses the difference that `text` describes, unless `--leave-behind` accepts it. `remedy` is how to avoid it.
-    pub(super) fn check_left_behind(&self, text: String, remedy: &str) -> Result<(), Error> {
+    pub(crate) fn check_left_behind(&self, text: String, remedy: &str) -> Result<(), Error> {
         if self.leave_behind {
             return Ok(());
         }
@@ -63,7 +63,7 @@ impl MigrateArgs {
 
 /// Refuses an empty source if the target has data. The source's address is probably wrong: the user is unlikely to want
 /// everything on the target deleted.
-pub(super) fn check_source<N: Default + Display + PartialEq>(
+pub(crate) fn check_source<N: Default + Display + PartialEq>(
     source: N,
     target: N,
     noun: &str,

@@ -14,9 +14,9 @@ use rustix::process::{Signal, kill_process};
 use tokio::time::{sleep, timeout};
 
 use super::channel::{Channel, Message, Outcome, helper, uptime};
+use super::job::HolderArgs;
 use super::processes;
 use super::watchdog::POLL_INTERVAL;
-use crate::commands::coordination::job::HolderArgs;
 use crate::error::Error;
 use crate::go;
 use crate::terminal::program;

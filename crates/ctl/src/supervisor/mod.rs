@@ -15,6 +15,7 @@
 //! and a group that the main process has created. If `/bin/sh` is missing, or a script at a terminal has started
 //! `quoratectl`, only the main process is killed.
 //!
+//! - [`job`]: the flags of `lock` and `elect`, and the program to run
 //! - [`health`]: checks the program
 //! - [`watchdog`]: the program's parent
 //! - [`launcher`]: the process that becomes the program
@@ -25,6 +26,7 @@
 
 mod channel;
 mod health;
+pub(crate) mod job;
 mod launcher;
 mod processes;
 mod readable;
@@ -47,11 +49,11 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::sleep;
 
 use self::channel::{Channel, Deadlines, Message, Outcome, StopPolicy, helper, uptime};
+use self::job::{Daemons, Job};
 use self::readable::Readable;
 use self::signals::Forwarded;
 use self::watchdog::POLL_INTERVAL;
 use crate::client::Client;
-use crate::commands::coordination::job::{Daemons, Job};
 use crate::error::Error;
 use crate::terminal::program;
 

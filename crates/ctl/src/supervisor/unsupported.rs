@@ -1,9 +1,11 @@
 //! Replaces the supervisor on macOS. Without subreapers, a program's descendants could outlive its lock.
 
+pub(crate) mod job;
+
 use std::process::ExitCode;
 
+use self::job::Job;
 use crate::client::Client;
-use crate::commands::coordination::job::Job;
 use crate::error::Error;
 
 /// There are no helper processes.

@@ -26,10 +26,10 @@ use rustix::time::{
 };
 
 use super::channel::{Channel, Deadlines, Message, Outcome, StopPolicy, helper, uptime};
+use super::job::Daemons;
 use super::launcher;
 use super::processes::{self, Process};
 use super::signals::has_terminal;
-use crate::commands::coordination::job::Daemons;
 
 /// The first word of the watchdog's command line, and its name in `ps`. `pkill quoratectl` must not match it.
 pub(super) const NAME: &str = "lock-watchdog";

@@ -56,9 +56,9 @@ use self::source::Source;
 use self::syncer::{Progress, Syncer};
 use self::turn::TurnTaker;
 use crate::client::Client;
-use crate::commands::keys::path::directory_prefix;
 use crate::error::Error;
 use crate::flags::GlobalFlags;
+use crate::keys::path::directory_prefix;
 use crate::print::Format;
 use crate::terminal::signals::Signals;
 

@@ -24,8 +24,8 @@ use super::files::Files;
 use super::generation::Label;
 use crate::client::pages::Pages;
 use crate::client::{Client, Repeat, Session, now};
-use crate::commands::keys::past;
 use crate::error::Error;
+use crate::keys::past;
 
 /// The pause after a failed attempt to connect.
 pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(500);

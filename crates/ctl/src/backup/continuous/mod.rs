@@ -41,17 +41,17 @@ use tonic::transport::Channel;
 
 use super::args::RunArgs;
 use super::catalog::{self, Catalog, Owner, Point};
+use super::entry;
 use super::frames::Writer;
 use super::listing::Listing;
 use super::metrics::{self, Metrics};
 use super::owner::{self, CLOCK_SKEW_MS_MAX, Cluster};
-use super::replay;
 use super::store::{Store, blocking};
 use super::transfer::Uploaded;
 use crate::client::{Client, Session};
-use crate::commands::keys::history::Time;
 use crate::error::Error;
 use crate::flags::GlobalFlags;
+use crate::keys::time::Time;
 use crate::terminal::signals::Signals;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -109,7 +109,7 @@ impl Queued {
 
 /// Whether `entry` only advances the clock, or renews leases and sessions. A restore renews them anyway.
 fn is_heartbeat(entry: &LogEntry) -> bool {
-    replay::decode(entry.index, entry.proposal.clone()).is_ok_and(|proposal| {
+    entry::decode(entry.index, entry.proposal.clone()).is_ok_and(|proposal| {
         proposal.groups.iter().flat_map(|group| &group.commands).all(|command| {
             match &command.body {
                 Some(Body::LeaseRenew(_)) => true,

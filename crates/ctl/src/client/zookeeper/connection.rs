@@ -14,8 +14,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::time::timeout;
 
 use super::location::Location;
-use crate::client::now;
-use crate::client::tls;
+use crate::client::{now, tls};
 use crate::error::Error;
 use crate::flags::GlobalFlags;
 

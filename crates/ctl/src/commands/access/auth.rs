@@ -11,8 +11,8 @@ use quorate_proto::etcdserverpb::{
     AuthUserGrantRoleRequest,
 };
 
-use crate::client::{Client, Repeat};
-use crate::commands::{client_and_format, printer};
+use crate::client::{Client, Repeat, client_and_format};
+use crate::commands::printer;
 use crate::error::Error;
 use crate::flags::GlobalFlags;
 use crate::print::{AuthOutput, Output};

@@ -7,8 +7,7 @@ use quorate_proto::quorate::operate::operate_client::OperateClient;
 use quorate_proto::quorate::operate::{ListRateLimitsRequest, SetRateLimitRequest};
 use serde_json::{Value, json};
 
-use crate::client::{Repeat, Session};
-use crate::commands::client_and_format;
+use crate::client::{Repeat, Session, client_and_format};
 use crate::error::Error;
 use crate::flags::GlobalFlags;
 

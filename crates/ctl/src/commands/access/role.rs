@@ -13,8 +13,8 @@ use quorate_proto::etcdserverpb::{
 };
 
 use crate::client::range::prefix_end;
-use crate::client::{Client, Repeat};
-use crate::commands::{client_and_format, printer};
+use crate::client::{Client, Repeat, client_and_format};
+use crate::commands::printer;
 use crate::error::Error;
 use crate::flags::{GlobalFlags, only};
 use crate::print::{AuthOutput, Output};

@@ -11,9 +11,9 @@ use quorate_proto::etcdserverpb::{
     AuthUserGrantRoleRequest, AuthUserListRequest, AuthUserRevokeRoleRequest,
 };
 
-use crate::client::Repeat;
+use crate::client::{Repeat, client_and_format};
 use crate::commands::access::{rate_limit, role};
-use crate::commands::{client_and_format, printer};
+use crate::commands::printer;
 use crate::error::Error;
 use crate::flags::{GlobalFlags, only};
 use crate::print::{AuthOutput, Output};

@@ -8,8 +8,8 @@ use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use quorate_proto::etcdserverpb::{AlarmRequest, AlarmResponse};
 
-use crate::client::{Client, Repeat};
-use crate::commands::{printer, reader_and_format};
+use crate::client::{Client, Repeat, reader_and_format};
+use crate::commands::printer;
 use crate::error::Error;
 use crate::flags::GlobalFlags;
 use crate::print::Output;

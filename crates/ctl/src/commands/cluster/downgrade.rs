@@ -8,8 +8,8 @@ use quorate_proto::etcdserverpb::DowngradeRequest;
 use quorate_proto::etcdserverpb::downgrade_request::DowngradeAction;
 use quorate_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 
-use crate::client::Repeat;
-use crate::commands::{client_and_format, printer};
+use crate::client::{Repeat, client_and_format};
+use crate::commands::printer;
 use crate::error::Error;
 use crate::flags::GlobalFlags;
 use crate::print::Output;

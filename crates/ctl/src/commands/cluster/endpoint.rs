@@ -16,10 +16,10 @@ use quorate_proto::quorate::operate::operate_client::OperateClient;
 use quorate_proto::quorate::operate::{MemberOutlook, OutlookRequest};
 use tonic::Code;
 
-use crate::client::{Client, Repeat, metrics, now};
+use crate::client::{Client, Repeat, client_and_format, metrics, now};
 use crate::commands::cluster::census::{self, Affiliation};
 use crate::commands::cluster::member;
-use crate::commands::{client_and_format, printer};
+use crate::commands::printer;
 use crate::error::Error;
 use crate::flags::{GlobalFlags, parse_int};
 use crate::print::{EndpointHash, EndpointHealth, EndpointStatus, Output};

@@ -24,14 +24,14 @@ use quorate_proto::quorate::operate::{AddReplicaRequest, ReplaceRequest};
 use super::apply::{self, ApplyArgs};
 use super::contact::host_of;
 use super::upgrade_check::{self, UpgradeCheckArgs};
-use crate::client::{Client, Repeat};
-use crate::commands::data::machine;
+use crate::client::{Client, Repeat, client_and_format, reader_and_format};
 use crate::commands::keys::kv::is_serializable;
-use crate::commands::{client_and_format, printer, reader_and_format};
+use crate::commands::printer;
 use crate::error::Error;
 use crate::flags::GlobalFlags;
 use crate::go;
 use crate::print::{Format, MemberChange, Output};
+use crate::restore::machine;
 
 /// Interval at which `replace` checks the new member.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);

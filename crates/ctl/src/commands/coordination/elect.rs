@@ -16,15 +16,15 @@ use quorate_proto::mvccpb::KeyValue;
 use quorate_proto::mvccpb::event::EventType;
 use tokio::time::sleep;
 
-use crate::client::Client;
 use crate::client::range::prefix_end;
-use crate::commands::coordination::job::{Daemons, HolderArgs, Job};
-use crate::commands::{client_and_format, printer};
+use crate::client::{Client, client_and_format};
+use crate::commands::printer;
 use crate::duration;
 use crate::error::Error;
 use crate::flags::GlobalFlags;
 use crate::print::{Output, Printer};
 use crate::supervisor;
+use crate::supervisor::job::{Daemons, HolderArgs, Job};
 use crate::terminal::signals::Signals;
 
 /// Long help of `elect`.

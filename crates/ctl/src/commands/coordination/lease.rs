@@ -10,8 +10,8 @@ use quorate_client::coordination::lease::{grant, revoke, time_to_live};
 use quorate_proto::etcdserverpb::LeaseLeasesRequest;
 use quorate_proto::etcdserverpb::lease_client::LeaseClient;
 
-use crate::client::Repeat;
-use crate::commands::{client_and_format, printer};
+use crate::client::{Repeat, client_and_format};
+use crate::commands::printer;
 use crate::error::Error;
 use crate::flags::{GlobalFlags, only};
 use crate::go;

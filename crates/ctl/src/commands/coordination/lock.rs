@@ -10,15 +10,15 @@ use clap::Args;
 use quorate_client::coordination::candidate::{Candidate, TTL_SECONDS_DEFAULT};
 
 use crate::calendar;
-use crate::client::Client;
-use crate::commands::coordination::job::{Daemons, HolderArgs, Job, parse_limit};
+use crate::client::{Client, client_and_format};
 use crate::commands::coordination::locks;
-use crate::commands::{client_and_format, printer};
+use crate::commands::printer;
 use crate::duration;
 use crate::error::Error;
 use crate::flags::GlobalFlags;
 use crate::print::{Output, Printer};
 use crate::supervisor;
+use crate::supervisor::job::{Daemons, HolderArgs, Job, parse_limit};
 use crate::terminal::signals::Signals;
 
 /// Long help of `lock`.

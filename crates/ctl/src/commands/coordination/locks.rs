@@ -16,9 +16,8 @@ use quorate_client::coordination::lease;
 use quorate_proto::mvccpb::KeyValue;
 use serde_json::{Value, json};
 
-use crate::client::Client;
 use crate::client::pages::{Pages, read_keys};
-use crate::commands::client_and_format;
+use crate::client::{Client, client_and_format};
 use crate::error::Error;
 use crate::flags::GlobalFlags;
 use crate::print::{Format, aligned, table};

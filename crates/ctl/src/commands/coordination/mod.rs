@@ -4,11 +4,9 @@
 //! - [`lock`]: acquires and holds a lock
 //! - [`locks`]: lists holders and waiters
 //! - [`elect`]: campaigns in an election, or observes it
-//! - [`job`]: the flags and the program of `lock` and `elect`
 
 pub(crate) mod elect;
 #[cfg_attr(not(target_os = "linux"), expect(dead_code, reason = "there is no supervisor"))]
-pub(crate) mod job;
 pub(crate) mod lease;
 pub(crate) mod lock;
 pub(crate) mod locks;

@@ -1,9 +1,11 @@
-//! Commands that work on snapshot files and data directories.
+//! Commands that save, restore and move data.
 //!
 //! - [`snapshot`]: `snapshot`, `hashkv` and `defrag`
-//! - [`machine`]: `member reset` and `member continue-alone`, and the settings of this machine
+//! - [`backup`]: `backup`
+//! - [`migrate`]: `migrate`
 //! - [`offline`]: `defrag` and `migrate` with `--data-dir`, as in etcdutl
 
-pub(crate) mod machine;
-pub(crate) mod offline;
+pub(crate) mod backup;
+pub(crate) mod migrate;
+mod offline;
 pub(crate) mod snapshot;

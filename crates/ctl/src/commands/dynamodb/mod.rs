@@ -22,8 +22,7 @@ use quorate_proto::quorate::operate::{
 use serde_json::{Value, json};
 
 use self::api::call;
-use crate::client::{Client, Repeat, Session};
-use crate::commands::client_and_format;
+use crate::client::{Client, Repeat, Session, client_and_format};
 use crate::error::Error;
 use crate::flags::GlobalFlags;
 use crate::print::aligned;

@@ -13,10 +13,9 @@ use quorate_proto::etcdserverpb::RangeRequest;
 use quorate_proto::mvccpb::KeyValue;
 use serde_json::{Value, json};
 
-use crate::client::Client;
 use crate::client::pages::{Pages, read_keys};
 use crate::client::range::{key_range, prefix_end, range};
-use crate::commands::client_and_format;
+use crate::client::{Client, client_and_format};
 use crate::error::Error;
 use crate::flags::{GlobalFlags, parse_uint};
 use crate::go;

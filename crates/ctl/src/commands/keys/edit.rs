@@ -19,14 +19,14 @@ use quorate_proto::etcdserverpb::{
 use quorate_proto::mvccpb::KeyValue;
 use tokio::process::Command;
 
-use crate::client::Client;
 use crate::client::range::range;
-use crate::commands::keys::diff::Difference;
-use crate::commands::keys::leased::LeaseArgs;
-use crate::commands::{client_and_format, printer};
+use crate::client::{Client, client_and_format};
+use crate::commands::printer;
 use crate::error::Error;
 use crate::flags::GlobalFlags;
 use crate::import::revert::{Change, UndoOnFailureArgs};
+use crate::keys::diff::Difference;
+use crate::keys::leased::LeaseArgs;
 use crate::print::Output;
 use crate::terminal::paint::readable;
 

@@ -7,11 +7,11 @@ use quorate_client::raw::{End, Leader, Watcher};
 use quorate_proto::etcdserverpb::{RangeRequest, WatchCreateRequest, WatchResponse};
 
 use crate::client::Client;
-use crate::commands::keys::history::Time;
 use crate::commands::keys::kv::{self, GetArgs};
 use crate::commands::printer;
 use crate::error::Error;
 use crate::flags::GlobalFlags;
+use crate::keys::time::Time;
 use crate::print::{Format, Output};
 
 /// Flags and arguments of `get`, with `--at` and `--watch`, which etcdctl and the lines of `txn` lack.

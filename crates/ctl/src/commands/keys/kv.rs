@@ -18,16 +18,17 @@ use quorate_proto::etcdserverpb::{
 use quorate_proto::mvccpb::KeyValue;
 
 use crate::client::range::{bytes_of, key_range};
-use crate::client::{Client, Repeat};
-use crate::commands::keys::diff::Difference;
-use crate::commands::keys::history::{Time, revision_at};
-use crate::commands::keys::past::Source;
-use crate::commands::keys::path::warn_of_deleted_siblings;
-use crate::commands::{client_and_format, printer, reader_and_format};
+use crate::client::{Client, Repeat, client_and_format, reader_and_format};
+use crate::commands::printer;
 use crate::error::Error;
 use crate::flags::{GlobalFlags, parse_int};
 use crate::go;
 use crate::import::revert::{Change, UndoOnFailureArgs};
+use crate::keys::diff::Difference;
+use crate::keys::moment::revision_at;
+use crate::keys::past::Source;
+use crate::keys::path::warn_of_deleted_siblings;
+use crate::keys::time::Time;
 use crate::print::{Format, Output};
 
 /// Long help of `put`.

@@ -7,11 +7,8 @@
 //! - [`browse`]: `ls` and `tree`
 //! - [`edit`]: the command `edit`
 //! - [`diff`]: the command `diff`
-//! - [`history`]: `history`, `rollback`, `retention` and the flag `--at`
-//! - [`past`]: reads earlier revisions, also from the retained history
-//! - [`rollout`]: the command `rollout`, and the flag `--wait`
-//! - [`path`]: keys as paths
-//! - [`leased`]: the flag `--keep-leases`
+//! - [`history`]: `history`, `rollback` and `retention`
+//! - [`rollout`]: the command `rollout`
 
 pub(crate) mod browse;
 pub(crate) mod diff;
@@ -19,9 +16,6 @@ pub(crate) mod edit;
 pub(crate) mod follow;
 pub(crate) mod history;
 pub(crate) mod kv;
-pub(crate) mod leased;
-pub(crate) mod past;
-pub(crate) mod path;
 pub(crate) mod rollout;
 pub(crate) mod txn;
 pub(crate) mod watch;

@@ -16,12 +16,13 @@ use quorate_proto::etcdserverpb::request_op::Request as Operation;
 use quorate_proto::etcdserverpb::response_op::Response;
 use quorate_proto::etcdserverpb::{Compare, RequestOp, TxnRequest};
 
+use crate::client::client_and_format;
 use crate::commands::keys::kv::{self, DelArgs, GetArgs, PutArgs};
-use crate::commands::keys::path::warn_of_deleted_siblings;
-use crate::commands::{client_and_format, printer};
+use crate::commands::printer;
 use crate::error::Error;
 use crate::flags::{GlobalFlags, with_pflag_syntax};
 use crate::go;
+use crate::keys::path::warn_of_deleted_siblings;
 use crate::print::Output;
 
 /// Long help of `txn`.

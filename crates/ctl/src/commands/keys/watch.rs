@@ -19,9 +19,9 @@ use tokio::time::timeout;
 use tonic::Status;
 
 use crate::client::range::key_range;
-use crate::client::{Client, now};
+use crate::client::{Client, client_and_format, now};
 use crate::commands::keys::txn::split_words;
-use crate::commands::{client_and_format, printer};
+use crate::commands::printer;
 use crate::error::{Error, NO_LEADER};
 use crate::flags::{self, GlobalFlags, parse_int};
 use crate::go;

@@ -19,8 +19,7 @@ use quorate_proto::etcdserverpb::{
 use tokio::time::{sleep_until, timeout};
 
 use crate::client::range::{key_range, range};
-use crate::client::{Client, Repeat, Session, now};
-use crate::commands::client_and_format;
+use crate::client::{Client, Repeat, Session, client_and_format, now};
 use crate::duration;
 use crate::error::Error;
 use crate::flags::GlobalFlags;

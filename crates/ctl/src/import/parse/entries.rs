@@ -5,8 +5,8 @@ use std::fmt;
 
 use bytes::Bytes;
 
-use crate::commands::keys::path::directory_prefix;
 use crate::import::shapes::Shapes;
+use crate::keys::path::directory_prefix;
 use crate::terminal::paint::readable;
 
 /// The maximum number of bytes by which the keys and values may exceed the size of their file. They can be larger than

@@ -47,7 +47,7 @@ use crate::error::Error;
 use crate::flags::GlobalFlags;
 
 /// Runs a subcommand of `migrate`.
-pub(super) async fn run(
+pub(crate) async fn run(
     verb: &CopyVerb,
     flags: &GlobalFlags,
     out: &mut dyn Write,

@@ -5,7 +5,7 @@
 
 use quorate_proto::quorate::operate::{CopySeal, SourceMember};
 
-use crate::commands::keys::history::Time;
+use crate::keys::time::Time;
 
 const CHECKED: &str = "(checked at ";
 const STOPPING: &str = "(checked and told to stop at ";

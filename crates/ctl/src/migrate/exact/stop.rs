@@ -18,8 +18,8 @@ use super::observers::{CHECK_PAUSE, Observer, Observers, Presence};
 use super::sides::Sides;
 use super::{members, users};
 use crate::client::now;
-use crate::commands::keys::history::Time;
 use crate::error::Error;
+use crate::keys::time::Time;
 use crate::terminal;
 
 /// If a majority of the source may have run for longer than this after the last check, the operator has to vouch for the

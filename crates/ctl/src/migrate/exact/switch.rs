@@ -35,9 +35,9 @@ use super::sides::{LOST_COPY, Progress, Sides};
 use super::stop::{DISARMED, Outcome, Sealed, WRITTEN};
 use super::{hashes, leases, left_behind, members, opened, release, users};
 use crate::client::now;
-use crate::commands::keys::history::Time;
 use crate::error::Error;
 use crate::flags::GlobalFlags;
+use crate::keys::time::Time;
 use crate::terminal::{self, paint::counted};
 
 const WAYS_OUT: &str = "The source may be refusing writes. Run the same command again to finish the switch, or \

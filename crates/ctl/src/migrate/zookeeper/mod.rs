@@ -43,7 +43,7 @@ const PASSES_MAX: usize = 5;
 const NAMES_SHOWN: usize = 20;
 
 /// Copies the tree until a comparison finds no difference.
-pub(super) async fn run(
+pub(crate) async fn run(
     args: &MigrateArgs,
     flags: &GlobalFlags,
     out: &mut dyn std::io::Write,

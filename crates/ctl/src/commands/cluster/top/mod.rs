@@ -24,11 +24,10 @@ use tokio::time::{MissedTickBehavior, interval, timeout};
 
 use self::reading::{Answer, Reading};
 use self::screen::{ClusterState, Row};
-use crate::client::Client;
+use crate::client::{Client, reader_and_format};
 use crate::commands::cluster::census::{self, Affiliation};
 use crate::commands::cluster::contact::{Contact, Found};
 use crate::commands::cluster::member;
-use crate::commands::reader_and_format;
 use crate::duration;
 use crate::error::{Error, NO_LEADER};
 use crate::flags::{GlobalFlags, parse_uint};

@@ -15,13 +15,13 @@ use quorate_proto::quorate::operate::history_client::HistoryClient;
 use quorate_proto::quorate::operate::{Change, ListChangesRequest};
 use serde_json::{Value, json};
 
-use super::{Time, explain_unsupported};
 use crate::client::range::key_range;
-use crate::client::{Client, Repeat, Session};
-use crate::commands::client_and_format;
-use crate::commands::keys::diff::{self, Difference};
+use crate::client::{Client, Repeat, Session, client_and_format};
 use crate::error::Error;
 use crate::flags::{GlobalFlags, parse_uint};
+use crate::keys::diff::{self, Difference};
+use crate::keys::moment::explain_unsupported;
+use crate::keys::time::Time;
 use crate::terminal::paint::{self, Paint, harmless_json, readable};
 
 /// Long help of `history`.

@@ -23,14 +23,13 @@ use tonic::Status;
 use tonic::client::Grpc;
 use tonic_prost::ProstCodec;
 
-use super::time::{Time, age_ms};
 use crate::client::range::{bytes_of, key_range};
-use crate::client::{Client, Repeat, Session};
-use crate::commands::client_and_format;
-use crate::commands::keys::past::{is_refusal, is_unsupported};
-use crate::commands::keys::path::{SiblingArgs, Siblings};
+use crate::client::{Client, Repeat, Session, client_and_format};
 use crate::error::Error;
 use crate::flags::GlobalFlags;
+use crate::keys::past::{is_refusal, is_unsupported};
+use crate::keys::path::{SiblingArgs, Siblings};
+use crate::keys::time::{Time, age_ms};
 use crate::terminal::confirm_changes;
 use crate::terminal::paint::{harmless_json, readable};
 

@@ -21,18 +21,18 @@ use quorate_state::RequestError;
 use serde_json::{Value, json};
 use tonic::Code;
 
-use super::time::EXAMPLES;
-use super::{Time, explain_unsupported, is_future, revision_at};
 use crate::client::range::key_range;
-use crate::client::{Client, Repeat, Session};
-use crate::commands::client_and_format;
-use crate::commands::keys::diff::{self, Difference};
-use crate::commands::keys::past::{is_refusal, note_if_compacted};
-use crate::commands::keys::path::{SiblingArgs, Siblings, shell_word};
-use crate::commands::keys::rollout::{Scope, Written};
+use crate::client::{Client, Repeat, Session, client_and_format};
 use crate::error::Error;
 use crate::flags::GlobalFlags;
 use crate::import::revert::{Change, UndoOnFailureArgs};
+use crate::keys::diff::{self, Difference};
+use crate::keys::moment::{explain_unsupported, is_future, revision_at};
+use crate::keys::past::{is_refusal, note_if_compacted};
+use crate::keys::path::{SiblingArgs, Siblings, shell_word};
+use crate::keys::rollout::{Scope, Written};
+use crate::keys::time::EXAMPLES;
+use crate::keys::time::Time;
 use crate::terminal::confirm_changes;
 use crate::terminal::paint::{counted, harmless_json, readable};
 

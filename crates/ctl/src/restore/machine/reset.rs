@@ -1,0 +1,218 @@
+//! `member reset`: sets the data of a stopped member aside, and puts a prepared restore in its place.
+//!
+//! Only entries that a member has written are moved. The directories themselves may be mount points.
+//!
+//! **Invariant:** wherever the command is killed, it can be repeated, and a member that starts instead finds its old data,
+//! damage, or the mark of an unfinished restore. So the mark comes first, `member` moves after the log, and the restore
+//! moves last.
+
+use std::ffi::OsString;
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
+use std::{fs, iter};
+
+use clap::Args;
+use serde_json::json;
+
+use super::directory::{Directory, if_exists, names_in};
+use super::files::{Files, MEMBER, old_name};
+use super::settings::MachineArgs;
+use crate::calendar;
+use crate::error::{Error, at};
+use crate::flags::GlobalFlags;
+use crate::print::Format;
+use crate::restore::target::{PART, PREPARED, RESTORED};
+
+/// An older prepared restore was probably abandoned, and must not replace the cluster's data at an unrelated reset.
+const PREPARED_LIFETIME: Duration = Duration::from_secs(12 * 3600);
+
+/// Without any of these, a member without data is a new cluster of one.
+const CLUSTER_SETTINGS: [&str; 6] = [
+    "quorate-members",
+    "quorate-self-repair",
+    "initial-cluster",
+    "initial-cluster-state",
+    "discovery-srv",
+    "discovery-endpoints",
+];
+
+/// Arguments of `member reset`.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct ResetArgs {
+    #[command(flatten)]
+    machine: MachineArgs,
+    /// Also set aside a restore that is prepared, in place, or has failed
+    #[arg(long)]
+    discard_restore: bool,
+}
+
+/// What a reset moves.
+#[derive(Default)]
+struct Plan {
+    /// The entries to set aside in the data directory.
+    data: Vec<OsString>,
+    /// The same in a separate log directory.
+    log: Vec<OsString>,
+    /// When the restore that takes the place of the data was prepared.
+    prepared_at: Option<String>,
+    /// Whether the member is left with the mark of an unfinished restore, because its settings would not make it wait.
+    leaves_mark: bool,
+}
+
+/// Runs `member reset`.
+pub(crate) fn run(args: &ResetArgs, flags: &GlobalFlags, out: &mut dyn Write) -> Result<(), Error> {
+    let is_json = Format::parse(&flags.write_out)?.is_json()?;
+    let settings = args.machine.load()?;
+    let data_dir = settings.data_dir()?;
+    let files = Files::lock(&settings)?;
+    let mut plan = plan(&files, &data_dir, args.discard_restore)?;
+    plan.leaves_mark = !plan.data.is_empty() && settings.forms_cluster_unasked();
+    if plan.leaves_mark {
+        plan.data.retain(|name| name != PART);
+    }
+    let set_aside = execute(&plan, &files)?;
+
+    let has_restore = data_dir.join(RESTORED).exists();
+    let dir = data_dir.display();
+    if is_json {
+        let result = json!({
+            "changed": !set_aside.is_empty() || plan.prepared_at.is_some(),
+            "data_dir": dir.to_string(),
+            "set_aside": Vec::from_iter(set_aside.iter().map(|path| path.display().to_string())),
+            "restore_in_place": has_restore,
+        });
+        return Ok(writeln!(out, "{result}")?);
+    }
+    for path in &set_aside {
+        writeln!(out, "Set aside in {}; delete that when you no longer need it", path.display())?;
+    }
+    match &plan.prepared_at {
+        Some(time) => writeln!(out, "The restore that was prepared at {time} is now in place")?,
+        None if has_restore => writeln!(
+            out,
+            "A restore is in place in {dir}, and stays; --discard-restore sets it aside"
+        )?,
+        None if plan.leaves_mark => writeln!(
+            out,
+            "The member forms no empty cluster, unless you run: quoratectl member init --data-dir={dir}"
+        )?,
+        None if set_aside.is_empty() => writeln!(out, "There is no data in {dir}")?,
+        None if CLUSTER_SETTINGS.iter().all(|flag| settings.get(flag).is_none()) => {
+            writeln!(
+                out,
+                "Its settings describe no cluster, so its next start begins an empty one"
+            )?;
+        }
+        None => {}
+    }
+    Ok(())
+}
+
+fn plan(files: &Files, data_dir: &Path, discards_restore: bool) -> Result<Plan, Error> {
+    let has = |path: &str| data_dir.join(path).symlink_metadata().is_ok();
+    let prepared = files.data.as_ref().filter(|_| !discards_restore);
+    let prepared = prepared.map_or(Ok(None), |data| if_exists(data.child(PREPARED)))?;
+    let mut plan = Plan { log: files.log_entries()?, ..Plan::default() };
+    let has_data = has_data(files, &data_dir.join(MEMBER), has(RESTORED))?;
+    if let Some(prepared) = prepared {
+        if !prepared.path.join(PART).exists() {
+            let file = prepared.child(RESTORED).and_then(|dir| dir.file("restore.json"));
+            let time = if_exists(file.and_then(|file| file.metadata()?.modified()))?;
+            plan.prepared_at = time.map(calendar::format);
+            // A time in the future shows a clock that is wrong, so the same bound applies.
+            let age = |time: SystemTime| time.elapsed().unwrap_or_else(|ahead| ahead.duration());
+            if time.is_some_and(|time| age(time) > PREPARED_LIFETIME) {
+                return Err(Error::Hinted {
+                    text: format!("the restore in {} was prepared over 12 hours ago", prepared.path.display()),
+                    hint: "Nothing was changed. Repeat `quoratectl backup restore --prepare` to go back to that backup, or \
+                           pass --discard-restore if it is a leftover."
+                        .to_owned(),
+                });
+            }
+        } else if has_data || !plan.log.is_empty() {
+            return Err(Error::Hinted {
+                text: format!("the restore in {} has failed or still runs", prepared.path.display()),
+                hint: "Nothing was changed. Repeat `quoratectl backup restore --prepare`, or pass --discard-restore to \
+                       set the data aside without a restore."
+                    .to_owned(),
+            });
+        }
+    }
+    // A restore beside an identity has been imported already. It must not come back.
+    let is_outdated = files.identity.is_some() || plan.prepared_at.is_some();
+    let entries = [
+        (PREPARED, discards_restore),
+        (RESTORED, discards_restore || is_outdated),
+        // What a takeover from etcd has left, and the certificates of `--auto-tls`.
+        ("quorate.next", true),
+        ("etcd", has_data && has("etcd/member")),
+        ("fixtures", has_data),
+        (MEMBER, has_data),
+        (PART, discards_restore),
+    ];
+    let entries = entries.into_iter().filter(|(name, is_moved)| *is_moved && has(name));
+    plan.data = entries.map(|(name, _)| name.into()).collect();
+    Ok(plan)
+}
+
+/// Whether `member` has more than a waiting member leaves there: data of a member or an etcd, even if it is damaged.
+fn has_data(files: &Files, member: &Path, has_restore: bool) -> io::Result<bool> {
+    if files.identity.is_some() || member.join("snap").exists() {
+        return Ok(true);
+    }
+    let mut dirs = vec![member.join("wal")];
+    // Beside a restore, a state is only what an interrupted import has left.
+    if !has_restore {
+        let states = member.join("state");
+        dirs.extend(names_in(&states)?.iter().map(|name| states.join(name)));
+    }
+    for dir in dirs.iter().filter(|dir| dir.is_dir()) {
+        if !names_in(dir)?.is_empty() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Returns the directories with the old data.
+fn execute(plan: &Plan, files: &Files) -> io::Result<Vec<PathBuf>> {
+    if let Some(data) = &files.data
+        && (plan.prepared_at.is_some() || plan.leaves_mark)
+    {
+        data.create_child(PART)?;
+        // Withdraw an earlier `member init`, which would override the mark.
+        files.member.iter().try_for_each(|member| member.remove_file("INIT"))?;
+    }
+    // Create both directories before anything moves, because only that needs disk space.
+    let name = old_name();
+    let mut moves = Vec::new();
+    for (dir, entries) in iter::zip([&files.log, &files.data], [&plan.log, &plan.data]) {
+        if let Some(dir) = dir.as_ref().filter(|_| !entries.is_empty()) {
+            moves.push((dir, entries, dir.create_child(&name)?));
+        }
+    }
+    for (dir, entries, old) in &moves {
+        entries.iter().try_for_each(|entry| dir.move_to(entry, old))?;
+    }
+    if let Some(data) = &files.data {
+        finish_restore(data, plan.prepared_at.is_some())?;
+    }
+    let mut set_aside: Vec<PathBuf> = moves.into_iter().rev().map(|(.., old)| old.path).collect();
+    set_aside.dedup();
+    Ok(set_aside)
+}
+
+/// Puts the restore in place if one `is_prepared`, and removes what is then no longer needed.
+fn finish_restore(data: &Directory, is_prepared: bool) -> io::Result<()> {
+    if is_prepared {
+        data.child(PREPARED)?.move_to(RESTORED, data)?;
+    }
+    if data.path.join(RESTORED).exists() {
+        let mark = data.path.join(PART);
+        if_exists(fs::remove_dir_all(&mark).map_err(at(&mark)))?;
+        // Fails unless it is empty.
+        fs::remove_dir(data.path.join(PREPARED)).ok();
+    }
+    Ok(())
+}
