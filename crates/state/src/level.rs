@@ -81,6 +81,9 @@ pub const LEVELS: &[(&str, &str)] = &[
 /// The latest feature level, which this release supports.
 pub const LATEST: Level = Level(LEVELS.len() as u32 - 1);
 
+/// The lowest level at which a cluster serves: that of the previous release. Lower levels are only read and replayed.
+pub const FLOOR: Level = Level(7);
+
 /// The feature level of release 0.2.0: incarnation ids, and the second format of the log.
 pub const V0_2: Level = Level(1);
 
