@@ -482,7 +482,7 @@ fn bucket_settings(patience: Option<Duration>) -> Result<AmazonS3Builder, Error>
 pub(crate) mod tests {
     use super::*;
 
-    pub(in super::super) fn empty_store() -> (tempfile::TempDir, Store) {
+    pub(crate) fn empty_store() -> (tempfile::TempDir, Store) {
         let dir = tempfile::tempdir().unwrap();
         let store = Store::open(Location::Directory(dir.path().to_owned()), None).unwrap();
         (dir, store)

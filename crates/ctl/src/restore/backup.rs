@@ -435,9 +435,9 @@ fn unused_revision(restored: Point, others: &[Point], now: Time) -> Result<u64, 
 
 #[cfg(test)]
 mod tests {
-    use super::super::catalog::{Owner, base_name, new_chain_name, snapshot_name};
-    use super::super::store::tests::empty_store;
     use super::*;
+    use crate::backup::catalog::{Owner, base_name, new_chain_name, snapshot_name};
+    use crate::backup::store::tests::empty_store;
 
     fn store_with(names: &[String]) -> (tempfile::TempDir, Store) {
         let (dir, store) = empty_store();

@@ -7,12 +7,8 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use bytes::{Buf, Bytes};
-use prost::Message;
-use quorate_proto::quorate::command::Proposal;
 use quorate_proto::quorate::operate::{LogEntry, LogPage, StateDigest, StatePart};
 use quorate_space::Volume;
-use quorate_state::level::{self, Level, UnsupportedLevel};
 use quorate_state::{
     ApplyOptions, CommittedEntry, HashJob, HashResult, Options, Position, SnapshotWriter, State,
 };

@@ -349,19 +349,21 @@ mod tests {
     use clap::Parser;
     use quorate_etcd_files::write::whole;
 
-    use super::target::{PART, create_private_dir};
+    use super::target::PART;
     use super::*;
-    use crate::commands::data::snapshot::SnapshotVerb;
-    use crate::{Cli, Verb};
+    use crate::local::create_private_dir;
+
+    #[derive(Parser)]
+    struct Line {
+        #[command(flatten)]
+        args: RestoreArgs,
+    }
 
     /// Restores `file` to `data_dir`. Returns the output or the error.
     fn run(file: &str, data_dir: &Path, more: &str) -> Result<String, String> {
         let dir = format!("--data-dir={}", data_dir.display());
-        let parsed = Cli::try_parse_from(["quoratectl", "snapshot", "restore", file, &dir, more]);
-        let Verb::Snapshot(args) = parsed.map_err(|error| error.to_string())?.verb else {
-            panic!("not snapshot")
-        };
-        let SnapshotVerb::Restore(args) = args.verb else { panic!("not restore") };
+        let parsed = Line::try_parse_from(["restore", file, &dir, more]);
+        let args = parsed.map_err(|error| error.to_string())?.args;
         let mut out = Vec::new();
         restore(&args, &mut out).map_err(|error| error.to_string())?;
         Ok(String::from_utf8(out).unwrap())

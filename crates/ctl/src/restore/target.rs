@@ -10,12 +10,13 @@ use std::ffi::{OsStr, OsString};
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::{DirBuilderExt, MetadataExt};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use rustix::process::{getegid, geteuid};
 
 use crate::error::{Error, at};
+use crate::local::create_private_dir;
 
 /// The directory of a restore that has not succeeded. The server checks for the same name.
 pub(crate) const PART: &str = "restore.part";

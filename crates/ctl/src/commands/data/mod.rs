@@ -1,8 +1,8 @@
 //! Commands that save, restore and move data.
 //!
 //! - [`snapshot`]: `snapshot`, `hashkv` and `defrag`
-//! - [`backup`]: `backup`
-//! - [`migrate`]: `migrate`
+//! - [`backup`]: the command `backup`
+//! - [`migrate`]: the command `migrate`
 //! - [`offline`]: `defrag` and `migrate` with `--data-dir`, as in etcdutl
 
 pub(crate) mod backup;

@@ -603,30 +603,3 @@ fn adding(start: &[&[u8]], elements: &[Vec<u8>], group: usize) -> Vec<Command> {
     }
     commands
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn large_collections_are_written_in_pieces() {
-        let elements = vec![b"x".to_vec(); 5000];
-        let commands = adding(&[b"HSET", b"k"], &elements, 2);
-        assert_eq!(commands.iter().map(|command| command.len() - 2).sum::<usize>(), 5000);
-        assert!(
-            commands.iter().all(|command| command.len() <= WORDS_MAX && command.len() % 2 == 0)
-        );
-        assert_eq!(adding(&[b"SADD", b"k"], &vec![vec![0; BYTES_MAX]; 2], 1).len(), 2);
-        assert!(adding(&[b"SADD", b"k"], &[], 1).is_empty());
-    }
-
-    #[test]
-    fn the_target_is_on_the_host_of_the_first_endpoint() {
-        for (endpoint, target) in
-            [("10.0.0.1:2379", "redis://10.0.0.1"), ("https://m1:2379", "redis://m1")]
-        {
-            let args = crate::flags::of_words(&[format!("--endpoints={endpoint}")]).unwrap();
-            assert_eq!(default_target(&args), target);
-        }
-    }
-}

@@ -8,6 +8,7 @@ use tokio::io::{AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 
 use super::resp::reply;
+use super::{BYTES_MAX, WORDS_MAX, adding, default_target};
 use crate::flags::of_words;
 use crate::{Cli, Verb};
 
@@ -324,4 +325,24 @@ async fn replica_without_its_master_is_refused() {
     .await;
     assert!(result.unwrap_err().contains("not connected to its master"));
     assert_eq!(sent, [""; 0]);
+}
+
+#[test]
+fn large_collections_are_written_in_pieces() {
+    let elements = vec![b"x".to_vec(); 5000];
+    let commands = adding(&[b"HSET", b"k"], &elements, 2);
+    assert_eq!(commands.iter().map(|command| command.len() - 2).sum::<usize>(), 5000);
+    assert!(commands.iter().all(|command| command.len() <= WORDS_MAX && command.len() % 2 == 0));
+    assert_eq!(adding(&[b"SADD", b"k"], &vec![vec![0; BYTES_MAX]; 2], 1).len(), 2);
+    assert!(adding(&[b"SADD", b"k"], &[], 1).is_empty());
+}
+
+#[test]
+fn the_target_is_on_the_host_of_the_first_endpoint() {
+    for (endpoint, target) in
+        [("10.0.0.1:2379", "redis://10.0.0.1"), ("https://m1:2379", "redis://m1")]
+    {
+        let args = of_words(&[format!("--endpoints={endpoint}")]).unwrap();
+        assert_eq!(default_target(&args), target);
+    }
 }
