@@ -5,6 +5,8 @@
 
 #[path = "tidy/cycles.rs"]
 mod cycles;
+#[path = "tidy/data_files.rs"]
+mod data_files;
 #[path = "tidy/dependencies.rs"]
 mod dependencies;
 #[path = "tidy/layers.rs"]
@@ -131,6 +133,7 @@ fn check_file(path: &str, text: &str) -> Vec<Finding> {
     if is_product_code(path) {
         let code = source::product_code(text);
         findings.extend(layers::check(path, &code));
+        findings.extend(data_files::check(path, text));
         findings.extend(purity::check(path, &code));
         findings.extend(size::check(path, &code));
     }

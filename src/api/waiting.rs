@@ -4,8 +4,7 @@
 //! The member has no users yet. So with TLS, only the certificate of `root` may tell it anything. No web page may, with or
 //! without TLS: browsers send an `Origin` with every POST.
 
-use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
@@ -14,7 +13,8 @@ use http::{Request, Response, Version, header};
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
 use quorate_base::config::{ClusterState, Config, Url};
-use quorate_base::data_dir;
+use quorate_base::data_dir::names::{PREPARED_RESTORE, UNFINISHED_RESTORE};
+use quorate_base::data_dir::{self, Contents};
 use quorate_base::identity::Identity;
 use quorate_grpc::{self as grpc, Body, Call, Code, CommonName, PREFIX_BYTES, Status};
 use quorate_member::Error;
@@ -143,17 +143,14 @@ impl WaitingApi {
 
     /// Describes files that the member would use, or has to set aside first.
     fn data_in_place(&self) -> Option<String> {
-        let of_member = ["member/IDENTITY", "member/snap", "member/wal", "restore"];
-        let of_log =
-            self.wal_dir.iter().flat_map(|dir| ["IDENTITY", "wal"].map(|name| dir.join(name)));
-        let mut paths = of_member.iter().map(|name| self.data_dir.join(name)).chain(of_log);
-        let path = paths.find(|path| has_content(path))?;
+        let data = Contents::of(&self.data_dir).data_entry().map(|name| self.data_dir.join(name));
+        let path = data.or_else(|| self.wal_dir.clone().filter(|dir| data_dir::has_log(dir)))?;
         Some(format!("it has data in {}", path.display()))
     }
 
     /// Why the member must not help to form an empty cluster. Any trace of data shows that this is no first start.
     fn init_obstacle(&self) -> Option<String> {
-        let restores = ["restore.part", "restore.new"].map(|name| self.data_dir.join(name));
+        let restores = [UNFINISHED_RESTORE, PREPARED_RESTORE].map(|name| self.data_dir.join(name));
         let mut dirs = std::iter::once(&self.data_dir).chain(&self.wal_dir);
         if let Some(data) = self.data_in_place().filter(|_| !self.is_forming.load(Relaxed)) {
             Some(data)
@@ -194,11 +191,6 @@ impl WaitingApi {
         self.waiting.introduce(peer_urls);
         Ok(grpc::encode(&IntroduceResponse {}))
     }
-}
-
-/// Whether `path` is a file, or a directory that is not empty.
-fn has_content(path: &Path) -> bool {
-    fs::read_dir(path).map_or_else(|_| path.exists(), |mut entries| entries.next().is_some())
 }
 
 /// Reads a small request that is not compressed, and returns it without its prefix.

@@ -1,6 +1,6 @@
 //! Resolves the host names of URLs.
 
-use std::net::{SocketAddr, ToSocketAddrs};
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use quorate_base::config::Url;
@@ -18,11 +18,9 @@ const PAUSE: Duration = Duration::from_secs(1);
 pub(crate) fn addresses(url: &Url) -> Result<Vec<SocketAddr>, String> {
     let deadline = clock::now() + limits::PEER_NAMES_TIMEOUT;
     loop {
-        let found = url.host_port().to_socket_addrs().map(Iterator::collect::<Vec<SocketAddr>>);
-        let error = match found {
-            Ok(addresses) if !addresses.is_empty() => return Ok(addresses),
-            Ok(_) => "the name has no address".to_owned(),
-            Err(error) => error.to_string(),
+        let error = match url.resolve() {
+            Ok(addresses) => return Ok(addresses),
+            Err(error) => error,
         };
         if clock::now() >= deadline {
             return Err(error);

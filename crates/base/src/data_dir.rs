@@ -1,21 +1,6 @@
 //! The data directory of a member: its lock, its owner, and its current state.
 //!
-//! ```text
-//! <data-dir>/member/LOCK          locked while a process uses the directory; contains its pid
-//!                   IDENTITY      format, feature level, cluster id, member id, incarnation, log location
-//!                   DISCOVERED    the initial cluster, if the member found it by discovery
-//!                   INIT          from `quoratectl member init`: allows forming a cluster with self-repair
-//!                   CONTINUE_ALONE    from `quoratectl member continue-alone`: forces a new cluster at the next start
-//!                   DIVERGED      the data differs from that of the majority
-//!                   REPLAYING     the command that is being replayed, or in which the last replay crashed
-//!                   APPLIED       the last entry that was ever applied
-//!                   snap/db       a placeholder for scripts that look for etcd's database
-//!                   wal/          the log, unless --wal-dir is set
-//!                   state/CURRENT names the current state directory, e.g. `state-3`
-//!                   state/state-<n>/    the current state, which can be rebuilt
-//!                   state/state-<m>/    a snapshot that is being received, until CURRENT names it
-//! <wal-dir>/{LOCK,IDENTITY,wal/}  the same files for a log outside of the data directory
-//! ```
+//! [`names`] lists its files, and [`Contents`] tells what it holds. `quoratectl` uses both, too.
 //!
 //! **Invariant:** a member refuses to start if the files belong to another member or program, have a newer format, or
 //! contain an identity but an empty log. The error tells the operator what to do.
@@ -29,8 +14,10 @@
 //!
 //! This module does not read the log or the state. It only provides their paths.
 
+mod contents;
 mod error;
 mod files;
+pub mod names;
 mod placeholder;
 mod self_repair;
 
@@ -40,12 +27,17 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+pub use contents::{
+    Contents, etcd_database, find_set_aside, has_content, has_data, has_log, is_set_aside,
+    log_entries, names_in,
+};
 pub use error::DataDirError;
 use error::at;
+pub use files::try_lock;
 use files::{create_synced, create_unsynced, lock, replace_file, sync, writable_ancestors};
-pub use placeholder::has_placeholder;
+use names::{APPLIED, CURRENT, DISCOVERED, IDENTITY, MEMBER, REPLAYING, STATE, STATE_PREFIX, WAL};
 pub use self_repair::{
-    find_set_aside, has_diverged, has_diverged_copy, lock_damaged, set_aside, take_continue_alone,
+    has_diverged, has_diverged_copy, lock_damaged, set_aside, take_continue_alone,
 };
 
 use quorate_state::level::{self, ClusterVersion, Level, UnsupportedLevel};
@@ -55,13 +47,6 @@ use crate::identity::Identity;
 /// The latest format of the data directory. A directory stays in format 1 until its cluster rises above feature level
 /// 0; see [`quorate_state::level`].
 pub const FORMAT: u32 = 2;
-
-const IDENTITY: &str = "IDENTITY";
-const DISCOVERED: &str = "DISCOVERED";
-const REPLAYING: &str = "REPLAYING";
-const APPLIED: &str = "APPLIED";
-const CURRENT: &str = "CURRENT";
-const STATE_PREFIX: &str = "state-";
 
 /// A locked data directory. The lock is released when the directory and its staging directories are dropped, so keep
 /// this value while the member runs.
@@ -118,13 +103,10 @@ impl DataDir {
     /// Opens or creates the directory, locks and checks it, and removes the remains of a crash. New directories have
     /// mode 0700.
     pub fn open(data_dir: &Path, wal_dir: Option<&Path>) -> Result<Self, DataDirError> {
-        let member = data_dir.join("member");
+        let member = data_dir.join(MEMBER);
         create_synced(data_dir)?;
-        // Refuse a directory that has etcd's subdirectory `snap`. etcd's database must be missing from it, or the data
-        // would already have been imported (see `bootstrap/import`). If IDENTITY exists, ignore `snap`: it then has the
-        // placeholder, or shows that an etcd was started here by mistake.
-        let has_placeholder = has_placeholder(data_dir);
-        if member.join("snap").exists() && !member.join(IDENTITY).exists() && !has_placeholder {
+        // etcd's database must be missing, or the data would already have been imported (see `bootstrap/import`).
+        if Contents::of(data_dir) == Contents::Etcd {
             return Err(DataDirError::EtcdData(data_dir.to_owned()));
         }
         create_unsynced(&member)?;
@@ -146,7 +128,7 @@ impl DataDir {
         create_unsynced(&dir.wal_dir())?;
         create_unsynced(&dir.state_dir())?;
         if identity.is_none() {
-            if has_placeholder {
+            if placeholder::exists(&dir.member) {
                 placeholder::remove(&dir.member)?;
             }
             dir.current = reset_state(&dir.state_dir())?;
@@ -156,7 +138,6 @@ impl DataDir {
         // A killed process may have replaced IDENTITY or CURRENT without making that durable.
         dir.sync_layout()?;
         remove_all_but(&dir.state_dir(), Some(&state_name(dir.current)))?;
-        remove_saved_addresses(&dir.member);
         Ok(dir)
     }
 
@@ -250,7 +231,7 @@ impl DataDir {
 
     /// Updates the paths after the directory was moved to `data_dir`, and the directory of the log to `wal_dir`.
     pub fn moved_to(&mut self, data_dir: &Path, wal_dir: Option<&Path>) {
-        self.member = data_dir.join("member");
+        self.member = data_dir.join(MEMBER);
         self.wal_home = wal_dir.map(Path::to_owned);
     }
 
@@ -265,7 +246,7 @@ impl DataDir {
 
     /// The directory of the log.
     pub fn wal_dir(&self) -> PathBuf {
-        self.wal_home.as_ref().unwrap_or(&self.member).join("wal")
+        self.wal_home.as_ref().unwrap_or(&self.member).join(WAL)
     }
 
     /// The current state directory. It exists, and is empty for a new member.
@@ -321,7 +302,7 @@ impl DataDir {
 
     /// The directory that contains the current state and staged ones.
     pub fn state_dir(&self) -> PathBuf {
-        self.member.join("state")
+        self.member.join(STATE)
     }
 
     /// Fails if there is a log but no IDENTITY file, or an IDENTITY file but no log. Either case means that files were
@@ -342,7 +323,7 @@ impl DataDir {
 /// Saves the initial cluster that a new member has discovered. If the member stops before the cluster has started, it
 /// needs the list again, and a second discovery may not find the other members.
 pub fn save_discovered(data_dir: &Path, cluster: &str) -> Result<(), DataDirError> {
-    let member = data_dir.join("member");
+    let member = data_dir.join(MEMBER);
     create_synced(data_dir)?;
     create_unsynced(&member)?;
     sync(data_dir)?;
@@ -351,7 +332,7 @@ pub fn save_discovered(data_dir: &Path, cluster: &str) -> Result<(), DataDirErro
 
 /// The cluster that [`save_discovered`] has saved, if any.
 pub fn discovered(data_dir: &Path) -> Option<String> {
-    fs::read_to_string(data_dir.join("member").join(DISCOVERED)).ok()
+    fs::read_to_string(data_dir.join(MEMBER).join(DISCOVERED)).ok()
 }
 
 /// Whether the log is in the data directory or in `--wal-dir`.
@@ -368,6 +349,12 @@ impl LogLocation {
             Self::Outside => "outside",
         }
     }
+}
+
+/// Whether the content of an IDENTITY file says that the log is in `--wal-dir`. The rest of the file may be damaged.
+pub fn has_separate_log(identity: &[u8]) -> bool {
+    let mut lines = identity.split(|byte| *byte == b'\n');
+    lines.any(|line| line.strip_prefix(b"log ") == Some(LogLocation::Outside.as_str().as_bytes()))
 }
 
 /// The content of an IDENTITY file.
@@ -520,21 +507,13 @@ fn read_current(state: &Path) -> Result<u64, DataDirError> {
 /// from an interrupted restore.
 fn reset_state(state: &Path) -> Result<u64, DataDirError> {
     remove_all_but(state, None)?;
-    create_unsynced(&state.join("state-1"))?;
+    let name = state_name(1);
+    create_unsynced(&state.join(&name))?;
     let current = state.join(CURRENT);
     fail::fail_point!("state_before_pointer");
-    fs::write(&current, "state-1\n").map_err(at(&current))?;
+    fs::write(&current, format!("{name}\n")).map_err(at(&current))?;
     fail::fail_point!("state_after_pointer");
     Ok(1)
-}
-
-/// Removes the addresses of other members that release 0.7.0 has saved. That release dials them, even from a copy of the
-/// directory, and so reaches the original cluster.
-fn remove_saved_addresses(member: &Path) {
-    for name in ["SOURCES", "SOURCES.tmp"] {
-        // A failure must not prevent the start: this release never reads these files.
-        drop(fs::remove_file(member.join(name)));
-    }
 }
 
 fn remove_all_but(state: &Path, keep: Option<&str>) -> Result<(), DataDirError> {

@@ -3,7 +3,7 @@
 //! | module | contents |
 //! |---|---|
 //! | [`config`] | flags, environment variables and configuration files |
-//! | [`data_dir`] | ownership of the data directory |
+//! | [`data_dir`] | the files of the data directory, what it holds, and its owner |
 //! | [`identity`] | the ids of the cluster and its members |
 //! | [`limits`] | the limits that operators can meet |
 //! | [`logging`] | the format and the outputs of the log |

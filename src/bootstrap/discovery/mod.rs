@@ -24,8 +24,7 @@ pub(crate) fn records(config: &Config) -> Option<Arc<dyn MemberRecords>> {
 /// # Errors
 /// No cluster is found, or this member is not part of it.
 pub(crate) async fn find_cluster(config: &mut Config) -> Result<(), ConfigError> {
-    let has_data = |name: &&str| config.data_dir.join(name).exists();
-    if ["member/IDENTITY", "member/snap", "restore"].iter().any(has_data) {
+    if data_dir::has_data(&config.data_dir) {
         // As in etcd, a member with data skips discovery. Its identity comes from the data, because the flags may have
         // been removed or changed.
         return match saved_cluster(config) {

@@ -11,7 +11,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use quorate_base::config::Config;
-use quorate_base::data_dir;
+use quorate_base::data_dir::names::{MEMBER, SNAP, WAL};
+use quorate_base::data_dir::{Contents, etcd_database};
 use quorate_base::identity::{ClusterId, Identity, MemberId};
 use quorate_base::tls::{self, Tls};
 use quorate_etcd_files::log::Log;
@@ -38,8 +39,8 @@ const RESTORED_TERM: u64 = 1;
 /// Looks for the files of an etcd, and waits until all etcd members of its cluster are stopped.
 pub(crate) fn find(config: &Config, tls: &Tls) -> Result<Option<DataImport>, DataImportError> {
     takeover::undo_v0_2(config)?;
-    let member = config.data_dir.join("member");
-    if !member.join("snap/db").exists() || data_dir::has_placeholder(&config.data_dir) {
+    let member = config.data_dir.join(MEMBER);
+    if Contents::of(&config.data_dir) != Contents::Etcd || !etcd_database(&member).exists() {
         return Ok(None);
     }
     let takeover = Takeover::begin(config)?;
@@ -50,7 +51,7 @@ pub(crate) fn find(config: &Config, tls: &Tls) -> Result<Option<DataImport>, Dat
         );
         DataImportError::new(&member, reason)
     };
-    let wal_dir = config.wal_dir.clone().unwrap_or_else(|| member.join("wal"));
+    let wal_dir = config.wal_dir.clone().unwrap_or_else(|| member.join(WAL));
     let EtcdFiles { file, backup, log, initial_data } =
         EtcdFiles::read(&member, &wal_dir).map_err(refused)?;
     let identity = Identity { cluster_id: ClusterId(log.cluster), member_id: MemberId(log.member) };
@@ -116,14 +117,14 @@ struct EtcdFiles {
 
 impl EtcdFiles {
     fn read(member: &Path, wal_dir: &Path) -> Result<EtcdFiles, Box<dyn Error>> {
-        let mut file = member.join("snap/db");
+        let mut file = etcd_database(member);
         let mut backup = Backup::open(&file)?;
         let log = Log::read(wal_dir, backup.applied().1)?;
         let (_, snapshot) = log.snapshot();
         if snapshot > backup.applied().1 {
             // etcd had recorded a snapshot from the leader in its log, but was stopped before it replaced its database
             // with that snapshot.
-            file = member.join(format!("snap/{snapshot:016x}.snap.db"));
+            file = member.join(SNAP).join(format!("{snapshot:016x}.snap.db"));
             backup = Backup::open(&file).map_err(|error| {
                 format!(
                     "etcd was stopped while it installed {}, which cannot be read: {error}",

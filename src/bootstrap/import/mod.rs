@@ -8,6 +8,7 @@
 //! - `etcd_log`: entries of an etcd's log that its database lacks.
 
 use quorate_base::config::Config;
+use quorate_base::data_dir::Contents;
 use quorate_base::tls::Tls;
 
 mod data;
@@ -26,7 +27,7 @@ pub use etcd_log::{LogTail, LogTailError};
 /// Looks for data to import in the data directory of a new member. Blocks while an etcd of the same cluster runs.
 pub(crate) fn find(config: &Config, tls: &Tls) -> Result<Option<DataImport>, DataImportError> {
     takeover::complete(config)?;
-    if config.data_dir.join("member/IDENTITY").exists() {
+    if Contents::of(&config.data_dir) == Contents::Member {
         return Ok(None);
     }
     match restore::find(config)? {

@@ -14,6 +14,9 @@ use std::fs;
 use std::io;
 
 use quorate_base::config::{Config, InitialCluster, Url};
+use quorate_base::data_dir::names::{
+    DATABASE, RESTORE, RESTORE_OPTIONS, STATE, UNFINISHED_RESTORE,
+};
 use quorate_raft::{BaseSnapshot, Restore};
 use serde::Deserialize;
 use sha2::{Digest, Sha256};
@@ -22,9 +25,6 @@ use super::data::{Cleanup, DataImport};
 use super::error::DataImportError;
 use crate::bootstrap::settings::check_restored;
 use crate::bootstrap::{Backup, InitialMembership, LogTail};
-
-/// The directory of a restore that has not succeeded. `quoratectl` uses the same name.
-const PART: &str = "restore.part";
 
 /// The contents of `restore.json`, which correspond to the command's flags.
 #[derive(Debug, Deserialize)]
@@ -53,34 +53,34 @@ struct RestoreOptions {
 
 /// Whether a restore into the data directory has begun, and has not succeeded.
 pub(crate) fn is_unfinished(config: &Config) -> bool {
-    config.data_dir.join(PART).exists()
+    config.data_dir.join(UNFINISHED_RESTORE).exists()
 }
 
 /// Whether [`find`] would find a backup.
 pub(crate) fn is_finished(config: &Config) -> bool {
-    config.data_dir.join("restore/restore.json").exists()
+    config.data_dir.join(RESTORE).join(RESTORE_OPTIONS).exists()
 }
 
 /// Keeps the member from forming an empty cluster, as a failed restore does.
 pub(crate) fn mark_unfinished(config: &Config) -> Result<(), DataImportError> {
-    let part = config.data_dir.join(PART);
+    let part = config.data_dir.join(UNFINISHED_RESTORE);
     fs::create_dir_all(&part).map_err(|error| DataImportError::new(&part, error))
 }
 
 /// Removes the remains of a restore, once the member belongs to a cluster.
 pub(crate) fn discard_unfinished(config: &Config) {
     // A failure only wastes space, because a member with data ignores the directory.
-    fs::remove_dir_all(config.data_dir.join(PART)).ok();
+    fs::remove_dir_all(config.data_dir.join(UNFINISHED_RESTORE)).ok();
 }
 
 /// Looks for a backup in the data directory.
 pub(crate) fn find(config: &Config) -> Result<Option<DataImport>, DataImportError> {
-    let dir = config.data_dir.join("restore");
+    let dir = config.data_dir.join(RESTORE);
     // If the data directory is not a directory, or may not be read, opening it later reports a better error.
     if fs::metadata(&dir).is_err() {
         return Ok(None);
     }
-    let path = dir.join("restore.json");
+    let path = dir.join(RESTORE_OPTIONS);
     let text = match fs::read_to_string(&path) {
         Ok(text) => text,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -103,7 +103,7 @@ pub(crate) fn find(config: &Config) -> Result<Option<DataImport>, DataImportErro
     }
     let RestoreOptions { bump_revision, mark_compacted, copy, sha256, position, history, .. } =
         options;
-    let file = dir.join(if position.is_some() { "state" } else { "db" });
+    let file = dir.join(if position.is_some() { STATE } else { DATABASE });
     let ((term, index), incarnation) = match position {
         Some(position) => (position, 0),
         None => {

@@ -19,19 +19,15 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use quorate_base::config::Config;
-use quorate_base::data_dir::DataDir;
+use quorate_base::data_dir::names::{
+    ETCD_ARCHIVE, ETCD_GUARD, IDENTITY, LOCK, MEMBER, SNAP, TAKEN, TAKEOVER, TAKEOVER_LOG, WAL,
+};
+use quorate_base::data_dir::{DataDir, etcd_database, has_content, names_in, try_lock};
 use quorate_etcd_files::log::is_segment;
-use rustix::fs::{CWD, FlockOperation, RenameFlags};
+use rustix::fs::{CWD, RenameFlags};
 use rustix::io::Errno;
 
 use super::error::DataImportError;
-
-const STAGING: &str = "quorate.next";
-const STAGED_LOG: &str = "quorate.next.log";
-const IDENTITY: &str = "IDENTITY";
-const LOCK: &str = "LOCK";
-const TAKEN: &str = "TAKEN";
-const GUARD: &str = "quorate.wal";
 
 /// The directories involved in a takeover.
 #[derive(Debug, Clone)]
@@ -51,8 +47,8 @@ impl Paths {
     fn of(config: &Config) -> Paths {
         let data_dir = config.data_dir.clone();
         let wal_dir = config.wal_dir.clone();
-        let member = data_dir.join("member");
-        let staging = data_dir.join(STAGING);
+        let member = data_dir.join(MEMBER);
+        let staging = data_dir.join(TAKEOVER);
         let inside = wal_dir.as_deref().and_then(|wal_dir| {
             let wal_dir = wal_dir.canonicalize().ok()?;
             let member = member.canonicalize().ok()?;
@@ -60,15 +56,15 @@ impl Paths {
         });
         let separate_wal_dir = wal_dir.clone().filter(|_| inside.is_none());
         let staged_wal = match inside {
-            Some(inside) => Some(staging.join("member").join(inside)),
-            None => wal_dir.as_ref().map(|wal_dir| wal_dir.join(STAGED_LOG)),
+            Some(inside) => Some(staging.join(MEMBER).join(inside)),
+            None => wal_dir.as_ref().map(|wal_dir| wal_dir.join(TAKEOVER_LOG)),
         };
         Paths { data_dir, member, staging, wal_dir, separate_wal_dir, staged_wal }
     }
 
     /// Returns `staged_wal`, or `None` if that directory is inside `member` and therefore moves with `member`.
     fn separate_staged_wal(&self) -> Option<PathBuf> {
-        self.separate_wal_dir.as_ref().map(|wal_dir| wal_dir.join(STAGED_LOG))
+        self.separate_wal_dir.as_ref().map(|wal_dir| wal_dir.join(TAKEOVER_LOG))
     }
 
     /// Removes the files of an abandoned takeover. Files of the etcd are always kept.
@@ -89,8 +85,8 @@ impl Paths {
 
     /// Swaps etcd's directory `member` with this member's.
     fn exchange(&self) -> io::Result<()> {
-        let ours = self.staging.join("member");
-        let aside = self.staging.join("etcd");
+        let ours = self.staging.join(MEMBER);
+        let aside = self.staging.join(ETCD_ARCHIVE);
         sync(&self.staging)?;
         fail::fail_point!("switch_before_exchange");
         match exchange(&ours, &self.member) {
@@ -115,8 +111,8 @@ impl Paths {
     /// Moves this member's log from its temporary location to `--wal-dir`. Idempotent.
     fn move_log(&self) -> io::Result<()> {
         let Some(wal_dir) = &self.separate_wal_dir else { return Ok(()) };
-        let staging = wal_dir.join(STAGED_LOG);
-        for name in file_names(&staging)?.into_iter().filter(|name| name != "etcd") {
+        let staging = wal_dir.join(TAKEOVER_LOG);
+        for name in names_in(&staging)?.into_iter().filter(|name| name != ETCD_ARCHIVE) {
             fs::rename(staging.join(&name), wal_dir.join(&name))?;
             fail::fail_point!("switch_between_log_files");
         }
@@ -126,7 +122,8 @@ impl Paths {
     /// Creates the archive directory for etcd's files, and its marker file. The later archiving steps need no disk
     /// space. Returns the path of the archive.
     fn create_archive(&self) -> io::Result<PathBuf> {
-        let archive = first_free(&self.data_dir.join("etcd"), |dir| dir.join("member").exists());
+        let archive =
+            first_free(&self.data_dir.join(ETCD_ARCHIVE), |dir| dir.join(MEMBER).exists());
         if archive.join(TAKEN).exists() {
             return Ok(archive);
         }
@@ -138,19 +135,19 @@ impl Paths {
 
     /// Moves the remaining files of the etcd to the archive. Idempotent.
     fn archive_etcd_files(&self) -> io::Result<()> {
-        for theirs in ["member", "etcd"].map(|name| self.staging.join(name)) {
-            if theirs.join("snap").exists() {
+        for theirs in [MEMBER, ETCD_ARCHIVE].map(|name| self.staging.join(name)) {
+            if theirs.join(SNAP).exists() {
                 let archive = self.create_archive()?;
                 fail::fail_point!("switch_before_keeping");
-                fs::rename(&theirs, archive.join("member"))?;
+                fs::rename(&theirs, archive.join(MEMBER))?;
                 sync(&archive)?;
                 tracing::info!(files = %archive.display(), "the files of the etcd are kept, unchanged");
             }
         }
         let Some(wal_dir) = &self.separate_wal_dir else { return Ok(()) };
-        let log_archive = wal_dir.join(STAGED_LOG).join("etcd");
+        let log_archive = wal_dir.join(TAKEOVER_LOG).join(ETCD_ARCHIVE);
         if self.member.join(IDENTITY).exists() {
-            let mut left = file_names(wal_dir)?;
+            let mut left = names_in(wal_dir)?;
             left.retain(|name| is_log_file(Path::new(name)));
             // Move the oldest log file first. If the move is interrupted, etcd then refuses to start instead of using a
             // partial log.
@@ -164,7 +161,7 @@ impl Paths {
             }
         }
         if log_archive.exists() {
-            fs::rename(&log_archive, first_free(&wal_dir.join("etcd"), Path::exists))?;
+            fs::rename(&log_archive, first_free(&wal_dir.join(ETCD_ARCHIVE), Path::exists))?;
             sync(wal_dir)?;
         }
         Ok(())
@@ -202,10 +199,10 @@ impl Takeover {
     /// Locks etcd's files, and removes what an earlier attempt has left.
     pub(crate) fn begin(config: &Config) -> Result<Takeover, DataImportError> {
         let paths = Paths::of(config);
-        let lock = lock(&paths.member.join("snap/db"))?;
+        let lock = lock(&etcd_database(&paths.member))?;
         paths.clean_up().map_err(|error| DataImportError::new(&paths.staging, error))?;
-        let log = paths.separate_wal_dir.as_ref().map(|wal_dir| wal_dir.join("wal"));
-        if let Some(log) = log.filter(|log| !is_absent_or_empty(log)) {
+        let log = paths.separate_wal_dir.as_ref().map(|wal_dir| wal_dir.join(WAL));
+        if let Some(log) = log.filter(|log| has_content(log)) {
             let reason = "this directory already has a log of Quorate; choose another one for --wal-dir, or remove \
                           the log if its member no longer exists";
             return Err(DataImportError::new(&log, reason));
@@ -251,19 +248,19 @@ impl Drop for Takeover {
 
 /// Completes a takeover that was interrupted during or after the switch.
 pub(crate) fn complete(config: &Config) -> Result<(), DataImportError> {
-    let member = config.data_dir.join("member");
-    let staging = config.data_dir.join(STAGING);
+    let member = config.data_dir.join(MEMBER);
+    let staging = config.data_dir.join(TAKEOVER);
     let failed = |error: io::Error| DataImportError::new(&staging, error);
-    if staging.join("etcd").exists() && !member.exists() {
-        let ours = staging.join("member");
+    if staging.join(ETCD_ARCHIVE).exists() && !member.exists() {
+        let ours = staging.join(MEMBER);
         let _lock = lock(&ours.join(LOCK))?;
         fs::rename(&ours, &member).map_err(failed)?;
         sync(&config.data_dir).map_err(failed)?;
     }
     let paths = Paths::of(config);
     let is_owned = paths.member.join(IDENTITY).exists();
-    let earlier = paths.data_dir.join("etcd");
-    if is_owned && earlier.join("member").exists() && !earlier.join(TAKEN).exists() {
+    let earlier = paths.data_dir.join(ETCD_ARCHIVE);
+    if is_owned && earlier.join(MEMBER).exists() && !earlier.join(TAKEN).exists() {
         // Write the marker, which is missing if a takeover by release 0.2.0 was interrupted.
         write_marker(&earlier).map_err(failed)?;
     }
@@ -284,13 +281,13 @@ pub(crate) fn complete(config: &Config) -> Result<(), DataImportError> {
 /// files to the archive.
 pub(crate) fn undo_v0_2(config: &Config) -> Result<(), DataImportError> {
     let Paths { data_dir, member, wal_dir, .. } = Paths::of(config);
-    let moved = data_dir.join("etcd/member");
-    if data_dir.join("etcd").join(TAKEN).exists() {
+    let moved = data_dir.join(ETCD_ARCHIVE).join(MEMBER);
+    if data_dir.join(ETCD_ARCHIVE).join(TAKEN).exists() {
         return Ok(());
     }
-    if moved.join("snap/db").exists() {
-        let _lock = lock(&moved.join("snap/db"))?;
-        if !is_absent_or_empty(&member.join("snap")) || !is_absent_or_empty(&member.join("wal")) {
+    if etcd_database(&moved).exists() {
+        let _lock = lock(&etcd_database(&moved))?;
+        if has_content(&member.join(SNAP)) || has_content(&member.join(WAL)) {
             let reason = format!(
                 "an interrupted takeover has moved the data of an etcd here, and another etcd was started since. To \
                  continue with this data, remove {} and move this directory there; to continue with the other etcd, \
@@ -307,10 +304,10 @@ pub(crate) fn undo_v0_2(config: &Config) -> Result<(), DataImportError> {
         fs::rename(&moved, &member).map_err(failed)?;
         sync(&data_dir).map_err(failed)?;
     }
-    let Some(wal_dir) = wal_dir.filter(|wal_dir| wal_dir.join("etcd").exists()) else {
+    let Some(wal_dir) = wal_dir.filter(|wal_dir| wal_dir.join(ETCD_ARCHIVE).exists()) else {
         return Ok(());
     };
-    let database = member.join("snap/db");
+    let database = etcd_database(&member);
     let _lock = database.exists().then(|| lock(&database)).transpose()?;
     restore_log(&wal_dir).map_err(|error| DataImportError::new(&wal_dir, error))
 }
@@ -318,8 +315,8 @@ pub(crate) fn undo_v0_2(config: &Config) -> Result<(), DataImportError> {
 /// Moves etcd's log back. The newest file is moved first, so that an interrupted move is harmless: if older files are
 /// missing, etcd refuses to start. If newer files were missing, etcd would start and lose writes.
 fn restore_log(wal_dir: &Path) -> io::Result<()> {
-    let moved = wal_dir.join("etcd");
-    let mut left = file_names(&moved)?;
+    let moved = wal_dir.join(ETCD_ARCHIVE);
+    let mut left = names_in(&moved)?;
     left.retain(|name| is_log_file(Path::new(name)));
     left.sort();
     for name in left.into_iter().rev() {
@@ -340,20 +337,17 @@ fn lock(file: &Path) -> Result<File, DataImportError> {
     let mut options = File::options();
     let opened = options.read(true).write(true).create(true).truncate(false).open(file);
     let opened = opened.map_err(failed)?;
-    match rustix::fs::flock(&opened, FlockOperation::NonBlockingLockExclusive) {
-        Ok(()) => Ok(opened),
-        Err(Errno::WOULDBLOCK) => {
-            let reason = "it is in use by a running etcd, or by another process that takes it over; stop that first";
-            Err(DataImportError::new(file, reason))
-        }
-        Err(errno) => Err(failed(errno.into())),
+    if !try_lock(&opened).map_err(failed)? {
+        let reason = "it is in use by a running etcd, or by another process that takes it over; stop that first";
+        return Err(DataImportError::new(file, reason));
     }
+    Ok(opened)
 }
 
 /// Writes a guard file into `dir`. If etcd finds this file there but no log of its own, it refuses to start.
 fn write_guard(dir: &Path) -> io::Result<()> {
-    fs::write(dir.join(GUARD), "This folder has a log of Quorate.\n")?;
-    File::open(dir.join(GUARD))?.sync_all()?;
+    fs::write(dir.join(ETCD_GUARD), "This folder has a log of Quorate.\n")?;
+    File::open(dir.join(ETCD_GUARD))?.sync_all()?;
     sync(dir)
 }
 
@@ -388,17 +382,6 @@ fn first_free(dir: &Path, is_used: impl Fn(&Path) -> bool) -> PathBuf {
 fn exchange(one: &Path, other: &Path) -> Result<(), Errno> {
     fail::fail_point!("exchange_is_unknown", |_| Err(Errno::INVAL));
     rustix::fs::renameat_with(CWD, one, CWD, other, RenameFlags::EXCHANGE)
-}
-
-fn file_names(dir: &Path) -> io::Result<Vec<std::ffi::OsString>> {
-    match fs::read_dir(dir) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
-        entries => entries?.map(|entry| Ok(entry?.file_name())).collect(),
-    }
-}
-
-fn is_absent_or_empty(path: &Path) -> bool {
-    !path.exists() || fs::read_dir(path).is_ok_and(|mut entries| entries.next().is_none())
 }
 
 fn remove_empty(dir: &Path) -> io::Result<()> {

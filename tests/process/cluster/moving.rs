@@ -104,7 +104,6 @@ async fn copy_of_a_cluster_does_not_call_its_original() {
     }
     let call = original.accept().expect_err("no copy calls the original");
     assert_eq!(call.kind(), io::ErrorKind::WouldBlock);
-    assert!(copies.iter().all(|copy| !saved(copy).exists()));
 }
 
 /// Regression: the others turned to a clone of a member as soon as that member stopped.

@@ -244,6 +244,33 @@ fn reset_moves_only_the_members_files() {
     assert_eq!(Machine::new("").json("member reset")["changed"], false);
 }
 
+/// Regression: `reset` obeyed a line that systemd ignores, and so left the member's data in place.
+#[test]
+fn reset_reads_the_settings_that_the_member_gets() {
+    let machine = Machine::with_data("export ETCD_DATA_DIR=/missing\nETCD_wal_dir=/missing");
+    assert_eq!(machine.json("member reset")["changed"], true);
+    assert_eq!([machine.names("data"), machine.names("log")], [["old"], ["old"]]);
+
+    let machine = Machine::with_data("");
+    let root = machine.root.path().display();
+    let yaml =
+        format!("unknown:\n  wal-dir: /missing\nData-Dir: {root}/data\nWAL-DIR: '{root}/log'\n");
+    machine.write("etcd.conf", &yaml);
+    machine
+        .write("settings", &format!("ETCD_DATA_DIR=/missing\nETCD_CONFIG_FILE={root}/etcd.conf"));
+    assert_eq!(machine.json("member reset")["changed"], true);
+    assert_eq!([machine.names("data"), machine.names("log")], [["old"], ["old"]]);
+}
+
+#[test]
+fn settings_with_which_no_member_starts_do_not_prevent_a_rescue() {
+    let settings = "ETCD_QUORATE_MEMBERS=a.invalid,,b c\nETCD_QUORATE_TLS_DIR=/missing\n\
+                    ETCD_QUORATE_ZOOKEEPER_CONFIG=/missing\nETCD_ELECTION_TIMEOUT=soon";
+    for line in ["member reset", "member continue-alone"] {
+        assert_eq!(Machine::with_data(settings).json(line)["changed"], true, "{line}");
+    }
+}
+
 #[test]
 fn reset_recognises_damaged_data_and_that_of_etcd() {
     for (path, is_data) in [

@@ -3,9 +3,7 @@
 use std::time::Duration;
 
 use super::url::joined;
-use super::{
-    ClusterState, Config, ConfigError, InitialCluster, Resolve, Scheme, Url, advertised_urls,
-};
+use super::{ClusterState, Config, ConfigError, InitialCluster, Resolve, Scheme, Url};
 use crate::limits::{
     COMMAND_TIME_MAX, COMMAND_TIME_MIN, ELECTION_MILLISECONDS_MAX, REQUEST_BYTES_MAX,
     REQUEST_BYTES_RECOMMENDED_MAX, WAL_SEGMENT_BYTES_MAX, WAL_SEGMENT_BYTES_MIN,
@@ -20,20 +18,10 @@ impl Config {
         let cluster = &self.initial_cluster;
         // As in etcd, refuse a name that `--initial-cluster` cannot express, even in a single-member cluster.
         InitialCluster::parse(&cluster.to_string()).map_err(ConfigError::InitialCluster)?;
-        let Some(in_cluster) = cluster.peer_urls(&self.name) else {
-            return Err(ConfigError::NameNotInCluster(self.name.clone()));
-        };
         // As in etcd, check the URLs only for a new cluster: when a member joins, the existing cluster checks them.
-        if self.initial_cluster_state == ClusterState::New {
-            let advertised = &self.initial_advertise_peer_urls;
-            advertised_urls::check(&self.name, advertised, in_cluster, resolve)?;
-        }
-        let mut urls: Vec<&Url> = cluster.all_urls().collect();
-        urls.sort();
-        if urls.windows(2).any(|pair| pair[0] == pair[1]) {
-            return Err(ConfigError::DuplicateUrl(cluster.to_string()));
-        }
-        Ok(())
+        let is_new = self.initial_cluster_state == ClusterState::New;
+        let advertised = is_new.then_some(&self.initial_advertise_peer_urls[..]);
+        cluster.check_member(&self.name, advertised, resolve)
     }
 
     /// The checks for every start, in etcd's order.

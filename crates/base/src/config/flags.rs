@@ -32,13 +32,22 @@ const SECRET_FLAGS: [&str; 4] = [
 ];
 
 /// The values of all flags. Flags that are not set have the default from the table.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(super) struct Values {
     given: BTreeMap<&'static str, Value>,
     /// The flags in `given` that a package or another flag has set, and not the user.
     derived: BTreeSet<&'static str>,
     warnings: Vec<String>,
     is_from_file: bool,
+}
+
+impl From<file::Settings> for Values {
+    fn from(settings: file::Settings) -> Self {
+        let given = settings.given.into_iter().map(|(flag, value)| (flag.name, value)).collect();
+        let warning = |name| format!("unrecognized setting {name} in the configuration file");
+        let warnings = settings.unknown.into_iter().map(warning).collect();
+        Self { given, warnings, is_from_file: true, ..Self::default() }
+    }
 }
 
 impl Values {
@@ -118,11 +127,13 @@ impl Values {
 
     /// Parses the text of a configuration file.
     pub(super) fn from_file(text: &str) -> Result<Self, ConfigError> {
-        let settings = file::read(text)?;
-        let given = settings.given.into_iter().map(|(flag, value)| (flag.name, value)).collect();
-        let warning = |name| format!("unrecognized setting {name} in the configuration file");
-        let warnings = settings.unknown.into_iter().map(warning).collect();
-        Ok(Self { given, warnings, is_from_file: true, ..Self::default() })
+        Ok(file::read(text)?.into())
+    }
+
+    /// Takes the flags that are not set here from `other`.
+    pub(super) fn fill_from(&mut self, mut other: Values) {
+        other.given.retain(|name, _| !self.is_set(name));
+        self.given.extend(other.given);
     }
 
     /// Whether the values are from a configuration file.
@@ -243,6 +254,11 @@ impl Values {
     /// Whether the user has set the flag to a value that is not empty.
     pub(super) fn is_explicit(&self, name: &str) -> bool {
         self.is_set(name) && !self.derived.contains(name)
+    }
+
+    /// The value of such a flag, as text.
+    pub(super) fn explicit_text(&self, name: &str) -> Option<String> {
+        self.is_explicit(name).then(|| self.get(name).to_string())
     }
 
     /// Whether the member has a certificate for clients, or with the `prefix` `peer-` for other members.
@@ -415,7 +431,7 @@ impl Values {
 }
 
 /// The environment variable of a flag.
-fn env_name(flag: &str) -> String {
+pub(super) fn env_name(flag: &str) -> String {
     format!("ETCD_{}", flag.to_ascii_uppercase().replace('-', "_"))
 }
 

@@ -21,7 +21,8 @@ use super::default_urls::{CLIENTS, PEERS};
 use super::flags::Values;
 use super::url::{self, Scheme, Url};
 
-const CLIENT_PORT: u16 = 2379;
+/// The port on which members serve clients, unless their settings name another.
+pub const CLIENT_PORT: u16 = 2379;
 const PEER_PORT: u16 = 2380;
 
 /// What a member needs to know about its machine to find itself in a list of hosts.
@@ -144,7 +145,7 @@ pub(super) fn fill(
     values.set_default("listen-peer-urls", &peers.url(peer_address))?;
     values.set_default("advertise-client-urls", &clients.url(&own))?;
     values.set_default("initial-advertise-peer-urls", &peers.url(&own))?;
-    values.set_default("quorate-self-repair", "true")?;
+    values.set_default("quorate-self-repair", &has_self_repair(values).to_string())?;
     advertise_zookeeper(values, &own)?;
 
     let other_lists = ["initial-cluster", "discovery-srv", "discovery-endpoints"];
@@ -166,6 +167,14 @@ pub(super) fn fill(
         ));
     }
     Ok(Some(list))
+}
+
+/// The value of `--quorate-self-repair`, which is on by default with `--quorate-members`.
+pub(super) fn has_self_repair(values: &Values) -> bool {
+    if values.is_given("quorate-self-repair") {
+        return values.bool("quorate-self-repair");
+    }
+    values.is_explicit("quorate-members")
 }
 
 /// The host that explicit settings name as this member.

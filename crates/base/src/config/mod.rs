@@ -25,13 +25,13 @@
 //! | `checks` | values that are out of bounds or contradict each other |
 //! | `syntax/` | values in Go's syntax, and `--config-file` |
 //! | `feature_gates` | `--feature-gates` |
-//! | `url`, `cluster`, `advertised_urls` | URLs; `--initial-cluster`, and its comparison with the advertised URLs |
+//! | `url`, `cluster` | URLs; `--initial-cluster`, and its comparison with the advertised URLs |
 //! | `members`, `discovery` | the alternatives to `--initial-cluster` |
 //! | `tls`, `auth`, `apis/`, `log`, `maintenance` | groups of related flags |
 //! | `default_urls`, `ports` | keep the ports as protected as the settings suggest |
+//! | `offline` | the settings as `quoratectl` reads them on a member's machine |
 //! | `error`, `help` | errors; the output of `--help` and `--version` |
 
-mod advertised_urls;
 mod apis;
 mod auth;
 mod checks;
@@ -45,6 +45,7 @@ mod help;
 mod log;
 mod maintenance;
 mod members;
+mod offline;
 mod ports;
 mod skip_entry;
 mod syntax;
@@ -57,16 +58,17 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-pub use advertised_urls::Resolve;
 pub use apis::dynamodb::DynamoDbFlags;
 pub use apis::zookeeper::{ZooKeeperFlags, ZooKeeperSettings};
 pub use auth::{AuthFlags, AuthToken};
-pub use cluster::{InitialCluster, InitialMember};
+pub use cluster::{InitialCluster, InitialMember, Resolve};
 pub use default_urls::PlainByDefault;
 pub use discovery::{Discovery, DiscoveryCluster};
 pub use error::{ConfigError, ConfigExit, OpenPeerPort};
-pub use members::{HostList, Machine, ThisMachine};
+pub use members::{CLIENT_PORT, HostList, Machine, ThisMachine};
+pub use offline::OfflineConfig;
 pub use skip_entry::SkipEntry;
+pub use table::{DEFAULT_CLUSTER_TOKEN, DEFAULT_NAME, DEFAULT_PEER_URL};
 pub use tls::{KeyPair, TlsInfo, TlsSettings, TlsVersion};
 pub use url::{Scheme, Url, UrlError};
 
@@ -257,6 +259,11 @@ pub fn flags() -> impl Iterator<Item = (&'static str, &'static str)> {
     table::all().map(|flag| (flag.name, flag.default))
 }
 
+/// The data directory of the member `name` without `--data-dir`.
+pub fn default_data_dir(name: &str) -> PathBuf {
+    format!("{name}.etcd").into()
+}
+
 /// Splits a list of names at its commas.
 fn names(list: &str) -> Vec<String> {
     list.split(',').map(str::trim).filter(|name| !name.is_empty()).map(str::to_owned).collect()
@@ -358,7 +365,7 @@ impl Config {
         let initial_cluster = initial_cluster(values, &name, &initial_advertise_peer_urls)?;
         check_values(values)?;
         Ok(Self {
-            data_dir: directory(values, "data-dir").unwrap_or(format!("{name}.etcd").into()),
+            data_dir: directory(values, "data-dir").unwrap_or_else(|| default_data_dir(&name)),
             name,
             wal_dir: directory(values, "wal-dir"),
             listen_client_urls: values.urls("listen-client-urls"),
@@ -465,7 +472,7 @@ fn initial_cluster(
     }
     // Always derive the cluster from the name and the advertised URLs. etcd makes an exception for the name `default`:
     // it uses `default=http://localhost:2380`, and then fails if the member advertises other URLs.
-    let name = if name.is_empty() { "default" } else { name };
+    let name = if name.is_empty() { DEFAULT_NAME } else { name };
     Ok(InitialCluster::single_member(name, advertised))
 }
 

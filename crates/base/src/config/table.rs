@@ -9,6 +9,15 @@ use super::syntax::values::Kind::{
     Valueless,
 };
 
+/// The default of `--name`.
+pub const DEFAULT_NAME: &str = "default";
+
+/// The default of `--initial-advertise-peer-urls`.
+pub const DEFAULT_PEER_URL: &str = "http://localhost:2380";
+
+/// The default of `--initial-cluster-token`.
+pub const DEFAULT_CLUSTER_TOKEN: &str = "etcd-cluster";
+
 /// A flag.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Flag {
@@ -90,7 +99,7 @@ pub(super) const GROUPS: &[(&str, &[Flag])] = &[
 
 #[rustfmt::skip]
 const MEMBER: &[Flag] = &[
-    flag("name", Text, "default", Works, "The name of this member, unique in the cluster."),
+    flag("name", Text, DEFAULT_NAME, Works, "The name of this member, unique in the cluster."),
     flag("data-dir", Text, "", Works, "The data directory (default ${name}.etcd)."),
     flag("wal-dir", Text, "", Works, "A separate directory for the write-ahead log."),
     flag("snapshot-count", Uint, "10000", Works, "Number of log entries between snapshots."),
@@ -126,10 +135,10 @@ const MEMBER: &[Flag] = &[
 
 #[rustfmt::skip]
 const CLUSTERING: &[Flag] = &[
-    flag("initial-advertise-peer-urls", Urls, "http://localhost:2380", Works, "URLs at which peers reach this member."),
+    flag("initial-advertise-peer-urls", Urls, DEFAULT_PEER_URL, Works, "URLs at which peers reach this member."),
     flag("initial-cluster", Text, "", Works, "Initial members as name=url,… (default: only this member)."),
     flag("initial-cluster-state", OneOf(&["new", "existing"]), "new", Works, "'new', or 'existing' to join a cluster."),
-    flag("initial-cluster-token", Text, "etcd-cluster", Works, "Distinguishes clusters with the same URLs."),
+    flag("initial-cluster-token", Text, DEFAULT_CLUSTER_TOKEN, Works, "Distinguishes clusters with the same URLs."),
     flag("advertise-client-urls", Urls, "http://localhost:2379", Works, "URLs at which clients reach this member."),
     flag("strict-reconfig-check", Bool, "true", Works, "Refuse membership changes that would lose the quorum."),
     flag("pre-vote", Bool, "true", Works, "Pre-vote is always on, whatever the value."),

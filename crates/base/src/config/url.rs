@@ -4,7 +4,7 @@
 //! etcd's.
 
 use std::fmt;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 
 use thiserror::Error;
 
@@ -161,6 +161,13 @@ impl Url {
             return format!("[{}]:{}", self.host, self.port);
         }
         format!("{}:{}", self.host, self.port)
+    }
+
+    /// Resolves the host to at least one address, or returns the reason why that fails. May block.
+    pub fn resolve(&self) -> Result<Vec<SocketAddr>, String> {
+        let found = self.host_port().to_socket_addrs().map_err(|error| error.to_string())?;
+        let found: Vec<SocketAddr> = found.collect();
+        if found.is_empty() { Err("the name has no address".to_owned()) } else { Ok(found) }
     }
 
     /// Whether only this machine can reach the URL.

@@ -8,8 +8,17 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{Access, FlockOperation, access};
 
 use super::error::{DataDirError, at};
+use super::names::LOCK;
 
-const LOCK: &str = "LOCK";
+/// Locks an open file until it is closed, and returns `false` if another process holds the lock. This kind of lock is
+/// also the one that etcd holds on its database.
+pub fn try_lock(file: &File) -> io::Result<bool> {
+    match rustix::fs::flock(file, FlockOperation::NonBlockingLockExclusive) {
+        Ok(()) => Ok(true),
+        Err(rustix::io::Errno::WOULDBLOCK) => Ok(false),
+        Err(errno) => Err(errno.into()),
+    }
+}
 
 /// Locks a directory. The kernel releases the lock when the process exits, even after a crash.
 pub(super) fn lock(dir: &Path) -> Result<File, DataDirError> {
@@ -22,16 +31,12 @@ pub(super) fn lock(dir: &Path) -> Result<File, DataDirError> {
         .truncate(false)
         .open(&path)
         .map_err(at(&path))?;
-    match rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive) {
-        Ok(()) => {}
-        Err(rustix::io::Errno::WOULDBLOCK) => {
-            let mut pid = String::new();
-            file.read_to_string(&mut pid).map_err(at(&path))?;
-            let pid = pid.trim();
-            let pid = if pid.is_empty() { "unknown" } else { pid }.to_owned();
-            return Err(DataDirError::Locked { path, pid });
-        }
-        Err(errno) => return Err(at(&path)(errno.into())),
+    if !try_lock(&file).map_err(at(&path))? {
+        let mut pid = String::new();
+        file.read_to_string(&mut pid).map_err(at(&path))?;
+        let pid = pid.trim();
+        let pid = if pid.is_empty() { "unknown" } else { pid }.to_owned();
+        return Err(DataDirError::Locked { path, pid });
     }
     // The pid is only for the error message above, so do not fail if the disk is full.
     let pid = format!("{}\n", std::process::id());

@@ -10,26 +10,27 @@ use std::fs::{self, File};
 use std::io::Read;
 use std::path::Path;
 
+use super::contents::etcd_database;
 use super::error::{DataDirError, at};
 use super::files::{create_unsynced, replace_file, sync};
+use super::names::{DATABASE, SNAP};
 
 /// The content. Later releases recognise the file by it, so it must not change.
 const TEXT: &str = "This is not a database, and no backup. Quorate keeps this file for scripts that look for etcd's.\n\
                     To save the data, run: quoratectl snapshot save FILE\n";
 
-/// Whether `member/snap/db` in `data_dir` is the placeholder, and not the database of an etcd.
-pub fn has_placeholder(data_dir: &Path) -> bool {
+/// Whether `member` has the placeholder, and not the database of an etcd.
+pub(super) fn exists(member: &Path) -> bool {
     let mut start = [0; TEXT.len()];
-    let read =
-        File::open(data_dir.join("member/snap/db")).and_then(|mut it| it.read_exact(&mut start));
+    let read = File::open(etcd_database(member)).and_then(|mut it| it.read_exact(&mut start));
     read.is_ok() && start == TEXT.as_bytes()
 }
 
 /// Removes the placeholder from `member`, which has lost its data.
 pub(super) fn remove(member: &Path) -> Result<(), DataDirError> {
-    let snap = member.join("snap");
+    let snap = member.join(SNAP);
     // Rename it first, because an empty `snap` would be mistaken for a remainder of etcd.
-    let removed = member.join("snap.tmp");
+    let removed = snap.with_extension("tmp");
     fs::remove_dir_all(&removed).ok();
     fs::rename(&snap, &removed).map_err(at(&snap))?;
     fs::remove_dir_all(&removed).map_err(at(&removed))
@@ -37,11 +38,11 @@ pub(super) fn remove(member: &Path) -> Result<(), DataDirError> {
 
 /// Creates the placeholder in `member`, unless a file of that name exists.
 pub(super) fn create(member: &Path) -> Result<(), DataDirError> {
-    let snap = member.join("snap");
-    if snap.join("db").exists() {
+    let snap = member.join(SNAP);
+    if snap.join(DATABASE).exists() {
         return Ok(());
     }
     create_unsynced(&snap)?;
-    replace_file(&snap, "db", TEXT)?;
+    replace_file(&snap, DATABASE, TEXT)?;
     sync(member)
 }

@@ -13,24 +13,11 @@ use std::{fs, io};
 use quorate_tasks::clock;
 
 use super::files::{create_synced, lock, sync};
-use super::{DataDir, DataDirError, IDENTITY, at};
-
-/// An empty file that `quoratectl member init` creates.
-const INIT: &str = "INIT";
-
-/// An empty file that `quoratectl member continue-alone` creates.
-const CONTINUE_ALONE: &str = "CONTINUE_ALONE";
+use super::names::{CONTINUE_ALONE, DAMAGED_PREFIX, DIVERGED, IDENTITY, INIT, MEMBER, WAL};
+use super::{DataDir, DataDirError, at};
 
 /// The cluster may have recovered since an older request.
 const CONTINUE_ALONE_LIFETIME: Duration = Duration::from_secs(3600);
-
-/// An empty file, so that it can be created on a full disk. It moves with the data when that is set aside.
-const DIVERGED: &str = "DIVERGED";
-
-const SET_ASIDE_PREFIX: &str = "damaged-";
-
-/// The same for files that the operator has set aside, as with `quoratectl member reset`.
-const RESET_PREFIX: &str = "old-";
 
 impl DataDir {
     /// Whether the operator has allowed this member to form a cluster.
@@ -72,7 +59,7 @@ impl DataDir {
 /// this before anything else can fail: a request that outlived its start could take effect during some later outage, and
 /// discard all writes since.
 pub fn take_continue_alone(data_dir: &Path) -> Result<bool, DataDirError> {
-    let member = data_dir.join("member");
+    let member = data_dir.join(MEMBER);
     let path = member.join(CONTINUE_ALONE);
     let Ok(requested_at) = path.metadata().and_then(|file| file.modified()) else {
         return Ok(false);
@@ -94,32 +81,22 @@ pub fn take_continue_alone(data_dir: &Path) -> Result<bool, DataDirError> {
     Ok(true)
 }
 
-/// A subdirectory of `dir` with files that self-repair or the operator has set aside.
-pub fn find_set_aside(dir: &Path) -> Option<PathBuf> {
-    let mut entries = fs::read_dir(dir).into_iter().flatten().flatten();
-    let found = entries.find(|entry| {
-        let name = entry.file_name();
-        [SET_ASIDE_PREFIX, RESET_PREFIX].iter().any(|it| name.to_string_lossy().starts_with(it))
-    });
-    found.map(|entry| entry.path())
-}
-
 /// Like [`DataDir::has_diverged`], for a directory that may be locked.
 pub fn has_diverged(data_dir: &Path) -> bool {
-    data_dir.join("member").join(DIVERGED).exists()
+    data_dir.join(MEMBER).join(DIVERGED).exists()
 }
 
 /// Whether `data_dir` still has files that were set aside after they had diverged.
 pub fn has_diverged_copy(data_dir: &Path) -> bool {
     fs::read_dir(data_dir).into_iter().flatten().flatten().any(|entry| {
-        entry.file_name().to_string_lossy().starts_with(SET_ASIDE_PREFIX)
+        entry.file_name().to_string_lossy().starts_with(DAMAGED_PREFIX)
             && has_diverged(&entry.path())
     })
 }
 
 /// Locks a data directory that cannot be opened, so that `quoratectl` sees that its member runs.
 pub fn lock_damaged(data_dir: &Path) -> Result<fs::File, DataDirError> {
-    lock(&data_dir.join("member"))
+    lock(&data_dir.join(MEMBER))
 }
 
 /// Moves the files of a member into a new subdirectory, so that its next start finds no data. Returns the subdirectory
@@ -128,13 +105,13 @@ pub fn lock_damaged(data_dir: &Path) -> Result<fs::File, DataDirError> {
 /// The files of `data_dir` move last. So after a crash partway through, the next start still finds damage, and calls
 /// this function again.
 pub fn set_aside(data_dir: &Path, wal_dir: Option<&Path>) -> Result<PathBuf, DataDirError> {
-    let name = format!("{SET_ASIDE_PREFIX}{}", clock::unix_ms());
-    let _member_lock = lock(&data_dir.join("member"))?;
+    let name = format!("{DAMAGED_PREFIX}{}", clock::unix_ms());
+    let _member_lock = lock(&data_dir.join(MEMBER))?;
     if let Some(home) = wal_dir {
         let _log_lock = lock(home)?;
-        move_into(home, &name, &[IDENTITY, "wal"])?;
+        move_into(home, &name, &[IDENTITY, WAL])?;
     }
-    move_into(data_dir, &name, &["member"])
+    move_into(data_dir, &name, &[MEMBER])
 }
 
 /// Durably moves those of `entries` that exist in `dir` to its new subdirectory `name`.

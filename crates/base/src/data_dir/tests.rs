@@ -85,7 +85,7 @@ fn placeholder_exists_only_beside_an_identity_above_level_0() {
     opened.write_placeholder();
     assert!(!data.join("member/snap").exists());
     opened.record_version(ClusterVersion { level: level::LATEST, incarnation: 7 }).unwrap();
-    assert!(has_placeholder(&data));
+    assert!(placeholder::exists(&data.join(MEMBER)));
     drop(opened);
     fs::remove_file(data.join("member").join(IDENTITY)).unwrap();
     assert_eq!(open(&dir).unwrap().identity(), None);
@@ -100,7 +100,7 @@ fn placeholder_replaces_no_database() {
     fs::create_dir(data.join("member/snap")).unwrap();
     fs::write(data.join("member/snap/db"), [0; 4096]).unwrap();
     opened.record_version(ClusterVersion { level: level::LATEST, incarnation: 7 }).unwrap();
-    assert!(!has_placeholder(&data));
+    assert!(!placeholder::exists(&data.join(MEMBER)));
 }
 
 #[test]

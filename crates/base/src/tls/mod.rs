@@ -107,7 +107,7 @@ impl Tls {
         let ciphers = Ciphers::new(&config.tls);
         let pair = |side: &TlsInfo, folder, urls: &[Url]| match &side.certificate {
             None if side.auto_tls => {
-                let folder = config.data_dir.join("fixtures").join(folder);
+                let folder = config.data_dir.join(crate::data_dir::names::FIXTURES).join(folder);
                 self_signed::certificate(&folder, urls, config.tls.self_signed_validity_years)
                     .map(Some)
             }

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
+use quorate_base::data_dir::names::{DATABASE, STATE};
 use quorate_etcd_files::packed::Writer;
 use quorate_state::ModelKind;
 use serde_json::{Value, json};
@@ -168,14 +169,14 @@ impl MomentArgs {
         let target = self.target();
         let mut fetched = with_current_plan(store, self.history, target, |plan| {
             // Discard what a failed attempt has left. If that fails, so does creating it again.
-            fs::remove_file(dir.join("db")).ok();
-            fs::remove_dir_all(dir.join("state")).ok();
+            fs::remove_file(dir.join(DATABASE)).ok();
+            fs::remove_dir_all(dir.join(STATE)).ok();
             let copies = if purpose == Purpose::Restore { 2 } else { 1 };
             check_space(dir, copies * estimate_bytes(store, plan)?)?;
             let mut fetched = match plan {
-                Plan::Snapshot(snapshot) => fetch_snapshot(store, snapshot, &dir.join("db"))?,
+                Plan::Snapshot(snapshot) => fetch_snapshot(store, snapshot, &dir.join(DATABASE))?,
                 Plan::Replay(replay) => {
-                    fetch_state(store, replay, target, &dir.join("state"), purpose)?
+                    fetch_state(store, replay, target, &dir.join(STATE), purpose)?
                 }
             };
             fetched.source.history = Some(plan.history().0);

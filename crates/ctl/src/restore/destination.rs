@@ -7,10 +7,12 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use quorate_base::config::OfflineConfig;
+use quorate_base::data_dir::names::{MEMBER, PREPARED_RESTORE};
+use quorate_base::data_dir::{has_data, log_entries};
 
-use super::machine::files::log_entries;
 use super::machine::settings::{MachineArgs, Settings};
-use super::snapshot::{DEFAULT_PEER_URL, RestoreOptions};
+use super::snapshot::RestoreOptions;
 use super::target;
 use crate::error::Error;
 
@@ -44,12 +46,12 @@ impl DestinationArgs {
         };
         if self.prepare {
             let settings = machine.load()?;
-            let dir = settings.data_dir()?.join(target::PREPARED);
+            let dir = settings.data_dir()?.join(PREPARED_RESTORE);
             target::mark_again(&dir)?;
             options.machine_dir = Some(dir);
             if options.members_from_settings {
-                options.machine_members = settings.members().map(str::to_owned);
-                describe_single_member(&mut options, &settings);
+                options.machine_members = settings.config.members();
+                describe_single_member(&mut options, &settings.config);
             }
             return Ok(Destination { options, settings: None });
         }
@@ -68,17 +70,16 @@ impl DestinationArgs {
                 return Ok(destination);
             }
         };
-        let Some(members) = settings.members() else { return Ok(destination) };
-        let is_chosen = machine.data_dir.is_some() || settings.get("quorate-members").is_some();
+        let Some(members) = settings.config.members() else { return Ok(destination) };
+        let is_chosen = machine.data_dir.is_some() || settings.config.has_host_list();
         let data_dir = match settings.data_dir() {
             Ok(data_dir) => data_dir,
-            Err(_) if settings.named_data_dir().is_none() => options.data_dir(),
+            Err(_) if !settings.names_data_dir() => options.data_dir(),
             Err(error) if is_chosen => return Err(error),
             Err(_) => return Ok(destination),
         };
         // A directory that this user may not read is not theirs to restore into.
-        let is_unused =
-            !target::has_data(&data_dir) && data_dir.join("member").try_exists().is_ok();
+        let is_unused = !has_data(&data_dir) && data_dir.join(MEMBER).try_exists().is_ok();
         if !is_chosen && !is_unused {
             eprintln!(
                 "Warning: {} has data or cannot be read, so this restores into {}. To replace the \
@@ -89,23 +90,23 @@ impl DestinationArgs {
             return Ok(destination);
         }
         options.machine_dir = Some(data_dir);
-        options.machine_members = Some(members.to_owned());
+        options.machine_members = Some(members);
         destination.settings = Some(settings);
         Ok(destination)
     }
 }
 
 /// Takes the name and the URLs of a cluster of one from its settings, unless the flags have a name.
-fn describe_single_member(options: &mut RestoreOptions, settings: &Settings) {
+fn describe_single_member(options: &mut RestoreOptions, config: &OfflineConfig) {
     if options.machine_members.is_some() || options.name.is_some() {
         return;
     }
-    let name = settings.get("name").unwrap_or("default");
-    let urls = settings.get("initial-advertise-peer-urls").unwrap_or(DEFAULT_PEER_URL);
+    let name = config.name();
+    let urls = config.peer_urls();
     let pairs: Vec<String> = urls.split(',').map(|url| format!("{name}={}", url.trim())).collect();
-    options.name = Some(name.to_owned());
+    options.name = Some(name);
     options.initial_cluster = pairs.join(",");
-    urls.clone_into(&mut options.initial_advertise_peer_urls);
+    options.initial_advertise_peer_urls = urls;
 }
 
 impl Destination {

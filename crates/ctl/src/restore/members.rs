@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use prost::Message;
+use quorate_base::config::{InitialCluster, Url};
 use quorate_etcd_files::read::BoltError;
 use quorate_proto::quorate::peer::StoredMembership;
 use quorate_state::State;
@@ -58,19 +59,18 @@ impl Members {
         Members { voters: members, joined: joined.map(|member| member.name.clone()).collect() }
     }
 
-    /// Whether `cluster`, in the form of `--initial-cluster`, may consist of these members.
-    fn match_list(&self, cluster: &str) -> bool {
-        let pairs = cluster.split(',').filter_map(|pair| pair.trim().split_once('='));
-        let (names, urls): (BTreeSet<&str>, BTreeSet<&str>) = pairs.unzip();
+    /// Whether `cluster` may consist of these members.
+    fn match_list(&self, cluster: &InitialCluster) -> bool {
+        let urls: BTreeSet<&str> = cluster.all_urls().map(Url::as_str).collect();
         if self.joined.is_empty() {
             return self.voters.is_empty() || self.voters.keys().eq(urls);
         }
         urls.len() >= self.voters.len()
-            && self.joined.iter().all(|name| names.contains(name.as_str()))
+            && self.joined.iter().all(|name| cluster.peer_urls(name).is_some())
     }
 
     /// Warns if `cluster` has other members. If it `is_fallback`, a list in the member's settings replaces it.
-    pub(super) fn warn_unless(&self, cluster: &str, is_fallback: bool) {
+    pub(super) fn warn_unless(&self, cluster: &InitialCluster, is_fallback: bool) {
         if self.match_list(cluster) {
             return;
         }
@@ -98,13 +98,16 @@ mod tests {
 
     #[test]
     fn list_must_have_members_that_joined_after_the_base() {
-        let voters =
-            [("u1", "a"), ("u2", "b")].map(|(url, name)| (url.to_owned(), name.to_owned()));
+        let voters = [("http://h:1", "a"), ("http://h:2", "b")]
+            .map(|(url, name)| (url.to_owned(), name.to_owned()));
+        let matches = |members: &Members, list: &str| {
+            members.match_list(&InitialCluster::parse(&list.replace("=u", "=http://h:")).unwrap())
+        };
         let mut members = Members { voters: voters.into(), joined: Vec::new() };
-        assert!(members.match_list("b=u2, a=u1"));
-        assert!(!members.match_list("a=u1") && !members.match_list("a=u1,b=u3"));
+        assert!(matches(&members, "b=u2, a=u1"));
+        assert!(!matches(&members, "a=u1") && !matches(&members, "a=u1,b=u3"));
         members.joined.push("c".to_owned());
-        assert!(members.match_list("a=u1,c=u3"));
-        assert!(!members.match_list("a=u1,b=u2") && !members.match_list("c=u3"));
+        assert!(matches(&members, "a=u1,c=u3"));
+        assert!(!matches(&members, "a=u1,b=u2") && !matches(&members, "c=u3"));
     }
 }

@@ -6,10 +6,8 @@
 //! - [`verify`]: `backup verify`, a restore into a scratch directory
 //! - [`target`]: the data directory during a restore, and after a failure
 //! - [`members`]: the members that a backup records
-//! - [`advertised`]: validates the peer URLs of the new cluster
 //! - [`machine`]: `member reset`, `member continue-alone`, and the settings of this machine's member
 
-mod advertised;
 pub(crate) mod backup;
 pub(crate) mod destination;
 pub(crate) mod machine;

@@ -1,7 +1,7 @@
 //! `snapshot restore`: creates the data directory of a member of a new cluster from a snapshot.
 //!
-//! This command only copies and verifies the file. The member imports the copy when it starts. The command therefore
-//! needs no server code. A member waits while the copy is incomplete.
+//! This command only copies and verifies the file. The member imports the copy when it starts, and waits while
+//! the copy is incomplete.
 
 use std::ffi::OsString;
 use std::fs::{self, File};
@@ -9,12 +9,15 @@ use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use quorate_base::config::{
+    DEFAULT_CLUSTER_TOKEN, DEFAULT_NAME, DEFAULT_PEER_URL, InitialCluster, Url, default_data_dir,
+};
+use quorate_base::data_dir::names::{DATABASE, PREPARED_RESTORE, RESTORE, RESTORE_OPTIONS};
 use quorate_etcd_files::packed::Writer;
 use quorate_etcd_files::read::BoltError;
 use serde_json::json;
 use sha2::{Digest, Sha256};
 
-use super::advertised;
 use super::members::Members;
 use super::target;
 use crate::error::{Error, source_error};
@@ -22,9 +25,6 @@ use crate::flags::{parse_int, parse_uint};
 use crate::local::{check_space, create_private};
 use crate::snapshot::file::{self, PIECE_BYTES, SUM_BYTES};
 use crate::terminal::progress::byte_bar;
-
-/// Where a member without settings listens for the others.
-pub(crate) const DEFAULT_PEER_URL: &str = "http://localhost:2380";
 
 /// Maximum of `--bump-revision`. Revisions are positive 64-bit integers, and this limit leaves room for the snapshot's
 /// revisions and for all later writes.
@@ -62,7 +62,7 @@ pub(crate) struct RestoreOptions {
     #[arg(long, default_value = "")]
     pub(crate) initial_cluster: String,
     /// Distinguishes this cluster from others with the same members
-    #[arg(long, default_value = "etcd-cluster")]
+    #[arg(long, default_value = DEFAULT_CLUSTER_TOKEN)]
     initial_cluster_token: String,
     /// URLs at which the other members reach this one, separated by commas
     #[arg(long, default_value = DEFAULT_PEER_URL)]
@@ -112,13 +112,13 @@ impl RestoreOptions {
     pub(crate) fn data_dir(&self) -> PathBuf {
         match (&self.machine_dir, self.data_dir.as_str()) {
             (Some(dir), _) => dir.clone(),
-            (None, "") => PathBuf::from(format!("{}.etcd", self.name())),
+            (None, "") => default_data_dir(self.name()),
             (None, dir) => PathBuf::from(dir),
         }
     }
 
     fn name(&self) -> &str {
-        self.name.as_deref().unwrap_or("default")
+        self.name.as_deref().unwrap_or(DEFAULT_NAME)
     }
 
     /// The members that the restored cluster is known to get.
@@ -134,12 +134,20 @@ impl RestoreOptions {
         }
     }
 
+    /// Parses those members, and checks them as a new member checks its own flags.
+    fn check_cluster(&self) -> Result<InitialCluster, Box<dyn std::error::Error>> {
+        let cluster = InitialCluster::parse(&self.cluster())?;
+        let advertised = Url::parse_list(&self.initial_advertise_peer_urls)?;
+        cluster.check_member(self.name(), Some(&advertised), &Url::resolve)?;
+        Ok(cluster)
+    }
+
     /// Tells the user which members the cluster has, and how to start the restored one.
     pub(crate) fn write_next_step(&self, out: &mut dyn Write) -> io::Result<()> {
         let name = self.name();
         let data_dir = self.data_dir();
         writeln!(out, "Members of the restored cluster: {}", self.members())?;
-        if data_dir.ends_with(target::PREPARED) {
+        if data_dir.ends_with(PREPARED_RESTORE) {
             return writeln!(
                 out,
                 "Within 12 hours, stop all members, run `quoratectl member reset` on each machine, and start them. Until \
@@ -151,7 +159,7 @@ impl RestoreOptions {
                 out,
                 "Next, set the old data of all members aside with `quoratectl member reset`, move {} into the data \
                  directory of {name}, and start the members.",
-                data_dir.join("restore").display()
+                data_dir.join(RESTORE).display()
             );
         }
         writeln!(
@@ -192,7 +200,7 @@ pub(crate) fn restore(args: &RestoreArgs, out: &mut dyn Write) -> Result<(), Err
         }
         let sha256 = copy(&file, dir, options.skip_hash_check)?;
         if is_copy && !args.leave_behind {
-            require_only_keys(&dir.join("db"))?;
+            require_only_keys(&dir.join(DATABASE))?;
         }
         Ok(Source { sha256, bump_revision, is_copy, ..Source::default() })
     })?;
@@ -246,16 +254,15 @@ pub(crate) fn create(
         return Err(Error::BadArgs(text));
     }
     let cluster = args.cluster();
-    let advertised = &args.initial_advertise_peer_urls;
-    advertised::check(args.name(), &cluster, advertised).map_err(Error::General)?;
+    let listed = args.check_cluster().map_err(|error| Error::General(error.to_string()))?;
     let part = target::prepare(&data_dir, args.machine_dir.is_some())?;
     let restored = fetch(&part).and_then(|source| {
         // The member needs as much again for the import.
         check_space(&part, size_of_files(&part)?)?;
-        let members = source.members.map_or_else(|| Members::of_file(&part.join("db")), Ok)?;
+        let members = source.members.map_or_else(|| Members::of_file(&part.join(DATABASE)), Ok)?;
         // A copy runs beside the members of its snapshot.
         if args.machine_members.is_none() && !source.is_copy {
-            members.warn_unless(&cluster, args.members_from_settings);
+            members.warn_unless(&listed, args.members_from_settings);
         }
         let mut plan = json!({
             "name": args.name(),
@@ -274,7 +281,7 @@ pub(crate) fn create(
         if args.members_from_settings {
             plan["members-from-settings"] = true.into();
         }
-        let mut file = create_private(&part.join("restore.json"))?;
+        let mut file = create_private(&part.join(RESTORE_OPTIONS))?;
         writeln!(file, "{plan:#}")?;
         file.sync_all()?;
         Ok(File::open(&part)?.sync_all()?)
@@ -308,7 +315,7 @@ fn copy(from: &Path, dir: &Path, may_lack_sum: bool) -> Result<String, Error> {
     }
     let mut left = if has_sum { total - SUM_BYTES as u64 } else { total };
     // Compress the copy only if space is short, because members of earlier releases need a plain one.
-    let (to, packs) = (&dir.join("db"), check_space(dir, total.saturating_mul(3)).is_err());
+    let (to, packs) = (&dir.join(DATABASE), check_space(dir, total.saturating_mul(3)).is_err());
     let mut target = Writer::new(create_private(to)?, packs)?;
     let mut sum = Sha256::new();
     let mut piece = vec![0; PIECE_BYTES];
@@ -347,9 +354,9 @@ pub(crate) fn hex(bytes: &[u8]) -> String {
 #[cfg(test)]
 mod tests {
     use clap::Parser;
+    use quorate_base::data_dir::names::UNFINISHED_RESTORE as PART;
     use quorate_etcd_files::write::whole;
 
-    use super::target::PART;
     use super::*;
     use crate::local::create_private_dir;
 
@@ -432,7 +439,15 @@ mod tests {
             ("--initial-cluster=default=http://localhost:2380,b", "URL scheme must be"),
             ("--initial-cluster=default=http://localhost:2380,b=http://h", "host:port"),
             ("--initial-cluster=default=http://localhost:2380,b=http://h:1/x", "a path"),
+            ("--initial-cluster=default=http://localhost:2380,b=http://h h:1", "host name"),
+            (
+                "--initial-cluster=default=http://localhost:2380,b=http://localhost:2380",
+                "duplicate",
+            ),
+            ("--initial-cluster=a=http://localhost:2380", "couldn't find local name"),
             ("--initial-advertise-peer-urls=localhost:2380", "URL scheme must be"),
+            // As in etcd, `localhost` is not resolved.
+            ("--initial-advertise-peer-urls=http://127.0.0.1:2380", "but missing from"),
         ] {
             let error = run("f", &data_dir, flag).unwrap_err();
             assert!(error.contains(reason), "{flag}: {error}");

@@ -3,8 +3,9 @@
 //! The operator may have set the member's old data aside, and the member may start at any time, as after a reboot. The
 //! directory may be a mount point, so it is never renamed or removed.
 //!
-//! **Invariant:** from the start of a restore until its success, a directory without a member's data contains [`PART`].
-//! The member then waits, instead of forming an empty cluster. The only exception is described at [`Unmarked`].
+//! **Invariant:** from the start of a restore until its success, a directory without a member's data contains
+//! [`UNFINISHED_RESTORE`]. The member then waits, instead of forming an empty cluster. The only exception is described at
+//! [`Unmarked`].
 
 use std::ffi::{OsStr, OsString};
 use std::fs::{self, File};
@@ -13,27 +14,19 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use rustix::process::{getegid, geteuid};
+use quorate_base::data_dir::names::{
+    FIXTURES, INIT, LOCK, MEMBER, PREPARED_RESTORE, RESTORE, UNFINISHED_RESTORE,
+};
+use quorate_base::data_dir::{DataDirError, find_set_aside, has_data, is_set_aside};
+use rustix::process::geteuid;
 
 use crate::error::{Error, at};
 use crate::local::create_private_dir;
 
-/// The directory of a restore that has not succeeded. The server checks for the same name.
-pub(crate) const PART: &str = "restore.part";
-
-/// The directory of a restore that has succeeded. The member imports it, unless it has data.
-pub(crate) const RESTORED: &str = "restore";
-
-/// The directory of `--prepare` in a data directory. It is laid out like a data directory, but no member reads it.
-pub(crate) const PREPARED: &str = "restore.new";
-
-/// Paths in a data directory that show data: of a member, of an etcd, or of a finished restore.
-const DATA: [&str; 3] = ["member/IDENTITY", "member/snap", RESTORED];
-
 /// What a waiting member leaves in its data directory: its lock, and the certificates of `--auto-tls`.
-const WAITING: [&str; 2] = ["member", "fixtures"];
+const WAITING: [&str; 2] = [MEMBER, FIXTURES];
 
-/// Whether `data_dir` only holds a restore until the old data is set aside: it is [`PREPARED`], or has the suffix `.new`
+/// Whether `data_dir` only holds a restore until the old data is set aside: it is [`PREPARED_RESTORE`], or has the suffix `.new`
 /// as in the runbook of earlier releases.
 pub(crate) fn is_temporary(data_dir: &Path) -> bool {
     data_dir.extension().is_some_and(|extension| extension == "new")
@@ -43,19 +36,7 @@ pub(crate) fn is_temporary(data_dir: &Path) -> bool {
 fn is_ignored(name: &OsStr) -> bool {
     // The root of a file system can have hidden directories, such as `.snapshot` or `.zfs`.
     let belongs_to_file_system = name == "lost+found" || name.as_bytes().starts_with(b".");
-    belongs_to_file_system || is_set_aside(name) || name == PREPARED
-}
-
-/// Whether an entry of a data directory holds a member's earlier data.
-fn is_set_aside(name: &OsStr) -> bool {
-    ["old-", "damaged-"].iter().any(|prefix| name.as_bytes().starts_with(prefix.as_bytes()))
-}
-
-/// Whether `data_dir` has the data of a member, of an etcd, or of a finished restore.
-pub(crate) fn has_data(data_dir: &Path) -> bool {
-    let has_log =
-        fs::read_dir(data_dir.join("member/wal")).is_ok_and(|mut log| log.next().is_some());
-    has_log || DATA.iter().any(|path| data_dir.join(path).exists())
+    belongs_to_file_system || is_set_aside(name) || name == PREPARED_RESTORE
 }
 
 /// Durably records in `data_dir` that a restore has begun. Leaves a directory with data unchanged.
@@ -64,7 +45,7 @@ pub(crate) fn mark(data_dir: &Path) -> Result<(), Error> {
     if has_data(data_dir) {
         return Ok(());
     }
-    let part = data_dir.join(PART);
+    let part = data_dir.join(UNFINISHED_RESTORE);
     let owner = owner_for(data_dir);
     let created = first_missing(&part).to_owned();
     create_private_dir(&part).map_err(|error| unusable(data_dir, &error))?;
@@ -73,7 +54,7 @@ pub(crate) fn mark(data_dir: &Path) -> Result<(), Error> {
         chown_recursive(&created, owner)?;
     }
     // Withdraw an earlier `member init`, if there was one.
-    fs::remove_file(data_dir.join("member/INIT")).ok();
+    fs::remove_file(data_dir.join(MEMBER).join(INIT)).ok();
     for dir in part.ancestors().take_while(|dir| dir.starts_with(&created)) {
         // A parent that this user may not read cannot be flushed.
         if let Ok(parent) = File::open(dir.join("..")) {
@@ -83,29 +64,24 @@ pub(crate) fn mark(data_dir: &Path) -> Result<(), Error> {
     Ok(())
 }
 
-/// Like [`mark`], for the directory [`PREPARED`]. An earlier restore becomes the mark, so that a failure cannot leave it
-/// to be mistaken for the new one.
+/// Like [`mark`], for the directory [`PREPARED_RESTORE`]. An earlier restore becomes the mark, so that a failure cannot
+/// leave it to be mistaken for the new one.
 pub(crate) fn mark_again(prepared: &Path) -> Result<(), Error> {
     // The service owns the data directory. It must not make root write to another one.
     if prepared.is_symlink() {
         return Err(at(prepared)(io::ErrorKind::NotADirectory.into()).into());
     }
-    let earlier = prepared.join(RESTORED);
+    let earlier = prepared.join(RESTORE);
     if earlier.exists() {
-        fs::rename(&earlier, prepared.join(PART)).map_err(at(&earlier))?;
+        fs::rename(&earlier, prepared.join(UNFINISHED_RESTORE)).map_err(at(&earlier))?;
     }
     mark(prepared)
 }
 
 /// Adds what `chown` needs to an error of the file system.
 fn unusable(data_dir: &Path, error: &Error) -> io::Error {
-    let path = std::path::absolute(data_dir).unwrap_or_else(|_| data_dir.to_owned());
-    io::Error::other(format!(
-        "cannot use {} ({error}); make it a directory that this user may read and write (uid {}, gid {})",
-        path.display(),
-        geteuid().as_raw(),
-        getegid().as_raw()
-    ))
+    let source = io::Error::other(error.to_string());
+    io::Error::other(DataDirError::Io { path: data_dir.to_owned(), source })
 }
 
 /// The last value of `flag` in `arguments` that could not be parsed, unless it is empty.
@@ -120,15 +96,17 @@ pub(crate) fn value_in<'a>(arguments: &'a [OsString], flag: &str) -> Option<&'a 
 /// Checks that the marked `data_dir` is unused, and returns the empty directory to restore into. If the settings show that
 /// it `is_members`, it is no mistyped path, so it may have other files, such as a log directory.
 pub(super) fn prepare(data_dir: &Path, is_members: bool) -> Result<PathBuf, Error> {
-    let has_waited = data_dir.join("member/LOCK").exists();
+    let has_waited = data_dir.join(MEMBER).join(LOCK).exists();
     let is_expected = |name: &OsStr| {
-        name == PART || is_ignored(name) || (has_waited && WAITING.iter().any(|it| name == *it))
+        name == UNFINISHED_RESTORE
+            || is_ignored(name)
+            || (has_waited && WAITING.iter().any(|it| name == *it))
     };
     let has_others = fs::read_dir(data_dir).is_ok_and(|mut entries| {
         !entries.all(|it| it.is_ok_and(|it| is_expected(&it.file_name())))
     });
     if has_data(data_dir) || (has_others && !is_members) {
-        let hint = if data_dir.join(RESTORED).exists() {
+        let hint = if data_dir.join(RESTORE).exists() {
             "It has a restore already. To discard that, stop its member, and run `quoratectl member reset \
              --discard-restore`."
         } else if !has_data(data_dir) {
@@ -143,7 +121,7 @@ pub(super) fn prepare(data_dir: &Path, is_members: bool) -> Result<PathBuf, Erro
             hint: hint.to_owned(),
         });
     }
-    let part = data_dir.join(PART);
+    let part = data_dir.join(UNFINISHED_RESTORE);
     // Remove what a killed restore left behind.
     clear(&part).map_err(at(&part))?;
     Ok(part)
@@ -151,7 +129,7 @@ pub(super) fn prepare(data_dir: &Path, is_members: bool) -> Result<PathBuf, Erro
 
 /// Ends a restore into `data_dir`. After a success, the member finds the data. After a failure, only the mark remains.
 pub(super) fn finish(data_dir: &Path, restored: Result<(), Error>) -> Result<(), Error> {
-    let part = data_dir.join(PART);
+    let part = data_dir.join(UNFINISHED_RESTORE);
     if has_data(data_dir) {
         fs::remove_dir_all(&part).ok();
         return Err(Error::General(format!(
@@ -167,7 +145,7 @@ pub(super) fn finish(data_dir: &Path, restored: Result<(), Error>) -> Result<(),
     if let Some(owner) = owner_for(data_dir) {
         chown_recursive(&part, owner)?;
     }
-    fs::rename(&part, data_dir.join(RESTORED))?;
+    fs::rename(&part, data_dir.join(RESTORE))?;
     Ok(File::open(data_dir)?.sync_all()?)
 }
 
@@ -186,22 +164,21 @@ impl Unmarked {
     /// Returns `None` if the mark must stay: an earlier restore has left it, or data that was set aside shows that this is
     /// not a first start, so the backup's path is probably wrong.
     pub(super) fn of(data_dir: &Path) -> Option<Unmarked> {
-        let part = data_dir.join(PART);
-        let mut entries = fs::read_dir(data_dir).into_iter().flatten().flatten();
-        let has_had_data = entries.any(|entry| is_set_aside(&entry.file_name()));
+        let part = data_dir.join(UNFINISHED_RESTORE);
+        let has_had_data = find_set_aside(data_dir).is_some();
         (!part.exists() && !has_had_data).then(|| Unmarked {
             data_dir: data_dir.to_owned(),
             created: first_missing(&part).to_owned(),
-            had_init: data_dir.join("member/INIT").exists(),
+            had_init: data_dir.join(MEMBER).join(INIT).exists(),
         })
     }
 
     /// Reverts what [`mark`] has changed.
     pub(super) fn revert(self) -> io::Result<()> {
         if self.had_init {
-            File::create_new(self.data_dir.join("member/INIT"))?;
+            File::create_new(self.data_dir.join(MEMBER).join(INIT))?;
         }
-        let part = self.data_dir.join(PART);
+        let part = self.data_dir.join(UNFINISHED_RESTORE);
         fs::remove_dir(&part).map_err(at(&part))?;
         for dir in self.data_dir.ancestors().take_while(|dir| dir.starts_with(&self.created)) {
             // Fails if a member has begun to use the directory.

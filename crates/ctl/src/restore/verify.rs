@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
+use quorate_base::data_dir::names::DATABASE;
 use quorate_proto::quorate::operate::StatePart;
 
 use super::backup::{MomentArgs, Purpose, fetch_snapshot};
@@ -127,7 +128,7 @@ fn read_all<'c>(
         store.list_top().map(drop)
     };
     for snapshot in &catalog.snapshots {
-        record(&snapshot.name, fetch_snapshot(store, snapshot, &dir.join("db")).map(drop))?;
+        record(&snapshot.name, fetch_snapshot(store, snapshot, &dir.join(DATABASE)).map(drop))?;
     }
     for span in catalog.spans() {
         for base in span.bases {

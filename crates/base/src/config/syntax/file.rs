@@ -5,7 +5,7 @@
 //! value counts as missing. Also as in etcd, the types of all settings are checked before any string value is parsed.
 //! Unlike in etcd, unknown settings cause a warning.
 
-use serde_json::Value as Json;
+use serde_json::{Map, Value as Json};
 
 use super::values::{self, Kind, Value};
 use super::yaml;
@@ -98,17 +98,22 @@ const NOT_IN_FILES: [&str; 6] = [
 
 /// Parses the text of a file.
 pub(crate) fn read(text: &str) -> Result<Settings, ConfigError> {
-    let all = match yaml::parse(text).map_err(ConfigError::Yaml)? {
-        Json::Null => return Ok(Settings::default()),
-        Json::Object(all) => all,
-        other => {
-            let found = kind_of(&other, false);
-            let wanted = "embed.configYAML";
-            return Err(type_error(&found, "value", wanted));
-        }
-    };
+    convert_all(&top_level_settings(text)?)
+}
+
+/// The settings and the sections in the text of a file, unchecked.
+pub(crate) fn top_level_settings(text: &str) -> Result<Map<String, Json>, ConfigError> {
+    match yaml::parse(text).map_err(ConfigError::Yaml)? {
+        Json::Null => Ok(Map::new()),
+        Json::Object(all) => Ok(all),
+        other => Err(type_error(&kind_of(&other, false), "value", "embed.configYAML")),
+    }
+}
+
+/// Checks those settings and sections, and converts them to the values of flags.
+pub(crate) fn convert_all(all: &Map<String, Json>) -> Result<Settings, ConfigError> {
     let mut found = TypedSettings::default();
-    for (name, value) in &all {
+    for (name, value) in all {
         if let Some(section) = SECTIONS.iter().find(|it| it.name.eq_ignore_ascii_case(name)) {
             found.section(section, value)?;
         } else if let Some(flag) = top_level(name) {

@@ -4,6 +4,7 @@
 use std::cell::RefCell;
 use std::time::Duration;
 
+use quorate_base::config::CLIENT_PORT;
 use quorate_client::raw::Address;
 use quorate_dial::hosts;
 use quorate_proto::etcdserverpb::Member;
@@ -16,9 +17,6 @@ use tonic::{Code, Request, Response, Status};
 use crate::client::{Client, Session, now};
 use crate::error::Error;
 use crate::flags::GlobalFlags;
-
-/// The port of members whose endpoint names none, because it is a Unix socket.
-const CLIENT_PORT: u16 = 2379;
 
 /// What is at an endpoint.
 #[derive(Debug, Clone)]

@@ -11,6 +11,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use futures_util::future::{join_all, try_join_all};
+use quorate_base::data_dir::names::{IDENTITY, INIT, MEMBER};
 use quorate_proto::etcdserverpb::cluster_client::ClusterClient;
 use quorate_proto::etcdserverpb::{Member, MemberListRequest};
 use quorate_proto::quorate::operate::membership_client::MembershipClient;
@@ -266,7 +267,7 @@ async fn confirm_running(
 /// Creates the permission file in `data_dir`. Waits up to `timeout` for the member to create that directory, so that
 /// the directory has the right owner, and a mistyped path is noticed.
 async fn permit_locally(data_dir: &Path, timeout: Duration) -> Result<Outcome, Error> {
-    let member = data_dir.join("member");
+    let member = data_dir.join(MEMBER);
     let created = async {
         while !member.try_exists().map_err(at(&member))? {
             sleep(POLL_INTERVAL).await;
@@ -277,12 +278,12 @@ async fn permit_locally(data_dir: &Path, timeout: Duration) -> Result<Outcome, E
     tokio::time::timeout(timeout, created).await.map_err(|_| {
         Error::BadArgs(format!("no member has started with --data-dir={dir}; start it first"))
     })??;
-    let identity = member.join("IDENTITY");
+    let identity = member.join(IDENTITY);
     if identity.try_exists().map_err(at(&identity))? {
         let message = format!("The member in {dir} already belongs to a cluster");
         return Ok(Outcome { has_changed: false, message });
     }
-    let permission = member.join("INIT");
+    let permission = member.join(INIT);
     let has_changed = !permission.exists();
     local::create_private(&permission).and_then(|file| file.sync_all()).map_err(at(&permission))?;
     Ok(Outcome { has_changed, message: format!("The member in {dir} may form a new cluster") })

@@ -4,6 +4,9 @@
 use std::io::Write;
 use std::path::Path;
 
+use quorate_base::data_dir::names::MEMBER;
+use quorate_base::data_dir::{Contents, etcd_database};
+
 use crate::error::Error;
 
 /// The oldest version that etcdutl can migrate to.
@@ -44,11 +47,10 @@ pub(crate) fn migrate(data_dir: &Path, target: &str, out: &mut dyn Write) -> Res
 
 /// Checks that `data_dir` belongs to Quorate.
 fn check(data_dir: &Path) -> Result<(), String> {
-    let member = data_dir.join("member");
-    if member.join("IDENTITY").exists() {
+    if Contents::of(data_dir) == Contents::Member {
         return Ok(());
     }
-    let database = member.join("snap/db");
+    let database = etcd_database(&data_dir.join(MEMBER));
     match database.metadata() {
         Ok(_) => Err("it belongs to etcd: use etcdutl".to_owned()),
         Err(error) => Err(format!("{}: {error}", database.display())),

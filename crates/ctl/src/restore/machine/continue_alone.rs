@@ -10,21 +10,17 @@ use std::fs;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
+use quorate_base::data_dir::names::{CONTINUE_ALONE, INCOMPLETE_COPY, MEMBER};
+use quorate_base::data_dir::names_in;
 use serde_json::json;
 
-use super::directory::{Directory, if_exists, names_in};
-use super::files::{Files, MEMBER, old_name};
+use super::directory::{Directory, if_exists};
+use super::files::{Files, old_name};
 use super::settings::MachineArgs;
 use crate::error::{Error, at};
 use crate::flags::GlobalFlags;
 use crate::local::check_space;
 use crate::print::Format;
-
-/// An empty file in `member`. The server checks for the same name.
-const REQUEST: &str = "CONTINUE_ALONE";
-
-/// The name of a copy until it is complete.
-const INCOMPLETE: &str = "old-incomplete";
 
 /// Runs `member continue-alone`.
 pub(crate) fn run(
@@ -50,7 +46,7 @@ pub(crate) fn run(
             hint: "Check --wal-dir, and that its disk is mounted.".to_owned(),
         });
     }
-    let is_new = if_exists(member.file(REQUEST))?.is_none();
+    let is_new = if_exists(member.file(CONTINUE_ALONE))?.is_none();
     let mut copies = Vec::new();
     if is_new {
         let mut sources = vec![(data, vec![OsString::from(MEMBER)])];
@@ -58,8 +54,8 @@ pub(crate) fn run(
         copies = copy(&sources)?;
     }
     // A repeated command renews the request.
-    member.remove_file(REQUEST)?;
-    member.create_file(REQUEST)?.sync_all()?;
+    member.remove_file(CONTINUE_ALONE)?;
+    member.create_file(CONTINUE_ALONE)?.sync_all()?;
     member.sync()?;
     let copies: Vec<String> = copies.iter().map(|path| path.display().to_string()).collect();
     if is_json {
@@ -73,14 +69,14 @@ pub(crate) fn run(
         out,
         "At its next start within an hour, the member in {dir} continues as a cluster of one"
     )?;
-    Ok(writeln!(out, "To cancel that, remove {}", member.path.join(REQUEST).display())?)
+    Ok(writeln!(out, "To cancel that, remove {}", member.path.join(CONTINUE_ALONE).display())?)
 }
 
 /// Copies the entries of each directory to a new subdirectory, and returns those. A failure leaves no partial copy.
 fn copy(sources: &[(&Directory, Vec<OsString>)]) -> Result<Vec<PathBuf>, Error> {
     let remove_incomplete = || {
         sources.iter().try_for_each(|(dir, _)| {
-            let path = dir.path.join(INCOMPLETE);
+            let path = dir.path.join(INCOMPLETE_COPY);
             if_exists(fs::remove_dir_all(&path).map_err(at(&path))).map(drop)
         })
     };
@@ -89,7 +85,7 @@ fn copy(sources: &[(&Directory, Vec<OsString>)]) -> Result<Vec<PathBuf>, Error> 
     let copied = sources.iter().try_for_each(|(dir, entries)| {
         let sizes = entries.iter().map(|entry| size_of_files(&dir.path.join(entry)));
         check_space(&dir.path, sizes.sum::<io::Result<u64>>()?)?;
-        let target = dir.create_child(INCOMPLETE)?;
+        let target = dir.create_child(INCOMPLETE_COPY)?;
         Ok::<_, Error>(entries.iter().try_for_each(|entry| dir.copy_to(entry, &target))?)
     });
     if let Err(error) = copied {
@@ -106,7 +102,9 @@ fn copy(sources: &[(&Directory, Vec<OsString>)]) -> Result<Vec<PathBuf>, Error> 
     for (dir, _) in sources {
         // The copy is gone if the log directory is the data directory.
         let path = dir.path.join(&name);
-        if if_exists(fs::rename(dir.path.join(INCOMPLETE), &path).map_err(at(&path)))?.is_some() {
+        if if_exists(fs::rename(dir.path.join(INCOMPLETE_COPY), &path).map_err(at(&path)))?
+            .is_some()
+        {
             dir.sync()?;
             copies.push(path);
         }

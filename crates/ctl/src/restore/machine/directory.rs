@@ -3,12 +3,13 @@
 //! Root runs these in directories that the service may write to. So they follow no symbolic link, and new files get the
 //! owner of their directory.
 
-use std::ffi::{OsStr, OsString};
-use std::fs::{self, File};
+use std::ffi::OsStr;
+use std::fs::File;
 use std::io;
 use std::os::unix::fs::{MetadataExt, fchown};
 use std::path::{Path, PathBuf};
 
+use quorate_base::data_dir::names_in;
 use rustix::fs::{AtFlags, FileType, Mode, OFlags};
 use rustix::io::Errno;
 
@@ -26,12 +27,6 @@ pub(super) fn if_exists<T>(result: io::Result<T>) -> io::Result<Option<T>> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         result => result.map(Some),
     }
-}
-
-/// The names in the directory `path`; none if it does not exist.
-pub(super) fn names_in(path: &Path) -> io::Result<Vec<OsString>> {
-    let entries = if_exists(fs::read_dir(path).map_err(at(path)))?;
-    entries.into_iter().flatten().map(|entry| Ok(entry?.file_name())).collect()
 }
 
 impl Directory {

@@ -6,21 +6,13 @@ use std::io::{self, Read};
 use std::path::Path;
 use std::time::UNIX_EPOCH;
 
-use rustix::fs::{FlockOperation, flock};
-use rustix::io::Errno;
+use quorate_base::data_dir::names::{DATABASE, IDENTITY, LOCK, MEMBER, OLD_PREFIX, SNAP};
+use quorate_base::data_dir::{has_separate_log, log_entries, try_lock};
 
-use super::directory::{Directory, if_exists, names_in};
+use super::directory::{Directory, if_exists};
 use super::settings::{Settings, resolved};
 use crate::calendar;
 use crate::error::Error;
-
-/// The directory in the data directory that has the member's files.
-pub(super) const MEMBER: &str = "member";
-
-/// The file that names the owner of [`MEMBER`], or of a separate log.
-pub(super) const IDENTITY: &str = "IDENTITY";
-
-const LOCK: &str = "LOCK";
 
 /// The directories of a member that cannot start while this value exists. Each is `None` if it does not exist.
 pub(super) struct Files {
@@ -51,7 +43,7 @@ impl Files {
         let mut identity = None;
         if let Some(member) = &member {
             // etcd locks its database.
-            let database = if_exists(member.child("snap").and_then(|snap| snap.file("db")))?;
+            let database = if_exists(member.child(SNAP).and_then(|snap| snap.file(DATABASE)))?;
             locks.extend(database.map(|file| lock(file, &data_dir)).transpose()?);
             let file =
                 if_exists(member.file(LOCK))?.map_or_else(|| member.create_file(LOCK), Ok)?;
@@ -64,8 +56,7 @@ impl Files {
             let file = if_exists(log.file(LOCK))?;
             locks.extend(file.map(|file| lock(file, &log.path)).transpose()?);
         }
-        let mut lines = identity.iter().flat_map(|text| text.split(|byte| *byte == b'\n'));
-        if wal_dir.is_none() && lines.any(|line| line == b"log outside") {
+        if wal_dir.is_none() && identity.as_deref().is_some_and(has_separate_log) {
             return Err(Error::Hinted {
                 text: format!(
                     "the member in {} has a separate log directory, which the settings do not name",
@@ -85,29 +76,14 @@ impl Files {
 }
 
 fn lock(file: File, dir: &Path) -> Result<File, Error> {
-    match flock(&file, FlockOperation::NonBlockingLockExclusive) {
-        Ok(()) => Ok(file),
-        Err(Errno::WOULDBLOCK) => Err(Error::Hinted {
-            text: format!("the member in {} is running", dir.display()),
-            hint: "Stop it first, for example with `systemctl stop quorate`. Nothing was changed."
-                .to_owned(),
-        }),
-        Err(errno) => Err(io::Error::from(errno).into()),
+    if try_lock(&file)? {
+        return Ok(file);
     }
-}
-
-/// The entries of a separate log directory that have data of a member or of an etcd, in the order in which to move them.
-pub(crate) fn log_entries(wal_dir: &Path) -> io::Result<Vec<OsString>> {
-    let mut names = names_in(wal_dir)?;
-    let has_log =
-        names.iter().any(|name| name == IDENTITY) || !names_in(&wal_dir.join("wal"))?.is_empty();
-    names.retain(|name| {
-        let is_etcds = Path::new(name).extension().is_some_and(|extension| extension == "wal");
-        is_etcds || name == "quorate.next.log" || (has_log && (name == IDENTITY || name == "wal"))
-    });
-    // The identity and the oldest segment come first. Without them, the rest is not mistaken for a whole log.
-    names.sort();
-    Ok(names)
+    Err(Error::Hinted {
+        text: format!("the member in {} is running", dir.display()),
+        hint: "Stop it first, for example with `systemctl stop quorate`. Nothing was changed."
+            .to_owned(),
+    })
 }
 
 /// A new name for a directory with old data, such as `old-20261218T170000.123Z`.
@@ -115,5 +91,5 @@ pub(super) fn old_name() -> String {
     let now = calendar::now();
     let millis = now.duration_since(UNIX_EPOCH).unwrap_or_default().subsec_millis();
     let time = calendar::format(now).replace(['-', ':', 'Z'], "");
-    format!("old-{time}.{millis:03}Z")
+    format!("{OLD_PREFIX}{time}.{millis:03}Z")
 }

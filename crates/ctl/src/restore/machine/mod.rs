@@ -1,13 +1,13 @@
 //! Commands that run on a member's machine, and change its files while it is stopped.
 //!
 //! - [`settings`]: finds the member's directories
-//! - [`files`]: locks them, and tells what they contain
+//! - [`files`]: locks them
 //! - [`directory`]: file operations that are safe for root
 //! - [`reset`]: `member reset`
 //! - [`continue_alone`]: `member continue-alone`
 
 pub(crate) mod continue_alone;
 mod directory;
-pub(crate) mod files;
+mod files;
 pub(crate) mod reset;
 pub(crate) mod settings;

@@ -13,29 +13,23 @@ use std::time::{Duration, SystemTime};
 use std::{fs, iter};
 
 use clap::Args;
+use quorate_base::data_dir::Contents;
+use quorate_base::data_dir::names::{
+    ETCD_ARCHIVE, FIXTURES, INIT, MEMBER, PREPARED_RESTORE, RESTORE, RESTORE_OPTIONS, TAKEOVER,
+    UNFINISHED_RESTORE,
+};
 use serde_json::json;
 
-use super::directory::{Directory, if_exists, names_in};
-use super::files::{Files, MEMBER, old_name};
+use super::directory::{Directory, if_exists};
+use super::files::{Files, old_name};
 use super::settings::MachineArgs;
 use crate::calendar;
 use crate::error::{Error, at};
 use crate::flags::GlobalFlags;
 use crate::print::Format;
-use crate::restore::target::{PART, PREPARED, RESTORED};
 
 /// An older prepared restore was probably abandoned, and must not replace the cluster's data at an unrelated reset.
 const PREPARED_LIFETIME: Duration = Duration::from_secs(12 * 3600);
-
-/// Without any of these, a member without data is a new cluster of one.
-const CLUSTER_SETTINGS: [&str; 6] = [
-    "quorate-members",
-    "quorate-self-repair",
-    "initial-cluster",
-    "initial-cluster-state",
-    "discovery-srv",
-    "discovery-endpoints",
-];
 
 /// Arguments of `member reset`.
 #[derive(Args, Clone, Debug)]
@@ -67,13 +61,13 @@ pub(crate) fn run(args: &ResetArgs, flags: &GlobalFlags, out: &mut dyn Write) ->
     let data_dir = settings.data_dir()?;
     let files = Files::lock(&settings)?;
     let mut plan = plan(&files, &data_dir, args.discard_restore)?;
-    plan.leaves_mark = !plan.data.is_empty() && settings.forms_cluster_unasked();
+    plan.leaves_mark = !plan.data.is_empty() && settings.config.forms_cluster_unasked();
     if plan.leaves_mark {
-        plan.data.retain(|name| name != PART);
+        plan.data.retain(|name| name != UNFINISHED_RESTORE);
     }
     let set_aside = execute(&plan, &files)?;
 
-    let has_restore = data_dir.join(RESTORED).exists();
+    let has_restore = data_dir.join(RESTORE).exists();
     let dir = data_dir.display();
     if is_json {
         let result = json!({
@@ -98,7 +92,7 @@ pub(crate) fn run(args: &ResetArgs, flags: &GlobalFlags, out: &mut dyn Write) ->
             "The member forms no empty cluster, unless you run: quoratectl member init --data-dir={dir}"
         )?,
         None if set_aside.is_empty() => writeln!(out, "There is no data in {dir}")?,
-        None if CLUSTER_SETTINGS.iter().all(|flag| settings.get(flag).is_none()) => {
+        None if !settings.config.describes_cluster() => {
             writeln!(
                 out,
                 "Its settings describe no cluster, so its next start begins an empty one"
@@ -112,12 +106,13 @@ pub(crate) fn run(args: &ResetArgs, flags: &GlobalFlags, out: &mut dyn Write) ->
 fn plan(files: &Files, data_dir: &Path, discards_restore: bool) -> Result<Plan, Error> {
     let has = |path: &str| data_dir.join(path).symlink_metadata().is_ok();
     let prepared = files.data.as_ref().filter(|_| !discards_restore);
-    let prepared = prepared.map_or(Ok(None), |data| if_exists(data.child(PREPARED)))?;
+    let prepared = prepared.map_or(Ok(None), |data| if_exists(data.child(PREPARED_RESTORE)))?;
     let mut plan = Plan { log: files.log_entries()?, ..Plan::default() };
-    let has_data = has_data(files, &data_dir.join(MEMBER), has(RESTORED))?;
+    // Leftovers count here: a state may be all that remains of the member, and its next start would discard it.
+    let has_data = !matches!(Contents::of(data_dir), Contents::Restore | Contents::Nothing);
     if let Some(prepared) = prepared {
-        if !prepared.path.join(PART).exists() {
-            let file = prepared.child(RESTORED).and_then(|dir| dir.file("restore.json"));
+        if !prepared.path.join(UNFINISHED_RESTORE).exists() {
+            let file = prepared.child(RESTORE).and_then(|dir| dir.file(RESTORE_OPTIONS));
             let time = if_exists(file.and_then(|file| file.metadata()?.modified()))?;
             plan.prepared_at = time.map(calendar::format);
             // A time in the future shows a clock that is wrong, so the same bound applies.
@@ -142,37 +137,18 @@ fn plan(files: &Files, data_dir: &Path, discards_restore: bool) -> Result<Plan, 
     // A restore beside an identity has been imported already. It must not come back.
     let is_outdated = files.identity.is_some() || plan.prepared_at.is_some();
     let entries = [
-        (PREPARED, discards_restore),
-        (RESTORED, discards_restore || is_outdated),
+        (PREPARED_RESTORE, discards_restore),
+        (RESTORE, discards_restore || is_outdated),
         // What a takeover from etcd has left, and the certificates of `--auto-tls`.
-        ("quorate.next", true),
-        ("etcd", has_data && has("etcd/member")),
-        ("fixtures", has_data),
+        (TAKEOVER, true),
+        (ETCD_ARCHIVE, has_data && has(&format!("{ETCD_ARCHIVE}/{MEMBER}"))),
+        (FIXTURES, has_data),
         (MEMBER, has_data),
-        (PART, discards_restore),
+        (UNFINISHED_RESTORE, discards_restore),
     ];
     let entries = entries.into_iter().filter(|(name, is_moved)| *is_moved && has(name));
     plan.data = entries.map(|(name, _)| name.into()).collect();
     Ok(plan)
-}
-
-/// Whether `member` has more than a waiting member leaves there: data of a member or an etcd, even if it is damaged.
-fn has_data(files: &Files, member: &Path, has_restore: bool) -> io::Result<bool> {
-    if files.identity.is_some() || member.join("snap").exists() {
-        return Ok(true);
-    }
-    let mut dirs = vec![member.join("wal")];
-    // Beside a restore, a state is only what an interrupted import has left.
-    if !has_restore {
-        let states = member.join("state");
-        dirs.extend(names_in(&states)?.iter().map(|name| states.join(name)));
-    }
-    for dir in dirs.iter().filter(|dir| dir.is_dir()) {
-        if !names_in(dir)?.is_empty() {
-            return Ok(true);
-        }
-    }
-    Ok(false)
 }
 
 /// Returns the directories with the old data.
@@ -180,9 +156,9 @@ fn execute(plan: &Plan, files: &Files) -> io::Result<Vec<PathBuf>> {
     if let Some(data) = &files.data
         && (plan.prepared_at.is_some() || plan.leaves_mark)
     {
-        data.create_child(PART)?;
+        data.create_child(UNFINISHED_RESTORE)?;
         // Withdraw an earlier `member init`, which would override the mark.
-        files.member.iter().try_for_each(|member| member.remove_file("INIT"))?;
+        files.member.iter().try_for_each(|member| member.remove_file(INIT))?;
     }
     // Create both directories before anything moves, because only that needs disk space.
     let name = old_name();
@@ -206,13 +182,13 @@ fn execute(plan: &Plan, files: &Files) -> io::Result<Vec<PathBuf>> {
 /// Puts the restore in place if one `is_prepared`, and removes what is then no longer needed.
 fn finish_restore(data: &Directory, is_prepared: bool) -> io::Result<()> {
     if is_prepared {
-        data.child(PREPARED)?.move_to(RESTORED, data)?;
+        data.child(PREPARED_RESTORE)?.move_to(RESTORE, data)?;
     }
-    if data.path.join(RESTORED).exists() {
-        let mark = data.path.join(PART);
+    if data.path.join(RESTORE).exists() {
+        let mark = data.path.join(UNFINISHED_RESTORE);
         if_exists(fs::remove_dir_all(&mark).map_err(at(&mark)))?;
         // Fails unless it is empty.
-        fs::remove_dir(data.path.join(PREPARED)).ok();
+        fs::remove_dir(data.path.join(PREPARED_RESTORE)).ok();
     }
     Ok(())
 }

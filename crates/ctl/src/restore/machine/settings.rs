@@ -1,22 +1,21 @@
-//! The settings of the member on this machine: from flags, else from the variables `ETCD_*`, else from the file of its
-//! service. As for the member, `ETCD_CONFIG_FILE` replaces all other variables.
+//! Finds the settings of the member on this machine: in flags, else in the variables `ETCD_*`, else in the file of its
+//! service. The server's code parses them.
 //!
 //! **Invariant:** settings that name another data directory are ignored as a whole. They belong to another member, whose
 //! log must not be touched.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::ffi::OsStr;
+use std::fmt::Display;
 use std::iter::Peekable;
-use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::str::Chars;
 use std::{fs, io};
 
 use clap::Args;
-use saphyr_parser::{Event, Parser, ScalarStyle};
+use quorate_base::config::OfflineConfig;
+use quorate_etcd_files::text;
 
-use crate::error::{Error, at};
-use crate::{flags, go, local};
+use crate::error::Error;
+use crate::{flags, local};
 
 /// The `EnvironmentFile` of the package's service.
 const DEFAULT_FILE: &str = "/etc/default/quorate";
@@ -35,15 +34,12 @@ pub(crate) struct MachineArgs {
     pub(crate) settings: Option<PathBuf>,
 }
 
-/// Values by the name of their flag, such as `data-dir`. None is empty.
-type Values = BTreeMap<String, String>;
-
 /// The settings of one member.
 #[derive(Debug, Default)]
 pub(crate) struct Settings {
-    values: Values,
-    /// The values that come from the service's file. Their paths are not relative to this process's directory.
-    from_file: BTreeSet<String>,
+    pub(crate) config: OfflineConfig,
+    /// The part of `config` that is from this process's variables. Only its paths are relative to this process's directory.
+    from_variables: OfflineConfig,
     args: MachineArgs,
 }
 
@@ -56,10 +52,12 @@ impl MachineArgs {
     fn load_with(&self, variables: &[(String, String)]) -> Result<Settings, Error> {
         let mut settings = Settings { args: self.clone(), ..Settings::default() };
         if let Some(file) = &self.settings {
-            settings.add(read_file(file)?, true);
+            settings.add(read_file(file)?);
             return Ok(settings);
         }
-        settings.add(of_variables(variables.iter().cloned())?, false);
+        let config = OfflineConfig::from_env(variables.iter().cloned(), read_text);
+        settings.add_found(config.map_err(|error| unreadable("$ETCD_CONFIG_FILE", error)))?;
+        settings.from_variables = settings.config.clone();
         let named = ["QUORATECTL_SETTINGS", "ETCDCTL_SETTINGS"].iter().find_map(|wanted| {
             variables.iter().find(|(name, value)| name == wanted && !value.is_empty())
         });
@@ -67,39 +65,38 @@ impl MachineArgs {
         if named.is_none() && file.try_exists().is_ok_and(|exists| !exists) {
             return Ok(settings);
         }
-        match read_file(file) {
-            Ok(values) => settings.add(values, true),
-            Err(error) if settings.named_data_dir().is_some() => eprintln!("Warning: {error}"),
-            Err(error) => return Err(error),
-        }
+        settings.add_found(read_file(file))?;
         Ok(settings)
     }
 }
 
 impl Settings {
-    /// Adds the values that are still missing, unless they are for another data directory.
-    fn add(&mut self, values: Values, is_from_file: bool) {
-        if let (Some(ours), Some(theirs)) = (self.named_data_dir(), values.get("data-dir"))
-            && resolved(ours) != resolved(Path::new(theirs))
+    /// Adds the settings that are still missing, unless they are for another data directory.
+    fn add(&mut self, config: OfflineConfig) {
+        let named = |config: &OfflineConfig| config.directory("data-dir").ok().flatten();
+        let ours = self.args.data_dir.clone().or_else(|| named(&self.config));
+        if ours
+            .zip(named(&config))
+            .is_none_or(|(ours, theirs)| resolved(&ours) == resolved(&theirs))
         {
-            return;
-        }
-        for (name, value) in values {
-            if is_from_file && !self.values.contains_key(&name) {
-                self.from_file.insert(name.clone());
-            }
-            self.values.entry(name).or_insert(value);
+            self.config.fill_from(config);
         }
     }
 
-    /// The value of the member's flag `name`.
-    pub(crate) fn get(&self, name: &str) -> Option<&str> {
-        self.values.get(name).map(String::as_str)
+    /// Like [`Settings::add`], for a file that the operator has not asked for. If it is unreadable, that is an error only
+    /// while the data directory is unknown.
+    fn add_found(&mut self, found: Result<OfflineConfig, Error>) -> Result<(), Error> {
+        match found {
+            Ok(config) => self.add(config),
+            Err(error) if self.names_data_dir() => eprintln!("Warning: {error}"),
+            Err(error) => return Err(error),
+        }
+        Ok(())
     }
 
-    /// The data directory as it is written in the flag or the settings.
-    pub(crate) fn named_data_dir(&self) -> Option<&Path> {
-        self.args.data_dir.as_deref().or(self.get("data-dir").map(Path::new))
+    /// Whether the flag or the settings name a data directory, even one that cannot be used.
+    pub(crate) fn names_data_dir(&self) -> bool {
+        self.args.data_dir.is_some() || self.config.directory("data-dir") != Ok(None)
     }
 
     /// The data directory. It need not exist.
@@ -118,34 +115,20 @@ impl Settings {
     }
 
     fn path(&self, name: &str, flag: Option<&Path>) -> Result<Option<PathBuf>, Error> {
-        let Some(path) = flag.or(self.get(name).map(Path::new)) else { return Ok(None) };
-        local::check(path)?;
-        if flag.is_none() && path.is_relative() && self.from_file.contains(name) {
-            return Err(Error::Hinted {
-                text: format!(
-                    "the {name} {path:?} in the settings depends on the member's working directory"
-                ),
-                hint: format!("Pass --{name}, or set an absolute path."),
-            });
-        }
-        Ok(Some(path.to_owned()))
-    }
-
-    /// The value of `--quorate-members`, or else that of `--initial-cluster` if it has several members.
-    pub(crate) fn members(&self) -> Option<&str> {
-        let has_several = |cluster: &&str| {
-            let names = cluster.split(',').filter_map(|pair| Some(pair.trim().split_once('=')?.0));
-            names.collect::<BTreeSet<_>>().len() > 1
+        let refused =
+            |text| Error::Hinted { text, hint: format!("Pass --{name}, or set an absolute path.") };
+        let path = match flag {
+            Some(path) => Some(path.to_owned()),
+            None => self.config.directory(name).map_err(|error| refused(error.to_string()))?,
         };
-        self.get("quorate-members").or(self.get("initial-cluster").filter(has_several))
-    }
-
-    /// Whether a majority of members with these settings and without data would form an empty cluster unasked.
-    pub(super) fn forms_cluster_unasked(&self) -> bool {
-        let repair = self.get("quorate-self-repair").and_then(|text| go::parse_bool(text).ok());
-        self.members().is_some()
-            && !repair.unwrap_or(self.get("quorate-members").is_some())
-            && self.get("initial-cluster-state") != Some("existing")
+        let Some(path) = path else { return Ok(None) };
+        local::check(&path)?;
+        if flag.is_none() && path.is_relative() && self.from_variables.directory(name) == Ok(None) {
+            return Err(refused(format!(
+                "the {name} {path:?} in the settings depends on the member's working directory"
+            )));
+        }
+        Ok(Some(path))
     }
 }
 
@@ -154,43 +137,30 @@ pub(super) fn resolved(path: &Path) -> PathBuf {
     path.canonicalize().or_else(|_| std::path::absolute(path)).unwrap_or_else(|_| path.to_owned())
 }
 
-fn read_file(path: &Path) -> Result<Values, Error> {
-    if path.extension().is_some_and(|it| it == "yaml" || it == "yml" || it == "json") {
-        return read_yaml(path);
-    }
-    of_variables(parse_environment_file(&read_text(path)?))
+/// Reads a `--config-file` or an `EnvironmentFile`, depending on the extension.
+fn read_file(path: &Path) -> Result<OfflineConfig, Error> {
+    let text = read_text(path).map_err(|error| unreadable(path.display(), error))?;
+    let config = if path.extension().is_some_and(|it| it == "yaml" || it == "yml" || it == "json") {
+        OfflineConfig::from_file(&text)
+    } else {
+        OfflineConfig::from_env(parse_environment_file(&text.replace("\r\n", "\n")), read_text)
+    };
+    config.map_err(|error| unreadable(path.display(), error))
 }
 
-/// Tolerates a byte order mark, and comments in another encoding.
-fn read_text(path: &Path) -> Result<String, Error> {
-    let bytes = fs::read(path).map_err(|error| unreadable(path, error))?;
-    let text = OsStr::from_bytes(&bytes).to_string_lossy();
-    Ok(text.trim_start_matches('\u{feff}').replace("\r\n", "\n"))
+fn read_text(path: &Path) -> io::Result<String> {
+    text::read(&fs::read(path)?)
 }
 
-fn unreadable(path: &Path, error: io::Error) -> Error {
+fn unreadable(source: impl Display, error: impl Display) -> Error {
     Error::Hinted {
-        text: format!("cannot read the member's settings in {}", at(path)(error)),
-        hint: "Run this as a user who may read them, name another file with --settings, or pass --data-dir."
+        text: format!("cannot read the member's settings in {source}: {error}"),
+        hint: "Correct the file, run this as a user who may read it, name another file with --settings, or pass --data-dir."
             .to_owned(),
     }
 }
 
-/// The settings among `variables`. The last value of a name counts.
-fn of_variables(variables: impl IntoIterator<Item = (String, String)>) -> Result<Values, Error> {
-    let flags = variables.into_iter().filter_map(|(name, value)| {
-        Some((name.strip_prefix("ETCD_")?.to_lowercase().replace('_', "-"), value))
-    });
-    let mut values = Values::new();
-    values.extend(flags);
-    values.retain(|_, value| !value.is_empty());
-    match values.get("config-file") {
-        Some(path) => read_yaml(Path::new(path)),
-        None => Ok(values),
-    }
-}
-
-/// Parses systemd's `EnvironmentFile`. Also accepts `export`, for files that a start script reads.
+/// Parses systemd's `EnvironmentFile`. That is no shell script: a line with `export` sets no variable of the member.
 fn parse_environment_file(text: &str) -> Vec<(String, String)> {
     let mut variables = Vec::new();
     let mut chars = text.chars().peekable();
@@ -201,8 +171,7 @@ fn parse_environment_file(text: &str) -> Vec<(String, String)> {
             name.push(c);
         }
         if chars.next() == Some('=') {
-            let name = name.strip_prefix("export ").unwrap_or(&name).trim();
-            variables.push((name.to_owned(), parse_value(&mut chars)));
+            variables.push((name.trim().to_owned(), parse_value(&mut chars)));
         }
     }
     variables
@@ -229,42 +198,6 @@ fn parse_value(chars: &mut Peekable<Chars<'_>>) -> String {
     value + unquoted.trim_end()
 }
 
-/// Reads the top level of a `--config-file`. The scalars of a nested value are joined by commas.
-fn read_yaml(path: &Path) -> Result<Values, Error> {
-    let text = read_text(path)?;
-    let mut values = Values::new();
-    let mut anchors = BTreeMap::new();
-    let mut depth = 0;
-    let mut key = None;
-    let mut scalars = Vec::new();
-    for event in Parser::new_from_str(&text) {
-        let (event, _) = event.map_err(|error| unreadable(path, io::Error::other(error)))?;
-        match event {
-            Event::MappingStart(..) | Event::SequenceStart(..) => {
-                depth += 1;
-                continue;
-            }
-            Event::MappingEnd | Event::SequenceEnd => depth -= 1,
-            Event::Scalar(text, ScalarStyle::Plain, ..) if text == "~" || text == "null" => {}
-            Event::Scalar(text, _, anchor, _) => {
-                anchors.insert(anchor, text.to_string());
-                scalars.push(text.to_string());
-            }
-            Event::Alias(anchor) => scalars.extend(anchors.get(&anchor).cloned()),
-            _ => continue,
-        }
-        if depth == 1 {
-            let text = std::mem::take(&mut scalars).join(",");
-            match key.take() {
-                None => key = Some(text),
-                Some(name) => drop(values.insert(name, text)),
-            }
-        }
-    }
-    values.retain(|_, value| !value.is_empty());
-    Ok(values)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -285,26 +218,31 @@ mod tests {
         for (text, expected) in [
             ("\u{feff}ETCD_NAME=a\r\nETCD_X=b\r\n", Some("a")),
             ("# it's\n; ETCD_NAME=b\njunk\n  ETCD_NAME = a b \n#ETCD_NAME=c", Some("a b")),
-            ("ETCD_NAME=a\nexport ETCD_NAME='b \\ \"'", Some("b \\ \"")),
+            ("ETCD_NAME=a\nexport ETCD_NAME=b", Some("a")),
+            ("ETCD_NAME=a\nETCD_NAME='b \\ \"'", Some("b \\ \"")),
             ("ETCD_NAME=\"a\\\"\\n\\\nb\" 'c'", Some("a\"\\nbc")),
             ("ETCD_NAME=a,\\\nb\\ c # it's", Some("a,b c # it's")),
             ("ETCD_X=\"\nETCD_NAME=a\n\"", None),
             ("ETCD_NAME=a\nETCD_NAME=\nETCD_X=b", None),
         ] {
-            assert_eq!(load(text, None, &[]).get("name"), expected, "{text:?}");
+            assert_eq!(
+                load(text, None, &[]).config.name(),
+                expected.unwrap_or("default"),
+                "{text:?}"
+            );
         }
     }
 
     #[test]
     fn config_file_replaces_the_variables() {
         let file = tempfile::NamedTempFile::new().unwrap();
-        let yaml = "name: &n /a # b\nwal-dir:\nnested:\n  wal-dir: /x\ndata-dir: *n\nquorate-members: [a, b]\n";
+        let yaml = "name: &n /a # b\nwal-dir:\nnested:\n  wal-dir: /x\ndata-dir: *n\nquorate-members: a,b\npre-vote: 7\n";
         fs::write(&file, yaml).unwrap();
         let text = format!("ETCD_WAL_DIR=/log\nETCD_CONFIG_FILE={}", file.path().display());
         let settings = load(&text, None, &[]);
         assert_eq!(settings.data_dir().unwrap(), Path::new("/a"));
         assert_eq!(settings.wal_dir().unwrap(), None);
-        assert_eq!(settings.members(), Some("a,b"));
+        assert_eq!(settings.config.members().as_deref(), Some("a,b"));
     }
 
     #[test]
@@ -330,9 +268,15 @@ mod tests {
     }
 
     #[test]
-    fn member_with_two_urls_is_no_list() {
-        assert_eq!(load("ETCD_INITIAL_CLUSTER=a=u1,a=u2", None, &[]).members(), None);
-        assert!(load("ETCD_INITIAL_CLUSTER=a=u1,b=u2", None, &[]).forms_cluster_unasked());
-        assert!(!load("ETCD_QUORATE_MEMBERS=a,b", None, &[]).forms_cluster_unasked());
+    fn file_that_is_not_text_is_refused_with_its_line_unless_the_directory_is_named() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        fs::write(&file, b"ETCD_NAME=a\nETCD_DATA_DIR=/gr\xfcn\n").unwrap();
+        for variable in ["QUORATECTL_SETTINGS", "ETCD_CONFIG_FILE"] {
+            let named = [(variable.to_owned(), file.path().display().to_string())];
+            let error = MachineArgs::default().load_with(&named).unwrap_err().to_string();
+            assert!(error.contains("line 2"), "{error}");
+            let args = MachineArgs { data_dir: Some("/data".into()), ..MachineArgs::default() };
+            assert_eq!(args.load_with(&named).unwrap().data_dir().unwrap(), Path::new("/data"));
+        }
     }
 }
