@@ -11,14 +11,24 @@ const common = {
   loader: { ".txt": "text" },
   logLevel: "warning",
 };
-const bundled = ["preact", "@preact/signals", "@preact/signals-core", "diff"];
+const bundled = ["preact", "@preact/signals", "@preact/signals-core", "diff", "yaml"];
 
 async function buildTests() {
   await rm("node_modules/.tests", { recursive: true, force: true });
   const entryPoints = ["test/*.test.ts"];
-  await build({ ...common, entryPoints, outdir: "node_modules/.tests", platform: "node", target: "node20" });
+  // Test the same build of the library that the page has.
+  const alias = { yaml: "./node_modules/yaml/browser/index.js" };
+  await build({
+    ...common,
+    entryPoints,
+    alias,
+    outdir: "node_modules/.tests",
+    platform: "node",
+    target: "node20",
+  });
 }
 
+// The page is one script. A part that was loaded later would be missing after the page's member has failed.
 async function buildPage(outdir) {
   await rm(outdir, { recursive: true, force: true });
   await mkdir(outdir);

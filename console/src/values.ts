@@ -1,15 +1,18 @@
 /** Values for display, and the difference between two of them. */
 import { type Change, diffLines } from "diff";
+import { stringify } from "yaml";
 import { type Bytes, hexDump, toText } from "./bytes";
 import { type Syntax, syntaxOf } from "./highlight";
 import { kubernetesObject } from "./kubernetes/decode";
-import { toYaml } from "./yaml";
 
 /** The number of bytes that are shown of a long value. */
 export const SHOWN_MAX = 64 * 1024;
 
 /** JSON with more levels is not indented: the indentation could exceed the maximum length of a string. */
 const LEVELS_MAX = 100;
+
+/** The layout of kubectl's YAML. */
+const KUBECTL = { compat: "yaml-1.1", indentSeq: false, lineWidth: 0, aliasDuplicateObjects: false } as const;
 
 /** Pretty-prints JSON. Numbers and strings stay as written, which JSON.parse does not guarantee. */
 export function indented(json: string): string | undefined {
@@ -76,7 +79,7 @@ export interface Shown {
 export function shown(value: Bytes): Shown {
   const object = kubernetesObject(value);
   if (object) {
-    const yaml = toYaml(object);
+    const yaml = stringify(object, KUBECTL).replace(/\n$/, "");
     const isCut = yaml.length > SHOWN_MAX;
     return { text: yaml.slice(0, SHOWN_MAX), format: "Kubernetes object", syntax: "YAML", isCut };
   }

@@ -71,6 +71,12 @@ test("edited files mean the same as for quoratectl", async () => {
     ["a: |\n\n    x\n\n     y\n\n# note\nb: |\nc: |\n  x\n  ", { a: "\nx\n\n y\n", b: "", c: "x\n" }],
     ['{"a": 12345678901234567890.10, "b": true,}', { a: "12345678901234567890.10", b: "true" }],
     ['{"a": {\n  "base64": "/w=="\n}, "b": "\\ud83c\\udf89"}', { a: "\xff", b: fromText("🎉") }],
+    [
+      'a: >\n  x\n  y\nb: c\n  d\ne: "f\n  g"\nh: |+\n  x\n\n',
+      { a: "x y\n", b: "c d", e: "f g", h: "x\n\n" },
+    ],
+    ["a: !!binary |\n  /w\n  ==\nb: >\n  x", { a: "\xff", b: "x" }],
+    ["---\n# none\n", {}],
     ["", {}],
   ];
   for (const [text, expected] of cases) {
@@ -81,12 +87,12 @@ test("edited files mean the same as for quoratectl", async () => {
 test("other files are refused with their line", async () => {
   // biome-ignore format: a table
   const others = [
-    "b:\n  c: 1", "b:\n- 1", "b: [1]", "b: &x 1", "b: *x", "b: >\n  x", "b: |+\n  x", "b: c\n  d", 'b: "c\n  d"',
+    "b:\n  c: 1", "b:\n- 1", "b: [1]", "b: *x", 'b: "c\nd: e"', "b: !!null x", "? b",
     "b: c: d", "<<: x", "---\nb: 1", "B=1", 'B="x: y"', "b: {base64: true}", "b: {c: d}", "b: !include c",
     'b: [\n  "c"\n]', 'b: {\n"c": 1\n}',
   ];
   for (const text of others) {
-    await assert.rejects(parsed(`a: 1\n${text}\n`), /Line [23]: expected .*quoratectl import/, text);
+    await assert.rejects(parsed(`a: 1\n${text}\n`), /Line [234]: expected .*quoratectl import/, text);
   }
   const cases: [string, RegExp][] = [
     ["a: 1\n'a': 2", /Line 2: duplicate key a/],
@@ -97,8 +103,12 @@ test("other files are refused with their line", async () => {
     ['{"a": {"b": 1}}', /quoratectl import/],
     ['{"a": 1}\n{"b": 2}', /quoratectl import/],
     ['[{"key": "a"}]', /quoratectl import/],
-    ['{"a": "b",\n', /the file ends/],
-    ['a: "C:\\dir"', /invalid escape \\d/],
+    ['{"a": "b",\n', /Line 2: expected valid/],
+    ['{"a": None}', /JSON's syntax/],
+    ['{"a": 1 // b\n}', /JSON's syntax/],
+    ['{"a": "C:\\app"}', /JSON's syntax/],
+    ["a: &a x\nb: [*a, *a]", /Line 2: expected text/],
+    ['a: "C:\\dir"', /Invalid escape sequence \\d/],
     ['a: "\\ud83c"', /surrogate/],
     ["a: {base64: abc}", /invalid base64/],
     ["a: {base64: /1==}", /invalid base64/],
@@ -112,6 +122,10 @@ test("files beyond the limits are refused, large ones unread", async () => {
   await assert.rejects(parse({ size: FILE_BYTES_MAX + 1 } as Blob), /32 MiB.*quoratectl import/);
   const lines = Array.from({ length: FILE_KEYS_MAX + 1 }, (_, at) => `k${at}:\n`);
   await assert.rejects(parsed(lines.join("")), /100,000 keys.*quoratectl import/);
+  for (const level of ["- ", "? ", "[", "{a: "]) {
+    await assert.rejects(parsed(`a:\n  ${level.repeat(1 << 20)}`), /Line 2: expected text/);
+  }
+  await assert.rejects(parsed(`a: [${"1,".repeat(1 << 20)}]`), /too many/);
 });
 
 test("formats that resemble YAML are refused by name", async () => {

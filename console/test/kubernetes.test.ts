@@ -55,7 +55,7 @@ spec:
     - containerPort: 8080
     resources:
       limits:
-        cpu: "500m"
+        cpu: 500m
   terminationGracePeriodSeconds: 0`;
   assert.equal(shown(pod).text, expected);
 });

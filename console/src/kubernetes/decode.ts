@@ -1,7 +1,8 @@
 /** Decodes the Protocol Buffers in which the Kubernetes API server stores its objects. */
 import { type Bytes, EMPTY, toBase64, toText } from "../bytes";
-import type { Data } from "../yaml";
 import { type Field, messageNamed, typeOf } from "./schema";
+
+type Data = string | bigint | boolean | null | Data[] | Map<string, Data>;
 
 const MAGIC = "k8s\0";
 

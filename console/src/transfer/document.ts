@@ -1,6 +1,9 @@
 /**
  * Writes the files of `quoratectl export`: a flat mapping from keys to values, as YAML or JSON.
  *
+ * The library `yaml` is not used here: it quotes and folds differently, and both exports must have the same bytes, so
+ * that a file in version control changes only with its keys.
+ *
  * quoratectl refuses keys that are not UTF-8. Here they get YAML's tag `!!binary`, which its import refuses, too, so
  * that it never writes such a key under another name.
  */

@@ -2,8 +2,9 @@
  * Reads the files of an export, and what people make of them in an editor: a flat mapping in YAML or JSON.
  *
  * A file has the same meaning as for `quoratectl import`, or is refused with its line. That command also reads nested
- * mappings, lists, anchors and other formats.
+ * mappings, lists, aliases and other formats.
  */
+import { Composer, type CST, isMap, isScalar, Lexer, type ParsedNode, Parser, type Scalar } from "yaml";
 import { abbreviated, type Bytes, EMPTY, fromBase64, fromText } from "../bytes";
 import * as format from "../format";
 import { FILE_BYTES_MAX, FILE_KEYS_MAX } from "./document";
@@ -12,246 +13,162 @@ const USE_QUORATECTL = "Use quoratectl import for this file.";
 
 /** The names of files whose lines can pass for YAML, but mean something else. */
 const OTHER_FORMAT =
-  /\.(properties|toml|env|ini|cnf|hcl|tf|tfvars|hocon|xml|csv|tsv)\b(?!.*\.(ya?ml|json)\b)/i;
+  /\.(properties|toml|env|ini|cnf|conf|config|cfg|props|hcl|tf|tfvars|hocon|xml|csv|tsv)\b(?!.*\.(ya?ml|json)\b)/i;
 
-/** The escapes of YAML that stand for one character. JSON has some of them. */
-const ESCAPES = new Map(
-  Array.from('0abtnvfre "/\\N_LP', (letter, at) => [
-    letter,
-    '\0\x07\b\t\n\v\f\r\x1b "/\\\x85\xa0\u2028\u2029'.charAt(at),
-  ]),
-);
-const ESCAPE = /\\(x[\da-fA-F]{2}|u[\da-fA-F]{4}|U[\da-fA-F]{8}|.)/gs;
+/** The depth of the parser's stack for `key: {base64: text}`, with room to spare. */
+const DEPTH_MAX = 8;
 
-/** The beginning of something other than a plain YAML scalar, such as a list, an anchor or a tag. */
-const INDICATOR = /^([[\]{},#&*!|>%@`]|[-?:]([ \t]|$))/;
+/** The parser holds all tokens in memory. An entry of an export has at most 16, including its spaces. */
+const TOKENS_MAX = 20 * FILE_KEYS_MAX;
 
-/** A position in a text, and the keys before it. */
+const BINARY = "tag:yaml.org,2002:binary";
+const NULL = /^(~|null|Null|NULL)$/;
+
+const lineAt = (text: string, at: number): number => text.slice(0, at).split("\n").length;
+
+/** The text of a file, and how its nodes become bytes. */
 class Reader {
-  at = 0;
-  readonly entries = new Map<Bytes, Bytes>();
+  /** Whether the file is in braces. YAML accepts many mistakes in JSON, and would store them as text. */
+  private isJson = false;
 
-  constructor(readonly text: string) {}
+  constructor(private readonly text: string) {}
 
-  refusal(reason: string, at = this.at): Error {
-    return new Error(`Line ${this.text.slice(0, at).split("\n").length}: ${reason}`);
+  refusal(reason: string, at: number): Error {
+    return new Error(`Line ${lineAt(this.text, at)}: ${reason}`);
   }
 
-  expected(what: string): Error {
-    if (this.at === this.text.length) {
-      return this.refusal(`expected ${what}, but the file ends.`);
-    }
+  private expected(what: string, at: number): Error {
     const hint = "The console reads only flat mappings, like its exports. For others, use quoratectl import.";
-    return this.refusal(`expected ${what}. ${hint}`);
+    return this.refusal(`expected ${what}. ${hint}`, at);
   }
 
-  /** Skips and returns what the sticky `pattern` matches here. */
-  take(pattern: RegExp): string | undefined {
-    pattern.lastIndex = this.at;
-    const found = pattern.exec(this.text)?.[0];
-    this.at += found?.length ?? 0;
-    return found;
-  }
-
-  expect(pattern: RegExp, what: string): string {
-    const found = this.take(pattern);
-    if (found === undefined) {
-      throw this.expected(what);
-    }
-    return found;
-  }
-
-  /** Adds the key that is defined at the position `start`. */
-  add(key: Bytes, value: Bytes, start: number): void {
-    if (key === EMPTY) {
-      throw this.refusal("the key is empty.", start);
-    }
-    if (this.entries.has(key)) {
-      throw this.refusal(`duplicate key ${abbreviated(key)}.`, start);
-    }
-    if (this.entries.set(key, value).size > FILE_KEYS_MAX) {
-      throw new Error(`The file has more than ${format.count(FILE_KEYS_MAX)} keys. ${USE_QUORATECTL}`);
-    }
-  }
-
-  /** Reads a string in single or double quotes; undefined if none begins here. */
-  quoted(quotes: RegExp): string | undefined {
-    const quote = this.take(quotes);
-    if (quote === undefined) {
-      return undefined;
-    }
-    // A loop, because one pattern for the whole string overflows the stack on megabytes.
-    const [start, escaped] = [this.at, quote === '"' ? /\\[^\n]/y : /''/y];
-    do {
-      this.take(quote === '"' ? /[^"\\\n]*/y : /[^'\n]*/y);
-    } while (this.take(escaped));
-    const content = this.text.slice(start, this.at);
-    this.expect(/["']/y, "the closing quote on the same line");
-    return quote === '"' ? this.unescaped(content) : content.replaceAll("''", "'");
-  }
-
-  private unescaped(content: string): string {
-    const text = content.replace(ESCAPE, (whole, name: string) => {
-      const code = parseInt(name.slice(1), 16);
-      const character = code <= 0x10ffff ? String.fromCodePoint(code) : ESCAPES.get(name);
-      if (character === undefined) {
-        throw this.refusal(`invalid escape ${whole}.`);
+  /** The syntax trees of the documents. Their depth and size are checked while they grow. */
+  private *trees(): Generator<CST.Token> {
+    const parser = new Parser();
+    let tokens = 0;
+    for (const token of new Lexer().lex(this.text)) {
+      yield* parser.next(token);
+      tokens += 1;
+      if (parser.stack.length > DEPTH_MAX) {
+        throw this.expected("text as the value", parser.offset);
       }
-      return character;
-    });
-    if (/\p{Cs}/u.test(text)) {
-      throw this.refusal("an escape is half of a surrogate pair.");
+      if (tokens > TOKENS_MAX) {
+        throw new Error(`The file has too many keys or comments. ${USE_QUORATECTL}`);
+      }
     }
-    return text;
+    yield* parser.end();
   }
 
-  base64(): Bytes {
-    const text = (this.quoted(/["']/y) ?? this.take(/[^\s:,}]*/y) ?? "").replace(/[ \t\n]/g, "");
+  /** The root of the only document. Scalars keep their spelling, and aliases are not expanded. */
+  private root(): ParsedNode | null {
+    // The library's check for duplicates takes quadratic time.
+    const composer = new Composer({ schema: "failsafe", resolveKnownTags: false, uniqueKeys: false });
+    const [document, second] = composer.compose(this.trees());
+    const error = document?.errors[0];
+    if (error) {
+      throw this.expected(`valid YAML or JSON (${error.message})`, error.pos[0]);
+    }
+    if (second) {
+      throw this.expected("the end of the file", second.range[0]);
+    }
+    return document?.contents ?? null;
+  }
+
+  private source({ range }: ParsedNode): string {
+    return this.text.slice(range[0], range[1]);
+  }
+
+  private scalar(node: ParsedNode, what: string): Scalar.Parsed & { value: string } {
+    if (!isScalar(node) || (node.tag !== undefined && node.tag !== BINARY)) {
+      throw this.expected(what, node.range[0]);
+    }
+    if (this.isJson) {
+      try {
+        JSON.parse(this.source(node));
+      } catch {
+        throw this.expected(`${what}, in JSON's syntax`, node.range[0]);
+      }
+    }
+    return node as Scalar.Parsed & { value: string };
+  }
+
+  private base64({ value, range }: Scalar.Parsed & { value: string }): Bytes {
+    const text = value.replace(/[ \t\n]/g, "");
     const isValid = text.length % 4 === 0 && !/[^A-Za-z\d+/]/.test(text.replace(/==?$/, ""));
     // `atob` ignores stray bits in the last group.
     if (!isValid || btoa(atob(text.slice(-4))) !== text.slice(-4)) {
-      throw this.refusal("invalid base64.");
+      throw this.refusal("invalid base64.", range[0]);
     }
     return fromBase64(text);
   }
 
-  /** Reads `{base64: …}`; undefined if something else begins here. */
-  wrapped(): Bytes | undefined {
-    if (!this.take(/\{\s*("base64"\s*:|base64 *: )\s*/y)) {
-      return undefined;
+  private bytes(node: Scalar.Parsed & { value: string }): Bytes {
+    if (node.tag === BINARY) {
+      return this.base64(node);
     }
-    // quoratectl takes `{base64: true}` for a nested key.
-    if (this.take(/(true|false|null)\b/iy) || /[,}]/.test(this.text.charAt(this.at))) {
-      throw this.expected("base64 in quotes");
+    if (/\p{Cs}/u.test(node.value)) {
+      throw this.refusal("an escape is half of a surrogate pair.", node.range[0]);
     }
-    const bytes = this.base64();
-    this.expect(/\s*\}/y, "} after the base64");
-    return bytes;
+    // The library adds a line break to a block at the end of a file that has none. That would corrupt a password.
+    const isOpen =
+      node.type?.startsWith("BLOCK") && /[^\n ]/.test(this.source(node).split("\n").at(-1) ?? "");
+    return fromText(isOpen ? node.value.replace(/\n$/, "") : node.value);
   }
 
-  /** The bytes of a value without quotes. */
-  literal(text: string): Bytes {
-    if (["~", "null", "Null", "NULL"].includes(text)) {
-      throw this.refusal('the value is null. Write "" for an empty value, or remove the key.');
+  private key(node: ParsedNode): Bytes {
+    const key = this.scalar(node, "text as the key");
+    // quoratectl reads these as a merge key, and as a line of a .env file.
+    if (
+      key.type === "PLAIN" &&
+      !key.tag &&
+      (this.isJson || key.value === "<<" || (key.value.includes("=") && /[ "']/.test(key.value)))
+    ) {
+      throw this.expected("this key in quotes", node.range[0]);
     }
-    return fromText(text);
+    return this.bytes(key);
   }
-}
 
-function jsonValue(reader: Reader): Bytes {
-  const text = reader.quoted(/"/y);
-  if (text !== undefined) {
-    return fromText(text);
-  }
-  const word = /true|false|null|-?\d+(\.\d+)?([eE][+-]?\d+)?/y;
-  return reader.wrapped() ?? reader.literal(reader.expect(word, "a string, a number or a boolean"));
-}
-
-/** Reads the rest of an object. `JSON.parse` would round numbers and drop duplicate keys. */
-function readJson(reader: Reader): void {
-  while (!reader.take(/\s*\}/y)) {
-    reader.take(/\s*/y);
-    const [start, name] = [reader.at, reader.quoted(/"/y)];
-    if (name === undefined) {
-      throw reader.expected("a key in double quotes");
+  private value(node: ParsedNode): Bytes {
+    const [only, other] = isMap(node) && !node.tag ? node.items : [];
+    if (only?.value && !other && this.scalar(only.key, "base64").value === "base64") {
+      const text = this.scalar(only.value, "base64 in quotes");
+      // quoratectl takes `{base64: true}` for a nested key.
+      const isTyped = text.type === "PLAIN" && (this.isJson || /^(true|false|null|)$/i.test(text.value));
+      if (!isTyped && !text.tag) {
+        return this.base64(text);
+      }
     }
-    reader.expect(/\s*:\s*/y, "a colon");
-    reader.add(fromText(name), jsonValue(reader), start);
-    reader.take(/\s*/y);
-    reader.expect(/,|(?=\})/y, "a comma or }");
+    const value = this.scalar(node, "text as the value");
+    if (value.type === "PLAIN" && !value.tag && NULL.test(value.value)) {
+      throw this.refusal('the value is null. Write "" for an empty value, or remove the key.', node.range[0]);
+    }
+    return this.bytes(value);
   }
-  reader.expect(/\s*$/y, "the end of the file");
-}
 
-/** Reads a YAML scalar without quotes. It ends before a colon with a space, a comment, or the end of the line. */
-function plain(reader: Reader, what: string): string {
-  const start = reader.at;
-  const line = reader.take(/[^\n]*/y) ?? "";
-  reader.at = start;
-  if (INDICATOR.test(line) || /^[ \t]/.test(line)) {
-    throw reader.expected(what);
-  }
-  const found = line.search(/:([ \t]|$)|[ \t]#/);
-  let end = found < 0 ? line.length : found;
-  while (line[end - 1] === " " || line[end - 1] === "\t") {
-    end -= 1;
-  }
-  reader.at += end;
-  return line.slice(0, end);
-}
-
-const endLine = (reader: Reader) => reader.expect(/([ \t]+(#[^\n]*)?)?(\n|$)/y, "the end of the line");
-
-/** Reads the lines after `|` or `|-`. */
-function block(reader: Reader, keepsLineEnd: boolean): string {
-  const start = reader.at;
-  reader.take(/\n*/y);
-  const indent = reader.take(/ +/y)?.length ?? 0;
-  if (indent > 0 && reader.take(/(?=\n)/y) !== undefined) {
-    throw reader.expected("text in the first line of the block");
-  }
-  reader.at = start;
-  const pattern = new RegExp(` {${Math.max(indent, 1)}}[^\\n]*\\n?| *\\n`, "y");
-  const lines: string[] = [];
-  for (let line = reader.take(pattern); line !== undefined; line = reader.take(pattern)) {
-    lines.push(line.slice(indent) || (line.endsWith("\n") ? "\n" : ""));
-  }
-  while (lines.at(-1) === "\n" || lines.at(-1) === "") {
-    lines.pop();
-  }
-  const text = lines.join("");
-  return !keepsLineEnd && text.endsWith("\n") ? text.slice(0, -1) : text;
-}
-
-function yamlKey(reader: Reader): Bytes {
-  if (reader.take(/!!binary +/y)) {
-    return reader.base64();
-  }
-  const quoted = reader.quoted(/["']/y);
-  const name = quoted ?? plain(reader, "key: value");
-  // quoratectl reads these as a merge key, the mark of a document, and a line of a .env file.
-  if (
-    quoted === undefined &&
-    (/^(<<$|--- |\.\.\. )/.test(name) || (name.includes("=") && /[ "']/.test(name)))
-  ) {
-    throw reader.expected("this key in quotes");
-  }
-  return fromText(name);
-}
-
-/** Reads a value with the end of its last line. */
-function yamlValue(reader: Reader): Bytes {
-  const mark = reader.take(/[ \t]+\|-?/y);
-  if (mark !== undefined) {
-    endLine(reader);
-    return fromText(block(reader, !mark.endsWith("-")));
-  }
-  let value = EMPTY;
-  if (reader.take(/[ \t]+(?=[^ \t\n#])/y)) {
-    const text = reader.quoted(/["']/y);
-    value =
-      text !== undefined
-        ? fromText(text)
-        : reader.take(/!!binary +(?![|>])/y)
-          ? reader.base64()
-          : (reader.wrapped() ?? reader.literal(plain(reader, "text as the value")));
-  }
-  endLine(reader);
-  return value;
-}
-
-function skipComments(reader: Reader): void {
-  while (reader.take(/[ \t]*(#[^\n]*)?(\n|$)/y)) {
-    // The condition has skipped a line.
-  }
-}
-
-function readYaml(reader: Reader): void {
-  for (skipComments(reader); reader.at < reader.text.length; skipComments(reader)) {
-    const [start, isExplicit] = [reader.at, reader.take(/\? +/y) !== undefined];
-    const key = yamlKey(reader);
-    reader.expect(isExplicit ? /[ \t]*\n:(?=\s|$)/y : /[ \t]*:(?=\s|$)/y, "key: value");
-    reader.add(key, yamlValue(reader), start);
+  entries(): Map<Bytes, Bytes> {
+    const entries = new Map<Bytes, Bytes>();
+    const root = this.root();
+    if (!root || this.source(root) === "") {
+      return entries;
+    }
+    if (!isMap(root) || root.tag) {
+      throw this.expected("key: value", root.range[0]);
+    }
+    if (root.items.length > FILE_KEYS_MAX) {
+      throw new Error(`The file has more than ${format.count(FILE_KEYS_MAX)} keys. ${USE_QUORATECTL}`);
+    }
+    this.isJson = root.flow === true;
+    for (const { key, value } of root.items) {
+      const [name, at] = [this.key(key), key.range[0]];
+      if (name === EMPTY || entries.has(name)) {
+        throw this.refusal(name === EMPTY ? "the key is empty." : `duplicate key ${abbreviated(name)}.`, at);
+      }
+      if (!value) {
+        throw this.expected("key: value", at);
+      }
+      entries.set(name, this.value(value));
+    }
+    return entries;
   }
 }
 
@@ -262,14 +179,14 @@ function decode(file: Uint8Array): string {
   try {
     return new TextDecoder(encoding, { fatal: true }).decode(file);
   } catch {
-    const line = new TextDecoder(encoding).decode(file).split("\ufffd", 1).join().split("\n").length;
-    throw new Error(
-      `Line ${line} is not ${encoding === "utf-8" ? "UTF-8" : "UTF-16"}. Save the file as UTF-8.`,
-    );
+    const text = new TextDecoder(encoding).decode(file);
+    const line = lineAt(text, text.indexOf("\ufffd"));
+    const hint = "Save the file as UTF-8, or use quoratectl import --encoding.";
+    throw new Error(`Line ${line} is not ${encoding.toUpperCase()}. ${hint}`);
   }
 }
 
-/** The keys and values of a file. Its format is detected from the content. */
+/** The keys and values of a file. JSON is read as a subset of YAML. */
 export async function parse(file: Blob, name = ""): Promise<Map<Bytes, Bytes>> {
   const extension = OTHER_FORMAT.exec(name)?.[0];
   if (extension) {
@@ -279,19 +196,14 @@ export async function parse(file: Blob, name = ""): Promise<Map<Bytes, Bytes>> {
   if (file.size > FILE_BYTES_MAX) {
     throw new Error(`The file is larger than ${FILE_BYTES_MAX >> 20} MiB. ${USE_QUORATECTL}`);
   }
-  const text = decode(new Uint8Array(await file.arrayBuffer()));
   // Normalize line ends, and remove the byte-order marks that concatenated files have in the middle.
-  const reader = new Reader(text.replace(/\r\n?/g, "\n").replaceAll("\n\ufeff", "\n"));
-  if (reader.text.includes("\0")) {
+  const text = decode(new Uint8Array(await file.arrayBuffer()))
+    .replace(/\r\n?/g, "\n")
+    .replaceAll("\n\ufeff", "\n");
+  const reader = new Reader(text);
+  if (text.includes("\0")) {
     const reason = "found a NUL character. Save the file as UTF-8, or as UTF-16 with a byte-order mark.";
-    throw reader.refusal(reason, reader.text.indexOf("\0"));
+    throw reader.refusal(reason, text.indexOf("\0"));
   }
-  skipComments(reader);
-  reader.take(/---[ \t]*\n/y);
-  if (reader.take(/\s*\{/y)) {
-    readJson(reader);
-  } else {
-    readYaml(reader);
-  }
-  return reader.entries;
+  return reader.entries();
 }
