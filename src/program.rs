@@ -34,8 +34,7 @@ pub fn main() -> ExitCode {
     }
     let is_command = arguments.first().is_some_and(|word| !word.as_bytes().starts_with(b"-"));
     let variables = std::env::vars_os();
-    let read = |path: &Path| text::read(&std::fs::read(path)?);
-    let parsed = match Config::from_env(arguments, variables, read) {
+    let parsed = match Config::from_env(arguments, variables, text::read_file) {
         Ok(parsed) => parsed,
         Err(exit) => {
             let code = print_and_exit(&exit);

@@ -145,7 +145,7 @@ impl Server {
             return Err(ServerError::UnpatchedLua);
         }
         let jaas = config.zookeeper.settings.login_config.as_ref();
-        if let Some(text) = jaas.and_then(|path| std::fs::read_to_string(path).ok()) {
+        if let Some(text) = jaas.and_then(|path| quorate_etcd_files::text::read_file(path).ok()) {
             check_mechanism(&text).map_err(|error| ServerError::Jaas(error.to_string()))?;
         }
         signals::handle_signals_as_pid_1();

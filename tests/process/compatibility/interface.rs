@@ -11,8 +11,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
+use granit_parser::{Event, Parser};
 use quorate_tasks::clock;
-use saphyr_parser::{Event, Parser};
 use serde_json::Value;
 use support::client::http_get;
 use support::cluster::Cluster;
@@ -188,14 +188,14 @@ fn defaults<'a>(
 ) -> bool {
     let before = found.len();
     let leaf = match events.next() {
-        Some(Event::Scalar(text, ..)) => format!("{text:?}"),
-        Some(Event::MappingStart(..)) => {
-            while let Some(Event::Scalar(key, ..)) = events.next() {
+        Some(Event::Scalar { value, .. }) => format!("{value:?}"),
+        Some(Event::MappingStart { .. }) => {
+            while let Some(Event::Scalar { value: key, .. }) = events.next() {
                 defaults(events, &format!("{path}.{key}"), found);
             }
             "{}".to_owned()
         }
-        Some(Event::SequenceStart(..)) => {
+        Some(Event::SequenceStart { .. }) => {
             while defaults(events, &format!("{path}[]"), found) {}
             "[]".to_owned()
         }
@@ -238,7 +238,7 @@ fn values_of_the_chart_remain() {
     let mut found = Names::new();
     let values = read("values.yaml");
     let events = Parser::new_from_str(&values).map(|event| event.expect("the values are YAML").0);
-    let mut events = events.skip_while(|event| !matches!(event, Event::MappingStart(..)));
+    let mut events = events.skip_while(|event| !matches!(event, Event::MappingStart { .. }));
     defaults(&mut events, "", &mut found);
     let schema: Value = serde_json::from_str(&read("values.schema.json")).unwrap();
     rules(&schema, &schema, "", &mut found);

@@ -1,9 +1,10 @@
 //! `import`, `copy` and `undo` with doubtful input, among other writers, and with a history that retention has cut.
 
 use std::fs;
-use std::process::Stdio;
+use std::process::{Command, Stdio};
 
 use support::ctl::{command, ctl, try_ctl};
+use support::program::quoratectl;
 use support::server::{Server, program_under_test};
 use support::wait::block_until;
 
@@ -169,6 +170,48 @@ fn import_file(at: &str, name: &str, text: &str, flags: &str) -> Result<String, 
     let file = folder.path().join(name);
     fs::write(&file, text).unwrap();
     try_ctl(at, format!("import {} --prefix=/app/ --yes {flags}", file.display()).trim_end())
+}
+
+#[test]
+fn file_in_another_encoding_needs_its_label() {
+    let server = Server::start_alone(&program_under_test());
+    let at = server.endpoint();
+    let folder = tempfile::tempdir().unwrap();
+    for (name, bytes, line, label, value) in [
+        ("a.properties", &b"# \\u00e9\na=\xb3\\u00f3d\xbc"[..], 2, "latin2", "łódź"),
+        ("a.env", b"a=5 \x80", 1, "windows-1252", "5 €"),
+        ("a.json", b"{\n\n\"a\": \"\x95\x5c\"}", 3, "Shift_JIS", "表"),
+        ("a.yaml", b"a\0:\0 \0b\0", 1, "utf-16le", "b"),
+    ] {
+        let file = folder.path().join(name);
+        fs::write(&file, bytes).unwrap();
+        let import = format!("import {} --prefix=/app/ --yes", file.display());
+        let error = try_ctl(at, &import).unwrap_err();
+        assert!(error.contains(&format!("{name}: line {line} ")), "{error}");
+        assert!(error.contains("--encoding=LABEL"), "{error}");
+        let error = try_ctl(at, &format!("{import} --encoding=replacement")).unwrap_err();
+        assert!(error.contains("unsupported encoding"), "{error}");
+        try_ctl(at, &format!("{import} --encoding={label}")).unwrap();
+        assert_eq!(values(at, "/app/"), value);
+    }
+}
+
+/// Regression: after a list in brackets, all levels were parsed before the depth was checked.
+#[test]
+fn deeply_nested_file_is_refused_within_little_memory() {
+    let file = tempfile::NamedTempFile::with_suffix(".yaml").unwrap();
+    for level in ["- ", "? ", "[", "{a: "] {
+        let levels = level.repeat((4 << 20) / level.len());
+        fs::write(&file, format!("a: [\n'b'\n]\nc:\n  {levels}x\n")).unwrap();
+        let output = Command::new("sh")
+            .args(["-c", r#"ulimit -d 262144 && exec "$0" import --dry-run "$1""#])
+            .arg(quoratectl())
+            .arg(file.path())
+            .output()
+            .unwrap();
+        let error = String::from_utf8(output.stderr).unwrap();
+        assert!(error.contains("line 5: nested more than 100 levels deep"), "{level}: {error}");
+    }
 }
 
 #[test]

@@ -200,7 +200,7 @@ impl Session {
             return Ok(challenge);
         };
         // Read the file each time, so that changed passwords take effect at once.
-        let users = std::fs::read_to_string(file).map_err(|error| error.to_string());
+        let users = quorate_etcd_files::text::read_file(file).map_err(|error| error.to_string());
         let users = users.and_then(|text| jaas::users(&text).map_err(|error| error.to_string()));
         let users = users.map_err(|error| {
             tracing::error!(file = %file.display(), error, "cannot read the users of ZooKeeper clients");

@@ -44,7 +44,7 @@ enum Token {
 
 /// The users of the ZooKeeper server with their passwords.
 pub(super) fn users(text: &str) -> Result<BTreeMap<String, String>, JaasError> {
-    let mut parser = Parser::new(text.strip_prefix('\u{feff}').unwrap_or(text));
+    let mut parser = Parser::new(text);
     let mut sections = BTreeSet::new();
     let mut users = None;
     while parser.next != Token::End {
@@ -281,7 +281,6 @@ mod tests {
             (r#"Server { m required user_a="1"; n.M$I Optional user_a="2" debug=true; };"#, "a=2"),
             (r#""Server" { "m" "required" "user_a@b"="1" user_c=word; };"#, "a@b=1 c=word"),
             ("Server\r\n{\r\n m\r\n required\r\nuser_a\r\n = \r\n\"1\"\r\n;\r\n}\r\n;\r\n", "a=1"),
-            ("\u{feff}Server { m required user_a=\"1\"; };", "a=1"),
             ("// Server { m required user_a=b; };\nServer { m required user_c=d; };", "c=d"),
             ("/* Server { }; *\n/ **/ Server { m required user_a=b /***/ user_c=d; };", "a=b c=d"),
             ("Server { m required // user_a=\"1\"\n user_b=\"}//;{\" /* \" */ ; };", "b=}//;{"),

@@ -42,7 +42,7 @@ impl ZooKeeperApi {
 
     fn is_sasl_password(&self, user: &str, password: &str) -> bool {
         let file = self.config.settings.login_config.as_ref();
-        let text = file.and_then(|file| std::fs::read_to_string(file).ok());
+        let text = file.and_then(|file| quorate_etcd_files::text::read_file(file).ok());
         let users = text.and_then(|text| jaas::users(&text).ok()).unwrap_or_default();
         // Compare hashes, so that timing reveals nothing about the password.
         let hash = |text: &str| digest(&SHA256, text.as_bytes());

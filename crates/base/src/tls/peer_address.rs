@@ -36,7 +36,10 @@ fn is_host(names: &[String], address: IpAddr) -> bool {
     if plain.iter().any(leads_here) {
         return true;
     }
-    let mut hosts = listed_hosts(&fs::read_to_string(HOSTS).unwrap_or_default(), address);
+    // The system's resolver reads this file as bytes, so its comments may have any encoding.
+    let file = fs::read(HOSTS).unwrap_or_default();
+    let text = String::from_iter(file.utf8_chunks().map(|chunk| chunk.valid()));
+    let mut hosts = listed_hosts(&text, address);
     hosts.extend(dns_lookup::lookup_addr(&address));
     hosts.iter().map(|host| host.trim_end_matches('.')).any(|host| {
         plain.iter().any(|name| *name == host) || wild.iter().any(|name| host.ends_with(&name[1..]))

@@ -2,13 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
-use std::fs;
-use std::io::{self, Read};
+use std::fs::{self, File};
+use std::io::{self, BufReader};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use clap::Args;
+use quorate_etcd_files::text::{self, Encoding};
 
 use super::parse::{self, FileFormat, Problem, profiles};
 use super::shapes::Shapes;
@@ -21,9 +22,12 @@ pub(super) struct InputArgs {
     /// Put the keys of the files below this prefix
     #[arg(long, value_name = "PREFIX")]
     prefix: Option<OsString>,
-    /// The format of the files; detected by default
+    /// The format of the files; by default, that of their extension
     #[arg(long, ignore_case = true)]
     format: Option<FileFormat>,
+    /// The encoding of files without a byte-order mark, such as windows-1252 or shift_jis; UTF-8 by default
+    #[arg(long, value_name = "LABEL")]
+    encoding: Option<Encoding>,
     /// Merge the documents and files that Spring would use with these profiles
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     profile: Vec<String>,
@@ -175,17 +179,21 @@ fn read<T>(
     args: &InputArgs,
     parse: impl Fn(&str, &Path, Option<FileFormat>, &[u8]) -> Result<T, Problem>,
 ) -> Result<T, Error> {
-    let bytes = if path == Path::new("-") {
-        let mut bytes = Vec::new();
-        io::stdin().read_to_end(&mut bytes).map(|_| bytes)
+    let encoding = args.encoding.unwrap_or_default();
+    let text = if path == Path::new("-") {
+        text::read_as(io::stdin().lock(), encoding)
     } else {
-        fs::read(path)
+        File::open(path).and_then(|file| text::read_as(BufReader::new(file), encoding))
     };
     let failed =
         |reason: &dyn std::fmt::Display| Error::General(format!("{}: {reason}", path.display()));
-    let text = bytes
-        .and_then(|bytes| parse::decode(&bytes, path, args.format))
-        .map_err(|error| failed(&error))?;
+    let text = text.map_err(|error| match error.kind() {
+        io::ErrorKind::InvalidData => failed(&format_args!(
+            "{error}; save the file as UTF-8, or name its encoding with --encoding=LABEL, such as windows-1252 or \
+             utf-16le"
+        )),
+        _ => failed(&error),
+    })?;
     parse(&text, path, args.format, args.prefix()).map_err(|problem| failed(&problem))
 }
 

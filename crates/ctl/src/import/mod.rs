@@ -57,9 +57,9 @@ lease are left out, because they would never expire after an import. Use `snapsh
 pub(crate) const IMPORT_HELP: &str = "\
 Writes the keys of files, after showing what changes and asking for confirmation.
 
-It reads YAML, JSON, TOML, .properties and .env files and the output of `consul kv export`. It detects the format from \
-the name and the content, and asks for --format if they leave doubt. Nested names are joined with /, and the items of a \
-list are numbered from 0. A list replaces the stored one. null yields no key.
+It reads YAML, JSON, TOML, .properties and .env files and the output of `consul kv export`. A file's extension or --format \
+selects the format. Standard input needs no --format for YAML, JSON and Consul. Nested names are joined with /, \
+and the items of a list are numbered from 0. A list replaces the stored one. null yields no key.
 
 FILE may be - for standard input, or a directory, whose .yaml, .yml and .json files are read recursively; with \
 --format=toml, properties or env, its files of that format are read instead. Other keys are kept, \

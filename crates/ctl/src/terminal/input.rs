@@ -4,6 +4,7 @@ use std::io::{self, BufRead, IsTerminal, Read, Write};
 use std::os::fd::AsFd;
 
 use nix::sys::signal::{SigSet, SigmaskHow, Signal, raise};
+use quorate_etcd_files::text::Lines;
 use quorate_os::SignalWatch;
 use rustix::termios::{
     LocalModes, OptionalActions, SpecialCodeIndex, Termios, tcgetattr, tcsetattr,
@@ -97,8 +98,7 @@ impl Drop for BlockedSignals {
 fn read_hidden(terminal: &impl AsFd, input: &mut impl BufRead) -> io::Result<Option<String>> {
     let Ok(shown) = tcgetattr(terminal) else {
         // There is no terminal, and therefore no echo.
-        let mut line = String::new();
-        return input.read_line(&mut line).map(|_| Some(line));
+        return Ok(Some(Lines::new(input).next_line()?.unwrap_or_default()));
     };
     let interrupt = shown.special_codes[SpecialCodeIndex::VINTR];
     let mut hidden = shown.clone();

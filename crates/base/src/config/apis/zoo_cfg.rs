@@ -361,7 +361,7 @@ fn properties(text: &str) -> Vec<(usize, (String, String))> {
     let mut properties = Vec::new();
     let mut line = String::new();
     let mut start = 0;
-    for (number, part) in (1..).zip(text.strip_prefix('\u{feff}').unwrap_or(text).lines()) {
+    for (number, part) in (1..).zip(text.lines()) {
         if line.is_empty() {
             start = number;
         }
@@ -512,7 +512,7 @@ mod tests {
     #[test]
     fn protection_is_not_ignored() {
         // Regression: with a prefix, these settings caused only warnings.
-        for prefix in ["", "zookeeper.", "\u{feff}"] {
+        for prefix in ["", "zookeeper."] {
             for text in [
                 "sslQuorum=true",
                 "quorum.auth.enableSasl=TRUE",
@@ -525,10 +525,7 @@ mod tests {
             ] {
                 let error = read(&format!("{prefix}{text}"), OPEN).unwrap_err().to_string();
                 let name = text.split('=').next().unwrap();
-                assert!(
-                    error.contains(&format!("{}{name}", prefix.trim_matches('\u{feff}'))),
-                    "{error}"
-                );
+                assert!(error.contains(&format!("{prefix}{name}")), "{error}");
             }
         }
         for text in ["sslQuorum=true", "secureClientPort=2281", "sslQuorum=false"] {

@@ -29,38 +29,13 @@ fn nearest(name: &str, typos_max: usize) -> Option<(usize, &'static str)> {
         let spellings = [known].into_iter().chain(known.strip_prefix(OWN_PREFIX));
         // This runs for variables at each start, and the lengths rule out most flags.
         let candidates = spellings.filter(|it| it.len().abs_diff(name.len()) <= typos_max);
-        candidates.map(|it| distance(name, it)).min().filter(|&typos| typos <= typos_max)
+        candidates
+            .map(|it| strsim::osa_distance(name, it))
+            .min()
+            .filter(|&typos| typos <= typos_max)
     };
     let listed = table::all().filter(|flag| !flag.help.is_empty());
     listed.filter_map(|flag| Some((typos(flag.name)?, flag.name))).min()
-}
-
-/// The edit distance: the number of insertions, deletions, substitutions and swaps of adjacent characters.
-fn distance(from: &str, to: &str) -> usize {
-    let from = from.as_bytes();
-    let to = to.as_bytes();
-    let mut rows = vec![vec![0; to.len() + 1]; from.len() + 1];
-    for (row, cells) in rows.iter_mut().enumerate() {
-        cells[0] = row;
-    }
-    rows[0] = (0..=to.len()).collect();
-    for row in 1..=from.len() {
-        for column in 1..=to.len() {
-            let is_other = usize::from(from[row - 1] != to[column - 1]);
-            let mut least = (rows[row - 1][column - 1] + is_other)
-                .min(rows[row - 1][column] + 1)
-                .min(rows[row][column - 1] + 1);
-            let is_exchanged = row > 1
-                && column > 1
-                && from[row - 1] == to[column - 2]
-                && from[row - 2] == to[column - 1];
-            if is_exchanged {
-                least = least.min(rows[row - 2][column - 2] + 1);
-            }
-            rows[row][column] = least;
-        }
-    }
-    rows[from.len()][to.len()]
 }
 
 #[cfg(test)]

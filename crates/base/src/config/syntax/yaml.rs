@@ -8,7 +8,7 @@
 
 use std::collections::BTreeMap;
 
-use saphyr_parser::{Event, Parser, ScalarStyle, ScanError, Span, StrInput, Tag};
+use granit_parser::{Event, Parser, ScalarStyle, ScanError, StrInput, Tag};
 use serde_json::{Map, Number, Value};
 use thiserror::Error;
 
@@ -31,16 +31,17 @@ pub struct YamlError {
 /// Parses the first document of `text`. An empty text is null.
 pub(crate) fn parse(text: &str) -> Result<Value, YamlError> {
     check_spaces(text)?;
+    let options = granit_parser::options! { block_scalar_eof_without_line_feed: true };
     let mut reader = Reader {
-        parser: Parser::new_from_str(text),
+        parser: Parser::new_from_str_with_options(text, options),
         anchors: BTreeMap::new(),
         values_left: YAML_VALUES_MAX,
         line: 1,
     };
     loop {
         match reader.next()? {
-            Event::StreamStart | Event::Nothing => {}
-            Event::DocumentStart(_) => {
+            Event::StreamStart { .. } => {}
+            Event::DocumentStart { .. } => {
                 let first = reader.next()?;
                 return reader.value(first, 0);
             }
@@ -81,12 +82,12 @@ struct Reader<'t> {
 impl<'t> Reader<'t> {
     fn next(&mut self) -> Result<Event<'t>, YamlError> {
         match self.parser.next_event() {
-            Some(Ok((event, Span { start, .. }))) => {
-                self.line = start.line();
+            Some(Ok((event, span))) => {
+                self.line = span.start.line();
                 Ok(event)
             }
             Some(Err(error)) => Err(refusal(&error)),
-            None => Ok(Event::StreamEnd),
+            None => Ok(Event::stream_end()),
         }
     }
 
@@ -109,13 +110,13 @@ impl<'t> Reader<'t> {
         self.charge(1)?;
         let before = self.values_left;
         let (value, anchor) = match event {
-            Event::Scalar(text, style, anchor, tag) => {
-                (scalar(&text, style, tag.as_deref()), anchor)
+            Event::Scalar { value, style, anchor_id, tag, .. } => {
+                (scalar(&value, style, tag.as_deref()), anchor_id)
             }
-            Event::SequenceStart(anchor, _) => (self.list(depth)?, anchor),
-            Event::MappingStart(anchor, _) => (self.map(depth)?, anchor),
-            Event::Alias(anchor) => {
-                let known = self.anchors.get(&anchor).cloned();
+            Event::SequenceStart { anchor_id, .. } => (self.list(depth)?, anchor_id),
+            Event::MappingStart { anchor_id, .. } => (self.map(depth)?, anchor_id),
+            Event::Alias { anchor_id, .. } => {
+                let known = self.anchors.get(&anchor_id).cloned();
                 let (value, size) = known.ok_or_else(|| self.error("unknown anchor"))?;
                 self.charge(size)?;
                 return Ok(value);
@@ -132,7 +133,7 @@ impl<'t> Reader<'t> {
         let mut list = Vec::new();
         loop {
             match self.next()? {
-                Event::SequenceEnd => return Ok(Value::Array(list)),
+                Event::SequenceEnd { .. } => return Ok(Value::Array(list)),
                 event => list.push(self.value(event, depth + 1)?),
             }
         }
@@ -143,8 +144,8 @@ impl<'t> Reader<'t> {
         let mut merged = Vec::new();
         loop {
             let key = match self.next()? {
-                Event::MappingEnd => break,
-                Event::Scalar(text, ..) => text.into_owned(),
+                Event::MappingEnd { .. } => break,
+                Event::Scalar { value, .. } => value.into_owned(),
                 _ => return Err(self.error("invalid map key")),
             };
             let event = self.next()?;
@@ -174,12 +175,13 @@ impl<'t> Reader<'t> {
 }
 
 fn refusal(error: &ScanError) -> YamlError {
-    YamlError { line: error.marker().line(), reason: error.info().to_owned() }
+    YamlError { line: error.marker().line(), reason: error.info() }
 }
 
 /// Determines the type of a scalar. If it is quoted or has the tag `!!str`, it is a string.
 fn scalar(text: &str, style: ScalarStyle, tag: Option<&Tag>) -> Value {
-    let is_text = style != ScalarStyle::Plain || tag.is_some_and(|tag| tag.suffix == "str");
+    let is_text =
+        !matches!(style, ScalarStyle::Plain { .. }) || tag.is_some_and(|tag| tag.suffix() == "str");
     if is_text { Value::String(text.to_owned()) } else { plain(text) }
 }
 
@@ -233,6 +235,7 @@ mod tests {
                 json!([1.5, u64::MAX, "2001-01-01", "inf", "."])
             }),
             ("[!!str 5, \"5\", 127.0.0.1, 1h]", json!(["5", "5", "127.0.0.1", "1h"])),
+            ("a: [\n'b',\n]\nc: |\n  d", json!({"a": ["b"], "c": "d"})),
             ("a: 1\na: 2", json!({"a": 2})),
             ("5: x\n---\nsecond: 1", json!({"5": "x"})),
             ("{\"name\": \"json\", \"n\": 1}", json!({"name": "json", "n": 1})),

@@ -126,8 +126,7 @@ fn search(
 /// Returns the files that `manifest` lists. Fails if a file is missing, or if its checksum or its number of items
 /// differs from the manifest.
 fn listed_files(manifest: &Path) -> Result<Vec<PathBuf>, Error> {
-    let text = fs::read(manifest).and_then(|text| text::read(&text));
-    let text = text.map_err(|error| failed(manifest, None, error))?;
+    let text = text::read_file(manifest).map_err(|error| failed(manifest, None, error))?;
     let mut files = Vec::new();
     for (number, line) in text.lines().enumerate().filter(|(_, line)| !line.trim().is_empty()) {
         let fail = |reason: &str| failed(manifest, Some(number + 1), reason);

@@ -1,7 +1,6 @@
 //! `dynamodb import`: writes the items of a DynamoDB export to a table.
 
 use std::collections::{BTreeSet, VecDeque};
-use std::fs;
 use std::io::{self, BufRead, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -226,7 +225,7 @@ async fn create_table(client: &Client, table: &str, path: &Path) -> Result<(), E
 
 /// Reads JSON in any encoding that shells write: PowerShell's `>` uses UTF-16.
 fn read_description(path: &Path) -> io::Result<Value> {
-    Ok(serde_json::from_str(&text::read(&fs::read(path)?)?)?)
+    Ok(serde_json::from_str(&text::read_file(path)?)?)
 }
 
 /// The parameters of CreateTable for a table like `described`. The throughput settings have no meaning in Quorate.
@@ -289,7 +288,7 @@ mod tests {
             .flat_map(u16::to_le_bytes)
             .collect();
         for (bytes, count) in [(utf16, 2), ([b"\xef\xbb\xbf", item.as_bytes()].concat(), 1)] {
-            fs::write(&path, bytes).unwrap();
+            std::fs::write(&path, bytes).unwrap();
             let files = [Input::new(path.clone()).unwrap()];
             let mut batches = Batches { table: String::new(), files: files.iter(), current: None };
             let items = batches.next_batch().map_err(|error| error.to_string()).unwrap();

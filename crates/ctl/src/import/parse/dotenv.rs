@@ -27,12 +27,12 @@ pub(super) fn parse(text: &str, entries: &mut Entries) -> Result<(), Problem> {
         let (first, mut next) = split_line(rest);
         if !is_blank(first) {
             let Some((name, value)) = split_assignment(rest) else {
-                return Err(Problem::new(line, "expected NAME=value"));
+                return Err(Problem::syntax(line, "expected NAME=value"));
             };
             let is_command =
                 skip_spaces(first).starts_with("export ") && skip_spaces(value).starts_with('`');
             let (value, after) = read_value(value)
-                .map_err(|reason| Problem::new(line, format!("the value of {name} {reason}")))?;
+                .map_err(|reason| Problem::syntax(line, format!("the value of {name} {reason}")))?;
             if let Some(doubt) = value.doubt.or(is_command.then_some(COMMAND)) {
                 entries.doubt(line, doubt, || format!("the value of {name} {doubt}"));
             }

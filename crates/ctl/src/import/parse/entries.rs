@@ -19,15 +19,22 @@ const GROWTH_BYTES_MAX: usize = 256 << 20;
 pub(crate) struct Problem {
     line: usize,
     reason: String,
+    /// Whether the text does not fit the format at all, and so may have another.
+    is_syntax: bool,
 }
 
 impl Problem {
     pub(super) fn new(line: usize, reason: impl Into<String>) -> Self {
-        Self { line, reason: reason.into() }
+        Self { line, reason: reason.into(), is_syntax: false }
     }
 
-    pub(super) fn with_hint(self, hint: &str) -> Self {
-        Self::new(self.line, format!("{}; {hint}", self.reason))
+    pub(super) fn syntax(line: usize, reason: impl Into<String>) -> Self {
+        Self { line, reason: reason.into(), is_syntax: true }
+    }
+
+    /// Appends `hint` if another format may help.
+    pub(super) fn with_format_hint(self, hint: &str) -> Self {
+        if self.is_syntax { Self::new(self.line, format!("{}; {hint}", self.reason)) } else { self }
     }
 }
 

@@ -7,6 +7,9 @@ use clap::ValueEnum;
 use super::entries::{Entries, Problem};
 use super::{consul, dotenv, json, properties, toml, tree, yaml};
 
+/// The remedy for a file whose name does not give its format.
+pub(super) const UNKNOWN: &str = "name the format with --format=yaml, --format=json, --format=toml, --format=properties or --format=env";
+
 /// The formats that `import` reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum FileFormat {
@@ -21,7 +24,7 @@ pub(crate) enum FileFormat {
 }
 
 impl FileFormat {
-    /// The format that the last known extension suggests, as in `app.toml.example`. Fails for an unsupported format.
+    /// The format that the last known extension suggests, as in `app.toml.example`. Fails for other formats of settings.
     pub(super) fn of_path(path: &Path) -> Result<Option<Self>, Problem> {
         let name = lower_case_name(path);
         // In `.env.tf` and `.env.xml-service`, the suffix names an environment.
@@ -35,15 +38,17 @@ impl FileFormat {
             let extension = extension.split(|c: char| !c.is_alphanumeric()).next();
             return match extension.unwrap_or_default() {
                 "yaml" | "yml" => Ok(Some(Self::Yaml)),
-                "json" => Ok(Some(Self::Json)),
+                "json" | "jsonc" | "jsonl" => Ok(Some(Self::Json)),
                 "toml" => Ok(Some(Self::Toml)),
                 "properties" => Ok(Some(Self::Properties)),
                 "env" => Ok(Some(Self::Env)),
-                "ini" | "cnf" => Err(unsupported("INI")),
-                "hcl" | "tf" | "tfvars" => Err(unsupported("HCL")),
-                "hocon" => Err(unsupported("HOCON")),
-                "xml" => Err(unsupported("XML")),
-                "csv" | "tsv" => Err(unsupported("CSV")),
+                // These formats resemble others, in which their lines have another meaning.
+                extension @ ("ini" | "cnf" | "conf" | "config" | "cfg" | "props" | "hcl" | "tf"
+                | "tfvars" | "hocon" | "xml" | "csv" | "tsv") => {
+                    let reason =
+                        format!("a .{extension} file may have an unsupported format; {UNKNOWN}");
+                    Err(Problem::new(1, reason))
+                }
                 _ => continue,
             };
         }
@@ -63,7 +68,9 @@ impl FileFormat {
 
     /// Whether the name suggests settings, in a format that `import` reads or in another.
     pub(crate) fn is_for_settings(path: &Path) -> bool {
-        has_generic_extension(path) || Self::value_variants().iter().any(|it| it.selects(path))
+        let name = lower_case_name(path);
+        [".conf", ".config", ".cfg", ".ini", ".props"].iter().any(|it| name.ends_with(it))
+            || Self::value_variants().iter().any(|it| it.selects(path))
     }
 
     /// Whether the import of a directory includes this file.
@@ -86,21 +93,6 @@ pub(super) fn parse_as(format: FileFormat, text: &str, prefix: &[u8]) -> Result<
         FileFormat::Consul => consul::convert(&json::parse(text)?, &mut entries)?,
     }
     Ok(entries)
-}
-
-/// The error for a format that `import` does not read.
-pub(super) fn unsupported(format: &str) -> Problem {
-    let reason = format!(
-        "{format} files are not supported; convert this one to YAML, JSON or TOML, or add --format if it has \
-         another format"
-    );
-    Problem::new(1, reason)
-}
-
-/// Whether the name is like `app.conf`, which suggests settings, but none of the formats.
-pub(super) fn has_generic_extension(path: &Path) -> bool {
-    let name = lower_case_name(path);
-    [".conf", ".config", ".cfg", ".ini", ".props"].iter().any(|extension| name.ends_with(extension))
 }
 
 fn lower_case_name(path: &Path) -> String {

@@ -8,16 +8,6 @@ use jprop::parse_str_to_vec;
 use super::entries::{Entries, Problem};
 use super::spring;
 
-/// Decodes a file that is not UTF-8 as ISO-8859-1, as Java does. Returns `None` if it shows signs of another encoding:
-/// a byte-order mark, a line of UTF-8, or the bytes that Windows-1252 uses for characters such as `€`.
-pub(super) fn decode_latin1(bytes: &[u8]) -> Option<String> {
-    let is_utf8 = |line: &[u8]| !line.is_ascii() && str::from_utf8(line).is_ok();
-    let is_other = matches!(bytes, [0xef, 0xbb, 0xbf, ..] | [0xff, 0xfe, ..] | [0xfe, 0xff, ..])
-        || bytes.split(|byte| *byte == b'\n').any(is_utf8)
-        || bytes.iter().any(|byte| (0x80..0xa0).contains(byte));
-    (!is_other).then(|| bytes.iter().copied().map(char::from).collect())
-}
-
 /// Adds all properties. The last definition of a name wins.
 pub(super) fn parse(text: &str, entries: &mut Entries) -> Result<(), Problem> {
     let has_documents = text.trim().lines().skip(1).any(spring::is_separator);
@@ -62,7 +52,7 @@ fn parse_lines<'t>(
             continue;
         }
         let properties = parse_str_to_vec(normalize(&joined)).map_err(|_| {
-            Problem::new(
+            Problem::syntax(
                 first_line,
                 r"invalid \u escape; a .properties file needs \\ for a backslash",
             )

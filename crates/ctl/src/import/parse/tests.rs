@@ -18,7 +18,8 @@ fn outcome_of(text: &str, path: &str, format: Option<FileFormat>, prefix: &str) 
             let doubts = entries.doubts().map(|doubt| format!("doubt: {doubt}"));
             keys.chain(warnings).chain(doubts).collect::<Vec<_>>().join(" | ")
         }
-        Err(problem) => problem.to_string(),
+        // Only some tests are about the hints.
+        Err(problem) => problem.to_string().replace(&format!("; {UNKNOWN}"), ""),
     }
 }
 
@@ -26,10 +27,15 @@ fn outcome_of(text: &str, path: &str, format: Option<FileFormat>, prefix: &str) 
 /// ending.
 #[track_caller]
 fn check(cases: &[(&str, &str)]) {
+    check_as(None, cases);
+}
+
+#[track_caller]
+fn check_as(format: Option<FileFormat>, cases: &[(&str, &str)]) {
     for (text, expected) in cases {
         for end in ["\n", "\r\n", "\r"] {
             let text = text.replace('\n', end);
-            assert_eq!(outcome_of(&text, "-", None, ""), *expected, "{text:?}");
+            assert_eq!(outcome_of(&text, "-", format, ""), *expected, "{text:?}");
         }
     }
 }
@@ -50,6 +56,7 @@ fn json_keeps_strings_and_numbers() {
         ("{\n\t\"a\": {\n\t\t\"b\": [1, {\"c\": 2}]\n\t}\n}\n", "a/b/0=1 | a/b/1/c=2"),
         ("// top\n{\"a\": 1, /* b */ \"c\": \"//\", # d\n}", "a=1 | c=//"),
         ("{\"a\": 1}\n{\"b\": 2}\n", "a=1 | b=2"),
+        ("# it's\n{\"#\": \"#\" /* # */} # \"\n{\"b\": -Infinity}#", "#=# | b=-Infinity"),
         (r#"{"a": {"base64": "/w=="}, "b": {"base64": true}}"#, r"a=\xff | b/base64=true"),
     ]);
 }
@@ -58,21 +65,29 @@ fn json_keeps_strings_and_numbers() {
 fn json_errors_name_the_line() {
     check(&[
         ("{\"a\": 1,\n\"a\": 1}", "line 2: duplicate key a, first defined on line 1"),
-        ("{\"a\": 1\n\"b\": 2}", "line 2: invalid JSON: expected `,` or `}`, found `\"b\": 2}`"),
-        ("{\"a\":\nNone}", "line 2: invalid JSON: expected a value, found `None}`"),
-        (
-            "{\"a\": 1,\n",
-            "line 2: invalid JSON: expected a key in double quotes, found the end of the file",
-        ),
-        ("{\n\"a\": \"b\n}", "line 2: invalid JSON: the string does not end on this line"),
-        ("{\n\"a\": \"C:\\dir\"}", "line 2: invalid JSON: invalid escape"),
-        ("{\n\"a\": \"\\ud83c\"}", "line 2: invalid JSON: unexpected end of hex escape"),
+        ("{\"a\": 1}\n# c\n{\"a\": 1}", "line 3: duplicate key a, first defined on line 1"),
         ("{\n\"\": 1}", "line 2: the key is empty"),
-        (
-            "{a: 1, // one\n}",
-            "line 1: invalid JSON: expected a key in double quotes, found `a: 1, // one`",
-        ),
     ]);
+    for text in [
+        "{\n\"a\": 1 \"b\": 2}",
+        "{\"a\": 1}\n{\"b\": }",
+        "{\"a\":\nNone}",
+        "\n{\"a\": 1,",
+        "{\n\"a\": \"b\n}",
+        "{\n\"a\": \"C:\\dir\"}",
+        "{\n\"a\": \"\\x41\"}",
+        "{\n\"a\": \"\\ud83c\"}",
+        "{\n\"a\": 'b'}",
+        "{\n\"a\": 0x10}",
+        "{\n\"a\": +1}",
+        "{\n\"a\": .5}",
+        "{\n\"a\": 0 07}",
+        "{\na: 1, // one\n}",
+        "// top\n{a: 1}",
+    ] {
+        let outcome = outcome_of(text, "-", None, "");
+        assert!(outcome.starts_with("line 2: invalid JSON: "), "{text}: {outcome}");
+    }
 }
 
 #[test]
@@ -92,6 +107,7 @@ fn yaml_is_flattened_and_scalars_keep_their_spelling() {
         ("---\na: 1\n---\n# none\n---\nb: 2\n...\n", "a=1 | b=2"),
         ("a: 1\n\u{feff}b: 2\n", "a=1 | b=2"),
         ("a: 1\nb: []", "a=1"),
+        ("//a: |\n  {\"b\": 1}", "//a={\"b\": 1}"),
         ("# nothing\n", ""),
     ]);
 }
@@ -143,7 +159,6 @@ fn yaml_errors_name_the_line() {
         ("\nwords", "line 2: expected `key: value`"),
     ]);
     assert!(outcome_of("a: 1\nb: 'c", "-", None, "").starts_with("line 2: "));
-    assert!(outcome_of("a: 1\n\0b: 2", "-", None, "").starts_with("line 2: found a NUL"));
 }
 
 /// The expected keys are those of PyYAML.
@@ -168,31 +183,16 @@ fn flow_collections_need_no_indentation() {
 }
 
 #[test]
-fn brackets_in_scalars_are_not_indented() {
+fn forgotten_quote_does_not_swallow_keys() {
+    let refusal = "line 2: close the quote, or indent its lines more than its key";
     check(&[
-        ("a: |\n  x: [\n\n  'y'\n  ]\nb: [\n'c'\n]", r"a=x: [\n\n'y'\n]\n | b/0=c"),
-        ("a: x\n  [y\nb: '\n  [' # {\nc[: [\n'd'\n]", "a=x [y | b= [ | c[/0=d"),
+        ("a: 1\nb: 'c\nd: e'", refusal),
+        ("a:\n  b: \"c\n\n  d: e\"", refusal),
+        ("a:\n- 'b\n- c'", refusal),
+        ("a:\n  - 'b\n  - c'", refusal),
+        ("a:\n- b: 'c\n  d: e'", refusal),
+        ("a: 'b\n\n c'\nd:\n- 'e\n f'\n- g: 'h\n   i'", r"a=b\nc | d/0=e f | d/1/g=h i"),
     ]);
-}
-
-#[test]
-fn env_file_that_resembles_a_flow_collection_keeps_its_keys() {
-    check(&[("A=x: [\nB=y]", "A=x: [ | B=y]")]);
-}
-
-#[test]
-fn indentation_errors_name_the_remedy() {
-    let remedy = "or indent its lines more than its key";
-    let bracket = format!("invalid indentation; close the preceding `[` or `{{`, {remedy}");
-    let quote = format!("invalid indentation in quoted scalar; close the quote, {remedy}");
-    check(&[
-        ("a: [\n  'b',\nc: 1", &format!("line 3: {bracket}")),
-        ("a: [\n'b',\n---\n]", &format!("line 2: {bracket}")),
-        ("a: [\n'b'\n]\nc: 'd\ne: f'", &format!("line 4: {quote}")),
-        ("a: [\n'b'\n]\na: 1", "line 4: duplicate key a, first defined on line 1"),
-    ]);
-    let wide = format!("{}a: [{}]", " ".repeat(10_000), "\n".repeat(10_000));
-    assert_eq!(outcome_of(&wide, "-", None, ""), format!("line 10001: {bracket}"));
 }
 
 #[test]
@@ -210,6 +210,7 @@ fn growth_and_depth_are_bounded() {
         ),
         (format!("a0: &a0 x\n{chain}"), "nested more than 100 levels deep"),
         ("{\"a\":".repeat(100_000), "nested more than 100 levels deep"),
+        (format!("a: {}", "[".repeat(100_000)), "nested more than 100 levels deep"),
         ("- ".repeat(100_000), "nested more than 100 levels deep"),
     ] {
         let outcome = outcome_of(&text, "-", None, "");
@@ -219,28 +220,31 @@ fn growth_and_depth_are_bounded() {
 
 #[test]
 fn env_files_are_read_like_dotenv() {
-    check(&[
-        (
-            "# top\n\nexport A=1\n  B = two words  \nC=\nexport=x",
-            "A=1 | B=two words | C= | export=x",
-        ),
-        ("A='#fff'\nB=x # note\nC= # note\nD=a=b: c", "A=#fff | B=x | C= | D=a=b: c"),
-        ("A=`we are #1` # note\nB=``\nC=`'x'\n$y`", r"A=we are #1 | B= | C='x'\n$y"),
-        ("A=5$\nB=\"$1 C:\\dir\"", r"A=5$ | B=$1 C:\dir"),
-        (r#"A="a # \"b\" \\ \$c" # note"#, r#"A=a # "b" \ $c"#),
-        ("A=\"x\\ny\"\nB='x\\ny ${C}'", r"A=x\ny | B=x\ny ${C}"),
-        ("A=\"x\n# y\nZ=z\"\nB='1\n2'\n", r"A=x\n# y\nZ=z | B=1\n2"),
-        (
-            "A='it'\\''s'\nB='it'\"'\"'s'\nC='it\\'s'\nD='C:\\d\\'",
-            r"A=it's | B=it's | C=it's | D=C:\d\",
-        ),
-        ("A={\"b\": null}\nB=null", r#"A={"b": null} | B=null"#),
-        ("A=\"Note: x\"", "A=Note: x"),
-        ("A='1\n2'\nB", "line 3: expected NAME=value"),
-        ("A=1\nB=\"x\nC=2", "line 2: the value of B has no closing quote"),
-        ("A=\"x\nB=\"y\"", "line 1: the value of A continues after its closing quote"),
-        ("A=1\n\nA=2", "A=2 | warning: line 3: A overrides its value on line 1"),
-    ]);
+    check_as(
+        Some(FileFormat::Env),
+        &[
+            (
+                "# top\n\nexport A=1\n  B = two words  \nC=\nexport=x",
+                "A=1 | B=two words | C= | export=x",
+            ),
+            ("A='#fff'\nB=x # note\nC= # note\nD=a=b: c", "A=#fff | B=x | C= | D=a=b: c"),
+            ("A=`we are #1` # note\nB=``\nC=`'x'\n$y`", r"A=we are #1 | B= | C='x'\n$y"),
+            ("A=5$\nB=\"$1 C:\\dir\"", r"A=5$ | B=$1 C:\dir"),
+            (r#"A="a # \"b\" \\ \$c" # note"#, r#"A=a # "b" \ $c"#),
+            ("A=\"x\\ny\"\nB='x\\ny ${C}'", r"A=x\ny | B=x\ny ${C}"),
+            ("A=\"x\n# y\nZ=z\"\nB='1\n2'\n", r"A=x\n# y\nZ=z | B=1\n2"),
+            (
+                "A='it'\\''s'\nB='it'\"'\"'s'\nC='it\\'s'\nD='C:\\d\\'",
+                r"A=it's | B=it's | C=it's | D=C:\d\",
+            ),
+            ("A={\"b\": null}\nB=null", r#"A={"b": null} | B=null"#),
+            ("A=\"Note: x\"", "A=Note: x"),
+            ("A='1\n2'\nB", "line 3: expected NAME=value"),
+            ("A=1\nB=\"x\nC=2", "line 2: the value of B has no closing quote"),
+            ("A=\"x\nB=\"y\"", "line 1: the value of A continues after its closing quote"),
+            ("A=1\n\nA=2", "A=2 | warning: line 3: A overrides its value on line 1"),
+        ],
+    );
     let value =
         |text| parse(text, Path::new(".env"), None, b"").unwrap().keys[&b"A"[..]].value.clone();
     assert_eq!(value(r#"A="\n\t""#), "\n\t");
@@ -323,6 +327,24 @@ fn guesses_that_change_a_value_are_refused() {
         ("region = \"eu\"\nsize = 3", "prod.tfvars"),
         ("a: 1", "keys.toml"),
         ("A=1", "app.yaml.local"),
+        ("a: 1", "keys.json"),
+        ("a: 1", "prod.env"),
+        ("{\"a\": 1}", "a.properties"),
+        ("<?xml version=\"1.0\"?>", "a.properties"),
+        ("a.b: c,\\\n  d", "-"),
+        ("A=1_000", "-"),
+        ("A='x'", "-"),
+        ("a=1\nurl=https\\://a", "-"),
+        ("OPTS=-Da=1 \\\n  -Db=2", "-"),
+        ("! top\na=b", "-"),
+        ("a=b\nc: d", "-"),
+        ("a = b", "a.ini"),
+        ("[db]\nhost = a", "-"),
+        ("[db]\nhost: a", "-"),
+        ("; top\na = b", "-"),
+        ("[a]\nb = 1", "PHP.INI-production"),
+        ("<a>\n</a>", "-"),
+        ("<a>b: c</a>", "-"),
     ] {
         let error = parse(text, Path::new(path), None, b"").expect_err(text).to_string();
         assert!(error.contains("--format"), "{text}: {error}");
@@ -332,8 +354,8 @@ fn guesses_that_change_a_value_are_refused() {
 #[test]
 fn yaml_with_one_meaning_needs_no_format() {
     for (text, path, expected) in [
-        ("db.host: a\n# note", "app.conf", "db.host=a"),
-        ("db:\n  host: a # note", "app.conf", "db/host=a"),
+        ("db.host: a\n# note", "keys.txt", "db.host=a"),
+        ("d.b:\n  host: a # note", "keys", "d.b/host=a"),
         ("db.port: \"80\"", "-", "db.port=80"),
         ("host: a # note", "-", "host=a"),
         ("a.yml: |-\n  b: c # d", "-", "a.yml=b: c # d"),
@@ -343,10 +365,9 @@ fn yaml_with_one_meaning_needs_no_format() {
 }
 
 #[test]
-fn file_names_only_settle_doubts() {
+fn extension_selects_the_format() {
     for (text, path, expected) in [
-        ("a: 1", "keys.json", "a=1"),
-        ("a: 1", "prod.env", "a=1"),
+        ("{\"a\": 1, // b\n\"c\": 2}", "keys.yaml", "a=1 | c=2"),
         (r#"{"a": "\ud83c\udf89"}"#, "keys.yaml", "a=🎉"),
         (r#"{"a": b}"#, "keys.yaml", "a=b"),
         ("a=b: c", "keys.YML", "a=b=c"),
@@ -354,7 +375,6 @@ fn file_names_only_settle_doubts() {
         ("A='x' # c", ".env.properties-api", "A=x"),
         ("A=x", ".env.tf", "A=x"),
         ("a=b: c\nd=e", "-", "a=b: c | d=e"),
-        ("A\nB=1", ".env", "line 1: expected NAME=value"),
     ] {
         assert_eq!(outcome_of(text, path, None, ""), expected, "{path}: {text}");
     }
@@ -383,22 +403,12 @@ fn properties_are_read_like_java() {
         ("a=1\n#---\na=2", "a=2 | warning: line 3: a overrides its value on line 1"),
         ("a=1\nb=C:\\users", invalid),
         ("a=1\nb=\\ud83c", invalid),
-        ("=1", &format!("line 1: the key is empty; {MISNAMED}")[..]),
+        ("=1", "line 1: the key is empty"),
     ] {
         for path in ["a.properties", "A.PROPERTIES", "a.env.properties.bak", "a.properties~"] {
             assert_eq!(outcome_of(text, path, None, ""), expected, "{path}: {text}");
         }
     }
-}
-
-#[test]
-fn only_properties_may_be_latin1() {
-    let decoded = |bytes: &[u8], path| decode(bytes, Path::new(path), None).ok();
-    assert_eq!(decoded(b"a=\xfc", "a.properties").unwrap(), "a=ü");
-    assert_eq!(decoded(b"a=\xc3\xbc", "a.properties").unwrap(), "a=ü");
-    assert_eq!(decoded(b"a=\xfc\nb=\xc3\xbc", "a.properties"), None);
-    assert_eq!(decoded(b"a=5 \x80", "a.properties"), None);
-    assert_eq!(decoded(b"a=\xfc", "a.env"), None);
 }
 
 #[test]
@@ -412,42 +422,28 @@ fn toml_is_flattened() {
     ] {
         assert_eq!(outcome_of(text, "a.Toml", None, ""), expected);
     }
-    check(&[
-        ("# top\n[db]\nhost = \"a\"", "db/host=a"),
-        ("[[a]]\nb = 1\n[[a]]\nb = 2", "a/0/b=1 | a/1/b=2"),
-        ("a = 1\n[b]\nc = 2", "a=1 | b/c=2"),
-        ("\"a b\" = 1", "a b=1"),
-    ]);
+    check_as(
+        Some(FileFormat::Toml),
+        &[
+            ("# top\n[db]\nhost = \"a\"", "db/host=a"),
+            ("[[a]]\nb = 1\n[[a]]\nb = 2", "a/0/b=1 | a/1/b=2"),
+            ("a = 1\n[b]\nc = 2", "a=1 | b/c=2"),
+            ("\"a b\" = 1", "a b=1"),
+        ],
+    );
 }
 
 #[test]
 fn assignments_without_a_doubt_need_no_format() {
     check(&[
         ("server.port=80\na.b = true", "a.b=true | server.port=80"),
-        ("name = \"x\" # c\nport = 80 # d", "name=x | port=80"),
-        ("name=\"x y\"\nhost=db", "host=db | name=x y"),
-        ("A=[1, 2]\nB=0x10", "A=[1, 2] | B=0x10"),
-        ("A=C:\\users\\\nexport b=x # c", r"A=C:\users\ | b=x"),
+        ("# top\nHOST=db\nURL=http://a/b?c=d#e\nC=", "C= | HOST=db | URL=http://a/b?c=d#e"),
     ]);
 }
 
 #[test]
-fn lookalikes_are_refused_by_name() {
+fn spring_profiles_are_not_merged_without_a_flag() {
     for (text, path, expected) in [
-        ("a=1\nurl=https\\://a", "-", "--format=properties"),
-        ("URL=jdbc\\:h2", "-", "--format=properties"),
-        ("OPTS=-Da=1 \\\n  -Db=2", "-", "--format=properties"),
-        ("! top\na=b", "-", "--format=properties"),
-        ("a=b\nc: d", "-", "--format=properties"),
-        ("a = b ; note", "a.ini", "INI"),
-        ("[db]\nhost = a", "-", "INI"),
-        ("[db]\nhost: a", "a.cfg", "INI"),
-        ("; top\na = b", "-", "INI"),
-        ("[a]\nb = 1", "PHP.INI-production", "INI"),
-        ("a {\n}", "main.tf", "HCL"),
-        ("a = [1]\nb = c", "a.toml", "invalid TOML"),
-        ("<a>\n</a>", "-", "XML"),
-        ("<a>b: c</a>", "-", "XML"),
         ("a: 1\n---\na: 2\nspring.config:\n  activate: {onProfile: x}", "-", "Spring"),
         ("a: 1\n---\nspring:\n  profiles: [x]", "a.yml", "Spring"),
         ("a=1\n#---\nspring.config.activate.on-profile=x", "a.properties", "Spring"),

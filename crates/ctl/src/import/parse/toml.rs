@@ -6,33 +6,28 @@ use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
 use super::entries::Problem;
-use super::tree::{Field, Node, Value, check_depth};
+use super::tree::{Field, LineIndex, Node, Value, check_depth};
 
 /// Parses a document.
 pub(super) fn parse(text: &str) -> Result<Node, Problem> {
-    let source = Source { text, line_ends: text.match_indices('\n').map(|(at, _)| at).collect() };
+    let source = Source { text, lines: LineIndex::new(text) };
     let table = DeTable::parse(text).map_err(|error| {
-        let line = source.line(error.span().map_or(0, |span| span.start));
-        Problem::new(line, format!("invalid TOML: {}", error.message()))
+        let line = source.lines.line(error.span().map_or(0, |span| span.start));
+        Problem::syntax(line, format!("invalid TOML: {}", error.message()))
     })?;
     Ok(Node { line: 1, value: source.table(table.get_ref(), 0)? })
 }
 
 struct Source<'t> {
     text: &'t str,
-    /// The offsets of all line feeds.
-    line_ends: Vec<usize>,
+    lines: LineIndex,
 }
 
 impl Source<'_> {
-    fn line(&self, offset: usize) -> usize {
-        self.line_ends.partition_point(|end| *end < offset) + 1
-    }
-
     fn table(&self, table: &DeTable<'_>, depth: usize) -> Result<Value, Problem> {
         let mut fields = Vec::new();
         for (name, value) in table.iter() {
-            let line = self.line(name.span().start);
+            let line = self.lines.line(name.span().start);
             let name: &str = name.get_ref();
             fields.push(Field { line, name: name.into(), node: self.node(value, depth + 1)? });
         }
@@ -41,7 +36,7 @@ impl Source<'_> {
     }
 
     fn node(&self, value: &Spanned<DeValue<'_>>, depth: usize) -> Result<Node, Problem> {
-        let line = self.line(value.span().start);
+        let line = self.lines.line(value.span().start);
         check_depth(line, depth)?;
         let literal = |text: &str| Value::Literal(text.to_owned().into());
         let value = match value.get_ref() {

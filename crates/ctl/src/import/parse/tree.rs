@@ -50,12 +50,31 @@ impl Node {
     }
 }
 
+/// The offsets of all line feeds of a text, for parsers that report offsets.
+pub(super) struct LineIndex(Vec<usize>);
+
+impl LineIndex {
+    pub(super) fn new(text: &str) -> Self {
+        Self(text.match_indices('\n').map(|(at, _)| at).collect())
+    }
+
+    /// The number of the line with the byte at `offset`.
+    pub(super) fn line(&self, offset: usize) -> usize {
+        self.0.partition_point(|end| *end < offset) + 1
+    }
+}
+
 /// Refuses a node at `depth` if that exceeds [`DEPTH_MAX`].
 pub(super) fn check_depth(line: usize, depth: usize) -> Result<(), Problem> {
     if depth > DEPTH_MAX {
-        return Err(Problem::new(line, format!("nested more than {DEPTH_MAX} levels deep")));
+        return Err(too_deep(line));
     }
     Ok(())
+}
+
+/// The error for a document that exceeds [`DEPTH_MAX`].
+pub(super) fn too_deep(line: usize) -> Problem {
+    Problem::new(line, format!("nested more than {DEPTH_MAX} levels deep"))
 }
 
 /// Refuses a mapping that has a name twice.
@@ -85,7 +104,7 @@ pub(super) fn flatten(documents: &[Node], entries: &mut Entries) -> Result<(), P
                 let reason = "expected `key: value`; a list needs --prefix";
                 return Err(Problem::new(document.line, reason));
             }
-            _ => return Err(Problem::new(document.line, "expected `key: value`")),
+            _ => return Err(Problem::syntax(document.line, "expected `key: value`")),
         }
     }
     Ok(())

@@ -4,15 +4,20 @@ use std::collections::{HashMap, HashSet};
 use std::rc::Rc;
 
 use bytes::Bytes;
-use saphyr_parser::{Event, Marker, Parser, ScalarStyle, ScanError, StrInput, Tag};
+use granit_parser::{
+    ErrorKind, Event, Parser, ScalarStyle, ScanError, Span, StrInput, StructureStyle, Tag,
+};
 
 use super::entries::Problem;
 use super::spring;
-use super::tree::{Field, Node, Value, check_depth, check_unique, decode_base64};
+use super::tree::{Field, Node, Value, check_depth, check_unique, decode_base64, too_deep};
 
 /// The maximum number of nodes that aliases may add to a file. The limit is needed because nested aliases expand
 /// exponentially.
 const ALIASED_NODES_MAX: usize = 1_000_000;
+
+/// The namespace for which `!!` stands.
+const STANDARD_TAGS: &str = "tag:yaml.org,2002:";
 
 /// Parses all documents, except for empty ones. Refuses Spring profiles among them.
 pub(super) fn parse(text: &str) -> Result<Vec<Node>, Problem> {
@@ -23,10 +28,13 @@ pub(super) fn parse(text: &str) -> Result<Vec<Node>, Problem> {
 
 /// Parses all documents, except for empty ones.
 pub(super) fn parse_all(text: &str) -> Result<Vec<Node>, Problem> {
+    // A line break that the file lacks would corrupt a value such as a password.
+    let options = granit_parser::options! { block_scalar_eof_without_line_feed: true };
     let mut reader = Reader {
-        parser: Parser::new_from_str(text),
+        text,
+        parser: Parser::new_from_str_with_options(text, options),
         line: 1,
-        last_line: LastLine::of(text),
+        columns: Vec::new(),
         anchors: HashMap::new(),
         nodes: 0,
         aliased_nodes: 0,
@@ -34,9 +42,10 @@ pub(super) fn parse_all(text: &str) -> Result<Vec<Node>, Problem> {
     let mut documents = Vec::new();
     loop {
         match reader.next()? {
-            Event::StreamEnd => return Ok(documents),
-            Event::StreamStart | Event::DocumentStart(_) | Event::DocumentEnd | Event::Nothing => {}
-            Event::Scalar(text, ScalarStyle::Plain, ..) if text.is_empty() => {}
+            Event::StreamEnd { .. } => return Ok(documents),
+            Event::StreamStart { .. } | Event::DocumentStart { .. } | Event::DocumentEnd { .. } => {
+            }
+            Event::Scalar { style: ScalarStyle::Plain { implicit: true, .. }, .. } => {}
             event => documents.push(reader.node(event, 0)?),
         }
     }
@@ -48,30 +57,13 @@ struct Anchor {
     nodes: usize,
 }
 
-/// The last line of the file, if it is not blank and has no final line break.
-#[derive(Clone, Copy)]
-struct LastLine {
-    number: usize,
-    indentation: usize,
-}
-
-impl LastLine {
-    fn of(text: &str) -> Option<Self> {
-        let indentation = text.rsplit('\n').next()?.find(|c| c != ' ')?;
-        Some(Self { number: text.split('\n').count(), indentation })
-    }
-
-    /// Whether the block scalar that ends at `end` includes this line.
-    fn is_in_block(self, end: Marker) -> bool {
-        end.line() == self.number && end.col() > self.indentation
-    }
-}
-
 struct Reader<'t> {
+    text: &'t str,
     parser: Parser<'t, StrInput<'t>>,
     /// The line of the last event.
     line: usize,
-    last_line: Option<LastLine>,
+    /// For each open collection, the column of its keys or dashes; `None` if it is in brackets.
+    columns: Vec<Option<usize>>,
     anchors: HashMap<usize, Anchor>,
     /// The number of nodes so far, with all aliases expanded.
     nodes: usize,
@@ -81,23 +73,44 @@ struct Reader<'t> {
 
 impl<'t> Reader<'t> {
     fn next(&mut self) -> Result<Event<'t>, Problem> {
-        match self.parser.next_event() {
-            Some(Ok((mut event, span))) => {
-                self.line = span.start.line();
-                // If the file ends without a line break, the parser adds one to a final block scalar. Remove it,
-                // because it would corrupt a value such as a password.
-                if let Event::Scalar(text, ScalarStyle::Literal | ScalarStyle::Folded, ..) =
-                    &mut event
-                    && self.last_line.is_some_and(|line| line.is_in_block(span.end))
-                    && text.ends_with('\n')
-                {
-                    text.to_mut().pop();
-                }
-                Ok(event)
+        let Some(next) = self.parser.next_event() else { return Ok(Event::stream_end()) };
+        let (mut event, span) = next.map_err(|error| syntax_problem(&error))?;
+        self.line = span.start.line();
+        match &mut event {
+            // The parser writes `~` for an omitted value, but people write `key:` to mean an empty one.
+            Event::Scalar { value, style: ScalarStyle::Plain { implicit: true, .. }, .. } => {
+                *value = "".into();
             }
-            Some(Err(error)) => Err(syntax_problem(&error)),
-            None => Ok(Event::StreamEnd),
+            Event::Scalar {
+                style: ScalarStyle::SingleQuoted { .. } | ScalarStyle::DoubleQuoted { .. },
+                ..
+            } => self.check_quoted(span)?,
+            Event::MappingStart { style: StructureStyle::Block, .. } => {
+                self.columns.push(Some(span.start.col()));
+            }
+            Event::SequenceStart { style: StructureStyle::Block, .. } => {
+                // The event may begin after the first dash, so measure the indentation of its line.
+                let before = &self.text[..span.start.byte_offset().unwrap_or_default()];
+                let line = before.rsplit('\n').next().unwrap_or_default();
+                self.columns.push(Some(line.len() - line.trim_start_matches(' ').len()));
+            }
+            Event::SequenceStart { .. } | Event::MappingStart { .. } => self.columns.push(None),
+            Event::SequenceEnd { .. } | Event::MappingEnd { .. } => drop(self.columns.pop()),
+            _ => {}
         }
+        Ok(event)
+    }
+
+    /// Refuses a quoted scalar whose lines are not indented. The parser accepts that, as PyYAML does, but then a
+    /// forgotten quote turns the following keys into text.
+    fn check_quoted(&self, span: Span) -> Result<(), Problem> {
+        let Some(Some(column)) = self.columns.last() else { return Ok(()) };
+        let lines = span.slice(self.text).unwrap_or_default().lines().skip(1);
+        let mut lines = lines.filter(|line| !line.trim().is_empty());
+        if lines.any(|line| line.len() - line.trim_start_matches(' ').len() <= *column) {
+            return Err(self.error("close the quote, or indent its lines more than its key"));
+        }
+        Ok(())
     }
 
     fn error(&self, reason: impl Into<String>) -> Problem {
@@ -111,17 +124,17 @@ impl<'t> Reader<'t> {
         let nodes_before = self.nodes;
         self.nodes += 1;
         let (value, anchor) = match event {
-            Event::Alias(anchor) => (self.alias(anchor)?, 0),
-            Event::Scalar(text, style, anchor, tag) => {
-                (self.scalar(&text, style, tag.as_deref())?, anchor)
+            Event::Alias { anchor_id, .. } => (self.alias(anchor_id)?, 0),
+            Event::Scalar { value, style, anchor_id, tag, .. } => {
+                (self.scalar(&value, style, tag.as_deref())?, anchor_id)
             }
-            Event::SequenceStart(anchor, tag) => {
+            Event::SequenceStart { anchor_id, tag, .. } => {
                 self.check_tag(tag.as_deref(), &["seq"])?;
-                (self.list(depth)?, anchor)
+                (self.list(depth)?, anchor_id)
             }
-            Event::MappingStart(anchor, tag) => {
+            Event::MappingStart { anchor_id, tag, .. } => {
                 self.check_tag(tag.as_deref(), &["map"])?;
-                (self.mapping(depth)?, anchor)
+                (self.mapping(depth)?, anchor_id)
             }
             _ => return Err(self.error("expected a value")),
         };
@@ -147,13 +160,9 @@ impl<'t> Reader<'t> {
     /// Refuses tags such as `!include`, whose meaning only their application knows.
     fn check_tag(&self, tag: Option<&Tag>, known: &[&str]) -> Result<(), Problem> {
         let Some(tag) = tag else { return Ok(()) };
-        let is_standard = tag.is_yaml_core_schema();
-        let name = if is_standard {
-            format!("!!{}", tag.suffix)
-        } else {
-            format!("{}{}", tag.handle, tag.suffix)
-        };
-        if name == "!" || (is_standard && known.contains(&tag.suffix.as_str())) {
+        let name = tag.original();
+        let standard = tag.suffix_in_namespace(STANDARD_TAGS);
+        if name == "!" || standard.is_some_and(|suffix| known.contains(&&*suffix)) {
             return Ok(());
         }
         Err(self.error(format!("the tag {name} is not supported")))
@@ -162,13 +171,13 @@ impl<'t> Reader<'t> {
     fn scalar(&self, text: &str, style: ScalarStyle, tag: Option<&Tag>) -> Result<Value, Problem> {
         self.check_tag(tag, &["str", "int", "float", "bool", "timestamp", "null", "binary"])?;
         let bytes = Bytes::copy_from_slice(text.as_bytes());
-        let is_plain = style == ScalarStyle::Plain;
-        Ok(match (tag.map(|tag| tag.suffix.as_str()), text) {
+        let is_plain = matches!(style, ScalarStyle::Plain { .. });
+        let tag = tag.map(|tag| tag.suffix_in_namespace(STANDARD_TAGS).unwrap_or_default());
+        Ok(match (tag.as_deref(), text) {
             (Some("null"), _) => Value::Null,
             (Some("binary"), _) => Value::Text(
                 decode_base64(&bytes).ok_or_else(|| self.error("the value is not base64"))?,
             ),
-            // The empty string is deliberately not in this list: people write `key:` to mean an empty value.
             (None, "~" | "null" | "Null" | "NULL") if is_plain => Value::Null,
             (None, "true" | "True" | "TRUE" | "false" | "False" | "FALSE") if is_plain => {
                 Value::Literal(bytes)
@@ -181,7 +190,7 @@ impl<'t> Reader<'t> {
         let mut items = Vec::new();
         loop {
             match self.next()? {
-                Event::SequenceEnd => return Ok(Value::List(items.into())),
+                Event::SequenceEnd { .. } => return Ok(Value::List(items.into())),
                 event => items.push(self.node(event, depth + 1)?),
             }
         }
@@ -192,12 +201,11 @@ impl<'t> Reader<'t> {
         let mut merged = Vec::new();
         loop {
             let event = self.next()?;
-            if event == Event::MappingEnd {
+            if let Event::MappingEnd { .. } = event {
                 break;
             }
             let line = self.line;
-            let is_merge =
-                matches!(&event, Event::Scalar(text, ScalarStyle::Plain, _, None) if text == "<<");
+            let is_merge = matches!(&event, Event::Scalar { value, style: ScalarStyle::Plain { .. }, tag: None, .. } if value == "<<");
             let name = self.name(event, depth)?;
             let event = self.next()?;
             let node = self.node(event, depth + 1)?;
@@ -216,8 +224,8 @@ impl<'t> Reader<'t> {
 
     /// Reads the key that begins with `event`. Keys have no types: `null` is a name like any other.
     fn name(&mut self, event: Event<'t>, depth: usize) -> Result<Rc<str>, Problem> {
-        if let Event::Scalar(text, _, 0, None) = &event {
-            return Ok(Rc::from(&**text));
+        if let Event::Scalar { value, anchor_id: 0, tag: None, .. } = &event {
+            return Ok(Rc::from(&**value));
         }
         let node = self.node(event, depth + 1)?;
         let name = match &node.value {
@@ -228,17 +236,12 @@ impl<'t> Reader<'t> {
     }
 }
 
-/// Adds the remedy to the parser's errors about indentation, whose cause is on an earlier line.
 fn syntax_problem(error: &ScanError) -> Problem {
-    let problem = Problem::new(error.marker().line(), error.info());
-    match error.info() {
-        "invalid indentation" | "invalid indentation in flow construct" => problem
-            .with_hint("close the preceding `[` or `{`, or indent its lines more than its key"),
-        // PyYAML accepts this, but then a forgotten quote turns the following keys into text.
-        "invalid indentation in quoted scalar" => {
-            problem.with_hint("close the quote, or indent its lines more than its key")
-        }
-        _ => problem,
+    let line = error.marker().line();
+    match error.kind() {
+        // The parser's own limit bounds how far it reads ahead.
+        ErrorKind::RecursionLimitExceeded => too_deep(line),
+        _ => Problem::syntax(line, error.info()),
     }
 }
 
