@@ -1,4 +1,4 @@
-//! All ways to install keep an hour of history, but the package changes no existing member.
+//! All ways to install keep an hour of history, but the package changes no existing member or account.
 
 use std::fs;
 use std::process::Command;
@@ -23,10 +23,26 @@ fn with_retention(retention: &str) -> Config {
     parse(&[], &[(RETENTION.to_owned(), retention.to_owned())])
 }
 
+/// Stand-ins for the tools that `postinst` calls, which fail where the real ones do. The account `quorate` is a file in
+/// the directory `group` or `passwd`, and a user's file has the name of its group.
+const TOOLS: &str = r#"
+mkdir -p group passwd
+getent() { [ -e "$1/$2" ]; }
+groupadd() { [ ! -e group/quorate ] && touch group/quorate; }
+useradd() {
+    [ ! -e passwd/quorate ] || return 9
+    case "$*" in
+        *'--gid quorate'*) [ -e group/quorate ] || return 6 ;;
+        *) groupadd || return 9 ;;
+    esac
+    echo quorate >passwd/quorate
+}
+install() { [ -e passwd/quorate ] && [ -e group/quorate ]; }
+"#;
+
 /// Runs the package's `postinst` in `dir`, which stands for the machine, and returns the settings afterwards.
 fn install_package(dir: &TempDir, previous_version: &str) -> String {
-    let stubs = "getent() { :; }; install() { :; }; dpkg() { false; }";
-    let mut script = format!("{stubs}\n{}", text("debian/postinst"));
+    let mut script = format!("{TOOLS}{}", text("debian/postinst"));
     for path in ["/etc/quorate/", "/etc/default/", "/run/", "/var/lib/"] {
         script = script.replace(path, &format!(".{path}"));
         fs::create_dir_all(dir.path().join(&path[1..])).unwrap();
@@ -69,11 +85,28 @@ fn package_adds_no_retention_to_an_existing_member() {
     let upgraded = TempDir::new().unwrap();
     fs::create_dir_all(upgraded.path().join("etc/default")).unwrap();
     fs::write(upgraded.path().join("etc/default/quorate"), "ETCD_NAME=m1\n").unwrap();
-    assert_eq!(install_package(&upgraded, "0.6.0"), "ETCD_NAME=m1\n");
+    assert_eq!(install_package(&upgraded, "0.8.0"), "ETCD_NAME=m1\n");
     // The operator has deleted the file, and sets flags in the unit.
-    assert!(!install_package(&TempDir::new().unwrap(), "0.6.0").contains(RETENTION));
+    assert!(!install_package(&TempDir::new().unwrap(), "0.8.0").contains(RETENTION));
     // A purge deletes the settings, but keeps the data.
     let purged = TempDir::new().unwrap();
     fs::create_dir_all(purged.path().join("var/lib/quorate/data")).unwrap();
     assert!(!install_package(&purged, "").contains(RETENTION));
+}
+
+/// Regression: the installation failed if only the group existed, or only the user.
+#[test]
+fn package_creates_whichever_of_user_and_group_is_missing() {
+    for existing in [&[][..], &["group"], &["passwd"], &["group", "passwd"]] {
+        let machine = TempDir::new().unwrap();
+        let account = |database: &str| machine.path().join(database).join("quorate");
+        for database in existing {
+            fs::create_dir(machine.path().join(database)).unwrap();
+            fs::write(account(database), "users\n").unwrap();
+        }
+        install_package(&machine, "");
+        assert!(account("group").exists(), "{existing:?}");
+        let group = if existing.contains(&"passwd") { "users\n" } else { "quorate\n" };
+        assert_eq!(fs::read_to_string(account("passwd")).unwrap(), group, "{existing:?}");
+    }
 }

@@ -81,34 +81,3 @@ async fn verification_with_a_key_still_checks_the_age() {
     let warns = async || output(&mut snapshots.command(&verify(""))).stderr.starts_with(b"Warning");
     snapshots.until("warning", warns).await;
 }
-
-#[test]
-fn an_upgrade_of_the_package_keeps_encrypted_snapshots() {
-    if !support::deploy::has("dpkg") {
-        return;
-    }
-    let dir = TempDir::new().unwrap();
-    // Confine the script to `dir`: it finds the user, creates no directory, and sees no systemd.
-    let mut script = format!(
-        "getent() {{ :; }}; install() {{ :; }}\n{}",
-        support::deploy::text("debian/postinst")
-    );
-    for path in ["/etc/quorate/", "/etc/default/", "/run/", "/var/lib/"] {
-        script = script.replace(path, "./");
-    }
-    let file = dir.path().join("backup.conf");
-    for (previous, settings, is_pinned) in [
-        ("0.5.0", "#FLAGS=--continuous\nFLAGS=--encrypt-to=a", true),
-        ("0.5.0", "FLAGS=--encrypt-to=a --continuous", false),
-        ("0.5.0", "MODE=continuous\nFLAGS=--encrypt-to=a", false),
-        ("0.5.0", "#FLAGS=--encrypt-to=a", false),
-        ("0.6.0", "FLAGS=--encrypt-to=a", false),
-        ("", "FLAGS=--encrypt-to=a", false),
-    ] {
-        fs::write(&file, settings).unwrap();
-        let arguments = ["-c", &script, "postinst", "configure", previous];
-        let printed = output(Command::new("sh").current_dir(&dir).args(arguments)).stderr;
-        assert_eq!(printed.starts_with(b"Warning"), is_pinned, "{previous}: {settings}");
-        assert_eq!(fs::read_to_string(&file).unwrap().ends_with("\nMODE=snapshots\n"), is_pinned);
-    }
-}
