@@ -224,8 +224,7 @@ class Changes(ThreeMembers):
             self.assert_refused("upgrade --set members=2", "tolerates no failure")
         await_rollout()
         with cluster.stopped("quorate-0"), cluster.ready_counts() as ready:
-            upgrades = ("upgrade --set podLabels.a=b", "upgrade --set image.tag=0.4.0")
-            for command in (*upgrades, f"helm rollback quorate {good}"):
+            for command in ("upgrade --set podLabels.a=b", f"helm rollback quorate {good}"):
                 self.assert_refused(command, "would leave 1 of 3 voters")
             self.assert_refused("upgrade --set members=1,preferredLeaders=null", "would stop the voters")
             follow("upgrade --set podLabels.a=b --no-hooks")

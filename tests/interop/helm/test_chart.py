@@ -188,11 +188,6 @@ class Rendering(unittest.TestCase):
         self.assertIn('"claimName": "old"', job)
         self.assertNotIn("s3://", job)
 
-    def test_old_image_gets_nothing_that_it_lacks(self) -> None:
-        release = Release.render("db", TO_VOLUME | {"image": {"tag": "0.4.0"}})
-        self.assertEqual(release.hooks, [])
-        self.assertNotIn("Probe", json.dumps(release.one("Deployment")))
-
     def test_members_keep_an_hour_of_history(self) -> None:
         container = container_of(Release.render("db", {}).one("StatefulSet"))
         self.assertIn("--auto-compaction-retention=1h", container["args"])
@@ -204,8 +199,6 @@ class Rendering(unittest.TestCase):
             ({}, [skip, allow]),
             ({"tls": {"mode": "cert-manager"}}, [skip, f"{allow}.{NAMESPACE}.svc"]),
             ({"tls": {"mode": "none"}}, []),
-            ({"image": {"tag": "0.7.0"}}, []),
-            ({"image": {"tag": "0.10.0"}}, [skip, allow]),
             ({"extraArgs": ["--peer-cert-allowed-cn=member"]}, [skip]),
             ({"extraEnv": [{"name": "ETCD_PEER_CERT_ALLOWED_HOSTNAME", "value": "member"}]}, [skip]),
             ({"extraEnv": [{"name": "ETCD_PEER_SKIP_CLIENT_SAN_VERIFICATION", "value": "true"}]}, []),

@@ -125,7 +125,6 @@ spec:
       ports:
         # Not `metrics`: deploy/kubernetes/prometheus.yaml takes every pod with that port for a member.
         - {name: backup-metrics, containerPort: 2381}
-      {{- if not (include "quorate.image" . | include "quorate.isOld") }}
       # A new pod with a wrong secret or bucket must not replace one that works.
       readinessProbe:
         httpGet: {path: /readyz, port: backup-metrics}
@@ -134,7 +133,6 @@ spec:
         httpGet: {path: /livez, port: backup-metrics}
         timeoutSeconds: 5
         failureThreshold: 30
-      {{- end }}
       {{- end }}
       env:
         {{- if eq $backup.mode "continuous" }}

@@ -39,7 +39,7 @@
 {{- end -}}
 
 {{- /* The upgrade check knows only the new names of the members. */ -}}
-{{- if and .Release.IsUpgrade (include "quorate.check.image" .) (not (lookup "apps/v1" "StatefulSet" .Release.Namespace $name)) -}}
+{{- if and .Release.IsUpgrade (include "quorate.check.enabled" .) (not (lookup "apps/v1" "StatefulSet" .Release.Namespace $name)) -}}
 {{- range (lookup "apps/v1" "StatefulSet" .Release.Namespace "").items -}}
 {{- if deepEqual .spec.selector.matchLabels (include "quorate.memberLabels" $ | fromYaml) -}}
 {{- fail (printf "the new name %s would replace all members with empty ones; set fullnameOverride=%s, or upgradeCheck.enabled=false" $name .metadata.name) -}}

@@ -1,6 +1,6 @@
 {{/*
-`helm upgrade --reuse-values` ignores the defaults in values.yaml. So templates must work without the values that were
-added after 0.4.0, and the schema must not require them.
+`helm upgrade --reuse-values` ignores the defaults in values.yaml, and keeps those of the first installation. So templates
+must work without the values that were added later, and the schema must not require them.
 */}}
 
 {{/* The name of the StatefulSet and of its headless service, and the prefix of all other names. */}}
@@ -109,14 +109,12 @@ these names, so a wildcard is not enough.
 The flags by which members recognize each other: by a name in the certificate that they share, instead of by the address
 of a connection. That address is checked with DNS, whose caches would keep a new pod out for 30 s.
 
-The user's own settings take precedence. Images before 0.8.0 keep the check, because it stops a copy of their volumes
-from calling the original.
+The user's own settings take precedence.
 */}}
 {{- define "quorate.recognitionFlags" -}}
 {{- $name := include "quorate.name" . -}}
 {{- $extra := list .Values.extraArgs .Values.extraEnv | toJson | lower | replace "_" "-" -}}
-{{- $isOld := include "quorate.image" . | regexMatch ":v?0\\.[1-7]([.-]|$)" -}}
-{{- if not (or $isOld (regexMatch "peer-(skip-client-san|(client-)?cert-file)" $extra)) -}}
+{{- if not (regexMatch "peer-(skip-client-san|(client-)?cert-file)" $extra) -}}
 - --peer-skip-client-san-verification=true
 {{- if not (contains "peer-cert-allowed" $extra) }}
 {{- /* An issuer may serve several namespaces. The user's own certificate need only have the names of the peer URLs. */}}
@@ -159,22 +157,9 @@ imagePullSecrets: {{- toYaml . | nindent 2 }}
 {{ $image.repository }}{{ if $image.digest }}@{{ $image.digest }}{{ else }}:{{ $image.tag | default .Chart.AppVersion }}{{ end }}
 {{- end }}
 
-{{/* Not empty if the tag of the given image names a release before 0.5.0. */}}
-{{- define "quorate.isOld" -}}
-{{- regexFind ":v?0\\.[1-4]([.-]|$)" . -}}
-{{- end }}
-
-{{/* The image of the upgrade check, or nothing. Old releases lack its command, so a downgrade uses the running image. */}}
-{{- define "quorate.check.image" -}}
-{{- if dig "enabled" true (.Values.upgradeCheck | default dict) -}}
-{{- $image := include "quorate.image" . -}}
-{{- if include "quorate.isOld" $image -}}
-{{- with lookup "apps/v1" "StatefulSet" .Release.Namespace (include "quorate.name" .) -}}
-{{- $image = (first .spec.template.spec.containers).image -}}
-{{- end -}}
-{{- end -}}
-{{- if not (include "quorate.isOld" $image) }}{{ $image }}{{ end -}}
-{{- end -}}
+{{/* Not empty if upgrades are checked. */}}
+{{- define "quorate.check.enabled" -}}
+{{- if dig "enabled" true (.Values.upgradeCheck | default dict) }}true{{ end -}}
 {{- end }}
 
 {{/* The annotations of a claim that must outlive its place in the manifest. Argo CD ignores Helm's. */}}

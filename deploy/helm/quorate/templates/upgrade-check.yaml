@@ -8,8 +8,7 @@ asks the members for the current one. `lookup` returns nothing under `helm templ
 {{- $name := include "quorate.name" . -}}
 {{- $check := .Values.upgradeCheck | default dict -}}
 {{- $step := .Values.restore.step -}}
-{{- $image := include "quorate.check.image" . -}}
-{{- if $image -}}
+{{- if include "quorate.check.enabled" . -}}
 {{- $isStopped := eq (lookup "apps/v1" "StatefulSet" .Release.Namespace $name | dig "spec" "replicas" 1 | int) 0 -}}
 {{- $kept := ternary (int .Values.members) 0 (eq $step "none") -}}
 apiVersion: batch/v1
@@ -43,7 +42,7 @@ spec:
       {{- end }}
       containers:
         - name: check
-          {{- set (include "quorate.container" . | fromYaml) "image" $image | toYaml | nindent 10 }}
+          {{- include "quorate.container" . | nindent 10 }}
           command: [quoratectl, member, check-rollout]
           args:
             {{- /* The parts of a duration add up. A rollout pauses for the readiness delay while all members serve. */}}
