@@ -7,8 +7,8 @@ export interface Report {
   read_ms: number | null;
   is_disk_full: boolean;
   redis_bytes_max: number;
-  /** The number of keys in each database. Releases before 0.4.0 do not report it. */
-  redis_keys?: number[];
+  /** The number of keys in each database. */
+  redis_keys: number[];
   metrics: Record<string, number>;
 }
 

@@ -40,19 +40,13 @@ export function freeDiskBytes(member: Member): number | undefined {
   return free.length === 0 ? undefined : Math.min(...free.map(([, bytes]) => bytes));
 }
 
-/** Members of release 0.2.0 respond without a report. */
-export const isSilent = (member: Member): boolean => member.report === null && member.error === null;
-
 /** Whether a member is in contact with a leader that has a majority. */
 const hasLeader = (overview: Overview): boolean =>
   overview.members.some((it) => figure(it, "etcd_server_has_leader") === 1);
 
-/** The leader; undefined if there is none, or if it is one of several members without a report. */
-export function leaderOf(overview: Overview): Member | undefined {
-  const found = overview.members.find((it) => figure(it, "etcd_server_is_leader") === 1);
-  const silent = overview.members.filter((it) => isSilent(it) && !it.is_learner);
-  return found ?? (hasLeader(overview) && silent.length === 1 ? silent[0] : undefined);
-}
+/** The leader; undefined if there is none. */
+export const leaderOf = (overview: Overview): Member | undefined =>
+  overview.members.find((it) => figure(it, "etcd_server_is_leader") === 1);
 
 const listed = (all: string[]): string =>
   all.length < 2 ? all.join("") : `${all.slice(0, -1).join(", ")} and ${all.at(-1)}`;
@@ -166,7 +160,7 @@ const has = (member: Member, { reason }: Problem): boolean =>
 
 const describe = (member: Member, { text }: Problem): string => `${nameOf(member)} ${text}.`;
 
-/** A sentence on the worst problem of `member`. Releases before 0.5.0 report none. */
+/** A sentence on the worst problem of `member`. */
 export function problemOf(member: Member, disagreement?: Disagreement | null): string | undefined {
   if (disagreement?.member_ids.includes(member.id) && !has(member, DIVERGED)) {
     const other = disagreement.has_majority ? "the majority's" : "another member's";

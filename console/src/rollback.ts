@@ -136,11 +136,6 @@ const REFUSALS: (Failure & { pattern: RegExp })[] = [
     text: "Permission denied: you need to be allowed to read all of these keys, and to write each one that changes.",
     mayRetry: false,
   },
-  {
-    pattern: /not capable/,
-    text: "Rollbacks need release 0.4.0 or later on all members. Nothing was rolled back.",
-    mayRetry: true,
-  },
 ];
 
 /** Explains an error of `dryRun` or, if `wasApplying`, of `apply`. */

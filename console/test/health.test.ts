@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { Disagreement, Member, Overview } from "../src/cluster";
-import { freeDiskBytes, healthOf, leaderOf, outageOf, problemOf } from "../src/health";
+import { freeDiskBytes, healthOf, outageOf, problemOf } from "../src/health";
 
 function member(id: number, metrics: Record<string, number> = {}): Member {
   const healthy = {
@@ -14,10 +14,11 @@ function member(id: number, metrics: Record<string, number> = {}): Member {
     ...(id === 1 ? { quorate_failures_tolerated: 1 } : {}),
   };
   const report = {
-    release: "0.3.0",
+    release: "0.9.0",
     read_ms: 1,
     is_disk_full: false,
     redis_bytes_max: 0,
+    redis_keys: [],
     metrics: { ...healthy, ...metrics },
   };
   const urls = { peer_urls: [], client_urls: [] };
@@ -33,9 +34,6 @@ const down = (id: number, name = `n${id}`): Member => ({
 
 /** A member without contact to a leader, or a leader without a majority. */
 const alone = (id: number): Member => member(id, { etcd_server_has_leader: 0 });
-
-/** A member of a release without reports. */
-const silent = (id: number): Member => ({ ...member(id), report: null });
 
 /** A member whose disk is full. */
 function full(id: number, metrics: Record<string, number> = {}): Member {
@@ -54,20 +52,6 @@ test("a healthy cluster tells how many more members may fail", () => {
     "good: All is well: 3 of 3 members respond, and one may fail.",
   );
   assert.match(health([member(1, { quorate_failures_tolerated: 0 })]), /^good: All is well. The only member/);
-});
-
-test("members of older releases may lead", () => {
-  const well = "good: All is well: 3 of 3 members respond, and one may fail.";
-  assert.equal(health([silent(1), member(2), member(3)]), well);
-  assert.equal(health([silent(1), silent(3), member(2)]), well);
-  assert.match(
-    health([silent(1), member(2), down(3)]),
-    /^warning: n3 does not respond; the next failure stops/,
-  );
-  assert.match(health([silent(1), alone(2), alone(3)]), /^bad: The members are electing a leader/);
-  const found = { cluster_id: "1", member_id: "2", user: null, alarms: [] };
-  assert.equal(leaderOf({ ...found, members: [silent(1), member(2), member(3)] })?.id, "1");
-  assert.equal(leaderOf({ ...found, members: [silent(1), silent(3), member(2)] }), undefined);
 });
 
 test("a copy and its fenced source say so", () => {

@@ -50,7 +50,6 @@ test("failures say whether anything was rolled back", () => {
     [new ApiError(400, "mvcc: required revision has been compacted"), /^That revision was compacted/, false],
     [new ApiError(400, "the revision at that time is unknown: it was compacted"), /at that time/, false],
     [new ApiError(403, "permission denied"), /^Permission denied/, false],
-    [new ApiError(400, "not capable"), /on all members/, true],
     [new ApiError(429, "mvcc: database space exceeded"), /^Nothing was rolled back: mvcc/, true],
     [new ApiError(503, "request timed out"), /may or may not/, true],
     [new TypeError("Failed to fetch"), /may or may not/, true],

@@ -59,19 +59,6 @@ function* batches(puts: Put[], isBulk = false): Generator<Put[]> {
 /** The number of revisions that an import takes. */
 export const revisionCount = ({ puts, isBulk }: Plan): number => [...batches(puts, isBulk)].length;
 
-/** Whether all members support the import at `path`. */
-async function supports(path: string): Promise<boolean> {
-  try {
-    await post(path, {});
-    return true;
-  } catch (error) {
-    if (/not capable|Not Found/.test(messageOf(error))) {
-      return false;
-    }
-    throw error;
-  }
-}
-
 /** Refuses keys that the member would refuse, so that an import does not stop halfway for want of a permission. */
 function checkAccess(puts: Put[], grants: Grant[], access: "READ" | "WRITE"): void {
   const usable = grants.filter(({ type }) => type.includes(access));
@@ -117,9 +104,9 @@ export async function compare(
     progress(plan.unchanged + plan.puts.length);
   }
   checkAccess(plan.puts, grants, "WRITE");
-  const isBulk = revisionCount(plan) > 1 && (await supports("v3/bulk/import"));
-  const needsGuards = kept.length > 0 && [...batches([...plan.puts, ...kept])].length > 1;
-  return { ...plan, kept, isBulk, isGuarded: needsGuards && (await supports("v3/bulk/guarded-import")) };
+  const isBulk = revisionCount(plan) > 1;
+  const isGuarded = kept.length > 0 && [...batches([...plan.puts, ...kept])].length > 1;
+  return { ...plan, kept, isBulk, isGuarded };
 }
 
 /** How far an import got. The puts of the plan are first those that are written, then the uncertain ones. */

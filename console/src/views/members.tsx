@@ -3,15 +3,7 @@ import { post } from "../api";
 import { APIS, serves } from "../apis";
 import { figure, isEditing, type Member, type Overview, overview } from "../cluster";
 import * as format from "../format";
-import {
-  certificateSeconds,
-  entriesBehind,
-  freeDiskBytes,
-  isSilent,
-  leaderOf,
-  nameOf,
-  problemOf,
-} from "../health";
+import { certificateSeconds, entriesBehind, freeDiskBytes, leaderOf, nameOf, problemOf } from "../health";
 import { sum, timeline } from "../timeline";
 import { Command, Facts, Section } from "./parts";
 
@@ -19,14 +11,10 @@ function roleOf(member: Member, found: Overview): string {
   if (member.error !== null) {
     return member.name === "" ? "not started" : "unreachable";
   }
-  const leader = leaderOf(found);
-  if (leader?.id === member.id) {
+  if (leaderOf(found)?.id === member.id) {
     return "leader";
   }
-  if (member.is_learner) {
-    return "learner";
-  }
-  return leader === undefined && isSilent(member) ? "voter" : "follower";
+  return member.is_learner ? "learner" : "follower";
 }
 
 function certificate(member: Member): string {
@@ -72,7 +60,7 @@ function Card({ member, found }: { member: Member; found: Overview }) {
   const requests = timeline.value.get(member.id)?.[0]?.requests;
   const apis = APIS.filter((api) => serves(member, api)).map((api) => api.name);
   const facts: [string, string][] = [
-    ["Release", member.report?.release ?? "older"],
+    ["Release", member.report?.release ?? "–"],
     ["Feature level", optional(figure(member, "quorate_feature_level"), format.count)],
     ["Requests", optional(requests && sum(requests), format.perSecond)],
     ["Read latency", optional(member.report?.read_ms, format.milliseconds)],

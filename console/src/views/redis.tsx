@@ -152,7 +152,7 @@ function KeyList({ database, prefixes, search, type, selected }: ListProps) {
     { title: "Size", class: "number minor", cell: size },
   ];
   const isComplete = prefixes[0] === "";
-  const total = isComplete && !search && !type ? ownMember.value?.report?.redis_keys?.[database] : undefined;
+  const total = isComplete && !search && !type ? ownMember.value?.report?.redis_keys[database] : undefined;
   const empty = `No keys${isComplete ? "" : " that you may list"}${search || type ? " match" : ""}.`;
   const isSelected = (key: redis.Key) => key.name.bytes === selected;
   return <PagedTable label="Keys" {...{ pager, columns, empty, total, isSelected }} />;

@@ -53,7 +53,7 @@ struct MemberOverview {
     peer_urls: Vec<String>,
     client_urls: Vec<String>,
     is_learner: bool,
-    /// `None` if the member did not respond, or if it runs a release that does not serve reports.
+    /// `None` if the member did not respond.
     report: Option<Value>,
     /// Why the member did not respond.
     error: Option<String>,
@@ -154,17 +154,17 @@ async fn member_overview(pages: &Pages, member: etcdserverpb::Member) -> MemberO
     let own = &pages.member;
     let report = if member.id == own.identity().member_id.0 {
         let report = report::of(own).await;
-        Ok(serde_json::to_value(report).ok())
+        Ok(serde_json::to_value(report).expect("numbers and texts are JSON"))
     } else {
         let page = own.node().peers().page(
             member.id,
             report::PATH,
             2 * own.node().peers().timeouts().call(),
         );
-        page.await.map(|page| serde_json::from_slice(&page).ok())
+        page.await.and_then(|page| Ok(serde_json::from_slice(&page)?))
     };
     let (report, error) = match report {
-        Ok(report) => (report, None),
+        Ok(report) => (Some(report), None),
         Err(error) => (None, Some(cause(&*error))),
     };
     MemberOverview {
