@@ -114,8 +114,7 @@ enum Verb {
     #[command(long_about = history::list::HELP)]
     History(history::list::HistoryArgs),
     /// Restore the keys with a prefix to an earlier revision or time
-    // Commands can be abbreviated. The alias keeps the meaning that an abbreviation had before `rollout` existed.
-    #[command(long_about = rollback::HELP, alias = "roll")]
+    #[command(long_about = rollback::HELP)]
     Rollback(rollback::RollbackArgs),
     /// Revert the changes of one revision
     #[command(long_about = import::undo::HELP)]

@@ -140,7 +140,7 @@ async fn backup_is_restored_to_three_members() {
     assert!(!scratch.path().join("a/restore").exists(), "its space is given back");
 }
 
-/// Regression: the cluster stayed at feature level 1, without ZooKeeper and DynamoDB, until the last member arrived.
+/// Regression: the cluster stayed at its first feature level, without ZooKeeper and DynamoDB, until the last member arrived.
 #[tokio::test]
 #[ignore = "slow"]
 async fn restored_majority_starts_at_the_latest_level() {

@@ -442,7 +442,7 @@ fn etcd_is_reported_to_lack_the_history() {
     for line in ["history a", "get a --at=1h", "export a --at=1h", "rollback a --to=1 --yes"] {
         assert_fails(server.endpoint(), line, "this server is etcd");
     }
-    assert_fails(server.endpoint(), "retention list", "needs Quorate 0.5.0");
+    assert_fails(server.endpoint(), "retention list", "this server is etcd");
     let file = tempfile::NamedTempFile::with_suffix(".yaml").unwrap();
     fs::write(file.path(), settings(250)).unwrap();
     let import = format!("import {} --yes", file.path().display());

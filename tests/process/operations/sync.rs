@@ -305,7 +305,7 @@ fn only_deleted_keys_or_the_flag_empty_a_directory() {
     for name in ["forced", "compacted"] {
         assert_eq!(sync("/app", name, &[]), (0, true));
     }
-    // A directory as release 0.4.0 writes it.
+    // A directory whose name does not record its source.
     let generation = Path::new(".old.sync/rev-2-5f3a09c1");
     fs::create_dir_all(folder.path().join(generation)).unwrap();
     fs::write(folder.path().join(generation).join("a"), "1").unwrap();
@@ -313,6 +313,7 @@ fn only_deleted_keys_or_the_flag_empty_a_directory() {
 
     assert_eq!(sync("/typo", "old", &["--layout=volume"]), (1, true));
     assert_eq!(sync("/typo", "forced", &["--allow-empty"]), (0, false));
+    assert_eq!(sync("/app", "old", &["--layout=volume"]), (0, true));
     ctl(at, "del /app/a");
     assert_eq!(sync("/app", "old", &["--layout=volume"]), (0, false));
     ctl(at, "compaction 3");

@@ -120,7 +120,7 @@ impl RunArgs {
         Ok(self)
     }
 
-    /// Interprets a settings file without `MODE`. Before 0.6.0, such a file selected snapshots by replacing the unit's
+    /// Interprets a settings file without `MODE`. Such a file selects snapshots by replacing the unit's
     /// `FLAGS=--continuous` with nothing, or with a schedule. Flags that have another purpose do not select them.
     fn suggests_continuous(&self) -> bool {
         let has = |flags: &[&'static str]| self.given.find(flags).is_some();

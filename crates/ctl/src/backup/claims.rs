@@ -1,7 +1,7 @@
 //! Records whose the periodic snapshots are, and selects those that `--keep` deletes.
 //!
-//! A snapshot's name has only a time, which scripts and earlier releases rely on. So before a snapshot gets its name, an
-//! empty object claims that name for a *series*, the snapshots of one cluster, and gives it a number in the series.
+//! A snapshot's name has only a time, which scripts rely on. So before a snapshot gets its name, an empty object claims
+//! that name for a *series*, the snapshots of one cluster, and gives it a number in the series.
 //!
 //! The claim is an object of its own because `--keep` must know a snapshot's owner without a private key. A snapshot
 //! without a claim is never deleted.

@@ -1,8 +1,8 @@
 //! Finds the history that a running cluster owns in a backup, or starts one.
 //!
 //! Ids alone do not tell. Clusters with the same flags have the same cluster id, and they even share an incarnation if
-//! they were started from copies of one disk, or restored from one file by a release before 0.6.0. So the cluster must
-//! also descend from the end of the history, and have one of its members at the same address.
+//! they were started from copies of one disk. So the cluster must also descend from the end of the history, and have one
+//! of its members at the same address.
 
 use quorate_proto::etcdserverpb::MemberListRequest;
 use quorate_proto::etcdserverpb::cluster_client::ClusterClient;
@@ -351,11 +351,8 @@ impl Relation {
 
     /// Interprets an `OutOfRange` from `ReadLog`.
     fn of_refusal(status: &Status) -> Relation {
-        let is_purged = match status.metadata().get(Reason::KEY) {
-            Some(reason) => reason.as_bytes() == Reason::LogPurged.as_str().as_bytes(),
-            // Members before 0.6.0 give the reason only in the text.
-            None => status.message().contains("has purged"),
-        };
+        let reason = status.metadata().get(Reason::KEY);
+        let is_purged = reason.is_some_and(|reason| reason == Reason::LogPurged.as_str());
         if is_purged { Relation::Earlier } else { Relation::Foreign }
     }
 }
@@ -375,24 +372,15 @@ pub(super) async fn read_log(client: &Client, after: Option<LogCursor>) -> Resul
 mod tests {
     use super::*;
 
-    const PURGED: &str = "the member has purged the log after entry 7";
-
     #[test]
-    fn reason_of_a_refusal_overrides_its_text() {
-        let relation = |text: &str, reason: &str| {
-            let mut status = Status::out_of_range(text);
+    fn refusal_is_interpreted_by_its_reason() {
+        let relation = |reason: &str| {
+            let mut status = Status::out_of_range("any text");
             status.metadata_mut().insert("quorate-reason", reason.parse().unwrap());
             Relation::of_refusal(&status)
         };
-        assert_eq!(relation("any text", "log-purged"), Relation::Earlier);
-        assert_eq!(relation(PURGED, "other-history"), Relation::Foreign);
-        assert_eq!(relation(PURGED, "unknown"), Relation::Foreign);
-    }
-
-    #[test]
-    fn refusal_of_an_old_member_is_recognized_by_its_text() {
-        let other = "the history of the cluster does not contain entry 7 of the backup";
-        assert_eq!(Relation::of_refusal(&Status::out_of_range(PURGED)), Relation::Earlier);
-        assert_eq!(Relation::of_refusal(&Status::out_of_range(other)), Relation::Foreign);
+        assert_eq!(relation("log-purged"), Relation::Earlier);
+        assert_eq!(relation("other-history"), Relation::Foreign);
+        assert_eq!(relation("unknown"), Relation::Foreign);
     }
 }

@@ -72,7 +72,7 @@ impl MetricsPage {
         u64::from_str_radix(&id, 16).unwrap_or_default()
     }
 
-    /// The member's cluster; `None` with etcd, and before release 0.6.0.
+    /// The member's cluster; `None` with etcd.
     pub(crate) fn cluster(&self) -> Option<ClusterId> {
         let number =
             |label| u64::from_str_radix(&self.label("quorate_cluster_info", label)?, 16).ok();
@@ -96,11 +96,11 @@ impl MetricsPage {
         is_full.then(|| format!("the disk of {name} is full: free some space on it"))
     }
 
-    /// Those of [`FAULTS`] that the member has. Release 0.4.0 has the first two gauges, too.
+    /// Those of [`FAULTS`] that the member has.
     fn faults(&self) -> impl Iterator<Item = String> {
         let gauges = [
-            ("quorate_storage_damaged", DAMAGED),
-            ("quorate_apply_stalled", STALLED),
+            (r#"quorate_health_problem{reason="damaged"}"#, DAMAGED),
+            (r#"quorate_health_problem{reason="stalled"}"#, STALLED),
             (r#"quorate_health_problem{reason="cut_off"}"#, CUT_OFF),
             (r#"quorate_health_problem{reason="diverged"}"#, DIVERGED),
         ];
@@ -292,7 +292,7 @@ quorate_alarms{alarm=\"NOSPACE\"} 0
 quorate_alarms{alarm=\"CORRUPT\"} 1
 quorate_disk_full 1
 quorate_disk_full_of_others 5
-quorate_member_info{release=\"0.3.0\",name=\"m1\",data_dir=\"/a\"} 1
+quorate_member_info{release=\"0.9.0\",name=\"m1\",data_dir=\"/a\"} 1
 ";
         let page = MetricsPage(page.to_owned());
         assert_eq!(page.members(), Some(3));

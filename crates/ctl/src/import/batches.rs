@@ -3,8 +3,8 @@
 //! The first also guards the keys that the import leaves as they are. Only `GuardedBulk` can do that completely: a Txn
 //! has too few conditions, and one on a range sees leased keys but no deletions.
 //!
-//! If an import takes several revisions or has several ranges, or the cluster lacks `GuardedBulk` and there are over
-//! 100 keys, it compares the keys again just before and after it writes.
+//! If an import takes several revisions or has several ranges, or the server is etcd and there are over 100 keys, it
+//! compares the keys again just before and after it writes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,10 +15,9 @@ use quorate_proto::etcdserverpb::kv_client::KvClient;
 use quorate_proto::etcdserverpb::request_op::Request;
 use quorate_proto::etcdserverpb::{Compare, DeleteRangeRequest, PutRequest, RequestOp, TxnRequest};
 use quorate_proto::mvccpb::KeyValue;
-use quorate_proto::quorate::operate::bulk_client::BulkClient;
 use quorate_proto::quorate::operate::guarded_bulk_client::GuardedBulkClient;
 use quorate_proto::quorate::operate::{
-    GuardedImportRequest, ImportGuard, ImportRequest, ImportResponse, ImportedKey,
+    GuardedImportRequest, ImportGuard, ImportResponse, ImportedKey,
 };
 use quorate_state::{ROLLBACK_BYTES_MAX, bulk};
 
@@ -65,7 +64,6 @@ pub(super) fn with_room_for(wanted: &BTreeMap<Bytes, Bytes>, flags: &GlobalFlags
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Call {
     Txn,
-    Bulk,
     GuardedBulk,
 }
 
@@ -95,21 +93,6 @@ pub(super) fn conflict() -> Error {
     Error::General("another client changed a key meanwhile".to_owned())
 }
 
-/// Whether all members have the call that has returned `probed` for an empty import.
-fn is_available(probed: Result<ImportResponse, Error>) -> Result<bool, Error> {
-    match probed {
-        Err(error) if is_unsupported(&error) => Ok(false),
-        probed => Ok(probed?.succeeded),
-    }
-}
-
-async fn send_bulk(
-    session: Session,
-    request: tonic::Request<ImportRequest>,
-) -> tonic::Result<tonic::Response<ImportResponse>> {
-    BulkClient::new(session.channel).import(request).await
-}
-
 async fn send_guarded(
     session: Session,
     request: tonic::Request<GuardedImportRequest>,
@@ -118,8 +101,8 @@ async fn send_guarded(
 }
 
 impl Batches {
-    /// Uses one transaction if that suffices, and otherwise the best call that the cluster has. With `splits`, batches
-    /// keep the size of a transaction.
+    /// Uses one transaction if that suffices, and otherwise `GuardedBulk`, unless the server is etcd. With `splits`,
+    /// batches keep the size of a transaction.
     pub(super) async fn new(client: &Client, plan: &Plan, splits: bool) -> Result<Batches, Error> {
         let key = |change: &Difference| ImportedKey {
             key: Bytes::copy_from_slice(change.key()),
@@ -132,15 +115,13 @@ impl Batches {
         if batches.is_atomic || batches.keys.is_empty() {
             return Ok(batches);
         }
-        let needs_bulk = !splits && batches.count() > 1;
-        if is_available(client.call(Repeat::Safe, &Default::default(), send_guarded).await)? {
-            batches.call = Call::GuardedBulk;
-        } else if needs_bulk
-            && is_available(client.call(Repeat::Safe, &Default::default(), send_bulk).await)?
-        {
-            batches.call = Call::Bulk;
-        }
-        batches.is_bulk = needs_bulk && batches.call != Call::Txn;
+        // An empty import only tests whether the call exists.
+        match client.call(Repeat::Safe, &Default::default(), send_guarded).await {
+            Err(error) if is_unsupported(&error) => return Ok(batches),
+            probed => probed?,
+        };
+        batches.call = Call::GuardedBulk;
+        batches.is_bulk = !splits && batches.count() > 1;
         batches.add_guards(plan);
         Ok(batches)
     }
@@ -154,7 +135,6 @@ impl Batches {
         let first = self.iter().next().unwrap_or_default();
         let (wanted, count_max, bytes_max): (Vec<_>, _, _) = match self.call {
             Call::GuardedBulk => (plan.guards().collect(), usize::MAX, bulk::BYTES_MAX),
-            Call::Bulk => (plan.guards().collect(), 0, 0),
             Call::Txn => (plan.txn_guards().collect(), TXN_KEYS_MAX - first.len(), TXN_BYTES_MAX),
         };
         let mut bytes: u64 = first.iter().map(bulk::key_size).sum();
@@ -296,9 +276,6 @@ impl Batches {
         }
         let mut keys = keys.to_vec();
         keys.sort_by(|one, other| one.key.cmp(&other.key));
-        if self.call == Call::Bulk {
-            return client.call_once(&ImportRequest { keys }, send_bulk).await;
-        }
         client
             .call_once(&GuardedImportRequest { keys, guards: guards.to_vec() }, send_guarded)
             .await

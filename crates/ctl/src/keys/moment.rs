@@ -1,9 +1,8 @@
 //! Finds the revision at a time, for `--at` and `--to`.
 
 use bytes::Bytes;
-use quorate_proto::quorate::operate::history_client::HistoryClient;
+use quorate_proto::quorate::operate::RangeAtRequest;
 use quorate_proto::quorate::operate::retention_client::RetentionClient;
-use quorate_proto::quorate::operate::{RangeAtRequest, RevisionAtRequest};
 use tonic::Code;
 
 use super::past::is_unsupported;
@@ -32,14 +31,7 @@ pub(crate) async fn revision_at(
     };
     let time_unix_ms = time.unix_ms;
     let request = RangeAtRequest { key: key.clone(), range_end: range_end.clone(), time_unix_ms };
-    let mut found = client.call(Repeat::Safe, &request, call).await;
-    if found.as_ref().is_err_and(is_unsupported) {
-        let call = |session: Session, request| async move {
-            HistoryClient::new(session.channel).revision_at(request).await
-        };
-        found = client.call(Repeat::Safe, &RevisionAtRequest { time_unix_ms }, call).await;
-    }
-    match found {
+    match client.call(Repeat::Safe, &request, call).await {
         Ok(response) => Ok(response.revision),
         Err(Error::Rpc(status)) if status.code() == Code::OutOfRange => Err(Error::Hinted {
             text: format!(
@@ -53,18 +45,15 @@ pub(crate) async fn revision_at(
     }
 }
 
-/// Replaces the error that a server without the `History` service returns. The new message names `feature` as
-/// unsupported.
+/// Replaces the error that etcd returns for Quorate's own calls. The new message names `feature` as unsupported.
 pub(crate) fn explain_unsupported(error: Error, feature: &str) -> Error {
-    match error {
-        Error::Rpc(status) if status.code() == Code::Unimplemented => Error::Hinted {
-            text: format!(
-                "{feature} needs Quorate 0.4.0 or later; this server is etcd or an older release"
-            ),
-            hint: "`diff PREFIX REVISION`, `get --rev` and `export --rev` work with any server."
-                .to_owned(),
-        },
-        error => error,
+    if !is_unsupported(&error) {
+        return error;
+    }
+    Error::Hinted {
+        text: format!("{feature} needs Quorate; this server is etcd"),
+        hint: "`diff PREFIX REVISION`, `get --rev` and `export --rev` work with any server."
+            .to_owned(),
     }
 }
 
@@ -77,7 +66,7 @@ mod tests {
     #[test]
     fn server_without_the_service_is_explained() {
         let error = explain_unsupported(Status::unimplemented("unknown service").into(), "history");
-        assert!(error.to_string().starts_with("history needs Quorate 0.4.0"), "{error}");
+        assert!(error.to_string().starts_with("history needs Quorate;"), "{error}");
         assert!(matches!(explain_unsupported(Error::Deadline, "history"), Error::Deadline));
     }
 }

@@ -1,7 +1,6 @@
 //! Reads keys at an earlier revision: through etcd's API, or from the retained history if the revision is compacted.
 
 use bytes::Bytes;
-use quorate_client::raw::Refusal;
 use quorate_proto::etcdserverpb::{RangeRequest, RangeResponse};
 use quorate_proto::mvccpb::KeyValue;
 use quorate_proto::quorate::operate::retention_client::RetentionClient;
@@ -29,10 +28,10 @@ pub(crate) fn is_refusal(error: &Error, refusal: RequestError) -> bool {
     matches!(error, Error::Rpc(status) if status.message() == refusal.to_string())
 }
 
-/// Whether `error` says that the server is etcd, or that some members run a release without the call.
+/// Whether `error` says that the server is etcd, which lacks the call.
 pub(crate) fn is_unsupported(error: &Error) -> bool {
     matches!(error, Error::Rpc(status)
-        if status.code() == Code::Unimplemented || Refusal::NotCapable.is(status))
+        if status.code() == Code::Unimplemented)
 }
 
 /// Returns whether `revision` is compacted. If so, prints what its retained state lacks. The user may read `key`.

@@ -125,7 +125,7 @@ impl Destination {
     /// Tells the user which members the cluster has, and how to start it.
     pub(super) fn write_next_step(&self, out: &mut dyn Write) -> io::Result<()> {
         let options = &self.options;
-        if options.machine_members.is_none() || target::is_temporary(&options.data_dir()) {
+        if options.machine_members.is_none() || options.data_dir().ends_with(PREPARED_RESTORE) {
             return options.write_next_step(out);
         }
         writeln!(out, "Members of the restored cluster: {}", options.members())?;

@@ -12,7 +12,7 @@ use clap::Args;
 use quorate_base::config::{
     DEFAULT_CLUSTER_TOKEN, DEFAULT_NAME, DEFAULT_PEER_URL, InitialCluster, Url, default_data_dir,
 };
-use quorate_base::data_dir::names::{DATABASE, PREPARED_RESTORE, RESTORE, RESTORE_OPTIONS};
+use quorate_base::data_dir::names::{DATABASE, PREPARED_RESTORE, RESTORE_OPTIONS};
 use quorate_etcd_files::packed::Writer;
 use quorate_etcd_files::read::BoltError;
 use serde_json::json;
@@ -154,14 +154,6 @@ impl RestoreOptions {
                  then, the old data is unchanged."
             );
         }
-        if target::is_temporary(&data_dir) {
-            return writeln!(
-                out,
-                "Next, set the old data of all members aside with `quoratectl member reset`, move {} into the data \
-                 directory of {name}, and start the members.",
-                data_dir.join(RESTORE).display()
-            );
-        }
         writeln!(
             out,
             "Start the member with: quorate --name={name} --data-dir={}",
@@ -273,7 +265,6 @@ pub(crate) fn create(
             "position": source.position,
             "history": source.history,
         });
-        // Earlier releases need "bump-revision". So they refuse a copy, instead of starting one that accepts writes.
         match source.is_copy {
             true => plan["copy"] = true.into(),
             false => plan["bump-revision"] = source.bump_revision.into(),
@@ -314,9 +305,8 @@ fn copy(from: &Path, dir: &Path, may_lack_sum: bool) -> Result<String, Error> {
         return Err(Error::General("snapshot missing hash but --skip-hash-check=false".to_owned()));
     }
     let mut left = if has_sum { total - SUM_BYTES as u64 } else { total };
-    // Compress the copy only if space is short, because members of earlier releases need a plain one.
-    let (to, packs) = (&dir.join(DATABASE), check_space(dir, total.saturating_mul(3)).is_err());
-    let mut target = Writer::new(create_private(to)?, packs)?;
+    let to = &dir.join(DATABASE);
+    let mut target = Writer::new(create_private(to)?, true)?;
     let mut sum = Sha256::new();
     let mut piece = vec![0; PIECE_BYTES];
     let progress = byte_bar();

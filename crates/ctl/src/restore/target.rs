@@ -26,12 +26,6 @@ use crate::local::create_private_dir;
 /// What a waiting member leaves in its data directory: its lock, and the certificates of `--auto-tls`.
 const WAITING: [&str; 2] = [MEMBER, FIXTURES];
 
-/// Whether `data_dir` only holds a restore until the old data is set aside: it is [`PREPARED_RESTORE`], or has the suffix `.new`
-/// as in the runbook of earlier releases.
-pub(crate) fn is_temporary(data_dir: &Path) -> bool {
-    data_dir.extension().is_some_and(|extension| extension == "new")
-}
-
 /// Whether an entry of a data directory is no reason to refuse a restore, because no member reads it.
 fn is_ignored(name: &OsStr) -> bool {
     // The root of a file system can have hidden directories, such as `.snapshot` or `.zfs`.

@@ -21,26 +21,25 @@ const NAME_START: &str = "rev-";
 #[derive(Clone, Copy, Default)]
 pub(super) struct Label {
     pub(super) revision: i64,
-    /// A checksum of the cluster's id and the prefix. Release 0.4.0 did not record it.
-    pub(super) source: Option<u32>,
+    /// A checksum of the cluster's id and the prefix.
+    pub(super) source: u32,
 }
 
 impl Label {
     /// The label in the name of the generation at `path`.
     pub(super) fn of(path: &Path) -> Option<Self> {
         let (label, _) = path.file_name()?.to_str()?.strip_prefix(NAME_START)?.rsplit_once('-')?;
-        let (revision, source) = label.split_once('-').unwrap_or((label, ""));
+        let (revision, source) = label.split_once('-')?;
         Some(Self {
             revision: revision.parse().ok()?,
-            source: u32::from_str_radix(source, 16).ok(),
+            source: u32::from_str_radix(source, 16).ok()?,
         })
     }
 }
 
 impl fmt::Display for Label {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "{}", self.revision)?;
-        self.source.map_or(Ok(()), |source| write!(formatter, "-{source:08x}"))
+        write!(formatter, "{}-{:08x}", self.revision, self.source)
     }
 }
 

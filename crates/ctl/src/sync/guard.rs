@@ -52,7 +52,7 @@ impl Guard<'_> {
         let is_same_source = label.source == self.label.source;
         let incarnations = incarnation.zip(self.inventory.incarnation);
         let is_formed_again = incarnations.is_some_and(|(old, new)| old != new);
-        let reason = if label.source.is_some() && !is_same_source {
+        let reason = if !is_same_source {
             "the files come from another cluster or prefix"
         } else if label.revision > self.label.revision {
             "the cluster is at an earlier revision than the files"
@@ -62,7 +62,7 @@ impl Guard<'_> {
                 Ok(Some(keys)) if !is_orphaned && self.files.stem_from(keys.values(), &paths) => {
                     return Ok(None);
                 }
-                Ok(None) if is_same_source && !is_orphaned && !is_formed_again => return Ok(None),
+                Ok(None) if !is_orphaned && !is_formed_again => return Ok(None),
                 Ok(_) => "the cluster's history does not have the files",
                 Err(error) => return Ok(Some(Objection::Unavailable(error))),
             }

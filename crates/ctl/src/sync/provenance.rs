@@ -14,7 +14,7 @@ use crate::error::at;
 /// The name in the hidden directory.
 const FILE: &str = "provenance";
 
-/// The default stands for a directory of a release before 0.6.0.
+/// The default stands for a directory without the file.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Provenance {
     /// The incarnation of the cluster that the files come from, if it has one.

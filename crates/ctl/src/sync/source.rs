@@ -277,7 +277,7 @@ impl<'a> Source<'a> {
         let header =
             self.client.call(Repeat::Safe, &request, call).await?.header.unwrap_or_default();
         let source = crc32c::crc32c(&[&header.cluster_id.to_be_bytes(), &self.key[..]].concat());
-        Ok(Label { revision: header.revision, source: Some(source) })
+        Ok(Label { revision: header.revision, source })
     }
 
     /// The id that changes when the cluster is formed again. etcd has none.

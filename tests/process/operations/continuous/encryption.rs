@@ -24,7 +24,7 @@ async fn no_mode_and_no_cluster_adds_plain_text() {
     let uploader = continuous.upload(&endpoints, ENCRYPT);
     continuous.until_covered(&member).await;
     uploader.stop();
-    // An earlier release has added the newest object.
+    // The newest object is not encrypted.
     mixed.save(&member, ENCRYPT);
     fs::write(mixed.path("backup/snapshot-29990101T000000Z.db"), "").unwrap();
     for operator in [snapshots, continuous, mixed] {

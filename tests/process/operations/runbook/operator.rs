@@ -12,7 +12,7 @@ pub(super) const VOTERS: [u8; 3] = [1, 2, 3];
 
 pub(super) const CHANGE: &str = "Change the members";
 
-/// The set-up of release 0.7.0, in which each machine has its own settings.
+/// A set-up as with etcd, in which each machine has its own settings.
 const RELEASED_SET_UP: &str = r#"quoratectl cert init m1=10.0.0.1 m2=10.0.0.2 m3=10.0.0.3
 for MEMBER in m1=10.0.0.1 m2=10.0.0.2 m3=10.0.0.3; do
     NAME=${MEMBER%=*} IP=${MEMBER#*=}

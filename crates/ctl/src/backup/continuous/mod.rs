@@ -328,7 +328,7 @@ impl Uploader<'_> {
                     Err(error) => match (self.has_read.get(), code_of(&error)) {
                         (false, Some(Code::Unimplemented)) => {
                             return Error::General(
-                                "--continuous needs Quorate 0.4.0 or later".to_owned(),
+                                "--continuous needs Quorate; this server is etcd".to_owned(),
                             );
                         }
                         (false, Some(Code::PermissionDenied | Code::InvalidArgument)) => {

@@ -235,11 +235,7 @@ fn short_name(host: &str) -> Option<&str> {
 fn members(args: &InitArgs) -> Vec<&str> {
     let mut members = Vec::new();
     for argument in &args.members {
-        // Earlier releases gave a list one certificate, in a directory of that name. It can still be renewed.
-        let is_list = argument.contains(',')
-            && !argument.contains('=')
-            && !args.dir.join(argument).join("tls.crt").exists();
-        match is_list {
+        match argument.contains(',') && !argument.contains('=') {
             true => members.extend(argument.split(',').map(str::trim).filter(|it| !it.is_empty())),
             false => members.push(argument.as_str()),
         }
@@ -309,7 +305,7 @@ fn wanted(args: &InitArgs) -> Result<Vec<Wanted>, Error> {
         check_name(name)?;
         let hosts = hosts.split(',').filter(|host| !host.trim().is_empty());
         let mut hosts = hosts.map(host).collect::<Result<Vec<String>, Error>>()?;
-        if !member.contains(['=', ',']) {
+        if !member.contains('=') {
             let short = hosts.first().and_then(|listed| host(short_name(listed)?).ok());
             hosts.extend(short);
         }
@@ -634,10 +630,13 @@ mod tests {
     }
 
     #[test]
-    fn shared_certificate_of_an_earlier_release_is_renewed() {
+    fn certificate_with_a_list_as_its_name_is_renewed_by_that_name() {
         let dir = tempfile::tempdir().unwrap();
         init(dir.path(), &["a,b=a,b"]).unwrap();
-        assert!(init(dir.path(), &["a,b", "--renew"]).unwrap().contains("/a,b: for a, b,"));
+        assert!(
+            init(dir.path(), &["a,b", "--renew"]).unwrap().contains("to renew it: a,b=ADDRESS")
+        );
+        assert!(init(dir.path(), &["a,b=a,b", "--renew"]).unwrap().contains("/a,b: for a, b,"));
     }
 
     #[test]

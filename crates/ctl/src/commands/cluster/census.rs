@@ -1,6 +1,6 @@
 //! Finds out whether endpoints belong to one cluster.
 //!
-//! Ids alone do not suffice: etcd and earlier releases report no incarnation, and `--force-new-cluster` keeps both ids.
+//! Ids alone do not suffice: etcd reports no incarnation, and `--force-new-cluster` keeps both ids.
 //! So two members that each have a majority must also list each other.
 
 use std::time::Duration;

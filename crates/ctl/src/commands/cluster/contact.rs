@@ -116,7 +116,7 @@ impl Contact {
             async |mut client: MembershipClient<Channel>, request| client.describe(request).await;
         match self.call_waiting(self.patience, DescribeRequest {}, send).await {
             Ok(response) => response.waiting.map_or(Found::Running, Found::Waiting),
-            // Earlier releases lack the call.
+            // etcd lacks the call.
             Err(Error::Rpc(status)) if status.code() == Code::Unimplemented => Found::Running,
             Err(error) => Found::Silent(error.to_string()),
         }

@@ -98,8 +98,6 @@ enum MemberVerb {
         arguments: Vec<String>,
     },
     /// Check that restarting the members one by one would keep the majority
-    // The alias keeps the meaning that an abbreviation had before `continue-alone` existed.
-    #[command(alias = "c")]
     CheckRollout(UpgradeCheckArgs),
     /// Replace a member with a new one, and wait until the new one is a voter
     Replace {

@@ -152,7 +152,7 @@ fn long(
         }
     } else {
         for mut row in rows {
-            // Drop the size column: scripts expect the columns of release 0.2.0.
+            // Drop the size column: scripts rely on the positions of the others.
             row.remove(4);
             writeln!(out, "{}", row.join("\t"))?;
         }

@@ -249,7 +249,7 @@ impl Cluster {
         .await
     }
 
-    /// `None` for etcd, and for Quorate before release 0.7.0.
+    /// `None` if the server lacks the call, as etcd does.
     pub(super) async fn copy_status(&self) -> Result<Option<CopyStatusResponse>, Error> {
         self.call(&CopyStatusRequest {}, |session, request| async move {
             unless(OperateClient::new(session.channel).copy_status(request).await, is_unknown)

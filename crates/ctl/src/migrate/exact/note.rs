@@ -1,7 +1,7 @@
 //! What a switch tells later runs about its seal: when it has checked the source, and whether it goes on to stop it.
 //!
 //! The note is stored among the seal's members, because `CopySeal` is a released struct that cannot gain a field. It has
-//! no URL and needs no confirmation, which is true of no real member. Release 0.7.0 takes it for a stopped member.
+//! no URL and needs no confirmation, which is true of no real member.
 
 use quorate_proto::quorate::operate::{CopySeal, SourceMember};
 
@@ -25,7 +25,7 @@ impl Note {
         SourceMember { name: format!("{prefix}{})", self.checked_at), ..SourceMember::default() }
     }
 
-    /// The note of `seal`; `None` if release 0.7.0 has written that.
+    /// The note of `seal`; `None` if it was stored without one.
     pub(super) fn of(seal: &CopySeal) -> Option<Note> {
         let text = seal.members.iter().find(|entry| is_note(entry))?.name.strip_suffix(')')?;
         let time = text.strip_prefix(STOPPING).or_else(|| text.strip_prefix(CHECKED))?;

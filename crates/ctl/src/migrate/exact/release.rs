@@ -4,7 +4,7 @@ use quorate_proto::etcdserverpb::StatusResponse;
 use quorate_proto::quorate::operate::OutlookRequest;
 use quorate_proto::quorate::operate::copy_state::Phase;
 use quorate_proto::quorate::operate::operate_client::OperateClient;
-use quorate_state::level::V0_7;
+use quorate_state::level::{FLOOR, release_of};
 use tonic::Response;
 
 use super::cluster::{Cluster, is_unknown};
@@ -24,11 +24,14 @@ const QUOTA_MARGIN_BYTES: f64 = 12e6;
 
 /// Fails unless the fence stops all new revisions of the source.
 pub(super) async fn check_fence(source: &Cluster) -> Result<(), Error> {
-    let expires_leases = || Error::Hinted {
-        text: "the source expires leases even while it is fenced, so it has no last revision"
-            .to_owned(),
-        hint: "Upgrade all its members to Quorate 0.7.0 or later, and cancel any downgrade."
-            .to_owned(),
+    let too_old = || Error::Hinted {
+        text: format!(
+            "the source is below feature level {FLOOR}, so its fence may not stop all new revisions"
+        ),
+        hint: format!(
+            "Upgrade all its members to Quorate {} or later, and cancel any downgrade.",
+            release_of(FLOOR)
+        ),
     };
     if let Some(status) = source.copy_status().await? {
         if status.copy.is_some_and(|copy| copy.phase() != Phase::Open) {
@@ -36,9 +39,9 @@ pub(super) async fn check_fence(source: &Cluster) -> Result<(), Error> {
                 "the source is itself a copy, and the cluster that it follows still accepts writes";
             return Err(Error::General(text.to_owned()));
         }
-        return if status.feature_level >= V0_7.0 { Ok(()) } else { Err(expires_leases()) };
+        return if status.feature_level >= FLOOR.0 { Ok(()) } else { Err(too_old()) };
     }
-    // Quorate reports a version of etcd, so an earlier release is recognized by a call that etcd lacks.
+    // A Quorate without `CopyStatus` reports a version of etcd, so recognize it by another call that etcd lacks.
     let is_quorate = source.call(&OutlookRequest {}, |session, request| async move {
         match OperateClient::new(session.channel).outlook(request).await {
             Err(status) if std::error::Error::source(&status).is_some() => Err(status),
@@ -46,7 +49,7 @@ pub(super) async fn check_fence(source: &Cluster) -> Result<(), Error> {
         }
     });
     if is_quorate.await? {
-        return Err(expires_leases());
+        return Err(too_old());
     }
     let StatusResponse { version, errors, .. } = source.status().await?;
     let is_fenceable = version::parse(&version).is_some_and(|member| member >= ETCD_VERSION_MIN);

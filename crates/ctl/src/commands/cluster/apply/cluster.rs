@@ -18,6 +18,7 @@ use super::plan::{Host, Obstacle, Responder};
 use crate::commands::cluster::contact::{Contact, Found, endpoint_of};
 use crate::error::Error;
 use crate::flags::GlobalFlags;
+use crate::keys::past::is_unsupported;
 
 /// Longer than a member tries to make a change.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -92,9 +93,7 @@ impl Cluster {
         // A member's advertised URL, such as `localhost`, may lead to an unrelated cluster from here.
         let mut given_rosters = rosters().filter(|(index, _)| self.is_given(*index));
         let Some((first, model)) = given_rosters.next() else {
-            return Err(self
-                .find_old_release(&answers)
-                .unwrap_or_else(|| self.explain_failure(&answers)));
+            return Err(self.explain_failure(&answers));
         };
         if let Some((other, _)) =
             given_rosters.find(|(_, roster)| formation(roster) != formation(model))
@@ -108,8 +107,7 @@ impl Cluster {
         self.formation = Some(formation(model));
         self.learn(&model.members);
         let Some(members) = self.members().await else {
-            let no_leader = || Obstacle::Temporary("no member responds as the leader".to_owned());
-            return Err(self.find_old_release(&answers).unwrap_or_else(no_leader));
+            return Err(Obstacle::Temporary("no member responds as the leader".to_owned()));
         };
         let host = |(name, (found, roster)): (&String, &(Found, Result<RosterResponse, Error>))| {
             let responder = roster.as_ref().ok().map(|roster| Responder {
@@ -125,24 +123,17 @@ impl Cluster {
         index < self.hosts.len() || self.flags.endpoints.contains(&self.contacts[index].endpoint)
     }
 
-    /// Names a contact whose release lacks the calls.
-    fn find_old_release(
-        &self,
-        answers: &[(Found, Result<RosterResponse, Error>)],
-    ) -> Option<Obstacle> {
-        let is_old = |(_, roster): &(Found, Result<_, _>)| matches!(roster, Err(Error::Rpc(status)) if status.code() == Code::Unimplemented);
-        let endpoint = &self.contacts[answers.iter().position(is_old)?].endpoint;
-        Some(Obstacle::Lasting(format!(
-            "{endpoint} runs a release before 0.8.0; use `member add`, `replace` and `remove`"
-        )))
-    }
-
     /// Why no contact has listed the members.
     fn explain_failure(&self, answers: &[(Found, Result<RosterResponse, Error>)]) -> Obstacle {
         let mut causes = BTreeSet::new();
         for (contact, answer) in self.contacts.iter().zip(answers) {
             let endpoint = &contact.endpoint;
             causes.insert(match answer {
+                (_, Err(error)) if is_unsupported(error) => {
+                    return Obstacle::Lasting(format!(
+                        "{endpoint} runs etcd; use `member add` and `member remove`"
+                    ));
+                }
                 (Found::Running, Err(error)) => format!("{endpoint}: {error}"),
                 (Found::Silent(reason), _) => format!("{endpoint} does not respond: {reason}"),
                 (Found::Waiting(waiting), _) => format!("{endpoint}: {}", waiting.reason),

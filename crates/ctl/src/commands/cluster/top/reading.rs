@@ -172,14 +172,13 @@ grpc_server_handled_total{grpc_code=\"OK\",grpc_method=\"Range\"} 1.5e+01
 grpc_server_handled_total_of_others 100
 quorate_zookeeper_requests_total 3
 quorate_is_replica 1
-quorate_apply_stalled 1
 quorate_health_problem{reason=\"slow_disk\"} 1
 quorate_health_problem{reason=\"joining\"} 0
 quorate_health_problem{reason=\"stalled\"} 1
 process_resident_memory_bytes 3.5942400e+07
 quorate_memory_limit_bytes 1e+08
-quorate_feature_level 4
-quorate_member_info{release=\"0.3.0\",name=\"m1\",data_dir=\"/a \\\"b\\\"\"} 1
+quorate_feature_level 8
+quorate_member_info{release=\"0.9.0\",name=\"m1\",data_dir=\"/a \\\"b\\\"\"} 1
 ";
         let expected = Metrics {
             calls: Some(23.0),
@@ -188,8 +187,8 @@ quorate_member_info{release=\"0.3.0\",name=\"m1\",data_dir=\"/a \\\"b\\\"\"} 1
             watchers: None,
             memory_bytes: Some(35_942_400),
             memory_limit_bytes: Some(100_000_000),
-            feature_level: Some(4),
-            release: Some("0.3.0".to_owned()),
+            feature_level: Some(8),
+            release: Some("0.9.0".to_owned()),
             name: Some("m1".to_owned()),
             data_dir: Some("/a \"b\"".to_owned()),
             problems: [metrics::STALLED, metrics::SLOW_DISK].map(str::to_owned).into(),

@@ -23,7 +23,7 @@ const LOAD_COLUMNS: [&str; 10] = [
 
 const PLACE_COLUMNS: [&str; 4] = ["NAME", "ENDPOINT", "PEER URLS", "DATA DIRECTORY"];
 
-/// The columns of release 0.2.0, for scripts that read the output.
+/// The columns in a pipe. Scripts rely on them, so they do not change.
 const PIPE_COLUMNS: [&str; 10] = [
     "NAME", "ENDPOINT", "ROLE", "VERSION", "CALLS/S", "LATENCY", "BEHIND", "SIZE", "WATCHERS",
     "MEMORY",

@@ -8,16 +8,12 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use clap::{ArgGroup, Args, Subcommand};
 use http::uri::PathAndQuery;
-use quorate_proto::quorate::operate::operate_client::OperateClient;
 use quorate_proto::quorate::operate::retention_client::RetentionClient;
 use quorate_proto::quorate::operate::{
-    CopyStatusRequest, DeleteRetentionRequest, ForgottenDeletions, ListRetentionRequest,
-    PurgeRequest, PurgeResult, RetentionRule, RetentionStatus,
+    DeleteRetentionRequest, ForgottenDeletions, ListRetentionRequest, PurgeRequest, PurgeResult,
+    RetentionRule, RetentionStatus,
 };
-use quorate_state::level::V0_8;
-use quorate_state::{
-    RETENTION_BYTES_DEFAULT, RETENTION_KEY_BYTES_MAX, RequestError, keeps_history,
-};
+use quorate_state::{RETENTION_BYTES_DEFAULT, RequestError, keeps_history};
 use serde_json::{Value, json};
 use tonic::Status;
 use tonic::client::Grpc;
@@ -151,9 +147,7 @@ pub(crate) async fn run(
     let is_json = format.is_json()?;
     let (text, value) =
         execute(command, &client).await.map_err(|error| match is_unsupported(&error) {
-            true => {
-                Error::General("retention needs Quorate 0.5.0 or later on all members".to_owned())
-            }
+            true => Error::General("retention needs Quorate; this server is etcd".to_owned()),
             false => error,
         })?;
     Ok(if is_json { writeln!(out, "{}", harmless_json(&value)) } else { writeln!(out, "{text}") }?)
@@ -178,7 +172,10 @@ async fn execute(command: &RetentionCommand, client: &Client) -> Result<(String,
             let keep_seconds = keep.unwrap_or(0);
             let rule = RetentionRule { prefix: bytes_of(prefix), keep_seconds, bytes_max };
             confirm_loss(covering(&rules, &rule.prefix).next(), Some(&rule), *yes)?;
-            set(client, &rule).await?;
+            let call = |session: Session, request| async move {
+                RetentionClient::new(session.channel).set(request).await
+            };
+            client.call(Repeat::Safe, &rule, call).await?;
             rules = list(client).await?;
             rules.retain(|it| it.rule.as_ref().is_some_and(|it| it.prefix == rule.prefix));
         }
@@ -207,24 +204,6 @@ async fn execute(command: &RetentionCommand, client: &Client) -> Result<(String,
     }
     let (lines, values): (Vec<_>, Vec<_>) = rules.into_iter().map(describe).unzip();
     Ok((lines.join("\n"), values.into()))
-}
-
-async fn set(client: &Client, rule: &RetentionRule) -> Result<(), Error> {
-    let call = |session: Session, request| async move {
-        RetentionClient::new(session.channel).set(request).await
-    };
-    let Err(error) = client.call(Repeat::Safe, rule, call).await else { return Ok(()) };
-    // Earlier releases refuse a rule without a period in the same words as too long a prefix.
-    let is_too_old = is_unsupported(&error)
-        || is_refusal(&error, RequestError::RetentionInvalid)
-            && rule.prefix.len() <= RETENTION_KEY_BYTES_MAX;
-    if keeps_history(rule) || !is_too_old {
-        return Err(error);
-    }
-    Err(Error::Hinted {
-        text: "--watches-only needs Quorate 0.8.0 or later on all members".to_owned(),
-        hint: "Until then, --keep=1h protects watches, too, and also keeps the values.".to_owned(),
-    })
 }
 
 /// The rules whose prefixes include `prefix`, from the longest.
@@ -327,14 +306,6 @@ async fn purge(
         );
         confirm_changes()?;
     }
-    let rules = purged_rules(args, rules);
-    if !rules.is_empty() && !forgets_names(client).await? {
-        eprintln!(
-            "Warning: below feature level 7, the names of deleted keys stay in the store and in new backups. Upgrade all \
-             members to Quorate 0.8.0 and purge again. Or delete the rules that cover the keys, compact, and set the \
-             rules again, which gives up their history."
-        );
-    }
     let (key, range_end) = key_range(&args.key_or_prefix, None, args.prefix, false);
     let call = |session: Session, request| async move {
         // The generated client would drop the field that a `PurgeResponse` lacks.
@@ -350,7 +321,7 @@ async fn purge(
             }
             purged => purged?,
         };
-    warn_after_purge(&purged, &rules);
+    warn_after_purge(&purged, &purged_rules(args, rules));
     let PurgeResult { revision, is_compacted, forgotten, .. } = purged;
     let text = format!(
         "Purged the history of {keys} before revision {revision}. Current values are not affected."
@@ -367,17 +338,6 @@ fn purged_rules<'r>(args: &PurgeArgs, rules: &'r [RetentionStatus]) -> Vec<&'r R
     let is_nested = |rule: &&RetentionRule| args.prefix && rule.prefix.starts_with(key);
     let nested = rules.iter().flat_map(|it| &it.rule).filter(is_nested);
     covering(rules, key).take(1).chain(nested).collect()
-}
-
-/// Whether the cluster's feature level lets a purge forget the names of deleted keys.
-async fn forgets_names(client: &Client) -> Result<bool, Error> {
-    let call = |session: Session, request| async move {
-        OperateClient::new(session.channel).copy_status(request).await
-    };
-    match client.call(Repeat::Safe, &CopyStatusRequest {}, call).await {
-        Err(error) if is_unsupported(&error) => Ok(false),
-        status => Ok(status?.feature_level >= V0_8.0),
-    }
 }
 
 /// Says what a purge under `rules` leaves behind, and which watches it affects.

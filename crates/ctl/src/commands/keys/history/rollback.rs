@@ -318,10 +318,6 @@ impl Rollback<'_> {
                  `quoratectl user get NAME --detail` shows what a user may read and write."
                     .to_owned(),
             ),
-            Code::FailedPrecondition if error.is(Refusal::NotCapable) => (
-                "rollback needs Quorate 0.4.0 or later on all members; nothing was changed".to_owned(),
-                "Finish the upgrade. `quoratectl endpoint status --cluster` shows the members.".to_owned(),
-            ),
             _ if is_outcome_unknown => (
                 format!("the outcome of the rollback is unknown: {error}"),
                 format!("It is applied completely or not at all. Run `{again}` to see whether anything is left to do."),
