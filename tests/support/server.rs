@@ -49,10 +49,9 @@ const SHOWN_LINES_MAX: usize = 60;
 /// Polling interval for conditions without a notification.
 const POLL: Duration = Duration::from_millis(10);
 
-/// Whether a member exited correctly after SIGTERM. The exit status must show that signal. Older releases exit with
-/// status 0 instead, which is also accepted.
+/// Whether a member exited correctly after SIGTERM. The exit status must show that signal.
 pub fn ended_well(status: ExitStatus) -> bool {
-    status.success() || status.signal() == Some(Signal::TERM.as_raw())
+    status.signal() == Some(Signal::TERM.as_raw())
 }
 
 /// Whether a member's log `line` reports that digests differ.

@@ -1,4 +1,4 @@
-//! A time limit of 13 s admits the largest job queue that release 0.5.0 could trim with one script, and little more.
+//! A time limit of 13 s lets one script trim a job queue of 650,000 jobs, and little more.
 //!
 //! Steps are counted alike on every machine, so the test calls the data model, which is faster than a member.
 
@@ -6,13 +6,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_redis::reply::Reply;
-use quorate_redis::{Keyspace, KeyspaceLimits, Rules};
+use quorate_redis::{Keyspace, KeyspaceLimits};
 use quorate_state::steps_in;
 
-/// More jobs than release 0.5.0 could remove.
 const JOBS: u64 = 650_000;
-/// The limit of release 0.5.0, which has no flag for it.
-const STEPS_OF_0_5: u64 = 1_500_000_000;
 /// The time that one of [`Keyspace::entry_steps`] stands for.
 const ENTRY_STEP_NANOS: u64 = 6;
 
@@ -35,38 +32,26 @@ fn apply(space: &mut Keyspace, steps: u64, words: &[&str]) -> (Reply, Duration) 
 }
 
 /// Removes all but the newest of `jobs` completed jobs.
-fn trim(rules: Rules, jobs: u64, steps: u64) -> (Reply, Duration) {
+fn trim(jobs: u64, steps: u64) -> (Reply, Duration) {
     let add = "for id = ARGV[1] + 1, ARGV[1] + 1000 do
         redis.call('hset', 'bull:mail:' .. id, 'name', 'send', 'data', '{}', 'opts', '{}', 'timestamp', id, 'delay', 0,
             'priority', 0, 'processedOn', id, 'finishedOn', id, 'returnvalue', 'null', 'atm', 1, 'ats', 1)
         redis.call('zadd', 'bull:mail:completed', id, id)
     end";
     let mut space = Keyspace::default();
-    space.set_rules(rules);
     for added in (0..jobs).step_by(1000) {
-        apply(&mut space, STEPS_OF_0_5, &["eval", add, "0", &added.to_string()]);
+        apply(&mut space, steps, &["eval", add, "0", &added.to_string()]);
     }
     let script = include_str!("job_queue.lua");
     apply(&mut space, steps, &["eval", script, "1", "bull:mail:completed", "bull:mail:", "1"])
 }
 
-/// The prices of that release do not fall as the data grows, so a fiftieth of the jobs and of the limit shows this.
-#[test]
-#[ignore = "slow"]
-fn release_0_5_removed_almost_that_many_jobs() {
-    let (reply, _) = trim(Rules::Level4, JOBS / 50, STEPS_OF_0_5 / 50);
-    assert!(format!("{reply:?}").contains("too many steps"), "{reply:?}");
-    let fewer = JOBS / 50 - 1000;
-    let (reply, _) = trim(Rules::Level4, fewer, STEPS_OF_0_5 / 50);
-    assert_eq!(reply, Reply::Integer(fewer.cast_signed() - 1));
-}
-
-/// Regression: release 0.6.0 refused the script from about 200,000 jobs on, so every job of such a queue failed.
+/// Regression: the script was refused from about 200,000 jobs on, so every job of such a queue failed.
 #[test]
 #[ignore = "slow"]
 fn thirteen_seconds_just_admit_that_many_jobs() {
     let limit = Duration::from_secs(13);
-    let (reply, took) = trim(Rules::default(), JOBS, steps_in(limit));
+    let (reply, took) = trim(JOBS, steps_in(limit));
     assert_eq!(reply, Reply::Integer(JOBS.cast_signed() - 1));
     assert!(took + Duration::from_secs(1) > limit, "{took:?} would be enough");
 }

@@ -47,9 +47,9 @@ async fn zxids_fit_into_a_double_after_restarts_and_restores() {
     assert!(third < DOUBLE_END, "{third}");
 }
 
-/// After a backup without zxids was made, the original cluster may have issued the larger zxids of release 0.3.0.
+/// After a backup without zxids was made, the original cluster may have issued the larger zxids of `StartTerm`.
 #[tokio::test]
-async fn backup_without_zxids_continues_above_those_of_earlier_releases() {
+async fn backup_without_zxids_continues_above_the_wide_ones() {
     let server = Server::start_alone(&program_under_test());
     let backup = save(server.endpoint()).await;
     let seen = quorate_tasks::clock::unix_ms().cast_signed() << 20;

@@ -12,9 +12,6 @@ pub const STORAGE_VERSION: &str = "3.7.0";
 /// The release of Redis that is reported to clients. They derive the supported features from it.
 pub const REDIS: &str = "7.4.0";
 
-/// The same below feature level 3, which adds client-side caching and the expiry of hash fields.
-pub const REDIS_BELOW_LEVEL_3: &str = "7.2.4";
-
 /// The release of ZooKeeper that is reported to clients. They derive the supported features from it.
 pub const ZOOKEEPER: &str = "3.9.5";
 

@@ -74,7 +74,7 @@ pub trait DataModel: Default {
     fn next_slot(&self) -> u64;
 
     /// A checksum of all records that were ever written. It is part of the metadata. Unlike the digest, it does not depend
-    /// on the formation or the members, so it can verify a backup. Below feature level 7, members also compare it.
+    /// on the formation or the members, so it can verify a backup.
     fn checksum(&self) -> u32;
 }
 

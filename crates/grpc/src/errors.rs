@@ -54,9 +54,6 @@ impl From<ContinuousError> for Status {
     fn from(error: ContinuousError) -> Status {
         let reason = match error {
             ContinuousError::Attempt(error) => return error.into(),
-            ContinuousError::Level => {
-                return Status::new(Code::FailedPrecondition, error.to_string());
-            }
             ContinuousError::Purged(_) => Reason::LogPurged,
             ContinuousError::OtherHistory(_) => Reason::OtherHistory,
         };

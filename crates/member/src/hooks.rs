@@ -37,7 +37,7 @@ pub trait LogHooks: Send + Sync {
     }
 
     /// Makes `apply` undo an [open-ended](quorate_state::Space::is_open_ended) command that adds more than
-    /// `room_bytes`. Returns false if the cluster's feature level cannot do that.
+    /// `room_bytes`. Returns false if the API has no such limit.
     fn limit_growth(&self, _: &Node, _: &mut Body, _room_bytes: u64) -> bool {
         false
     }

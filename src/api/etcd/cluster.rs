@@ -16,7 +16,6 @@ use quorate_proto::quorate::operate::{
 };
 use quorate_proto::quorate::peer::change_request::Change;
 use quorate_proto::quorate::peer::{AddMember, ChangeRefusal, ChangeReply, MoveMember};
-use quorate_state::level::V0_4;
 
 use super::Api;
 use crate::api::phase::Restriction;
@@ -74,12 +73,6 @@ impl Api {
     pub(super) async fn add_replica(&self, message: Bytes) -> Result<Bytes, Status> {
         let AddReplicaRequest { peer_urls: urls } = grpc::decode(message)?;
         let peer_urls = peer_urls(&urls)?;
-        // Check the level here, too, because a leader of an earlier release would add an ordinary learner.
-        self.member.reads.barrier(self.client.worker()).await?;
-        if self.member.node().level() < V0_4 {
-            let text = "read replicas require release 0.4.0 on all members";
-            return Err(Status::new(Code::FailedPrecondition, text));
-        }
         self.add(AddMember { peer_urls, is_learner: true, replaces: 0, is_replica: true }).await
     }
 

@@ -1,8 +1,8 @@
-//! Downgrade: pins the cluster's feature level, so that all members can be rolled back to an older release.
+//! Downgrade: pins the cluster's feature level, so that all members can be rolled back to the previous release.
 //!
 //! The API is the same as etcd's: the target has to be one minor version below the current version. The effect differs
 //! from etcd. While a downgrade is enabled, the feature level does not rise ([`quorate_state::level`]), and every
-//! member can be replaced by an older release that supports this level.
+//! member can be replaced by a release that supports this level.
 
 use bytes::Bytes;
 use quorate_base::release;

@@ -7,7 +7,6 @@ use bytes::Bytes;
 use quorate_base::memory::Charge;
 use quorate_base::metrics::{Kind, MethodName, MethodNumber};
 use quorate_grpc::{Call, Code, ResponseQueue, Status};
-use quorate_state::level::{V0_5, V0_6};
 
 use super::Api;
 
@@ -308,8 +307,7 @@ impl Api {
             Method::RevisionAt => Box::pin(self.revision_at(message)).await,
             Method::Rollback => Box::pin(self.rollback(message, memory)).await,
             retention!() => Box::pin(self.retention(method, message, memory)).await,
-            Method::Import => Box::pin(self.import(V0_5, message, memory)).await,
-            Method::GuardedImport => Box::pin(self.import(V0_6, message, memory)).await,
+            Method::Import | Method::GuardedImport => Box::pin(self.import(message, memory)).await,
             membership!() => Box::pin(self.membership(method, message)).await,
             Method::Features => self.features(message),
             Method::Outlook => self.fault_tolerance(message),

@@ -19,7 +19,6 @@ use quorate_base::memory::Consumer;
 use quorate_base::metrics::Metrics;
 use quorate_grpc::{Credentials, Deadlines};
 use quorate_member::{Client, Member, Worker};
-use quorate_state::level::Level;
 
 use crate::api::phase::Restriction;
 
@@ -108,11 +107,6 @@ impl Api {
     /// The worker thread that the API belongs to.
     pub fn worker(&self) -> &Arc<Worker> {
         self.client.worker()
-    }
-
-    /// The feature level of the cluster.
-    fn level(&self) -> Level {
-        self.member.node().level()
     }
 
     fn response_bytes_max(&self) -> usize {

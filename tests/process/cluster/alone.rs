@@ -37,8 +37,7 @@ async fn grow(machines: &Machines, flags: &[&str]) -> Vec<Server> {
     members
 }
 
-/// Makes the last of `members` the leader. That also shows that its vote counts: before 0.5.0, a new member is ready
-/// earlier.
+/// Makes the last of `members` the leader. That also shows that its vote counts.
 async fn make_last_lead(members: Vec<Server>) -> Vec<Server> {
     let cluster = Cluster { members };
     cluster.make_leader(cluster.members.len() - 1).await;

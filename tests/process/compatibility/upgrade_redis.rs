@@ -133,16 +133,7 @@ async fn users_and_redis_keys_of_release_0_2_0_are_preserved() {
         "value\n"
     );
 
-    // Until the feature level has risen, HEXPIRE is refused with an error that names the level.
-    let deadline = clock::now() + TIMEOUT;
-    loop {
-        let reply = client.call("hexpire hash 4000000000 fields 1 a").await;
-        if reply == ":1" {
-            break;
-        }
-        assert!(reply.contains("needs feature level 3") && clock::now() < deadline, "{reply}");
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    assert_eq!(client.call("hexpire hash 4000000000 fields 1 a").await, ":1");
     until_raised(&dir).await;
     assert_eq!(answers(&mut client).await, expected);
     for (change, answer) in [

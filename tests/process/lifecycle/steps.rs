@@ -163,8 +163,7 @@ fn member_id(operator: &mut Operator, at: usize) -> String {
 
 /// Waits for only one of the signals that the `new` member votes. Each must make the next step safe.
 fn until_voter(operator: &mut Operator, new: usize) {
-    let is_upgraded = operator.machines.program == program_under_test();
-    if is_upgraded && operator.random.bool() {
+    if operator.random.bool() {
         return operator.until_ready(new);
     }
     operator.until_signal(&format!("m{new} is listed as a voter"), |operator| {
@@ -173,13 +172,6 @@ fn until_voter(operator: &mut Operator, new: usize) {
         let is_voter = list.lines().any(|it| it.contains(&started) && it.ends_with("false"));
         if is_voter { Ok(()) } else { Err(list) }
     });
-    if !is_upgraded {
-        // Release 0.4.0 reports a voter before the final configuration is committed.
-        operator.until_healthy();
-        operator.change_settings();
-        operator.pause(Duration::from_secs(1));
-        operator.change_settings();
-    }
 }
 
 fn compact(operator: &mut Operator) {

@@ -10,7 +10,7 @@ use crate::keyspace::Work;
 use crate::reply::{Answer, Error};
 use crate::spec::Run::Write;
 use crate::spec::{ByName, table};
-use crate::{Rules, rdb, script};
+use crate::{Rules, script};
 
 pub use crate::spec::{Args, Group, KeyUse, Keys, Run, Spec, flag};
 
@@ -100,15 +100,6 @@ pub fn unknown(args: Args<'_>) -> Error {
 /// Whether a SET has a condition on the current value, such as IFEQ.
 pub fn compares_value(args: Args<'_>) -> bool {
     args.iter().skip(3).any(|option| compare::Comparison::named(option).is_some())
-}
-
-/// The feature level that a call needs. The number of arguments must already have been checked.
-pub fn required_rules(spec: &Spec, args: Args<'_>) -> Rules {
-    match spec.name {
-        "restore" if rdb::has_field_expiry(&args[3]) => Rules::Level3,
-        "set" if compares_value(args) => Rules::Level4,
-        _ => spec.since,
-    }
 }
 
 /// The command that `args` calls.

@@ -109,7 +109,7 @@ impl Session {
             "info" => self.info(arguments).await,
             "lastsave" => Reply::Integer((clock::unix_ms() / 1000).cast_signed()),
             "latency" => self.api.registry.stats.latency(arguments).into(),
-            "lolwut" => lolwut(self.api.service.version()),
+            "lolwut" => lolwut(),
             "memory" => self.memory(arguments).into(),
             "module" if arguments[1].eq_ignore_ascii_case(b"list") => Reply::Array(Vec::new()),
             "module" => Reply::Error(Error::new("ERR modules are not supported")),
@@ -146,7 +146,8 @@ fn function(arguments: &[Bytes]) -> Reply {
     }
 }
 
-fn lolwut(redis: &str) -> Reply {
+fn lolwut() -> Reply {
+    let redis = release::REDIS;
     let own = release::QUORATE_VERSION;
     Reply::Verbatim(format!("Quorate {own}, Redis ver. {redis}\n"))
 }

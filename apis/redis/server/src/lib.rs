@@ -39,7 +39,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_base::limits;
 use quorate_base::tls::Socket;
-use quorate_redis::Rules;
 use quorate_redis::command::{self, Spec, flag};
 use quorate_redis::reply::{Error, Reply};
 use quorate_redis::resp::{Bounds, Reader, Received, command_bytes};
@@ -334,19 +333,6 @@ impl Session {
         }
     }
 
-    /// Refuses a command that some members might not know yet.
-    fn check_level(&self, spec: &Spec, arguments: &[Bytes]) -> Result<(), Error> {
-        match command::required_rules(spec, arguments) {
-            Rules::Level3 if !self.api.service.has_level_3() => Err(Error::new(
-                "ERR the expiry of hash fields needs feature level 3; upgrade all members to 0.4.0",
-            )),
-            Rules::Level4 if !self.api.service.has_level_4() => Err(Error::new(
-                "ERR the command needs feature level 4; upgrade all members to 0.5.0",
-            )),
-            _ => Ok(()),
-        }
-    }
-
     /// Checks that a command exists, has the right number of arguments, and is allowed in the connection's state.
     fn spec_of(&mut self, arguments: &[Bytes]) -> Result<&'static Spec, Error> {
         let is_sentinel = arguments[0].eq_ignore_ascii_case(sentinel::SPEC.name.as_bytes());
@@ -366,7 +352,6 @@ impl Session {
             false => Ok(spec),
         });
         let allowed = allowed.and_then(|spec| self.check_service(spec, arguments).map(|()| spec));
-        let allowed = allowed.and_then(|spec| self.check_level(spec, arguments).map(|()| spec));
         let spec = allowed.inspect_err(|_| self.abort_transaction())?;
         if spec.is(flag::NO_MULTI)
             && let Some(transaction) = &mut self.transaction

@@ -68,7 +68,7 @@ impl RedisApi {
         let slow_us = u64::try_from(slow_us).unwrap_or(u64::MAX);
         state.redis(0, 0, 0).record_slow(slow_us, stopwatch);
         self.registry.set_slowlog_len_max(number("slowlog-max-len", SLOW_LEN));
-        // Invalid values, which release 0.2.0 accepted, are ignored.
+        // Ignore invalid values, which old data can contain.
         let clients_max = usize::try_from(number("maxclients", 0)).unwrap_or(0);
         let clients_max = if clients_max == 0 { CLIENTS_MAX } else { clients_max };
         self.registry.set_clients_max(clients_max);
@@ -540,7 +540,7 @@ impl ClientRegistry {
         all.truncate(self.slowlog_len_max.load(Relaxed));
     }
 
-    /// Applies `slowlog-max-len`. A negative value, which release 0.3.0 accepted, stands for the default.
+    /// Applies `slowlog-max-len`. A negative value, which old data can contain, stands for the default.
     fn set_slowlog_len_max(&self, requested: i64) {
         let len_max = usize::try_from(requested).unwrap_or(SLOW_LEN as usize).min(SLOW_LEN_MAX);
         self.slowlog_len_max.store(len_max, Relaxed);

@@ -4,7 +4,6 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_member::Error;
 use quorate_tasks::clock;
 use quorate_tls::subject;
 use quorate_zookeeper::words::word;
@@ -79,8 +78,8 @@ pub(super) async fn open_session(
         Ok(opened) => opened,
         Err(Rejection::Expired) => return refuse(connection, &request).await,
         Err(rejection) => {
-            // Warn in these cases: clients retry forever, so an operator has to act.
-            if let Rejection::Behind(..) | Rejection::Failed(Error::NotCapable) = rejection {
+            // Warn in this case: clients retry forever, so an operator has to act.
+            if let Rejection::Behind(..) = rejection {
                 tracing::warn!(%from, reason = %rejection, "refused a ZooKeeper client");
             }
             return Err(End::Rejected(rejection));

@@ -316,7 +316,7 @@ impl Session {
             let adding = writes.iter().filter(|write| write.may_grow()).count();
             let is_mixed = adding > 0 && adding < writes.len();
             let mut caller = self.caller.clone();
-            caller.rules.bytes_max = self.api.service.bytes_max();
+            caller.rules.bytes_max = Some(self.api.service.bytes_max());
             let command = Command::Write { caller, writes };
             let outcome = self.api.service.write(&self.client, &command);
             drop(command);

@@ -237,8 +237,7 @@ impl AccessControl {
 
     /// Checks a password against this member's state.
     ///
-    /// An empty password is always rejected, even if it matches the user's hash. Release 0.2.0 or etcd may have stored
-    /// such a hash.
+    /// An empty password is always rejected, even if it matches the user's hash. Data from etcd can contain such a hash.
     async fn check_password(
         &self,
         client: &Client,
@@ -296,8 +295,7 @@ impl AccessControl {
             // Hashing is expensive, so check the permission first.
             self.permits(client, Access::Root).await?;
             *hash = match (std::mem::take(password), std::mem::take(hash)) {
-                // For a user without a password, store a random hash that matches no password. An empty hash would be
-                // unsafe, because release 0.2.0 would use it as the key that signs tokens.
+                // For a user without a password, store a random hash that matches no password.
                 (password, hash) if password.is_empty() && hash.is_empty() => unusable_hash(),
                 // As in etcd, a request may contain a hash instead of a password.
                 (password, hash) if password.is_empty() => hash,
@@ -316,7 +314,7 @@ impl AccessControl {
         self.writes.propose(client, Body::Auth(AuthChange { change: Some(change) })).await
     }
 
-    /// Logs which users have an empty password. Release 0.2.0 allowed these users to log in, as etcd does.
+    /// Logs which users have an empty password. Unlike in etcd, they cannot log in.
     pub async fn report_empty_passwords(&self) {
         let users: Vec<(String, Bytes)> = {
             let state = self.node.state.read_async().await;

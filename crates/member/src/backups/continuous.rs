@@ -12,7 +12,6 @@ use std::sync::Arc;
 
 use quorate_base::memory::Charge;
 use quorate_proto::quorate::operate::{LogCursor, LogEntry, LogPage, StateDigest, StoredPair};
-use quorate_state::level::V0_4;
 use quorate_state::{SnapshotReader, State};
 use quorate_storage::{Backend, StorageError};
 use tokio::sync::MutexGuard;
@@ -25,10 +24,7 @@ const PART_BYTES: usize = 1024 * 1024;
 /// Why the log or the state was not read.
 #[derive(Debug, thiserror::Error)]
 pub enum ContinuousError {
-    /// The feature level is below 3, so entries carry no time of day.
-    #[error("continuous backups need feature level 3: upgrade all members to 0.4.0")]
-    Level,
-    /// The entries after the cursor are gone. An older `quoratectl` recognizes this case by the words "has purged".
+    /// The entries after the cursor are gone.
     #[error("the member has purged the log after entry {0}")]
     Purged(u64),
     /// The cursor is from another cluster, or from before a restore.
@@ -140,9 +136,6 @@ impl Backups {
             let state = self.reads.state().await;
             (state.cluster_version(), state.applied().unwrap_or_default(), digest_of(&state))
         };
-        if version.level < V0_4 {
-            return Err(ContinuousError::Level);
-        }
         // Right after a snapshot has replaced the state, the log may still have entries that were never committed. So
         // check that it has the last applied entry. By log matching, all earlier entries are then correct, too.
         let applied = self.cursor_at(at.index, version.incarnation).await?;

@@ -19,7 +19,6 @@ use quorate_proto::quorate::command::command::Body;
 use quorate_proto::quorate::peer::change_request::Change;
 use quorate_proto::quorate::peer::{AddMember, ChangeRefusal, ChangeReply};
 use quorate_raft::{Node, list_members};
-use quorate_state::level::V0_6;
 use quorate_tasks::clock;
 
 use super::{Auditor, Client, Error, MemberOptions, Reads, Worker, Writes};
@@ -181,7 +180,7 @@ impl Cluster {
             member_id: self.identity.member_id.0,
             name: kept.map_or(&self.options.name, |kept| &kept.name).clone(),
             client_urls: kept.map_or(&self.options.client_urls, |kept| &kept.client_urls).clone(),
-            memory_bytes: self.memory_to_publish().unwrap_or(0),
+            memory_bytes: self.options.process_bytes_max.unwrap_or(0),
         };
         let mut attempt_timeout = PUBLISH_RETRY;
         loop {
@@ -200,14 +199,9 @@ impl Cluster {
         }
     }
 
-    /// This member's memory, if the feature level lets it be published.
-    fn memory_to_publish(&self) -> Option<u64> {
-        self.options.process_bytes_max.filter(|_| self.node.level() >= V0_6)
-    }
-
-    /// Publishes this member again if the state lacks its memory, as after the rise to feature level 5.
+    /// Publishes this member again if the state lacks its memory.
     pub async fn publish_memory(&self, worker: &Arc<Worker>) {
-        let Some(bytes) = self.memory_to_publish() else { return };
+        let Some(bytes) = self.options.process_bytes_max else { return };
         let id = self.identity.member_id.0;
         let published = self.reads.state().await.members().get(&id).map(|it| it.memory_bytes);
         if published != Some(bytes) {
@@ -215,8 +209,8 @@ impl Cluster {
         }
     }
 
-    /// Repeats [`Cluster::publish_memory`] forever. Once is not enough, because a delayed attempt from before the rise
-    /// of the level, or from before a restart, can replace what was published.
+    /// Repeats [`Cluster::publish_memory`] forever. Once is not enough, because a delayed attempt from before a restart
+    /// can replace what was published.
     pub async fn keep_memory_published(&self, worker: &Arc<Worker>) {
         loop {
             tokio::time::sleep(PUBLISH_RETRY).await;

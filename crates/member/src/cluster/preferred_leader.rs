@@ -19,7 +19,7 @@ use crate::Cluster;
 /// The HTTP path on the peer port at which a member reports whether it can lead.
 pub const CANDIDACY_PATH: &str = "/candidacy";
 
-/// The response body if the member can lead. Earlier releases respond with an empty body.
+/// The response body if the member can lead.
 pub const CAN_LEAD: &str = "ready\n";
 
 /// The interval at which the leader asks.

@@ -13,7 +13,7 @@ use quorate_proto::quorate::operate::{
     ForgottenDeletions, ListChangesRequest, Moment, PurgeRequest, PurgeResult, RetentionRule,
     RetentionStatus,
 };
-use quorate_state::level::{V0_6, V0_7, V0_8, V0_9};
+use quorate_state::level::V0_9;
 use quorate_state::{
     Access, KeyRange, RequestError, SUMMARY_BYTES_MAX, TOMBSTONE_BYTES, Trim, keeps_history,
     plan_eviction, plan_forgetting, plan_purge, plan_summary, plan_trim,
@@ -66,8 +66,8 @@ impl KeyHistory {
         Ok(list)
     }
 
-    /// Purges the history of a range before its last change. From feature level 7 on, this includes the tombstones that a
-    /// rule keeps for watches. The response has no header.
+    /// Purges the history of a range before its last change. This includes the tombstones that a rule keeps for
+    /// watches. The response has no header.
     ///
     /// # Errors
     /// If the range has no history; see also [`KeyHistory::change_retention`].
@@ -96,9 +96,6 @@ impl KeyHistory {
         self: &Arc<Self>,
         range: &ListChangesRequest,
     ) -> Result<Option<ForgottenDeletions>, Error> {
-        if self.node.level() < V0_8 {
-            return Ok(None);
-        }
         let history = Arc::clone(self);
         let ListChangesRequest { key, range_end, .. } = range.clone();
         let plan = move || {
@@ -172,7 +169,7 @@ impl KeyHistory {
         for rule in rules {
             self.trim(client, rule).await?;
             let is_summarized = level >= V0_9 && !keeps_history(rule);
-            if level >= V0_7 && !is_summarized {
+            if !is_summarized {
                 self.forget_tombstones(client, rule).await?;
             }
         }
@@ -228,18 +225,16 @@ impl KeyHistory {
     /// Enforces the size of `rule`, and then its period.
     async fn trim(self: &Arc<Self>, client: &Client, rule: &RetentionRule) -> Result<(), Error> {
         let mut trim = self.plan_trim(rule.clone()).await?;
-        if self.reads.state().await.cluster_version().level >= V0_6 {
-            let compacted = self.reads.revisions().compact;
-            for round in 1..=EVICTION_ROUNDS {
-                if !trim.is_early {
-                    break;
-                }
-                self.evict(client, rule, round == EVICTION_ROUNDS).await?;
-                trim = self.plan_trim(rule.clone()).await?;
-                // New history must not use up the rounds. Its compaction causes another check.
-                if trim.is_early && self.reads.revisions().compact != compacted {
-                    return Ok(());
-                }
+        let compacted = self.reads.revisions().compact;
+        for round in 1..=EVICTION_ROUNDS {
+            if !trim.is_early {
+                break;
+            }
+            self.evict(client, rule, round == EVICTION_ROUNDS).await?;
+            trim = self.plan_trim(rule.clone()).await?;
+            // New history must not use up the rounds. Its compaction causes another check.
+            if trim.is_early && self.reads.revisions().compact != compacted {
+                return Ok(());
             }
         }
         if let oldest @ Some(_) = trim.oldest {

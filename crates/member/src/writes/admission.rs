@@ -24,7 +24,6 @@ use quorate_base::memory::MemoryReservation;
 use quorate_proto::etcdserverpb::AlarmType;
 use quorate_proto::quorate::command::command::Body;
 use quorate_raft::{DiskReservation, SMALL_COMMAND_BYTES};
-use quorate_state::level::V0_4;
 use quorate_state::{Access, Api, Applied, RequestError, Space, State, properties, requests_in};
 use quorate_tasks::clock;
 use tokio::sync::oneshot;
@@ -128,9 +127,8 @@ impl Writes {
         mut command: Body,
         Room { space, memory, waited }: Room,
     ) -> Result<Admitted, Error> {
-        let level = self.node.level();
-        // Refuse what a member of an earlier release could not apply.
-        if properties(&command).level > level || (client.has_request_id() && level < V0_4) {
+        // Refuse what a member of the previous release could not apply.
+        if properties(&command).level > self.node.level() {
             return Err(Error::NotCapable);
         }
         // These commands are exempt, so that a user over the rate limit can still release locks and log out, and root

@@ -10,7 +10,6 @@ use parking_lot::{Mutex, MutexGuard};
 use quorate_base::memory::ProcessMemory;
 use quorate_proto::quorate::command::Proposal;
 use quorate_raft::{Capacity, Node};
-use quorate_state::level::V0_6;
 use quorate_state::{Api, Cost, Limits, State};
 
 /// The shares shrink only if memory was short in this many samples, which take five seconds. So a brief peak, such as a
@@ -23,10 +22,7 @@ const URGENT_SAMPLES: usize = 4;
 /// An entry may always take this much scratch memory, which is enough for etcd's largest request by default.
 const SCRATCH_BYTES_MIN: u64 = 6 << 20;
 
-/// The reports of all voters are renewed within this many samples.
-const REPORT_SAMPLES: u8 = 8;
-
-/// The memory of etcd's history since the last compaction. Both sizes are 0 below feature level 5.
+/// The memory of etcd's history since the last compaction.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct HistoryUsage {
     /// The memory in use.
@@ -61,8 +57,6 @@ struct Inner {
     history: HistoryUsage,
     /// The history that has no share, such as what is retained, or compacted but not removed yet.
     unshared_bytes: u64,
-    /// For this many more samples, `capacity` may date from below feature level 5, where it excludes all history.
-    outdated_samples: u8,
     usage: Vec<(Api, u64, u64)>,
 }
 
@@ -101,7 +95,6 @@ impl Limiter {
         let samples = if is_urgent { URGENT_SAMPLES } else { SAMPLES };
         inner.samples.truncate(samples - 1);
         inner.samples.push_front(for_shares(room_bytes, unshared_bytes));
-        inner.outdated_samples = inner.outdated_samples.saturating_sub(1);
         inner.capacity = node.health.exchange_capacity(Capacity {
             // The best recent sample counts; see `SAMPLES`.
             data_bytes: inner.samples.iter().copied().max().unwrap_or(0),
@@ -209,12 +202,7 @@ impl Inner {
         self.evictable_bytes = state.evictable_bytes();
         self.history.bytes = state.uncompacted_bytes();
         self.unshared_bytes = state.history_memory_bytes().saturating_sub(self.history.bytes);
-        let Capacity { mut data_bytes, memory_bytes, .. } = self.capacity;
-        if state.level() < V0_6 {
-            self.outdated_samples = REPORT_SAMPLES;
-        } else if self.outdated_samples > 0 {
-            data_bytes = data_bytes.saturating_add(self.history.bytes);
-        }
+        let Capacity { data_bytes, memory_bytes, .. } = self.capacity;
         let published = self.published_capacity();
         self.limits = Limits {
             steps: self.limits.steps,
@@ -232,7 +220,7 @@ fn for_shares(room_bytes: u64, unshared_bytes: u64) -> u64 {
     room_bytes.saturating_sub(unshared_bytes).max(room_bytes / 4)
 }
 
-/// The least memory that a voter has published; `None` below feature level 5.
+/// The least memory that a voter has published.
 fn smallest_voter_bytes(node: &Node, state: &State) -> Option<u64> {
     let voters = node.members().into_iter().filter(|member| member.is_voter);
     let published = voters.filter_map(|voter| state.members().get(&voter.id));

@@ -33,7 +33,6 @@ use quorate_proto::mvccpb::KeyValue;
 use quorate_proto::quorate::command::QueueCall;
 use quorate_proto::quorate::command::command::Body;
 use quorate_proto::quorate::command::queue_call::Action;
-use quorate_state::level::V0_5;
 use quorate_state::{Access, Caller, EventKind, KeyRange, OpResult, Response, TxnResult, check};
 
 use crate::api::etcd::Api;
@@ -88,7 +87,7 @@ pub(crate) struct QueueEntry {
     pub(crate) key: Bytes,
     /// The fencing token. Every entry has a higher create revision than all entries that were created before it.
     pub(super) create_revision: i64,
-    /// See [`QueueCall::call`]. Below feature level 4, all calls count as the entry's creator.
+    /// See [`QueueCall::call`].
     call: u64,
     /// What to report on drop.
     on_drop: Option<Action>,
@@ -119,9 +118,6 @@ impl QueueEntry {
 
     /// Records this call for an entry that another call has created. Returns false if the entry no longer exists.
     async fn take_over(&mut self) -> Result<bool, Status> {
-        if self.api.level() < V0_5 {
-            return Ok(true);
-        }
         (self.call, self.on_drop) = (fastrand::u64(1..u64::MAX), Some(Action::Withdraw));
         let joined = self.api.propose_own(Body::QueueCall(self.command(Action::Join))).await;
         let joined = joined.map_err(to_client_status)?;
@@ -198,12 +194,7 @@ impl Drop for QueueEntry {
 /// Reports a canceled call. After repeated failures, its key remains until its lease expires.
 async fn leave(api: Api, call: QueueCall) {
     for _ in 0..LOCK_CLEANUP_ATTEMPTS_MAX {
-        let command = if api.level() >= V0_5 {
-            Body::QueueCall(call.clone())
-        } else {
-            Body::Txn(if_created(call.key.clone(), call.create_revision, delete(call.key.clone())))
-        };
-        match api.propose_own(command).await {
+        match api.propose_own(Body::QueueCall(call.clone())).await {
             Ok(_) | Err(Error::Stopped | Error::Storage(_) | Error::Request(_)) => return,
             Err(_) => tokio::time::sleep(LOCK_CLEANUP_RETRY).await,
         }

@@ -7,16 +7,14 @@ use quorate_grpc::{self as grpc, Code, Status};
 use quorate_member::Error;
 use quorate_proto::quorate::command::command::Body;
 use quorate_proto::quorate::operate::{GuardedImportRequest, ImportResponse, ImportedKey};
-use quorate_state::level::Level;
 use quorate_state::{Access, KeyRange, RequestError, bulk};
 
 use crate::api::etcd::Api;
 
 impl Api {
-    /// Serves both services. `level` is the feature level that has introduced the called one.
+    /// Serves both services.
     pub(crate) async fn import(
         &self,
-        level: Level,
         message: Bytes,
         memory: &mut Charge,
     ) -> Result<Bytes, Status> {
@@ -27,9 +25,6 @@ impl Api {
             return Err(Error::NoMemory.into());
         }
         let request = grpc::offload(message.len(), move || decode(message, pair_bytes_max)).await?;
-        if self.level() < level {
-            return Err(Error::NotCapable.into());
-        }
         let Some(first) = request.keys.first() else {
             let header = Some(self.member.reads.latest_header());
             return Ok(grpc::encode(&ImportResponse { header, succeeded: true }));

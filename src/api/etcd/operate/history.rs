@@ -1,5 +1,4 @@
-//! The History service. Also `Operate/Features`, which tells a client whether the cluster's feature level fully
-//! supports the History service.
+//! The History service, and `Operate/Features`.
 
 use bytes::Bytes;
 use quorate_base::memory::Charge;
@@ -8,18 +7,16 @@ use quorate_proto::quorate::operate::{
     FeaturesRequest, FeaturesResponse, RevisionAtRequest, RevisionAtResponse,
 };
 use quorate_state::REQUEST_ID_SECONDS;
-use quorate_state::level::V0_4;
 
 use crate::api::etcd::Api;
 
 impl Api {
     pub(crate) fn features(&self, message: Bytes) -> Result<Bytes, Status> {
         let FeaturesRequest {} = grpc::decode(message)?;
-        let is_current = self.level() >= V0_4;
         Ok(grpc::encode(&FeaturesResponse {
             header: Some(self.member.reads.latest_header()),
-            request_id_seconds: if is_current { REQUEST_ID_SECONDS } else { 0 },
-            history: is_current,
+            request_id_seconds: REQUEST_ID_SECONDS,
+            history: true,
         }))
     }
 

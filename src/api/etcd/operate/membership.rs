@@ -11,7 +11,6 @@ use quorate_proto::quorate::operate::{
 use quorate_proto::quorate::peer::change_request::Change;
 use quorate_proto::quorate::peer::{AddMember, MoveMember};
 use quorate_raft::list_roles;
-use quorate_state::level::V0_8;
 
 use crate::api::etcd::Api;
 use crate::api::etcd::cluster::peer_urls;
@@ -80,12 +79,6 @@ impl Api {
                 return Err(Status::new(Code::InvalidArgument, text));
             }
         };
-        // A leader of an earlier release would ignore the expected members.
-        self.member.reads.barrier(self.client.worker()).await?;
-        if self.member.node().level() < V0_8 {
-            let text = "`member apply` requires release 0.8.0 on all members; use `member add`, `replace` and `remove`";
-            return Err(Status::new(Code::FailedPrecondition, text));
-        }
         self.change_members_if(change, expected_members).await?;
         Ok(grpc::encode(&GuardedChangeResponse { header: self.cluster_header() }))
     }

@@ -6,7 +6,6 @@
 //! - `envelope`: the limits that the proposing member attaches to a command. `settings`: settings without an effect.
 //! - `weight`: the work of expressions. `cost`: what a command counts against the limits of its log entry.
 //! - `stream`, `table_streams`: streams of item changes. `recent`: recent requests, for detecting retries.
-//! - `level`: the commands that need feature level 3.
 //! - `model`: applies log entries. `load`, `records`: records in the storage.
 
 pub(crate) mod change;
@@ -16,7 +15,6 @@ pub(crate) mod definition;
 pub(crate) mod envelope;
 pub(crate) mod index;
 pub(crate) mod key;
-mod level;
 mod load;
 mod model;
 pub(crate) mod outcome;

@@ -193,9 +193,6 @@ impl Cluster {
 
     fn write(&mut self, write: &Write) -> Result<(Responder, Outcome), Error> {
         let (command, responder) = write.prepare(&self.leader.tables)?;
-        if self.envelope.is_none() {
-            command.check_without_envelope()?;
-        }
         let command = command.with_envelope(self.envelope);
         let outcome = match self.leader.tables.preview(&command) {
             Some(outcome) => {

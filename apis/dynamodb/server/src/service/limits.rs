@@ -1,8 +1,7 @@
-//! The size limits of DynamoDB tables and streams. From feature level 3 on, each command carries the limits in an
-//! *envelope* (the proposing member's limits and wall clock), and `apply` enforces them.
+//! The size limits of DynamoDB tables and streams. Each command carries the limits in an *envelope* (the proposing
+//! member's limits and wall clock), and `apply` enforces them.
 
 use quorate_dynamodb::{Envelope, Error as Refusal, Write};
-use quorate_state::level::V0_4;
 
 use super::{DynamoDbError, DynamoDbService};
 
@@ -42,32 +41,19 @@ impl DynamoDbService {
         self.totals().memory_bytes as u64 >= self.local.options.bytes_max
     }
 
-    /// Whether the cluster's feature level allows commands with an envelope.
-    pub(super) fn uses_envelopes(&self) -> bool {
-        self.node.level() >= V0_4
-    }
-
-    /// The envelope for a command that is proposed now; `None` below feature level 3.
-    pub(super) fn envelope(&self) -> Option<Envelope> {
-        self.uses_envelopes().then(|| Envelope {
+    /// The envelope for a command that is proposed now.
+    pub(super) fn envelope(&self) -> Envelope {
+        Envelope {
             unix_ms: self.node.clocks.time_of_day.unix_ms(),
             stream_bytes_max: self.stream_bytes_max(),
             is_full: self.is_full(),
-        })
+        }
     }
 
-    /// Refuses a request that may add data if the tables have reached their memory limit. Item writes with an envelope
-    /// are not checked here, because `apply` refuses such a write if it makes an item larger.
-    pub(super) fn check_room(
-        &self,
-        write: &Write,
-        envelope: Option<Envelope>,
-    ) -> Result<(), DynamoDbError> {
-        if !write.needs_memory() {
-            return Ok(());
-        }
-        let is_checked_later = envelope.is_some() && write.writes_items();
-        if !is_checked_later && self.is_full() {
+    /// Refuses a request that may add data if the tables have reached their memory limit. Item writes are not checked
+    /// here, because `apply` refuses such a write if it makes an item larger.
+    pub(super) fn check_room(&self, write: &Write) -> Result<(), DynamoDbError> {
+        if write.needs_memory() && !write.writes_items() && self.is_full() {
             return Err(Refusal::out_of_memory().into());
         }
         Ok(())

@@ -54,7 +54,7 @@ struct WriteCall<'a> {
     client: &'a Client,
     accesses: Vec<Access>,
     write: &'a Write,
-    envelope: Option<Envelope>,
+    envelope: Envelope,
 }
 
 /// What the member does for DynamoDB clients, apart from speaking their protocol.
@@ -121,9 +121,8 @@ impl DynamoDbService {
         accesses: Vec<Access>,
         write: &Write,
     ) -> Result<(Responder, Outcome), DynamoDbError> {
-        let envelope = self.envelope();
-        self.check_room(write, envelope)?;
-        let call = WriteCall { client, accesses, write, envelope };
+        self.check_room(write)?;
+        let call = WriteCall { client, accesses, write, envelope: self.envelope() };
         let (command, responder) = self.prepare(&call).await?;
         let outcome = match self.execute(&call, command).await {
             Err(DynamoDbError::Refused(refusal)) => return Err(write.refusal(*refusal).into()),
@@ -247,13 +246,7 @@ impl DynamoDbService {
         let prepare = |state: &State| call.write.prepare(state.dynamodb());
         let (command, responder) =
             self.read_tables(call.client, &call.accesses, false, prepare).await?;
-        if command.needs_envelope() && call.envelope.is_none() {
-            return Err(Error::NotCapable.into());
-        }
-        if call.envelope.is_none() {
-            command.check_without_envelope()?;
-        }
-        Ok((command.with_envelope(call.envelope), responder))
+        Ok((command.with_envelope(Some(call.envelope)), responder))
     }
 
     /// Executes the command of a request.

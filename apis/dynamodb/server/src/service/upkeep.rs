@@ -28,7 +28,7 @@ impl DynamoDbService {
     /// Whether this member has to trim streams. This applies to followers as well as to the leader.
     fn must_trim_streams(&self, tables: &Tables) -> bool {
         let bytes = tables.stream_bytes();
-        bytes > 0 && bytes > self.stream_bytes_max() && self.uses_envelopes()
+        bytes > 0 && bytes > self.stream_bytes_max()
     }
 
     /// On the leader, starts the removal of expired items and continues unfinished work. Called several times per
@@ -71,11 +71,11 @@ impl DynamoDbService {
                 let tables = state.dynamodb();
                 let due = || next_command(tables, unix_seconds, self.node.clocks.now_ms());
                 let due = self.node.is_leader().then(due).flatten();
-                // To trim streams, any command will do: every command with an envelope trims them.
+                // To trim streams, any command will do: its envelope has the limit.
                 due.or_else(|| self.must_trim_streams(tables).then(Command::work))
             };
             let Some(command) = command else { return };
-            let command = command.with_envelope(self.envelope());
+            let command = command.with_envelope(Some(self.envelope()));
             if self.write(client, &command).await.is_err() {
                 return;
             }

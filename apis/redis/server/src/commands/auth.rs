@@ -1,6 +1,7 @@
 //! AUTH and HELLO. Users, passwords and roles are shared with the etcd API.
 
 use bytes::Bytes;
+use quorate_base::release;
 use quorate_member::Error as MemberError;
 use quorate_redis::reply::{Error, Reply};
 use quorate_redis::resp::Version;
@@ -114,7 +115,7 @@ impl Session {
             Reply::text("server"),
             Reply::text("redis"),
             Reply::text("version"),
-            Reply::text(self.api.service.version()),
+            Reply::text(release::REDIS),
             Reply::text("proto"),
             Reply::Integer(proto),
             Reply::text("id"),

@@ -103,7 +103,7 @@ impl Session {
              os:{}\narch_bits:64\nprocess_id:{}\nrun_id:{:040x}\ntcp_port:{port}\n\
              server_time_usec:{}\nuptime_in_seconds:{up}\nuptime_in_days:{}\nhz:4\nconfigured_hz:4\n\
              executable:\nconfig_file:\n",
-            self.api.service.version(),
+            release::REDIS,
             release::QUORATE_VERSION,
             self.mode.name(),
             std::env::consts::OS,

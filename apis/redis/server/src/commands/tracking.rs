@@ -187,9 +187,7 @@ impl Session {
             skips_own_writes: options.skips_own_writes,
         };
         let memory = self.memory.consumer();
-        if !self.api.service.enable_tracking(id, delivery, &options.prefixes, memory).await {
-            return Err(refusal("CLIENT TRACKING needs release 0.4.0 or later on all members"));
-        }
+        self.api.service.enable_tracking(id, delivery, &options.prefixes, memory).await;
         if self.tracking.is_none() {
             self.cache_permissions_version = self.api.member.access.permissions_version();
         }

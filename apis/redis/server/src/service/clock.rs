@@ -8,8 +8,7 @@
 //!   clocks show. Unlike the keys' clock, it follows wall-clock adjustments.
 //!
 //! A leader sets both clocks along with the first commands of its term. If the clocks were set later, short-lived keys
-//! created by those commands would expire too early. Below feature level 2 there is only one clock, which each new
-//! leader advances to its own wall clock.
+//! created by those commands would expire too early.
 
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed};
 
@@ -18,7 +17,6 @@ use quorate_proto::quorate::command::command::Body;
 use quorate_proto::quorate::command::{Proposal, RedisCommands};
 use quorate_raft::Node;
 use quorate_state::State;
-use quorate_state::level::{V0_3, V0_4};
 use quorate_tasks::clock;
 
 /// The time of day is set again if it is off by more than this.
@@ -89,7 +87,7 @@ impl RedisClock {
     /// Whether the other members' clocks have to be polled, because `proposal` is going to set the clocks, and the time
     /// of day may be outdated.
     pub(super) fn needs_poll(&self, node: &Node, proposal: &mut Proposal) -> bool {
-        if first_commands(proposal).is_none() || self.is_set(node) || node.level() < V0_3 {
+        if first_commands(proposal).is_none() || self.is_set(node) {
             return false;
         }
         self.term.load(Relaxed) != node.leadership().term || node.clocks.time_of_day.has_jumped()
@@ -102,7 +100,6 @@ impl RedisClock {
         node: &Node,
         proposal: &mut Proposal,
     ) -> Option<ClockUpdate> {
-        let timestamp_ms = proposal.time_unix_ms;
         let redis = first_commands(proposal)?;
         if self.is_set(node) {
             return None;
@@ -110,19 +107,11 @@ impl RedisClock {
         let term = node.leadership().term;
         let missing_ms = self.missing_ms(node);
         let update = ClockUpdate { term, omitted_ms: self.omitted_ms.load(Relaxed) + missing_ms };
-        if node.level() < V0_3 {
-            redis.ahead_ms = clock::unix_ms().saturating_sub(timestamp_ms);
-            return Some(update);
-        }
         redis.unix_ms = node.clocks.time_of_day.unix_ms();
         let is_first = self.term.load(Relaxed) != term;
         let suspended_ms = suspended_ms().saturating_sub(self.suspended_ms.load(Relaxed));
         redis.outage_ms_max = if is_first { u64::MAX } else { suspended_ms };
-        if node.level() >= V0_4 {
-            redis.omitted_ms = u32::try_from(missing_ms).unwrap_or(u32::MAX);
-        } else {
-            redis.outage_ms_max = redis.outage_ms_max.saturating_add(missing_ms);
-        }
+        redis.omitted_ms = u32::try_from(missing_ms).unwrap_or(u32::MAX);
         Some(update)
     }
 
@@ -130,7 +119,6 @@ impl RedisClock {
     /// again.
     pub(crate) fn unset_clocks_in(proposal: &mut Proposal) {
         if let Some(redis) = first_commands(proposal) {
-            redis.ahead_ms = 0;
             redis.unix_ms = 0;
             redis.outage_ms_max = 0;
             redis.omitted_ms = 0;
@@ -141,13 +129,12 @@ impl RedisClock {
     /// caller must call [`RedisClock::correct`].
     pub(super) fn is_due(&self, node: &Node) -> bool {
         let is_scheduled = self.checks.fetch_add(1, Relaxed).is_multiple_of(CHECKS_PER_POLL);
-        let is_able = node.is_leader() && node.level() >= V0_3;
         // Skip the comparison if the state is locked. The next check follows soon.
         let differs = || {
             node.clocks.time_of_day.has_jumped()
                 || node.state.try_read().is_some_and(|state| is_off(&state, node))
         };
-        is_able && (is_scheduled || differs()) && !self.is_polling.swap(true, Relaxed)
+        node.is_leader() && (is_scheduled || differs()) && !self.is_polling.swap(true, Relaxed)
     }
 
     /// Polls the clocks of the other members. If the time of day is off, marks it to be set again by the next Redis

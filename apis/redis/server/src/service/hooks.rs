@@ -10,7 +10,6 @@ use quorate_member::{Client, FrontEnd, Member, wall_clock};
 use quorate_proto::quorate::command::Proposal;
 use quorate_proto::quorate::command::command::Body;
 use quorate_raft::{FrontEndReply, Node};
-use quorate_state::level::V0_4;
 use quorate_state::{Api, Notices};
 
 use super::clock::RedisClock;
@@ -29,9 +28,6 @@ impl LogHooks for LocalRedisState {
     /// That way, concurrent commands cannot each use up `room_bytes`.
     fn limit_growth(&self, node: &Node, command: &mut Body, room_bytes: u64) -> bool {
         let Body::Redis(redis) = command else { return false };
-        if node.level() < V0_4 {
-            return false;
-        }
         let state = &node.state;
         let bytes =
             state.summarize(|summary| summary.models.redis.bytes, |state| state.redis_bytes().0);

@@ -66,13 +66,11 @@ pub use subscriber::{Message, REDIS_PUBSUB_BYTES_MAX, Subscriber, Subscription};
 pub use tracking::{TrackingOptions, TrackingStats, TrackingTable};
 
 use quorate_base::memory::Consumer;
-use quorate_base::release;
 use quorate_member::{Client, Error, Member, wall_clock};
 use quorate_proto::quorate::command::RedisCommands;
 use quorate_proto::quorate::command::command::Body;
 use quorate_proto::quorate::peer::Subscriptions;
 use quorate_raft::Node;
-use quorate_state::level::{V0_3, V0_4, V0_5};
 use quorate_state::{ModelKind, RedisTotals, Response, State};
 
 /// What the member does for Redis clients, apart from speaking their protocol.
@@ -80,6 +78,13 @@ pub struct RedisService {
     member: Arc<Member>,
     node: Arc<Node>,
     local: Arc<LocalRedisState>,
+}
+
+/// Whether the replicated state contains the time of day. The first Redis command in the log sets it to the time that
+/// the majority of wall clocks shows. Until then, the state only has the cluster clock, whose starting point came from
+/// the wall clock of a single leader.
+fn has_time(state: &State) -> bool {
+    state.uses_model(ModelKind::Redis)
 }
 
 impl RedisService {
@@ -113,42 +118,22 @@ impl RedisService {
         &self.local.tracking
     }
 
-    /// Whether the cluster has reached feature level 3, which client-side caching and the expiry of fields need.
-    pub fn has_level_3(&self) -> bool {
-        self.node.level() >= V0_4
-    }
-
-    /// Whether the cluster has reached feature level 4, at which entries carry limits.
-    pub fn has_level_4(&self) -> bool {
-        self.node.level() >= V0_5
-    }
-
-    /// The release of Redis that is reported to clients.
-    pub fn version(&self) -> &'static str {
-        if self.has_level_3() { release::REDIS } else { release::REDIS_BELOW_LEVEL_3 }
-    }
-
     /// `totals` with the effective limit: `maxmemory` or Redis's share of the memory, whichever is reached first.
     fn within_share(&self, totals: RedisTotals) -> RedisTotals {
-        if self.has_level_4() { totals.within(self.member.limits().redis_bytes) } else { totals }
+        totals.within(self.member.limits().redis_bytes)
     }
 
     /// Starts to notify the client `id` of changes, or replaces its options. `memory` is charged for its keys and
-    /// prefixes. Returns false below feature level 3, because the leader might then drop the client's id from the
-    /// commands that this member forwards.
+    /// prefixes.
     pub async fn enable_tracking(
         &self,
         id: u64,
         options: TrackingOptions,
         prefixes: &[Data],
         memory: &Consumer,
-    ) -> bool {
-        if !self.has_level_3() {
-            return false;
-        }
+    ) {
         self.member.reads.state().await.redis(0, 0, 0).record_accesses();
         self.local.tracking.enable(id, options, prefixes, memory);
-        true
     }
 
     /// Executes commands through the log, and returns their replies. Returns `None` if a watched key has changed. A
@@ -159,9 +144,8 @@ impl RedisService {
     pub async fn write(
         &self,
         client: &Client,
-        mut commands: RedisCommands,
+        commands: RedisCommands,
     ) -> Result<Option<Vec<Reply>>, Error> {
-        commands.is_transaction &= self.node.level() >= V0_3;
         let Some(mut all) = self.write_some(client, commands).await? else { return Ok(None) };
         while let Some(part) = all.deferred.pop_front() {
             let written = self.write_part(client, part).await?;
@@ -249,25 +233,17 @@ impl RedisService {
     /// The current time for Redis clients, in milliseconds since the Unix epoch. `EXAT` expires keys by the same clock.
     pub async fn now_ms(&self) -> u64 {
         let state = self.member.reads.state().await;
-        if self.has_time(&state) {
+        if has_time(&state) {
             state.redis(0, self.node.clocks.now_ms(), 0).unix_ms()
         } else {
             self.node.clocks.time_of_day.unix_ms()
         }
     }
 
-    /// Whether the replicated state contains the time of day. The first Redis command in the log sets it to the time
-    /// that the majority of wall clocks shows. Until then, the state only has the cluster clock, whose starting point
-    /// came from the wall clock of a single leader.
-    fn has_time(&self, state: &State) -> bool {
-        let level = self.node.level();
-        level < V0_3 || state.uses_model(ModelKind::Redis)
-    }
-
     /// The current time for Redis clients, in microseconds since the Unix epoch. Every call returns a different time,
     /// because clients use it to generate ids.
     pub async fn unique_us(&self) -> u64 {
-        if !self.has_time(&*self.member.reads.state().await) {
+        if !has_time(&*self.member.reads.state().await) {
             wall_clock::agree(&self.node).await;
         }
         // Add the microseconds of the local wall clock, so that two members are unlikely to return the same time.

@@ -9,7 +9,6 @@ use quorate_proto::quorate::peer::{
     RedisStatusRequest, Subscriptions, SubscriptionsRequest,
 };
 use quorate_raft::FrontEndReply;
-use tonic::Code;
 
 use super::{RedisPort, RedisService};
 
@@ -23,20 +22,13 @@ impl RedisService {
         Some(peers.record(target, client.tell(request).await).ok()?.into_inner().receivers)
     }
 
-    /// Tells `target` that it has missed pub/sub messages. Returns whether `target` has responded. Releases before
-    /// 0.4.0 ignore the report.
+    /// Tells `target` that it has missed pub/sub messages. Returns whether `target` has responded.
     pub(super) async fn report_missed(&self, target: u64) -> bool {
         let peers = self.node.peers();
         let Ok(mut client) = peers.client(target) else { return false };
         let report = RedisStatusRequest { has_missed: true };
         let request = peers.request_within(peers.timeouts().call(), target, report);
-        match client.redis_status(request).await {
-            Err(status) if status.code() != Code::Unimplemented => false,
-            _ => {
-                peers.mark_reachable(target);
-                true
-            }
-        }
+        client.redis_status(request).await.inspect(|_| peers.mark_reachable(target)).is_ok()
     }
 
     /// Reports to `leader` which keys were read on this member.

@@ -1,12 +1,10 @@
 //! Splits long pipelines over several log entries, because a member does nothing else while it applies an entry.
 //!
-//! The split is based on estimated durations. The duration of a script is only known once it runs. So from feature
-//! level 3 on, each entry has a time budget. Commands that exceed the budget are *deferred*: they are not executed, and
-//! this member proposes them again. A connection has one part of its pipeline in flight at a time, which preserves the
-//! order of its commands.
+//! The split is based on estimated durations. The duration of a script is only known once it runs. So each entry
+//! has a time budget. Commands that exceed the budget are *deferred*: they are not executed, and this member proposes
+//! them again. A connection has one part of its pipeline in flight at a time, which preserves the order of its commands.
 
 use std::collections::VecDeque;
-use std::time::Duration;
 
 use quorate_member::{Client, Error};
 use quorate_proto::quorate::command::{RedisCommand, RedisCommands};
@@ -14,7 +12,6 @@ use quorate_redis::cost::TimeEstimate;
 use quorate_redis::is_deferrable;
 use quorate_redis::reply::{Error as Refusal, Reply};
 use quorate_state::State;
-use quorate_state::level::{V0_4, V0_6};
 
 use super::RedisService;
 
@@ -26,8 +23,6 @@ const SCRIPT_MICROS: u64 = 100;
 /// A command is deferred if other clients have used up the time budget of its entry. If that happens this many times in
 /// a row, the command fails without having been executed.
 const ATTEMPTS_MAX: usize = 100;
-/// The time limit of release 0.5.0, which has no flag for it.
-const TIME_LIMIT_OF_0_5: Duration = Duration::from_secs(3);
 
 /// The result of a part of a pipeline.
 #[derive(Debug, Default)]
@@ -83,14 +78,11 @@ impl RedisService {
         if commands.is_empty() {
             return Vec::new();
         }
-        // Below feature level 3, an entry cannot defer scripts, so each script gets an entry of its own.
-        let has_budget = self.node.level() >= V0_4;
-        let script_micros = if has_budget { SCRIPT_MICROS } else { PART_MICROS };
         // While a long script is being applied, the state is locked and the sizes of the keys cannot be read. Each
         // command whose cost depends on those sizes then becomes a part of its own.
-        let costs = fixed_costs(&commands, script_micros).unwrap_or_else(|| {
+        let costs = fixed_costs(&commands, SCRIPT_MICROS).unwrap_or_else(|| {
             let state = self.node.state.try_read_briefly();
-            let cost = |command| cost_of(command, state.as_deref(), script_micros);
+            let cost = |command| cost_of(command, state.as_deref(), SCRIPT_MICROS);
             commands.iter().map(|command| cost(command).unwrap_or(PART_MICROS)).collect()
         });
         if costs.iter().all(|micros| *micros == 0) {
@@ -118,10 +110,6 @@ impl RedisService {
     /// the meter counts up to six times as much against the time limit.
     pub fn unsplit_micros_max(&self) -> u64 {
         let time_limit = self.member.options().command_time_limit;
-        // Below level 5, the meter counts as in release 0.5.0, so keep atomic what was atomic there.
-        if self.node.level() < V0_6 && time_limit >= TIME_LIMIT_OF_0_5 {
-            return self.micros_max();
-        }
         self.micros_max().min(time_limit.as_micros() as u64 / 6)
     }
 

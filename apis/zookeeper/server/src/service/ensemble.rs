@@ -19,7 +19,6 @@ use quorate_member::{Client, Worker};
 use quorate_proto::etcdserverpb;
 use quorate_raft::list_members;
 use quorate_state::State;
-use quorate_state::level::V0_4;
 use quorate_tasks as tasks;
 use quorate_zookeeper::Command;
 
@@ -77,7 +76,7 @@ impl ZooKeeperService {
         let current = state.zookeeper().config();
         // A member without the API maintains an existing list too, because it may have to withdraw its address.
         let is_used = options.is_enabled || !current.servers.is_empty();
-        if !is_used || state.cluster_version().level < V0_4 {
+        if !is_used {
             return None;
         }
         let own = (self.member.identity().member_id.0, options.advertised_address.as_deref());

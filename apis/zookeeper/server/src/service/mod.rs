@@ -30,7 +30,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use quorate_zookeeper::{Command, Outcome, SessionInfo, Tree, Write};
+use quorate_zookeeper::{Command, Outcome, SessionInfo, Tree};
 
 pub use connections::{ConnectionStatistics, Registration, RequestStatistics};
 pub use event_queue::{ConnectionStatus, EventQueue};
@@ -42,8 +42,7 @@ pub use sessions::{Rejection, ZooKeeperConnection};
 use quorate_member::{Client, Error, Member, Worker};
 use quorate_proto::quorate::command::command::Body;
 use quorate_raft::Node;
-use quorate_state::level::V0_4;
-use quorate_state::{RequestError, Response, ZooKeeperTotals};
+use quorate_state::{Response, ZooKeeperTotals};
 
 use admission::Admission;
 use connections::Connections;
@@ -91,9 +90,7 @@ impl ZooKeeperService {
         command: &Command<'_>,
     ) -> impl Future<Output = Result<Outcome, Error>> + use<'m> {
         let body = Body::Zookeeper(command.encode().into());
-        let has_room = self.check_quota(command);
         async move {
-            has_room?;
             match self.member.writes.propose(client, body).await?.outcome {
                 Ok(Response::ZooKeeper(outcome)) => Ok(outcome),
                 Ok(other) => unreachable!("unexpected response to a ZooKeeper command: {other:?}"),
@@ -102,24 +99,9 @@ impl ZooKeeperService {
         }
     }
 
-    /// The quota to include in commands as [`Rules::bytes_max`](quorate_zookeeper::Rules::bytes_max); `None` below
-    /// feature level 3.
-    pub fn bytes_max(&self) -> Option<u64> {
-        let level = self.node.level();
-        (level >= V0_4).then_some(self.local.options.bytes_max)
-    }
-
-    /// Checks the quota before a command is proposed. This is needed only if the command does not carry the quota,
-    /// because `apply` then cannot check it.
-    fn check_quota(&self, command: &Command<'_>) -> Result<(), Error> {
-        let Command::Write { caller, writes } = command else { return Ok(()) };
-        if caller.rules.bytes_max.is_none()
-            && writes.iter().any(Write::may_grow)
-            && self.totals().figures.size_bytes >= self.local.options.bytes_max
-        {
-            return Err(RequestError::NoSpace.into());
-        }
-        Ok(())
+    /// The quota to include in commands as [`Rules::bytes_max`](quorate_zookeeper::Rules::bytes_max).
+    pub fn bytes_max(&self) -> u64 {
+        self.local.options.bytes_max
     }
 
     /// Delivers watch events to the connections of a worker thread. Never returns.

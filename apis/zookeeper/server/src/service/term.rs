@@ -1,6 +1,6 @@
 //! `StartTerm`, the first ZooKeeper command after a period without a leader or a majority. It raises the zxid above any
 //! zxid that clients can have seen. It also restarts the timeouts of all sessions, because no session could be renewed
-//! during that period. From feature level 3 on, the command is normally `StartCompactTerm`, which gives smaller zxids.
+//! during that period. The command is normally `StartCompactTerm`, which gives smaller zxids.
 //!
 //! The leader inserts `StartTerm` just before the first ZooKeeper command of a term, in the same log entry. So a
 //! cluster without the ZooKeeper API never writes it. In the same way, the leader inserts `SetClock` to correct the
@@ -11,7 +11,6 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
 use quorate_proto::quorate::command::command::Body;
 use quorate_proto::quorate::command::{self as pb, Group, Proposal};
 use quorate_raft::Node;
-use quorate_state::level::V0_4;
 use quorate_tasks::clock;
 use quorate_zookeeper::Command;
 
@@ -76,14 +75,13 @@ impl ZooKeeperTerm {
         let unix_ms = clock::unix_ms().cast_signed();
         let offset_ms = unix_ms.saturating_sub_unsigned(proposal.time_unix_ms);
         let is_off = offset_ms.abs_diff(self.offset_ms.load(Relaxed)) > TOLERANCE_MS;
-        let is_level_3 = node.level() >= V0_4;
         let start = if self.begun_in.load(Relaxed) != term {
-            if is_level_3 && !may_lack_wide_zxids(node) {
-                Command::StartCompactTerm { unix_ms }
-            } else {
+            if may_lack_wide_zxids(node) {
                 Command::StartTerm { unix_ms }
+            } else {
+                Command::StartCompactTerm { unix_ms }
             }
-        } else if is_off && is_level_3 {
+        } else if is_off {
             Command::SetClock { unix_ms }
         } else {
             return None;

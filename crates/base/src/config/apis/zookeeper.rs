@@ -128,8 +128,7 @@ impl ZooKeeperFlags {
         let admin_urls = if listen_urls.is_empty() { Vec::new() } else { settings.admin.urls()? };
         let mode = "quorate-zookeeper-protected-mode";
         let is_protected = values.is_given(mode).then(|| values.bool(mode));
-        // Default to `--quota-backend-bytes`. That flag limited the size of the tree before release 0.4.0, so with this
-        // default an existing tree still fits after an upgrade.
+        // The default is `--quota-backend-bytes`.
         let quota = values.int("quorate-zookeeper-quota-bytes");
         let quota = crate::config::quota_bytes(crate::config::nonzero(
             quota,

@@ -6,8 +6,7 @@
 //!
 //! Until the leader has applied the entries of earlier terms, it cannot read the cluster clock. Its renewals then have
 //! no timestamp, and count from the last one in the log. The clock resumes up to [`LEASE_STAMP_AGE_MAX`] after that
-//! timestamp, but a new leader extends leases only by [`LEASE_SLACK`], so the response promises a shorter TTL. Members
-//! of earlier releases keep this promise too, because such an entry sets their clocks back to the last timestamp.
+//! timestamp, but a new leader extends leases only by [`LEASE_SLACK`], so the response promises a shorter TTL.
 
 use std::collections::HashSet;
 use std::sync::{Arc, Weak};

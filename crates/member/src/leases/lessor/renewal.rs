@@ -16,7 +16,6 @@ use quorate_proto::quorate::command::command::Body;
 use quorate_proto::quorate::command::{Command, LeaseRenew, Proposal};
 use quorate_proto::quorate::peer::LeaseRenewRequest;
 use quorate_raft::{LeaderTerm, Node, proposal};
-use quorate_state::level::V0_4;
 use quorate_tasks::clock;
 
 use super::keep_alives::{KeepAliveResults, LeaseTtl};
@@ -114,8 +113,7 @@ impl Lessor {
             // A successor's clock does not pause with this one, but resumes at most this long after the last timestamp.
             successor_lead = LEASE_STAMP_AGE_MAX;
             ttl_min = CAUTIOUS_SECONDS_MIN;
-            let is_able = self.is_primary() && node.level() >= V0_4;
-            if batch.is_empty() || !is_able {
+            if batch.is_empty() || !self.is_primary() {
                 return;
             }
             // A majority must confirm that this member still leads.

@@ -62,7 +62,8 @@ impl Proposer {
         }
     }
 
-    /// The lane that the origin of `group` has chosen, or else the most expensive lane of its commands.
+    /// The lane that the origin of `group` has chosen, or else the most expensive lane of its commands. The
+    /// lessor's groups have none.
     pub(super) fn lane_of_group(&self, group: &Group) -> Lane {
         let lanes = group
             .commands

@@ -14,8 +14,7 @@ use quorate_base::limits;
 /// The maximum size of a small command.
 pub(super) const SMALL_BYTES_MAX: usize = 16 * 1024;
 
-/// The bits of a group's sequence number from this one on hold the number of its lane plus one. Releases before 0.5.0
-/// leave them 0, and attach no meaning to them.
+/// The bits of a group's sequence number from this one on hold the number of its lane plus one.
 const LANE_SHIFT: u32 = 52;
 
 /// Where a command waits for its log entry. Members exchange the numbers.

@@ -326,7 +326,7 @@ async fn fast_commands_pass_many_connections_with_slow_ones() {
     apply_next(&proposer).await;
     submit_for(&proposer, &holder, expensive(1));
     assert_eq!(apply_next(&proposer).await, 1, "the connection is known to be light");
-    // The second group is from a follower of release 0.4.0.
+    // The second group has no lane in its sequence number.
     for sequence in [Lane::Brief.tag(1), 2] {
         apply_next(&proposer).await;
         let group = Group { commands: vec![expensive(2)], ..follower_group(sequence) };

@@ -21,7 +21,6 @@ use quorate_base::limits;
 use quorate_proto::quorate::command::{Group, Proposal};
 use quorate_raft::codec::offload;
 use quorate_raft::{LeaderTerm, Node, SentWrite, WriteError, proposal};
-use quorate_state::level::V0_5;
 
 use super::entry::QueuedCommand;
 use super::{Attempt, PendingGroup, Proposer};
@@ -119,15 +118,9 @@ impl Proposer {
         };
         attempt.proposal.time_unix_ms = time_unix_ms;
         attempt.proposal.time_of_day_ms = node.clocks.time_of_day_ms();
-        let has_limits = node.level() >= V0_5;
-        attempt.proposal.limits = has_limits.then(|| {
-            self.limiter.for_entry(
-                node,
-                &attempt.proposal,
-                attempt.bytes,
-                attempt.lane.is_expensive(),
-            )
-        });
+        let is_expensive = attempt.lane.is_expensive();
+        attempt.proposal.limits =
+            Some(self.limiter.for_entry(node, &attempt.proposal, attempt.bytes, is_expensive));
         // Front ends may change the proposal for this try. They learn the result below, in reverse order.
         let amendments = self.hooks.amend(node, &mut attempt.proposal);
         let in_flight = self.lease_changes.begin(&attempt.proposal);
@@ -162,8 +155,8 @@ impl Proposer {
     /// way, a leader failure only delays the clients' requests instead of failing them.
     pub(super) async fn settle(&self, node: &Node, unsettled: UnsettledGroup) {
         let UnsettledGroup { group, sent, deadline } = unsettled;
-        // The outcome stays unknown at the deadline, if a snapshot has skipped entries, or if the leader may run a
-        // release that appends a forwarded write in any term. The requests are then left to time out.
+        // The outcome stays unknown at the deadline, or if a snapshot has skipped entries. The requests are then left to
+        // time out.
         if !node.wait_settled(sent, deadline).await {
             return;
         }
