@@ -10,7 +10,7 @@ use tonic::{Response, Status};
 pub struct ClusterId {
     /// etcd's cluster id. It is derived from flags, so a restored cluster usually keeps it.
     pub id: u64,
-    /// Changes whenever the cluster is formed again or restored. `None` with etcd, and before Quorate 0.6.0.
+    /// Changes whenever the cluster is formed again or restored. `None` with etcd.
     pub incarnation: Option<u64>,
 }
 
@@ -30,7 +30,7 @@ impl ClusterId {
         (id != 0).then_some(Self { id, incarnation: None })
     }
 
-    /// Whether `other` is certainly another cluster. An unknown incarnation matches any, as during an upgrade.
+    /// Whether `other` is certainly another cluster. An unknown incarnation matches any, as during a move from etcd.
     pub fn differs_from(self, other: Self) -> bool {
         let incarnations = self.incarnation.zip(other.incarnation);
         self.id != other.id || incarnations.is_some_and(|(own, other)| own != other)

@@ -17,7 +17,7 @@ use crate::watch::Event;
 pub struct Change {
     /// The revision of the change.
     pub revision: i64,
-    /// When it was made; `None` if etcd or a release before 0.4.0 made it.
+    /// When it was made; `None` if no time was recorded, as in data from etcd.
     pub time: Option<SystemTime>,
     /// The user who made it; empty if unknown.
     pub user: String,

@@ -1,8 +1,8 @@
 //! Writes that carry a request id. They are retried like reads, but take effect at most once.
 //!
-//! etcd and earlier releases of Quorate ignore the id, and would apply every attempt. So each session first asks its
-//! member whether request ids are supported. If the cluster lacks the feature, or has no room to store the id, the
-//! write is sent without an id, and is not retried once it may have been applied.
+//! etcd ignores the id, and would apply every attempt. So each session first asks its member whether request ids are
+//! supported. If the cluster lacks the feature, or has no room to store the id, the write is sent without an id, and is
+//! not retried once it may have been applied.
 
 use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;

@@ -10,7 +10,7 @@ pub enum Reason {
 }
 
 impl Reason {
-    /// The metadata key. Releases before 0.6.0 do not send it.
+    /// The metadata key.
     pub const KEY: &'static str = "quorate-reason";
 
     /// The metadata value.

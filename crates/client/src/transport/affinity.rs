@@ -131,7 +131,7 @@ impl Affinity {
         answer
     }
 
-    /// With authentication, etcd and earlier releases name their cluster only to users.
+    /// With authentication, etcd names its cluster only to users.
     async fn ask_by_login(&self, session: Session) -> Answer {
         // The first connection has nothing to compare, and learns the cluster from its own login.
         let (Credentials::Password { user, password }, Some(_)) =

@@ -20,8 +20,8 @@ use crate::clock::now;
 use crate::transport::refusal::Refusal;
 use crate::transport::status;
 
-/// A member that does not support request ids is asked again after this time, because the cluster may have been
-/// upgraded.
+/// A member that does not support request ids is asked again after this time, because the cluster behind a proxy may
+/// have moved from etcd to Quorate.
 const FEATURES_RETRY: Duration = Duration::from_secs(30);
 
 /// A connection to one member, with the token for its calls.

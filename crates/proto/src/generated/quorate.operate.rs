@@ -5,10 +5,10 @@ pub struct FeaturesRequest {}
 pub struct FeaturesResponse {
     #[prost(message, optional, tag = "1")]
     pub header: ::core::option::Option<super::super::etcdserverpb::ResponseHeader>,
-    /// For how long a write with the metadata `quorate-request-id` can be repeated safely. 0: such writes are refused.
+    /// For how long a write with the metadata `quorate-request-id` can be repeated safely.
     #[prost(uint32, tag = "2")]
     pub request_id_seconds: u32,
-    /// Whether new revisions get a time and an author, and History/Rollback is available.
+    /// Whether new revisions get a time and an author, and History/Rollback is available. Always true.
     #[prost(bool, tag = "3")]
     pub history: bool,
 }
@@ -53,8 +53,8 @@ pub struct Change {
     /// The position of the change within its revision, from 0.
     #[prost(uint32, tag = "2")]
     pub index: u32,
-    /// The time of day on which the members agreed, in milliseconds of Unix time. 0 if time and author are unknown,
-    /// because the revision was written by etcd or by a release before 0.4.0.
+    /// The time of day on which the members agreed, in milliseconds of Unix time. 0 if time and author were not recorded,
+    /// as in data from etcd.
     #[prost(uint64, tag = "3")]
     pub time_unix_ms: u64,
     /// The user who made the change; empty if the client was not authenticated. Cut off after 256 bytes.
@@ -119,8 +119,8 @@ pub struct RetentionRule {
     /// At most 512 bytes. Empty for all keys.
     #[prost(bytes = "bytes", tag = "1")]
     pub prefix: ::prost::bytes::Bytes,
-    /// For how long a version is kept after it was overwritten or deleted. With 0, which needs feature level 7, the
-    /// rule keeps no versions, and only lets watches resume that have missed nothing.
+    /// For how long a version is kept after it was overwritten or deleted. With 0, the rule keeps no versions, and only
+    /// lets watches resume that have missed nothing.
     #[prost(uint64, tag = "2")]
     pub keep_seconds: u64,
     /// The maximum size of the versions that only this rule keeps. Beyond it, the keys that use the most space lose their
@@ -196,7 +196,7 @@ pub struct PurgeResult {
     pub revision: i64,
     #[prost(bool, tag = "3")]
     pub is_compacted: bool,
-    /// Missing if a rule remembered no deletion in the range, and below feature level 7.
+    /// Missing if a rule remembered no deletion in the range.
     #[prost(message, optional, tag = "4")]
     pub forgotten: ::core::option::Option<ForgottenDeletions>,
 }
@@ -1242,8 +1242,8 @@ pub mod operate_client {
                 .insert(GrpcMethod::new("quorate.operate.Operate", "CallTables"));
             crate::unary::call(&mut self.inner, req, path, codec).await
         }
-        /// Reads committed log entries, for a continuous backup. Requires feature level 3 and a majority. Fails with
-        /// OUT_OF_RANGE if this member cannot continue after the cursor: it has purged the entries, or has another history.
+        /// Reads committed log entries, for a continuous backup. Requires a majority. Fails with OUT_OF_RANGE if this member
+        /// cannot continue after the cursor: it has purged the entries, or has another history.
         pub async fn read_log(
             &mut self,
             request: impl tonic::IntoRequest<super::ReadLogRequest>,
@@ -1440,8 +1440,8 @@ pub mod operate_server {
             tonic::Response<super::CallTablesResponse>,
             tonic::Status,
         >;
-        /// Reads committed log entries, for a continuous backup. Requires feature level 3 and a majority. Fails with
-        /// OUT_OF_RANGE if this member cannot continue after the cursor: it has purged the entries, or has another history.
+        /// Reads committed log entries, for a continuous backup. Requires a majority. Fails with OUT_OF_RANGE if this member
+        /// cannot continue after the cursor: it has purged the entries, or has another history.
         async fn read_log(
             &self,
             request: tonic::Request<super::ReadLogRequest>,
@@ -2437,7 +2437,7 @@ pub mod membership_client {
             crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// Changes one member, unless the members differ from the expected ones; the call then fails with ABORTED. Requires the
-        /// role `root` and feature level 7.
+        /// role `root`.
         pub async fn change(
             &mut self,
             request: impl tonic::IntoRequest<super::GuardedChangeRequest>,
@@ -2506,7 +2506,7 @@ pub mod membership_server {
             request: tonic::Request<super::RosterRequest>,
         ) -> std::result::Result<tonic::Response<super::RosterResponse>, tonic::Status>;
         /// Changes one member, unless the members differ from the expected ones; the call then fails with ABORTED. Requires the
-        /// role `root` and feature level 7.
+        /// role `root`.
         async fn change(
             &self,
             request: tonic::Request<super::GuardedChangeRequest>,
@@ -3319,8 +3319,8 @@ pub mod retention_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// History that outlives compaction. It leaves out keys with a lease. Changes require feature level 4. Set, Delete, List
-    /// and Purge require the role `root`.
+    /// History that outlives compaction. It leaves out keys with a lease. Set, Delete, List and Purge require the role
+    /// `root`.
     #[derive(Debug, Clone)]
     pub struct RetentionClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -3638,8 +3638,8 @@ pub mod retention_server {
             tonic::Status,
         >;
     }
-    /// History that outlives compaction. It leaves out keys with a lease. Changes require feature level 4. Set, Delete, List
-    /// and Purge require the role `root`.
+    /// History that outlives compaction. It leaves out keys with a lease. Set, Delete, List and Purge require the role
+    /// `root`.
     #[derive(Debug)]
     pub struct RetentionServer<T> {
         inner: Arc<T>,
@@ -4080,7 +4080,7 @@ pub mod bulk_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// Writes that are too large for a Txn. Requires feature level 4.
+    /// Writes that are too large for a Txn.
     #[derive(Debug, Clone)]
     pub struct BulkClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -4196,7 +4196,7 @@ pub mod bulk_server {
             request: tonic::Request<super::ImportRequest>,
         ) -> std::result::Result<tonic::Response<super::ImportResponse>, tonic::Status>;
     }
-    /// Writes that are too large for a Txn. Requires feature level 4.
+    /// Writes that are too large for a Txn.
     #[derive(Debug)]
     pub struct BulkServer<T> {
         inner: Arc<T>,
@@ -4368,7 +4368,7 @@ pub mod guarded_bulk_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// Imports that also depend on keys which they do not write. Requires feature level 5.
+    /// Imports that also depend on keys which they do not write.
     #[derive(Debug, Clone)]
     pub struct GuardedBulkClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -4482,7 +4482,7 @@ pub mod guarded_bulk_server {
             request: tonic::Request<super::GuardedImportRequest>,
         ) -> std::result::Result<tonic::Response<super::ImportResponse>, tonic::Status>;
     }
-    /// Imports that also depend on keys which they do not write. Requires feature level 5.
+    /// Imports that also depend on keys which they do not write.
     #[derive(Debug)]
     pub struct GuardedBulkServer<T> {
         inner: Arc<T>,

@@ -24,7 +24,7 @@ pub struct EntryFateReply {
     /// The entry at that index in the member's log.
     #[prost(message, optional, tag = "2")]
     pub entry: ::core::option::Option<LogId>,
-    /// Whether the member knows that it has never applied the entry. Never set by 0.4.0.
+    /// Whether the member knows that it has never applied the entry.
     #[prost(bool, tag = "3")]
     pub is_never_applied: bool,
 }
@@ -65,8 +65,8 @@ pub struct StoredVote {
 pub struct Entry {
     #[prost(message, optional, tag = "1")]
     pub log_id: ::core::option::Option<LogId>,
-    /// On the network only, from level 1 on: CRC32C of the log id's term, leader and index (8 bytes each, little-endian)
-    /// and of the body's bytes.
+    /// On the network only: CRC32C of the log id's term, leader and index (8 bytes each, little-endian) and of the body's
+    /// bytes.
     #[prost(fixed32, optional, tag = "4")]
     pub checksum: ::core::option::Option<u32>,
     #[prost(oneof = "entry::Body", tags = "2, 3")]
@@ -111,7 +111,7 @@ pub struct Node {
     /// The member that is removed when this one becomes a voter.
     #[prost(fixed64, tag = "5")]
     pub replaces: u64,
-    /// Whether the member is a read replica: a learner that serves all requests and is never promoted. From level 3 on.
+    /// Whether the member is a read replica: a learner that serves all requests and is never promoted.
     #[prost(bool, tag = "6")]
     pub is_replica: bool,
 }
@@ -132,7 +132,7 @@ pub struct AppendRequest {
     pub entries: ::prost::alloc::vec::Vec<Entry>,
     #[prost(message, optional, tag = "4")]
     pub committed: ::core::option::Option<LogId>,
-    /// Only in heartbeats, from level 7 on.
+    /// Only in heartbeats.
     #[prost(message, optional, tag = "5")]
     pub comparison: ::core::option::Option<Comparison>,
 }
@@ -271,7 +271,6 @@ pub struct ProposeRequest {
     #[prost(bytes = "bytes", tag = "1")]
     pub group: ::prost::bytes::Bytes,
     /// The receiver proposes the group only while it leads in this term. So the sender can tell when the group is lost.
-    /// Missing before 0.3.0.
     #[prost(uint64, tag = "2")]
     pub term: u64,
 }
@@ -348,8 +347,7 @@ pub struct StandingReply {
 /// Data with which a new cluster starts: a restored backup, or the data of an etcd.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Base {
-    /// Becomes the incarnation id of the cluster. Each member draws it at every start. Before 0.6.0, it was equal for
-    /// members with the same data.
+    /// Becomes the incarnation id of the cluster. Each member draws it at every start.
     #[prost(fixed64, tag = "1")]
     pub id: u64,
     /// The last log entry that the data includes. The newest data is used.
@@ -424,11 +422,10 @@ pub struct MembersReply {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ChangeRequest {
-    /// The sender has no data, and replaces its former self. Refused as URL_IN_USE while that member responds. Releases
-    /// before level 7 ignore this.
+    /// The sender has no data, and replaces its former self. Refused as URL_IN_USE while that member responds.
     #[prost(bool, tag = "5")]
     pub is_self_repair: bool,
-    /// Unless it is empty, the change is refused if the ids of the members differ. From level 7 on.
+    /// Unless it is empty, the change is refused if the ids of the members differ.
     #[prost(fixed64, repeated, tag = "6")]
     pub expected_members: ::prost::alloc::vec::Vec<u64>,
     #[prost(oneof = "change_request::Change", tags = "1, 2, 3, 4")]
@@ -507,7 +504,7 @@ pub mod snapshot_frame {
         Records(super::SnapshotRecords),
         #[prost(message, tag = "3")]
         Footer(super::SnapshotFooter),
-        /// From feature level 2 on: a header after which blocks follow.
+        /// A header after which blocks follow.
         #[prost(message, tag = "4")]
         FilesHeader(super::SnapshotHeader),
         #[prost(message, tag = "5")]
@@ -799,11 +796,10 @@ pub enum ChangeRefusal {
     Unhealthy = 8,
     NotLearner = 9,
     LearnerNotReady = 10,
-    /// Another new member is already replacing the member. From level 2 on.
+    /// Another new member is already replacing the member.
     BeingReplaced = 11,
-    /// A read replica cannot be promoted or replaced. From level 3 on.
+    /// A read replica cannot be promoted or replaced.
     IsReplica = 12,
-    /// From level 3 on.
     TooManyReplicas = 13,
     /// These two only answer a request with expected members.
     MembersChanged = 14,
@@ -1142,8 +1138,7 @@ pub mod peer_client {
             req.extensions_mut().insert(GrpcMethod::new("quorate.peer.Peer", "Propose"));
             crate::unary::call(&mut self.inner, req, path, codec).await
         }
-        /// Like Propose, for many groups. Replies are sent in any order, and those for applied groups with a delay. Missing
-        /// before 0.3.0.
+        /// Like Propose, for many groups. Replies are sent in any order, and those for applied groups with a delay.
         pub async fn forward(
             &mut self,
             request: impl tonic::IntoStreamingRequest<Message = super::ForwardRequest>,
@@ -1259,7 +1254,7 @@ pub mod peer_client {
             req.extensions_mut().insert(GrpcMethod::new("quorate.peer.Peer", "Recall"));
             crate::unary::call(&mut self.inner, req, path, codec).await
         }
-        /// Returns what became of a log entry that crashes members. Missing before 0.4.0, as is the next one.
+        /// Returns what became of a log entry that crashes members.
         pub async fn fate_of_entry(
             &mut self,
             request: impl tonic::IntoRequest<super::EntryFateRequest>,
@@ -1453,7 +1448,7 @@ pub mod peer_client {
                 .insert(GrpcMethod::new("quorate.peer.Peer", "RedisStatus"));
             crate::unary::call(&mut self.inner, req, path, codec).await
         }
-        /// Returns once the receiver has applied an entry, or has stalled. Releases before 0.4.0 lack this call.
+        /// Returns once the receiver has applied an entry, or has stalled.
         pub async fn await_applied(
             &mut self,
             request: impl tonic::IntoRequest<super::AwaitAppliedRequest>,
@@ -1478,7 +1473,7 @@ pub mod peer_client {
                 .insert(GrpcMethod::new("quorate.peer.Peer", "AwaitApplied"));
             crate::unary::call(&mut self.inner, req, path, codec).await
         }
-        /// Returns the value files that the receiver has kept from an interrupted snapshot. Called from feature level 3 on.
+        /// Returns the value files that the receiver has kept from an interrupted snapshot.
         pub async fn kept_files(
             &mut self,
             request: impl tonic::IntoRequest<super::KeptFilesRequest>,
@@ -1574,8 +1569,7 @@ pub mod peer_server {
             >
             + std::marker::Send
             + 'static;
-        /// Like Propose, for many groups. Replies are sent in any order, and those for applied groups with a delay. Missing
-        /// before 0.3.0.
+        /// Like Propose, for many groups. Replies are sent in any order, and those for applied groups with a delay.
         async fn forward(
             &self,
             request: tonic::Request<tonic::Streaming<super::ForwardRequest>>,
@@ -1604,7 +1598,7 @@ pub mod peer_server {
             &self,
             request: tonic::Request<super::RejoinRequest>,
         ) -> std::result::Result<tonic::Response<super::RejoinReply>, tonic::Status>;
-        /// Returns what became of a log entry that crashes members. Missing before 0.4.0, as is the next one.
+        /// Returns what became of a log entry that crashes members.
         async fn fate_of_entry(
             &self,
             request: tonic::Request<super::EntryFateRequest>,
@@ -1664,7 +1658,7 @@ pub mod peer_server {
             tonic::Response<super::RedisStatusReply>,
             tonic::Status,
         >;
-        /// Returns once the receiver has applied an entry, or has stalled. Releases before 0.4.0 lack this call.
+        /// Returns once the receiver has applied an entry, or has stalled.
         async fn await_applied(
             &self,
             request: tonic::Request<super::AwaitAppliedRequest>,
@@ -1672,7 +1666,7 @@ pub mod peer_server {
             tonic::Response<super::AwaitAppliedReply>,
             tonic::Status,
         >;
-        /// Returns the value files that the receiver has kept from an interrupted snapshot. Called from feature level 3 on.
+        /// Returns the value files that the receiver has kept from an interrupted snapshot.
         async fn kept_files(
             &self,
             request: tonic::Request<super::KeptFilesRequest>,
