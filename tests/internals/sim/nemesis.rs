@@ -532,7 +532,7 @@ impl<'w> Nemesis<'w> {
         host.pause(false);
         host.stop().await;
         let is_old = host.installed() < level::LATEST;
-        host.install_release(if is_old { level::LATEST } else { Level(0) });
+        host.install_release(if is_old { level::LATEST } else { level::FLOOR });
         self.schedule(self.world.plan.election_timeout * 2, Remedy::Start(victim));
     }
 

@@ -185,17 +185,16 @@ impl Plan {
             fault_duration: Duration::from_secs(rng.u64(if is_short { 6..12 } else { 15..60 })),
             fault_pause_max: Duration::from_millis([300, 1_000, 3_000, 6_000][rng.usize(..4)]),
             faults,
-            release: if faults.releases { Level(0) } else { level::LATEST },
+            release: if faults.releases { level::FLOOR } else { level::LATEST },
             flush_max: Duration::from_micros([300, 1_000, 5_000, 20_000][rng.usize(..4)]),
             blocking_max: Duration::from_micros([0, 500, 5_000][rng.usize(..3)]),
             link: link(rng, faults.noise),
             distance: Duration::ZERO,
             preferred_leader: (later.u8(..10) < 1).then_some(0),
             mix: mix(rng, members, is_short),
-            // Runs with release faults begin with the oldest release, which supports only etcd's API.
-            redis: if faults.releases { 0 } else { redis },
-            dynamodb: if faults.releases { 0 } else { dynamodb },
-            zookeeper: if faults.releases { 0 } else { zookeeper },
+            redis,
+            dynamodb,
+            zookeeper,
             call_timeout: Duration::from_millis(rng.u64(1_000..8_000)),
         };
         plan.adjusted(&mut later)

@@ -61,10 +61,6 @@ impl ClusterClient for RepeatingClient {
         let id = format!("{}-{number}", self.connection.client);
         let first = self.connection.call_with_id(op.clone(), Some(&id)).await;
         match &first {
-            // The cluster's feature level is too low for ids.
-            Outcome::Refused(text) if text.ends_with("etcdserver: not capable") => {
-                return self.connection.call(op).await;
-            }
             Outcome::Unknown(_) => {}
             Outcome::Ok(_) if number.is_multiple_of(WRITES_PER_LOST_RESPONSE) => {}
             Outcome::Ok(_) | Outcome::Refused(_) | Outcome::Unsent(_) => return first,

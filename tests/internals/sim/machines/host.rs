@@ -934,7 +934,7 @@ fn node_options(plan: &Plan, number: usize) -> NodeOptions {
         strict_reconfig_check: true,
         is_preferred_leader: plan.preferred_leader == Some(number),
         serves_diverged: false,
-        creates_watch_rule: false,
+        creates_watch_rule: true,
         skip_entry: None,
         learners_max: 1,
         state_options: Options { value_cache_bytes: plan.value_cache_bytes },

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use quorate::clock;
-use quorate::level::{LATEST, Level, V0_2};
+use quorate::level::{FLOOR, LATEST, Level};
 use quorate::pb::etcdserverpb::RangeRequest;
 use support::history::{Op, Outcome, Reply};
 use support::workload::ClusterClient;
@@ -27,12 +27,12 @@ impl SimCluster {
         }
     }
 
-    /// Whether the cluster has reached feature level 1, according to any member.
+    /// Whether the cluster has reached the latest feature level, according to any member.
     fn has_risen(&self) -> bool {
         let level = |at: usize| {
             self.hosts[at].with(|member, _| member.reads.blocking_state().cluster_version().level)
         };
-        (0..3).any(|at| level(at).is_some_and(|level| level >= V0_2))
+        (0..3).any(|at| level(at).is_some_and(|level| level == LATEST))
     }
 
     pub(crate) async fn wait_for(&self, what: &str, condition: impl Fn() -> bool) {
@@ -209,7 +209,7 @@ pub(crate) fn an_empty_disk_is_refused(seed: u64) -> Vec<String> {
 
 /// Rolling upgrade in which two members are downgraded again. The feature level rises only when all members support it.
 pub(crate) fn releases_change_one_by_one(seed: u64) -> Vec<String> {
-    run_scenario_in(Plan { release: Level(0), ..Plan::without_faults(seed) }, async |cluster| {
+    run_scenario_in(Plan { release: FLOOR, ..Plan::without_faults(seed) }, async |cluster| {
         let change = async |at: usize, known: Level| {
             cluster.hosts[at].stop().await;
             cluster.hosts[at].install_release(known);
@@ -227,7 +227,7 @@ pub(crate) fn releases_change_one_by_one(seed: u64) -> Vec<String> {
             sleep(Duration::from_secs(8)).await;
         };
         for (at, known) in
-            [(0, LATEST), (1, LATEST), (0, Level(0)), (1, Level(0)), (0, LATEST), (1, LATEST)]
+            [(0, LATEST), (1, LATEST), (0, FLOOR), (1, FLOOR), (0, LATEST), (1, LATEST)]
         {
             change(at, known).await;
             if cluster.has_risen() {
@@ -245,7 +245,7 @@ pub(crate) fn releases_change_one_by_one(seed: u64) -> Vec<String> {
         // An older release does not open newer files.
         cluster.hosts[0].allow_error(TOO_OLD);
         cluster.hosts[0].stop().await;
-        cluster.hosts[0].install_release(Level(0));
+        cluster.hosts[0].install_release(FLOOR);
         cluster.hosts[0].start().await;
         if cluster.hosts[0].is_up() {
             cluster.violated(
